@@ -16,6 +16,7 @@ import msgspec
 
 from bench.operations import Operating
 from bench.schedule import AnyFault, Name, Schedule
+from faults.errors import UserError
 from faults.links import Mode
 
 VERSION = 1
@@ -31,10 +32,6 @@ KNOWN = {
 
 Seconds = Annotated[float, msgspec.Meta(gt=0, le=86_400)]
 Count = Annotated[int, msgspec.Meta(ge=1, le=2**31)]
-
-
-class CaseError(ValueError):
-    """This is not a case; the text says what is wrong with it and where."""
 
 
 class Timings(NamedTuple):
@@ -59,7 +56,7 @@ leader."""
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """What nodes and clients are told before they start. Raises CaseError for timings with which none can lead."""
+    """What nodes and clients are told before they start. Raises UserError for timings with which none can lead."""
 
     heartbeat_timeout_s: Seconds = 1.0
     """A follower suspects its leader after this long without contact."""
@@ -97,10 +94,10 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
     def __post_init__(self) -> None:
         if not self.election_timeout_s >= self.heartbeat_timeout_s >= self.leader_lease_timeout_s:
-            raise CaseError("election_timeout_s >= heartbeat_timeout_s >= leader_lease_timeout_s must hold")
+            raise UserError("election_timeout_s >= heartbeat_timeout_s >= leader_lease_timeout_s must hold")
         if self.leader_lease_timeout_s <= self.heartbeat_timeout_s / 10:
             # A leader sends ten heartbeats in a heartbeat timeout: its lease would end before each of them.
-            raise CaseError(
+            raise UserError(
                 "leader_lease_timeout_s must be more than a tenth of heartbeat_timeout_s, or none stays leader"
             )
 
@@ -148,7 +145,7 @@ def plan(
 
 
 class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Everything that a run depends on. Raises CaseError."""
+    """Everything that a run depends on. Raises UserError."""
 
     schedule: Schedule
     settings: Settings = Settings()
@@ -165,7 +162,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     def __post_init__(self) -> None:
         if self.version != VERSION:
-            raise CaseError(f"a case of version {self.version}; this program reads version {VERSION}")
+            raise UserError(f"a case of version {self.version}; this program reads version {VERSION}")
 
     @property
     def plan(self) -> Plan:
@@ -205,9 +202,9 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     @classmethod
     def from_json(cls, data: bytes) -> Case:
-        """Raises CaseError."""
+        """Raises UserError."""
         if len(data) > LARGEST_BYTES:
-            raise CaseError(f"it has more than {LARGEST_BYTES} bytes, which is too many for a case")
+            raise UserError(f"it has more than {LARGEST_BYTES} bytes, which is too many for a case")
         try:
             return msgspec.json.decode(data, type=cls)
         except msgspec.ValidationError as error:
@@ -215,8 +212,8 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
             place = place.rstrip("`")
             known = KNOWN.get(place.rpartition(".")[2], ()) if what.startswith("Invalid ") else ()
             way_out = f"; there are {', '.join(known)}" if known else ""
-            raise CaseError(f"at {place}: {what}{way_out}" if place else what) from error
+            raise UserError(f"at {place}: {what}{way_out}" if place else what) from error
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-            raise CaseError(f"this is no JSON: {error}") from error
+            raise UserError(f"this is no JSON: {error}") from error
         except RecursionError as error:
-            raise CaseError("it is nested too deeply for a case") from error
+            raise UserError("it is nested too deeply for a case") from error

@@ -51,6 +51,7 @@ from bench.operations import (
 from bench.schedule import AnyFault
 from bench.words import Hindered, hindrances, in_term, nobody
 from bench.workload import BRISK, Pace, Script, distinct_writes, needs_of, script_of
+from faults.errors import UserError
 from faults.links import CLIENT, Link
 from faults.network import NetworkFaults
 from faults.nodes import NodeFaults, NodeKind, NodeState
@@ -114,7 +115,7 @@ OVER_BY_RESTART = (
 """Faults that end with the process they were done to."""
 
 
-class WaitTimeoutError(Exception):
+class WaitTimeoutError(UserError):
     """A named condition did not come true before its deadline."""
 
 
@@ -151,7 +152,7 @@ class PromiseBrokenError(Exception):
         return type(self), (self.promise, self.words), dict(vars(self))
 
 
-class NoSuchNodeError(LookupError):
+class NoSuchNodeError(UserError):
     """A name that is neither a node of this cluster nor a role that some node has now."""
 
 

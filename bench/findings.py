@@ -31,14 +31,15 @@ import filelock
 import msgspec
 
 from bench import cases, store
-from bench.case import Case, CaseError
+from bench.case import Case
 from bench.manifest import Instant, code_digest, commit
 from bench.search.reductions import size
 from bench.search.trial import Violation, convicted, try_out
-from bench.store import CASE, MANIFEST, UNFIT, StoredRun, StoreError, write_whole
+from bench.store import CASE, MANIFEST, UNFIT, StoredRun, write_whole
 from bench.systems import OURS, short_name
 from bench.telling import playing
 from bench.verdict import Fingerprint, Sight, first_broken
+from faults.errors import UserError
 
 FOLDER = "findings"
 SEEN = ".seen.json"
@@ -80,7 +81,7 @@ class Kept:
 
 def keep(runs: Path, violation: Violation, sight: Sight, *, world: str = "simulated", again: bool = False) -> Kept:
     """Keep what was found. With `again` it counts as found once more, if it was there. Returns what is kept now. Raises
-    StoreError when that cannot be written; then what was there before still is."""
+    UserError when that cannot be written; then what was there before still is."""
     now = datetime.now(UTC)
     seen = Seen(
         fingerprint=violation.fingerprint,
@@ -107,7 +108,7 @@ def _before(file: Path) -> Kept | None:
     """What was kept there. What cannot be read is put aside, for whoever made it so."""
     try:
         return read(file) if is_kept(file) else None
-    except (CaseError, StoreError):
+    except UserError:
         file.replace(file.with_suffix(".unreadable"))
         return None
 
@@ -132,12 +133,12 @@ def _name_of(violation: Violation, world: str) -> str:
 
 @contextmanager
 def writing(file: Path) -> Iterator[None]:
-    """Raises StoreError for a full disk and the like."""
+    """Raises UserError for a full disk and the like."""
     try:
         yield
     except OSError as error:
         words = f"{file}: cannot be written ({error.strerror}); what was kept there before still is"
-        raise StoreError(words) from error
+        raise UserError(words) from error
 
 
 def is_kept(file: Path) -> bool:
@@ -150,14 +151,14 @@ def _is_file(path: str | Path) -> bool:
 
 
 def read(file: Path) -> Kept:
-    """The finding of this case file. Raises CaseError and StoreError."""
+    """The finding of this case file. Raises UserError."""
     seen = file.with_suffix(SEEN)
     try:
         return Kept(file, cases.load(file), msgspec.json.decode(seen.read_bytes(), type=Seen))
     except OSError as error:
-        raise StoreError(f"{seen}: {error.strerror}") from error
+        raise UserError(f"{seen}: {error.strerror}") from error
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise StoreError(f"{seen}: {error}") from error
+        raise UserError(f"{seen}: {error}") from error
 
 
 def names_file(name: str) -> bool:
@@ -195,8 +196,7 @@ class Known(NamedTuple):
 
 
 def known(runs: Path, name: str) -> Known:
-    """What is meant by the file of a case, by a finding's, or by a run as `store.find` knows it. Raises CaseError and
-    StoreError."""
+    """What is meant by the file of a case, by a finding's, or by a run as `store.find` knows it. Raises UserError."""
     # What is known of a finding lies beside its case, and a shell completes to either.
     file = Path(name.removesuffix(SEEN) + ".json" if name.endswith(SEEN) else name)
     if is_kept(file):
@@ -208,7 +208,7 @@ def known(runs: Path, name: str) -> Known:
     run = store.read(file.parent) if is_of_run else store.find(runs, name)
     case, said = run.case(), run.findings()
     if case is None:
-        raise CaseError(f"{run.id} played no case: {run.manifest.kind} {run.manifest.name}")
+        raise UserError(f"{run.id} played no case: {run.manifest.kind} {run.manifest.name}")
     cases.load(run.folder / CASE)
     broken = first_broken(said.all) if said is not None else None
     # Nobody reads the core of a real process.
@@ -219,18 +219,18 @@ def known(runs: Path, name: str) -> Known:
 class Listing(NamedTuple):
     kept: tuple[Kept, ...]
     """What was seen last comes first."""
-    unreadable: tuple[CaseError | StoreError, ...]
+    unreadable: tuple[UserError | UserError, ...]
     """Why others are not listed."""
 
 
 def kept_in(runs: Path) -> Listing:
     """The findings that are kept there."""
     kept: list[Kept] = []
-    unreadable: list[CaseError | StoreError] = []
+    unreadable: list[UserError | UserError] = []
     for seen in sorted((runs / FOLDER).glob(f"*{SEEN}")):
         try:
             kept.append(read(seen.with_name(seen.name.removesuffix(SEEN) + ".json")))
-        except (CaseError, StoreError) as error:
+        except UserError as error:
             unreadable.append(error)
     return Listing(tuple(sorted(kept, key=lambda one: one.seen.last, reverse=True)), tuple(unreadable))
 

@@ -18,7 +18,7 @@ those calls looked. One that was `:info`, or of which nothing more is heard, may
 order in which they are written: a time that contradicts it is taken for a little later than the event before.
 
 Nothing here trusts its input: lines are read one at a time and bounded, and so are nesting, what one event holds, how
-many events there are, and the whole. What is no history raises `HistoryFormatError`, which names the line.
+many events there are, and the whole. What is no history raises `UserError`, which names the line.
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ from bench.history import HistoryLineError
 from bench.history import of_lines as operations_of
 from bench.models import MODELS, READS, Call, Refused
 from bench.operations import Item
+from faults.errors import UserError
 
 T = TypeVar("T", bound=tuple[Any, ...])
 
@@ -48,15 +49,6 @@ MOST_LINES = 10_000_000
 LATE_NS = 10**9
 """Between reading the clock and writing an event a test may pause for this long, as for its garbage collector."""
 REFUSED = Symbol(":refused")
-
-
-class HistoryFormatError(ValueError):
-    """It is no history of these forms, or cannot be said in one; the text names the line, if there is one."""
-
-    @classmethod
-    def at(cls, line: int, why: str) -> HistoryFormatError:
-        """What stands in the file may be told, so nothing of it ends a line or controls a terminal."""
-        return cls(f"line {line}: {''.join(letter if letter.isprintable() else '?' for letter in why)}")
 
 
 class Event(NamedTuple):
@@ -72,11 +64,11 @@ class Event(NamedTuple):
 
 
 def read(lines: Iterable[str]) -> list[Call]:
-    """The calls of a history, in the order of their invocation. Raises HistoryFormatError."""
+    """The calls of a history, in the order of their invocation. Raises UserError."""
     numbered = _bounded(lines)
     first = next(((number, line) for number, line in numbered if line.strip()), None)
     if first is None:
-        raise HistoryFormatError("there is nothing in it")
+        raise UserError("there is nothing in it")
     rest = itertools.chain([first], numbered)
     try:
         if _OURS.match(first[1]):
@@ -85,7 +77,7 @@ def read(lines: Iterable[str]) -> list[Call]:
             calls = _calls(_key_by_key(_of_edn(rest) if _OPENS.match(first[1]) else _of_log(rest)))
         return sorted(calls, key=lambda call: call.invoked_s)
     except HistoryLineError as error:
-        raise HistoryFormatError.at(error.line, error.words) from error
+        raise UserError.at(error.line, error.words) from error
 
 
 _OURS = re.compile(r'\s*\{\s*"')
@@ -97,19 +89,19 @@ def _bounded(lines: Iterable[str]) -> Iterator[tuple[int, str]]:
     for number, line in enumerate(lines, 1):
         total += len(line)
         if len(line) > LONGEST_LINE:
-            raise HistoryFormatError.at(number, f"it is longer than {LONGEST_LINE:,} characters")
+            raise UserError.at(number, f"it is longer than {LONGEST_LINE:,} characters")
         if total > LARGEST:
-            raise HistoryFormatError.at(number, f"the history is longer than {LARGEST:,} characters")
+            raise UserError.at(number, f"the history is longer than {LARGEST:,} characters")
         if number > MOST_LINES:
-            raise HistoryFormatError.at(number, f"the history has more than {MOST_LINES:,} lines")
+            raise UserError.at(number, f"the history has more than {MOST_LINES:,} lines")
         yield number, line.removeprefix("\ufeff") if number == 1 else line
 
 
 def _few(events: Iterable[T]) -> Iterator[T]:
-    """Raises HistoryFormatError for too many of them, which begin with a line's number."""
+    """Raises UserError for too many of them, which begin with a line's number."""
     for count, event in enumerate(events, 1):
         if count > MOST_EVENTS:
-            raise HistoryFormatError.at(event[0], f"the history has more than {MOST_EVENTS:,} events")
+            raise UserError.at(event[0], f"the history has more than {MOST_EVENTS:,} events")
         yield event
 
 
@@ -129,35 +121,35 @@ def _of_log(lines: Iterator[tuple[int, str]]) -> Iterator[Event]:
         found = True
         event = _LOG_EVENT.match(logged[1])
         if event is None:
-            raise HistoryFormatError.at(number, f"this is no event: {edn.short(logged[1])}")
+            raise UserError.at(number, f"this is no event: {edn.short(logged[1])}")
         process, kind, does, rest = event.groups()
         # Behind the value there may be an error, and in place of it where there is no outcome.
         value = next(edn.parse([(number, rest)]), (number, None))[1] if kind in ("invoke", "ok") else None
         yield Event(number, kind, int(process), does, value)
     if not found:
-        raise HistoryFormatError.at(1, "this is neither EDN nor a line of Jepsen's log")
+        raise UserError.at(1, "this is neither EDN nor a line of Jepsen's log")
 
 
 def _of_edn(lines: Iterator[tuple[int, str]]) -> Iterator[Event]:
     last_index, last_ns = -1, -math.inf
     for number, value in edn.parse(lines, spread=True):
         if not isinstance(value, Map):
-            raise HistoryFormatError.at(number, f"an event is a map, and this is {edn.short(edn.text(value))}")
+            raise UserError.at(number, f"an event is a map, and this is {edn.short(edn.text(value))}")
         found = {str(name): each for name, each in value.items()}
         if found.get(":process") is None:
-            raise HistoryFormatError.at(number, "this map has no :process, so it is no event")
+            raise UserError.at(number, "this map has no :process, so it is no event")
         if isinstance(found[":process"], Symbol):
             continue  # The nemesis, which is no client.
         event, index = _event(number, found), found.get(":index")
         if index not in (None, -1):
             if not isinstance(index, int) or index <= last_index:
                 why = f"index {edn.text(index)} comes after {last_index}: events are out of order"
-                raise HistoryFormatError.at(number, why)
+                raise UserError.at(number, why)
             last_index = index
         elif event.time_ns is not None:
             if event.time_ns < last_ns - LATE_NS:
                 why = f"time goes back by {(last_ns - event.time_ns) / 1e9:.1f} s: events are out of order"
-                raise HistoryFormatError.at(number, why)
+                raise UserError.at(number, why)
             last_ns = max(last_ns, event.time_ns)
         yield event
 
@@ -174,7 +166,7 @@ FIELDS: Mapping[str, Callable[[Any], bool]] = {
 def _event(number: int, found: Mapping[str, Any]) -> Event:
     for field, fits in FIELDS.items():
         if not fits(found.get(field)):
-            raise HistoryFormatError.at(number, f"this event has {field} {edn.text(found.get(field))}")
+            raise UserError.at(number, f"this event has {field} {edn.text(found.get(field))}")
     key, value = found.get(":key"), found.get(":value")
     if key is not None and ":index" not in found and value == "":
         value = None
@@ -207,13 +199,13 @@ def _pair(value: Any) -> bool:
 
 
 def _unpaired(event: Event) -> Event:
-    """Raises HistoryFormatError."""
+    """Raises UserError."""
     if event.type in ("info", "fail"):
         return event
     if not _pair(event.value):
         shown = edn.short(edn.text(event.value))
         why = f"this test is one of independent keys, and {shown} is no pair of a key and a value"
-        raise HistoryFormatError.at(event.line, why)
+        raise UserError.at(event.line, why)
     key, value = event.value
     return event._replace(key=_key(key), value=value)
 
@@ -222,7 +214,7 @@ def _unpaired(event: Event) -> Event:
 
 
 def _calls(events: Iterable[Event]) -> Iterator[Call]:
-    """Raises HistoryFormatError."""
+    """Raises UserError."""
     open_: dict[Any, tuple[Event, float]] = {}
     now_s = -1.0
     for event in _few(events):
@@ -231,18 +223,18 @@ def _calls(events: Iterable[Event]) -> Iterator[Call]:
         if event.type == "invoke":
             if former is not None:
                 why = f"client {event.process} asks, and its call of line {former[0].line} is open"
-                raise HistoryFormatError.at(event.line, why)
+                raise UserError.at(event.line, why)
             open_[event.process] = event, now_s
             continue
         if event.type not in ("ok", "fail", "info"):
-            raise HistoryFormatError.at(event.line, f"{event.type} is no type of event")
+            raise UserError.at(event.line, f"{event.type} is no type of event")
         if former is None:
             why = f"client {event.process} is told what came of a call, and has none under way"
-            raise HistoryFormatError.at(event.line, why)
+            raise UserError.at(event.line, why)
         asked, invoked_s = former
         if not _completes(event, asked):
             why = f"this tells of another call than client {event.process} made in line {asked.line}"
-            raise HistoryFormatError.at(event.line, why)
+            raise UserError.at(event.line, why)
         if event.type != "fail" or event.error == REFUSED:
             yield _call(asked, event, invoked_s, now_s)
     for asked, invoked_s in open_.values():
@@ -261,13 +253,13 @@ def _completes(event: Event, asked: Event) -> bool:
 
 
 def _call(asked: Event, end: Event, invoked_s: float, completed_s: float) -> Call:
-    """Raises HistoryFormatError."""
+    """Raises UserError."""
     reads = asked.does in ("read", "get")
     value = None if reads else _asked(asked)
     told = None if end.type == "info" else _told(asked, end)
     if _is_opaque((value, told)):
         why = "its value is a Java object, of which only the address is written; have the test's client convert it"
-        raise HistoryFormatError.at(end.line, why)
+        raise UserError.at(end.line, why)
     # Where there is no value, some stores say where it was deleted.
     at = end.modify_index if reads and told is not None else None
     return Call(asked.process, asked.does, value, told, invoked_s, completed_s, asked.key, end.type != "info", at=at)
@@ -279,7 +271,7 @@ def _asked(event: Event) -> Any:
     try:
         return tuple(Item(*item) for item in event.value)
     except TypeError:
-        raise HistoryFormatError.at(event.line, "this batch is no vector of [key value expected-index]") from None
+        raise UserError.at(event.line, "this batch is no vector of [key value expected-index]") from None
 
 
 def _told(asked: Event, end: Event) -> Any:
@@ -317,10 +309,10 @@ def jepsen(calls: Iterable[Call]) -> Iterator[str]:
 
 
 def porcupine(calls: Iterable[Call]) -> Iterator[str]:
-    """As Porcupine's key-value text. Raises HistoryFormatError for a call that cannot be said there."""
+    """As Porcupine's key-value text. Raises UserError for a call that cannot be said there."""
     for _, kind, process, call in _in_order(calls):
         if call.does not in ("get", "put", "append"):
-            raise HistoryFormatError(f"{call.does} cannot be said in Porcupine's text, which knows get, put and append")
+            raise UserError(f"{call.does} cannot be said in Porcupine's text, which knows get, put and append")
         if kind == "info":
             continue
         value = (call.told or "") if kind == "ok" and call.does == "get" else call.value

@@ -145,7 +145,7 @@ class Judgement:
 
 def judge_again(run: StoredRun, own: Iterable[Check] = ()) -> Judgement:
     """Judge a run from its evidence, by the checks it was judged by, some of which may be in `own`. What was told while
-    it was played stays as it is. Raises StoreError."""
+    it was played stays as it is. Raises UserError."""
     said = run.findings()
     told = (DID_NOT_END,) if said is None else said.told
     played = said is None or not said.all or combined(said.all) is not Verdict.SKIPPED

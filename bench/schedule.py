@@ -26,6 +26,7 @@ import msgspec
 
 from bench.operations import Join, Leave, Operating, Transfer
 from faults import cuts
+from faults.errors import UserError
 from faults.links import CLIENT, Link, Mode
 
 VERSION = 1
@@ -38,10 +39,6 @@ Name = Annotated[str, msgspec.Meta(pattern="^[A-Za-z0-9][A-Za-z0-9_-]{0,31}\\Z")
 Seconds = Annotated[float, msgspec.Meta(ge=0, le=86_400)]
 Milliseconds = Annotated[int, msgspec.Meta(ge=0, le=600_000)]
 Probability = Annotated[float, msgspec.Meta(ge=0, le=1)]
-
-
-class ScheduleError(ValueError):
-    """This is not a schedule; the text says what is wrong with it and where."""
 
 
 class Fault(msgspec.Struct, frozen=True, kw_only=True, tag_field="fault", tag=True, forbid_unknown_fields=True):
@@ -201,7 +198,7 @@ AnyFault = Crash | Pause | SlowDisk | FullDisk | Drift | Cut | Delay | Limit | N
 
 
 class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Faults in the order of their beginnings. Raises ScheduleError for what makes no sense."""
+    """Faults in the order of their beginnings. Raises UserError for what makes no sense."""
 
     nodes: Annotated[tuple[Name, ...], msgspec.Meta(min_length=1, max_length=MOST_NODES)]
     members: tuple[Name, ...]
@@ -213,30 +210,28 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
     def __post_init__(self) -> None:
         if self.version != VERSION:
-            raise ScheduleError(f"a schedule of version {self.version}; this program reads version {VERSION}")
+            raise UserError(f"a schedule of version {self.version}; this program reads version {VERSION}")
         if len(set(self.nodes)) != len(self.nodes) or set(self.nodes) & {*ROLES, CLIENT}:
-            raise ScheduleError(
-                f"nodes {', '.join(self.nodes)}: each name once, and none of {', '.join(ROLES)}, {CLIENT}"
-            )
+            raise UserError(f"nodes {', '.join(self.nodes)}: each name once, and none of {', '.join(ROLES)}, {CLIENT}")
         if not self.members or not set(self.members) <= set(self.nodes) or len(set(self.members)) < len(self.members):
-            raise ScheduleError("members are one node or more, out of nodes, and each once")
+            raise UserError("members are one node or more, out of nodes, and each once")
         for number, fault in enumerate(self.faults):
             self._check(f"fault {number} ({type(fault).__name__})", fault)
 
     def _check(self, where: str, fault: AnyFault) -> None:
         unknown = sorted(set(fault.named()) - set(self.nodes) - set(ROLES))
         if unknown:
-            raise ScheduleError(f"{where} names {', '.join(unknown)}; there are {', '.join((*self.nodes, *ROLES))}")
+            raise UserError(f"{where} names {', '.join(unknown)}; there are {', '.join((*self.nodes, *ROLES))}")
         # A microsecond of grace: at_s + for_s is a sum of decimals.
         if fault.at_s + fault.for_s > self.length_s + 1e-6:
-            raise ScheduleError(f"{where} lasts until {fault.at_s + fault.for_s:g} s, the schedule {self.length_s:g} s")
+            raise UserError(f"{where} lasts until {fault.at_s + fault.for_s:g} s, the schedule {self.length_s:g} s")
         if isinstance(fault, Ask) and isinstance(fault.what, Join) and fault.what.address:
-            raise ScheduleError(f"{where} says where {fault.what.node} lives; write JoinAstray for where it does not")
+            raise UserError(f"{where} says where {fault.what.node} lives; write JoinAstray for where it does not")
         if isinstance(fault, _OnLinks):
             if not fault.sources and not fault.targets:
-                raise ScheduleError(f"{where} needs sources or targets")
+                raise UserError(f"{where} needs sources or targets")
             if set(fault.sources) & set(fault.targets):
-                raise ScheduleError(f"{where} has a node on both sides")
+                raise UserError(f"{where} has a node on both sides")
 
     def repeated(self, times: int) -> Schedule:
         """All of it so often, one round after another."""
@@ -256,8 +251,8 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
     @classmethod
     def from_json(cls, data: bytes) -> Schedule:
-        """Raises ScheduleError."""
+        """Raises UserError."""
         try:
             return msgspec.json.decode(data, type=cls)
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-            raise ScheduleError(str(error)) from error
+            raise UserError(str(error)) from error

@@ -9,14 +9,12 @@ import itertools
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
+from faults.errors import UserError
+
 DIGITS = 18
 """So that a seed fits into 64 bits, wherever it is kept."""
 MOST_TOLD = 10
 """Of many seeds so many are told, a range counting as one."""
-
-
-class SeedsError(ValueError):
-    """These are no seeds; the text says why."""
 
 
 @dataclass(frozen=True)
@@ -28,7 +26,7 @@ class Seeds:
 
     @classmethod
     def of(cls, text: str) -> Seeds:
-        """Those of a text such as 7, 0-99 or 0,5,7-9. Raises SeedsError."""
+        """Those of a text such as 7, 0-99 or 0,5,7-9. Raises UserError."""
         ranges: list[range] = []
         for part in sorted(map(_range, text.split(",")), key=lambda part: part.start):
             if ranges and part.start <= ranges[-1].stop:
@@ -76,9 +74,9 @@ def _range(text: str) -> range:
     first, dash, last = (part.strip() for part in text.partition("-"))
     last = last if dash else first
     if not all(part.isascii() and part.isdigit() for part in (first, last)):
-        raise SeedsError(f"{text!r} is no seed; write 7, or several as 0-99 or 0,5,7-9")
+        raise UserError(f"{text!r} is no seed; write 7, or several as 0-99 or 0,5,7-9")
     if max(len(first), len(last)) > DIGITS:
-        raise SeedsError(f"{text!r} has a seed of more than {DIGITS} digits")
+        raise UserError(f"{text!r} has a seed of more than {DIGITS} digits")
     if int(last) < int(first):
-        raise SeedsError(f"{text!r} ends before it begins")
+        raise UserError(f"{text!r} ends before it begins")
     return range(int(first), int(last) + 1)

@@ -19,7 +19,7 @@
 History and timeline are written as things happen, each line by one unbuffered call: a bench that is killed loses at
 most the line it was writing. `Recording` is a run being written. It holds a lock, which the kernel releases however
 the bench ends; so a killed bench is told from one that runs. At the end everything is sealed. `StoredRun` reads a run
-and believes nothing that was cut or changed since: it raises StoreError, which names file and line.
+and believes nothing that was cut or changed since: it raises UserError, which names file and line.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ from typing import Any, BinaryIO, NamedTuple, TypeVar
 import msgspec
 
 from bench import history
-from bench.case import LARGEST_BYTES, Case, CaseError, Plan
+from bench.case import LARGEST_BYTES, Case, Plan
 from bench.evidence import Evidence, Record
 from bench.history import Event, HistoryLineError
 from bench.manifest import FORMAT, Manifest, RunKind, this_machine
@@ -54,6 +54,7 @@ from bench.schedule import Name
 from bench.seal import Seal, SealBrokenError, checksums, verified
 from bench.systems import find_system
 from bench.verdict import Finding, Sight, combined
+from faults.errors import UserError
 
 T = TypeVar("T")
 
@@ -89,16 +90,8 @@ NO_LINE = (msgspec.MsgspecError, ValueError, RecursionError)
 """What is raised for a line that is not a whole record."""
 
 
-class StoreError(Exception):
-    """There is no such run, or it cannot be read; the text names file and line, and says what is wrong there."""
-
-
-class UnusableFolderError(Exception):
-    """The folder cannot be written to; the text names the variable that sets another."""
-
-
 def usable(folder: Path, variable: str) -> Path:
-    """Make the folder if it is not there, and write to it. Raises UnusableFolderError.
+    """Make the folder if it is not there, and write to it. Raises UserError.
 
     Checking permissions is not enough: a read-only disk, or /proc, permits what it then refuses.
     """
@@ -108,7 +101,7 @@ def usable(folder: Path, variable: str) -> Path:
             file.write(b"?")
     except OSError as error:
         why = "it is no folder" if folder.exists() and not folder.is_dir() else error.strerror
-        raise UnusableFolderError(
+        raise UserError(
             f"cannot write to {folder.absolute()} ({why}); set {variable} to a folder that can be written"
         ) from error
     return folder
@@ -298,7 +291,7 @@ class Recording:
         self.log.write_text("".join(f"{line}\n" for line in lines))
 
     def evidence(self) -> Evidence:
-        """The evidence as a later reader of the run finds it. Raises StoreError."""
+        """The evidence as a later reader of the run finds it. Raises UserError."""
         return _Files(self.folder, None).evidence(self.manifest.plan)
 
     def finish(self, findings: Findings, digest: str | None = None) -> None:
@@ -381,7 +374,7 @@ class RunState(StrEnum):
 
 @dataclass(frozen=True)
 class StoredRun:
-    """A run as its folder has it. Whatever reads more than the manifest raises StoreError."""
+    """A run as its folder has it. Whatever reads more than the manifest raises UserError."""
 
     folder: Path
     manifest: Manifest
@@ -429,10 +422,10 @@ class StoredRun:
 
     def salvaged(self) -> Salvaged:
         """What is left of the evidence, for a reader who looks on whatever is damaged; there is no verdict on it."""
-        damage: list[StoreError] = []
+        damage: list[UserError] = []
         try:
             evidence = replace(self._files(), damage=damage).evidence(self.manifest.plan)
-        except StoreError as error:
+        except UserError as error:
             damage.append(error)
             evidence = Evidence((), {}, ())
         return Salvaged(evidence, tuple(damage))
@@ -458,43 +451,43 @@ class StoredRun:
 
 class Salvaged(NamedTuple):
     evidence: Evidence
-    damage: tuple[StoreError, ...]
+    damage: tuple[UserError, ...]
     """What is wrong with the files that are not whole; what stands before that was read."""
 
 
 class Listing(NamedTuple):
     runs: tuple[StoredRun, ...]
     """Newest first."""
-    unreadable: tuple[StoreError, ...]
+    unreadable: tuple[UserError, ...]
     """Why other folders are not among the runs."""
 
 
 def runs_in(folder: Path) -> Listing:
     """The runs kept there, as far as the manifests tell."""
     runs: list[StoredRun] = []
-    unreadable: list[StoreError] = []
+    unreadable: list[UserError] = []
     for manifest in folder.glob(f"*/*/{MANIFEST}"):
         run = manifest.parent
         if run.is_symlink() or run.parent.is_symlink():
             continue
         try:
             runs.append(_listed(run))
-        except StoreError as error:
+        except UserError as error:
             unreadable.append(error)
     return Listing(tuple(sorted(runs, key=lambda run: run.manifest.began, reverse=True)), tuple(unreadable))
 
 
 def read(folder: Path) -> StoredRun:
-    """The run in this folder. Raises StoreError."""
+    """The run in this folder. Raises UserError."""
     if not os.path.lexists(folder / MANIFEST):
-        raise StoreError(f"{folder / MANIFEST}: missing; without it a folder is no run, see: python -m bench runs")
+        raise UserError(f"{folder / MANIFEST}: missing; without it a folder is no run, see: python -m bench runs")
     run = _listed(folder)
     run.verify()
     return run
 
 
 def find(folder: Path, name: str) -> StoredRun:
-    """A run by its id, or by its own folder; ``last`` is the newest one in `folder`. Raises StoreError."""
+    """A run by its id, or by its own folder; ``last`` is the newest one in `folder`. Raises UserError."""
     runs = runs_in(folder).runs
     found = runs[:1] if name == "last" else [run for run in runs if name in (run.id, run.long_id)]
     match list(found):
@@ -504,10 +497,10 @@ def find(folder: Path, name: str) -> StoredRun:
             return read(Path(name))
         case []:
             if not runs:
-                raise StoreError(f"there are no runs in {folder.absolute()}")
-            raise StoreError(f"there is no run {name!r} in {folder.absolute()}; see: python -m bench runs")
+                raise UserError(f"there are no runs in {folder.absolute()}")
+            raise UserError(f"there is no run {name!r} in {folder.absolute()}; see: python -m bench runs")
         case several:
-            raise StoreError(f"{name} may be {' or '.join(run.long_id for run in several)}; name one of them")
+            raise UserError(f"{name} may be {' or '.join(run.long_id for run in several)}; name one of them")
 
 
 class Removed(NamedTuple):
@@ -541,7 +534,7 @@ def _listed(folder: Path) -> StoredRun:
     files = _Files(folder, None)
     version = files.json(MANIFEST, _Format).format
     if version != FORMAT:
-        raise StoreError(f"{folder / MANIFEST}: a run of format {version}; this program reads format {FORMAT}")
+        raise UserError(f"{folder / MANIFEST}: a run of format {version}; this program reads format {FORMAT}")
     return StoredRun(folder, files.json(MANIFEST, Manifest))
 
 
@@ -551,14 +544,14 @@ class _Files:
 
     folder: Path
     seal: Seal | None
-    damage: list[StoreError] | None = None
+    damage: list[UserError] | None = None
     """If there is a list, damage is noted there, and a file ends where it is damaged."""
 
     def lines(self, file: str) -> Iterator[bytes]:
         """The lines with their ends, which the last one may lack."""
         try:
             yield from self._sound(file)
-        except StoreError as error:
+        except UserError as error:
             if self.damage is None:
                 raise
             self.damage.append(error)
@@ -569,7 +562,7 @@ class _Files:
             yield from lines
             return
         if file not in self.seal.lines:
-            raise StoreError(f"{self.folder / file}: added after the run ended")
+            raise UserError(f"{self.folder / file}: added after the run ended")
         try:
             yield from verified(lines, self.seal.lines[file])
         except SealBrokenError as error:
@@ -580,7 +573,7 @@ class _Files:
         try:
             return msgspec.json.decode(content, type=kind)
         except msgspec.ValidationError as error:
-            raise StoreError(f"{self.folder / file}: {error}") from error
+            raise UserError(f"{self.folder / file}: {error}") from error
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise self._wrong(file, _breaks_at(content), "no JSON from here on") from error
 
@@ -589,8 +582,8 @@ class _Files:
             return None
         try:
             return Case.from_json(b"".join(self.lines(CASE)))
-        except CaseError as error:
-            raise StoreError(f"{self.folder / CASE}: {error}") from error
+        except UserError as error:
+            raise UserError(f"{self.folder / CASE}: {error}") from error
 
     def evidence(self, plan: Plan) -> Evidence:
         files = {node: _trace_of(node) for node in plan.nodes if self._has(_trace_of(node))}
@@ -627,7 +620,7 @@ class _Files:
         """The records, without lines that the node did not finish because it was killed or its disk was full. Such a
         line is not damage: it is the last one, or the node's next start follows it."""
         records: list[Record] = []
-        torn: list[StoreError] = []
+        torn: list[UserError] = []
         line = b""
         for number, line in enumerate(self.lines(file), 1):
             try:
@@ -654,15 +647,15 @@ class _Files:
                 total += os.fstat(stream.fileno()).st_size
             if total > LARGEST_EVIDENCE:
                 words = f"with it the run's history, timeline and traces have more than {LARGEST_EVIDENCE:,} bytes"
-                raise StoreError(f"{self.folder / file}: {words}, which is the most that is read")
+                raise UserError(f"{self.folder / file}: {words}, which is the most that is read")
 
     def _read(self, file: str) -> Iterator[bytes]:
-        """A line at a time. Raises StoreError for more than a file of ours has."""
+        """A line at a time. Raises UserError for more than a file of ours has."""
         most = LARGEST.get(file)
         with self._open(file) as stream:
             if most is not None:
                 if os.fstat(stream.fileno()).st_size > most:
-                    raise StoreError(f"{self.folder / file}: has more than {most} bytes, which none of ours has")
+                    raise UserError(f"{self.folder / file}: has more than {most} bytes, which none of ours has")
                 yield from stream
                 return
             lines = iter(lambda: stream.readline(LONGEST_LINE + 1), b"")
@@ -677,17 +670,17 @@ class _Files:
         path = self.folder / file
         try:
             if not path.resolve().is_relative_to(self.folder.resolve()):
-                raise StoreError(f"{path}: leads out of the run's folder")
+                raise UserError(f"{path}: leads out of the run's folder")
             if not path.is_file():
-                raise StoreError(f"{path}: {'no file' if path.exists() else 'missing'}")
+                raise UserError(f"{path}: {'no file' if path.exists() else 'missing'}")
             return path.open("rb")
         except OSError as error:
-            raise StoreError(f"{path}: {error.strerror}") from error
+            raise UserError(f"{path}: {error.strerror}") from error
         except RuntimeError as error:  # Python 3.11 and 3.12, for a link that leads to itself.
-            raise StoreError(f"{path}: missing") from error
+            raise UserError(f"{path}: missing") from error
 
-    def _wrong(self, file: str, line: int, words: str) -> StoreError:
-        return StoreError(f"{self.folder / file}, line {line}: {words}")
+    def _wrong(self, file: str, line: int, words: str) -> UserError:
+        return UserError(f"{self.folder / file}, line {line}: {words}")
 
 
 def _record(line: bytes) -> Record:

@@ -27,7 +27,7 @@ FIRST = 10
 
 
 def explain(run: StoredRun, *, whole: bool = False) -> str:
-    """All that a reader needs before opening the folder; with `whole`, everything that happened. Raises StoreError."""
+    """All that a reader needs before opening the folder; with `whole`, everything that happened. Raises UserError."""
     said, evidence = run.findings(), run.evidence()
     happened = timeline.lines(evidence)
     title = f"{run.manifest.name}: {outcome(run)}"

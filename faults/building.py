@@ -25,6 +25,8 @@ from typing import Any
 import filelock
 import platformdirs
 
+from faults.errors import UserError
+
 TIMEOUT_S = 900
 
 
@@ -62,21 +64,17 @@ class NoWayError(Exception):
     """This way leads to no program; the text says why."""
 
 
-class NoHomeError(Exception):
-    """The user has no home folder."""
-
-
 def default_cache() -> Path:
-    """Raises NoHomeError."""
+    """Raises UserError."""
     return own_folder(platformdirs.user_cache_path)
 
 
 def own_folder(find: Callable[[str], Path]) -> Path:
-    """The user's own folder for the bench, by one of platformdirs' functions. Raises NoHomeError."""
+    """The user's own folder for the bench, by one of platformdirs' functions. Raises UserError."""
     try:
         return find("raft-bench")
     except RuntimeError as error:
-        raise NoHomeError(
+        raise UserError(
             f"there is no folder for caches and running clusters: HOME is not set, and user {os.getuid()} is unknown; "
             "set HOME to a folder that can be written"
         ) from error

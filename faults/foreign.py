@@ -11,21 +11,17 @@ from collections.abc import Iterator
 from typing import Any
 
 
-class ForeignNameGoneError(Exception):
-    """A name used from another project's code is no longer there."""
-
-
 @contextlib.contextmanager
 def written_for(version: str) -> Iterator[None]:
-    """The block looks up a name that `version` has. Raises ForeignNameGoneError when the name is not there."""
+    """The block looks up a name that `version` has. Raises ImportError when the name is not there."""
     try:
         yield
     except AttributeError as error:
-        raise ForeignNameGoneError(f"{error}: this was written for {version}; install that, or mend this") from error
+        raise ImportError(f"{error}: this was written for {version}; install that, or mend this") from error
 
 
 def replace(module: Any, name: str, replacement: object, *, version: str) -> None:
-    """Make `module`, as of `version`, use `replacement` under `name`. Raises ForeignNameGoneError."""
+    """Make `module`, as of `version`, use `replacement` under `name`. Raises ImportError."""
     with written_for(version):
         getattr(module, name)
     setattr(module, name, replacement)

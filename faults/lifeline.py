@@ -28,6 +28,7 @@ from typing import Any, Protocol
 
 import psutil
 
+from faults.errors import UserError
 from faults.foreign import written_for
 
 PR_SET_PDEATHSIG = 1
@@ -35,10 +36,6 @@ AGAIN_S = 0.01
 VARIABLE = "BENCH_LIFELINE"
 MARK = "RAFT_BENCH_LIFELINE"
 """The variable by which all that a program has started is known to be of one bench."""
-
-
-class NoSuchLifelineError(Exception):
-    """BENCH_LIFELINE names no lifeline."""
 
 
 class Lifeline(Protocol):
@@ -155,8 +152,8 @@ def marked(variable: str, value: str) -> list[psutil.Process]:
 
 
 def wanted() -> str:
-    """``pdeathsig`` or ``pipe``: what BENCH_LIFELINE says, else what this system can do. Raises NoSuchLifelineError."""
+    """``pdeathsig`` or ``pipe``: what BENCH_LIFELINE says, else what this system can do. Raises UserError."""
     kind = os.environ.get(VARIABLE) or ("pdeathsig" if sys.platform == "linux" else "pipe")
     if kind not in ("pdeathsig", "pipe"):
-        raise NoSuchLifelineError(f"{VARIABLE} is {kind!r}; it must be pdeathsig or pipe")
+        raise UserError(f"{VARIABLE} is {kind!r}; it must be pdeathsig or pipe")
     return kind

@@ -15,10 +15,6 @@ O_TMPFILE = 0o20000000
 LONGEST_PATH = 4096
 
 
-class UnknownFileError(Exception):
-    """A file that nobody can name."""
-
-
 class Name(NamedTuple):
     """A name in an open folder. A file of this name may not exist yet."""
 
@@ -27,15 +23,14 @@ class Name(NamedTuple):
 
 
 def written_durably(call: Call) -> Name | None:
-    """The name that this call opens with O_SYNC or O_DSYNC; None if it opens without. Raises OSError,
-    UnknownFileError."""
+    """The name that this call opens with O_SYNC or O_DSYNC; None if it opens without. Raises OSError."""
     folder, at, flags, *_ = call.arguments if call.name != "open" else (AT_FDCWD, *call.arguments)
     if call.name == "openat2":
         flags = int.from_bytes(_memory(call, flags, 8), "little")
     if not flags & O_DSYNC:
         return None
     if flags & O_TMPFILE:
-        raise UnknownFileError("it gets a name later, or never")
+        raise OSError("it gets a name later, or never")
     name = os.fsdecode(_memory(call, at, LONGEST_PATH).partition(b"\0")[0])
     folder &= 0xFFFFFFFF
     start = "root" if name.startswith("/") else "cwd" if folder == AT_FDCWD else f"fd/{folder}"

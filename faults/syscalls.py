@@ -48,6 +48,7 @@ from ipaddress import ip_address
 from pathlib import Path
 
 from faults import lifeline, naming, seccomp
+from faults.errors import UserError
 from faults.links import Address
 from faults.processes import launch
 from faults.seccomp import Call
@@ -294,7 +295,7 @@ class Door:
             yield
         except (FileNotFoundError, ProcessLookupError):
             pass
-        except (OSError, naming.UnknownFileError):
+        except OSError:
             self.synced.note(None)
 
 
@@ -328,7 +329,7 @@ def available() -> str | None:
         return f"only Linux on x86_64 and aarch64 has it, and this is {platform.system()} on {platform.machine()}"
     try:
         lifeline.wanted()
-    except lifeline.NoSuchLifelineError as error:
+    except UserError as error:
         return f"no process can be started to try it: {error}"
     with socket.socket() as nobody, socket.create_server((HERE, 0)) as link:
         nobody.bind((HERE, 0))

@@ -20,21 +20,22 @@ import toxiproxy.api
 from toxiproxy import Toxiproxy
 from toxiproxy.api import APIConsumer
 
-from faults.acquire import ToxiproxyUnavailableError, describe_sources, find_server
+from faults.acquire import describe_sources, find_server
+from faults.errors import UserError
 from faults.foreign import replace
 from faults.links import Address, Route
 from faults.listening import DiscardServer
 from faults.processes import ManagedProcess, launch_program
 from faults.together import NO_ANSWER, Requests
 
-__all__ = ["ToxiproxyError", "ToxiproxyServer", "ToxiproxyUnavailableError", "describe_sources", "find_server"]
+__all__ = ["ToxiproxyError", "ToxiproxyServer", "describe_sources", "find_server"]
 
 START_DEADLINE_S = 15.0
 
 T = TypeVar("T")
 
 
-class ToxiproxyError(Exception):
+class ToxiproxyError(UserError):
     """The server does not answer, or refuses what it is asked."""
 
 

@@ -15,13 +15,14 @@ from bench.commands.helping import examples
 from bench.commands.options import Count, kept_runs, runs_folder, sight_options, world_option
 from bench.commands.showing import console, tell
 from bench.findings import Known
-from bench.search.bisect import BisectError, Bisection, Tried
+from bench.search.bisect import Bisection, Tried
 from bench.search.releases import mended_by, releases_of
 from bench.search.replay import Tally, live_tries, rehearsed
 from bench.systems import WHICH
 from bench.telling import SIGHTS
 from bench.verdict import Sight
 from bench.words import counted
+from faults.errors import UserError
 
 
 @click.command("bisect", epilog=examples("bisect case.json HEAD~20 HEAD", "bisect case.json --versions 3.5.1..3.5.5"))
@@ -96,6 +97,6 @@ def _fails(known: Known, tries: int, release: str) -> bool:
             if tally.broken:
                 break
     if not tally.judged:
-        raise BisectError(f"{release} could not be judged: {'; '.join(tally.untold)}")
+        raise UserError(f"{release} could not be judged: {'; '.join(tally.untold)}")
     tell(out, f"{tally.verdict:8}{release}, in {counted(tally.judged, 'try', 'tries')}")
     return bool(tally.broken)

@@ -9,15 +9,15 @@ import click
 from click.core import ParameterSource
 
 from bench import store
-from bench.cluster import WaitTimeoutError
 from bench.commands.options import Milliseconds, complete_nodes, mode_option, name_as_typed, name_option
 from bench.commands.showing import console, tell, where_kept
 from bench.live import registry
-from bench.live.remote import RemoteError, ask
+from bench.live.remote import ask
 from bench.live.waiting import wait_until
 from bench.manifest import RunKind
-from bench.store import RunState, StoreError
+from bench.store import RunState
 from bench.words import counted
+from faults.errors import UserError
 from faults.links import Kind
 
 HEALED_ALONE = [Kind.CUT.value, Kind.DELAY.value, Kind.LIMIT.value]
@@ -255,11 +255,11 @@ def down_command(ctx: click.Context, every: bool, name: str) -> None:
     if not names:
         click.echo("no cluster is running")
     if failed:
-        raise RemoteError(f"still running: {', '.join(failed)}")
+        raise UserError(f"still running: {', '.join(failed)}")
 
 
 def _take_down(name: str, typed: str) -> None:
-    """Raises RemoteError, WaitTimeoutError, StoreError."""
+    """Raises UserError, WaitTimeoutError, UserError."""
     entry = registry.look_up(name)
     ending = ask(name, "down", by=f"python -m bench down{typed} (pid {os.getpid()})")
     run = store.read(Path(ending["folder"]))
@@ -279,7 +279,7 @@ def _has_been_taken_down(name: str) -> bool:
     """One that does not obey is told of, and keeps nobody from the others."""
     try:
         _take_down(name, " --all")
-    except (RemoteError, WaitTimeoutError, StoreError) as error:
+    except UserError as error:
         click.echo(f"bench: {error}", err=True)
         return False
     return True

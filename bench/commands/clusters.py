@@ -14,7 +14,7 @@ from bench.commands.showing import console
 from bench.live import registry
 from bench.live.registry import Registered
 from bench.manifest import Manifest, RunKind
-from bench.store import StoreError
+from faults.errors import UserError
 
 
 class Found(NamedTuple):
@@ -48,7 +48,7 @@ def clusters_command(as_json: bool) -> None:
 def _manifest(entry: Registered) -> Manifest | None:
     try:
         return store.read(Path(entry.folder)).manifest
-    except StoreError:
+    except UserError:
         return None
 
 

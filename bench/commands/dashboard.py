@@ -8,7 +8,8 @@ import click
 
 from bench.commands.helping import examples
 from bench.commands.options import name_option
-from bench.live.remote import RemoteError, ask, find
+from bench.live.remote import ask, find
+from faults.errors import UserError
 
 
 @click.command("dashboard", epilog=examples("dashboard", "dashboard --open"))
@@ -26,4 +27,4 @@ def dashboard_command(opens: bool, name: str) -> None:
     click.echo(entry.page())
     # Other users of the machine can read with what a browser was started, so that is a key for one use.
     if opens and not webbrowser.open(entry.page(ask(name, "key")["key"])):
-        raise RemoteError("no browser was found; open the address above in one of this machine")
+        raise UserError("no browser was found; open the address above in one of this machine")

@@ -13,11 +13,11 @@ from rich.table import Table
 
 from bench.commands.options import runs_folder, state_folder
 from bench.commands.showing import console
-from bench.monitoring.prometheus import PrometheusError, find_prometheus, version_of
-from bench.store import UnusableFolderError
-from bench.systems import SYSTEMS, UnknownSystemError, find_system
+from bench.monitoring.prometheus import find_prometheus, version_of
+from bench.systems import SYSTEMS, find_system
 from faults import lifeline, syscalls
-from faults.acquire import VARIABLE, ToxiproxyUnavailableError, describe_sources, server_named
+from faults.acquire import VARIABLE, describe_sources, server_named
+from faults.errors import UserError
 
 PACKAGES = (
     "click",
@@ -62,7 +62,7 @@ def _systems() -> Iterator[tuple[str, bool, str]]:
     for name in SYSTEMS:
         try:
             found = find_system(name).fetch(lambda _: None)
-        except UnknownSystemError as error:
+        except UserError as error:
             yield f"system {name}", False, str(error)
         else:
             yield f"system {name}", True, str(found or "our own node")
@@ -72,7 +72,7 @@ def _prometheus() -> tuple[str, bool, str]:
     """Only alerts need it."""
     try:
         found = find_prometheus()
-    except PrometheusError as error:
+    except UserError as error:
         return "Prometheus", False, str(error)
     return "Prometheus", True, f"{found} ({'.'.join(map(str, version_of(str(found))))})"
 
@@ -109,6 +109,6 @@ def _surroundings() -> list[tuple[str, bool, str]]:
     for what, attempt in tried.items():
         try:
             rows.append((what, True, str(attempt())))
-        except (UnusableFolderError, lifeline.NoSuchLifelineError, ToxiproxyUnavailableError) as error:
+        except UserError as error:
             rows.append((what, False, str(error)))
     return rows

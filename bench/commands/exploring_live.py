@@ -18,19 +18,20 @@ from bench.runner import Run, run_case
 from bench.search.explore import Search
 from bench.search.replay import Play, Tally, stage
 from bench.seeds import Seeds
-from bench.systems import UnknownSystemError, find_system
+from bench.systems import find_system
 from bench.verdict import Verdict
 from bench.words import counted
 from bench.worlds import LiveWorld
+from faults.errors import UserError
 
 
 def explore_live(
     seeds: Seeds, search: Search, runs: Path, limit_s: float | None, jobs: int | None, *, quiet: bool
 ) -> tuple[Tally, Run | None]:
     """Play and tell until a promise is broken, the time is up or there are no more seeds. Returns what came of all, and
-    the run that broke a promise. Raises UnknownSystemError for one whose clients can ask nothing."""
+    the run that broke a promise. Raises UserError for one whose clients can ask nothing."""
     if (reason := find_system(search.system).can("keys")) is not None:
-        raise UnknownSystemError(f"there is nothing to judge: {reason}")
+        raise UserError(f"there is nothing to judge: {reason}")
     out, tally = console(), Tally()
     until_s = math.inf if limit_s is None else time.monotonic() + limit_s
     plays = _plays(seeds, search, LiveWorld(get_toxiproxy(system=search.system)), runs)

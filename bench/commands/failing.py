@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 import click
 
+from faults.errors import UserCodeError, UserError
 from faults.signals import interrupting
 
 KILLED = 128
@@ -28,9 +29,6 @@ def in_one_line() -> Iterator[None]:
 def _errors_told() -> Iterator[None]:
     try:
         yield
-    except click.exceptions.Exit:
-        # The end of a help, which need not wait until all that can fail is imported.
-        raise
     except click.UsageError as error:
         where = f"; see {error.ctx.command_path} --help" if error.ctx else ""
         _say(f"{error.format_message().rstrip('.')}{where}")
@@ -42,17 +40,18 @@ def _errors_told() -> Iterator[None]:
         with contextlib.suppress(OSError):
             _say(f"interrupted{by}")
         sys.exit(KILLED + number)
-    except Exception as error:
-        from bench.scenarios.files import UserCodeError
+    except UserCodeError as error:
+        click.echo(str(error), err=True)
+        sys.exit(2)
+    except UserError as error:
+        _say(str(error))
+        sys.exit(2)
+    except OSError as error:
         from bench.store import refusal
 
-        if isinstance(error, UserCodeError):
-            click.echo(str(error), err=True)
-        elif isinstance(error, _mendable()):
-            _say(str(error))
-        elif isinstance(error, OSError) and error.errno == errno.EMFILE:
+        if error.errno == errno.EMFILE:
             _say("too many open files; raise the limit with ulimit -n, or use fewer nodes and clients")
-        elif isinstance(error, OSError) and (words := refusal(error)) is not None:
+        elif (words := refusal(error)) is not None:
             _say(words)
         else:
             raise
@@ -63,50 +62,3 @@ def _say(words: str) -> None:
     from bench.commands.showing import console, tell
 
     tell(console(stderr=True), f"bench: {words}")
-
-
-def _mendable() -> tuple[type[Exception], ...]:
-    from bench.case import CaseError
-    from bench.cluster import NoSuchNodeError, WaitTimeoutError
-    from bench.history_formats import HistoryFormatError
-    from bench.live.ports import NoFreePortError
-    from bench.live.registry import RegistryError
-    from bench.live.remote import RemoteError
-    from bench.measure.registry import UnknownMeasurementError
-    from bench.measure.result import MeasurementError
-    from bench.monitoring.prometheus import PrometheusError
-    from bench.scenarios import UnknownScenarioError
-    from bench.scenarios.files import UserFileError
-    from bench.search.bisect import BisectError
-    from bench.search.shrink import NothingToShrinkError
-    from bench.store import StoreError, UnusableFolderError
-    from bench.systems import OnlyOursError, UnknownSystemError
-    from faults.acquire import ToxiproxyUnavailableError
-    from faults.building import NoHomeError
-    from faults.lifeline import NoSuchLifelineError
-    from faults.toxiproxy import ToxiproxyError
-
-    return (
-        BisectError,
-        HistoryFormatError,
-        NoSuchNodeError,
-        NothingToShrinkError,
-        WaitTimeoutError,
-        UnusableFolderError,
-        CaseError,
-        StoreError,
-        NoFreePortError,
-        RegistryError,
-        RemoteError,
-        UnknownScenarioError,
-        UnknownSystemError,
-        OnlyOursError,
-        UserFileError,
-        UnknownMeasurementError,
-        MeasurementError,
-        PrometheusError,
-        NoSuchLifelineError,
-        ToxiproxyUnavailableError,
-        ToxiproxyError,
-        NoHomeError,
-    )

@@ -21,7 +21,7 @@ BAR_WIDTH = 16
 
 def get_toxiproxy(status: Status | None = None, system: str = OURS) -> Path:
     """Its path, once the program of `system` is here too. What `status` shows is put aside while one is being got.
-    Raises ToxiproxyUnavailableError and UnknownSystemError."""
+    Raises UserError."""
     with _shown(status) as show:
         find_system(system).fetch(show)
         return find_server(show)

@@ -12,10 +12,11 @@ import click
 from bench.checkers import Budget, check_linearizable
 from bench.checkers.linearizability import Checked
 from bench.commands.showing import VERDICT_COLOURS, console, tell
-from bench.history_formats import FORMS, LARGEST, LONGEST_LINE, HistoryFormatError, read
+from bench.history_formats import FORMS, LARGEST, LONGEST_LINE, read
 from bench.limits import LimitReachedError, time_limit
 from bench.models import MODELS, Call, Model
 from bench.verdict import Verdict
+from faults.errors import UserError
 
 GRACE_S = 1.0
 """How much longer than it may a check is waited for, before its model counts as one that does not return."""
@@ -75,13 +76,13 @@ def is_history(run: str) -> bool:
 
 
 def judge_file(path: Path, model: Model | None, seconds: float, form: str | None) -> int:
-    """The exit status. Raises HistoryFormatError."""
+    """The exit status. Raises UserError."""
     try:
         calls = _calls_in(path)
-    except HistoryFormatError as error:
-        raise HistoryFormatError(f"{path}: {error}") from error
+    except UserError as error:
+        raise UserError(f"{path}: {error}") from error
     except OSError as error:
-        raise HistoryFormatError(f"{path}: {error.strerror}") from error
+        raise UserError(f"{path}: {error.strerror}") from error
     if form is not None:
         tell_as(form, calls)
         return 0
@@ -96,11 +97,11 @@ def judge_file(path: Path, model: Model | None, seconds: float, form: str | None
 
 
 def _calls_in(path: Path) -> list[Call]:
-    """Raises HistoryFormatError, OSError."""
+    """Raises UserError, OSError."""
     if not path.is_file():
-        raise HistoryFormatError("it is no file")
+        raise UserError("it is no file")
     if path.stat().st_size > LARGEST:
-        raise HistoryFormatError(f"it has more than {LARGEST:,} bytes, the most that is read of a history")
+        raise UserError(f"it has more than {LARGEST:,} bytes, the most that is read of a history")
     with path.open(encoding="utf-8", errors="replace") as file:
         return read(_lines(file))
 
@@ -124,6 +125,6 @@ def _lines(file: TextIO) -> Iterator[str]:
 
 
 def tell_as(form: str, calls: Iterable[Call]) -> None:
-    """Raises HistoryFormatError."""
+    """Raises UserError."""
     for line in FORMS[form](calls):
         click.echo(line)

@@ -25,12 +25,12 @@ from bench.commands.showing import cluster_table, console, tell
 from bench.live import registry
 from bench.live.cluster import LiveCluster
 from bench.live.control import Control
-from bench.live.registry import RegistryError
 from bench.live.serving import Ended, controlled, registered
 from bench.runner import Run, run_scenario
 from bench.scenarios import Scenario
 from bench.verdict import Finding
 from bench.worlds import LiveWorld
+from faults.errors import UserError
 from faults.signals import handled
 
 LOOK_S = 0.1
@@ -42,7 +42,7 @@ COMMANDS = ("status", "logs", "down")
 
 def keeping(world: LiveWorld, progress: Status) -> Callable[..., Run]:
     """`run_scenario`, which keeps the cluster of a story that went wrong until somebody has seen enough of it. Raises
-    UnusableFolderError where no cluster can be registered."""
+    UserError where no cluster can be registered."""
     state_folder()
 
     def play(scenario: Scenario, **options: Any) -> Run:
@@ -104,7 +104,7 @@ def _name_of(cluster: LiveCluster) -> Iterator[str]:
     with contextlib.ExitStack() as exits:
         for number in itertools.count(1):
             name = fit if number == 1 else f"{fit}-{number}"
-            with contextlib.suppress(RegistryError):
+            with contextlib.suppress(UserError):
                 exits.enter_context(registry.taken(name))
                 break
         yield name

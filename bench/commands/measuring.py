@@ -24,6 +24,7 @@ from bench.measure.setting import Setting
 from bench.measure.strikes import STRIKES
 from bench.measure.turns import by_turns, planned
 from bench.systems import OURS, SYSTEMS, find_system
+from faults.errors import UserError
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
@@ -58,7 +59,7 @@ class Failures:
         for name in dict.fromkeys(names):
             try:
                 kept.append(find(name))
-            except LookupError as error:
+            except (LookupError, UserError) as error:
                 self.tell(error)
         return kept
 
@@ -154,7 +155,7 @@ def measure_command(
 
 
 def _ready(system: str) -> str:
-    """Its name, once it is here. Raises UnknownSystemError."""
+    """Its name, once it is here. Raises UserError."""
     name = find_system(system).name
     get_toxiproxy(None, name)
     return name

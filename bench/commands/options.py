@@ -18,10 +18,11 @@ from bench.live import registry
 from bench.monitoring.files import FASTEST
 from bench.operations import check_key
 from bench.schedule import ROLES
-from bench.seeds import Seeds, SeedsError
+from bench.seeds import Seeds
 from bench.store import usable
-from bench.systems import OURS, SYSTEMS, WHICH, OnlyOursError, find_system
+from bench.systems import ONLY_OURS, OURS, SYSTEMS, WHICH, find_system
 from bench.verdict import Sight
+from faults.errors import UserError
 from faults.links import CLIENT, Mode
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -36,11 +37,11 @@ def _complete_clusters(_: click.Context, __: click.Parameter, incomplete: str) -
 
 def complete_nodes(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
     """The nodes of the running cluster and the roles that stand for one; none if there is no such cluster."""
-    from bench.live.remote import RemoteError, ask
+    from bench.live.remote import ask
 
     try:
         nodes = [row["node"] for row in ask(ctx.params.get("name") or DEFAULT_NAME, "status")["nodes"]]
-    except (RemoteError, registry.RegistryError):
+    except UserError:
         return []
     others = [CLIENT] if param.name in ("a", "b") else []
     return [name for name in (*nodes, *ROLES, *others) if name.startswith(incomplete)]
@@ -149,7 +150,7 @@ def system_options(command: F) -> F:
 
 
 def _system_named(system: str | None, version: str | None, binary: Path | None) -> str | None:
-    """Raises UsageError and UnknownSystemError."""
+    """Raises UsageError and UserError."""
     which = [str(found) for found in (version, binary and binary.absolute()) if found is not None]
     if which and (system is None or WHICH in system or len(which) > 1):
         raise click.UsageError("--version and --binary say which of a --system is meant: name it, and one of the two")
@@ -157,7 +158,7 @@ def _system_named(system: str | None, version: str | None, binary: Path | None) 
 
 
 def _typed(command: str, env: Mapping[str, str], ready: str) -> str:
-    """Raises UnknownSystemError."""
+    """Raises UserError."""
     # Only now: most commands start nodes of ours.
     from bench.systems.command import name_typed
 
@@ -177,9 +178,9 @@ class Variable(click.ParamType[tuple[str, str]]):
 
 
 def refuse_others(world: str, system: str | None) -> None:
-    """Raises OnlyOursError if virtual time is to play another system than ours."""
+    """Raises UserError if virtual time is to play another system than ours."""
     if world == "simulated" and system not in (None, OURS):
-        raise OnlyOursError(str(system))
+        raise UserError(ONLY_OURS.format(system))
 
 
 def _flaw_names() -> tuple[str, ...]:
@@ -294,7 +295,7 @@ class SeedList(click.ParamType[Seeds]):
             return value
         try:
             return Seeds.of(str(value))
-        except SeedsError as error:
+        except UserError as error:
             self.fail(str(error), param, ctx)
 
 
@@ -325,7 +326,7 @@ class SeedListOrCount(click.ParamType[Seeds | int]):
 
 
 def runs_folder() -> Path:
-    """Where runs are kept: BENCH_RUNS, or ./runs. Raises UnusableFolderError."""
+    """Where runs are kept: BENCH_RUNS, or ./runs. Raises UserError."""
     return usable(kept_runs(), RUNS)
 
 
@@ -335,5 +336,5 @@ def kept_runs() -> Path:
 
 
 def state_folder() -> Path:
-    """Where running clusters are registered: BENCH_STATE_DIR, or the user's own folder. Raises UnusableFolderError."""
+    """Where running clusters are registered: BENCH_STATE_DIR, or the user's own folder. Raises UserError."""
     return usable(registry.state_folder(), registry.STATE)

@@ -117,15 +117,14 @@ def play_command(
 
 
 def _file_of(asked: str) -> Path:
-    """A file is taken as it stands, because the case of a run may have been edited since. Raises CaseError and
-    StoreError."""
+    """A file is taken as it stands, because the case of a run may have been edited since. Raises UserError."""
     return Path(asked) if findings.names_file(asked) else findings.known(kept_runs(), asked).file
 
 
 def _asked(
     file: Path | None, seed: int | None, nodes: int | None, length: float | None, workload: str | None, flaw: str | None
 ) -> Case:
-    """Raises CaseError, and UsageError for what contradicts itself."""
+    """Raises UserError, and UsageError for what contradicts itself."""
     if seed is None:
         if file is None:
             raise click.UsageError("name the FILE of a case, or a --seed to make one of")

@@ -17,7 +17,8 @@ from bench.report.drawing import svg
 from bench.report.leaving import write
 from bench.report.overview import overview
 from bench.report.page import styles
-from bench.store import REPORT, StoredRun, StoreError, write_whole
+from bench.store import REPORT, StoredRun, write_whole
+from faults.errors import UserError
 
 
 def _file(suffix: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
@@ -61,7 +62,7 @@ def _all() -> list[Path]:
     runs = kept_runs()
     found = store.runs_in(runs).runs
     if not found:
-        raise StoreError(f"there are no runs in {runs.absolute()}")
+        raise UserError(f"there are no runs in {runs.absolute()}")
     return [_written(runs / REPORT, overview(runs, found).encode())]
 
 

@@ -39,12 +39,13 @@ from bench.search.live import LiveViolation, ahead, hurry_ahead, shown_by, shrin
 from bench.search.processes import in_virtual_time
 from bench.search.reductions import size
 from bench.search.replay import playing, rehearsed, stage
-from bench.search.shrink import NothingToShrinkError, Shrunk, broken_again, shrink
+from bench.search.shrink import Shrunk, broken_again, shrink
 from bench.search.trial import Violation, is_steady
 from bench.systems import OURS
 from bench.verdict import Sight, first_broken
 from bench.words import counted
 from bench.worlds import SimulatedWorld
+from faults.errors import UserError
 
 LIMITS_S = {"simulated": 120.0, "live": 600.0}
 """If nobody says how long."""
@@ -143,7 +144,7 @@ def tell_found(found: Found) -> None:
 
 
 def as_it_is(found: Violation, sight: Sight, runs: Path) -> Found:
-    """Keep what was found, and do not shrink it. Raises StoreError."""
+    """Keep what was found, and do not shrink it. Raises UserError."""
     kept, run = findings.keep(runs, found, sight, again=True), _stored(found.finding.check, found.case, sight, runs)
     return Found(kept, found.case, run, run.case_file)
 
@@ -152,7 +153,7 @@ def make_small(
     found: Violation, sight: Sight, runs: Path, *, limit_s: float, jobs: int | None = None, quiet: bool = False
 ) -> Found:
     """Shrink what was found, with progress, for so long or until Ctrl-C. Each smaller case is kept at once. What is
-    told of in the end is the smallest that is kept, whoever found it. Raises StoreError."""
+    told of in the end is the smallest that is kept, whoever found it. Raises UserError."""
 
     def steps() -> Generator[Shrunk, None, None]:
         yield Shrunk(found)
@@ -169,7 +170,7 @@ def make_small(
 def make_small_live(
     known: Known, sight: Sight, runs: Path, *, limit_s: float, jobs: int | None = None, quiet: bool = False
 ) -> Found:
-    """The same with real processes. Raises StoreError, and NothingToShrinkError if they have not broken the promise by
+    """The same with real processes. Raises UserError if they have not broken the promise by
     then that the case broke."""
     case, said = known.case, known.said
     if sight is Sight.CORE:  # Nobody reads the core of a real process.
@@ -197,7 +198,7 @@ def make_small_live(
 
 
 def live_as_it_is(run: Run, sight: Sight, runs: Path) -> Found:
-    """Keep the case of this run of real processes, and do not shrink it. Raises StoreError."""
+    """Keep the case of this run of real processes, and do not shrink it. Raises UserError."""
     broken = first_broken(run.findings)
     assert broken is not None
     violation = Violation(cases.load(run.case_file), broken, "")
@@ -212,7 +213,7 @@ def small_if_it_fails_again(
     known = findings.known(runs, str(run.folder))
     try:
         return make_small_live(known, sight, runs, limit_s=limit_s, jobs=jobs, quiet=quiet)
-    except NothingToShrinkError as error:
+    except UserError as error:
         return live_as_it_is(run, sight, runs)._replace(how_far=f"it was not made small: {error}")
 
 
@@ -238,7 +239,7 @@ def _followed(
     except (KeyboardInterrupt, LimitReachedError):
         pass  # Enough: what is small by now is kept.
     if so_far is None:
-        raise NothingToShrinkError(f"it did not fail again in {time.monotonic() - began_s:.0f} s; allow more time")
+        raise UserError(f"it did not fail again in {time.monotonic() - began_s:.0f} s; allow more time")
     kept = keep(so_far.violation)  # Once more, because the last time may have been interrupted.
     ended = "no single fault, node or client can be left out" if so_far.minimal else "not all was tried"
     ended += (

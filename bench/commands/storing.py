@@ -25,8 +25,9 @@ from bench.judging import Judgement, judge_again
 from bench.manifest import code_digest
 from bench.models import Model
 from bench.scenarios.written import as_scenario
-from bench.store import RunState, StoredRun, StoreError
+from bench.store import RunState, StoredRun
 from bench.verdict import Check, Finding
+from faults.errors import UserError
 
 SECONDS = {"d": 86_400, "h": 3_600, "min": 60, "s": 1}
 
@@ -116,7 +117,7 @@ def check_command(run: str, file: Path | None, model: Model | None, seconds: flo
     if model is not None:
         raise click.UsageError(f"--model is for a file with a history, and {stored.id} is a run")
     if stored.state is RunState.GOING_ON:
-        raise StoreError(f"{stored.id} is {telling.outcome(stored)}; check it when it has ended")
+        raise UserError(f"{stored.id} is {telling.outcome(stored)}; check it when it has ended")
     own = _checks_in(file, stored.manifest.name) if file is not None else ()
     with out.status(f"judging {escape(stored.manifest.name)}"):
         judgement = judge_again(stored, own)
@@ -183,14 +184,14 @@ def _age(began: datetime) -> str:
 
 
 def _checks_in(file: Path, scenario: str) -> tuple[Check, ...]:
-    """The checks of this scenario. Raises UserFileError, UserCodeError, UnknownScenarioError."""
+    """The checks of this scenario. Raises UserError or UserCodeError."""
     from bench.scenarios.files import load
-    from bench.scenarios.registry import UnknownScenarioError, find
+    from bench.scenarios.registry import find
 
     members = find(scenario, load(file.absolute()), f"python -m bench list {file}")
     checks = next((member.checks for member in members if member.name == scenario), None)
     if checks is None:
-        raise UnknownScenarioError(f"{scenario} is a family in {file} now: {', '.join(one.name for one in members)}")
+        raise UserError(f"{scenario} is a family in {file} now: {', '.join(one.name for one in members)}")
     return checks
 
 

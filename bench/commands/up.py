@@ -38,16 +38,15 @@ from bench.judging import name_of
 from bench.live import registry
 from bench.live.cluster import LiveCluster
 from bench.live.control import Control
-from bench.live.ports import NoFreePortError
 from bench.live.possible import no_prometheus
 from bench.live.serving import Ended, controlled, registered
 from bench.manifest import RunKind
-from bench.monitoring.prometheus import PrometheusError
 from bench.operations import Outcome
 from bench.store import StoredRun
 from bench.systems import OURS, find_system
 from bench.telling import PROGRAM
 from faults import lifeline
+from faults.errors import UserError
 from faults.processes import redirect_output
 
 SIGNALS = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "SIGHUP"}
@@ -191,7 +190,7 @@ def _watch(cluster: LiveCluster, alerts_faster: int, out: Console) -> None:
     """Have a Prometheus watch the nodes, or say why none does."""
     try:
         cluster.monitor(alerts_faster)
-    except (PrometheusError, NoFreePortError) as error:
+    except UserError as error:
         tell(out, f"nothing watches the nodes: {error}")
 
 

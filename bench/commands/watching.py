@@ -12,8 +12,9 @@ import click
 
 from bench.commands.options import complete_nodes, name_option
 from bench.live import registry
-from bench.live.remote import RemoteError, ask
+from bench.live.remote import ask
 from bench.live.waiting import wait_until
+from faults.errors import UserError
 
 FOLLOW_PAUSE_S = 0.1
 WATCH_PAUSE_S = 0.2
@@ -63,7 +64,7 @@ def watch_command(name: str) -> None:
 
 
 def _statuses(name: str) -> Iterator[dict[str, Any]]:
-    """The cluster's status, again and again until it ends. Raises RemoteError if there is none, or it hangs."""
+    """The cluster's status, again and again until it ends. Raises UserError if there is none, or it hangs."""
     entry = registry.look_up(name)
     # The first answer says whether there is a cluster at all.
     yield ask(name, "status")
@@ -71,7 +72,7 @@ def _statuses(name: str) -> Iterator[dict[str, Any]]:
         time.sleep(WATCH_PAUSE_S)
         try:
             status = ask(name, "status")
-        except RemoteError:
+        except UserError:
             # It answers no more a little before its end is seen from here.
             wait_until(lambda: registry.look_up(name) != entry, f"{name} answers, or has ended", END_DEADLINE_S)
             return

@@ -203,7 +203,7 @@ class LiveCluster(Cluster):
         return len(self.system.snapshot_files(self._plans[self.resolve(node)]))
 
     def monitor(self, times_faster: int = 1) -> Prometheus:
-        """Raises PrometheusError, CannotError where there is none, and ValueError for a second one."""
+        """Raises UserError, CannotError where there is none, and ValueError for a second one."""
         self._must_can("prometheus")
         if self.prometheus is not None:
             raise ValueError(f"the nodes are watched already, by {self.prometheus}")

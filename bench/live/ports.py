@@ -16,6 +16,7 @@ from collections.abc import Iterator
 
 import psutil
 
+from faults.errors import UserError
 from faults.links import Address
 
 HOST = "127.0.0.1"
@@ -26,12 +27,8 @@ CLOSING_S = 2.0
 PAUSE_S = 0.01
 
 
-class NoFreePortError(Exception):
-    """Every port of a range is taken."""
-
-
 class Ports:
-    """Raises NoFreePortError. `close` releases all ports; so does the end of the process, however it comes."""
+    """Raises UserError. `close` releases all ports; so does the end of the process, however it comes."""
 
     def __init__(self) -> None:
         self._held = contextlib.ExitStack()
@@ -45,7 +42,7 @@ class Ports:
                 why = error.strerror
             else:
                 return Address(HOST, port)
-        raise NoFreePortError(
+        raise UserError(
             f"no port from {base} to {base + SPAN - 1} is free: {why}; stop what holds them (python -m bench down)"
         )
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from bench.cluster import BY_DOOR, NEEDS
 from bench.live import limits
-from bench.monitoring.prometheus import PrometheusError, find_prometheus
+from bench.monitoring.prometheus import find_prometheus
 from bench.systems import find_system
 from faults import syscalls
+from faults.errors import UserError
 
 CANNOT = {
     "clocks": "all processes of a machine have one clock",
@@ -24,7 +25,7 @@ def cannot(need: str) -> str | None:
 
 
 def cannot_live(system: str) -> frozenset[str]:
-    """What real processes of the system of this name cannot do on any machine. Raises UnknownSystemError."""
+    """What real processes of the system of this name cannot do on any machine. Raises UserError."""
     found = find_system(system)
     return frozenset(CANNOT) | {need for need in NEEDS if found.can(need) is not None}
 
@@ -44,6 +45,6 @@ def no_prometheus() -> str | None:
     """Why there is none to watch the nodes; None if there is one."""
     try:
         find_prometheus()
-    except PrometheusError as error:
+    except UserError as error:
         return str(error)
     return None

@@ -20,15 +20,12 @@ import msgspec
 import platformdirs
 
 from faults.building import own_folder
+from faults.errors import UserError
 
 STATE = "BENCH_STATE_DIR"
 LOOK_S = 0.5
 """For how long to try for a name's lock: whoever asks if it is held has it for an instant."""
 NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,31}")
-
-
-class RegistryError(Exception):
-    """There is no such cluster, or one of this name runs already, or no cluster can have this name."""
 
 
 @dataclass(frozen=True)
@@ -44,13 +41,13 @@ class Registered:
 
 
 def state_folder() -> Path:
-    """BENCH_STATE_DIR, or the user's own. Raises NoHomeError."""
+    """BENCH_STATE_DIR, or the user's own. Raises UserError."""
     return Path(os.environ.get(STATE) or own_folder(platformdirs.user_state_path))
 
 
 @contextlib.contextmanager
 def taken(name: str) -> Iterator[None]:
-    """The name is this process's until the block ends or the process dies. Raises RegistryError if another process has
+    """The name is this process's until the block ends or the process dies. Raises UserError if another process has
     it."""
     file = _lock_file(name)
     file.parent.mkdir(parents=True, exist_ok=True)
@@ -59,7 +56,7 @@ def taken(name: str) -> Iterator[None]:
         lock.acquire()
     except filelock.Timeout as error:
         check_free(name)
-        raise RegistryError(f"a cluster named {name} is starting or ending; choose another --name") from error
+        raise UserError(f"a cluster named {name} is starting or ending; choose another --name") from error
     try:
         yield
     finally:
@@ -76,9 +73,9 @@ def register(name: str, entry: Registered) -> None:
 
 
 def check_free(name: str) -> None:
-    """Raises RegistryError if a cluster of this name runs, or if no cluster can have this name."""
+    """Raises UserError if a cluster of this name runs, or if no cluster can have this name."""
     if look_up(name) is not None:
-        raise RegistryError(
+        raise UserError(
             f"a cluster named {name} is running; choose another --name, or: python -m bench down --name {name}"
         )
 
@@ -124,7 +121,7 @@ def running_ones() -> list[tuple[str, Registered]]:
 
 def check_name(name: str) -> str:
     if not NAME.fullmatch(name):
-        raise RegistryError(f"{name!r} cannot name a cluster; use 1 to 32 of a-z, 0-9 and '-', not '-' first")
+        raise UserError(f"{name!r} cannot name a cluster; use 1 to 32 of a-z, 0-9 and '-', not '-' first")
     return name
 
 

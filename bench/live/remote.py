@@ -9,26 +9,23 @@ import requests
 
 from bench.live import registry
 from bench.live.registry import Registered
+from faults.errors import UserError
 
 TIMEOUT_S = 30
 
 
-class RemoteError(Exception):
-    """The bench could not do it, or does not run; the text says why."""
-
-
 def find(cluster: str) -> Registered:
-    """Where the running cluster of this name is asked. Raises RemoteError."""
+    """Where the running cluster of this name is asked. Raises UserError."""
     entry = registry.look_up(cluster)
     if entry is None:
         others = ", ".join(registry.running())
         way_out = f"running: {others}; choose with --name" if others else "start one with: python -m bench up 3"
-        raise RemoteError(f"no cluster named {cluster} is running ({way_out})")
+        raise UserError(f"no cluster named {cluster} is running ({way_out})")
     return entry
 
 
 def ask(cluster: str, command: str, **arguments: object) -> dict[str, Any]:
-    """Have the running cluster of this name perform a command. Raises RemoteError.
+    """Have the running cluster of this name perform a command. Raises UserError.
 
     What the bench did to the cluster without being asked is printed on stderr.
     """
@@ -40,9 +37,9 @@ def ask(cluster: str, command: str, **arguments: object) -> dict[str, Any]:
             response = session.post(f"{entry.url}/{command}", json=arguments, headers=headers, timeout=TIMEOUT_S)
             body = response.json()
         except requests.RequestException as error:
-            raise RemoteError(f"the bench of {cluster} (pid {entry.pid}) does not answer: {error}") from error
+            raise UserError(f"the bench of {cluster} (pid {entry.pid}) does not answer: {error}") from error
     if response.status_code != 200:
-        raise RemoteError(str(body.get("error")))
+        raise UserError(str(body.get("error")))
     for words in body.pop("unasked", ()):
         print(f"bench: {words}", file=sys.stderr)
     return dict(body)

@@ -16,10 +16,10 @@ from bench.live.cluster import CLIENT_BASE, RAFT_BASE
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until
 from bench.measure.load import drive
-from bench.measure.result import MeasurementError
 from bench.measure.setting import Setting
 from bench.systems import find_system
 from bench.systems.protocol import NodePlan, System
+from faults.errors import UserError
 from faults.links import Address
 from faults.processes import launch_program
 
@@ -69,6 +69,6 @@ def first_acknowledged(system: System, nodes: Sequence[Address]) -> float:
                 if system.is_acknowledged(answer.status):
                     return answer.answered_s
         if time.monotonic() > deadline_s:
-            raise MeasurementError(f"no write was acknowledged within {DEADLINE_S:g} s")
+            raise UserError(f"no write was acknowledged within {DEADLINE_S:g} s")
         time.sleep(PAUSE_S)
     raise AssertionError("cycle ends only when there is no node")

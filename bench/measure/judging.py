@@ -13,7 +13,7 @@ from bench import judging as checks
 from bench.checkers import Budget, check_linearizable
 from bench.measure.histories import MUTATIONS, Shape, mutated, of_registers
 from bench.measure.registry import experiment, measurement
-from bench.measure.result import MeasurementError, Series
+from bench.measure.result import Series
 from bench.measure.setting import Setting
 from bench.models import Call, register
 from bench.player import Player
@@ -21,6 +21,7 @@ from bench.search.explore import case_of
 from bench.simulated.cluster import SimulatedCluster
 from bench.simulated.invariants import Invariants
 from bench.verdict import Verdict
+from faults.errors import UserError
 
 ETCD, ETCD_HISTORIES = Shape(170, 5, 0.05), 102
 """As many and as long as Jepsen's histories of etcd that Porcupine's tests judge."""
@@ -98,12 +99,12 @@ def _with_verdict(seed: tuple[int, int], shape: Shape, mutation: str) -> tuple[l
 
 
 def _judged_s(calls: Sequence[Call], due: Verdict) -> float:
-    """Raises MeasurementError for another verdict than is due."""
+    """Raises UserError for another verdict than is due."""
     began_s = time.monotonic()
     found = check_linearizable(calls, register)
     seconds = time.monotonic() - began_s
     if found.verdict is not due:
-        raise MeasurementError(f"a history that is {due} was judged {found.verdict}: {found.reason}")
+        raise UserError(f"a history that is {due} was judged {found.verdict}: {found.reason}")
     return seconds
 
 

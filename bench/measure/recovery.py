@@ -9,9 +9,10 @@ from typing import NamedTuple
 
 from bench.live.cluster import LiveCluster
 from bench.measure.registry import experiment, measurement
-from bench.measure.result import MeasurementError, Series
+from bench.measure.result import Series
 from bench.measure.setting import Setting
 from bench.measure.strikes import STRIKES
+from faults.errors import UserError
 from faults.links import Mode, peer_links
 
 PAUSE_S = 0.002
@@ -76,11 +77,11 @@ def _healed(cluster: LiveCluster, follower: str, setting: Setting) -> Healed:
     with STRIKES[setting.fault](cluster, follower):
         time.sleep(setting.seconds)
         if _is_near(cluster, follower):
-            raise MeasurementError(f"{follower} did not fall behind: no writes went through meanwhile")
+            raise UserError(f"{follower} did not fall behind: no writes went through meanwhile")
         healed_s = time.monotonic()
     while not _is_near(cluster, follower):
         if time.monotonic() > healed_s + DEADLINE_S:
-            raise MeasurementError(f"{follower} has not caught up within {DEADLINE_S:g} s")
+            raise UserError(f"{follower} has not caught up within {DEADLINE_S:g} s")
         time.sleep(PAUSE_S)
     return Healed(time.monotonic() - healed_s)
 

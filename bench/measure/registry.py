@@ -9,14 +9,11 @@ from typing import Any, Generic, TypeVar
 
 from bench.measure.result import Series
 from bench.measure.setting import Setting
+from faults.errors import UserError
 
 MODULES = ("requests", "outages", "recovery", "links", "lifetimes", "judging", "recording")
 
 Seen = TypeVar("Seen")
-
-
-class UnknownMeasurementError(LookupError):
-    """No measurement has this name."""
 
 
 @dataclass(frozen=True)
@@ -89,5 +86,5 @@ def measurements() -> dict[str, Measurement]:
 def find(name: str) -> Measurement:
     known = measurements()
     if name not in known:
-        raise UnknownMeasurementError(f"there is no measurement {name}; there are {', '.join(known)}")
+        raise UserError(f"there is no measurement {name}; there are {', '.join(known)}")
     return known[name]

@@ -11,9 +11,10 @@ from typing import NamedTuple
 from bench.measure.by_hand import by_hand, leader_of
 from bench.measure.load import Connection, Timed, drive
 from bench.measure.registry import experiment, measurement
-from bench.measure.result import MeasurementError, Series
+from bench.measure.result import Series
 from bench.measure.setting import Setting
 from bench.systems.protocol import System
+from faults.errors import UserError
 
 CLIENTS = 64
 KEYS = 1000
@@ -94,10 +95,10 @@ def puts(system: System, keys: int = KEYS) -> Iterator[bytes]:
 
 
 def acknowledged(system: System, answers: Iterable[Timed]) -> Iterator[Timed]:
-    """The same answers. Raises MeasurementError for a refusal, whose short time would flatter the result."""
+    """The same answers. Raises UserError for a refusal, whose short time would flatter the result."""
     for answer in answers:
         if not system.is_acknowledged(answer.status):
-            raise MeasurementError(f"a request was answered {answer.status}; is the machine too busy to keep a leader?")
+            raise UserError(f"a request was answered {answer.status}; is the machine too busy to keep a leader?")
         yield answer
 
 

@@ -17,10 +17,6 @@ COMPARISONS: Mapping[str, Callable[[float, float], bool]] = {
 }
 
 
-class MeasurementError(Exception):
-    """It cannot be measured: the cluster did not do what was to be timed."""
-
-
 @dataclass(frozen=True)
 class Aim:
     """That a figure of the summary compares so with the bound, which is in the unit of the values."""

@@ -15,17 +15,17 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from bench.cluster import CannotError, WaitTimeoutError
-from bench.live.ports import NoFreePortError
 from bench.measure.registry import Measurement
-from bench.measure.result import MeasurementError, Row, Series, Subject, together
+from bench.measure.result import Row, Series, Subject, together
 from bench.measure.setting import Setting
+from faults.errors import UserError
 from faults.toxiproxy import ToxiproxyError
 
 FAILURES = (
-    MeasurementError,
+    UserError,
     WaitTimeoutError,
     CannotError,
-    NoFreePortError,
+    UserError,
     ToxiproxyError,
     ConnectionError,
     TimeoutError,

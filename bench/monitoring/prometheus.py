@@ -18,6 +18,7 @@ import requests
 
 from bench.monitoring import files
 from faults import processes
+from faults.errors import UserError
 from faults.links import Address
 from faults.processes import ManagedProcess, launch_program
 
@@ -36,10 +37,6 @@ LOOK_S = 1.0
 """How often it is looked whom to watch."""
 
 T = TypeVar("T")
-
-
-class PrometheusError(Exception):
-    """There is no Prometheus that can be used, or it has ended, or does not answer; the text says which."""
 
 
 class Alert(msgspec.Struct, frozen=True):
@@ -96,31 +93,31 @@ SAMPLES = msgspec.json.Decoder(_SamplesAnswer)
 
 
 def find_prometheus() -> Path:
-    """The one that PROMETHEUS names, or that is on PATH, or Debian's. Raises PrometheusError if there is none, or if it
+    """The one that PROMETHEUS names, or that is on PATH, or Debian's. Raises UserError if there is none, or if it
     is too old."""
     named = os.environ.get(VARIABLE)
     found = shutil.which(named or "prometheus") or (None if named else shutil.which(USUAL))
     if found is None:
         missing = f"{VARIABLE} is {named}, which is no executable file" if named else "there is no Prometheus"
-        raise PrometheusError(f"{missing}; {WAY_OUT}")
+        raise UserError(f"{missing}; {WAY_OUT}")
     version = version_of(found)
     if version < OLDEST:
         wanted, has = (".".join(map(str, numbers)) for numbers in (OLDEST, version))
-        raise PrometheusError(f"{found} is Prometheus {has}, and {wanted} or newer is needed; {WAY_OUT}")
+        raise UserError(f"{found} is Prometheus {has}, and {wanted} or newer is needed; {WAY_OUT}")
     return Path(found).absolute()
 
 
 @cache
 def version_of(binary: str) -> tuple[int, ...]:
-    """Its first two numbers. Raises PrometheusError."""
+    """Its first two numbers. Raises UserError."""
     try:
         # The first ones said it on stderr.
         said = subprocess.run([binary, "--version"], capture_output=True, text=True, errors="replace", timeout=30)
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise PrometheusError(f"{binary} cannot be run ({error}); {WAY_OUT}") from error
+        raise UserError(f"{binary} cannot be run ({error}); {WAY_OUT}") from error
     found = re.search(r"prometheus, version (\d+)\.(\d+)", said.stdout + said.stderr)
     if found is None:
-        raise PrometheusError(f"{binary} does not say which Prometheus it is; {WAY_OUT}")
+        raise UserError(f"{binary} does not say which Prometheus it is; {WAY_OUT}")
     return int(found[1]), int(found[2])
 
 
@@ -178,7 +175,7 @@ class Prometheus:
     # From beginning to end
 
     def start(self) -> None:
-        """Returns once it answers. Raises PrometheusError."""
+        """Returns once it answers. Raises UserError."""
         self._targets = dict(self._watched())
         files.write(files.contents(self._folder, targets=self._targets, times_faster=self.times_faster, url=self.url))
         self._log.touch()
@@ -186,9 +183,9 @@ class Prometheus:
         deadline_s = time.monotonic() + START_DEADLINE_S
         while not self._is_ready():
             if not self._is_alive:
-                raise PrometheusError(f"Prometheus {self._end_in_words()}")
+                raise UserError(f"Prometheus {self._end_in_words()}")
             if time.monotonic() > deadline_s:
-                raise PrometheusError(f"Prometheus did not start within {START_DEADLINE_S:g} s; see {self._log}")
+                raise UserError(f"Prometheus did not start within {START_DEADLINE_S:g} s; see {self._log}")
             time.sleep(0.02)
         self._follower.start()
 
@@ -203,7 +200,7 @@ class Prometheus:
     def _is_ready(self) -> bool:
         try:
             return self._get("/-/ready", GLANCE_TIMEOUT_S).ok
-        except PrometheusError:
+        except UserError:
             return False
 
     def _follow(self) -> None:
@@ -225,7 +222,7 @@ class Prometheus:
     # What it is asked
 
     def alerts(self, timeout_s: float = ANSWER_TIMEOUT_S) -> list[Alert]:
-        """Those that are firing. Raises PrometheusError."""
+        """Those that are firing. Raises UserError."""
         told = _read(ALERTS, self._get("/api/v1/alerts", timeout_s))
         return [alert for alert in told.data.alerts if alert.state == "firing"]
 
@@ -233,31 +230,31 @@ class Prometheus:
         """Those that were firing when it last answered in time; none once it has ended."""
         try:
             self._glimpsed = self.alerts(GLANCE_TIMEOUT_S)
-        except PrometheusError:
+        except UserError:
             return self._glimpsed if self._is_alive else []
         return self._glimpsed
 
     def fires(self, name: str) -> bool:
-        """Whether the alert of this name does, for whatever node. Raises PrometheusError."""
+        """Whether the alert of this name does, for whatever node. Raises UserError."""
         return any(alert.name == name for alert in self.alerts())
 
     def ask(self, query: str) -> list[Sample]:
-        """What a query gives now, its times divided as those of the rules are. Raises PrometheusError."""
+        """What a query gives now, its times divided as those of the rules are. Raises UserError."""
         asked = files.faster(query, self.times_faster)
         return _read(SAMPLES, self._get("/api/v1/query", ANSWER_TIMEOUT_S, query=asked)).data.result
 
     def _get(self, path: str, timeout_s: float, **asked: str) -> requests.Response:
         if not self._is_alive:
-            raise PrometheusError(f"Prometheus {self._end_in_words()}")
+            raise UserError(f"Prometheus {self._end_in_words()}")
         with requests.Session() as session:
             session.trust_env = False
             try:
                 return session.get(self.url + path, params=asked, timeout=timeout_s)
             except requests.RequestException as error:
-                raise PrometheusError(f"Prometheus at {self.url} does not answer ({type(error).__name__})") from error
+                raise UserError(f"Prometheus at {self.url} does not answer ({type(error).__name__})") from error
 
 
 def _read(decoder: msgspec.json.Decoder[T], answer: requests.Response) -> T:
     if not answer.ok:
-        raise PrometheusError(f"Prometheus refuses: {answer.text.strip()}")
+        raise UserError(f"Prometheus refuses: {answer.text.strip()}")
     return decoder.decode(answer.content)

@@ -11,7 +11,7 @@ from bench.store import StoredRun, write_whole
 
 
 def write(run: StoredRun) -> Seen:
-    """Write the page, and return what is known of the run. Raises StoreError and OSError."""
+    """Write the page, and return what is known of the run. Raises UserError and OSError."""
     known = seen(run)
     write_whole(run.report, page(known).encode())
     return known

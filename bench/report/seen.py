@@ -14,9 +14,10 @@ from bench.report.shapes import Axis, Message
 from bench.search.account import Account, account, story_left_by
 from bench.simulated.scribe import Sent
 from bench.simulated.words import happening, is_heartbeat
-from bench.store import StoredRun, StoreError
+from bench.store import StoredRun
 from bench.story import Story
 from bench.verdict import Finding, first_broken
+from faults.errors import UserError
 
 MOST_AGAIN = 10_000
 """A run with more operations is not played once more: that takes a second for each thousand or two."""
@@ -30,7 +31,7 @@ Traces = Mapping[str, tuple[Record, ...]]
 class Seen:
     run: StoredRun
     evidence: Evidence
-    damage: tuple[StoreError, ...]
+    damage: tuple[UserError, ...]
     """What of the evidence cannot be read; the rest is here."""
     findings: tuple[Finding, ...]
     """None if the run did not end."""
@@ -41,7 +42,7 @@ class Seen:
 
 
 def seen(run: StoredRun) -> Seen:
-    """Raises StoreError if the manifest, the case or the findings cannot be read."""
+    """Raises UserError if the manifest, the case or the findings cannot be read."""
     evidence, damage = run.salvaged()
     findings = said.all if (said := run.findings()) is not None else ()
     case, broken = run.case(), first_broken(findings)

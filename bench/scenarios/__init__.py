@@ -60,7 +60,7 @@ from bench.operations import (
     Transfer,
 )
 from bench.scenarios.asserts import explain_in
-from bench.scenarios.registry import Scenario, ScenarioError, UnknownScenarioError, by_name, find, gather, scenario
+from bench.scenarios.registry import Scenario, by_name, find, gather, scenario
 from bench.scenarios.steps import (
     bring_in,
     carry_on_without,
@@ -126,13 +126,11 @@ __all__ = [
     "Outcome",
     "Put",
     "Scenario",
-    "ScenarioError",
     "Script",
     "SetAll",
     "Settings",
     "TakeSnapshot",
     "Transfer",
-    "UnknownScenarioError",
     "Verdict",
     "Workers",
     "acknowledged_writes_survive",

@@ -17,18 +17,11 @@ from bench.limits import LimitReachedError, time_limit
 from bench.mistakes import as_python_tells
 from bench.scenarios import SCENARIOS
 from bench.scenarios.asserts import compiled
-from bench.scenarios.registry import Scenario, ScenarioError, find, gather
+from bench.scenarios.registry import Scenario, find, gather
+from faults.errors import UserCodeError, UserError
 
 LOADING_S = 60.0
 """So long a file may take to say what scenarios it has."""
-
-
-class UserFileError(Exception):
-    """There are no scenarios to be had from this file; the text says why."""
-
-
-class UserCodeError(Exception):
-    """The code of this file failed. The text is what Python says of that."""
 
 
 def named(arguments: Iterable[str]) -> list[Scenario]:
@@ -36,7 +29,7 @@ def named(arguments: Iterable[str]) -> list[Scenario]:
     scenarios; files, which stand for all their scenarios; and ``file.py::name``, of which `find` understands the name.
     Each file is loaded once.
 
-    Raises UnknownScenarioError, UserFileError and UserCodeError.
+    Raises UserError and UserCodeError.
     """
     files: dict[Path, Mapping[str, Scenario]] = {}
     found: list[Scenario] = []
@@ -53,19 +46,19 @@ def named(arguments: Iterable[str]) -> list[Scenario]:
 
 
 def load(path: Path) -> dict[str, Scenario]:
-    """The scenarios that the file defines, by name, in their order. Raises UserFileError and UserCodeError."""
+    """The scenarios that the file defines, by name, in their order. Raises UserError and UserCodeError."""
     module = executed(path)
     return {name: replace(scenario, file=path) for name, scenario in _gathered(module, path).items()}
 
 
 def executed(path: Path) -> ModuleType:
-    """The file as a module. Raises UserFileError and UserCodeError."""
+    """The file as a module. Raises UserError and UserCodeError."""
     if not path.is_file():
-        raise UserFileError(f"{path} is {'no file' if path.exists() else 'not there'}")
+        raise UserError(f"{path} is {'no file' if path.exists() else 'not there'}")
     try:
         source = path.read_bytes()
     except OSError as error:
-        raise UserFileError(f"{path} cannot be read: {error.strerror}") from error
+        raise UserError(f"{path} cannot be read: {error.strerror}") from error
     module = ModuleType(str(path.with_suffix("")).replace(".", "_"))
     module.__file__ = str(path)
     try:
@@ -91,8 +84,8 @@ def _as_a_script_is(module: ModuleType, folder: Path) -> Iterator[None]:
 def _gathered(module: ModuleType, path: Path) -> dict[str, Scenario]:
     try:
         found = gather(module)
-    except ScenarioError as error:
-        raise UserFileError(f"{path}: {error}") from error
+    except UserError as error:
+        raise UserError(f"{path}: {error}") from error
     if not found:
-        raise UserFileError(f"{path} has no scenario: no function there is marked with @scenario of bench.scenarios")
+        raise UserError(f"{path} has no scenario: no function there is marked with @scenario of bench.scenarios")
     return found

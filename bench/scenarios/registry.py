@@ -18,6 +18,7 @@ from bench.case import Plan, Settings
 from bench.cluster import NEEDS
 from bench.schedule import MOST_NODES
 from bench.verdict import Check
+from faults.errors import UserError
 
 Story = TypeVar("Story", bound=Callable[..., None])
 
@@ -27,14 +28,6 @@ EVERY = "all"
 """The name that means all scenarios."""
 LIMIT_S = 300.0
 """So long a story may take, unless it says otherwise: many times what the longest of ours takes."""
-
-
-class ScenarioError(ValueError):
-    """No scenario can be made of this; the text says why not."""
-
-
-class UnknownScenarioError(LookupError):
-    """There is no scenario of this name; the text has the nearest ones."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -103,16 +96,16 @@ def scenario(
     """Mark a function, whose docstring begins with its promise, as a scenario, or as a family of one for every
     combination of `each`'s parameters; `nodes` may depend on these. The fields of `Scenario` say what the rest means.
 
-    Raises ScenarioError.
+    Raises UserError.
     """
 
     def mark(function: Story) -> Story:
         title = function.__name__
         promise = inspect.cleandoc(function.__doc__ or "").strip().partition("\n")[0]
         if not promise:
-            raise ScenarioError(f"{title} has no docstring; its first line says what is promised")
+            raise UserError(f"{title} has no docstring; its first line says what is promised")
         if scenarios_of(function.__globals__.get(title)) or scenarios_of(function):
-            raise ScenarioError(f"two scenarios are called {title}; the second would take the first one's place")
+            raise UserError(f"two scenarios are called {title}; the second would take the first one's place")
         members = []
         for values in itertools.product(*(each or {}).values()):
             arguments = dict(zip(each or {}, values, strict=True))
@@ -146,32 +139,32 @@ def scenarios_of(function: object) -> tuple[Scenario, ...]:
 
 
 def _check(made: Scenario) -> None:
-    """Raises ScenarioError for what nobody can play."""
+    """Raises UserError for what nobody can play."""
     if not 1 <= made.minimum <= made.nodes <= MOST_NODES:
-        raise ScenarioError(f"{made.name}: 1 <= minimum <= nodes <= {MOST_NODES} must hold")
+        raise UserError(f"{made.name}: 1 <= minimum <= nodes <= {MOST_NODES} must hold")
     if made.spare < 0:
-        raise ScenarioError(f"{made.name}: no cluster has {made.spare} nodes to spare")
+        raise UserError(f"{made.name}: no cluster has {made.spare} nodes to spare")
     if not made.limit_s > 0:
-        raise ScenarioError(f"{made.name}: no story ends within {made.limit_s:g} s; limit_s must be more than 0")
+        raise UserError(f"{made.name}: no story ends within {made.limit_s:g} s; limit_s must be more than 0")
     unknown = [need for need in made.needs if need not in NEEDS]
     if unknown:
-        raise ScenarioError(f"{made.name}: nobody can need {', '.join(unknown)}; there are {', '.join(NEEDS)}")
+        raise UserError(f"{made.name}: nobody can need {', '.join(unknown)}; there are {', '.join(NEEDS)}")
 
 
 def gather(module: ModuleType) -> dict[str, Scenario]:
     """The scenarios that are defined in this module, by name, in the order of their definition. What a module has only
-    imported is another's. Raises ScenarioError for two of one name."""
+    imported is another's. Raises UserError for two of one name."""
     functions = [value for value in vars(module).values() if inspect.isfunction(value)]
     own = dict.fromkeys(function for function in functions if function.__module__ == module.__name__)
     return by_name(member for function in own for member in scenarios_of(function))
 
 
 def by_name(scenarios: Iterable[Scenario]) -> dict[str, Scenario]:
-    """Raises ScenarioError for two of one name."""
+    """Raises UserError for two of one name."""
     named: dict[str, Scenario] = {}
     for scenario in scenarios:
         if scenario.name in named:
-            raise ScenarioError(f"two scenarios are called {scenario.name}")
+            raise UserError(f"two scenarios are called {scenario.name}")
         named[scenario.name] = scenario
     return named
 
@@ -179,7 +172,7 @@ def by_name(scenarios: Iterable[Scenario]) -> dict[str, Scenario]:
 def find(name: str, among: Mapping[str, Scenario], listing: str = "python -m bench list") -> list[Scenario]:
     """What is meant by this name: the scenario or the family that is called so; otherwise all of them for `all`, and
     those that a pattern such as ``split_*`` fits. `listing` is the command that shows them. Raises
-    UnknownScenarioError."""
+    UserError."""
     meanings: list[Callable[[Scenario], bool]] = [
         lambda scenario: name in (scenario.name, scenario.family),
         lambda _: name == EVERY,
@@ -191,7 +184,7 @@ def find(name: str, among: Mapping[str, Scenario], listing: str = "python -m ben
     known = {*among, *(scenario.family for scenario in among.values())}
     near = difflib.get_close_matches(name, known, n=3)
     guess = f"; did you mean {', '.join(near)}?" if near else "."
-    raise UnknownScenarioError(f"there is no scenario {name!r}{guess} See: {listing}")
+    raise UserError(f"there is no scenario {name!r}{guess} See: {listing}")
 
 
 def _fits(scenario: Scenario, pattern: str) -> bool:

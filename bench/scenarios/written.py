@@ -10,7 +10,8 @@ from enum import Enum
 import msgspec
 
 from bench import case as cases
-from bench.case import PROFILES, Case, CaseError, Timings
+from bench.case import PROFILES, Case, Timings
+from faults.errors import UserError
 
 FILE = '''\
 """A case, as a scenario. So it fails as the case does, in virtual time and on real processes:
@@ -49,11 +50,11 @@ TIMINGS = Timings._fields
 
 
 def as_scenario(case: Case, name: str) -> str:
-    """The text of a file with one scenario, which is called `name`. Raises CaseError for what only a case can say."""
+    """The text of a file with one scenario, which is called `name`. Raises UserError for what only a case can say."""
     schedule, settings = case.schedule, case.settings
     spare = len(schedule.nodes) - len(schedule.members)
     if (usual := cases.plan(len(schedule.members), spare=spare)) and usual.nodes != schedule.nodes:
-        raise CaseError(f"the nodes of a scenario are called {', '.join(usual.nodes)}; rename those of the case first")
+        raise UserError(f"the nodes of a scenario are called {', '.join(usual.nodes)}; rename those of the case first")
     return FILE.format(
         seed=case.seed,
         options=" ".join(_options(case)),
@@ -95,11 +96,11 @@ def _told(value: msgspec.Struct) -> Iterator[tuple[str, object]]:
 
 
 def _options(case: Case) -> Iterator[str]:
-    """Which its run needs in either world. Raises CaseError for timings that no profile has."""
+    """Which its run needs in either world. Raises UserError for timings that no profile has."""
     timings = Timings(*(getattr(case.settings, field) for field in TIMINGS))
     profile = next((name for name, known in PROFILES.items() if known == timings), None)
     if profile is None:
-        raise CaseError(f"no profile has the timings {timings}, and a scenario has those of a profile")
+        raise UserError(f"no profile has the timings {timings}, and a scenario has those of a profile")
     yield f"--profile {profile}"
     if case.flaw is not None:
         yield f"--flaw {case.flaw}"

@@ -22,6 +22,7 @@ from typing import NamedTuple
 
 from bench.manifest import ROOT
 from bench.verdict import Verdict
+from faults.errors import UserError
 
 NODE = "node"
 """Whose commits are looked for."""
@@ -31,10 +32,6 @@ MARKS = {Verdict.VALID: "good", Verdict.INVALID: "bad", Verdict.UNKNOWN: "skip",
 SUSPECT = re.compile(r"^# (?:possible )?first bad commit: \[(\w{8})\w*\] (.*)$", re.MULTILINE)
 DONE, NO_COMMIT, NONE_LEFT = 0, 1, 2
 """With which status `git` ends; the last if only skipped commits are left to look at."""
-
-
-class BisectError(Exception):
-    """There is nothing to look for; the text says why."""
 
 
 class Tried(NamedTuple):
@@ -60,7 +57,7 @@ class Bisection:
 
     def between(self, good: str, bad: str) -> Sequence[str]:
         """The first commit that fails, as a line for people, or several if those between could not be judged. Raises
-        BisectError."""
+        UserError."""
         good_id, bad_id = self._commit(good), self._commit(bad)
         with tempfile.TemporaryDirectory(prefix="bench-bisect-") as folder:
             clone = Path(folder, "clone")
@@ -68,10 +65,10 @@ class Bisection:
             player = _beside(clone / NODE, Path(folder, "player"))
             fails = self._try(clone, player, bad_id)
             if fails.verdict is not Verdict.INVALID:
-                raise BisectError(f"the case does not fail at {bad} ({fails.words or 'it is VALID'})")
+                raise UserError(f"the case does not fail at {bad} ({fails.words or 'it is VALID'})")
             passes = self._try(clone, player, good_id, fails.words)
             if passes.verdict is not Verdict.VALID:
-                raise BisectError(f"the case does not pass at {good}: {passes.words}")
+                raise UserError(f"the case does not pass at {good}: {passes.words}")
             _git(clone, "bisect", "start", bad_id, good_id, "--", NODE)
             while not (suspects := _suspects(clone)):
                 tried = self._try(clone, player, "HEAD", fails.words)
@@ -81,7 +78,7 @@ class Bisection:
     def _commit(self, name: str) -> str:
         asked = ("rev-parse", "--verify", "--quiet", "--end-of-options", f"{name}^{{commit}}")
         if not (found := _git(self.repository, *asked, statuses=(DONE, NO_COMMIT))):
-            raise BisectError(f"there is no commit {name!r} in {self.repository}")
+            raise UserError(f"there is no commit {name!r} in {self.repository}")
         return found
 
     def _try(self, clone: Path, player: Path, commit: str, failure: str = "") -> Tried:
@@ -126,12 +123,12 @@ def _suspects(clone: Path) -> Sequence[str]:
 
 
 def _git(folder: Path, *arguments: str, statuses: Collection[int] = (DONE,)) -> str:
-    """What git prints. Raises BisectError if it ends with another status."""
+    """What git prints. Raises UserError if it ends with another status."""
     command = ["git", "-C", str(folder), *arguments]
     try:
         done = subprocess.run(command, env={**os.environ, "LC_ALL": "C"}, capture_output=True, text=True, check=False)
     except FileNotFoundError as error:
-        raise BisectError("there is no git on PATH, and the commits are its") from error
+        raise UserError("there is no git on PATH, and the commits are its") from error
     if done.returncode not in statuses:
-        raise BisectError(f"{folder}, {arguments[-1]}: {done.stderr.strip() or 'git says no'}")
+        raise UserError(f"{folder}, {arguments[-1]}: {done.stderr.strip() or 'git says no'}")
     return done.stdout.strip()

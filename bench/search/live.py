@@ -27,11 +27,12 @@ from bench.runner import Run
 from bench.search.processes import in_virtual_time
 from bench.search.reductions import IN_A_HURRY, LEAVING_OUT, ending, size
 from bench.search.replay import Tally, rate
-from bench.search.shrink import NothingToShrinkError, Shrunk, shrink
+from bench.search.shrink import Shrunk, shrink
 from bench.search.trial import Violation, is_steady, try_out
 from bench.store import StoredRun
 from bench.systems import OURS
 from bench.verdict import Fingerprint, Sight, first_broken
+from faults.errors import UserError
 
 CONVICTIONS, TRIES = 4, 10
 """To learn how surely a case fails, it is played until it has failed so often, or was tried so often."""
@@ -146,12 +147,12 @@ def hurry_ahead(
 
 def shrink_live(way: Way, play: Playing, until_s: float = math.inf) -> Iterator[Shrunk]:
     """How far it has come after each smaller case; each violation is a LiveViolation. From `until_s` on, on the
-    monotonic clock, nothing smaller is looked for. Raises NothingToShrinkError."""
+    monotonic clock, nothing smaller is looked for. Raises UserError."""
     start = None
     for start in _start(way, play):
         yield Shrunk(start)
     if start is None:
-        raise NothingToShrinkError(f"in {TRIES} tries real processes did not break {way.broke or 'a promise'}")
+        raise UserError(f"in {TRIES} tries real processes did not break {way.broke or 'a promise'}")
     small, wanted, at_most = Shrunk(start), start.fingerprint, enough(start.convicted, start.tries)
 
     def tries(cases: Iterable[Case]) -> Iterator[Violation | None]:

@@ -15,8 +15,9 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from bench.case import Case, Settings
-from bench.schedule import AnyFault, Ask, Clients, ScheduleError
+from bench.schedule import AnyFault, Ask, Clients
 from bench.workload import WORKLOADS
+from faults.errors import UserError
 
 S = TypeVar("S", bound=msgspec.Struct)
 
@@ -259,7 +260,7 @@ def _with(case: Case, faults: Iterable[AnyFault], **more: Any) -> Iterator[Case]
     length_s = round(max(more.pop("length_s", case.schedule.length_s), over_s), 3)
     try:
         schedule = msgspec.structs.replace(case.schedule, faults=in_order, length_s=length_s, **more)
-    except ScheduleError:
+    except UserError:
         return
     yield msgspec.structs.replace(case, schedule=schedule)
 

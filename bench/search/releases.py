@@ -8,26 +8,26 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 
-from bench.search.bisect import BisectError
+from faults.errors import UserError
 
 SPAN = re.compile(r"(\d+\.\d+)\.(\d+)\.\.(\d+\.\d+)\.(\d+)")
 
 
 def releases_of(span: str) -> Sequence[str]:
-    """All from the first to the last, of one line: ``3.5.1..3.5.5``. Raises BisectError."""
+    """All from the first to the last, of one line: ``3.5.1..3.5.5``. Raises UserError."""
     found = SPAN.fullmatch(span)
     if found is None or found[1] != found[3] or int(found[2]) >= int(found[4]):
-        raise BisectError(f"{span!r} are no releases of one line; write the first and the last, as 3.5.1..3.5.5")
+        raise UserError(f"{span!r} are no releases of one line; write the first and the last, as 3.5.1..3.5.5")
     return [f"{found[1]}.{number}" for number in range(int(found[2]), int(found[4]) + 1)]
 
 
 def mended_by(releases: Sequence[str], fails: Callable[[str], bool]) -> str:
-    """The first release that does not fail. Raises BisectError if the first does not fail, or the last does."""
+    """The first release that does not fail. Raises UserError if the first does not fail, or the last does."""
     broken, sound = 0, len(releases) - 1
     if not fails(releases[broken]):
-        raise BisectError(f"the case does not fail with {releases[broken]}; try it more often, or begin with another")
+        raise UserError(f"the case does not fail with {releases[broken]}; try it more often, or begin with another")
     if fails(releases[sound]):
-        raise BisectError(f"the case still fails with {releases[sound]}, so none of these has mended it")
+        raise UserError(f"the case still fails with {releases[sound]}, so none of these has mended it")
     while sound - broken > 1:
         middle = (broken + sound) // 2
         if fails(releases[middle]):

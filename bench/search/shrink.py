@@ -20,6 +20,7 @@ from bench.search.processes import Tries
 from bench.search.reductions import PASSES, Reduce, ending, size
 from bench.search.trial import Violation, try_out
 from bench.verdict import Fingerprint, Sight
+from faults.errors import UserError
 
 SEEDS = (0, 1, 2)
 """What is tried besides a case's own seed."""
@@ -55,18 +56,14 @@ def shrink(
     yield so_far
 
 
-class NothingToShrinkError(Exception):
-    """The case breaks no promise, or another than it did; the text says which."""
-
-
 def broken_again(case: Case, sight: Sight, before: Fingerprint | None) -> Violation:
-    """Play the case as it is, which broke this promise `before`, if that is known. Raises NothingToShrinkError."""
+    """Play the case as it is, which broke this promise `before`, if that is known. Raises UserError."""
     found = try_out(case, sight).violation
     broke = f"it broke {before} before" if before is not None else "there is nothing to shrink"
     if found is None:
-        raise NothingToShrinkError(f"this case breaks no promise in virtual time; {broke}")
+        raise UserError(f"this case breaks no promise in virtual time; {broke}")
     if before not in (None, found.fingerprint):
-        raise NothingToShrinkError(f"this case breaks {found.fingerprint}; {broke}")
+        raise UserError(f"this case breaks {found.fingerprint}; {broke}")
     return found
 
 

@@ -27,9 +27,9 @@ from bench.schedule import (
     Noise,
     Pause,
     Schedule,
-    ScheduleError,
     SlowDisk,
 )
+from faults.errors import UserError
 from faults.links import Mode
 
 LONG_S = 20.0
@@ -49,7 +49,7 @@ def generate(rng: random.Random, nodes: int, *, length_s: float = USUAL_S) -> Sc
     One that is longer still (`CROWDED_S`) is for clusters that shall have no rest.
     """
     if nodes < 2:
-        raise ScheduleError("a schedule of faults between nodes needs two nodes at least")
+        raise UserError("a schedule of faults between nodes needs two nodes at least")
     names = tuple(f"n{number}" for number in range(1, nodes + 1))
     founders = nodes if nodes < 4 or rng.random() < 0.5 else rng.randint(nodes // 2 + 1, nodes)
     teller = _Teller(rng, names, length_s)

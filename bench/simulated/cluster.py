@@ -25,9 +25,10 @@ from bench.simulated.process import Process
 from bench.simulated.settings import world_settings
 from bench.simulated.words import Over
 from bench.simulated.world import VirtualWorld
-from bench.systems import OURS, OnlyOursError
+from bench.systems import ONLY_OURS, OURS
 from bench.words import question
 from bench.workload import BRISK, Pace, Script
+from faults.errors import UserError
 from faults.nodes import NodeKind, NodeState
 from node.flaws import Parts, load
 from node.raft import Raft
@@ -62,9 +63,9 @@ class SimulatedCluster(Cluster):
         parts: Parts | None = None,
     ) -> None:
         """`parts` replace what the plan's flaw makes nodes of. Raises LookupError for an unknown flaw, and
-        OnlyOursError."""
+        UserError."""
         if plan.system != OURS:
-            raise OnlyOursError(plan.system)
+            raise UserError(ONLY_OURS.format(plan.system))
         super().__init__(plan, recorder)
         self.world = VirtualWorld(
             plan.seed,

@@ -30,6 +30,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from zlib import crc32
 
+from faults.errors import UserError
+
 if TYPE_CHECKING:
     from bench.systems.protocol import System
 
@@ -39,17 +41,7 @@ WHICH = "@"
 """Stands between the name of a system and which release or binary of it is meant."""
 COMMAND = "command"
 """The name of a system that was described on the command line."""
-
-
-class UnknownSystemError(LookupError):
-    """No system has this name, or it has no such release or binary; the text says what there is."""
-
-
-class OnlyOursError(Exception):
-    """Virtual time was to play a system that is not ours."""
-
-    def __init__(self, system: str) -> None:
-        super().__init__(f"virtual time plays only our own node, and {system} is none; add --world live")
+ONLY_OURS = "virtual time plays only our own node, and {} is none; add --world live"
 
 
 def _konsul(which: str) -> System:
@@ -106,7 +98,7 @@ def is_file(name: str) -> bool:
 
 
 def find_system(name: str) -> System:
-    """The system that a user means by this name. Raises UnknownSystemError."""
+    """The system that a user means by this name. Raises UserError."""
     if is_file(name):
         return FILES[Path(name).suffix](Path(name).absolute())
     kind, _, which = name.partition(WHICH)
@@ -114,7 +106,7 @@ def find_system(name: str) -> System:
         return _typed(which)
     if kind not in SYSTEMS:
         files = " and ".join(f"*{suffix}" for suffix in FILES)
-        raise UnknownSystemError(f"there is no system {kind!r}; there are {', '.join(SYSTEMS)}, and files {files}")
+        raise UserError(f"there is no system {kind!r}; there are {', '.join(SYSTEMS)}, and files {files}")
     return SYSTEMS[kind](which)
 
 

@@ -32,14 +32,15 @@ from bench.case import Plan
 from bench.cluster import NodeStatus
 from bench.evidence import UNTOLD
 from bench.operations import Freshness, Get, Outcome, Put, Question, Told
-from bench.systems import COMMAND, WHICH, UnknownSystemError
+from bench.systems import COMMAND, WHICH
 from bench.systems.described_http import as_bytes, found_in, request_of, told
 from bench.systems.description import Description, LeaderRequest, Typed
 from bench.systems.program import Line, ProgramProcess
 from bench.systems.protocol import NodePlan, System
 from bench.systems.sessions import OwnSession, new_session
-from bench.systems.templates import TemplateError, filled
+from bench.systems.templates import filled
 from faults.building import Progress
+from faults.errors import UserError
 from faults.lifeline import marked, tree
 from faults.links import Address
 from faults.syscalls import available
@@ -107,16 +108,16 @@ class CommandSystem(System):
     # Processes
 
     def fetch(self, progress: Progress) -> Path:
-        """Its program, if the command names one that is there. Raises UnknownSystemError."""
+        """Its program, if the command names one that is there. Raises UserError."""
         if (barred := available()) is not None:
-            raise UnknownSystemError(f"a command cannot be led over links here: {barred}")
+            raise UserError(f"a command cannot be led over links here: {barred}")
         named = shlex.split(self._described.command)[0]
         found = shutil.which(self._folder / named if "/" in named else named)
         if found is None and "/" not in named:
-            raise UnknownSystemError(f"there is no program {named} on PATH")
+            raise UserError(f"there is no program {named} on PATH")
         if found is None:
             what = "is no program that may be run" if (self._folder / named).exists() else "is not there"
-            raise UnknownSystemError(f"{self._folder / named} {what}")
+            raise UserError(f"{self._folder / named} {what}")
         return Path(found).absolute()
 
     def start(
@@ -130,8 +131,8 @@ class CommandSystem(System):
             env = {name: filled(value, fields) for name, value in described.env.items()}
             usual = "{client}" if "{client" in f"{described.command}{described.env}" else "{peer}"
             ready = filled(described.ready or usual, fields)
-        except TemplateError as error:
-            raise UnknownSystemError(f"{self.name}: {error}") from None
+        except UserError as error:
+            raise UserError(f"{self.name}: {error}") from None
         told = {**os.environ, **env, OF_A_NODE: str(node.folder)}
         found = _Incarnation(argv, node, told, self._folder, stream, ready)
         self._nodes[node.name] = found

@@ -13,8 +13,8 @@ from typing import Annotated, Any, TypeVar
 
 import msgspec
 
-from bench.systems import UnknownSystemError
-from bench.systems.templates import TemplateError, check
+from bench.systems.templates import check
+from faults.errors import UserError
 
 D = TypeVar("D", bound="Description")
 
@@ -101,7 +101,7 @@ class LeaderRequest(_Table, frozen=True, kw_only=True):
 
 
 class Description(_Table, frozen=True, kw_only=True):
-    """Raises UnknownSystemError for what contradicts itself."""
+    """Raises UserError for what contradicts itself."""
 
     command: str
     """It is split as a shell does it, and no shell runs it."""
@@ -122,21 +122,21 @@ class Description(_Table, frozen=True, kw_only=True):
         for place, template, known in self._templates():
             try:
                 check(template, known)
-            except TemplateError as error:
-                raise UnknownSystemError(f"at {place}: {error}") from None
+            except UserError as error:
+                raise UserError(f"at {place}: {error}") from None
         try:
             words = shlex.split(self.command)
         except ValueError as error:
-            raise UnknownSystemError(f"at command: {error}") from None
+            raise UserError(f"at command: {error}") from None
         if not words:
-            raise UnknownSystemError("at command: there is none")
+            raise UserError("at command: there is none")
         for first, other in (("put", "get"), ("get", "put"), ("cas", "get")):
             if getattr(self, first) is not None and getattr(self, other) is None:
-                raise UnknownSystemError(f"at {first}: there is no [{other}], without which nothing can be judged")
+                raise UserError(f"at {first}: there is no [{other}], without which nothing can be judged")
         if self.cas is not None and self.get is not None and not self.get.index:
-            raise UnknownSystemError("at get: a [cas] needs the index of a key; say where it stands in the answer")
+            raise UserError("at get: a [cas] needs the index of a key; say where it stands in the answer")
         if self.leader is not None and bool(self.leader.path) == bool(self.leader.command):
-            raise UnknownSystemError("at leader: say either the path or the command by which a node is asked")
+            raise UserError("at leader: say either the path or the command by which a node is asked")
 
     def _templates(self) -> Iterator[tuple[str, object, Sequence[str]]]:
         nodes = list(FIELDS)
@@ -163,24 +163,24 @@ class Typed(Description, frozen=True, kw_only=True):
 
 
 def read(file: Path) -> Description:
-    """Raises UnknownSystemError."""
+    """Raises UserError."""
     if not file.is_file():
         what = "no file" if file.exists() else "not there"
-        raise UnknownSystemError(f"{file} is {what}; --system names another file, also for a case")
+        raise UserError(f"{file} is {what}; --system names another file, also for a case")
     try:
         with file.open("rb") as stream:
             content = stream.read(LARGEST_BYTES + 1)
         if len(content) > LARGEST_BYTES:
-            raise UnknownSystemError(f"{file} has more than {LARGEST_BYTES} bytes, and describes no system")
+            raise UserError(f"{file} has more than {LARGEST_BYTES} bytes, and describes no system")
         return _as_told(lambda: msgspec.toml.decode(content, type=Description), "TOML")
     except OSError as error:
-        raise UnknownSystemError(f"{file} cannot be read: {error.strerror}") from error
-    except UnknownSystemError as error:
-        raise UnknownSystemError(f"{file}: {error}") from error
+        raise UserError(f"{file} cannot be read: {error.strerror}") from error
+    except UserError as error:
+        raise UserError(f"{file}: {error}") from error
 
 
 def typed(text: str) -> Typed:
-    """What `Typed` was encoded to. Raises UnknownSystemError."""
+    """What `Typed` was encoded to. Raises UserError."""
     return _as_told(lambda: msgspec.json.decode(text, type=Typed), "JSON")
 
 
@@ -189,6 +189,6 @@ def _as_told(decode: Callable[[], D], form: str) -> D:
         return decode()
     except msgspec.ValidationError as error:
         what, _, place = str(error).partition(" - at `$.")
-        raise UnknownSystemError(f"at {place.rstrip('`')}: {what}" if place else what) from None
+        raise UserError(f"at {place.rstrip('`')}: {what}" if place else what) from None
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise UnknownSystemError(f"this is no {form}: {error}") from None
+        raise UserError(f"this is no {form}: {error}") from None

@@ -28,12 +28,12 @@ from pathlib import Path
 from bench.case import Plan, Settings
 from bench.cluster import NodeStatus
 from bench.operations import Freshness, Get, Put
-from bench.systems import UnknownSystemError
 from bench.systems.etcd_api import TIMEOUT_S, Api, EtcdConnection
 from bench.systems.etcd_http import Status, as_bytes, line_of, request_of
 from bench.systems.program import ProgramProcess
 from bench.systems.protocol import NodePlan, System
 from faults.building import Progress, Recipe, Way, default_cache, first_that_works, with_go, with_go_from_wheel
+from faults.errors import UserError
 from faults.links import Address
 from faults.syscalls import available
 
@@ -69,11 +69,11 @@ CANNOT = {
 
 
 class EtcdSystem(System):
-    """`which` is a release, the path of a program, or empty for the etcd on PATH. Raises UnknownSystemError."""
+    """`which` is a release, the path of a program, or empty for the etcd on PATH. Raises UserError."""
 
     def __init__(self, which: str = "") -> None:
         if which and not RELEASE.fullmatch(which) and "/" not in which:
-            raise UnknownSystemError(f"{which!r} is no release of etcd, such as 3.5.2, and no path of a program")
+            raise UserError(f"{which!r} is no release of etcd, such as 3.5.2, and no path of a program")
         self.name = f"etcd@{which}" if which else "etcd"
         self._which = which
         self._api = Api()
@@ -90,15 +90,15 @@ class EtcdSystem(System):
 
     def fetch(self, progress: Progress) -> Path:
         if (barred := available()) is not None:
-            raise UnknownSystemError(f"etcd cannot be led over links here: {barred}")
+            raise UserError(f"etcd cannot be led over links here: {barred}")
         if RELEASE.fullmatch(self._which):
             return built(self._which, progress)
         found = shutil.which(self._which or "etcd")
         if found is None:
-            raise UnknownSystemError(f"there is no program {self._which or f'etcd on PATH; {WAY_OUT}'}")
+            raise UserError(f"there is no program {self._which or f'etcd on PATH; {WAY_OUT}'}")
         if (release := release_of(found)) < OLDEST:
             has, wanted = (".".join(map(str, numbers)) for numbers in (release, OLDEST))
-            raise UnknownSystemError(f"{found} is etcd {has}, and {wanted} or newer is needed; {WAY_OUT}")
+            raise UserError(f"{found} is etcd {has}, and {wanted} or newer is needed; {WAY_OUT}")
         return Path(found).absolute()
 
     def release(self) -> str:
@@ -211,19 +211,19 @@ class EtcdSystem(System):
 
 @cache
 def release_of(program: str) -> tuple[int, ...]:
-    """Its numbers. Raises UnknownSystemError."""
+    """Its numbers. Raises UserError."""
     try:
         said = subprocess.run([program, "--version"], capture_output=True, text=True, errors="replace", timeout=30)
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise UnknownSystemError(f"{program} cannot be run ({error}); {WAY_OUT}") from error
+        raise UserError(f"{program} cannot be run ({error}); {WAY_OUT}") from error
     found = re.search(r"etcd Version: (\d+)\.(\d+)\.(\d+)", said.stdout)
     if found is None:
-        raise UnknownSystemError(f"{program} does not say which etcd it is; {WAY_OUT}")
+        raise UserError(f"{program} does not say which etcd it is; {WAY_OUT}")
     return tuple(map(int, found.groups()))
 
 
 def built(release: str, progress: Progress) -> Path:
-    """This release in our cache, built from its sources if it is not there yet. Raises UnknownSystemError."""
+    """This release in our cache, built from its sources if it is not there yet. Raises UserError."""
     program = default_cache() / f"etcd-{release}"
     if program.exists():
         return program
@@ -235,7 +235,7 @@ def built(release: str, progress: Progress) -> Path:
     }
     tried = [f"{way}: {error}" for way, error in first_that_works(f"etcd {release}", program, ways, progress)]
     if not program.exists():
-        raise UnknownSystemError(f"etcd {release} could not be built; {'; '.join(tried)}")
+        raise UserError(f"etcd {release} could not be built; {'; '.join(tried)}")
     return program
 
 

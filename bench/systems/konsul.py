@@ -13,7 +13,7 @@ import requests
 from bench.case import Plan, Settings
 from bench.cluster import BY_DOOR, NodeStatus
 from bench.operations import Freshness, Get, Outcome, Put, Question, Told
-from bench.systems import OURS, WHICH, UnknownSystemError, early
+from bench.systems import OURS, WHICH, early
 from bench.systems.konsul_http import (
     STATUS,
     UNREADABLE,
@@ -28,6 +28,7 @@ from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan, System
 from bench.systems.sessions import OwnSession, new_session
 from faults import syscalls
+from faults.errors import UserError
 from faults.links import Address
 from faults.syscalls import Door
 
@@ -62,14 +63,14 @@ class SpeaksKonsul(System):
 
 class KonsulSystem(SpeaksKonsul):
     """`which` is empty, or LED: nodes are told nothing of links, as a stranger's would be, and led over them; or BARE:
-    nodes have no door. Raises UnknownSystemError for anything else."""
+    nodes have no door. Raises UserError for anything else."""
 
     both_ways = False
 
     def __init__(self, which: str = "") -> None:
         super().__init__()
         if which not in ("", LED, BARE):
-            raise UnknownSystemError(
+            raise UserError(
                 f"konsul is the node of these sources; there is no {which} of it to choose, but {LED} and {BARE}"
             )
         self.name = f"{OURS}{WHICH}{which}" if which else OURS
@@ -92,7 +93,7 @@ class KonsulSystem(SpeaksKonsul):
     ) -> NodeProcess:
         barred = syscalls.available()
         if barred is not None and self._led:
-            raise UnknownSystemError(f"{self.name} cannot be led over links here: {barred}; take {OURS}")
+            raise UserError(f"{self.name} cannot be led over links here: {barred}; take {OURS}")
         # One founds it for all; from that one the others hear of the cluster.
         founds = founds and node.name == cluster.members[0]
         env = environment(node, cluster, [peers[member] for member in cluster.members] if founds else [])

@@ -41,12 +41,13 @@ from bench.operations import (
     Told,
     with_changes,
 )
-from bench.systems import WHICH, UnknownSystemError, konsul_http
+from bench.systems import WHICH, konsul_http
 from bench.systems.konsul import KonsulConnection, SpeaksKonsul, environment
 from bench.systems.konsul_http import request_of
 from bench.systems.program import Line, ProgramProcess
 from bench.systems.protocol import NodePlan
 from faults.building import Progress
+from faults.errors import UserError
 from faults.links import Address
 from faults.syscalls import available
 
@@ -75,13 +76,13 @@ CANNOT = {
 
 
 class KonsulGoSystem(SpeaksKonsul):
-    """`which` is the path of a binary, or empty for the konsul on PATH. Raises UnknownSystemError."""
+    """`which` is the path of a binary, or empty for the konsul on PATH. Raises UserError."""
 
     counts = "byte"
 
     def __init__(self, which: str = "") -> None:
         if which and "/" not in which:
-            raise UnknownSystemError(f"{which!r} is no path of a program; name Konsul's own with --binary")
+            raise UserError(f"{which!r} is no path of a program; name Konsul's own with --binary")
         self.name = f"{NAME}{WHICH}{which}" if which else NAME
         self._which = which
         super().__init__()
@@ -94,11 +95,11 @@ class KonsulGoSystem(SpeaksKonsul):
 
     def fetch(self, progress: Progress) -> Path:
         if (barred := available()) is not None:
-            raise UnknownSystemError(f"Konsul cannot be led over links here: {barred}")
+            raise UserError(f"Konsul cannot be led over links here: {barred}")
         found = shutil.which(self._which or "konsul")
         if found is None:
             named = self._which or f"konsul on PATH; name one, as in --system {NAME}{WHICH}/path/to/konsul"
-            raise UnknownSystemError(f"there is no program {named}")
+            raise UserError(f"there is no program {named}")
         return Path(found).absolute()
 
     def start(

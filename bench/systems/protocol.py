@@ -158,7 +158,7 @@ class System(abc.ABC):
 
     def fetch(self, progress: Progress) -> Path | None:
         """The program that its nodes are, got first if it is not here; `progress` is told what takes time. None if they
-        are no program of their own. Raises UnknownSystemError."""
+        are no program of their own. Raises UserError."""
         return None
 
     def release(self) -> str:

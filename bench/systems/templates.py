@@ -10,11 +10,9 @@ import re
 from collections.abc import Collection, Mapping
 from typing import Any
 
+from faults.errors import UserError
+
 FIELD = re.compile(r"\{(\w[\w.-]*(?::[\w.-]+)?)\}")
-
-
-class TemplateError(ValueError):
-    """A field that there is not; the text says which there are."""
 
 
 def fields_in(template: object) -> set[str]:
@@ -31,16 +29,14 @@ def fields_in(template: object) -> set[str]:
 
 
 def check(template: object, known: Collection[str]) -> None:
-    """Raises TemplateError unless it knows every field, by the part before the colon."""
+    """Raises UserError unless it knows every field, by the part before the colon."""
     for field in sorted(fields_in(template)):
         if field.partition(":")[0] not in known:
-            raise TemplateError(
-                f"there is no field {{{field}}}; there are {', '.join(f'{{{name}}}' for name in known)}"
-            )
+            raise UserError(f"there is no field {{{field}}}; there are {', '.join(f'{{{name}}}' for name in known)}")
 
 
 def filled(template: str, fields: Mapping[str, object]) -> str:
-    """Raises TemplateError."""
+    """Raises UserError."""
     return FIELD.sub(lambda found: str(_value(found[1], fields)), template)
 
 
@@ -60,5 +56,5 @@ def filled_table(template: Any, fields: Mapping[str, object]) -> Any:
 
 def _value(field: str, fields: Mapping[str, object]) -> object:
     if field not in fields:
-        raise TemplateError(f"there is nothing that {{{field}}} could stand for")
+        raise UserError(f"there is nothing that {{{field}}} could stand for")
     return fields[field]

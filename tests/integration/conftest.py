@@ -8,8 +8,9 @@ import pytest
 from selenium.webdriver import Chrome
 
 from bench.live.ports import Ports
-from bench.monitoring.prometheus import PrometheusError, find_prometheus
+from bench.monitoring.prometheus import find_prometheus
 from faults import syscalls
+from faults.errors import UserError
 from faults.toxiproxy import find_server
 from tests.integration.browser import started, tab_of
 from tests.integration.shell import Shell
@@ -26,7 +27,7 @@ def prometheus() -> Path:
     """A real one."""
     try:
         return find_prometheus()
-    except PrometheusError as error:
+    except UserError as error:
         pytest.skip(str(error))
 
 

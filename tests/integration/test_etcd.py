@@ -19,9 +19,10 @@ from bench.runner import run_case, run_scenario
 from bench.scenarios import SCENARIOS
 from bench.scenarios.steps import write_more
 from bench.schedule import AnyFault, Clients, Crash, Cut, FullDisk, Pause, Schedule, SlowDisk
-from bench.systems import UnknownSystemError, find_system
+from bench.systems import find_system
 from bench.verdict import Verdict
 from bench.worlds import LiveWorld
+from faults.errors import UserError
 from faults.links import Mode
 from tests.integration.live import open_things, unopened
 
@@ -37,7 +38,7 @@ def etcd() -> None:
     """There is one, and it can be led over links."""
     try:
         find_system(SYSTEM).fetch(lambda _: None)
-    except UnknownSystemError as error:
+    except UserError as error:
         pytest.skip(str(error))
 
 

@@ -13,9 +13,10 @@ from bench.live.cluster import LiveCluster
 from bench.operations import Freshness, Get, Outcome
 from bench.runner import run_scenario
 from bench.scenarios import SCENARIOS
-from bench.systems import UnknownSystemError, find_system
+from bench.systems import find_system
 from bench.verdict import Verdict
 from bench.worlds import LiveWorld
+from faults.errors import UserError
 from tests.integration.live import unopened
 
 
@@ -28,7 +29,7 @@ def konsul() -> str:
     name = f"konsul-go@{Path(named).absolute()}"
     try:
         find_system(name).fetch(lambda _: None)
-    except UnknownSystemError as error:
+    except UserError as error:
         pytest.skip(str(error))
     return name
 
@@ -72,5 +73,5 @@ def test_the_scenarios_of_our_node_are_played_on_what_it_imitates(
 
 
 def test_a_binary_that_is_not_there_is_named(a_door: None) -> None:
-    with pytest.raises(UnknownSystemError, match="there is no program /nowhere/konsul"):
+    with pytest.raises(UserError, match="there is no program /nowhere/konsul"):
         find_system("konsul-go@/nowhere/konsul").fetch(lambda _: None)

@@ -23,11 +23,11 @@ from bench.history import HistoryError
 from bench.live.cluster import LiveCluster
 from bench.operations import Freshness, Get, Operation, Outcome, Put
 from bench.scenarios.steps import read_back, write
-from bench.systems import UnknownSystemError
 from bench.systems.protocol import NodePlan
 from bench.verdict import Verdict
 from bench.workload import Script, distinct_writes
 from faults import syscalls
+from faults.errors import UserError
 from faults.links import CLIENT, RESTARTED, UP, Address, Link, peer_links
 from faults.nodes import NodeKind, NodeState
 from faults.toxiproxy import ToxiproxyError
@@ -186,7 +186,7 @@ def test_where_no_door_can_be_had_our_nodes_run_and_what_needs_one_is_refused_wi
         with pytest.raises(CannotError, match="the kernel is too old"):
             cluster.slow_disk("n1", 10)
     with unopened(plan(1, system="konsul@led"), tmp_path / "led", toxiproxy) as cluster:
-        with pytest.raises(UnknownSystemError, match=r"the kernel is too old; take konsul"), cluster:
+        with pytest.raises(UserError, match=r"the kernel is too old; take konsul"), cluster:
             pytest.fail("it has started")
         assert cluster.pid("n1") is None
 

@@ -16,7 +16,8 @@ from flask import Flask, Response
 from bench.cli import cli
 from bench.live.waiting import wait_until
 from bench.measure.load import Writer, drive
-from bench.systems import UnknownSystemError, find_system
+from bench.systems import find_system
+from faults.errors import UserError
 from faults.links import Address
 from node.web.http import json_response
 from node.web.serving import HttpServer
@@ -119,7 +120,7 @@ def test_an_etcd_is_compared_with_one_that_was_started_by_hand(
 ) -> None:
     try:
         find_system("etcd").fetch(lambda _: None)
-    except UnknownSystemError as error:
+    except UserError as error:
         pytest.skip(str(error))
     found = measured(f"{measurement} --system etcd --trials 1")
     assert found[f"{measurement} {alone}"]["max"] > 0

@@ -22,8 +22,9 @@ from bench.live.cluster import LiveCluster
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until
 from bench.monitoring.files import CONFIGURATION, FILES, contents, faster, write
-from bench.monitoring.prometheus import Prometheus, PrometheusError, find_prometheus
+from bench.monitoring.prometheus import Prometheus, find_prometheus
 from bench.scenarios.steps import bring_in, followers, hand_over, let_go, write_more
+from faults.errors import UserError
 from faults.links import CLIENT, Address, Link
 from tests.integration.live import unopened
 
@@ -166,7 +167,7 @@ def test_a_prometheus_that_dies_is_told_of_and_the_cluster_goes_on(cluster: Live
     process.kill()
     cluster.wait_until(lambda: cluster.unasked, "the bench has noticed")
     assert "nothing watches the nodes any more: Prometheus has ended" in cluster.unasked[-1]
-    with pytest.raises(PrometheusError, match="has ended"):
+    with pytest.raises(UserError, match="has ended"):
         watching(cluster).fires("KonsulNoLeader")
     with cluster.writing() as load:
         write_more(cluster, load)
@@ -188,7 +189,7 @@ def test_what_cannot_be_used_is_told_with_the_way_out(
         named.write_text(f"#!/bin/sh\necho '{says}' >&2\n")
         named.chmod(0o755)
     monkeypatch.setenv("PROMETHEUS", str(named))
-    with pytest.raises(PrometheusError, match=f"{why}; install it") as told:
+    with pytest.raises(UserError, match=f"{why}; install it") as told:
         find_prometheus()
     assert str(named) in str(told.value)
 
@@ -197,7 +198,7 @@ def test_a_prometheus_that_cannot_start_says_why(prometheus: Path, tmp_path: Pat
     with socket.create_server(("127.0.0.1", 0)) as busy:
         address = Address(*busy.getsockname())
         made = Prometheus(prometheus, address, tmp_path / "own", tmp_path / "log", watched=dict, lost=lambda _: None)
-        with pytest.raises(PrometheusError, match=r"has ended, with exit status 1; .*address already in use"):
+        with pytest.raises(UserError, match=r"has ended, with exit status 1; .*address already in use"):
             made.start()
         made.stop()
 

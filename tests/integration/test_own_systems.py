@@ -20,10 +20,11 @@ from bench.runner import Run, run_case, run_scenario
 from bench.scenarios import SCENARIOS
 from bench.scenarios.registry import Scenario
 from bench.schedule import Clients, Schedule
-from bench.systems import UnknownSystemError, command
+from bench.systems import command
 from bench.systems.command import name_typed, started_by
 from bench.verdict import Verdict, Witness, first_broken
 from bench.worlds import LiveWorld
+from faults.errors import UserError
 from faults.links import Mode
 from tests.integration.live import unopened
 
@@ -168,9 +169,9 @@ def left_behind(found: LiveCluster) -> list[psutil.Process]:
 @pytest.mark.parametrize(
     ("typed", "error", "words"),
     [
-        ("./nothing", UnknownSystemError, "nothing is not there"),
-        ("no-such-program", UnknownSystemError, "there is no program no-such-program on PATH"),
-        ("./text", UnknownSystemError, "text is no program that may be run"),
+        ("./nothing", UserError, "nothing is not there"),
+        ("no-such-program", UserError, "there is no program no-such-program on PATH"),
+        ("./text", UserError, "text is no program that may be run"),
         (
             "./garbage",
             DidNotStartError,
@@ -189,7 +190,7 @@ def left_behind(found: LiveCluster) -> list[psutil.Process]:
             DidNotStartError,
             "n[12] did .*Address already in use",
         ),
-        ("mydb {peer:n9}", UnknownSystemError, r"nothing that \{peer:n9\} could stand for"),
+        ("mydb {peer:n9}", UserError, r"nothing that \{peer:n9\} could stand for"),
     ],
 )
 def test_what_does_not_start_says_why_and_leaves_nothing(
@@ -215,7 +216,7 @@ def test_where_the_kernel_leads_nobody_elsewhere_nothing_is_started(
     planned = plan(2, system=name_typed("sh silent.sh", {}, ""))
     with (
         unopened(planned, here, toxiproxy) as found,
-        pytest.raises(UnknownSystemError, match="cannot be led over links here: a container forbids it"),
+        pytest.raises(UserError, match="cannot be led over links here: a container forbids it"),
         found,
     ):
         pass

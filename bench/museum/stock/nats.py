@@ -28,10 +28,10 @@ from typing import Any
 from bench.case import Plan
 from bench.cluster import NodeStatus
 from bench.operations import Get, Outcome, Put, Question, Told
-from bench.systems import UnknownSystemError
 from bench.systems.program import ProgramProcess
 from bench.systems.protocol import NodePlan, System
 from faults.building import Progress
+from faults.errors import UserError
 from faults.links import Address
 
 CAN = ("keys", "power_loss", "torn_saves", "slow_disk", "full_disk", "failed_save", "older_disk")
@@ -52,7 +52,7 @@ class Nats(System):
     def fetch(self, progress: Progress) -> Path:
         found = shutil.which("nats-server")
         if found is None:
-            raise UnknownSystemError(
+            raise UserError(
                 "there is no nats-server on PATH; `go install github.com/nats-io/nats-server/v2@v2.15.3` builds one"
             )
         return Path(found)

@@ -9,10 +9,11 @@ from typing import Any
 import msgspec
 import pytest
 
-from bench.case import LARGEST_BYTES, PROFILES, Case, CaseError, Settings, plan
+from bench.case import LARGEST_BYTES, PROFILES, Case, Settings, plan
 from bench.operations import Leave
 from bench.schedule import Ask, Clients, Crash, Noise, Schedule, SlowDisk
 from bench.search.explore import case_of
+from faults.errors import UserError
 from node.raft import FlowLimits, Timing
 
 FAULTS = (
@@ -100,7 +101,7 @@ def set_to(value: object, *path: str | int) -> Callable[[dict[str, Any]], None]:
 def test_what_is_no_case_is_refused_with_place_and_reason(
     change: Callable[[dict[str, Any]], None], place: str, words: str
 ) -> None:
-    with pytest.raises(CaseError, match=words) as refused:
+    with pytest.raises(UserError, match=words) as refused:
         Case.from_json(edited(change))
     assert str(refused.value).startswith(f"at {place}: " if place else "")
 
@@ -121,7 +122,7 @@ def test_what_is_no_case_is_refused_with_place_and_reason(
     ],
 )
 def test_what_is_no_json_of_a_case_is_refused_in_a_sentence(content: bytes) -> None:
-    with pytest.raises(CaseError):
+    with pytest.raises(UserError):
         Case.from_json(content)
 
 
@@ -147,7 +148,7 @@ def test_settings_are_by_default_what_a_node_goes_by_that_is_told_nothing() -> N
     ],
 )
 def test_timings_with_which_none_can_lead_are_refused(timings: dict[str, float], because: str) -> None:
-    with pytest.raises(CaseError, match=because):
+    with pytest.raises(UserError, match=because):
         Settings(**timings)  # type: ignore[arg-type]
 
 

@@ -55,7 +55,7 @@ def test_a_case_from_a_run_is_called_as_that_was_and_any_other_as_its_file(tmp_p
 @pytest.mark.parametrize(
     ("was", "becomes", "words"),
     [
-        (b'"konsul"', b'"paxos"', "at system: there is no system 'paxos'; there are konsul"),
+        (b'"konsul"', b'"paxos"', "there is no system 'paxos'; there are konsul"),
         (b'"mixed"', b'"mixd"', "at workload: there is no workload 'mixd'; did you mean mixed?"),
         (b'"flaw":null', b'"flaw":"vote_twise"', "at flaw: there is no flaw 'vote_twise'; did you mean vote_twice"),
         (b'"node":"n2"', b'"node":"n9"', "fault 1 (Crash) names n9"),

@@ -9,15 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from bench.case import CaseError
 from bench.cases import load
 from bench.cluster import CannotError
 from bench.operations import Cas, Delete, Get, Outcome, Put, Question, Told
-from bench.systems import UnknownSystemError, find_system, short_name
+from bench.systems import find_system, short_name
 from bench.systems.command import CommandConnection, name_typed
 from bench.systems.described_http import as_bytes, request_of, told
 from bench.systems.description import Description, read
-from bench.systems.templates import TemplateError, filled, filled_table
+from bench.systems.templates import filled, filled_table
+from faults.errors import UserError
 from faults.links import Address
 
 CONSUL_LIKE = """
@@ -69,14 +69,14 @@ def described(tmp_path: Path, text: str = CONSUL_LIKE) -> Description:
     ],
 )
 def test_a_mistake_in_the_file_is_told_with_its_place(tmp_path: Path, text: str, reason: str) -> None:
-    with pytest.raises(UnknownSystemError, match=rf"mydb\.toml: .*{reason}"):
+    with pytest.raises(UserError, match=rf"mydb\.toml: .*{reason}"):
         described(tmp_path, text)
 
 
 def test_what_is_no_text_is_no_system(tmp_path: Path) -> None:
     file = tmp_path / "mydb.toml"
     file.write_bytes(b"\xff\x00" * 100)
-    with pytest.raises(UnknownSystemError, match="this is no TOML"):
+    with pytest.raises(UserError, match="this is no TOML"):
         read(file)
 
 
@@ -84,7 +84,7 @@ def test_a_field_stands_for_something_and_any_other_brace_for_itself() -> None:
     fields = {"node": "n1", "peer:n2": "127.0.0.1:7002", "expected": 5}
     assert filled('{"id": "{node}", "to": "{peer:n2}"}', fields) == '{"id": "n1", "to": "127.0.0.1:7002"}'
     assert filled_table({"cas": "{expected}", "all": ["{node}!"]}, fields) == {"cas": 5, "all": ["n1!"]}
-    with pytest.raises(TemplateError, match=r"nothing that \{peer:n9\} could stand for"):
+    with pytest.raises(UserError, match=r"nothing that \{peer:n9\} could stand for"):
         filled("{peer:n9}", fields)
 
 
@@ -155,10 +155,10 @@ def test_a_case_whose_file_has_moved_can_still_be_read(tmp_path: Path) -> None:
     case.write_text(
         '{"system": "/gone/mydb.toml", "schedule": {"nodes": ["n1"], "members": ["n1"], "length_s": 1, "faults": []}}'
     )
-    with pytest.raises(UnknownSystemError, match=r"/gone/mydb\.toml is not there; --system names another file"):
+    with pytest.raises(UserError, match=r"/gone/mydb\.toml is not there; --system names another file"):
         find_system(load(case).system)
     case.write_text(case.read_text().replace("/gone/mydb.toml", "mydb"))
-    with pytest.raises(CaseError, match="at system: there is no system 'mydb'"):
+    with pytest.raises(UserError, match="there is no system 'mydb'"):
         load(case)
 
 
@@ -178,7 +178,7 @@ def test_a_case_whose_file_has_moved_can_still_be_read(tmp_path: Path) -> None:
 def test_a_file_without_a_whole_system_is_told_so(tmp_path: Path, source: str, reason: str) -> None:
     file = tmp_path / "mine.py"
     file.write_text(source)
-    with pytest.raises(UnknownSystemError, match=reason):
+    with pytest.raises(UserError, match=reason):
         find_system(str(file))
 
 

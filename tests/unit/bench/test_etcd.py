@@ -24,12 +24,12 @@ from bench.operations import (
     Told,
     Writing,
 )
-from bench.search.bisect import BisectError
 from bench.search.releases import mended_by, releases_of
-from bench.systems import UnknownSystemError, find_system
+from bench.systems import find_system
 from bench.systems.etcd import options_of
 from bench.systems.etcd_http import line_of, request_of, told
 from bench.systems.protocol import NodePlan
+from faults.errors import UserError
 from faults.links import Address
 
 HEADER = {"member_id": "1", "revision": "7", "raft_term": "2"}
@@ -126,7 +126,7 @@ def test_a_follower_is_as_patient_as_the_profile_says(tmp_path: Path) -> None:
     ("name", "words"), [("etcd@3", "no release of etcd"), ("etcd@/nowhere/etcd", "there is no program /nowhere")]
 )
 def test_what_is_no_etcd_is_told_in_a_sentence(name: str, words: str) -> None:
-    with pytest.raises(UnknownSystemError, match=words):
+    with pytest.raises(UserError, match=words):
         find_system(name).fetch(lambda _: None)
 
 
@@ -143,7 +143,7 @@ def test_an_etcd_that_cannot_be_asked_is_told_in_a_sentence_with_the_way_out(
     old = tmp_path / "etcd"
     old.write_text(f"#!/bin/sh\necho '{says}'\n")
     old.chmod(0o755)
-    with pytest.raises(UnknownSystemError, match=words):
+    with pytest.raises(UserError, match=words):
         find_system(f"etcd@{old}").fetch(lambda _: None)
 
 
@@ -163,11 +163,11 @@ def test_the_first_sound_release_is_found_by_halves() -> None:
 
 @pytest.mark.parametrize("span", ["3.5", "3.5.1..3.6.2", "3.5.5..3.5.1"])
 def test_what_is_no_span_of_releases_is_refused(span: str) -> None:
-    with pytest.raises(BisectError, match="no releases of one line"):
+    with pytest.raises(UserError, match="no releases of one line"):
         releases_of(span)
 
 
 @pytest.mark.parametrize(("broken", "words"), [(False, "does not fail with 3.5.1"), (True, "still fails with 3.5.2")])
 def test_without_a_change_between_them_no_release_is_named(broken: bool, words: str) -> None:
-    with pytest.raises(BisectError, match=words):
+    with pytest.raises(UserError, match=words):
         mended_by(["3.5.1", "3.5.2"], lambda _: broken)

@@ -20,8 +20,8 @@ from bench.commands import finding
 from bench.findings import State
 from bench.schedule import Clients, Schedule
 from bench.search.trial import Violation, convicted, try_out
-from bench.store import StoreError
 from bench.verdict import Sight
+from faults.errors import UserError
 
 NODES = ("n1", "n2", "n3")
 
@@ -104,7 +104,7 @@ def test_what_cannot_be_written_is_said_and_what_was_there_stays(runs: Path, mon
         raise OSError(28, "No space left on device")
 
     monkeypatch.setattr(findings, "write_whole", full)
-    with pytest.raises(StoreError, match=r"\(No space left on device\); what was kept there before still is"):
+    with pytest.raises(UserError, match=r"\(No space left on device\); what was kept there before still is"):
         findings.keep(runs, found(clients=1), Sight.CORE)
     assert findings.read(kept.file) == kept
 

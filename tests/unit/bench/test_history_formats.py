@@ -14,10 +14,11 @@ import pytest
 from bench import edn, history_formats
 from bench.checkers import check_linearizable
 from bench.edn import Boolean, Double, Symbol
-from bench.history_formats import HistoryFormatError, jepsen, porcupine, read
+from bench.history_formats import jepsen, porcupine, read
 from bench.models import ILLEGAL, MODELS, Call, Model, Refused, kv, register
 from bench.operations import Item
 from bench.verdict import Verdict
+from faults.errors import UserError
 from tests.unit.bench.linearizing import ASKING, MODEL_OF, history, mutated
 
 LOG = """\
@@ -245,7 +246,7 @@ def test_porcupine_is_told_what_it_knows() -> None:
     written = list(porcupine(calls))
     assert written[0] == KEY_VALUE.splitlines()[0]
     assert [call[1:] for call in of("\n".join(written))] == [call[1:] for call in calls]
-    with pytest.raises(HistoryFormatError, match="delete cannot be said"):
+    with pytest.raises(UserError, match="delete cannot be said"):
         list(porcupine([Call(0, "delete", None, 7, 7, 8, "k")]))
 
 
@@ -304,16 +305,16 @@ WRONG: dict[str, tuple[str, str]] = {
 @pytest.mark.parametrize("what", WRONG)
 def test_what_is_no_history_is_refused_with_its_line(what: str) -> None:
     text, why = WRONG[what]
-    with pytest.raises(HistoryFormatError, match=why):
+    with pytest.raises(UserError, match=why):
         of(text)
 
 
 def test_what_is_too_large_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(history_formats, "LONGEST_LINE", 60)
-    with pytest.raises(HistoryFormatError, match="line 2: it is longer than 60 characters"):
+    with pytest.raises(UserError, match="line 2: it is longer than 60 characters"):
         of(f"{ASKS}\n{' ' * 70}")
     monkeypatch.setattr(history_formats, "LARGEST", 100)
-    with pytest.raises(HistoryFormatError, match="line 3: the history is longer than 100 characters"):
+    with pytest.raises(UserError, match="line 3: the history is longer than 100 characters"):
         of(f"{ASKS}\n{TOLD}\n{ASKS}")
 
 
@@ -352,21 +353,21 @@ OURS_WRONG: dict[str, tuple[str, str]] = {
 @pytest.mark.parametrize("what", OURS_WRONG)
 def test_what_is_no_history_of_ours_is_refused_with_its_line(what: str) -> None:
     text, why = OURS_WRONG[what]
-    with pytest.raises(HistoryFormatError, match=why):
+    with pytest.raises(UserError, match=why):
         of(text)
 
 
 def test_so_much_is_read_and_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(edn, "MOST_VALUES", 10)
     assert len(of(ASKS)) == 1
-    with pytest.raises(HistoryFormatError, match="line 2: an event has more than 10 values"):
+    with pytest.raises(UserError, match="line 2: an event has more than 10 values"):
         of(f"{ASKS}\n{{:process 0 :value [1 2 3 4 5 6 7 8]}}")
     monkeypatch.setattr(history_formats, "MOST_EVENTS", 3)
     for text in (KEY_VALUE, OURS):
-        with pytest.raises(HistoryFormatError, match="line 4: the history has more than 3 events"):
+        with pytest.raises(UserError, match="line 4: the history has more than 3 events"):
             of(text)
     monkeypatch.setattr(history_formats, "MOST_LINES", 5)
-    with pytest.raises(HistoryFormatError, match="line 6: the history has more than 5 lines"):
+    with pytest.raises(UserError, match="line 6: the history has more than 5 lines"):
         of(LOG)
 
 
@@ -377,7 +378,7 @@ def test_a_history_that_was_cut_or_edited_anywhere_is_read_or_refused(seed: int)
         for _ in range(300):
             at, length = rng.randrange(len(text)), rng.randrange(4)
             edited = text[:at] + rng.choice(["", "}", '"', "9", ":", "[", " "]) + text[at + length :]
-            with contextlib.suppress(HistoryFormatError):
+            with contextlib.suppress(UserError):
                 read(edited.splitlines(keepends=True))
 
 
@@ -413,5 +414,5 @@ def test_in_jepsen_s_independent_tests_each_key_is_an_object_of_its_own() -> Non
 
 
 def test_a_value_without_its_key_in_an_independent_test_is_no_history() -> None:
-    with pytest.raises(HistoryFormatError, match=r"line 3: .*no pair of a key and a value"):
+    with pytest.raises(UserError, match=r"line 3: .*no pair of a key and a value"):
         read(INDEPENDENT.replace("[4 7]", "7").splitlines())

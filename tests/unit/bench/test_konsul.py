@@ -36,11 +36,12 @@ from bench.operations import (
     Transfer,
     Writing,
 )
-from bench.systems import SYSTEMS, UnknownSystemError, find_system
+from bench.systems import SYSTEMS, find_system
 from bench.systems.konsul import KonsulSystem, environment
 from bench.systems.konsul_http import HttpRequest, request_of, told
 from bench.systems.protocol import NodePlan
 from bench.workload import WORKLOADS, Work
+from faults.errors import UserError
 from faults.links import Address
 from node.config import RaftConfig, TransportLimits, read_config
 from node.raft import FlowLimits, Timing
@@ -56,7 +57,7 @@ def test_a_system_is_called_what_it_is_found_by(name: str) -> None:
 
 
 def test_a_system_that_is_not_there_is_told_with_those_that_are() -> None:
-    with pytest.raises(UnknownSystemError, match="no system 'paxos'; there are konsul"):
+    with pytest.raises(UserError, match="no system 'paxos'; there are konsul"):
         find_system("paxos")
 
 

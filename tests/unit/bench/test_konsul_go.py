@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 from bench.operations import Cas, Delete, Get, Outcome, Put, Question, Told
-from bench.systems import UnknownSystemError, find_system
+from bench.systems import find_system
 from bench.systems.konsul_go import KonsulGoSystem, line_of, told
+from faults.errors import UserError
 from tests.unit.bench.test_konsul import node_plan
 
 CONFLICT = "CAS conflict for key 'k': expected ModifyIndex 4, but current is 5"
@@ -73,5 +74,5 @@ def test_a_warning_in_its_log_is_a_warning() -> None:
 
 
 def test_a_release_is_refused_since_a_binary_is_to_be_named() -> None:
-    with pytest.raises(UnknownSystemError, match="name Konsul's own with --binary"):
+    with pytest.raises(UserError, match="name Konsul's own with --binary"):
         find_system("konsul-go@1.0")

@@ -15,9 +15,10 @@ from bench.runner import Run
 from bench.schedule import Clients, Crash, Cut, Noise, Pause, Schedule
 from bench.search.live import LiveViolation, Way, ahead, enough, hurry_ahead, shrink_live
 from bench.search.replay import Tally
-from bench.search.shrink import NothingToShrinkError, Shrunk
+from bench.search.shrink import Shrunk
 from bench.search.trial import Violation
 from bench.verdict import Finding, Fingerprint, Sight, Verdict
+from faults.errors import UserError
 
 NODES = ("n1", "n2", "n3")
 PROMISE = Fingerprint("promise")
@@ -143,7 +144,7 @@ def test_when_the_time_is_up_nothing_smaller_is_looked_for_and_the_last_is_count
 
 
 def test_another_promise_is_another_bug() -> None:
-    with pytest.raises(NothingToShrinkError, match="in 10 tries real processes did not break promise"):
+    with pytest.raises(UserError, match="in 10 tries real processes did not break promise"):
         end_of(Way(PROMISE, (LARGE,)), Processes(lambda _: [run("another")] * 100))
 
 

@@ -21,14 +21,15 @@ from bench.evidence import Evidence, Record
 from bench.measure import judging, outages
 from bench.measure.histories import Shape
 from bench.measure.outages import Outage
-from bench.measure.registry import Experiment, Measurement, UnknownMeasurementError, find, measurements
-from bench.measure.result import Aim, MeasurementError, Row, Series, Subject, together
+from bench.measure.registry import Experiment, Measurement, find, measurements
+from bench.measure.result import Aim, Row, Series, Subject, together
 from bench.measure.setting import Setting
 from bench.measure.statistics import Summary, percentile
 from bench.measure.traces import Traces
 from bench.measure.turns import Trials, by_turns, planned, rows_of
 from bench.report import distributions
 from bench.systems import find_system
+from faults.errors import UserError
 
 HUNDRED = [float(value) for value in range(100, 0, -1)]
 
@@ -184,7 +185,7 @@ def test_measurements_of_one_experiment_read_the_same_trials() -> None:
 def test_who_fails_is_told_and_tried_once_more_and_the_others_go_on() -> None:
     def failing(setting: Setting) -> Generator[float, None, None]:
         if setting.system == "a":
-            raise MeasurementError("no")
+            raise UserError("no")
         yield from counting(setting)
 
     told: list[str] = []
@@ -357,5 +358,5 @@ def test_every_measurement_says_between_which_instants() -> None:
 
 
 def test_an_unknown_measurement_is_told_which_there_are() -> None:
-    with pytest.raises(UnknownMeasurementError, match=r"no measurement wirtes; there are writes, reads"):
+    with pytest.raises(UserError, match=r"no measurement wirtes; there are writes, reads"):
         find("wirtes")

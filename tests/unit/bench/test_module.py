@@ -9,7 +9,6 @@ import multiprocessing_logging
 import pytest
 
 from bench.systems.module import await_the_last, close_write_end
-from faults.foreign import ForeignNameGoneError
 from faults.processes import CONTEXT
 
 
@@ -26,10 +25,10 @@ def test_its_queues_are_of_the_context_whose_children_write_them() -> None:
 
 
 def test_a_queue_without_a_write_end_is_told_with_the_version() -> None:
-    with pytest.raises(ForeignNameGoneError, match=r"multiprocessing\.Queue of Python 3\.11 to 3\.13"):
+    with pytest.raises(ImportError, match=r"multiprocessing\.Queue of Python 3\.11 to 3\.13"):
         close_write_end(SimpleNamespace())
 
 
 def test_a_handler_without_a_thread_is_told_with_the_version() -> None:
-    with pytest.raises(ForeignNameGoneError, match=r"multiprocessing-logging 0\.4\.0"):
+    with pytest.raises(ImportError, match=r"multiprocessing-logging 0\.4\.0"):
         await_the_last(SimpleNamespace(), 0.0)

@@ -13,7 +13,8 @@ from pathlib import Path
 import pytest
 
 from bench.live import ports
-from bench.live.ports import NoFreePortError, Ports, listener
+from bench.live.ports import Ports, listener
+from faults.errors import UserError
 
 BASE = 25000
 
@@ -58,7 +59,7 @@ def test_a_port_on_which_another_program_listens_is_passed_over(bench: Ports) ->
 def test_where_no_port_is_free_the_error_says_why_and_what_to_do(bench: Ports, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ports, "SPAN", 1)
     held = bench.first_free(BASE)
-    with pytest.raises(NoFreePortError, match=r"in use; stop what holds them \(python -m bench down\)"):
+    with pytest.raises(UserError, match=r"in use; stop what holds them \(python -m bench down\)"):
         bench.first_free(held.port)
 
 

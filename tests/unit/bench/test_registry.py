@@ -11,8 +11,9 @@ import pytest
 from bench.case import Settings
 from bench.checkers import SAFETY, logs_agree
 from bench.cluster import NEEDS, Cluster
-from bench.scenarios import SCENARIOS, ScenarioError, UnknownScenarioError, crashes, find, scenario
+from bench.scenarios import SCENARIOS, crashes, find, scenario
 from bench.scenarios.registry import Scenario, gather, scenarios_of
+from faults.errors import UserError
 
 HEADING = "from bench.scenarios import SAFETY, scenario\n"
 FIRST = "@scenario(nodes=3, checks=SAFETY)\ndef first(cluster):\n    '''It is there.'''\n"
@@ -72,7 +73,7 @@ def test_a_family_has_a_member_for_every_combination() -> None:
     ],
 )
 def test_what_nobody_can_play_is_refused_where_it_is_written(wrong: dict[str, Any], words: str) -> None:
-    with pytest.raises(ScenarioError, match=words):
+    with pytest.raises(UserError, match=words):
         made(**wrong)
 
 
@@ -82,7 +83,7 @@ def test_a_scenario_that_promises_nothing_is_refused(docstring: str | None) -> N
         pass
 
     story.__doc__ = docstring
-    with pytest.raises(ScenarioError, match="story has no docstring"):
+    with pytest.raises(UserError, match="story has no docstring"):
         scenario(nodes=3, checks=SAFETY)(story)
 
 
@@ -100,12 +101,12 @@ def test_a_second_name_for_a_scenario_makes_no_second_scenario() -> None:
 
 
 def test_two_scenarios_of_one_name_are_refused() -> None:
-    with pytest.raises(ScenarioError, match="two scenarios are called first"):
+    with pytest.raises(UserError, match="two scenarios are called first"):
         module_of(FIRST, SECOND, FIRST)
     shared = (
         "def story(cluster):\n    'It is.'\nfirst, second = (scenario(nodes=n, checks=SAFETY)(story) for n in (3, 5))"
     )
-    with pytest.raises(ScenarioError, match="two scenarios are called story"):
+    with pytest.raises(UserError, match="two scenarios are called story"):
         gather(module_of(shared))
 
 
@@ -137,14 +138,14 @@ def test_a_pattern_means_what_it_fits_and_its_brackets_are_brackets(pattern: str
 
 @pytest.mark.parametrize("pattern", ["Gr*", "[fg]*", "*hold]", ""])
 def test_a_pattern_that_fits_nothing_is_told_as_a_name_that_is_not_there(pattern: str) -> None:
-    with pytest.raises(UnknownScenarioError, match="there is no scenario"):
+    with pytest.raises(UserError, match="there is no scenario"):
         find(pattern, gather(module_of(FIRST)))
 
 
 def test_a_scenario_that_is_not_there_is_told_with_the_nearest_and_where_all_are_listed() -> None:
-    with pytest.raises(UnknownScenarioError, match=r"kill_leader.*See: python -m bench list"):
+    with pytest.raises(UserError, match=r"kill_leader.*See: python -m bench list"):
         find("kil_leader", SCENARIOS)
-    with pytest.raises(UnknownScenarioError, match=r"kill_leader.*See: python -m bench list mine\.py"):
+    with pytest.raises(UserError, match=r"kill_leader.*See: python -m bench list mine\.py"):
         find("kil_leader", gather(crashes), "python -m bench list mine.py")
 
 

@@ -19,7 +19,6 @@ from bench.case import Case, Plan, Settings
 from bench.cluster import Cluster, DidNotStartError, PromiseBrokenError
 from bench.evidence import Evidence
 from bench.judging import judge_again
-from bench.live.ports import NoFreePortError
 from bench.operations import Outcome
 from bench.player import Player
 from bench.runner import Run, run_case, run_scenario
@@ -33,6 +32,7 @@ from bench.store import Recording, RunOverError, RunState
 from bench.verdict import Check, Finding, Verdict, Witness
 from bench.workload import BRISK, Pace, Script
 from bench.worlds import SimulatedWorld
+from faults.errors import UserError
 from faults.links import CLIENT, Link
 
 STORIES = ["three_nodes", "kill_leader", "full_disk[leader_of]", "clock_skew[1.04]", "batches", "damaged_snapshot"]
@@ -323,7 +323,7 @@ class Poor(SimulatedCluster):
 
     @contextmanager
     def opened(self) -> Iterator[Self]:
-        raise NoFreePortError("no free port")
+        raise UserError("no free port")
         yield self
 
 

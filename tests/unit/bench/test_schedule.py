@@ -6,8 +6,9 @@ from typing import get_args
 import pytest
 
 from bench.operations import Join
-from bench.schedule import AnyFault, Ask, Crash, Cut, Fault, Schedule, ScheduleError
+from bench.schedule import AnyFault, Ask, Crash, Cut, Fault, Schedule
 from bench.search.stories import LONG_S, generate
+from faults.errors import UserError
 from faults.links import Link
 
 NODES = ("n1", "n2", "n3")
@@ -76,31 +77,31 @@ def test_a_role_that_turns_out_to_be_on_both_sides_is_not_cut_from_itself() -> N
 
 
 def test_a_fault_on_an_unknown_node_is_refused_by_name() -> None:
-    with pytest.raises(ScheduleError, match=r"fault 0 \(Crash\) names n9; there are n1, n2, n3, leader"):
+    with pytest.raises(UserError, match=r"fault 0 \(Crash\) names n9; there are n1, n2, n3, leader"):
         schedule(Crash(at_s=0, node="n9"))
 
 
 def test_a_fault_that_outlasts_the_schedule_is_refused() -> None:
-    with pytest.raises(ScheduleError, match="lasts until 7 s, the schedule 5 s"):
+    with pytest.raises(UserError, match="lasts until 7 s, the schedule 5 s"):
         schedule(Crash(at_s=3, for_s=4, node="n1"))
 
 
 def test_a_cut_of_a_node_from_itself_is_refused() -> None:
-    with pytest.raises(ScheduleError, match="both sides"):
+    with pytest.raises(UserError, match="both sides"):
         schedule(Cut(at_s=0, sources=("n1",), targets=("n1", "n2")))
-    with pytest.raises(ScheduleError, match="sources or targets"):
+    with pytest.raises(UserError, match="sources or targets"):
         schedule(Cut(at_s=0))
 
 
 def test_an_operator_may_not_send_anybody_to_an_address_of_the_files_own() -> None:
-    with pytest.raises(ScheduleError, match=r"fault 0 .* says where n2 lives"):
+    with pytest.raises(UserError, match=r"fault 0 .* says where n2 lives"):
         schedule(Ask(at_s=0, node="leader", what=Join("n2", "192.0.2.1:7000")))
 
 
 def test_a_node_has_one_name_and_not_a_roles() -> None:
-    with pytest.raises(ScheduleError, match="each name once"):
+    with pytest.raises(UserError, match="each name once"):
         Schedule(nodes=("leader", "n1"), members=("n1",), length_s=1, faults=())
-    with pytest.raises(ScheduleError, match="members"):
+    with pytest.raises(UserError, match="members"):
         Schedule(nodes=NODES, members=("n4",), length_s=1, faults=())
 
 
@@ -115,7 +116,7 @@ def test_a_node_has_one_name_and_not_a_roles() -> None:
     ],
 )
 def test_what_is_no_schedule_is_refused_with_the_reason(json: bytes, words: str) -> None:
-    with pytest.raises(ScheduleError, match=words):
+    with pytest.raises(UserError, match=words):
         Schedule.from_json(json)
 
 

@@ -6,7 +6,8 @@ import itertools
 
 import pytest
 
-from bench.seeds import MOST_TOLD, Counted, Seeds, SeedsError
+from bench.seeds import MOST_TOLD, Counted, Seeds
+from faults.errors import UserError
 
 
 @pytest.mark.parametrize(
@@ -42,7 +43,7 @@ def test_numbers_and_ranges_are_each_seed_once_and_the_lowest_first(text: str, s
     ],
 )
 def test_what_is_no_seed_is_said_to_be_none(text: str, words: str) -> None:
-    with pytest.raises(SeedsError) as caught:
+    with pytest.raises(UserError) as caught:
         Seeds.of(text)
     assert words in str(caught.value)
 

@@ -14,10 +14,11 @@ from bench.schedule import Ask, Clients, Crash, Cut, Noise, Pause, Schedule
 from bench.search.explore import case_of
 from bench.search.processes import Tries, in_virtual_time
 from bench.search.reductions import Size, one_less, size
-from bench.search.shrink import NothingToShrinkError, broken_again, shrink
+from bench.search.shrink import broken_again, shrink
 from bench.search.trial import Violation, try_out
 from bench.verdict import Finding, Fingerprint, Sight, Verdict
 from bench.workload import WORKLOADS
+from faults.errors import UserError
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
 LARGE = Case(
@@ -167,10 +168,10 @@ def test_a_case_becomes_as_small_however_many_processes_try() -> None:
 
 def test_a_case_that_keeps_its_promises_or_breaks_another_is_not_shrunk() -> None:
     promise = Fingerprint("committed_stays")
-    with pytest.raises(NothingToShrinkError, match=r"breaks no promise in virtual time; it broke committed_stays"):
+    with pytest.raises(UserError, match=r"breaks no promise in virtual time; it broke committed_stays"):
         broken_again(case_of(0, 3, length_s=1), Sight.CORE, promise)
-    with pytest.raises(NothingToShrinkError, match=r"breaks only_the_leaders_term\w+; it broke committed_stays before"):
+    with pytest.raises(UserError, match=r"breaks only_the_leaders_term\w+; it broke committed_stays before"):
         broken_again(case_of(0, 5, "commit_old_term"), Sight.CORE, promise)
     other_kind = Fingerprint("only_the_leaders_term_is_counted", "another kind")
-    with pytest.raises(NothingToShrinkError, match=r"it broke \w+ \(another kind\) before"):
+    with pytest.raises(UserError, match=r"it broke \w+ \(another kind\) before"):
         broken_again(case_of(0, 5, "commit_old_term"), Sight.CORE, other_kind)

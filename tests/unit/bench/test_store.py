@@ -21,8 +21,9 @@ from bench.history import Completed, History, Invoked
 from bench.manifest import RunKind
 from bench.operations import Get, Outcome, Put, Told
 from bench.schedule import Crash, Schedule
-from bench.store import Findings, Recording, RunState, StoredRun, StoreError
+from bench.store import Findings, Recording, RunState, StoredRun
 from bench.verdict import Finding, Verdict
+from faults.errors import UserError
 
 CASE = Case(
     schedule=Schedule(
@@ -145,7 +146,7 @@ SEALED = ["manifest.json", "case.json", "history.jsonl", "timeline.jsonl", "verd
 def test_a_line_that_was_edited_is_named(file: str, tmp_path: Path) -> None:
     folder = ended(tmp_path)
     edit(folder / file, lambda lines: [lines[0], lines[1].replace(b":", b": "), *lines[2:]])
-    with pytest.raises(StoreError, match=rf"{file}, line 2: changed after the run ended"):
+    with pytest.raises(UserError, match=rf"{file}, line 2: changed after the run ended"):
         everything(folder)
 
 
@@ -153,7 +154,7 @@ def test_a_line_that_was_edited_is_named(file: str, tmp_path: Path) -> None:
 def test_where_a_file_was_cut_is_named(file: str, tmp_path: Path) -> None:
     folder = ended(tmp_path)
     edit(folder / file, lambda lines: lines[:-1])
-    with pytest.raises(StoreError, match=rf"{file}, line \d+: (missing; the run ended with|no JSON from here on)"):
+    with pytest.raises(UserError, match=rf"{file}, line \d+: (missing; the run ended with|no JSON from here on)"):
         everything(folder)
 
 
@@ -161,7 +162,7 @@ def test_where_a_file_was_cut_is_named(file: str, tmp_path: Path) -> None:
 def test_half_a_line_at_the_end_is_named_too(file: str, tmp_path: Path) -> None:
     folder = ended(tmp_path)
     edit(folder / file, lambda lines: [*lines[:-1], lines[-1][:-2]])
-    with pytest.raises(StoreError, match=rf"{file}, line \d+: (changed after|missing; the run|no JSON from here on)"):
+    with pytest.raises(UserError, match=rf"{file}, line \d+: (changed after|missing; the run|no JSON from here on)"):
         everything(folder)
 
 
@@ -169,7 +170,7 @@ def test_half_a_line_at_the_end_is_named_too(file: str, tmp_path: Path) -> None:
 def test_a_line_that_was_added_is_named(file: str, tmp_path: Path) -> None:
     folder = ended(tmp_path)
     edit(folder / file, lambda lines: [*lines, lines[-1]])
-    with pytest.raises(StoreError, match=rf"{file}, line \d: added after the run ended"):
+    with pytest.raises(UserError, match=rf"{file}, line \d: added after the run ended"):
         everything(folder)
 
 
@@ -177,7 +178,7 @@ def test_a_line_that_was_added_is_named(file: str, tmp_path: Path) -> None:
 def test_a_file_that_is_gone_is_named(file: str, tmp_path: Path) -> None:
     folder = ended(tmp_path)
     (folder / file).unlink()
-    with pytest.raises(StoreError, match=rf"{file}: missing"):
+    with pytest.raises(UserError, match=rf"{file}: missing"):
         everything(folder)
 
 
@@ -185,7 +186,7 @@ def test_a_trace_of_a_node_that_had_none_is_refused(tmp_path: Path) -> None:
     folder = ended(tmp_path)
     (folder / "nodes/n2").mkdir()
     (folder / "nodes/n2/trace.jsonl").write_bytes((folder / "nodes/n1/trace.jsonl").read_bytes())
-    with pytest.raises(StoreError, match=r"nodes/n2/trace.jsonl: added after the run ended"):
+    with pytest.raises(UserError, match=r"nodes/n2/trace.jsonl: added after the run ended"):
         everything(folder)
 
 
@@ -201,7 +202,7 @@ def test_a_log_may_be_changed_because_nothing_is_judged_by_it(tmp_path: Path) ->
 def test_a_damaged_seal_is_no_verdict_either(damage: bytes, tmp_path: Path) -> None:
     folder = ended(tmp_path)
     (folder / "seal.json").write_bytes(damage)
-    with pytest.raises(StoreError, match=r"seal\.json|added after"):
+    with pytest.raises(UserError, match=r"seal\.json|added after"):
         everything(folder)
 
 
@@ -218,7 +219,7 @@ def test_of_a_run_so_much_is_read_and_no_more(
 ) -> None:
     run = store.read(ended(tmp_path))
     monkeypatch.setattr(store, bound, most)
-    with pytest.raises(StoreError, match=words):
+    with pytest.raises(UserError, match=words):
         run.evidence()
 
 
@@ -228,7 +229,7 @@ def test_of_a_run_so_much_is_read_and_no_more(
 def test_a_run_of_another_format_is_refused_by_its_number(tmp_path: Path) -> None:
     folder = ended(tmp_path)
     edit(folder / "manifest.json", lambda lines: [b'{"format": 2, "whatever": "else"}'])
-    with pytest.raises(StoreError, match=r"manifest.json: a run of format 2; this program reads format 1"):
+    with pytest.raises(UserError, match=r"manifest.json: a run of format 2; this program reads format 1"):
         store.read(folder)
 
 
@@ -250,14 +251,14 @@ def test_a_run_of_another_format_is_refused_by_its_number(tmp_path: Path) -> Non
 def test_what_is_no_manifest_of_ours_is_refused(content: bytes, words: str, tmp_path: Path) -> None:
     folder = ended(tmp_path)
     (folder / "manifest.json").write_bytes(content)
-    with pytest.raises(StoreError, match=rf"manifest.json.*{words}"):
+    with pytest.raises(UserError, match=rf"manifest.json.*{words}"):
         store.read(folder)
 
 
 def test_a_node_that_could_lead_out_of_the_folder_is_refused(tmp_path: Path) -> None:
     folder = ended(tmp_path)
     edit(folder / "manifest.json", lambda lines: [line.replace(b'"n1"', b'"../n1"') for line in lines])
-    with pytest.raises(StoreError, match=r"manifest.json: Expected `str` matching regex .* at `\$\.plan\.nodes"):
+    with pytest.raises(UserError, match=r"manifest.json: Expected `str` matching regex .* at `\$\.plan\.nodes"):
         store.read(folder)
 
 
@@ -265,7 +266,7 @@ def test_a_link_out_of_the_folder_is_not_followed(tmp_path: Path) -> None:
     folder = ended(tmp_path / "runs")
     trace = (folder / "nodes/n1").rename(tmp_path / "elsewhere")
     (folder / "nodes/n1").symlink_to(trace)
-    with pytest.raises(StoreError, match=r"nodes/n1/trace.jsonl: leads out of the run's folder"):
+    with pytest.raises(UserError, match=r"nodes/n1/trace.jsonl: leads out of the run's folder"):
         everything(folder)
 
 
@@ -274,7 +275,7 @@ def test_a_link_that_leads_to_itself_is_a_file_that_is_missing(file: str, tmp_pa
     folder = ended(tmp_path)
     (folder / file).unlink()
     (folder / file).symlink_to(file)
-    with pytest.raises(StoreError, match=rf"{file}: missing"):
+    with pytest.raises(UserError, match=rf"{file}: missing"):
         everything(folder)
 
 
@@ -282,7 +283,7 @@ def test_what_is_no_file_is_not_waited_for(tmp_path: Path) -> None:
     folder = ended(tmp_path)
     (folder / "timeline.jsonl").unlink()
     os.mkfifo(folder / "timeline.jsonl")
-    with pytest.raises(StoreError, match=r"timeline.jsonl: no file"):
+    with pytest.raises(UserError, match=r"timeline.jsonl: no file"):
         everything(folder)
 
 
@@ -347,7 +348,7 @@ def test_of_a_run_that_did_not_end_a_damaged_line_is_named(file: str, damage: by
     with written(tmp_path) as recording:
         pass
     edit(recording.folder / file, lambda lines: [lines[0], damage, *lines[1:]])
-    with pytest.raises(StoreError, match=rf"{file}, line 2: "):
+    with pytest.raises(UserError, match=rf"{file}, line 2: "):
         store.read(recording.folder).evidence()
 
 
@@ -356,14 +357,14 @@ def test_an_answer_that_nobody_waits_for_is_named_by_its_line(tmp_path: Path) ->
         recording.event(Invoked(1.0, 0, 1, "n1", Get("k")))
         recording.event(Completed(1.5, 0, Outcome.OK))
         recording.event(Completed(1.5, 0, Outcome.OK))
-    with pytest.raises(StoreError, match=r"history.jsonl, line 3: question 0 is answered"):
+    with pytest.raises(UserError, match=r"history.jsonl, line 3: question 0 is answered"):
         store.read(recording.folder).evidence()
 
 
 def test_a_manifest_that_says_no_longer_that_the_run_ended_is_not_believed(tmp_path: Path) -> None:
     folder = ended(tmp_path)
     edit(folder / "manifest.json", lambda lines: [line for line in lines if b'"ended"' not in line])
-    with pytest.raises(StoreError, match=r"manifest.json, line \d+: changed after the run ended"):
+    with pytest.raises(UserError, match=r"manifest.json, line \d+: changed after the run ended"):
         store.read(folder)
 
 
@@ -384,7 +385,7 @@ def test_such_a_line_in_the_middle_of_a_life_is_a_fault(tmp_path: Path) -> None:
     with written(tmp_path) as recording:
         first, second = recording.trace_file("n1").read_bytes().splitlines(keepends=True)
         recording.trace_file("n1").write_bytes(first + b'{"event":"ro\n' + second)
-        with pytest.raises(StoreError, match=r"trace.jsonl, line 2: "):
+        with pytest.raises(UserError, match=r"trace.jsonl, line 2: "):
             recording.evidence()
 
 
@@ -426,7 +427,7 @@ def test_a_run_is_found_by_its_id_its_folder_and_as_the_last(tmp_path: Path) -> 
     assert store.find(tmp_path / "no such folder", str(first)).folder == first
     assert store.find(tmp_path, "last").folder == second
     for name in ("first", "", "../.."):
-        with pytest.raises(StoreError, match=r"there is no run|manifest.json: missing"):
+        with pytest.raises(UserError, match=r"there is no run|manifest.json: missing"):
             store.find(tmp_path, name)
 
 
@@ -437,7 +438,7 @@ def test_an_id_that_two_runs_have_is_asked_back(tmp_path: Path) -> None:
     (twin / folder.name).mkdir()
     for file in ("manifest.json", "seal.json", "history.jsonl"):
         (twin / folder.name / file).write_bytes((folder / file).read_bytes())
-    with pytest.raises(StoreError, match=rf"{folder.name} may be .*other/{folder.name}.* name one of them"):
+    with pytest.raises(UserError, match=rf"{folder.name} may be .*other/{folder.name}.* name one of them"):
         store.find(tmp_path, folder.name)
     assert store.find(tmp_path, f"other/{folder.name}").folder == twin / folder.name
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 import bench.scenarios
-from bench.scenarios import UnknownScenarioError
-from bench.scenarios.files import UserCodeError, UserFileError, load, named
+from bench.scenarios.files import load, named
+from faults.errors import UserCodeError, UserError
 
 GOOD = """
 from __future__ import annotations
@@ -173,23 +173,23 @@ def test_a_file_that_never_ends_is_given_up_at_its_line(write: Write, monkeypatc
     ],
 )
 def test_a_file_without_scenarios_of_its_own_is_refused(write: Write, content: str, words: str) -> None:
-    with pytest.raises((UserFileError, UserCodeError), match=words):
+    with pytest.raises((UserError, UserCodeError), match=words):
         load(write(content))
 
 
 def test_a_file_that_is_not_there_or_no_file_or_not_to_be_read_is_told_in_a_sentence(tmp_path: Path) -> None:
-    with pytest.raises(UserFileError, match=r"mine\.py is not there"):
+    with pytest.raises(UserError, match=r"mine\.py is not there"):
         named([str(tmp_path / "mine.py")])
     (tmp_path / "folder.py").mkdir()
-    with pytest.raises(UserFileError, match=r"folder\.py is no file"):
+    with pytest.raises(UserError, match=r"folder\.py is no file"):
         named([str(tmp_path / "folder.py")])
 
 
 def test_a_name_that_is_not_in_the_file_is_told_with_those_that_are(write: Write) -> None:
     path = write(GOOD)
-    with pytest.raises(UnknownScenarioError, match=rf"'othre'; did you mean other.*bench list {path}"):
+    with pytest.raises(UserError, match=rf"'othre'; did you mean other.*bench list {path}"):
         named([f"{path}::othre"])
-    with pytest.raises(UnknownScenarioError, match=rf"there is no scenario ''\. See: python -m bench list {path}"):
+    with pytest.raises(UserError, match=rf"there is no scenario ''\. See: python -m bench list {path}"):
         named([f"{path}::"])
 
 

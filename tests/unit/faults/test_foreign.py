@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 from toxiproxy.api import APIConsumer
 
-from faults.foreign import ForeignNameGoneError, replace
+from faults.foreign import replace
 from faults.lifeline import let_forkserver_end
 from faults.links import Address
 from faults.toxiproxy import ToxiproxyError, ToxiproxyServer
@@ -25,15 +25,13 @@ def test_the_forkserver_still_has_the_pipe_that_keeps_it_alive() -> None:
 
 def test_a_forkserver_without_it_is_told_with_the_version(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("faults.lifeline.forkserver", SimpleNamespace())
-    with pytest.raises(
-        ForeignNameGoneError, match=r"written for the forkserver of Python 3\.11 to 3\.13; install that"
-    ):
+    with pytest.raises(ImportError, match=r"written for the forkserver of Python 3\.11 to 3\.13; install that"):
         let_forkserver_end()
 
 
 def test_a_name_that_nobody_looks_up_any_more_is_not_replaced() -> None:
     module = SimpleNamespace(other=1)
-    with pytest.raises(ForeignNameGoneError, match=r"no attribute 'requests': this was written for library 1\.0"):
+    with pytest.raises(ImportError, match=r"no attribute 'requests': this was written for library 1\.0"):
         replace(module, "requests", 2, version="library 1.0")
     assert module == SimpleNamespace(other=1)
 
