@@ -1,0 +1,62 @@
+"""Recorded behaviour that a refactoring must not change.
+
+After an intended change, `pytest tests/unit/test_regression.py -n0 --regenerate` records it again. Read the diff, and
+give the reason in the commit message.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from bench import museum
+from bench.case import Case
+from bench.search.account import story
+from bench.search.explore import Search
+from bench.search.trial import convicted, try_out
+
+DATA = Path(__file__).parent / "testdata" / "regression"
+CASES = sorted((Path(museum.__file__).parent / "cases").glob("*.json"))
+
+Compare = Callable[[str, str, object], None]
+
+
+@pytest.fixture
+def compare(request: pytest.FixtureRequest) -> Compare:
+    """A function that compares a value with the one recorded in a file under a key."""
+
+    def compare(file: str, key: str, value: object) -> None:
+        recorded = json.loads((DATA / file).read_text())
+        if request.config.getoption("--regenerate"):
+            recorded[key] = value
+            (DATA / file).write_text(json.dumps(recorded, indent=1) + "\n")
+        assert value == recorded[key], key
+
+    return compare
+
+
+@pytest.mark.parametrize("nodes", [3, 5])
+@pytest.mark.parametrize("seed", range(150))
+def test_a_seed_has_its_recorded_digest(nodes: int, seed: int, compare: Compare) -> None:
+    trial = try_out(Search(nodes).case_of(seed))
+    assert trial.violation is None
+    compare("digests.json", f"{nodes} nodes, seed {seed}", trial.digest)
+
+
+@pytest.mark.parametrize("file", CASES, ids=lambda file: file.stem)
+def test_a_seeded_bug_has_its_recorded_fingerprint_and_explanation(file: Path, compare: Compare) -> None:
+    case = Case.from_json(file.read_bytes())
+    detected = convicted(case)
+    assert detected is not None
+    sight, violation = detected
+    explanation = story(case, sight)
+    assert explanation is not None
+    events = [
+        f"{event.at_s:.4f} {event.kind} {','.join(sorted(event.who))} "
+        f"terms={sorted(event.terms)} indexes={sorted(event.entries)}"
+        for event in explanation.events
+    ]
+    compare("bugs.json", file.stem, {"fingerprint": str(violation.fingerprint), "events": events})
