@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 import msgspec
 
 from bench.operations import NO_ANSWER, Operation, Outcome, Question, Told, check
+from faults.errors import error_at_line
 
 
 class Invoked(
@@ -68,19 +69,6 @@ decode: Callable[[bytes], Event] = msgspec.json.Decoder(Event).decode
 """The event of such a line. Raises msgspec.MsgspecError."""
 
 
-class HistoryError(ValueError):
-    """These events cannot be one history."""
-
-
-class HistoryLineError(HistoryError):
-    """The line is no event, or cannot be the next one."""
-
-    def __init__(self, line: int, words: str) -> None:
-        super().__init__(f"line {line}: {words}")
-        self.line = line
-        self.words = words
-
-
 class History:
     """Takes events from any thread, and makes operations of them; each event goes to `write` as it happens."""
 
@@ -126,26 +114,26 @@ class History:
 
 
 def operations(events: Iterable[Event]) -> tuple[Operation, ...]:
-    """What `History` has after these events. Raises HistoryError for a question asked twice, and for an answer to none
+    """What `History` has after these events. Raises ValueError for a question asked twice, and for an answer to none
     or from before it was asked."""
     open_: dict[int, Invoked] = {}
     finished: list[Operation] = []
     for event in events:
         if isinstance(event, Invoked):
             if event.number in open_:
-                raise HistoryError(f"question {event.number} is asked twice")
+                raise ValueError(f"question {event.number} is asked twice")
             open_[event.number] = event
         elif event.number not in open_:
-            raise HistoryError(f"question {event.number} is answered, and nobody is waiting for that")
+            raise ValueError(f"question {event.number} is answered, and nobody is waiting for that")
         elif event.at_s < (asked := open_.pop(event.number)).at_s:
-            raise HistoryError(f"question {event.number} is answered at {event.at_s:g}, and asked at {asked.at_s:g}")
+            raise ValueError(f"question {event.number} is answered at {event.at_s:g}, and asked at {asked.at_s:g}")
         else:
             finished.append(_operation(asked, event.told, event.at_s))
     return tuple(joined([*finished, *(_operation(event, NO_ANSWER, math.inf) for event in open_.values())]))
 
 
 def of_lines(lines: Iterable[bytes]) -> tuple[Operation, ...]:
-    """What `History` has after the events of these lines. Raises HistoryLineError."""
+    """What `History` has after the events of these lines. Raises UserError."""
     number = 0
 
     def events() -> Iterator[Event]:
@@ -157,7 +145,7 @@ def of_lines(lines: Iterable[bytes]) -> tuple[Operation, ...]:
     try:
         return operations(events())
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
-        raise HistoryLineError(number, str(error)) from error
+        raise error_at_line(number, str(error)) from error
 
 
 def _operation(event: Invoked, told: Told, at_s: float) -> Operation:

@@ -1,61 +1,51 @@
-"""Histories as other tools write them: text to calls, and calls to text. Pure: lines in, lines out.
+"""Readers and writers for the histories of Jepsen and Porcupine. No I/O: lines in, lines out.
 
-Four forms are read, and told apart by what stands in them:
+`read` recognizes four formats by their first line:
 
-* Our own, JSON lines, as history.jsonl of a run is written. Reads that promise to be fresh are held to it: whether
-  clocks ran alike, or requests came twice, only the run knows.
-* Jepsen's EDN (`bench.edn`): maps with `:type`, `:f`, `:value`, `:process`, and perhaps `:key`, `:time` in nanoseconds
-  and `:index`; one after the other, or all in one vector. Where a write stands in the log, or the value that a read
-  shows, is its `:modify-index`.
-* Jepsen's log of any year, or its history.txt, with a line for each event: `INFO  jepsen.util - 3	:invoke	:write	4`.
-  All other lines are skipped.
-* Porcupine's key-value text, which is the first form with a `:key` and without times. An empty text there is no text.
+* Jepsen's EDN: maps with `:type`, `:f`, `:value` and `:process`, and optionally `:key`, `:index`, `:time` (nanoseconds)
+  and `:modify-index` (the log index of the value written or read). The maps may be wrapped in one vector.
+* Jepsen's log or history.txt: `INFO  jepsen.util - 3	:invoke	:write	4`. Other lines are skipped.
+* Porcupine's key-value text: EDN with a `:key` and no `:index`, where "" means that the key has no value.
+* The history.jsonl of a run.
 
-In a test of independent keys each `:value` is a key and a value.
-
-A call that was `:fail` has not happened. What we write says with `:error :refused` that a write found something else;
-those calls looked. One that was `:info`, or of which nothing more is heard, may have happened. Events happened in the
-order in which they are written: a time that contradicts it is taken for a little later than the event before.
-
-Nothing here trusts its input: lines are read one at a time and bounded, and so are nesting, what one event holds, how
-many events there are, and the whole. What is no history raises `UserError`, which names the line.
+A call that ends in `:fail` did not happen, unless `:error :refused` marks it as a conditional write whose condition was
+false. A call that ends in `:info`, or never ends, may have happened. The order in the file wins over `:time`.
 """
 
 from __future__ import annotations
 
 import itertools
+import json
 import math
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, NamedTuple, TypeVar
+from collections.abc import Iterable, Iterator, Mapping
+from decimal import Context, Decimal
+from typing import Any, NamedTuple
 
-from bench import edn
+from bench import history
 from bench.calls import calls_of
-from bench.edn import Map, Symbol
-from bench.history import HistoryLineError
-from bench.history import of_lines as operations_of
 from bench.models import MODELS, READS, Call, Refused
 from bench.operations import Item
-from faults.errors import UserError
+from bench.values import Boolean, Double, Map, Symbol, text
+from faults.errors import UserError, error_at_line
 
-T = TypeVar("T", bound=tuple[Any, ...])
-
-LONGEST_LINE = 16 * 1024 * 1024
-"""In characters: a whole vector may stand on one line."""
-LARGEST = 512 * 1024 * 1024
-"""Of characters."""
-MOST_EVENTS = 4_000_000
-MOST_LINES = 10_000_000
-LATE_NS = 10**9
-"""Between reading the clock and writing an event a test may pause for this long, as for its garbage collector."""
+MAX_DEPTH = 32
+MAX_CLOCK_LAG_NS = 10**9
+"""A Jepsen client can pause between reading the clock and writing the event, for example to collect garbage."""
 REFUSED = Symbol(":refused")
+WRITES = frozenset().union(*(model.operations for model in MODELS.values())) - set(READS)
+"""The completion of these operations repeats their argument. Any other completion holds the result."""
+
+Numbered = Iterator[tuple[int, str]]
 
 
 class Event(NamedTuple):
+    """The invocation or completion of a call."""
+
     line: int
     type: str
     process: Any
-    does: str
+    function: str
     value: Any
     key: str | None = None
     time_ns: float | None = None
@@ -64,238 +54,255 @@ class Event(NamedTuple):
 
 
 def read(lines: Iterable[str]) -> list[Call]:
-    """The calls of a history, in the order of their invocation. Raises UserError."""
-    numbered = _bounded(lines)
+    """Return the calls of a history in the order of invocation. Raises UserError, which names the line."""
+    numbered = enumerate((line.removeprefix("\ufeff") for line in lines), 1)
     first = next(((number, line) for number, line in numbered if line.strip()), None)
     if first is None:
-        raise UserError("there is nothing in it")
+        raise UserError("the history is empty")
     rest = itertools.chain([first], numbered)
-    try:
-        if _OURS.match(first[1]):
-            calls = calls_of(operations_of(line.encode(errors="replace") for _, line in _few(rest)))
+    if re.match(r'\s*\{\s*"', first[1]):
+        calls = calls_of(history.of_lines(line.encode(errors="replace") for _, line in rest))
+    else:
+        events = _edn_events(rest) if re.match(r"\s*[\[({#;^]", first[1]) else _log_events(rest)
+        calls = _calls(_split_keys(list(events)))
+    return sorted(calls, key=lambda call: call.invoked_s)
+
+
+# EDN (https://github.com/edn-format/edn), with the extensions that Clojure's printer uses
+
+_TOKEN = re.compile(r"""[\s,]+|;.*|(\#?"(?:[^"\\]|\\.)*+"?|\\(?:\w+|.)|\#[{_]|\#<[^>]*>|[^\s,;()\[\]{}"^\\]+|.)""")
+_CLOSING = {"{": "}", "[": "]", "(": ")", "#{": "}"}
+_CONSTANTS = {"nil": None, "true": Boolean(True), "false": Boolean(False)}
+_INTEGER = re.compile(r"[+-]?\d{1,999}N?")
+_DECIMAL = re.compile(r"[+-]?\d{1,99}(\.\d{0,99})?([eE][+-]?\d{1,4})?M?")
+_TAG = re.compile(r"#:?[A-Za-z].*")
+_SYMBOL = re.compile(r"""[:\\].+|\#["<'#].+|\d+/\d+|0x[\da-f]+|[^\d:#@`~)\]}][^@`~]*""")
+
+
+def parse_edn(lines: Iterable[tuple[int, str]], *, unwrap: bool = False) -> Iterator[tuple[int, Any]]:
+    """Yield each value with its line number; with `unwrap`, the items of a top-level vector. Raises UserError."""
+    tokens = ((number, token) for number, line in lines for token in _TOKEN.findall(line) if token)
+    return _values(tokens, 0, "", depth=0 if unwrap else 1)
+
+
+def _values(tokens: Numbered, opened_at: int, bracket: str, depth: int) -> Iterator[tuple[int, Any]]:
+    """Yield the values up to the end of `bracket`, or of the text."""
+    if depth > MAX_DEPTH:
+        raise error_at_line(opened_at, f"more than {MAX_DEPTH} brackets are open")
+    for line, token in tokens:
+        if token == _CLOSING.get(bracket):
+            return
+        if token in ("#_", "^"):  # A discarded value, or metadata.
+            _operand(tokens, line, token, depth)
+        elif depth == 0 and token in ("[", "("):
+            yield from _values(tokens, line, token, depth + 1)
+        elif token in _CLOSING:
+            yield line, _collection(line, token, [item for _, item in _values(tokens, line, token, depth + 1)])
+        elif _TAG.fullmatch(token):
+            yield line, _tagged(token, _operand(tokens, line, token, depth))
         else:
-            calls = _calls(_key_by_key(_of_edn(rest) if _OPENS.match(first[1]) else _of_log(rest)))
-        return sorted(calls, key=lambda call: call.invoked_s)
-    except HistoryLineError as error:
-        raise UserError.at(error.line, error.words) from error
+            yield line, _atom(line, token)
+    if bracket:
+        raise error_at_line(opened_at, f"{bracket} is not closed")
 
 
-_OURS = re.compile(r'\s*\{\s*"')
-_OPENS = re.compile(r"\s*[\[({#;^]")
+def _operand(tokens: Numbered, line: int, prefix: str, depth: int) -> Any:
+    for _, value in _values(tokens, line, "", depth + 1):
+        return value
+    raise error_at_line(line, f"the history ends after {prefix}")
 
 
-def _bounded(lines: Iterable[str]) -> Iterator[tuple[int, str]]:
-    total = 0
-    for number, line in enumerate(lines, 1):
-        total += len(line)
-        if len(line) > LONGEST_LINE:
-            raise UserError.at(number, f"it is longer than {LONGEST_LINE:,} characters")
-        if total > LARGEST:
-            raise UserError.at(number, f"the history is longer than {LARGEST:,} characters")
-        if number > MOST_LINES:
-            raise UserError.at(number, f"the history has more than {MOST_LINES:,} lines")
-        yield number, line.removeprefix("\ufeff") if number == 1 else line
+def _collection(line: int, bracket: str, items: list[Any]) -> Any:
+    if bracket != "{":
+        return frozenset(items) if bracket == "#{" else tuple(items)
+    pairs = Map(zip(items[::2], items[1::2], strict=False))
+    if 2 * len(pairs) != len(items):
+        raise error_at_line(line, "a map has a duplicate key or a key without a value")
+    return pairs
 
 
-def _few(events: Iterable[T]) -> Iterator[T]:
-    """Raises UserError for too many of them, which begin with a line's number."""
-    for count, event in enumerate(events, 1):
-        if count > MOST_EVENTS:
-            raise UserError.at(event[0], f"the history has more than {MOST_EVENTS:,} events")
-        yield event
+def _tagged(tag: str, value: Any) -> Any:
+    """Expand `#:a{:b 1}` to `{:a/b 1}` and unwrap Jepsen's records. Other tagged values compare by their text."""
+
+    def qualified(key: Any) -> Any:
+        return Symbol(f"{tag[1:]}/{key[1:]}") if _is_keyword(key) and "/" not in key else key
+
+    if tag.startswith("#:") and isinstance(value, Map):
+        return Map({qualified(key): item for key, item in value.items()})
+    return value if tag.startswith("#jepsen.") else Symbol(f"{tag} {text(value)}")
 
 
-# Jepsen's log and EDN
+def _atom(line: int, token: str) -> Any:
+    if token in _CONSTANTS:
+        return _CONSTANTS[token]
+    if token.startswith('"'):
+        try:
+            return json.loads(token, strict=False)
+        except ValueError:
+            raise error_at_line(line, f"invalid string: {token}") from None
+    if _INTEGER.fullmatch(token):
+        return int(token.rstrip("N"))
+    if _DECIMAL.fullmatch(token):
+        exact = token.endswith("M")
+        return Symbol(f"{Decimal(token[:-1]).normalize(Context(prec=200))}M") if exact else Double(token)
+    if _SYMBOL.fullmatch(token):
+        return Symbol(token)
+    raise error_at_line(line, f"unexpected {token}")
 
+
+def _is_keyword(value: Any) -> bool:
+    return isinstance(value, Symbol) and value.startswith(":")
+
+
+# From lines to events
 
 _LOGGED = re.compile(r"(?:^|\bjepsen\.(?:util|print)(?: -|:)? )(\d{1,18}\s+:.*)")
 _LOG_EVENT = re.compile(r"(\d+)\s+:(invoke|ok|fail|info)\s+:([\w./*+!?-]+)\s+(.+)")
 
 
-def _of_log(lines: Iterator[tuple[int, str]]) -> Iterator[Event]:
-    found = False
-    for number, line in lines:
-        logged = _LOGGED.search(line)
-        if logged is None:
-            continue
-        found = True
-        event = _LOG_EVENT.match(logged[1])
-        if event is None:
-            raise UserError.at(number, f"this is no event: {edn.short(logged[1])}")
-        process, kind, does, rest = event.groups()
-        # Behind the value there may be an error, and in place of it where there is no outcome.
-        value = next(edn.parse([(number, rest)]), (number, None))[1] if kind in ("invoke", "ok") else None
-        yield Event(number, kind, int(process), does, value)
-    if not found:
-        raise UserError.at(1, "this is neither EDN nor a line of Jepsen's log")
+def _log_events(lines: Numbered) -> Iterator[Event]:
+    logged = [(number, match[1]) for number, line in lines if (match := _LOGGED.search(line))]
+    if not logged:
+        raise error_at_line(1, "this is neither EDN nor a line of Jepsen's log")
+    for number, line in logged:
+        match = _LOG_EVENT.match(line)
+        if match is None:
+            raise error_at_line(number, f"not an event: {line}")
+        process, kind, function, rest = match.groups()
+        # An error message can follow the value, or replace it if the call did not succeed.
+        value = next(parse_edn([(number, rest)]), (number, None))[1] if kind in ("invoke", "ok") else None
+        yield Event(number, kind, int(process), function, value)
 
 
-def _of_edn(lines: Iterator[tuple[int, str]]) -> Iterator[Event]:
+def _edn_events(lines: Numbered) -> Iterator[Event]:
     last_index, last_ns = -1, -math.inf
-    for number, value in edn.parse(lines, spread=True):
-        if not isinstance(value, Map):
-            raise UserError.at(number, f"an event is a map, and this is {edn.short(edn.text(value))}")
-        found = {str(name): each for name, each in value.items()}
-        if found.get(":process") is None:
-            raise UserError.at(number, "this map has no :process, so it is no event")
-        if isinstance(found[":process"], Symbol):
-            continue  # The nemesis, which is no client.
-        event, index = _event(number, found), found.get(":index")
+    for line, value in parse_edn(lines, unwrap=True):
+        fields = {str(name): item for name, item in value.items()} if isinstance(value, Map) else {}
+        if fields.get(":process") is None:
+            raise error_at_line(line, f"expected a map with a :process, got {text(value)}")
+        if isinstance(fields[":process"], Symbol):
+            continue  # The nemesis.
+        event, index = _event(line, fields), fields.get(":index")
         if index not in (None, -1):
             if not isinstance(index, int) or index <= last_index:
-                why = f"index {edn.text(index)} comes after {last_index}: events are out of order"
-                raise UserError.at(number, why)
+                raise error_at_line(line, f"events are out of order: index {text(index)} comes after {last_index}")
             last_index = index
         elif event.time_ns is not None:
-            if event.time_ns < last_ns - LATE_NS:
-                why = f"time goes back by {(last_ns - event.time_ns) / 1e9:.1f} s: events are out of order"
-                raise UserError.at(number, why)
+            if (lag_ns := last_ns - event.time_ns) > MAX_CLOCK_LAG_NS:
+                raise error_at_line(line, f"events are out of order: time goes back by {lag_ns / 1e9:.1f} s")
             last_ns = max(last_ns, event.time_ns)
         yield event
 
 
-FIELDS: Mapping[str, Callable[[Any], bool]] = {
-    ":type": lambda value: isinstance(value, Symbol) and value.startswith(":"),
-    ":f": lambda value: isinstance(value, Symbol) and value.startswith(":"),
-    ":time": lambda value: isinstance(value, float | int | None),
-    ":modify-index": lambda value: isinstance(value, int | None),
-}
-"""Whether a field of an event can have the value."""
-
-
-def _event(number: int, found: Mapping[str, Any]) -> Event:
-    for field, fits in FIELDS.items():
-        if not fits(found.get(field)):
-            raise UserError.at(number, f"this event has {field} {edn.text(found.get(field))}")
-    key, value = found.get(":key"), found.get(":value")
-    if key is not None and ":index" not in found and value == "":
+def _event(line: int, fields: Mapping[str, Any]) -> Event:
+    key, value, time_ns, index = map(fields.get, (":key", ":value", ":time", ":modify-index"))
+    valid = {
+        ":type": str(fields.get(":type")) in (":invoke", ":ok", ":fail", ":info"),
+        ":f": _is_keyword(fields.get(":f")),
+        ":time": isinstance(time_ns, float | int | None),
+        ":modify-index": isinstance(index, int | None),
+    }
+    for name in valid:
+        if not valid[name]:
+            raise error_at_line(line, f"invalid {name} {text(fields.get(name))}")
+    if key is not None and ":index" not in fields and value == "":
         value = None
-    time_ns = found.get(":time")
-    told = None if time_ns == -1 else time_ns, found.get(":error"), found.get(":modify-index")
-    return Event(number, found[":type"][1:], found[":process"], found[":f"][1:], value, _key(key), *told)
+    event = Event(line, fields[":type"][1:], fields[":process"], fields[":f"][1:], value, _key(key))
+    return event._replace(time_ns=None if time_ns == -1 else time_ns, error=fields.get(":error"), modify_index=index)
 
 
 def _key(value: Any) -> str | None:
-    """A key is a string to the models; that of another value equals no string's."""
-    return value if value is None or type(value) is str else Symbol(edn.text(value))
+    """Models expect string keys. A key of another type becomes a Symbol, so that 1 and "1" stay different."""
+    return value if value is None or type(value) is str else Symbol(text(value))
 
 
-def _key_by_key(events: Iterator[Event]) -> Iterator[Event]:
-    """Jepsen's independent tests have a key and a value in each `:value`, which shows at the first read: it asks with a
-    key and nil."""
-    before: list[Event] = []
+def _split_keys(events: list[Event]) -> Iterator[Event]:
+    """Split the `[key value]` pairs of jepsen.independent, if the first read is invoked with `[key nil]`."""
+    first = next((event for event in events if event.type == "invoke" and event.function in READS), None)
+    paired = first is not None and first.key is None and _is_pair(first.value) and first.value[1] is None
     for event in events:
-        before.append(event)
-        if event.type == "invoke" and event.does in READS:
-            if _pair(event.value) and event.value[1] is None and event.key is None:
-                yield from map(_unpaired, itertools.chain(before, events))
-                return
-            break
-    yield from itertools.chain(before, events)
+        if not paired or event.type in ("info", "fail"):
+            yield event
+        elif _is_pair(event.value):
+            yield event._replace(key=_key(event.value[0]), value=event.value[1])
+        else:
+            raise error_at_line(event.line, f"expected [key value] as in the first read, got {text(event.value)}")
 
 
-def _pair(value: Any) -> bool:
+def _is_pair(value: Any) -> bool:
     return isinstance(value, tuple) and len(value) == 2
-
-
-def _unpaired(event: Event) -> Event:
-    """Raises UserError."""
-    if event.type in ("info", "fail"):
-        return event
-    if not _pair(event.value):
-        shown = edn.short(edn.text(event.value))
-        why = f"this test is one of independent keys, and {shown} is no pair of a key and a value"
-        raise UserError.at(event.line, why)
-    key, value = event.value
-    return event._replace(key=_key(key), value=value)
 
 
 # From events to calls
 
 
 def _calls(events: Iterable[Event]) -> Iterator[Call]:
-    """Raises UserError."""
-    open_: dict[Any, tuple[Event, float]] = {}
+    pending: dict[Any, tuple[Event, float]] = {}
     now_s = -1.0
-    for event in _few(events):
+    for event in events:
         now_s = now_s + 1 if event.time_ns is None else max(math.nextafter(now_s, math.inf), event.time_ns / 1e9)
-        former = open_.pop(event.process, None)
-        if event.type == "invoke":
-            if former is not None:
-                why = f"client {event.process} asks, and its call of line {former[0].line} is open"
-                raise UserError.at(event.line, why)
-            open_[event.process] = event, now_s
-            continue
-        if event.type not in ("ok", "fail", "info"):
-            raise UserError.at(event.line, f"{event.type} is no type of event")
-        if former is None:
-            why = f"client {event.process} is told what came of a call, and has none under way"
-            raise UserError.at(event.line, why)
-        asked, invoked_s = former
-        if not _completes(event, asked):
-            why = f"this tells of another call than client {event.process} made in line {asked.line}"
-            raise UserError.at(event.line, why)
-        if event.type != "fail" or event.error == REFUSED:
-            yield _call(asked, event, invoked_s, now_s)
-    for asked, invoked_s in open_.values():
-        yield _call(asked, asked._replace(type="info"), invoked_s, math.inf)
+        start, invoked_s = pending.pop(event.process, (None, now_s))
+        if start is None and event.type == "invoke":
+            pending[event.process] = event, now_s
+        elif start is None:
+            raise error_at_line(event.line, f"process {event.process} has no call to complete")
+        elif not _completes(event, start):
+            raise error_at_line(event.line, f"process {event.process} must complete its call of line {start.line}")
+        elif event.type != "fail" or event.error == REFUSED:
+            yield _call(start, event, invoked_s, now_s)
+    for start, invoked_s in pending.values():
+        yield _call(start, start._replace(type="info"), invoked_s, math.inf)
 
 
-WRITES = frozenset().union(*(model.operations for model in MODELS.values())) - set(READS)
-"""When one of these is done, what it was asked with is said again. Of any other call, which a model of one's own knows,
-it may be what it was told."""
+def _completes(end: Event, start: Event) -> bool:
+    if end.type == "invoke" or end.function != start.function:
+        return False
+    same_argument = end.function not in WRITES or end.value in (None, start.value)
+    return end.type != "ok" or (end.key == start.key and same_argument)
 
 
-def _completes(event: Event, asked: Event) -> bool:
-    if event.does != asked.does or event.type != "ok":
-        return event.does == asked.does
-    return event.key == asked.key and (event.does not in WRITES or event.value in (None, asked.value))
+def _call(start: Event, end: Event, invoked_s: float, completed_s: float) -> Call:
+    is_read, known = start.function in ("read", "get"), end.type != "info"
+    argument = None if is_read else _argument(start)
+    result = _result(end) if known else None
+    if _has_java_object((argument, result)):
+        raise error_at_line(end.line, "cannot compare a Java object by its address; convert it in the test's client")
+    # For a missing key, some stores report the index of the whole store.
+    index = end.modify_index if is_read and result is not None else None
+    return Call(start.process, start.function, argument, result, invoked_s, completed_s, start.key, known, at=index)
 
 
-def _call(asked: Event, end: Event, invoked_s: float, completed_s: float) -> Call:
-    """Raises UserError."""
-    reads = asked.does in ("read", "get")
-    value = None if reads else _asked(asked)
-    told = None if end.type == "info" else _told(asked, end)
-    if _is_opaque((value, told)):
-        why = "its value is a Java object, of which only the address is written; have the test's client convert it"
-        raise UserError.at(end.line, why)
-    # Where there is no value, some stores say where it was deleted.
-    at = end.modify_index if reads and told is not None else None
-    return Call(asked.process, asked.does, value, told, invoked_s, completed_s, asked.key, end.type != "info", at=at)
-
-
-def _asked(event: Event) -> Any:
-    if event.does not in ("set_all", "delete_all"):
-        return event.value
+def _argument(start: Event) -> Any:
+    if start.function not in ("set_all", "delete_all"):
+        return start.value
     try:
-        return tuple(Item(*item) for item in event.value)
+        return tuple(Item(*item) for item in start.value)
     except TypeError:
-        raise UserError.at(event.line, "this batch is no vector of [key value expected-index]") from None
+        raise error_at_line(start.line, "a batch must be a vector of [key value expected-index]") from None
 
 
-def _told(asked: Event, end: Event) -> Any:
-    if asked.does == "cas":
+def _result(end: Event) -> Any:
+    if end.function == "cas":
         return end.type == "ok"
     if end.type == "fail":
         return Refused(end.modify_index)
-    return end.modify_index if asked.does in WRITES else end.value
+    return end.modify_index if end.function in WRITES else end.value
 
 
-def _is_opaque(value: Any) -> bool:
+def _has_java_object(value: Any) -> bool:
     if isinstance(value, Map):
-        return _is_opaque((*value, *value.values()))
+        return _has_java_object(tuple(value.items()))
     if isinstance(value, tuple | frozenset):
-        return any(map(_is_opaque, value))
+        return any(map(_has_java_object, value))
     return isinstance(value, Symbol) and value.startswith(("#object", "#<"))
 
 
-# From calls to text
+# From calls to lines
 
 
 def jepsen(calls: Iterable[Call]) -> Iterator[str]:
-    """As Jepsen's EDN, a map on each line. Reading it gives the same calls, if no two things happened at once."""
-    for index, (time_s, kind, process, call) in enumerate(_in_order(calls)):
+    """Yield the calls as Jepsen's EDN, one map per line."""
+    for index, (time_s, kind, process, call) in enumerate(_events_in_order(calls)):
         fields: dict[str, Any] = {"index": index, "time": round(time_s * 1e9), "process": process}
         fields |= {"type": Symbol(f":{kind}"), "f": Symbol(f":{call.does}")}
         fields |= {} if call.key is None else {"key": call.key}
@@ -309,10 +316,10 @@ def jepsen(calls: Iterable[Call]) -> Iterator[str]:
 
 
 def porcupine(calls: Iterable[Call]) -> Iterator[str]:
-    """As Porcupine's key-value text. Raises UserError for a call that cannot be said there."""
-    for _, kind, process, call in _in_order(calls):
+    """Yield the calls as Porcupine's key-value text. Raises UserError for an operation that the format lacks."""
+    for _, kind, process, call in _events_in_order(calls):
         if call.does not in ("get", "put", "append"):
-            raise UserError(f"{call.does} cannot be said in Porcupine's text, which knows get, put and append")
+            raise UserError(f"cannot write {call.does}: Porcupine has only get, put and append; use --to jepsen")
         if kind == "info":
             continue
         value = (call.told or "") if kind == "ok" and call.does == "get" else call.value
@@ -320,32 +327,28 @@ def porcupine(calls: Iterable[Call]) -> Iterator[str]:
         yield _line(fields | {"value": value})
 
 
+WRITERS = {"jepsen": jepsen, "porcupine": porcupine}
+
+
 def _line(fields: Mapping[str, Any]) -> str:
-    return f"{{{', '.join(f':{name} {edn.text(value)}' for name, value in fields.items())}}}"
+    return "{" + ", ".join(f":{name} {text(value)}" for name, value in fields.items()) + "}"
 
 
-FORMS: Mapping[str, Callable[[Iterable[Call]], Iterator[str]]] = {"jepsen": jepsen, "porcupine": porcupine}
-
-
-def _in_order(calls: Iterable[Call]) -> Iterator[tuple[float, str, int, Call]]:
-    """Each event: when, of what type, and of which process. A client whose call has no outcome goes on as another
-    process, as these forms have it."""
-    events: list[tuple[float, int, int, Call]] = []
-    for number, call in enumerate(calls):
-        events.append((call.invoked_s, 0, number, call))
-        if math.isfinite(call.completed_s):
-            events.append((call.completed_s, 1, number, call))
-    processes: dict[Any, int] = {}
-    of_call: dict[int, int] = {}
-    fresh = 0
-    for time_s, ends, number, call in sorted(events, key=lambda event: event[:3]):
-        if not ends:
-            if call.client not in processes:
-                processes[call.client], fresh = fresh, fresh + 1
-            of_call[number] = processes.pop(call.client)
-            yield time_s, "invoke", of_call[number], call
-            continue
-        kind = "info" if not call.known else "fail" if call.told is False or isinstance(call.told, Refused) else "ok"
-        yield time_s, kind, of_call[number], call
-        if call.known:
-            processes.setdefault(call.client, of_call[number])
+def _events_in_order(calls: Iterable[Call]) -> Iterator[tuple[float, str, int, Call]]:
+    """Yield time, type, process and call. As in Jepsen, a client continues as a new process after an `:info`."""
+    numbered = list(enumerate(calls))
+    starts = [(call.invoked_s, False, number, call) for number, call in numbered]
+    ends = [(call.completed_s, True, number, call) for number, call in numbered if math.isfinite(call.completed_s)]
+    idle: dict[Any, int] = {}
+    process_of: dict[int, int] = {}
+    new_processes = itertools.count()
+    for time_s, is_end, number, call in sorted(starts + ends):
+        if not is_end:
+            process_of[number] = idle.pop(call.client) if call.client in idle else next(new_processes)
+            kind = "invoke"
+        elif call.known:
+            idle.setdefault(call.client, process_of[number])
+            kind = "fail" if call.told is False or isinstance(call.told, Refused) else "ok"
+        else:
+            kind = "info"
+        yield time_s, kind, process_of[number], call

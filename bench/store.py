@@ -47,7 +47,7 @@ import msgspec
 from bench import history
 from bench.case import LARGEST_BYTES, Case, Plan
 from bench.evidence import Evidence, Record
-from bench.history import Event, HistoryLineError
+from bench.history import Event
 from bench.manifest import FORMAT, Manifest, RunKind, this_machine
 from bench.operations import Operation
 from bench.schedule import Name
@@ -602,8 +602,8 @@ class _Files:
     def _operations(self) -> tuple[Operation, ...]:
         try:
             return history.of_lines(self._whole_lines(HISTORY))
-        except HistoryLineError as error:
-            raise self._wrong(HISTORY, error.line, error.words) from error
+        except UserError as error:
+            raise UserError(f"{self.folder / HISTORY}, {error}") from error
 
     def _timeline(self) -> Iterator[Record]:
         for number, line in enumerate(self._whole_lines(TIMELINE), 1):

@@ -11,3 +11,9 @@ class UserError(ValueError):
 
 class UserCodeError(Exception):
     """A user's Python file raised while it was loaded. The message is the traceback, without the bench's frames."""
+
+
+def error_at_line(number: int, reason: str) -> UserError:
+    """Return the error for a line of a file. The reason may quote the file, so it is shortened and made printable."""
+    printable = "".join(letter if letter.isprintable() else "?" for letter in reason.strip()[:200])
+    return UserError(f"line {number}: {printable}")

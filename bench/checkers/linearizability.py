@@ -25,12 +25,12 @@ from bench.checkers.faults import done_besides
 from bench.checkers.guess import has_order_of_ranks
 from bench.checkers.orders import ModelFailedError, Part, Search, Spent, Stuck, in_breadth, in_depth
 from bench.checkers.stable import rests_on_stable_storage
-from bench.edn import text
 from bench.evidence import Evidence
 from bench.models import MODELS, READS, Call, Model, Refused, kv, unknown_to
 from bench.models.keys import ITEMS
 from bench.operations import Cas, Freshness, Get, Operation, Outcome, Put
 from bench.timeline import line
+from bench.values import text
 from bench.verdict import Finding, Verdict
 
 FIRST_TURN = 4096

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from pathlib import Path
-from typing import TextIO
 
 import click
 
 from bench.checkers import Budget, check_linearizable
 from bench.checkers.linearizability import Checked
 from bench.commands.showing import VERDICT_COLOURS, console, tell
-from bench.history_formats import FORMS, LARGEST, LONGEST_LINE, read
+from bench.history_formats import WRITERS, read
 from bench.limits import LimitReachedError, time_limit
 from bench.models import MODELS, Call, Model
 from bench.verdict import Verdict
@@ -62,7 +61,7 @@ seconds_option = click.option(
 form_option = click.option(
     "--to",
     "form",
-    type=click.Choice(list(FORMS)),
+    type=click.Choice(list(WRITERS)),
     help="Judge nothing, and write the history in this form to stdout: writes, and the reads that promise to be fresh.",
 )
 
@@ -100,10 +99,8 @@ def _calls_in(path: Path) -> list[Call]:
     """Raises UserError, OSError."""
     if not path.is_file():
         raise UserError("it is no file")
-    if path.stat().st_size > LARGEST:
-        raise UserError(f"it has more than {LARGEST:,} bytes, the most that is read of a history")
     with path.open(encoding="utf-8", errors="replace") as file:
-        return read(_lines(file))
+        return read(file)
 
 
 def _judged(calls: list[Call], model: Model, seconds: float) -> Checked:
@@ -119,12 +116,7 @@ def _judged(calls: list[Call], model: Model, seconds: float) -> Checked:
         return Checked(Verdict.UNKNOWN, f"the model {model.name} failed: {type(error).__name__}: {error}")
 
 
-def _lines(file: TextIO) -> Iterator[str]:
-    """No more of a line than it takes to see that it is too long."""
-    return iter(lambda: file.readline(LONGEST_LINE + 1), "")
-
-
 def tell_as(form: str, calls: Iterable[Call]) -> None:
     """Raises UserError."""
-    for line in FORMS[form](calls):
+    for line in WRITERS[form](calls):
         click.echo(line)

@@ -19,7 +19,7 @@ nobody was told what came of it: it may have taken effect, or may yet, or never 
 be, and ILLEGAL if it could have none; it must not look at `told` then.
 
 Values of a history compare by kind: `1` equals neither `1.0` nor `true`. Those of EDN that Python has no type for are
-`bench.edn.Symbol`: a keyword is `Symbol(":a")`. What is true equals `True`, but is not the same object.
+`bench.values.Symbol`: a keyword is `Symbol(":a")`. What is true equals `True`, but is not the same object.
 
 `simple` has objects with one value for each key, and `keys` the store of keys that our node is.
 

@@ -8,9 +8,9 @@ from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from bench.edn import Symbol, text
 from bench.models.model import ILLEGAL, READS, Call, Parts, expected_and_new, of_rules
 from bench.operations import Item
+from bench.values import Symbol, text
 
 SHOWN = 20
 """So many characters of a value are shown."""

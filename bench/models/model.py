@@ -8,8 +8,8 @@ from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from bench.edn import text
 from bench.operations import Operation
+from bench.values import text
 
 ILLEGAL: Any = type("Illegal", (), {"__repr__": lambda _: "ILLEGAL"})()
 """In place of a state: nothing that the object does in this state fits the call."""

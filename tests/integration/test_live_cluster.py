@@ -19,7 +19,6 @@ from bench.case import Plan, plan
 from bench.checkers import acknowledged_writes_survive, leadership_is_handed_over, the_bench_did_not_interfere
 from bench.cluster import CannotError, DidNotStartError, NoSuchNodeError, WaitTimeoutError
 from bench.evidence import Evidence
-from bench.history import HistoryError
 from bench.live.cluster import LiveCluster
 from bench.operations import Freshness, Get, Operation, Outcome, Put
 from bench.scenarios.steps import read_back, write
@@ -387,9 +386,9 @@ def test_a_role_that_nobody_has_is_asked_for_again(cluster: LiveCluster) -> None
 def test_what_a_script_raises_is_told_to_who_waits_for_its_client(cluster: LiveCluster) -> None:
     def broken() -> Script:
         yield Get("k")
-        raise HistoryError("a mistake in the script")
+        raise ValueError("a mistake in the script")
 
-    with pytest.raises(HistoryError, match="a mistake in the script"), cluster.working([broken()]) as workers:
+    with pytest.raises(ValueError, match="a mistake in the script"), cluster.working([broken()]) as workers:
         cluster.wait_until(lambda: workers.idle, "its end")
 
 

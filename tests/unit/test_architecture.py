@@ -46,7 +46,7 @@ FORBIDDEN = {
     "bench/checkers": IO,
     "bench/commands/changes.py": IO,
     "bench/diagram.py": IO,
-    "bench/edn.py": IO,
+    "bench/values.py": IO,
     "bench/evidence.py": IO,
     "bench/happened.py": IO,
     "bench/history.py": IO,

@@ -6,7 +6,7 @@ import math
 
 import pytest
 
-from bench.history import Event, History, HistoryError, decode, encode, operations
+from bench.history import Event, History, decode, encode, operations
 from bench.operations import (
     NO_ANSWER,
     Cas,
@@ -97,7 +97,7 @@ def test_events_of_no_one_history_are_refused() -> None:
     history.completed(number, Told(Outcome.OK), 2.0)
     asked, answered = events
     for wrong in ([answered], [asked, answered, answered], [asked, asked]):
-        with pytest.raises(HistoryError, match="question 0"):
+        with pytest.raises(ValueError, match="question 0"):
             operations(wrong)
 
 

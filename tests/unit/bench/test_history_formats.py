@@ -11,12 +11,12 @@ from typing import Any
 
 import pytest
 
-from bench import edn, history_formats
 from bench.checkers import check_linearizable
-from bench.edn import Boolean, Double, Symbol
-from bench.history_formats import jepsen, porcupine, read
+from bench.history_formats import jepsen, parse_edn, porcupine, read
 from bench.models import ILLEGAL, MODELS, Call, Model, Refused, kv, register
 from bench.operations import Item
+from bench.values import Boolean, Double, Symbol
+from bench.values import text as edn_text
 from bench.verdict import Verdict
 from faults.errors import UserError
 from tests.unit.bench.linearizing import ASKING, MODEL_OF, history, mutated
@@ -200,13 +200,13 @@ STORED = """{{:process 0 :type :invoke :f :write :value {0}}}
 
 
 def test_values_are_equal_where_clojure_says_so() -> None:
-    values = [edn.text(value) for _, value in edn.parse(enumerate(OTHERS.splitlines()))]
+    values = [edn_text(value) for _, value in parse_edn(enumerate(OTHERS.splitlines()))]
     for written, told in itertools.product(values, values):
         for model in (register, kv):
             verdict = check_linearizable(of(STORED.format(written, told)), model).verdict
             assert (verdict is Verdict.VALID) == (written == told), (written, told)
     for pair in SAME:
-        ((_, one), (_, other)) = edn.parse([(1, pair)])
+        ((_, one), (_, other)) = parse_edn([(1, pair)])
         assert (one == other, hash(one) == hash(other)) == (True, True), pair
 
 
@@ -246,7 +246,7 @@ def test_porcupine_is_told_what_it_knows() -> None:
     written = list(porcupine(calls))
     assert written[0] == KEY_VALUE.splitlines()[0]
     assert [call[1:] for call in of("\n".join(written))] == [call[1:] for call in calls]
-    with pytest.raises(UserError, match="delete cannot be said"):
+    with pytest.raises(UserError, match="cannot write delete"):
         list(porcupine([Call(0, "delete", None, 7, 7, 8, "k")]))
 
 
@@ -258,47 +258,53 @@ def test_a_client_that_was_not_told_goes_on_as_another() -> None:
 ASKS = "{:process 0, :type :invoke, :f :read, :value nil}"
 TOLD = "{:process 0, :type :ok, :f :read, :value 1}"
 WRONG: dict[str, tuple[str, str]] = {
-    "nothing": ("", "there is nothing in it"),
+    "nothing": ("", "the history is empty"),
     "a tale": ("Once upon a time\n", "line 1: this is neither EDN nor a line of Jepsen's log"),
-    "told before it asked": (f"{TOLD}\n{ASKS}", "line 1: client 0 is told .* and has none under way"),
-    "told twice": (f"{ASKS}\n{TOLD}\n{TOLD}", "line 3: client 0 is told"),
-    "asked twice": (f"{ASKS}\n{ASKS}", "line 2: client 0 asks, and its call of line 1 is open"),
-    "a client that nobody is": (f"{ASKS}\n{TOLD.replace('0', '9', 1)}", "line 2: client 9 is told"),
-    "another call": (f"{ASKS}\n{TOLD.replace(':read', ':write')}", "line 2: this tells of another call"),
+    "told before it asked": (f"{TOLD}\n{ASKS}", "line 1: process 0 has no call"),
+    "told twice": (f"{ASKS}\n{TOLD}\n{TOLD}", "line 3: process 0 has no call"),
+    "asked twice": (f"{ASKS}\n{ASKS}", "line 2: process 0 must complete its call of line 1"),
+    "a client that nobody is": (f"{ASKS}\n{TOLD.replace('0', '9', 1)}", "line 2: process 9 has no call"),
+    "another call": (
+        f"{ASKS}\n{TOLD.replace(':read', ':write')}",
+        "line 2: process 0 must complete its call of line 1",
+    ),
     "another value": (
         "{:process 0, :type :invoke, :f :write, :value 1}\n{:process 0, :type :ok, :f :write, :value 2}",
-        "line 2: this tells of another call than client 0 made in line 1",
+        "line 2: process 0 must complete its call of line 1",
     ),
-    "cut off": (f"[{ASKS}\n{TOLD[:-1]}", "line 2: it ends, and { of line 2 is not closed"),
-    "cut off in a text": ('{:process 0, :value "abc', "line 1: this text does not end"),
-    "closed too often": (f"{ASKS}}}", "line 1: } closes what is not open"),
-    "closed by another": ("[{:process 0]", "line 1: ] closes what is not open"),
-    "no map": ("[1 2 3]", "line 1: an event is a map, and this is 1"),
-    "no event": ("{:a 1}", "line 1: this map has no :process"),
-    "a key alone": ("{:process}", "line 1: this map has a key without a value"),
-    "a key twice": ("{:process 0 :process 1}", "line 1: this map has a key twice"),
-    "no type": ("{:process 0 :f :read}", "line 1: this event has :type nil"),
-    "an odd type": (f"{ASKS}\n{TOLD.replace(':ok', ':okay')}", "line 2: okay is no type of event"),
-    "an odd time": ('{:process 0 :type :ok :f :read :time "now"}', 'line 1: this event has :time "now"'),
-    "no value": ("{:process 0 :type @@}", "line 1: this is no value of EDN: @@"),
-    "a bad text": (r'{:process 0 :type "\q"}', "line 1: this text cannot be read"),
+    "cut off": (f"[{ASKS}\n{TOLD[:-1]}", "line 2: { is not closed"),
+    "cut off in a text": ('{:process 0, :value "abc', "line 1: invalid string"),
+    "closed too often": (f"{ASKS}}}", "line 1: unexpected }"),
+    "closed by another": ("[{:process 0]", "line 1: unexpected ]"),
+    "no map": ("[1 2 3]", "line 1: expected a map with a :process, got 1"),
+    "no event": ("{:a 1}", "line 1: expected a map with a :process"),
+    "a key alone": ("{:process}", "line 1: a map has .* a key without a value"),
+    "a key twice": ("{:process 0 :process 1}", "line 1: a map has a duplicate key"),
+    "no type": ("{:process 0 :f :read}", "line 1: invalid :type nil"),
+    "an odd type": (f"{ASKS}\n{TOLD.replace(':ok', ':okay')}", "line 2: invalid :type :okay"),
+    "an odd time": ('{:process 0 :type :ok :f :read :time "now"}', 'line 1: invalid :time "now"'),
+    "no value": ("{:process 0 :type @@}", "line 1: unexpected @@"),
+    "a bad text": (r'{:process 0 :type "\q"}', "line 1: invalid string"),
     "time going back": (
         "{:process 0, :type :invoke, :f :read, :time 9000000000}\n{:process 1, :type :invoke, :f :read, :time 8}",
-        "line 2: time goes back by 9.0 s: events are out of order",
+        "line 2: events are out of order: time goes back by 9.0 s",
     ),
     "shuffled": (
         "{:process 0, :type :invoke, :f :read, :index 9}\n{:process 1, :type :invoke, :f :read, :index 8}",
-        "line 2: index 8 comes after 9: events are out of order",
+        "line 2: events are out of order: index 8 comes after 9",
     ),
     "a value that was not written": (
         STORED.format(1, '#object["[B" 0x2f "[B@2f"]'),
-        "line 4: its value is a Java object, of which only the address is written",
+        "line 4: cannot compare a Java object",
     ),
-    "a tag alone": ("{:process 0 :value #inst", "line 1: it ends after #inst"),
-    "an odd batch": ("{:process 0, :type :invoke, :f :set_all, :value 7}", "line 1: this batch is no vector"),
+    "a tag alone": ("{:process 0 :value #inst", "line 1: the history ends after #inst"),
+    "an odd batch": ("{:process 0, :type :invoke, :f :set_all, :value 7}", "line 1: a batch must be a vector"),
     "nested for ever": ("[" * 100_000, "line 1: more than 32 brackets are open"),
-    "an edited log": (f"{LOG}INFO  jepsen.util - 3	:invoke\n", "line 13: this is no event: 3"),
-    "a log that tells of nobody": (f"{LOG}INFO  jepsen.util - 3	:ok	:read	1\n", "line 13: client 3 is told"),
+    "an edited log": (f"{LOG}INFO  jepsen.util - 3	:invoke\n", "line 13: not an event: 3"),
+    "a log that tells of nobody": (
+        f"{LOG}INFO  jepsen.util - 3	:ok	:read	1\n",
+        "line 13: process 3 has no call",
+    ),
 }
 
 
@@ -307,15 +313,6 @@ def test_what_is_no_history_is_refused_with_its_line(what: str) -> None:
     text, why = WRONG[what]
     with pytest.raises(UserError, match=why):
         of(text)
-
-
-def test_what_is_too_large_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(history_formats, "LONGEST_LINE", 60)
-    with pytest.raises(UserError, match="line 2: it is longer than 60 characters"):
-        of(f"{ASKS}\n{' ' * 70}")
-    monkeypatch.setattr(history_formats, "LARGEST", 100)
-    with pytest.raises(UserError, match="line 3: the history is longer than 100 characters"):
-        of(f"{ASKS}\n{TOLD}\n{ASKS}")
 
 
 OURS_ASKED = '{"event":"invoked","at_s":%s,"number":%d,"client":0,"node":"n1","asked":%s}\n'
@@ -355,20 +352,6 @@ def test_what_is_no_history_of_ours_is_refused_with_its_line(what: str) -> None:
     text, why = OURS_WRONG[what]
     with pytest.raises(UserError, match=why):
         of(text)
-
-
-def test_so_much_is_read_and_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(edn, "MOST_VALUES", 10)
-    assert len(of(ASKS)) == 1
-    with pytest.raises(UserError, match="line 2: an event has more than 10 values"):
-        of(f"{ASKS}\n{{:process 0 :value [1 2 3 4 5 6 7 8]}}")
-    monkeypatch.setattr(history_formats, "MOST_EVENTS", 3)
-    for text in (KEY_VALUE, OURS):
-        with pytest.raises(UserError, match="line 4: the history has more than 3 events"):
-            of(text)
-    monkeypatch.setattr(history_formats, "MOST_LINES", 5)
-    with pytest.raises(UserError, match="line 6: the history has more than 5 lines"):
-        of(LOG)
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -414,5 +397,5 @@ def test_in_jepsen_s_independent_tests_each_key_is_an_object_of_its_own() -> Non
 
 
 def test_a_value_without_its_key_in_an_independent_test_is_no_history() -> None:
-    with pytest.raises(UserError, match=r"line 3: .*no pair of a key and a value"):
+    with pytest.raises(UserError, match=r"line 3: expected \[key value\]"):
         read(INDEPENDENT.replace("[4 7]", "7").splitlines())

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 from dataclasses import replace
 from pathlib import Path
@@ -16,7 +15,7 @@ from bench.case import plan
 from bench.checkers import SAFETY
 from bench.cli import cli
 from bench.cluster import Cluster
-from bench.commands import histories, showing
+from bench.commands import showing
 from bench.evidence import Evidence
 from bench.manifest import RunKind
 from bench.runner import run_scenario
@@ -341,7 +340,7 @@ def test_a_file_that_is_no_history_is_named_with_the_line(tmp_path: Path) -> Non
     file = kept(tmp_path, WRITTEN + WRITTEN)
     found = bench("check", file)
     assert found.exit_code == 2
-    assert f"bench: {file}: line 4: client 0 asks, and its call of line 3 is open" in found.output
+    assert f"bench: {file}: line 4: process 0 must complete its call of line 3" in found.output
 
 
 def test_a_history_is_judged_by_a_model_of_ones_own(tmp_path: Path) -> None:
@@ -360,19 +359,6 @@ def test_a_model_that_is_not_there_is_told_with_those_that_are(tmp_path: Path) -
     assert "there is no model kvv; there are register, kv, append" in bench("check", history, "--model", "kvv").output
     file = kept(tmp_path, "x = 1", "mine.py")
     assert f"{file} has no Model called x" in bench("check", history, "--model", f"{file}::x").output
-
-
-@pytest.mark.parametrize("kind", ["empty", "fifo", "too large"])
-def test_what_cannot_be_read_as_a_history_is_a_sentence(
-    kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    file = tmp_path / "history"
-    os.mkfifo(file) if kind == "fifo" else file.write_text("" if kind == "empty" else WRITTEN)
-    monkeypatch.setattr(histories, "LARGEST", 20)
-    words = {"empty": "there is nothing in it", "fifo": "it is no file", "too large": "it has more than 20 bytes"}
-    done = bench("check", file)
-    assert (done.exit_code, len(done.output.splitlines())) == (2, 1)
-    assert done.output.startswith(f"bench: {file}: {words[kind]}")
 
 
 def test_a_model_that_ends_the_program_has_judged_nothing(tmp_path: Path) -> None:
