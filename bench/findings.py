@@ -35,7 +35,7 @@ from bench.case import Case
 from bench.manifest import Instant, code_digest, commit
 from bench.search.reductions import size
 from bench.search.trial import Violation, convicted, try_out
-from bench.store import CASE, MANIFEST, UNFIT, StoredRun, write_whole
+from bench.store import CASE, MANIFEST, UNSAFE_IN_NAME, StoredRun, write_whole
 from bench.systems import OURS, short_name
 from bench.telling import playing
 from bench.verdict import Fingerprint, Sight, first_broken
@@ -128,7 +128,7 @@ def _name_of(violation: Violation, world: str) -> str:
     case = violation.case
     system = "" if case.system == OURS else short_name(case.system)
     parts = (*violation.fingerprint, system, case.flaw or "", "live" if world == "live" else "")
-    return "+".join(UNFIT.sub("_", part) for part in parts if part) + ".json"
+    return "+".join(UNSAFE_IN_NAME.sub("_", part) for part in parts if part) + ".json"
 
 
 @contextmanager

@@ -33,8 +33,6 @@ class Invoked(
     client: int
     node: str
     asked: Question
-    monotonic_s: float | None = None
-    """What the machine's monotonic clock read then; virtual time has none."""
 
 
 class Completed(
@@ -54,7 +52,6 @@ class Completed(
     modify_index: int | None = None
     message: str = ""
     elsewhere: str = ""
-    monotonic_s: float | None = None
 
     @property
     def told(self) -> Told:

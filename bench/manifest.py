@@ -6,10 +6,9 @@ import hashlib
 import os
 import platform
 import subprocess
-from datetime import datetime
+from datetime import UTC, datetime
 from enum import StrEnum
 from functools import cache
-from importlib import metadata
 from pathlib import Path
 from typing import Annotated
 
@@ -18,13 +17,11 @@ import msgspec
 from bench.case import Plan
 from bench.verdict import Sight, Verdict
 
-FORMAT = 1
+FORMAT = 2
 """The format of a run's folder; raise it when the contents change."""
 
 ROOT = Path(__file__).parents[1]
 SOURCES = ("bench", "faults", "node")
-PACKAGES = ("flask", "httptools", "msgspec", "psutil", "requests", "toxiproxy-python")
-"""What nodes and links run on, and what the bench measures with."""
 
 Instant = Annotated[datetime, msgspec.Meta(tz=True)]
 
@@ -43,8 +40,6 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     platform: str
     cpus: int
     python: str
-    packages: dict[str, str]
-    """Their versions."""
     code: str
     """A digest over the sources of the bench, the faults and the node."""
 
@@ -71,10 +66,10 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     """How far into the nodes its judges see."""
     left_out: tuple[str, ...] = ()
     """What of the case was not played, and why."""
-    machine: Machine
-    pid: int
+    machine: Machine = msgspec.field(default_factory=lambda: this_machine())
+    pid: int = msgspec.field(default_factory=os.getpid)
     """The process of the bench that wrote it."""
-    began: Instant
+    began: Instant = msgspec.field(default_factory=lambda: datetime.now(UTC))
     zero_s: float | None = None
     """What the monotonic clock of the machine read then. All times of the run are counted from there; in virtual time,
     from 0."""
@@ -84,6 +79,8 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     verdict: Verdict | None = None
     digest: str | None = None
     """A digest of everything that happened, if the run can be repeated to the byte."""
+    checksums: dict[str, int] = {}
+    """The CRC32 of each file of evidence."""
 
 
 @cache
@@ -92,7 +89,6 @@ def this_machine() -> Machine:
         platform=platform.platform(),
         cpus=os.cpu_count() or 1,
         python=platform.python_version(),
-        packages={package: _version(package) for package in PACKAGES},
         code=code_digest(),
     )
 
@@ -119,10 +115,3 @@ def commit() -> str | None:
         return None
     changed = any(not line.startswith("#") for line in others)
     return f"{head.removeprefix('# branch.oid ')[:7]}{'-dirty' if changed else ''}"
-
-
-def _version(package: str) -> str:
-    try:
-        return metadata.version(package)
-    except metadata.PackageNotFoundError:
-        return "missing"

@@ -19,7 +19,7 @@ from bench.cluster import Cluster, PromiseBrokenError
 from bench.evidence import STORY_OVER
 from bench.landmarks import Turn
 from bench.limits import LimitReachedError, time_limit
-from bench.manifest import RunKind
+from bench.manifest import Manifest, RunKind
 from bench.mistakes import line_of, shown
 from bench.outcome import OUTCOME, Story, broken, excused, outcome_of, unplayed
 from bench.player import Player
@@ -103,18 +103,20 @@ def run_scenario(
     allowed_s = scenario.limit_s if limit_s is None else limit_s
     opened = (lambda cluster: cluster) if scenario.starts_nodes else (lambda cluster: cluster.opened())
     story = Story[C](scenario.promise, opened, scenario.play, allowed_s, checks)
-    with store.begin(
+    with store.Recording(
         runs,
-        kind=RunKind.SCENARIO,
-        name=scenario.name,
-        file=scenario.file,
-        world=world.name,
-        plan=plan,
-        profile=profile,
-        nodes=nodes,
-        limit_s=limit_s,
-        checks=map(judging.name_of, checks),
-        sight=sight,
+        Manifest(
+            kind=RunKind.SCENARIO,
+            name=scenario.name,
+            file=str(scenario.file.absolute()) if scenario.file else None,
+            world=world.name,
+            plan=plan,
+            profile=profile,
+            nodes=nodes,
+            limit_s=limit_s,
+            checks=tuple(map(judging.name_of, checks)),
+            sight=sight,
+        ),
     ) as recording:
         cluster = world.cluster(plan, recording)
         if cannot := _cannot(cluster, (*scenario.needs, *_flawed(flaw))):
@@ -142,15 +144,17 @@ def run_case(
     if find_system(case.system).can("traces") is not None:
         sight = Sight.OUTSIDE
     checks = judging.of_a_case(sight)
-    with store.begin(
+    with store.Recording(
         runs,
-        kind=kind,
-        name=name,
-        file=file,
-        world=world.name,
-        plan=case.plan,
-        checks=map(judging.name_of, checks),
-        sight=sight,
+        Manifest(
+            kind=kind,
+            name=name,
+            file=str(file.absolute()) if file else None,
+            world=world.name,
+            plan=case.plan,
+            checks=tuple(map(judging.name_of, checks)),
+            sight=sight,
+        ),
     ) as recording:
         cluster = world.cluster(case.plan, recording)
         cannot = _cannot(cluster, case.needs)

@@ -69,5 +69,5 @@ class SimulatedWorld:
     def collect(self, cluster: SimulatedCluster, recording: Recording) -> str | None:
         for node, trace in cluster.evidence().traces.items():
             recording.trace(node, trace)
-        recording.write_log(cluster.world.chronicle.words())
+        recording.log.write_text("".join(f"{line}\n" for line in cluster.world.chronicle.words()))
         return cluster.world.chronicle.digest()

@@ -40,7 +40,7 @@ from bench.live.cluster import LiveCluster
 from bench.live.control import Control
 from bench.live.possible import no_prometheus
 from bench.live.serving import Ended, controlled, registered
-from bench.manifest import RunKind
+from bench.manifest import Manifest, RunKind
 from bench.operations import Outcome
 from bench.store import StoredRun
 from bench.systems import OURS, find_system
@@ -130,15 +130,17 @@ def _run(planned: Plan, profile: str, runs: Path, wanted: Wanted) -> None:
         if signal.getsignal(number) is signal.SIG_IGN:
             continue  # Started with nohup.
         signal.signal(number, lambda *_, words=words: ended.put(f"ended by {words}"))
-    begun = store.begin(
+    begun = store.Recording(
         runs,
-        kind=RunKind.UP,
-        name=f"up-{wanted.name}",
-        world="live",
-        plan=planned,
-        profile=profile,
-        # The run is not judged when it ends, since that must be quick; `check` judges it later.
-        checks=map(name_of, (*SAFETY, *ONE_STORY, the_bench_did_not_interfere)),
+        Manifest(
+            kind=RunKind.UP,
+            name=f"up-{wanted.name}",
+            world="live",
+            plan=planned,
+            profile=profile,
+            # The run is not judged when it ends, since that must be quick; `check` judges it later.
+            checks=tuple(map(name_of, (*SAFETY, *ONE_STORY, the_bench_did_not_interfere))),
+        ),
     )
     with begun as recording:
         cluster = LiveCluster(planned, recording, system=find_system(planned.system), server=server)

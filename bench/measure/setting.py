@@ -11,7 +11,7 @@ from pathlib import Path
 from bench import store
 from bench.case import Plan, plan
 from bench.live.cluster import LiveCluster
-from bench.manifest import RunKind
+from bench.manifest import Manifest, RunKind
 from bench.systems import find_system
 from faults.signals import ending_whole
 
@@ -39,8 +39,9 @@ class Setting:
         planned = self.plan
         with (
             tempfile.TemporaryDirectory(prefix="bench-measured-") as folder,
-            store.begin(
-                Path(folder), kind=RunKind.MEASURE, name="measured", world="live", plan=planned, profile=self.profile
+            store.Recording(
+                Path(folder),
+                Manifest(kind=RunKind.MEASURE, name="measured", world="live", plan=planned, profile=self.profile),
             ) as recording,
         ):
             yield LiveCluster(planned, recording, system=find_system(self.system), server=self.server)

@@ -17,8 +17,7 @@ The rules
    one by one, and the others in sums.
 3. *Nothing that clients wrote is markup.* All text is escaped, and the page's own policy lets one script run, which it
    names by its digest.
-4. *A report costs nobody the verdict.* `leaving` says in a sentence why a run has none. What is damaged is told, and
-   the rest is drawn.
+4. *A report costs nobody the verdict.* `leaving` says in a sentence why a run has none.
 
 Rates and latencies are columns on the same axis, drawn here too. A chart library brings an axis of its own, which would
 have to be kept in step at each zoom. And of those that pip installs, plotly and bokeh weigh more than a whole report

@@ -80,7 +80,6 @@ def page(seen: Seen) -> str:
         outcome=telling.outcome(seen.run),
         sentence=SENTENCES[manifest.verdict],
         header=telling.header(manifest),
-        damage=seen.damage,
         wrong=[one for one in told if one.finding.verdict is decisive],
         others=[one for one in told if one.finding.verdict is not decisive],
         flaw=about(manifest.plan.flaw) if manifest.plan.flaw is not None else "",

@@ -17,7 +17,6 @@ from bench.simulated.words import happening, is_heartbeat
 from bench.store import StoredRun
 from bench.story import Story
 from bench.verdict import Finding, first_broken
-from faults.errors import UserError
 
 MOST_AGAIN = 10_000
 """A run with more operations is not played once more: that takes a second for each thousand or two."""
@@ -31,8 +30,6 @@ Traces = Mapping[str, tuple[Record, ...]]
 class Seen:
     run: StoredRun
     evidence: Evidence
-    damage: tuple[UserError, ...]
-    """What of the evidence cannot be read; the rest is here."""
     findings: tuple[Finding, ...]
     """None if the run did not end."""
     case: Case | None
@@ -43,7 +40,7 @@ class Seen:
 
 def seen(run: StoredRun) -> Seen:
     """Raises UserError if the manifest, the case or the findings cannot be read."""
-    evidence, damage = run.salvaged()
+    evidence = run.evidence()
     findings = said.all if (said := run.findings()) is not None else ()
     case, broken = run.case(), first_broken(findings)
     again = _again(case, run.manifest, len(evidence.history))
@@ -57,7 +54,7 @@ def seen(run: StoredRun) -> Seen:
         messages=tuple(_messages(again)),
         decisive_s=story.decisive_s if story is not None else None,
     )
-    return Seen(run, evidence, damage, findings, case, story, axis)
+    return Seen(run, evidence, findings, case, story, axis)
 
 
 def _again(case: Case | None, manifest: Manifest, operations: int) -> Account:

@@ -13,14 +13,14 @@ import psutil
 from bench import store
 from bench.case import Plan
 from bench.live.cluster import LiveCluster
-from bench.manifest import RunKind
+from bench.manifest import Manifest, RunKind
 from bench.systems import find_system
 
 
 @contextmanager
 def unopened(planned: Plan, folder: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
     """Nothing of it is started yet."""
-    with store.begin(folder, kind=RunKind.UP, name="test", world="live", plan=planned) as recording:
+    with store.Recording(folder, Manifest(kind=RunKind.UP, name="test", world="live", plan=planned)) as recording:
         yield LiveCluster(planned, recording, system=find_system(planned.system), server=toxiproxy)
 
 

@@ -67,7 +67,6 @@ FORBIDDEN = {
     "bench/schedule.py": IO,
     "bench/search/reductions.py": IO,
     "bench/search/stories.py": IO,
-    "bench/seal.py": IO,
     "bench/seeds.py": IO,
     "bench/story.py": IO,
     "bench/verdict.py": IO,

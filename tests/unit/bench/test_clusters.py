@@ -17,7 +17,7 @@ from bench import store
 from bench.case import plan
 from bench.cli import cli
 from bench.live import registry
-from bench.manifest import RunKind
+from bench.manifest import Manifest, RunKind
 from bench.store import Recording
 
 LONGEST = "a" * 32
@@ -38,8 +38,12 @@ def said(*arguments: str) -> Result:
 def clusters(runs: Path) -> Iterator[dict[str, Recording]]:
     """One of `up`, and one that is kept."""
     with (
-        store.begin(runs, kind=RunKind.UP, name=f"up-{LONGEST}", world="live", plan=plan(3), profile="tight") as up,
-        store.begin(runs, kind=RunKind.SCENARIO, name="doomed[leader]", world="live", plan=plan(2, spare=1)) as kept,
+        store.Recording(
+            runs, Manifest(kind=RunKind.UP, name=f"up-{LONGEST}", world="live", plan=plan(3), profile="tight")
+        ) as up,
+        store.Recording(
+            runs, Manifest(kind=RunKind.SCENARIO, name="doomed[leader]", world="live", plan=plan(2, spare=1))
+        ) as kept,
     ):
         found = {LONGEST: up, "doomed": kept}
         with registry.taken(LONGEST), registry.taken("doomed"):

@@ -13,7 +13,7 @@ from bench import findings, store, telling
 from bench.case import Case, Settings
 from bench.cli import cli
 from bench.landmarks import Turn, recast, turns
-from bench.manifest import RunKind, this_machine
+from bench.manifest import Manifest, RunKind, this_machine
 from bench.measure.statistics import wilson
 from bench.museum.curating import case_file
 from bench.scenarios.written import as_scenario
@@ -76,8 +76,10 @@ def test_a_run_is_compared_with_what_it_was(tmp_path: Path) -> None:
 
 def test_it_says_why_a_run_may_have_been_another(runs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     machine = msgspec.structs.replace(this_machine(), python="3.9.0")
-    monkeypatch.setattr(store, "this_machine", lambda: machine)
-    with store.begin(runs, kind=RunKind.CASE, name="mine", world="simulated", plan=CASE.plan) as recording:
+    monkeypatch.setattr("bench.manifest.this_machine", lambda: machine)
+    with store.Recording(
+        runs, Manifest(kind=RunKind.CASE, name="mine", world="simulated", plan=CASE.plan)
+    ) as recording:
         recording.plays(CASE)
         recording.finish(store.Findings(), "0")
     told = bench("replay", "last").output
@@ -86,7 +88,7 @@ def test_it_says_why_a_run_may_have_been_another(runs: Path, monkeypatch: pytest
 
 
 def test_what_real_processes_played_is_judged_by_their_traces(runs: Path) -> None:
-    with store.begin(runs, kind=RunKind.CASE, name="mine", world="live", plan=CASE.plan) as recording:
+    with store.Recording(runs, Manifest(kind=RunKind.CASE, name="mine", world="live", plan=CASE.plan)) as recording:
         recording.plays(CASE)
         recording.finish(store.Findings(), "")
     assert findings.known(runs, "last").sight is Sight.TRACES

@@ -17,7 +17,7 @@ from bench import cases, store
 from bench.case import Case, plan
 from bench.cli import cli
 from bench.cluster import Cluster
-from bench.manifest import RunKind
+from bench.manifest import Manifest, RunKind
 from bench.museum.curating import case_file
 from bench.operations import Put
 from bench.report.leaving import leave
@@ -139,7 +139,7 @@ def test_every_check_and_invariant_that_can_convict_says_what_it_promises() -> N
 
 
 def test_a_run_that_still_goes_on_has_a_page(runs: Path) -> None:
-    with store.begin(runs, kind=RunKind.UP, name="up-default", world="live", plan=plan(3)) as recording:
+    with store.Recording(runs, Manifest(kind=RunKind.UP, name="up-default", world="live", plan=plan(3))) as recording:
         recording.note({"at_s": 1.0, "event": "kill", "node": "n1"})
         done = bench("report", "last")
         assert done.exit_code == 0, done.output

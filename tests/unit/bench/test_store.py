@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import json
 import math
-import os
 import signal
 import subprocess
 import sys
@@ -18,7 +16,7 @@ from bench import store
 from bench.case import Case
 from bench.evidence import Record
 from bench.history import Completed, History, Invoked
-from bench.manifest import RunKind
+from bench.manifest import Manifest, RunKind
 from bench.operations import Get, Outcome, Put, Told
 from bench.schedule import Crash, Schedule
 from bench.store import Findings, Recording, RunState, StoredRun
@@ -40,7 +38,9 @@ LED: Record = {"event": "role", "at_s": 1.5, "term": 1, "role": "Leader"}
 
 
 def new(runs: Path, name: str = "kill_leader[n1-both_ways]", world: str = "simulated") -> Recording:
-    recording = store.begin(runs, kind=RunKind.CASE, name=name, world=world, plan=CASE.plan, checks=["logs_agree"])
+    recording = store.Recording(
+        runs, Manifest(kind=RunKind.CASE, name=name, world=world, plan=CASE.plan, checks=("logs_agree",))
+    )
     recording.plays(CASE)
     return recording
 
@@ -87,17 +87,6 @@ def test_what_was_recorded_is_read_back(tmp_path: Path) -> None:
     assert run.log_tail(2) == ["second", "third"]
 
 
-def test_beside_each_time_of_real_processes_stands_what_the_machines_clock_read(tmp_path: Path) -> None:
-    """The times of a run are counted from its beginning, so that people can read them; whoever has other records of the
-    same machine can still put all in one order."""
-    with written(tmp_path, world="live") as recording:
-        recording.finish(FINDINGS)
-    lines = [*(recording.folder / "history.jsonl").open(), *(recording.folder / "timeline.jsonl").open()]
-    told = [json.loads(line) for line in lines]
-    assert {record["monotonic_s"] - record["at_s"] for record in told} == {recording.manifest.zero_s}
-    assert "monotonic_s" not in (ended(tmp_path) / "history.jsonl").read_text()
-
-
 def test_whoever_judges_before_the_end_finds_what_is_found_afterwards(tmp_path: Path) -> None:
     with written(tmp_path) as recording:
         before = recording.evidence()
@@ -139,54 +128,37 @@ def test_events_of_many_threads_are_whole_lines(tmp_path: Path) -> None:
 
 # What was changed afterwards
 
-SEALED = ["manifest.json", "case.json", "history.jsonl", "timeline.jsonl", "verdict.json", "nodes/n1/trace.jsonl"]
+EVIDENCE = ["history.jsonl", "timeline.jsonl", "nodes/n1/trace.jsonl"]
+CHANGES: dict[str, Callable[[list[bytes]], list[bytes]]] = {
+    "edited": lambda lines: [line.replace(b"1", b"2") for line in lines],
+    "truncated": lambda lines: lines[:-1],
+    "extended": lambda lines: [*lines, lines[-1]],
+}
 
 
-@pytest.mark.parametrize("file", SEALED)
-def test_a_line_that_was_edited_is_named(file: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("change", CHANGES)
+@pytest.mark.parametrize("file", EVIDENCE)
+def test_evidence_that_changed_after_the_run_is_refused(file: str, change: str, tmp_path: Path) -> None:
     folder = ended(tmp_path)
-    edit(folder / file, lambda lines: [lines[0], lines[1].replace(b":", b": "), *lines[2:]])
-    with pytest.raises(UserError, match=rf"{file}, line 2: changed after the run ended"):
+    edit(folder / file, CHANGES[change])
+    with pytest.raises(UserError, match=f"{file}: changed after the run ended"):
         everything(folder)
 
 
-@pytest.mark.parametrize("file", SEALED)
-def test_where_a_file_was_cut_is_named(file: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("content", [b"", b"\xff", b"[]", b'{"a":' * 9999, b'{"format": 2, "kind": "x"}'], ids=range(5))
+@pytest.mark.parametrize("file", ["manifest.json", "case.json", "verdict.json"])
+def test_a_damaged_file_is_named(file: str, content: bytes, tmp_path: Path) -> None:
     folder = ended(tmp_path)
-    edit(folder / file, lambda lines: lines[:-1])
-    with pytest.raises(UserError, match=rf"{file}, line \d+: (missing; the run ended with|no JSON from here on)"):
+    (folder / file).write_bytes(content)
+    with pytest.raises(UserError, match=f"{file}: "):
         everything(folder)
 
 
-@pytest.mark.parametrize("file", SEALED)
-def test_half_a_line_at_the_end_is_named_too(file: str, tmp_path: Path) -> None:
-    folder = ended(tmp_path)
-    edit(folder / file, lambda lines: [*lines[:-1], lines[-1][:-2]])
-    with pytest.raises(UserError, match=rf"{file}, line \d+: (changed after|missing; the run|no JSON from here on)"):
-        everything(folder)
-
-
-@pytest.mark.parametrize("file", ["history.jsonl", "timeline.jsonl", "nodes/n1/trace.jsonl"])
-def test_a_line_that_was_added_is_named(file: str, tmp_path: Path) -> None:
-    folder = ended(tmp_path)
-    edit(folder / file, lambda lines: [*lines, lines[-1]])
-    with pytest.raises(UserError, match=rf"{file}, line \d: added after the run ended"):
-        everything(folder)
-
-
-@pytest.mark.parametrize("file", [*SEALED, "seal.json"])
+@pytest.mark.parametrize("file", [*EVIDENCE, "manifest.json", "verdict.json"])
 def test_a_file_that_is_gone_is_named(file: str, tmp_path: Path) -> None:
     folder = ended(tmp_path)
     (folder / file).unlink()
-    with pytest.raises(UserError, match=rf"{file}: missing"):
-        everything(folder)
-
-
-def test_a_trace_of_a_node_that_had_none_is_refused(tmp_path: Path) -> None:
-    folder = ended(tmp_path)
-    (folder / "nodes/n2").mkdir()
-    (folder / "nodes/n2/trace.jsonl").write_bytes((folder / "nodes/n1/trace.jsonl").read_bytes())
-    with pytest.raises(UserError, match=r"nodes/n2/trace.jsonl: added after the run ended"):
+    with pytest.raises(UserError, match=rf"{file}: No such file"):
         everything(folder)
 
 
@@ -198,60 +170,13 @@ def test_a_log_may_be_changed_because_nothing_is_judged_by_it(tmp_path: Path) ->
     assert store.read(folder).log_tail(5) == []
 
 
-@pytest.mark.parametrize("damage", [b"", b"{", b'{"lines": 1}', b'{"lines": {}}', b"\xff"])
-def test_a_damaged_seal_is_no_verdict_either(damage: bytes, tmp_path: Path) -> None:
-    folder = ended(tmp_path)
-    (folder / "seal.json").write_bytes(damage)
-    with pytest.raises(UserError, match=r"seal\.json|added after"):
-        everything(folder)
-
-
-@pytest.mark.parametrize(
-    ("bound", "most", "words"),
-    [
-        ("LARGEST_EVIDENCE", 300, r"(timeline|trace).jsonl: with it .* have more than 300 bytes"),
-        ("LONGEST_LINE", 100, r"history.jsonl, line 1: longer than 100 bytes"),
-        ("MOST_LINES", 2, r"history.jsonl, line 3: one more than the 2 lines"),
-    ],
-)
-def test_of_a_run_so_much_is_read_and_no_more(
-    bound: str, most: int, words: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    run = store.read(ended(tmp_path))
-    monkeypatch.setattr(store, bound, most)
-    with pytest.raises(UserError, match=words):
-        run.evidence()
-
-
 # What is no run of ours
 
 
 def test_a_run_of_another_format_is_refused_by_its_number(tmp_path: Path) -> None:
     folder = ended(tmp_path)
-    edit(folder / "manifest.json", lambda lines: [b'{"format": 2, "whatever": "else"}'])
-    with pytest.raises(UserError, match=r"manifest.json: a run of format 2; this program reads format 1"):
-        store.read(folder)
-
-
-@pytest.mark.parametrize(
-    ("content", "words"),
-    [
-        (b"", "line 1: no JSON from here on"),
-        (b'{\n"format": 1,\n"kind', "line 3: no JSON from here on"),
-        (b"\xff\xfe", "line 1: no JSON from here on"),
-        (b'{\n"format": 1,\n"kind": "\xff"}', "line 3: no JSON from here on"),
-        (b'{\n"format": 1,\n"\xff": 1}', "line 3: no JSON from here on"),
-        (b"[" * 100_000, "no JSON|Expected `object`"),
-        (b"[]", "Expected `object`"),
-        (b'{"name": "somebody else\'s"}', "missing required field `format`"),
-        (b'{"format": 1, "kind": "dance"}', "Invalid enum value 'dance'"),
-        (b" " * 2_000_000, "more than 1048576 bytes"),
-    ],
-)
-def test_what_is_no_manifest_of_ours_is_refused(content: bytes, words: str, tmp_path: Path) -> None:
-    folder = ended(tmp_path)
-    (folder / "manifest.json").write_bytes(content)
-    with pytest.raises(UserError, match=rf"manifest.json.*{words}"):
+    edit(folder / "manifest.json", lambda lines: [b'{"format": 1, "whatever": "else"}'])
+    with pytest.raises(UserError, match=r"manifest.json: a run of format 1; this program reads format 2"):
         store.read(folder)
 
 
@@ -260,31 +185,6 @@ def test_a_node_that_could_lead_out_of_the_folder_is_refused(tmp_path: Path) -> 
     edit(folder / "manifest.json", lambda lines: [line.replace(b'"n1"', b'"../n1"') for line in lines])
     with pytest.raises(UserError, match=r"manifest.json: Expected `str` matching regex .* at `\$\.plan\.nodes"):
         store.read(folder)
-
-
-def test_a_link_out_of_the_folder_is_not_followed(tmp_path: Path) -> None:
-    folder = ended(tmp_path / "runs")
-    trace = (folder / "nodes/n1").rename(tmp_path / "elsewhere")
-    (folder / "nodes/n1").symlink_to(trace)
-    with pytest.raises(UserError, match=r"nodes/n1/trace.jsonl: leads out of the run's folder"):
-        everything(folder)
-
-
-@pytest.mark.parametrize("file", ["manifest.json", "history.jsonl"])
-def test_a_link_that_leads_to_itself_is_a_file_that_is_missing(file: str, tmp_path: Path) -> None:
-    folder = ended(tmp_path)
-    (folder / file).unlink()
-    (folder / file).symlink_to(file)
-    with pytest.raises(UserError, match=rf"{file}: missing"):
-        everything(folder)
-
-
-def test_what_is_no_file_is_not_waited_for(tmp_path: Path) -> None:
-    folder = ended(tmp_path)
-    (folder / "timeline.jsonl").unlink()
-    os.mkfifo(folder / "timeline.jsonl")
-    with pytest.raises(UserError, match=r"timeline.jsonl: no file"):
-        everything(folder)
 
 
 # What did not end
@@ -348,7 +248,7 @@ def test_of_a_run_that_did_not_end_a_damaged_line_is_named(file: str, damage: by
     with written(tmp_path) as recording:
         pass
     edit(recording.folder / file, lambda lines: [lines[0], damage, *lines[1:]])
-    with pytest.raises(UserError, match=rf"{file}, line 2: "):
+    with pytest.raises(UserError, match=rf"{file}: line 2: "):
         store.read(recording.folder).evidence()
 
 
@@ -357,15 +257,8 @@ def test_an_answer_that_nobody_waits_for_is_named_by_its_line(tmp_path: Path) ->
         recording.event(Invoked(1.0, 0, 1, "n1", Get("k")))
         recording.event(Completed(1.5, 0, Outcome.OK))
         recording.event(Completed(1.5, 0, Outcome.OK))
-    with pytest.raises(UserError, match=r"history.jsonl, line 3: question 0 is answered"):
+    with pytest.raises(UserError, match=r"history.jsonl: line 3: question 0 is answered"):
         store.read(recording.folder).evidence()
-
-
-def test_a_manifest_that_says_no_longer_that_the_run_ended_is_not_believed(tmp_path: Path) -> None:
-    folder = ended(tmp_path)
-    edit(folder / "manifest.json", lambda lines: [line for line in lines if b'"ended"' not in line])
-    with pytest.raises(UserError, match=r"manifest.json, line \d+: changed after the run ended"):
-        store.read(folder)
 
 
 # What a node could not write to its end
@@ -385,7 +278,7 @@ def test_such_a_line_in_the_middle_of_a_life_is_a_fault(tmp_path: Path) -> None:
     with written(tmp_path) as recording:
         first, second = recording.trace_file("n1").read_bytes().splitlines(keepends=True)
         recording.trace_file("n1").write_bytes(first + b'{"event":"ro\n' + second)
-        with pytest.raises(UserError, match=r"trace.jsonl, line 2: "):
+        with pytest.raises(UserError, match=r"trace.jsonl: line 2: "):
             recording.evidence()
 
 
@@ -416,18 +309,17 @@ def test_brackets_stay_as_they_are(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", ["../n1", "", "n1/n2", ".", "n" * 33, "n1\n"])
 def test_what_cannot_name_a_node_gets_no_folder(name: str, tmp_path: Path) -> None:
-    with pytest.raises(ValueError, match="cannot name a node"):
+    with pytest.raises(ValueError, match="Expected `str`"):
         new(tmp_path).node_folder(name)
 
 
 def test_a_run_is_found_by_its_id_its_folder_and_as_the_last(tmp_path: Path) -> None:
     first, second = ended(tmp_path), ended(tmp_path)
     assert store.find(tmp_path, first.name).folder == first
-    assert store.find(tmp_path, f"{first.parent.name}/{first.name}").folder == first
     assert store.find(tmp_path / "no such folder", str(first)).folder == first
     assert store.find(tmp_path, "last").folder == second
     for name in ("first", "", "../.."):
-        with pytest.raises(UserError, match=r"there is no run|manifest.json: missing"):
+        with pytest.raises(UserError, match=r"there is no run|manifest.json: No such file"):
             store.find(tmp_path, name)
 
 
@@ -436,11 +328,11 @@ def test_an_id_that_two_runs_have_is_asked_back(tmp_path: Path) -> None:
     twin = tmp_path / "other"
     twin.mkdir()
     (twin / folder.name).mkdir()
-    for file in ("manifest.json", "seal.json", "history.jsonl"):
+    for file in ("manifest.json", "history.jsonl"):
         (twin / folder.name / file).write_bytes((folder / file).read_bytes())
     with pytest.raises(UserError, match=rf"{folder.name} may be .*other/{folder.name}.* name one of them"):
         store.find(tmp_path, folder.name)
-    assert store.find(tmp_path, f"other/{folder.name}").folder == twin / folder.name
+    assert store.find(tmp_path, str(twin / folder.name)).folder == twin / folder.name
 
 
 def test_runs_are_listed_newest_first_and_what_cannot_be_read_beside_them(tmp_path: Path) -> None:
@@ -459,8 +351,8 @@ def test_runs_are_listed_newest_first_and_what_cannot_be_read_beside_them(tmp_pa
 def test_pruning_keeps_the_newest(tmp_path: Path) -> None:
     folders = [ended(tmp_path) for _ in range(4)]
     removed = list(store.prune(tmp_path, 2))
-    assert [done.run.folder for done in removed] == [folders[1], folders[0]]
-    assert all(done.size_bytes > 1000 for done in removed)
+    assert [gone.folder for gone, _ in removed] == [folders[1], folders[0]]
+    assert all(size_bytes > 1000 for _, size_bytes in removed)
     assert [folder.exists() for folder in folders] == [False, False, True, True]
     assert len(list(store.prune(tmp_path, 0))) == 2
     assert list(tmp_path.iterdir()) == []
@@ -472,9 +364,9 @@ def test_pruning_touches_neither_what_is_going_on_nor_what_is_not_ours(tmp_path:
         foreign.mkdir(parents=True)
         (foreign / "manifest.json").write_text('{"dear": "reader"}')
         (newer / "manifest.json").write_text('{"format": 2}')
-        assert [done.run.folder for done in store.prune(tmp_path, 0)] == [other]
+        assert [gone.folder for gone, _ in store.prune(tmp_path, 0)] == [other]
         assert [path.exists() for path in (going_on.folder, foreign, newer)] == [True, True, True]
-    assert [done.run.folder for done in store.prune(tmp_path, 0)] == [going_on.folder]
+    assert [gone.folder for gone, _ in store.prune(tmp_path, 0)] == [going_on.folder]
 
 
 def test_a_run_goes_on_until_whoever_writes_it_has_let_go_of_it(tmp_path: Path) -> None:
@@ -483,7 +375,7 @@ def test_a_run_goes_on_until_whoever_writes_it_has_let_go_of_it(tmp_path: Path) 
         assert store.read(recording.folder).state is RunState.GOING_ON
         assert list(store.prune(tmp_path, 0)) == []
     assert store.read(recording.folder).state is RunState.ENDED
-    assert [done.run.folder for done in store.prune(tmp_path, 0)] == [recording.folder]
+    assert [gone.folder for gone, _ in store.prune(tmp_path, 0)] == [recording.folder]
 
 
 def test_pruning_goes_through_no_link(tmp_path: Path) -> None:
@@ -494,7 +386,7 @@ def test_pruning_goes_through_no_link(tmp_path: Path) -> None:
     (runs / "b").symlink_to(outside.parent)
     run = ended(runs)
     (run / "nodes" / "linked").symlink_to(outside)
-    assert [done.run.folder for done in store.prune(runs, 0)] == [run]
+    assert [gone.folder for gone, _ in store.prune(runs, 0)] == [run]
     assert store.read(outside).findings() == FINDINGS
 
 
