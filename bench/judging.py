@@ -23,14 +23,17 @@ from bench.checkers import (
     nodes_say_one_thing,
     served_while_a_majority_is_well,
     some_fault_touched_traffic,
+    stable,
     the_bench_did_not_interfere,
 )
+from bench.checkers.hanging import hanging
 from bench.cluster import PromiseBrokenError
 from bench.evidence import Evidence
 from bench.limits import LimitReachedError, time_limit
 from bench.mistakes import as_python_tells
+from bench.player import OWED_IN_THE_END
 from bench.store import Findings, StoredRun
-from bench.verdict import Check, Finding, Sight, Verdict, Witness, combined
+from bench.verdict import Check, Finding, Sight, Verdict, combined
 
 OURS: dict[str, Check] = {
     name: function
@@ -49,24 +52,18 @@ OF_A_CASE: tuple[Check, ...] = (
 """A case has no checks of its own."""
 BY_NODES: tuple[Check, ...] = (*SAFETY, leadership_is_handed_over, nobody_disturbs_a_leader)
 """The checks of ours that rest on the nodes' traces."""
-WITNESSES: Mapping[Check, Witness] = {
-    **dict.fromkeys(BY_NODES, Witness.TRACES),
-    **dict.fromkeys((*CLIENTS, served_while_a_majority_is_well), Witness.CLIENTS),
-    nodes_say_one_thing: Witness.STATUSES,
+WITNESSES: Mapping[Check, Sight] = {
+    **dict.fromkeys(BY_NODES, Sight.TRACES),
+    **dict.fromkeys((*CLIENTS, served_while_a_majority_is_well, nodes_say_one_thing), Sight.OUTSIDE),
 }
 """What the checks of ours rest on that can find a promise broken."""
-SEEN_BY = {
-    "nothing_fails": Witness.STATUSES,
-    "all_agree_in_the_end": Witness.STATUSES,
-    "clients_are_served_in_the_end": Witness.CLIENTS,
-}
-"""What tells that one of these promises is broken; all others that are watched for while a run is played are the
-core's."""
 LIMIT_S = 120.0
 """How long one check may take."""
 OWN = "own:"
 """Stands before the name of a user's own check."""
-DID_NOT_END = Finding("outcome", Verdict.UNKNOWN, "the run did not end")
+OUTCOME = "outcome"
+"""The name of the finding that says how the scenario itself ended."""
+DID_NOT_END = Finding(OUTCOME, Verdict.UNKNOWN, "the run did not end")
 
 
 def of_a_case(sight: Sight) -> tuple[Check, ...]:
@@ -100,8 +97,23 @@ def find(name: str, own: Iterable[Check] = ()) -> Check | None:
 def broken(error: PromiseBrokenError, now_s: float) -> Finding:
     """The finding of a promise that was seen to be broken while a run was played."""
     at_s = now_s if error.at_s is None else error.at_s
-    witness = SEEN_BY.get(error.promise, Witness.CORE)
+    witness = Sight.OUTSIDE if error.promise in ("nothing_fails", *OWED_IN_THE_END) else Sight.CORE
     return Finding(error.promise, Verdict.INVALID, error.words, at_s, error.details, witness, error.breach)
+
+
+def excused(finding: Finding, evidence: Evidence) -> Finding:
+    """Return UNKNOWN for a violation that something else than the nodes may explain: a failure of the bench, links that
+    were faulty and bypassed, a client that hung, or a disk that forgot what it had saved."""
+    if finding.check != OUTCOME:
+        finding = stable.excused(finding, evidence)
+    if finding.check == "nothing_fails":
+        return interference.excused(finding, evidence)
+    excuse = interference.in_the_way(evidence) or hanging(evidence)
+    if finding.verdict is not Verdict.INVALID or excuse is None:
+        return finding
+    if finding.check not in (OUTCOME, *OWED_IN_THE_END):
+        return finding
+    return replace(finding, verdict=Verdict.UNKNOWN, reason=f"{finding.reason}; but {excuse}")
 
 
 def judge(check: Check, evidence: Evidence) -> Finding:

@@ -44,6 +44,16 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     """A digest over the sources of the bench, the faults and the node."""
 
 
+@cache
+def this_machine() -> Machine:
+    return Machine(
+        platform=platform.platform(),
+        cpus=os.cpu_count() or 1,
+        python=platform.python_version(),
+        code=code_digest(),
+    )
+
+
 class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Written when the run begins, and again when it ends."""
 
@@ -66,7 +76,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     """How far into the nodes its judges see."""
     left_out: tuple[str, ...] = ()
     """What of the case was not played, and why."""
-    machine: Machine = msgspec.field(default_factory=lambda: this_machine())
+    machine: Machine = msgspec.field(default_factory=this_machine)
     pid: int = msgspec.field(default_factory=os.getpid)
     """The process of the bench that wrote it."""
     began: Instant = msgspec.field(default_factory=lambda: datetime.now(UTC))
@@ -81,16 +91,6 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     """A digest of everything that happened, if the run can be repeated to the byte."""
     checksums: dict[str, int] = {}
     """The CRC32 of each file of evidence."""
-
-
-@cache
-def this_machine() -> Machine:
-    return Machine(
-        platform=platform.platform(),
-        cpus=os.cpu_count() or 1,
-        python=platform.python_version(),
-        code=code_digest(),
-    )
 
 
 @cache

@@ -1,43 +1,50 @@
-"""One run, its phases from top to bottom: open, play, collect, check, store, report.
+"""The pipeline of one run, the same for scenarios and cases, live and simulated:
 
-Whose fault a failure is, `bench.outcome` tells. What keeps one run from being played, such as a node that does not
-start or a system's class that raises, makes it UNKNOWN, so that the others go on. Only what would end those too is
-raised.
+    start the cluster -> play the scenario -> stop the cluster -> collect evidence -> check -> store -> report
+
+`_run` is these steps. A case goes through them as a scenario whose body is `bench.player`. A run that cannot be played,
+for example because a node does not start, is UNKNOWN, so that later runs go on. Only an interruption and a full disk
+are raised.
 """
 
 from __future__ import annotations
 
+import math
+import traceback
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
 
-from bench import judging, store, telling, words
+from bench import judging, store, telling, timeline, words
 from bench.case import Case
-from bench.cluster import Cluster, PromiseBrokenError
+from bench.cluster import CannotError, Cluster, PromiseBrokenError, WaitTimeoutError
 from bench.evidence import STORY_OVER
+from bench.judging import OUTCOME
 from bench.landmarks import Turn
 from bench.limits import LimitReachedError, time_limit
+from bench.live.cluster import LiveCluster
 from bench.manifest import Manifest, RunKind
-from bench.mistakes import line_of, shown
-from bench.outcome import OUTCOME, Story, broken, excused, outcome_of, unplayed
+from bench.mistakes import as_python_tells, headline, line_of, shown
+from bench.operations import Outcome
 from bench.player import Player
+from bench.report.leaving import leave
 from bench.scenarios.registry import LIMIT_S, Scenario
+from bench.simulated.cluster import SimulatedCluster, watcher
 from bench.store import Findings, Recording
 from bench.systems import OURS, find_system
 from bench.verdict import Finding, Fingerprint, Sight, Verdict, combined, first_broken
 from bench.workload import needs_of
-from bench.worlds import C, World
+from faults.acquire import find_server
+from faults.errors import UserError
 from faults.room import FULL
 from faults.signals import heeded
 
-SERVED = "with every fault over all nodes agree, and clients are served"
-"""What a case promises."""
 AROUND_S = 120.0
-"""How long a cluster may take to start, and how long to end."""
-PATIENCE = 3
-"""A case may take this many times its length, and a scenario's limit besides: real processes take their time."""
+"""The time limit for starting a cluster, and again for stopping it."""
+MAX_PENDING_SHOWN = 5
+
+OnFailure = Callable[[Cluster, Finding], None]
 
 
 @dataclass(frozen=True)
@@ -82,54 +89,46 @@ def run_scenario(
     scenario: Scenario,
     *,
     runs: Path,
-    world: World[C],
+    world: str,
     nodes: int | None = None,
     profile: str = "low-latency",
     seed: int = 0,
     system: str = OURS,
     flaw: str | None = None,
     limit_s: float | None = None,
-    on_failure: Callable[[C, Finding], None] | None = None,
+    on_failure: OnFailure | None = None,
 ) -> Run:
-    """Play `scenario` on a cluster of its own in `world`, and judge what came of it. If the story goes wrong,
-    `on_failure` is called with the cluster still up and what was found. Raises what would end every run."""
-    plan = scenario.plan(nodes, profile=profile, seed=seed, system=system, flaw=flaw)
-    traces = find_system(system).can("traces")
-    sight = Sight.CORE if traces is None else Sight.OUTSIDE
+    """Run the scenario on a new cluster in the "live" or the "simulated" world, and store the run under `runs`.
+
+    If the scenario fails, `on_failure` is called while the cluster is still up and its faults are still active.
+    """
+    why_no_traces = find_system(system).can("traces")
+    sight = Sight.OUTSIDE if why_no_traces else Sight.CORE
     checks = judging.of_a_scenario(scenario.checks, sight)
-    unseen = [
-        Finding(judging.name_of(one), Verdict.SKIPPED, str(traces)) for one in scenario.checks if one not in checks
-    ]
-    allowed_s = scenario.limit_s if limit_s is None else limit_s
-    opened = (lambda cluster: cluster) if scenario.starts_nodes else (lambda cluster: cluster.opened())
-    story = Story[C](scenario.promise, opened, scenario.play, allowed_s, checks)
-    with store.Recording(
-        runs,
-        Manifest(
-            kind=RunKind.SCENARIO,
-            name=scenario.name,
-            file=str(scenario.file.absolute()) if scenario.file else None,
-            world=world.name,
-            plan=plan,
-            profile=profile,
-            nodes=nodes,
-            limit_s=limit_s,
-            checks=tuple(map(judging.name_of, checks)),
-            sight=sight,
-        ),
-    ) as recording:
-        cluster = world.cluster(plan, recording)
-        if cannot := _cannot(cluster, (*scenario.needs, *_flawed(flaw))):
-            return _skipped(recording, cannot)
-        done = _run(story, cluster, world, recording, told=unseen, on_failure=on_failure)
-    return _reported(done)
+    manifest = Manifest(
+        kind=RunKind.SCENARIO,
+        name=scenario.name,
+        file=str(scenario.file.absolute()) if scenario.file else None,
+        world=world,
+        plan=scenario.plan(nodes, profile=profile, seed=seed, system=system, flaw=flaw),
+        profile=profile,
+        nodes=nodes,
+        limit_s=limit_s,
+        checks=tuple(map(judging.name_of, checks)),
+        sight=sight,
+    )
+    dropped = (check for check in scenario.checks if check not in checks)
+    skipped = [Finding(judging.name_of(check), Verdict.SKIPPED, str(why_no_traces)) for check in dropped]
+    scenario = replace(scenario, checks=checks, limit_s=limit_s or scenario.limit_s)
+    with Recording(runs, manifest) as recording:
+        return _run(scenario, _new_cluster(recording), recording, skipped, on_failure)
 
 
 def run_case(
     case: Case,
     *,
     runs: Path,
-    world: World[Any],
+    world: str,
     name: str = "case",
     file: Path | None = None,
     kind: RunKind = RunKind.CASE,
@@ -137,115 +136,167 @@ def run_case(
     sight: Sight = Sight.CORE,
     turns: Sequence[Turn] = (),
 ) -> Run:
-    """Play `case` on a cluster of its own in `world`, and judge what came of it. With `leave_out`, faults that cannot
-    be played there are left out, and findings list them. `turns` are what the story goes by, if not by the clock alone
-    (`bench.landmarks`). A system that writes no traces is judged from outside, whatever `sight` is. Raises what would
-    end every run."""
+    """Run the case on a new cluster in the "live" or the "simulated" world, and store the run under `runs`.
+
+    Faults that the cluster cannot inject make the run SKIPPED; with `leave_out`, the case runs without them.
+    """
     if find_system(case.system).can("traces") is not None:
         sight = Sight.OUTSIDE
-    checks = judging.of_a_case(sight)
-    with store.Recording(
-        runs,
-        Manifest(
-            kind=kind,
-            name=name,
-            file=str(file.absolute()) if file else None,
-            world=world.name,
-            plan=case.plan,
-            checks=tuple(map(judging.name_of, checks)),
-            sight=sight,
-        ),
-    ) as recording:
-        cluster = world.cluster(case.plan, recording)
-        cannot = _cannot(cluster, case.needs)
-        must = _cannot(cluster, (*_flawed(case.flaw), *needs_of(case.workload, retries=case.retries)))
-        if must or (cannot and not leave_out):
-            recording.plays(case)
-            return _skipped(recording, must | cannot)
-        played = case.without(frozenset(cannot))
-        left_out = [_left_out(case, need, reason) for need, reason in cannot.items()]
-        recording.plays(played, ["; ".join([finding.reason, *finding.details]) for finding in left_out])
-        story = Story[Any](
-            SERVED,
-            lambda cluster: cluster.opened(),
-            lambda cluster: Player(cluster, played, turns).play(),
-            LIMIT_S + PATIENCE * case.schedule.length_s,
-            checks,
-            has_author=False,
-        )
-        done = _run(story, cluster, world, recording, told=left_out)
-    return _reported(done)
+    manifest = Manifest(
+        kind=kind,
+        name=name,
+        file=str(file.absolute()) if file else None,
+        world=world,
+        plan=case.plan,
+        checks=tuple(map(judging.name_of, judging.of_a_case(sight))),
+        sight=sight,
+    )
+    with Recording(runs, manifest) as recording:
+        cluster = _new_cluster(recording)
+        unmet = _unmet(cluster, case.needs) if leave_out else {}
+        skipped = [_left_out(case, need, reason) for need, reason in unmet.items()]
+        case = case.without(frozenset(unmet))
+        recording.plays(case, ["; ".join([finding.reason, *finding.details]) for finding in skipped])
+        return _run(_as_scenario(case, name, sight, turns), cluster, recording, skipped)
 
 
 def _run(
-    story: Story[C],
-    cluster: C,
-    world: World[C],
+    scenario: Scenario,
+    cluster: Cluster,
     recording: Recording,
-    *,
-    told: Iterable[Finding] = (),
-    on_failure: Callable[[C, Finding], None] | None = None,
+    skipped: Sequence[Finding],
+    on_failure: OnFailure | None = None,
 ) -> Run:
-    def judged(finding: Finding) -> Run:
-        recording.over()
-        digest = world.collect(cluster, recording)
-        evidence = recording.evidence()
-        # Of a story that could not be told to its end there is nothing to judge.
-        checks = story.checks if finding.verdict is not Verdict.SKIPPED else ()
-        found = tuple(judging.judge(check, evidence) for check in checks)
-        return _stored(recording, Findings(told=(*told, excused(finding, evidence)), judged=found), digest)
+    """The pipeline. `skipped` lists the checks and faults that this run goes without."""
+    if unmet := _unmet(cluster, [*scenario.needs, *(["flaws"] if cluster.plan.flaw else [])]):
+        reasons = tuple(Finding(need, Verdict.SKIPPED, reason) for need, reason in unmet.items())
+        return _store(recording, Findings(told=reasons))
 
+    interruption = None
     try:
         with heeded():
-            finding = _played(story, cluster, on_failure)
-    except KeyboardInterrupt:
-        judged(Finding(OUTCOME, Verdict.UNKNOWN, "interrupted"))
-        raise
-    return judged(finding)
+            outcome = _start_play_stop(scenario, cluster, on_failure)
+    except KeyboardInterrupt as error:
+        outcome, interruption = Finding(OUTCOME, Verdict.UNKNOWN, "interrupted"), error
+
+    digest = _collect(cluster, recording)
+    evidence = recording.evidence()
+
+    checks = () if outcome.verdict is Verdict.SKIPPED else scenario.checks
+    checked = tuple(judging.judge(check, evidence) for check in checks)
+    findings = Findings(told=(*skipped, judging.excused(outcome, evidence)), judged=checked)
+
+    run = _store(recording, findings, digest)
+    if interruption is not None:
+        raise interruption
+    return replace(run, unreported=leave(run.folder))
 
 
-def _played(story: Story[C], cluster: C, on_failure: Callable[[C, Finding], None] | None) -> Finding:
-    """Nothing of the cluster runs any more when this returns. Raises only what would end every other run too."""
-    finding: Finding | None = None
+def _new_cluster(recording: Recording) -> Cluster:
+    plan = recording.manifest.plan
+    if recording.manifest.world == "live":
+        return LiveCluster(plan, recording, system=find_system(plan.system), server=find_server(lambda _: None))
+    return SimulatedCluster(plan, recording, observer=watcher(recording.manifest.sight))
+
+
+def _start_play_stop(scenario: Scenario, cluster: Cluster, on_failure: OnFailure | None) -> Finding:
+    """Return the scenario's outcome. Each phase has a time limit, and no process is left running."""
+    outcome: Finding | None = None
+    cluster.still.wanted = on_failure is not None
     try:
-        with ExitStack() as ending, ExitStack() as exits:
+        with ExitStack() as stop_limit, ExitStack() as running:
             with time_limit(AROUND_S):
-                exits.enter_context(story.opened(cluster))
-            # It is called first when the cluster ends.
-            exits.callback(lambda: ending.enter_context(time_limit(AROUND_S)))
-            finding = outcome_of(story, cluster)
+                running.enter_context(cluster if scenario.starts_nodes else cluster.opened())
+            # The limit for stopping begins when `running` unwinds, and ends after it.
+            running.callback(lambda: stop_limit.enter_context(time_limit(AROUND_S)))
+            outcome = play(scenario, cluster)
             cluster.note(STORY_OVER)
-            if finding.verdict in (Verdict.INVALID, Verdict.UNKNOWN) and on_failure is not None:
-                on_failure(cluster, finding)
-            return finding
-    except PromiseBrokenError as last:
-        # What a node does when the story is over, after it has failed, says less than how it failed.
-        return broken(cluster, cluster.broken or last)
-    except KeyboardInterrupt:
-        raise
+            if on_failure and outcome.verdict in (Verdict.INVALID, Verdict.UNKNOWN):
+                on_failure(cluster, outcome)
+            return outcome
+    except PromiseBrokenError as error:
+        return _violation(cluster, error)
     except LimitReachedError as error:
-        phase = "start" if finding is None else "end"
-        words = f"{line_of(error)} the cluster did not {phase} within {AROUND_S:g} s".strip()
-        return _unless_invalid(finding, Finding(OUTCOME, Verdict.UNKNOWN, words, cluster.now_s, shown(error)))
+        late = f"the cluster did not {'start' if outcome is None else 'end'} within {AROUND_S:g} s"
+        failure = _timed_out(cluster, error, late)
     except BaseException as error:
-        if isinstance(error, OSError) and error.errno in FULL:
+        if _ends_all_runs(error):
             raise
-        return _unless_invalid(finding, unplayed(cluster, error))
+        failure = _crashed(cluster, error)
+    return outcome if outcome is not None and outcome.verdict is Verdict.INVALID else failure
 
 
-def _unless_invalid(found: Finding | None, later: Finding) -> Finding:
-    """What went wrong after a violation was found does not hide it."""
-    return found if found is not None and found.verdict is Verdict.INVALID else later
+def play(scenario: Scenario, cluster: Cluster) -> Finding:
+    """Play the scenario on a running cluster, and turn its result or exception into a finding.
+
+    A violated invariant, a failed assertion and an expired wait are INVALID. Any other exception, and a scenario that
+    does not end, says nothing about the nodes and is UNKNOWN.
+    """
+    try:
+        with time_limit(scenario.limit_s):
+            scenario.play(cluster)
+    except PromiseBrokenError as error:
+        return _violation(cluster, error)
+    except (AssertionError, WaitTimeoutError) as error:
+        # Time passes while the `with` blocks around the failure heal their faults.
+        failed_s = cluster.failed_s if cluster.still.last is error else None
+        at_s = cluster.now_s if failed_s is None else failed_s
+        return Finding(OUTCOME, Verdict.INVALID, headline(error), at_s, shown(error))
+    except CannotError as error:
+        return Finding(OUTCOME, Verdict.SKIPPED, str(error))
+    except LimitReachedError as error:
+        return _timed_out(cluster, error, f"it did not end within {scenario.limit_s:g} s")
+    except BaseException as error:
+        if _ends_all_runs(error):
+            raise
+        return _crashed(cluster, error)
+    if cluster.broken is not None:  # The scenario caught the violation.
+        return _violation(cluster, cluster.broken)
+    return Finding(OUTCOME, Verdict.VALID, scenario.promise)
 
 
-def _cannot(cluster: Cluster, needs: Iterable[str]) -> dict[str, str]:
-    """Which of these needs the cluster cannot meet, and why."""
+def _collect(cluster: Cluster, recording: Recording) -> str | None:
+    """Complete the evidence on disk, and return the digest of a simulated run. Live nodes write their own files."""
+    recording.over()
+    if not isinstance(cluster, SimulatedCluster):
+        return None
+    for node, trace in cluster.evidence().traces.items():
+        recording.trace(node, trace)
+    recording.log.write_text("".join(f"{line}\n" for line in cluster.world.chronicle.words()))
+    return cluster.world.chronicle.digest()
+
+
+def _store(recording: Recording, findings: Findings, digest: str | None = None) -> Run:
+    recording.finish(findings, digest)
+    return Run(recording.manifest.name, recording.folder, findings.all, recording.manifest.seconds or 0.0, digest)
+
+
+def _as_scenario(case: Case, name: str, sight: Sight, turns: Sequence[Turn]) -> Scenario:
+    def play_case(cluster: Cluster) -> None:
+        # The player raises a violation for everything that it requires of the nodes. So these two are not INVALID.
+        try:
+            Player(cluster, case, turns).play()
+        except WaitTimeoutError as error:
+            raise UserError(str(error)) from error
+        except AssertionError as error:
+            raise RuntimeError("an assertion of the bench failed; please report this bug") from error
+
+    return Scenario(
+        name=name,
+        family=name,
+        promise="with every fault over all nodes agree, and clients are served",
+        play=play_case,
+        nodes=len(case.plan.members),
+        checks=judging.of_a_case(sight),
+        needs=(*needs_of(case.workload, retries=case.retries), *case.needs),
+        starts_nodes=False,
+        limit_s=LIMIT_S + 3 * case.schedule.length_s,  # Real processes can fall behind the schedule.
+    )
+
+
+def _unmet(cluster: Cluster, needs: Iterable[str]) -> dict[str, str]:
+    """Return the needs that the cluster cannot meet, each with the reason."""
     return {need: reason for need in needs if (reason := cluster.can(need)) is not None}
-
-
-def _flawed(flaw: str | None) -> tuple[str, ...]:
-    """What a plan with this flaw needs."""
-    return () if flaw is None else ("flaws",)
 
 
 def _left_out(case: Case, need: str, reason: str) -> Finding:
@@ -253,20 +304,35 @@ def _left_out(case: Case, need: str, reason: str) -> Finding:
     return Finding(f"without {need}", Verdict.SKIPPED, reason, details=tuple(faults))
 
 
-def _skipped(recording: Recording, cannot: dict[str, str]) -> Run:
-    reasons = [Finding(need, Verdict.SKIPPED, reason) for need, reason in cannot.items()]
-    return _stored(recording, Findings(told=tuple(reasons)), None)
+# From exceptions to findings
 
 
-def _reported(done: Run) -> Run:
-    """With a page of it in its folder, now that nobody writes there any more."""
-    # Only now: it takes a moment to import, for which no cluster should wait.
-    from bench.report.leaving import leave
-
-    return replace(done, unreported=leave(done.folder))
+def _ends_all_runs(error: BaseException) -> bool:
+    return isinstance(error, KeyboardInterrupt) or (isinstance(error, OSError) and error.errno in FULL)
 
 
-def _stored(recording: Recording, findings: Findings, digest: str | None) -> Run:
-    recording.finish(findings, digest)
-    manifest = recording.manifest
-    return Run(manifest.name, recording.folder, findings.all, manifest.seconds or 0.0, digest)
+def _timed_out(cluster: Cluster, error: LimitReachedError, reason: str) -> Finding:
+    return Finding(OUTCOME, Verdict.UNKNOWN, f"{line_of(error)} {reason}".strip(), cluster.now_s, shown(error))
+
+
+def _crashed(cluster: Cluster, error: BaseException) -> Finding:
+    if type(error).__module__.startswith(("bench.", "faults.")):
+        return Finding(OUTCOME, Verdict.UNKNOWN, headline(error), cluster.now_s, shown(error))
+    where = line_of(error)
+    # A bug in the bench keeps its whole traceback.
+    *frames, last = (as_python_tells(error) if where else "".join(traceback.format_exception(error))).splitlines()
+    return Finding(OUTCOME, Verdict.UNKNOWN, f"{where} {last}".strip(), cluster.now_s, tuple(frames))
+
+
+def _violation(cluster: Cluster, error: PromiseBrokenError) -> Finding:
+    """Return the run's first violation, since later ones are its consequences, with the operations that it concerns."""
+    first = cluster.broken or error
+    finding = judging.broken(first, cluster.now_s)
+    acknowledged = [op for op in cluster.history if op.outcome is Outcome.OK and op.modify_index in first.indexes]
+    pending = [op for op in cluster.history if math.isinf(op.completed_s)][-MAX_PENDING_SHOWN:]
+    details = (
+        *finding.details,
+        *(f"acknowledged: {timeline.line(op).strip()}" for op in acknowledged),
+        *(f"under way: {timeline.line(op).strip()}" for op in pending),
+    )
+    return replace(finding, details=details)

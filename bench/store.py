@@ -197,6 +197,7 @@ class Recording:
             digest=digest,
             checksums={name: zlib.crc32(file.read_bytes()) for name, file in files.items() if file.exists()},
         )
+        self._history.close()  # Releases the lock.
 
     def _append(self, file: BinaryIO, value: object) -> None:
         line = msgspec.json.encode(value) + b"\n"

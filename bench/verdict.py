@@ -24,16 +24,6 @@ class Verdict(StrEnum):
         return {Verdict.INVALID: 1, Verdict.UNKNOWN: 2}.get(self, 0)
 
 
-class Witness(StrEnum):
-    """What a finding rests on. From inside our own rules are seen broken, so that convicts our own flaws easily; from
-    outside any system can be judged."""
-
-    CORE = "inside, by an invariant of the core"
-    TRACES = "inside, by what nodes traced"
-    STATUSES = "outside, by what nodes say of themselves"
-    CLIENTS = "outside, by what clients were told"
-
-
 class Sight(StrEnum):
     """How far into the nodes the judges of a case see. Who sees further sees all that the next one does."""
 
@@ -44,6 +34,14 @@ class Sight(StrEnum):
     OUTSIDE = "outside"
     """What clients were told, what nodes say of themselves when asked, and when each was started and stopped: what
     anybody has who tests a system in the wild."""
+
+    @property
+    def description(self) -> str:
+        return {
+            Sight.CORE: "inside, by an invariant of the core",
+            Sight.TRACES: "inside, by the nodes' traces",
+            Sight.OUTSIDE: "outside, by responses to clients and status requests",
+        }[self]
 
 
 class Fingerprint(NamedTuple):
@@ -70,7 +68,7 @@ class Finding:
     details: tuple[str, ...] = ()
     """What shows it, a line each: the author's code with its values, what each node said, or the operations and records
     that contradict one another."""
-    witness: Witness | None = field(default=None, compare=False)
+    witness: Sight | None = field(default=None, compare=False)
     """None for what an author's own story or check says."""
     breach: str = field(default="", compare=False)
     """Which kind of breach it is, where the check knows several."""

@@ -21,7 +21,6 @@ from bench.seeds import Seeds
 from bench.systems import find_system
 from bench.verdict import Verdict
 from bench.words import counted
-from bench.worlds import LiveWorld
 from faults.errors import UserError
 
 
@@ -34,7 +33,8 @@ def explore_live(
         raise UserError(f"there is nothing to judge: {reason}")
     out, tally = console(), Tally()
     until_s = math.inf if limit_s is None else time.monotonic() + limit_s
-    plays = _plays(seeds, search, LiveWorld(get_toxiproxy(system=search.system)), runs)
+    get_toxiproxy(system=search.system)
+    plays = _plays(seeds, search, runs)
     try:
         with stage(jobs) as played, closing(played(plays)) as done:
             for run in track(done, "exploring", len(seeds), console=out, transient=True, disable=not out.is_terminal):
@@ -51,7 +51,7 @@ def explore_live(
     return tally, None
 
 
-def _plays(seeds: Iterable[int], search: Search, world: LiveWorld, runs: Path) -> Iterator[Play]:
+def _plays(seeds: Iterable[int], search: Search, runs: Path) -> Iterator[Play]:
     for seed in seeds:
         case, name = search.case_of(seed), f"seed-{seed}"
-        yield partial(run_case, case, runs=runs, name=name, kind=RunKind.EXPLORE, world=world, sight=search.sight)
+        yield partial(run_case, case, runs=runs, name=name, kind=RunKind.EXPLORE, world="live", sight=search.sight)

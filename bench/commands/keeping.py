@@ -19,6 +19,7 @@ from typing import Any
 from rich.status import Status
 
 from bench import telling
+from bench.cluster import Cluster
 from bench.commands.failing import KILLED
 from bench.commands.options import state_folder
 from bench.commands.showing import cluster_table, console, tell
@@ -29,7 +30,6 @@ from bench.live.serving import Ended, controlled, registered
 from bench.runner import Run, run_scenario
 from bench.scenarios import Scenario
 from bench.verdict import Finding
-from bench.worlds import LiveWorld
 from faults.errors import UserError
 from faults.signals import handled
 
@@ -40,14 +40,14 @@ COMMANDS = ("status", "logs", "down")
 """What is shown of how to look, with the cluster's name."""
 
 
-def keeping(world: LiveWorld, progress: Status) -> Callable[..., Run]:
+def keeping(progress: Status) -> Callable[..., Run]:
     """`run_scenario`, which keeps the cluster of a story that went wrong until somebody has seen enough of it. Raises
     UserError where no cluster can be registered."""
     state_folder()
 
     def play(scenario: Scenario, **options: Any) -> Run:
         obeyed: list[int] = []
-        done = run_scenario(scenario, world=world, on_failure=partial(_look, progress, obeyed), **options)
+        done = run_scenario(scenario, world="live", on_failure=partial(_look, progress, obeyed), **options)
         if obeyed:
             # They meant the whole program, and the run is stored by now.
             _tell(f"{done.verdict}; evidence in\n  {done.folder}")
@@ -57,7 +57,8 @@ def keeping(world: LiveWorld, progress: Status) -> Callable[..., Run]:
     return play
 
 
-def _look(progress: Status, obeyed: list[int], cluster: LiveCluster, finding: Finding) -> None:
+def _look(progress: Status, obeyed: list[int], cluster: Cluster, finding: Finding) -> None:
+    assert isinstance(cluster, LiveCluster)
     cluster.stay()
     ended: Ended = queue.SimpleQueue()
     with _resting(progress), _signals(ended, obeyed), controlled(cluster, ended) as control:

@@ -34,7 +34,6 @@ from bench.search.explore import case_of
 from bench.store import CASE, MANIFEST
 from bench.verdict import Sight, Verdict
 from bench.workload import WORKLOADS
-from bench.worlds import LiveWorld, SimulatedWorld
 from faults import lifeline
 
 NODES = 5
@@ -102,12 +101,12 @@ def play_command(
         what = f"playing {len(schedule.faults)} faults in {schedule.length_s:g} s on {len(schedule.nodes)} nodes"
         if world == "simulated":
             progress.update(what)
-            done = play(world=SimulatedWorld())
+            done = play(world="simulated")
         else:
             lifeline.wanted()
-            server = get_toxiproxy(progress, case.system)
+            get_toxiproxy(progress, case.system)
             progress.update(what)
-            done = play(world=LiveWorld(server))
+            done = play(world="live")
     if wants_json:
         told = {"world": world, "file": file and str(file), "seed": case.seed, "flaw": case.flaw, **as_json(done)}
         click.echo(json.dumps(told, indent=2), file=stdout)

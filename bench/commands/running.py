@@ -44,7 +44,6 @@ from bench.scenarios.registry import EVERY
 from bench.seeds import Counted, Seeds
 from bench.systems import OURS
 from bench.verdict import Verdict, worst
-from bench.worlds import LiveWorld, SimulatedWorld
 from faults import lifeline
 
 MOST_NAMED = 20
@@ -218,10 +217,10 @@ def _large_enough(scenario: Scenario, nodes: int | None) -> Scenario:
 def _in_world(world: str, progress: Status, keep: bool, system: str) -> Callable[..., Run]:
     """`run_scenario` in this world."""
     if world == "simulated":
-        return partial(run_scenario, world=SimulatedWorld())
+        return partial(run_scenario, world="simulated")
     lifeline.wanted()
-    live = LiveWorld(get_toxiproxy(progress, system), keeps=keep)
-    return keeping(live, progress) if keep else partial(run_scenario, world=live)
+    get_toxiproxy(progress, system)
+    return keeping(progress) if keep else partial(run_scenario, world="live")
 
 
 @dataclass

@@ -44,7 +44,6 @@ from bench.search.trial import Violation, is_steady
 from bench.systems import OURS
 from bench.verdict import Sight, first_broken
 from bench.words import counted
-from bench.worlds import SimulatedWorld
 from faults.errors import UserError
 
 LIMITS_S = {"simulated": 120.0, "live": 600.0}
@@ -252,7 +251,7 @@ def _followed(
 
 def _stored(name: str, case: Case, sight: Sight, runs: Path) -> Run:
     """Play the case as a run like any other, with everything written down."""
-    return run_case(case, runs=runs, name=name, kind=RunKind.EXPLORE, world=SimulatedWorld(), sight=sight)
+    return run_case(case, runs=runs, name=name, kind=RunKind.EXPLORE, world="simulated", sight=sight)
 
 
 def _progress(quiet: bool) -> Progress:

@@ -140,12 +140,12 @@ class Stage:
 
     def _found(self, scenario: Scenario) -> Finding:
         """What the story came to."""
-        from bench.outcome import Story, excused, outcome_of
+        from bench import runner
+        from bench.judging import excused
 
         cluster = self._cluster
         cluster.broken = None
-        story = Story[Cluster](scenario.promise, contextlib.nullcontext, scenario.play, scenario.limit_s, ())
-        found = excused(outcome_of(story, cluster), Evidence((), {}, tuple(cluster.timeline)))
+        found = excused(runner.play(scenario, cluster), Evidence((), {}, tuple(cluster.timeline)))
         if found.verdict is Verdict.INVALID and self._meddling:
             reason = f"{found.reason}; but meanwhile somebody asked for: {self._meddling}"
             return replace(found, verdict=Verdict.UNKNOWN, reason=reason)

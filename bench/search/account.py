@@ -13,11 +13,10 @@ from bench.manifest import Manifest
 from bench.meanwhile import TAKE_TIME, with_meanwhile
 from bench.player import OWED_IN_THE_END
 from bench.search.trial import play
-from bench.simulated.cluster import SimulatedCluster
+from bench.simulated.cluster import SimulatedCluster, watcher
 from bench.simulated.scribe import Both, Scribe, Sent
 from bench.story import Event, Kind, Story, story_of
 from bench.verdict import Finding, Sight
-from bench.worlds import watcher
 
 FAILS = "nothing_fails"
 """The promise that a node breaks by ending."""

@@ -28,18 +28,17 @@ import msgspec
 
 from bench import store
 from bench.case import Case
+from bench.judging import OUTCOME
 from bench.landmarks import Turn
 from bench.limits import LimitReachedError, is_handling
 from bench.live.possible import CANNOT
 from bench.measure.statistics import wilson
-from bench.outcome import OUTCOME
 from bench.runner import Run, run_case
 from bench.search.trial import try_out
 from bench.systems import OURS
 from bench.systems.early import preload
 from bench.verdict import Fingerprint, Sight, Verdict
 from bench.words import times
-from bench.worlds import LiveWorld
 from faults.lifeline import join_parent
 from faults.processes import launch
 from faults.signals import interrupting
@@ -139,7 +138,7 @@ def live_tries(
 def playing(rehearsed: Rehearsed, *, server: Path, runs: Path, name: str) -> Play:
     """`server` is the Toxiproxy server."""
     case, turns, sight, _ = rehearsed
-    world = LiveWorld(server)
+    world = "live"
     return partial(run_case, case, runs=runs, world=world, name=name, leave_out=True, sight=sight, turns=turns)
 
 

@@ -12,9 +12,8 @@ from bench.case import Case
 from bench.cluster import PromiseBrokenError
 from bench.landmarks import Turn, turns
 from bench.player import Player
-from bench.simulated.cluster import SimulatedCluster
+from bench.simulated.cluster import SimulatedCluster, watcher
 from bench.verdict import Finding, Fingerprint, Sight, Verdict
-from bench.worlds import watcher
 from faults.signals import heeded
 
 OTHER_SEEDS = range(101, 106)

@@ -18,6 +18,7 @@ from bench.evidence import Evidence, Said
 from bench.operations import Operation, Question
 from bench.schedule import AnyFault
 from bench.simulated.clients import SimulatedWorkers
+from bench.simulated.invariants import Invariants
 from bench.simulated.network import LATE_MS, SimulatedNetwork
 from bench.simulated.node import SimulatedNode, recorded
 from bench.simulated.observer import Observer
@@ -26,6 +27,7 @@ from bench.simulated.settings import world_settings
 from bench.simulated.words import Over
 from bench.simulated.world import VirtualWorld
 from bench.systems import ONLY_OURS, OURS
+from bench.verdict import Sight
 from bench.words import question
 from bench.workload import BRISK, Pace, Script
 from faults.errors import UserError
@@ -47,6 +49,11 @@ CANNOT = {
     "prometheus": "Prometheus goes by the clock on the wall, and virtual time does not",
 }
 """What cannot be done in virtual time, and why."""
+
+
+def watcher(sight: Sight) -> Observer:
+    """Return the observer for a run: the invariants, if its checks may read the nodes' core."""
+    return Invariants() if sight is Sight.CORE else Observer()
 
 
 class SimulatedCluster(Cluster):

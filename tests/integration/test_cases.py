@@ -15,7 +15,6 @@ from bench.runner import Run, run_case
 from bench.schedule import AnyFault, Ask, Clients, Crash, Cut, Delay, FullDisk, Noise, Pause, Schedule
 from bench.store import read
 from bench.verdict import Verdict
-from bench.worlds import LiveWorld, SimulatedWorld, World
 
 NODES = ("n1", "n2", "n3", "n4")
 FAULTS = (
@@ -35,19 +34,19 @@ def case_of(*faults: AnyFault, length_s: float, flaw: str | None = None) -> Case
 
 
 @pytest.fixture(params=["live", "simulated"])
-def world(request: pytest.FixtureRequest) -> World[Any]:
+def world(request: pytest.FixtureRequest) -> str:
     """Toxiproxy is got for the live one alone."""
-    return LiveWorld(request.getfixturevalue("toxiproxy")) if request.param == "live" else SimulatedWorld()
+    return str(request.param)
 
 
-def played(case: Case, world: World[Any], folder: Path, **how: Any) -> Run:
+def played(case: Case, world: str, folder: Path, **how: Any) -> Run:
     """From its file, as whoever is sent one plays it."""
     file = folder / "case.json"
     file.write_bytes(case.to_json())
     return run_case(cases.load(file), runs=folder / "runs", world=world, **how)
 
 
-def test_what_processes_can_do_is_played_in_its_time_and_over_in_the_end(world: World[Any], tmp_path: Path) -> None:
+def test_what_processes_can_do_is_played_in_its_time_and_over_in_the_end(world: str, tmp_path: Path) -> None:
     done = played(case_of(*FAULTS, length_s=4.5), world, tmp_path)
     assert done.verdict is Verdict.VALID, done.explain()
     evidence = read(done.folder).evidence()
@@ -64,7 +63,7 @@ def test_what_processes_can_do_is_played_in_its_time_and_over_in_the_end(world: 
     assert again == done.findings[1:], "what is stored is judged as what was played"
 
 
-def test_a_flaw_is_convicted_from_its_file(world: World[Any], tmp_path: Path) -> None:
+def test_a_flaw_is_convicted_from_its_file(world: str, tmp_path: Path) -> None:
     """A server that takes no later term from anybody waits for ever for a leader that it would follow."""
     done = played(case_of(length_s=0.5, flaw="stuck_terms"), world, tmp_path)
     convicted = [finding.check for finding in done.findings if finding.verdict is Verdict.INVALID]
@@ -76,9 +75,9 @@ def test_a_case_that_needs_what_processes_cannot_do_is_skipped_or_played_without
     toxiproxy: Path, tmp_path: Path
 ) -> None:
     case = case_of(Clients(at_s=0, for_s=1, number=1), Noise(at_s=0.2, for_s=0.5, loss=0.5), length_s=1)
-    skipped = played(case, LiveWorld(toxiproxy), tmp_path)
+    skipped = played(case, "live", tmp_path)
     assert (skipped.verdict, [finding.check for finding in skipped.findings]) == (Verdict.SKIPPED, ["noise"])
-    done = played(case, LiveWorld(toxiproxy), tmp_path, leave_out=True)
+    done = played(case, "live", tmp_path, leave_out=True)
     assert done.verdict is Verdict.VALID, done.explain()
     (left_out,) = read(done.folder).manifest.left_out
     assert "messages are lost (50%)" in left_out

@@ -21,7 +21,6 @@ from bench.scenarios.steps import write_more
 from bench.schedule import AnyFault, Clients, Crash, Cut, FullDisk, Pause, Schedule, SlowDisk
 from bench.systems import find_system
 from bench.verdict import Verdict
-from bench.worlds import LiveWorld
 from faults.errors import UserError
 from faults.links import Mode
 from tests.integration.live import open_things, unopened
@@ -102,7 +101,7 @@ def test_no_client_asks_again_for_what_might_be_done_twice(cluster: LiveCluster)
     ["kill_leader", "split_brain[leader_alone-both_ways-blackhole]", "split_brain[leader_alone-nothing_out-refuse]"],
 )
 def test_the_same_scenarios_are_judged_by_what_clients_are_told(name: str, tmp_path: Path, toxiproxy: Path) -> None:
-    done = run_scenario(SCENARIOS[name], runs=tmp_path, world=LiveWorld(toxiproxy), system=SYSTEM)
+    done = run_scenario(SCENARIOS[name], runs=tmp_path, world="live", system=SYSTEM)
     assert done.verdict is Verdict.VALID, done.explain()
     verdicts = {finding.check: finding.verdict for finding in done.findings}
     assert (verdicts["linearizable"], verdicts["traces_follow_raft"]) == (Verdict.VALID, Verdict.SKIPPED)
@@ -110,7 +109,7 @@ def test_the_same_scenarios_are_judged_by_what_clients_are_told(name: str, tmp_p
 
 def test_what_etcd_cannot_do_leaves_a_scenario_unplayed_with_the_reason(tmp_path: Path, toxiproxy: Path) -> None:
     scenario = next(one for one in SCENARIOS.values() if "join" in one.needs)
-    done = run_scenario(scenario, runs=tmp_path, world=LiveWorld(toxiproxy), system=SYSTEM)
+    done = run_scenario(scenario, runs=tmp_path, world="live", system=SYSTEM)
     assert done.verdict is Verdict.SKIPPED
     assert "an etcd runs only once it is a member" in [finding.reason for finding in done.findings]
 
@@ -142,6 +141,6 @@ def test_whatever_is_done_to_it_at_whatever_time_it_is_all_there_again_and_then_
     before = open_things()
     settings = Settings().of_profile("low-latency")
     case = Case(schedule=schedule, settings=settings, system=SYSTEM, workload="register", retries=False)
-    done = run_case(case, runs=tmp_path, world=LiveWorld(toxiproxy))
+    done = run_case(case, runs=tmp_path, world="live")
     assert done.verdict is Verdict.VALID, done.explain()
     assert open_things() == before

@@ -15,7 +15,6 @@ from bench.runner import run_scenario
 from bench.scenarios import SCENARIOS
 from bench.systems import find_system
 from bench.verdict import Verdict
-from bench.worlds import LiveWorld
 from faults.errors import UserError
 from tests.integration.live import unopened
 
@@ -66,7 +65,7 @@ def test_who_has_lost_his_disk_joins_again_and_has_all(cluster: LiveCluster) -> 
 def test_the_scenarios_of_our_node_are_played_on_what_it_imitates(
     name: str, konsul: str, tmp_path: Path, toxiproxy: Path
 ) -> None:
-    done = run_scenario(SCENARIOS[name], runs=tmp_path, world=LiveWorld(toxiproxy), system=konsul)
+    done = run_scenario(SCENARIOS[name], runs=tmp_path, world="live", system=konsul)
     assert done.verdict is Verdict.VALID, done.explain()
     verdicts = {finding.check: finding.verdict for finding in done.findings}
     assert (verdicts["linearizable"], verdicts["traces_follow_raft"]) == (Verdict.VALID, Verdict.SKIPPED)

@@ -22,8 +22,7 @@ from bench.scenarios.registry import Scenario
 from bench.schedule import Clients, Schedule
 from bench.systems import command
 from bench.systems.command import name_typed, started_by
-from bench.verdict import Verdict, Witness, first_broken
-from bench.worlds import LiveWorld
+from bench.verdict import Sight, Verdict, first_broken
 from faults.errors import UserError
 from faults.links import Mode
 from tests.integration.live import unopened
@@ -46,7 +45,7 @@ def _cut_off(found: Cluster) -> None:
 
 def played(system: str, toxiproxy: Path, runs: Path) -> Run:
     story = Scenario(name="cut_off", family="cut_off", promise="what was acknowledged is read", play=_cut_off, nodes=3)
-    return run_scenario(story, runs=runs, world=LiveWorld(toxiproxy), system=system)
+    return run_scenario(story, runs=runs, world="live", system=system)
 
 
 def test_a_database_that_loses_acknowledged_writes_is_convicted_by_what_clients_were_told(
@@ -55,7 +54,7 @@ def test_a_database_that_loses_acknowledged_writes_is_convicted_by_what_clients_
     done = played(str(TOYS / "forgetful.toml"), toxiproxy, tmp_path)
     found = first_broken(done.findings)
     assert found is not None, done.explain()
-    assert (found.check, found.witness) == ("linearizable", Witness.CLIENTS)
+    assert (found.check, found.witness) == ("linearizable", Sight.OUTSIDE)
 
 
 def test_a_sound_one_is_valid_in_the_same_story(tmp_path: Path, toxiproxy: Path) -> None:
@@ -67,7 +66,7 @@ def test_a_case_has_a_database_of_ones_own_read_back_what_it_acknowledged(tmp_pa
     system, clients = str(TOYS / "register.toml"), Clients(at_s=0, for_s=10, number=2)
     schedule = Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2", "n3"), length_s=10, faults=(clients,))
     case = Case(schedule=schedule, workload="keys", retries=False, system=system)
-    done = run_case(case, runs=tmp_path, world=LiveWorld(toxiproxy))
+    done = run_case(case, runs=tmp_path, world="live")
     kept = next(finding for finding in done.findings if finding.check == "acknowledged_writes_survive")
     assert kept.verdict is Verdict.VALID, done.explain()
     assert cases.load(done.case_file).system == system
@@ -84,7 +83,7 @@ def test_the_class_that_the_essay_shows_puts_a_database_on_the_bench(tmp_path: P
 
 
 def test_a_story_that_asks_who_leads_is_skipped_where_nobody_has_said_how(tmp_path: Path, toxiproxy: Path) -> None:
-    system, world = str(TOYS / "register.toml"), LiveWorld(toxiproxy)
+    system, world = str(TOYS / "register.toml"), "live"
     done = run_scenario(SCENARIOS["kill_leader"], runs=tmp_path, world=world, system=system)
     assert done.verdict is Verdict.SKIPPED, done.explain()
     assert any("nobody has said how a node tells who leads" in finding.reason for finding in done.findings)
@@ -95,7 +94,7 @@ def test_a_file_that_says_who_leads_and_what_is_written_makes_scenarios_of_a_sto
 ) -> None:
     if shutil.which("etcd") is None:
         pytest.skip("there is no etcd on PATH; Debian has it as etcd-server")
-    system, world = str(TOYS / "etcd.toml"), LiveWorld(toxiproxy)
+    system, world = str(TOYS / "etcd.toml"), "live"
     done = run_scenario(SCENARIOS["kill_leader"], runs=tmp_path, world=world, system=system)
     assert done.verdict is Verdict.VALID, done.explain()
     with unopened(plan(1, system=system), tmp_path, toxiproxy) as found, found:
@@ -118,18 +117,18 @@ def test_nats_server_keeps_what_it_acknowledged_when_it_is_killed_and_not_when_t
     tmp_path: Path, toxiproxy: Path
 ) -> None:
     killed, dark = (
-        run_scenario(SCENARIOS[name], runs=tmp_path, world=LiveWorld(toxiproxy), system=str(NATS))
+        run_scenario(SCENARIOS[name], runs=tmp_path, world="live", system=str(NATS))
         for name in ("restart_at_once[everybody]", "power_loss")
     )
     assert killed.verdict is Verdict.VALID, killed.explain()
     found = first_broken(dark.findings)
     assert found is not None, dark.explain()
-    assert (found.check, found.witness) == ("acknowledged_writes_survive", Witness.CLIENTS)
+    assert (found.check, found.witness) == ("acknowledged_writes_survive", Sight.OUTSIDE)
 
 
 @pytest.mark.usefixtures("nats_server")
 def test_nats_server_keeps_it_when_the_power_goes_if_it_always_syncs(tmp_path: Path, toxiproxy: Path) -> None:
-    system, world = str(NATS.with_name("nats_always.py")), LiveWorld(toxiproxy)
+    system, world = str(NATS.with_name("nats_always.py")), "live"
     done = run_scenario(SCENARIOS["power_loss"], runs=tmp_path, world=world, system=system)
     assert done.verdict is Verdict.VALID, done.explain()
 

@@ -126,7 +126,7 @@ def test_a_tiny_database_that_loses_acknowledged_writes_is_convicted_made_small_
     os.killpg(explore.pid, signal.SIGINT)
     told, _ = explore.communicate(timeout=90)
     assert explore.returncode == 1, told
-    assert "seen from outside, by what clients were told" in told
+    assert "seen from outside" in told
     (line,) = re.findall("python -m bench (replay .*)", told)
     replay = bench(tmp_path, toxiproxy, *line.split(), "--tries", "3")
     told, _ = replay.communicate(timeout=200)

@@ -18,7 +18,6 @@ from bench.operations import Put
 from bench.runner import run_case, run_scenario
 from bench.scenarios import SCENARIOS, Cluster
 from bench.verdict import Sight
-from bench.worlds import SimulatedWorld
 from tests.integration.browser import errors
 
 DEADLINE_S = 20
@@ -35,7 +34,7 @@ return words.filter((word) => beyond(word.getBoundingClientRect())).map((word) =
 def report(browser: Chrome, tmp_path: Path) -> Chrome:
     """Of a read that does not see what was acknowledged before it."""
     case = cases.load(case_file("local_read"))
-    done = run_case(case, runs=tmp_path, world=SimulatedWorld(), name="local_read", sight=Sight.OUTSIDE)
+    done = run_case(case, runs=tmp_path, world="simulated", name="local_read", sight=Sight.OUTSIDE)
     browser.get((done.folder / "report.html").as_uri())
     return browser
 
@@ -110,7 +109,7 @@ def test_what_clients_wrote_is_shown_and_never_run(browser: Chrome, tmp_path: Pa
         raise AssertionError(f"{told.asked}")
 
     scenario = replace(SCENARIOS["three_nodes"], name="hostile", play=hostile)
-    done = run_scenario(scenario, runs=tmp_path, world=SimulatedWorld())
+    done = run_scenario(scenario, runs=tmp_path, world="simulated")
     browser.get((done.folder / "report.html").as_uri())
     assert key in one(browser, ".findings").text
     assert browser.title == "hostile: INVALID"

@@ -20,7 +20,6 @@ from bench.live.bypasses import Bypass, Bypasses, bypasses
 from bench.runner import run_scenario
 from bench.scenarios import SCENARIOS
 from bench.verdict import Check, Verdict
-from bench.worlds import SimulatedWorld
 from faults.links import BYPASS, CLIENT, Address, Link, Route, client_links, peer_links
 
 NODES = ("ada", "bo", "cy")
@@ -121,7 +120,7 @@ def test_a_story_is_not_held_against_nodes_whose_links_were_gone_past_but_a_brok
             cluster.note(BYPASS, links="n1->n2", detail="here to there")
             raise broken
 
-    done = run_scenario(replace(SCENARIOS["three_nodes"], play=play), runs=tmp_path, world=SimulatedWorld())
+    done = run_scenario(replace(SCENARIOS["three_nodes"], play=play), runs=tmp_path, world="simulated")
     assert done.findings[0].verdict is verdict
     assert ("n1->n2 was gone past" in done.findings[0].reason) is (verdict is Verdict.UNKNOWN)
 

@@ -11,12 +11,10 @@ import pytest
 from bench.checkers import leadership_is_handed_over, one_leader_per_term, the_bench_did_not_interfere
 from bench.cluster import Cluster, PromiseBrokenError, WaitTimeoutError
 from bench.evidence import FAILURE, PORT_TAKEN, Evidence
-from bench.judging import judge
-from bench.outcome import excused
+from bench.judging import excused, judge
 from bench.runner import run_scenario
 from bench.scenarios import SCENARIOS
 from bench.verdict import Finding, Verdict
-from bench.worlds import SimulatedWorld
 from faults.links import RESTARTED
 
 
@@ -106,7 +104,7 @@ def test_what_did_not_come_about_in_time_is_not_held_against_nodes_that_the_benc
         fails(cluster)
 
     for play, verdict in ((fails, Verdict.INVALID), (disturbed, Verdict.UNKNOWN)):
-        done = run_scenario(replace(SCENARIOS["three_nodes"], play=play), runs=tmp_path, world=SimulatedWorld())
+        done = run_scenario(replace(SCENARIOS["three_nodes"], play=play), runs=tmp_path, world="simulated")
         story = done.findings[0]
         assert (story.check, story.verdict, done.verdict) == ("outcome", verdict, verdict)
         assert ("the bench had to start Toxiproxy again" in story.reason) is (verdict is Verdict.UNKNOWN)
@@ -117,5 +115,5 @@ def test_no_interference_excuses_a_broken_promise_of_safety(tmp_path: Path) -> N
         restarts_toxiproxy(cluster)
         sees_two_leaders(cluster)
 
-    done = run_scenario(replace(SCENARIOS["three_nodes"], play=play), runs=tmp_path, world=SimulatedWorld())
+    done = run_scenario(replace(SCENARIOS["three_nodes"], play=play), runs=tmp_path, world="simulated")
     assert (done.findings[0].check, done.verdict) == ("one_leader_in_a_term", Verdict.INVALID)

@@ -76,9 +76,8 @@ def test_a_run_is_compared_with_what_it_was(tmp_path: Path) -> None:
 
 def test_it_says_why_a_run_may_have_been_another(runs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     machine = msgspec.structs.replace(this_machine(), python="3.9.0")
-    monkeypatch.setattr("bench.manifest.this_machine", lambda: machine)
     with store.Recording(
-        runs, Manifest(kind=RunKind.CASE, name="mine", world="simulated", plan=CASE.plan)
+        runs, Manifest(kind=RunKind.CASE, name="mine", world="simulated", plan=CASE.plan, machine=machine)
     ) as recording:
         recording.plays(CASE)
         recording.finish(store.Findings(), "0")

@@ -25,7 +25,6 @@ from bench.report.page import promise
 from bench.runner import Run, run_case, run_scenario
 from bench.scenarios import SCENARIOS
 from bench.verdict import Verdict
-from bench.worlds import SimulatedWorld
 
 
 @pytest.fixture(autouse=True)
@@ -40,7 +39,7 @@ def bench(*arguments: object) -> Result:
 
 def played(runs: Path, **changes: object) -> Run:
     scenario = replace(SCENARIOS["three_nodes"], **changes)  # type: ignore[arg-type]
-    return run_scenario(scenario, runs=runs, world=SimulatedWorld(), seed=7)
+    return run_scenario(scenario, runs=runs, world="simulated", seed=7)
 
 
 def page_of(folder: Path) -> str:
@@ -53,7 +52,7 @@ def page_of(folder: Path) -> str:
 def test_the_page_of_a_broken_promise_says_what_was_promised_how_it_came_about_and_how_to_have_it_again(
     runs: Path,
 ) -> None:
-    done = run_case(cases.load(case_file("no_prev_check")), runs=runs, world=SimulatedWorld(), name="bug")
+    done = run_case(cases.load(case_file("no_prev_check")), runs=runs, world="simulated", name="bug")
     page = page_of(done.folder)
     (broken,) = [finding for finding in done.findings if finding.verdict is Verdict.INVALID]
     assert f'data-at="{broken.at_s}">{broken.reason}</a>' in page
@@ -89,7 +88,7 @@ def test_a_case_that_comes_with_the_bench_is_named_by_its_place_and_says_what_it
 def test_a_case_that_another_program_has_played_is_not_played_once_more(
     runs: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    done = run_case(cases.load(case_file("no_prev_check")), runs=runs, world=SimulatedWorld(), name="bug")
+    done = run_case(cases.load(case_file("no_prev_check")), runs=runs, world="simulated", name="bug")
     monkeypatch.setattr("bench.report.seen.code_digest", lambda: "another")
     assert bench("report", done.folder).exit_code == 0
     assert 'class="lost"' not in page_of(done.folder)
@@ -99,7 +98,7 @@ def test_a_case_that_another_program_has_played_is_not_played_once_more(
 def test_a_long_run_is_not_played_once_more_to_its_end_and_says_what_that_leaves_out(
     runs: Path, monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
-    done = run_case(cases.load(case_file("no_prev_check")), runs=runs, world=SimulatedWorld(), name="bug")
+    done = run_case(cases.load(case_file("no_prev_check")), runs=runs, world="simulated", name="bug")
     monkeypatch.setattr(f"bench.report.seen.{limit}", 0)
     assert bench("report", done.folder).exit_code == 0
     page = page_of(done.folder)
@@ -144,27 +143,6 @@ def test_a_run_that_still_goes_on_has_a_page(runs: Path) -> None:
         done = bench("report", "last")
         assert done.exit_code == 0, done.output
         assert "still going on" in page_of(recording.folder)
-
-
-@pytest.mark.parametrize("file", ["history.jsonl", "timeline.jsonl", "nodes/n1/trace.jsonl"])
-def test_what_is_missing_of_a_run_is_told_and_the_rest_is_shown(runs: Path, file: str) -> None:
-    folder = played(runs).folder
-    (folder / file).unlink()
-    assert bench("report", folder).exit_code == 0
-    page = page_of(folder)
-    assert f"{folder / file}: missing" in page
-    assert ">n2</text>" in page
-
-
-def test_of_half_a_trace_that_half_is_shown(runs: Path) -> None:
-    folder = played(runs).folder
-    trace = folder / "nodes/n1/trace.jsonl"
-    lines = trace.read_bytes().splitlines(keepends=True)
-    trace.write_bytes(b"".join(lines[: len(lines) // 2]))
-    assert bench("report", folder).exit_code == 0
-    page = page_of(folder)
-    assert f"{trace}, line {len(lines) // 2 + 1}: missing" in page
-    assert re.search(r"n1: .* in term \d", page)
 
 
 def test_a_run_that_has_no_report_is_told_in_a_sentence_and_keeps_its_verdict(runs: Path) -> None:

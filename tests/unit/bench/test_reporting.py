@@ -97,7 +97,7 @@ def test_a_run_as_json_is_one_document_with_every_scenario_and_seed(run_file: Ru
     outcome["witness"] = None
     assert outcome in first["findings"]
     witnesses = {one["check"]: one["witness"] for one in first["findings"]}
-    assert witnesses["one_leader_per_term"] == "inside, by what nodes traced"
+    assert witnesses["one_leader_per_term"] == "traces"
 
 
 def test_what_a_scenario_prints_and_how_far_the_run_is_stay_out_of_the_document(run_file: RunFile) -> None:

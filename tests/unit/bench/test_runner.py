@@ -7,7 +7,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Self
 
@@ -15,7 +15,7 @@ import msgspec
 import pytest
 
 from bench import checkers, judging, runner, store
-from bench.case import Case, Plan, Settings
+from bench.case import Case, Settings
 from bench.cluster import Cluster, DidNotStartError, PromiseBrokenError
 from bench.evidence import Evidence
 from bench.judging import judge_again
@@ -28,10 +28,9 @@ from bench.search.explore import case_of
 from bench.search.trial import try_out
 from bench.simulated.clients import SimulatedWorkers
 from bench.simulated.cluster import SimulatedCluster
-from bench.store import Recording, RunOverError, RunState
-from bench.verdict import Check, Finding, Verdict, Witness
+from bench.store import RunOverError, RunState
+from bench.verdict import Check, Finding, Sight, Verdict
 from bench.workload import BRISK, Pace, Script
-from bench.worlds import SimulatedWorld
 from faults.errors import UserError
 from faults.links import CLIENT, Link
 
@@ -45,7 +44,7 @@ def case(*faults: AnyFault, **fields: object) -> Case:
 
 
 def run(scenario: Scenario, runs: Path) -> Run:
-    return run_scenario(scenario, runs=runs, world=SimulatedWorld())
+    return run_scenario(scenario, runs=runs, world="simulated")
 
 
 # What is stored is what is judged
@@ -61,7 +60,7 @@ def test_who_judges_a_stored_run_again_says_what_the_run_said(name: str, tmp_pat
 
 def test_the_seed_of_a_scenario_is_its_run(tmp_path: Path) -> None:
     first, second, other = (
-        run_scenario(SCENARIOS["kill_leader"], runs=tmp_path, world=SimulatedWorld(), seed=seed) for seed in (5, 5, 6)
+        run_scenario(SCENARIOS["kill_leader"], runs=tmp_path, world="simulated", seed=seed) for seed in (5, 5, 6)
     )
     assert first.digest == second.digest != other.digest
     assert store.read(first.folder).evidence() == store.read(second.folder).evidence()
@@ -69,7 +68,7 @@ def test_the_seed_of_a_scenario_is_its_run(tmp_path: Path) -> None:
 
 def test_a_manifest_says_what_was_run(tmp_path: Path) -> None:
     scenario = replace(SCENARIOS["three_nodes"], file=tmp_path / "mine.py")
-    done = run_scenario(scenario, runs=tmp_path, world=SimulatedWorld(), nodes=5, profile="default", seed=9)
+    done = run_scenario(scenario, runs=tmp_path, world="simulated", nodes=5, profile="default", seed=9)
     manifest = store.read(done.folder).manifest
     assert (manifest.name, manifest.file, manifest.world) == ("three_nodes", str(scenario.file), "simulated")
     assert (manifest.profile, manifest.plan) == ("default", scenario.plan(5, profile="default", seed=9))
@@ -82,7 +81,7 @@ def test_a_manifest_says_what_was_run(tmp_path: Path) -> None:
 
 def test_a_case_that_exploring_found_is_the_same_run_when_it_is_played(tmp_path: Path) -> None:
     found = next(violation for seed in range(50) if (violation := try_out(case_of(seed, 3, "vote_twice")).violation))
-    done = run_case(found.case, runs=tmp_path, world=SimulatedWorld())
+    done = run_case(found.case, runs=tmp_path, world="simulated")
     assert (done.verdict, done.digest) == (Verdict.INVALID, found.digest)
     told = [(one.check, one.verdict, one.reason, one.at_s) for one in done.findings]
     assert (found.finding.check, Verdict.INVALID, found.finding.reason, found.finding.at_s) in told
@@ -95,7 +94,7 @@ def test_a_case_whose_faults_meet_no_traffic_is_valid_if_one_of_them_does(tmp_pa
     busy = Cut(at_s=2.0, for_s=1.0, sources=("leader",))
     clients = Clients(at_s=0.0, for_s=4.0, number=2)
     verdicts = [
-        run_case(case(clients, *faults), runs=tmp_path, world=SimulatedWorld()).verdict
+        run_case(case(clients, *faults), runs=tmp_path, world="simulated").verdict
         for faults in ([silent], [silent, busy])
     ]
     assert verdicts == [Verdict.UNKNOWN, Verdict.VALID]
@@ -119,14 +118,6 @@ def test_what_a_fault_has_made_late_is_waited_for_when_the_fault_is_over(fault: 
     assert try_out(case(Clients(at_s=0.0, for_s=4.0, number=1), fault)).violation is None
 
 
-@dataclass(frozen=True)
-class WorldOf(SimulatedWorld):
-    kind: type[SimulatedCluster] = SimulatedCluster
-
-    def cluster(self, plan: Plan, recording: Recording) -> SimulatedCluster:
-        return self.kind(plan, recording)
-
-
 class Quiet(SimulatedCluster):
     """In which nothing can be lost on the way, and no rule broken."""
 
@@ -137,8 +128,11 @@ class Quiet(SimulatedCluster):
 NOISY = case(Noise(at_s=1.0, for_s=1.0, loss=0.5), Clients(at_s=0.0, for_s=4.0, number=2))
 
 
-def test_a_case_that_needs_what_a_world_cannot_do_is_skipped_with_the_reason(tmp_path: Path) -> None:
-    done = run_case(NOISY, runs=tmp_path, world=WorldOf(kind=Quiet))
+def test_a_case_that_needs_what_a_world_cannot_do_is_skipped_with_the_reason(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(runner, "SimulatedCluster", Quiet)
+    done = run_case(NOISY, runs=tmp_path, world="simulated")
     assert (done.verdict, done.findings) == (
         Verdict.SKIPPED,
         (Finding("noise", Verdict.SKIPPED, "no noise here"),),
@@ -153,7 +147,7 @@ def test_a_case_that_needs_what_a_world_cannot_do_is_skipped_with_the_reason(tmp
     [("mixed", False, ["batches"]), ("batches", True, ["batches", "identity"]), ("register", True, ["identity"])],
 )
 def test_a_case_whose_clients_need_what_a_system_cannot_do_is_skipped(
-    tmp_path: Path, workload: str, retries: bool, skipped: list[str]
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workload: str, retries: bool, skipped: list[str]
 ) -> None:
     """Whatever may be left out of it, that cannot."""
 
@@ -162,12 +156,14 @@ def test_a_case_whose_clients_need_what_a_system_cannot_do_is_skipped(
             return "it writes one key, once" if need in ("batches", "identity") else super().can(need)
 
     asked = msgspec.structs.replace(NOISY, workload=workload, retries=retries)
-    done = run_case(asked, runs=tmp_path, world=WorldOf(kind=Plain), leave_out=True)
+    monkeypatch.setattr(runner, "SimulatedCluster", Plain)
+    done = run_case(asked, runs=tmp_path, world="simulated", leave_out=True)
     assert (done.verdict, [finding.check for finding in done.findings]) == (Verdict.SKIPPED, skipped)
 
 
-def test_what_is_left_out_of_a_case_is_listed(tmp_path: Path) -> None:
-    done = run_case(NOISY, runs=tmp_path, world=WorldOf(kind=Quiet), leave_out=True)
+def test_what_is_left_out_of_a_case_is_listed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(runner, "SimulatedCluster", Quiet)
+    done = run_case(NOISY, runs=tmp_path, world="simulated", leave_out=True)
     (left_out,) = [finding for finding in done.findings if finding.verdict is Verdict.SKIPPED]
     assert done.verdict is Verdict.VALID
     assert left_out.reason == "no noise here"
@@ -193,15 +189,19 @@ class OutOfRoom(SimulatedCluster):
         return Mute(self.world, list(enumerate(scripts)), nodes, pace=pace, resolve=self.resolve)
 
 
-def test_a_full_disk_ends_every_run_and_is_not_laid_at_the_nodes_door(tmp_path: Path) -> None:
+def test_a_full_disk_ends_every_run_and_is_not_laid_at_the_nodes_door(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(runner, "SimulatedCluster", OutOfRoom)
     with pytest.raises(OSError, match="no space left for a history"):
-        run_case(case(), runs=tmp_path, world=WorldOf(kind=OutOfRoom))
+        run_case(case(), runs=tmp_path, world="simulated")
     (stored,) = store.runs_in(tmp_path).runs
     assert (stored.state, stored.manifest.verdict) == (RunState.CUT_OFF, None)
 
 
-def test_a_flaw_is_never_left_out(tmp_path: Path) -> None:
-    done = run_case(case(flaw="vote_twice"), runs=tmp_path, world=WorldOf(kind=Quiet), leave_out=True)
+def test_a_flaw_is_never_left_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(runner, "SimulatedCluster", Quiet)
+    done = run_case(case(flaw="vote_twice"), runs=tmp_path, world="simulated", leave_out=True)
     assert done.findings == (Finding("flaws", Verdict.SKIPPED, "no flaws here"),)
 
 
@@ -267,19 +267,16 @@ def test_a_client_waits_for_its_answer_as_long_as_its_settings_say(tmp_path: Pat
     assert done.findings[0].verdict is Verdict.VALID, done.findings[0].reason
 
 
-class Haunted(SimulatedWorld):
-    """In which somebody asks when the story is over, as a thread that it has left behind."""
-
-    def collect(self, cluster: SimulatedCluster, recording: Recording) -> str | None:
-        with pytest.raises(RunOverError):
-            cluster.client("n1").put("late", "v")
-        with pytest.raises(RunOverError):
-            cluster.remark("late")
-        return super().collect(cluster, recording)
-
-
 def test_what_happens_when_a_story_is_over_is_no_part_of_its_run(tmp_path: Path) -> None:
-    done = run_scenario(SCENARIOS["three_nodes"], runs=tmp_path, world=Haunted())
+    leaked: list[Cluster] = []
+
+    def play(cluster: Cluster) -> None:
+        SCENARIOS["three_nodes"].play(cluster)
+        leaked.append(cluster)
+
+    done = run(doomed(play), tmp_path)
+    with pytest.raises(RunOverError):
+        leaked[0].client("n1").put("late", "v")
     stored = store.read(done.folder)
     assert (done.verdict, judge_again(stored).agrees) == (Verdict.VALID, True)
     assert "late" not in [getattr(one.asked, "key", "") for one in stored.evidence().history]
@@ -298,11 +295,11 @@ def test_of_a_run_that_is_interrupted_there_is_what_there_was(tmp_path: Path) ->
 def test_whoever_is_called_on_a_failure_finds_the_cluster_up(tmp_path: Path) -> None:
     seen: list[str] = []
 
-    def look(cluster: SimulatedCluster, finding: Finding) -> None:
+    def look(cluster: Cluster, finding: Finding) -> None:
         seen.append(f"{cluster.wait_for_leader()} {finding.verdict}")
 
     for story in (failed, SCENARIOS["three_nodes"].play):
-        run_scenario(doomed(story), runs=tmp_path, world=SimulatedWorld(), on_failure=look)
+        run_scenario(doomed(story), runs=tmp_path, world="simulated", on_failure=look)
     ((_, verdict),) = (one.split() for one in seen)
     assert verdict == "INVALID"
 
@@ -312,9 +309,7 @@ def test_whoever_is_called_on_a_failure_is_called_when_the_nodes_break_a_promise
         raise PromiseBrokenError("nothing_fails", "n1 has stopped by itself")
 
     seen: list[Finding] = []
-    run_scenario(
-        doomed(breaks), runs=tmp_path, world=SimulatedWorld(), on_failure=lambda _, finding: seen.append(finding)
-    )
+    run_scenario(doomed(breaks), runs=tmp_path, world="simulated", on_failure=lambda _, finding: seen.append(finding))
     assert [(finding.check, finding.verdict) for finding in seen] == [("nothing_fails", Verdict.INVALID)]
 
 
@@ -350,7 +345,7 @@ def test_a_mistake_of_the_bench_itself_makes_a_case_unknown_and_keeps_its_traceb
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Player, "play", None)
-    done = run_case(case(), runs=tmp_path, world=SimulatedWorld())
+    done = run_case(case(), runs=tmp_path, world="simulated")
     assert (done.verdict, done.findings[0].reason) == (
         Verdict.UNKNOWN,
         "TypeError: 'NoneType' object is not callable",
@@ -371,7 +366,8 @@ def test_what_keeps_one_run_from_being_played_makes_that_run_unknown(
     kind: type[SimulatedCluster], words: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(runner, "AROUND_S", 0.2)
-    done = run_scenario(SCENARIOS["three_nodes"], runs=tmp_path, world=WorldOf(kind=kind))
+    monkeypatch.setattr(runner, "SimulatedCluster", kind)
+    done = run_scenario(SCENARIOS["three_nodes"], runs=tmp_path, world="simulated")
     assert done.verdict is Verdict.UNKNOWN
     assert words in done.findings[0].reason
     assert judge_again(store.read(done.folder)).agrees
@@ -387,7 +383,8 @@ def test_a_cluster_that_does_not_end_changes_no_verdict_on_its_nodes(
             threading.Event().wait()
 
     monkeypatch.setattr(runner, "AROUND_S", 0.2)
-    world = WorldOf(kind=Lasting)
+    monkeypatch.setattr(runner, "SimulatedCluster", Lasting)
+    world = "simulated"
     verdicts = [
         run_scenario(doomed(story), runs=tmp_path, world=world).verdict
         for story in (failed, SCENARIOS["three_nodes"].play)
@@ -449,7 +446,7 @@ def test_a_broken_promise_is_told_with_the_writes_that_stand_where_it_was_broken
         assert written.modify_index is not None
         raise PromiseBrokenError("committed_stays", "it does not", indexes=(written.modify_index,))
 
-    done = run_scenario(replace(SCENARIOS["three_nodes"], play=breaks), runs=tmp_path, world=SimulatedWorld())
+    done = run_scenario(replace(SCENARIOS["three_nodes"], play=breaks), runs=tmp_path, world="simulated")
     (found,) = [finding for finding in done.findings if finding.check == "committed_stays"]
     assert [detail.split()[0] for detail in found.details] == ["acknowledged:"]
     assert "put price = 10: ok, at index" in found.details[0]
@@ -457,8 +454,8 @@ def test_a_broken_promise_is_told_with_the_writes_that_stand_where_it_was_broken
 
 def test_a_broken_promise_is_told_with_what_has_seen_it(tmp_path: Path) -> None:
     """Who judges another system has no invariant of its core."""
-    by_flaw = {"count_own_vote_twice": Witness.CORE, "stuck_terms": Witness.STATUSES}
+    by_flaw = {"count_own_vote_twice": Sight.CORE, "stuck_terms": Sight.OUTSIDE}
     for flaw, witness in by_flaw.items():
-        done = run_case(case_of(0, 5, flaw), runs=tmp_path, world=SimulatedWorld())
+        done = run_case(case_of(0, 5, flaw), runs=tmp_path, world="simulated")
         assert witness in {one.witness for one in done.findings if one.verdict is Verdict.INVALID}
-        assert f"seen from {witness}" in done.explain()
+        assert f"seen from {witness.description}" in done.explain()

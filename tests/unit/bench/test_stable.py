@@ -19,7 +19,6 @@ from bench.scenarios.registry import scenarios_of
 from bench.simulated.cluster import SimulatedCluster
 from bench.simulated.invariants import Invariants
 from bench.verdict import Check, Finding, Verdict
-from bench.worlds import SimulatedWorld
 
 TRACES: dict[str, tuple[Record, ...]] = {
     node: (
@@ -134,6 +133,6 @@ def test_an_invariant_convicts_nobody_of_what_a_disk_forgot(tmp_path: Path) -> N
             raise PromiseBrokenError("committed_stays", "it does not")
 
         (made,) = scenarios_of(breaks)
-        return run_scenario(made, runs=tmp_path, world=SimulatedWorld()).verdict
+        return run_scenario(made, runs=tmp_path, world="simulated").verdict
 
     assert (told(False), told(True)) == (Verdict.INVALID, Verdict.UNKNOWN)

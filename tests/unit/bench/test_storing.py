@@ -22,7 +22,6 @@ from bench.runner import run_scenario
 from bench.scenarios import SCENARIOS
 from bench.store import Findings
 from bench.verdict import Finding, Verdict
-from bench.worlds import SimulatedWorld
 
 LONG = "split_brain[leader_with_minority-nothing_out-blackhole]"
 
@@ -39,7 +38,7 @@ def bench(*arguments: object) -> Result:
 
 def played(runs: Path, name: str = "three_nodes", **changes: object) -> Path:
     scenario = replace(SCENARIOS[name], **changes)  # type: ignore[arg-type]
-    return run_scenario(scenario, runs=runs, world=SimulatedWorld(), seed=7).folder
+    return run_scenario(scenario, runs=runs, world="simulated", seed=7).folder
 
 
 def doomed(cluster: Cluster) -> None:

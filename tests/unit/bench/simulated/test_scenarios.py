@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 
-from bench.case import Case, Plan, Settings, plan
+from bench import runner
+from bench.case import Case, Settings, plan
 from bench.checkers import SAFETY, acknowledged_writes_survive
 from bench.cluster import PromiseBrokenError
 from bench.judging import judge_again
 from bench.live import possible as live
-from bench.outcome import Story, outcome_of
 from bench.runner import run_case, run_scenario
 from bench.scenarios import SCENARIOS, Scenario
 from bench.scenarios.steps import write_more
@@ -23,9 +23,8 @@ from bench.schedule import Clients, Cut, Drift, Schedule
 from bench.simulated import cluster as simulated
 from bench.simulated.cluster import SimulatedCluster
 from bench.simulated.invariants import Invariants
-from bench.store import Recording, read
+from bench.store import read
 from bench.verdict import Verdict
-from bench.worlds import SimulatedWorld
 from node import flaws
 from node.machine.kv import KeyValueStore, Result
 from node.raft import Entry, EntryKind
@@ -36,7 +35,7 @@ SEED = 1
 
 @pytest.mark.parametrize("scenario", SCENARIOS.values(), ids=SCENARIOS.keys())
 def test_the_promise_is_kept(scenario: Scenario, tmp_path: Path) -> None:
-    finished = run_scenario(scenario, runs=tmp_path, world=SimulatedWorld(), seed=SEED)
+    finished = run_scenario(scenario, runs=tmp_path, world="simulated", seed=SEED)
     assert finished.verdict in (Verdict.VALID, Verdict.SKIPPED), finished.explain()
     assert judge_again(read(finished.folder)).agrees
 
@@ -52,12 +51,11 @@ AGAIN = {one.family: one for one in SCENARIOS.values() if may_be_told_again(one)
 
 @pytest.mark.parametrize("scenario", AGAIN.values(), ids=AGAIN.keys())
 def test_the_promise_is_kept_where_other_stories_were_told_before(scenario: Scenario) -> None:
-    story = Story[SimulatedCluster](scenario.promise, contextlib.nullcontext, scenario.play, scenario.limit_s, ())
     with SimulatedCluster(scenario.plan(seed=SEED)) as cluster:
         with cluster.workload("mixed") as load:
             write_more(cluster, load)
         cluster.wait_until_agreed()
-        found = [outcome_of(story, cluster) for _ in range(2)]
+        found = [runner.play(scenario, cluster) for _ in range(2)]
     assert {one.verdict for one in found} == {Verdict.VALID}, found
 
 
@@ -70,7 +68,7 @@ def test_a_scenario_that_the_world_cannot_play_is_skipped_with_the_reason(tmp_pa
     def play(cluster: object) -> None:
         raise AssertionError("it was played")
 
-    finished = run_scenario(told(play, needs=("memory_limit",)), runs=tmp_path, world=SimulatedWorld())
+    finished = run_scenario(told(play, needs=("memory_limit",)), runs=tmp_path, world="simulated")
     assert (finished.verdict, finished.verdict.exit_status) == (Verdict.SKIPPED, 0)
     assert "share the memory of one process" in finished.explain()
 
@@ -79,7 +77,7 @@ def test_a_broken_promise_is_invalid_with_the_line_and_the_last_events(tmp_path:
     def play(cluster: object) -> None:
         raise AssertionError("the sky is green")
 
-    finished = run_scenario(told(play), runs=tmp_path, world=SimulatedWorld())
+    finished = run_scenario(told(play), runs=tmp_path, world="simulated")
     assert finished.verdict is Verdict.INVALID
     assert "the sky is green" in finished.explain()
     assert "AppendEntries" in finished.explain(), "the end of the log is shown"
@@ -91,7 +89,7 @@ def test_a_promise_broken_between_two_lines_of_the_story_is_seen_at_once(tmp_pat
         cluster.client(leader).put("x", "1")
         cluster.world.observer.applied(leader, Entry(1, 1, EntryKind.COMMAND, b""), b"another", 0.0)
 
-    finished = run_scenario(told(play), runs=tmp_path, world=SimulatedWorld())
+    finished = run_scenario(told(play), runs=tmp_path, world="simulated")
     assert finished.verdict is Verdict.INVALID
     assert "state_machines_agree" in finished.explain()
 
@@ -103,23 +101,19 @@ class Biased(Invariants):
         raise PromiseBrokenError("nobody_performs_anything", f"{name} has performed {entry.index}")
 
 
-class BiasedWorld(SimulatedWorld):
-    def cluster(self, plan: Plan, recording: Recording) -> SimulatedCluster:
-        return SimulatedCluster(plan, recording, observer=Biased())
-
-
-def test_a_story_cannot_keep_a_broken_promise_to_itself(tmp_path: Path) -> None:
+def test_a_story_cannot_keep_a_broken_promise_to_itself(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def play(cluster: SimulatedCluster) -> None:
         with contextlib.suppress(Exception):
             cluster.client(cluster.wait_for_leader()).put("x", "1")
 
-    finished = run_scenario(told(play), runs=tmp_path, world=BiasedWorld())
+    monkeypatch.setattr(simulated, "Invariants", Biased)
+    finished = run_scenario(told(play), runs=tmp_path, world="simulated")
     assert finished.findings[0].check == "nobody_performs_anything"
 
 
 def test_a_story_that_breaks_what_a_promise_rests_on_is_told_so_and_the_rest_is_judged(tmp_path: Path) -> None:
     scenario = replace(SCENARIOS["clock_stands_still"], checks=(*SAFETY, acknowledged_writes_survive))
-    finished = run_scenario(scenario, runs=tmp_path, world=SimulatedWorld(), seed=SEED)
+    finished = run_scenario(scenario, runs=tmp_path, world="simulated", seed=SEED)
     unknown = [finding for finding in finished.findings if finding.verdict is not Verdict.VALID]
     assert [(one.check, one.verdict) for one in unknown] == [("one_leader_at_a_time", Verdict.UNKNOWN)]
     assert "this rests on clocks that run about alike" in unknown[0].reason
@@ -134,7 +128,7 @@ def test_a_case_in_which_a_leaders_clock_stands_still_is_unknown_for_that_alone(
     )
     nodes = ("n1", "n2", "n3")
     case = Case(schedule=Schedule(nodes=nodes, members=nodes, length_s=8, faults=faults), seed=seed)
-    finished = run_case(case, runs=tmp_path, world=SimulatedWorld())
+    finished = run_case(case, runs=tmp_path, world="simulated")
     assert finished.verdict is Verdict.UNKNOWN, finished.explain()
     assert {one.check for one in finished.findings if one.verdict is not Verdict.VALID} == {"one_leader_at_a_time"}
 
