@@ -1,10 +1,8 @@
-"""runs, show, check: what is kept of earlier runs."""
+"""The `runs` and `show` commands: list stored runs, and show one."""
 
 from __future__ import annotations
 
-import itertools
-import sys
-from collections.abc import Iterator
+import webbrowser
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Literal
@@ -15,23 +13,13 @@ from rich.filesize import decimal
 from rich.markup import escape
 from rich.table import Table
 
-from bench import findings, store, telling
-from bench.calls import calls_of
-from bench.commands.helping import examples
-from bench.commands.histories import form_option, is_history, judge_file, model_option, seconds_option, tell_as
+from bench import store, telling
 from bench.commands.options import Count, kept_runs
 from bench.commands.showing import VERDICT_COLOURS, console, tell
-from bench.judging import Judgement, judge_again
-from bench.manifest import code_digest
-from bench.models import Model
-from bench.scenarios.written import as_scenario
+from bench.report import drawing, leaving, page
 from bench.store import RunState, StoredRun
-from bench.verdict import Check, Finding
-from faults.errors import UserError
 
 SECONDS = {"d": 86_400, "h": 3_600, "min": 60, "s": 1}
-
-run_argument = click.argument("run", metavar="RUN")
 
 
 @click.command("runs", epilog="Example: python -m bench runs --prune 20")
@@ -60,74 +48,28 @@ def runs_command(as_json: bool, keep: int | None) -> None:
         click.echo(f"bench: not listed: {error}", err=True)
 
 
-@click.command("show", epilog=examples("show last", "show last --as scenario > mine.py"))
-@run_argument
-@click.option("--as", "form", type=click.Choice(["scenario"]), help="Print the case that RUN played as Python text.")
-def show_command(run: str, form: str | None) -> None:
-    """Tell what RUN was and what came of it.
+@click.command("show", epilog="Example: python -m bench show last --open")
+@click.argument("name", metavar="RUN")
+@click.option("--open", "in_browser", is_flag=True, help="Open the run's report in a browser.")
+@click.option("--svg", type=click.Path(path_type=Path, dir_okay=False), help="Write the report's picture to this file.")
+def show_command(name: str, in_browser: bool, svg: Path | None) -> None:
+    """Show a run's findings, its timeline and the end of its log.
 
-    That is its findings, what happened when, and how its logs end.
-
-    RUN is an id as `runs` prints it, the run's folder, or `last`. With --as scenario it may be the file of a case too.
-    What is printed is a scenario for a file of your own, which says how it is run.
+    RUN is an ID from `runs`, a run's folder, or `last`.
     """
-    if form is not None:
-        case = findings.known(kept_runs(), run).case
-        click.echo(as_scenario(case, case.flaw or "replayed"), nl=False)
+    out, run = console(), store.find(kept_runs(), name)
+    if not in_browser and svg is None:
+        with out.status("reading"):
+            lines = [*telling.header(run.manifest), telling.explain(run, whole=True)]
+        tell(out, "\n".join(lines))
         return
-    if findings.names_file(run):
-        raise click.UsageError(f"{run} names a file, not a run; `explain` tells of a case, and --as scenario prints it")
-    out, stored = console(), store.find(kept_runs(), run)
-    with out.status("reading"):
-        words = telling.explain(stored, whole=True)
-    for line in telling.header(stored.manifest):
-        tell(out, line)
-    tell(out, words)
-
-
-@click.command("check", epilog="Example: python -m bench check last")
-@run_argument
-@click.option(
-    "--scenarios",
-    "file",
-    type=click.Path(path_type=Path),
-    metavar="FILE",
-    help="The file of your own scenario, for checks of your own. A file that only the run names is never executed.",
-)
-@model_option
-@seconds_option
-@form_option
-def check_command(run: str, file: Path | None, model: Model | None, seconds: float, form: str | None) -> None:
-    """Judge the evidence of RUN again.
-
-    It says of each finding whether the run said the same.
-
-    RUN is an id as `runs` prints it, the run's folder, or `last`. It may also be a file with a history, of which it is
-    judged whether it is linearizable: history.jsonl of a run, Jepsen's EDN or log, or Porcupine's key-value text.
-
-    Exit status: 0 VALID, or SKIPPED; 1 INVALID; 2 UNKNOWN, or it cannot be judged, because it is still going on or its
-    folder was damaged.
-    """
-    if is_history(run):
-        sys.exit(judge_file(Path(run), model, seconds, form))
-    out, stored = console(), store.find(kept_runs(), run)
-    if form is not None:
-        tell_as(form, calls_of(stored.evidence().history))
-        return
-    if model is not None:
-        raise click.UsageError(f"--model is for a file with a history, and {stored.id} is a run")
-    if stored.state is RunState.GOING_ON:
-        raise UserError(f"{stored.id} is {telling.outcome(stored)}; check it when it has ended")
-    own = _checks_in(file, stored.manifest.name) if file is not None else ()
-    with out.status(f"judging {escape(stored.manifest.name)}"):
-        judgement = judge_again(stored, own)
-    for line in _comparison(judgement):
-        tell(out, line)
-    if stored.manifest.machine.code != code_digest():
-        tell(out, "the run was made by other sources than those that judge it now")
-    agrees = "as the run said" if judgement.agrees else f"the run: {telling.outcome(stored)}"
-    out.print(f"[{VERDICT_COLOURS[judgement.verdict]}]{judgement.verdict}[/], {escape(agrees)}", soft_wrap=True)
-    sys.exit(judgement.verdict.exit_status)
+    with out.status("drawing"):
+        report = leaving.write(run)
+    if svg is not None:
+        svg.write_text(drawing.svg(report.axis, page.styles()), encoding="utf-8")
+    tell(out, f"written to\n  {(svg or run.report).absolute()}")
+    if in_browser and not webbrowser.open(run.report.absolute().as_uri()):
+        tell(out, "no browser was found; open that file in one")
 
 
 def _prune(folder: Path, keep: int) -> None:
@@ -181,39 +123,3 @@ def _age(began: datetime) -> str:
     age = max(datetime.now(UTC) - began, timedelta(0)).total_seconds()
     unit = next((unit for unit, seconds in SECONDS.items() if age >= 2 * seconds), "s")
     return f"{age // SECONDS[unit]:.0f} {unit}"
-
-
-def _checks_in(file: Path, scenario: str) -> tuple[Check, ...]:
-    """The checks of this scenario. Raises UserError or UserCodeError."""
-    from bench.scenarios.files import load
-    from bench.scenarios.registry import find
-
-    members = find(scenario, load(file.absolute()), f"python -m bench list {file}")
-    checks = next((member.checks for member in members if member.name == scenario), None)
-    if checks is None:
-        raise UserError(f"{scenario} is a family in {file} now: {', '.join(one.name for one in members)}")
-    return checks
-
-
-def _comparison(judgement: Judgement) -> list[str]:
-    """Each finding, and what the run had found there."""
-    findings, said = judgement.findings, judgement.said
-    lines: list[str] = []
-    for finding in findings.told:
-        lines += _with(" (told while it was played)" if said is not None else "", telling.finding(finding))
-    then = itertools.chain(said.judged if said is not None else (), itertools.repeat(None))
-    for now, before in zip(findings.judged, then, strict=False):
-        lines += _with(_difference(now, before), telling.finding(now))
-    return lines
-
-
-def _with(remark: str, told: Iterator[str]) -> Iterator[str]:
-    """The remark stands behind the first line."""
-    yield f"  {next(told)}{remark}"
-    yield from (f"  {line}" for line in told)
-
-
-def _difference(now: Finding, then: Finding | None) -> str:
-    if then is None:
-        return " (the run said nothing of it)"
-    return " (as the run said)" if now == then else f"\n          the run said {then.verdict}: {then.reason}"

@@ -23,5 +23,5 @@ def leave(folder: Path) -> str:
         write(store.read(folder))
     except Exception as error:  # noqa: BLE001  What is wrong with a picture must not cost anybody a verdict.
         why = f"{type(error).__name__}: {error}"
-        return f"the run has no report ({why}); to see what hinders it: python -m bench report {folder.name}"
+        return f"the run has no report ({why}); to see what hinders it: python -m bench show {folder.name} --open"
     return ""

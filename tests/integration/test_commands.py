@@ -482,7 +482,7 @@ def test_of_two_that_start_under_one_name_at_once_one_runs_and_the_other_says_so
         (["resume"], "nobody is paused"),
         (["logs", "n9"], "there is no node n9"),
         (["get", "k", "--node", "n9"], "there is no node n9"),
-        (["put", "a/b", "v"], "'a/b' is no key"),
+        (["put", "..", "v"], "'..'"),
         (["resume", "nobody"], "there is no node nobody"),
     ],
 )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from pathlib import Path
 
 import msgspec
@@ -16,10 +15,8 @@ from bench.landmarks import Turn, recast, turns
 from bench.manifest import Manifest, RunKind, this_machine
 from bench.measure.statistics import wilson
 from bench.museum.curating import case_file
-from bench.scenarios.written import as_scenario
 from bench.schedule import Clients, Crash, Schedule
 from bench.search.replay import rehearsed
-from bench.search.trial import try_out
 from bench.verdict import Sight
 
 NODES = ("n1", "n2", "n3")
@@ -123,22 +120,6 @@ def test_the_case_of_a_run_is_played_by_the_name_of_the_run(tmp_path: Path, runs
 def test_who_asks_to_be_shown_a_case_is_told_which_commands_do_that(tmp_path: Path) -> None:
     done = bench("show", written(CASE, tmp_path))
     assert (done.exit_code, "names a file, not a run; `explain` tells of a case" in done.output) == (2, True)
-
-
-def test_a_case_printed_as_a_scenario_is_the_same_run(tmp_path: Path, runs: Path) -> None:
-    printed = bench("show", written(CASE, tmp_path), "--as", "scenario").output
-    file = tmp_path / "mine.py"
-    file.write_text(printed)
-    simulated, live = re.findall("run FILE (.*)", printed)
-    assert simulated == f"--world simulated --seed {CASE.seed} {live}"
-    assert bench("run", file, *simulated.split()).exit_code == 1
-    (run,) = store.runs_in(runs).runs
-    assert run.manifest.digest == try_out(CASE).digest
-
-
-def test_a_printed_scenario_works_as_hard_as_the_case() -> None:
-    case = msgspec.structs.replace(CASE, rate_per_s=7.0, retries=False)
-    assert "rate_per_s=7.0, retries=False)" in as_scenario(case, "mine")
 
 
 def test_a_case_in_a_file_is_judged_as_the_museum_judges_it() -> None:

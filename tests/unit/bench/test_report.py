@@ -90,7 +90,7 @@ def test_a_case_that_another_program_has_played_is_not_played_once_more(
 ) -> None:
     done = run_case(cases.load(case_file("no_prev_check")), runs=runs, world="simulated", name="bug")
     monkeypatch.setattr("bench.report.seen.code_digest", lambda: "another")
-    assert bench("report", done.folder).exit_code == 0
+    assert bench("show", done.folder, "--svg", runs / "run.svg").exit_code == 0
     assert 'class="lost"' not in page_of(done.folder)
 
 
@@ -100,7 +100,7 @@ def test_a_long_run_is_not_played_once_more_to_its_end_and_says_what_that_leaves
 ) -> None:
     done = run_case(cases.load(case_file("no_prev_check")), runs=runs, world="simulated", name="bug")
     monkeypatch.setattr(f"bench.report.seen.{limit}", 0)
-    assert bench("report", done.folder).exit_code == 0
+    assert bench("show", done.folder, "--svg", runs / "run.svg").exit_code == 0
     page = page_of(done.folder)
     assert 'class="lost"' not in page
     assert "of messages only the votes that made a leader are known" in page
@@ -140,7 +140,7 @@ def test_every_check_and_invariant_that_can_convict_says_what_it_promises() -> N
 def test_a_run_that_still_goes_on_has_a_page(runs: Path) -> None:
     with store.Recording(runs, Manifest(kind=RunKind.UP, name="up-default", world="live", plan=plan(3))) as recording:
         recording.note({"at_s": 1.0, "event": "kill", "node": "n1"})
-        done = bench("report", "last")
+        done = bench("show", "last", "--svg", runs / "run.svg")
         assert done.exit_code == 0, done.output
         assert "still going on" in page_of(recording.folder)
 
@@ -149,7 +149,7 @@ def test_a_run_that_has_no_report_is_told_in_a_sentence_and_keeps_its_verdict(ru
     folder = played(runs).folder
     (folder / "report.html").unlink()
     (folder / "report.html").mkdir()
-    assert re.fullmatch(r"the run has no report \(IsADirectoryError: .*\); to see .* report \S+", leave(folder))
+    assert re.fullmatch(r"the run has no report \(IsADirectoryError: .*\); to see .* show \S+ --open", leave(folder))
     assert store.read(folder).manifest.verdict is Verdict.VALID
 
 
@@ -158,10 +158,9 @@ def test_a_run_that_has_no_report_is_told_in_a_sentence_and_keeps_its_verdict(ru
 
 def test_a_picture_alone_is_written_for_a_bug_report(runs: Path, tmp_path: Path) -> None:
     played(runs)
-    done = bench("report", "last", "--svg", tmp_path / "run.svg", "--png", tmp_path / "run.png")
+    done = bench("show", "last", "--svg", tmp_path / "run.svg")
     assert done.exit_code == 0, done.output
     assert (tmp_path / "run.svg").read_text().startswith("<svg ")
-    assert (tmp_path / "run.png").read_bytes().startswith(b"\x89PNG")
 
 
 @pytest.mark.parametrize("found", [True, False])
@@ -176,49 +175,7 @@ def test_a_report_is_opened_in_a_browser_or_its_file_is_named(
 
     monkeypatch.setattr(webbrowser, "open", open_)
     folder = played(runs).folder
-    done = bench("report", "last", "--open")
+    done = bench("show", "last", "--open")
     assert opened == [(folder / "report.html").as_uri()]
     assert str(folder / "report.html") in done.output
     assert ("no browser was found" in done.output) is not found
-
-
-def test_many_runs_are_a_table_of_scenarios_the_worst_first_that_leads_to_their_reports(runs: Path) -> None:
-    def doomed(cluster: Cluster) -> None:
-        raise AssertionError("it was not to be")
-
-    good, bad = played(runs), played(runs, name="doomed", play=doomed)
-    done = bench("report")
-    assert done.exit_code == 0, done.output
-    page = (runs / "report.html").read_text()
-    links = re.findall(r'<a href="([^"]+)" class="(\w+)"', page)
-    assert links == [
-        (f"doomed/{bad.folder.name}/report.html", "INVALID"),
-        (f"three_nodes/{good.folder.name}/report.html", "VALID"),
-    ]
-
-
-def test_of_too_many_runs_the_newest_are_shown(runs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bench.report.overview.MOST", 1)
-    _, newest = played(runs), played(runs)
-    assert bench("report").exit_code == 0
-    assert re.findall(r'<a href="([^"]+)"', (runs / "report.html").read_text()) == [
-        f"three_nodes/{newest.folder.name}/report.html"
-    ]
-
-
-@pytest.mark.parametrize(
-    ("arguments", "words"),
-    [
-        (["--png", "x.png"], "name a RUN"),
-        (["last", "--svg", "no/such/folder.svg"], "there is no folder"),
-        (["nothing"], "there is no run"),
-        ([], "there are no runs"),
-    ],
-)
-def test_what_cannot_be_drawn_is_said_in_a_line(runs: Path, arguments: list[str], words: str) -> None:
-    if "there is no" in words or "name" in words:
-        played(runs)
-    done = bench("report", *arguments)
-    assert done.exit_code == 2
-    assert words in done.output
-    assert len(done.output.splitlines()) == 1

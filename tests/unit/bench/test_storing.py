@@ -193,7 +193,6 @@ def test_a_run_that_did_not_end_is_judged_by_what_it_left(runs: Path) -> None:
     done = bench("check", "last")
     assert (done.exit_code, "UNKNOWN outcome: the run did not end" in done.output) == (2, True)
     assert "UNKNOWN logs_agree: " in done.output
-    assert "the run said nothing of it" in done.output
 
 
 def test_what_ended_unjudged_is_judged_now(runs: Path) -> None:
@@ -284,7 +283,7 @@ def test_checks_of_ones_own_that_share_a_name_are_each_asked_again(tmp_path: Pat
         (OWN.replace("def writes", "def reads"), "no scenario 'writes'"),
         (
             OWN.replace("nodes=3", "nodes=3, each={'how': [1, 2]}").replace("(cluster):", "(cluster, how):"),
-            "writes is a family",
+            "no scenario 'writes'",
         ),
     ],
 )

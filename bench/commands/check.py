@@ -1,0 +1,123 @@
+"""The `check` command: checks a stored run again, or a history from another tool."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import sys
+import time
+from pathlib import Path
+
+import click
+
+from bench import history_formats, store, telling
+from bench.calls import calls_of
+from bench.checkers import Budget, check_linearizable
+from bench.checkers.linearizability import Checked
+from bench.commands.options import kept_runs
+from bench.commands.showing import VERDICT_COLOURS, console, tell
+from bench.judging import judge_again
+from bench.limits import LimitReachedError, time_limit
+from bench.manifest import code_digest
+from bench.models import MODELS, Call, Model
+from bench.scenarios.files import executed, load
+from bench.store import RunState, StoredRun
+from bench.verdict import Check, Verdict
+from faults.errors import UserError
+
+MAX_CONFIGURATIONS = 2_000_000
+"""The memory limit of the search for a linearization: about half a GiB."""
+
+
+@click.command("check", epilog="Example: python -m bench check history.edn --model register")
+@click.argument("run", metavar="RUN|FILE")
+@click.option("--scenarios", type=click.Path(path_type=Path), metavar="FILE", help="The file with your own checks.")
+@click.option("--model", help=f"The model for a FILE: {', '.join(MODELS)} or FILE.py::NAME. The default is kv.")
+@click.option(
+    "--seconds", type=click.FloatRange(0, min_open=True), default=60, show_default=True, help="Time limit for a FILE."
+)
+@click.option("--to", type=click.Choice(list(history_formats.WRITERS)), help="Only print the history in this format.")
+def check_command(run: str, scenarios: Path | None, model: str | None, seconds: float, to: str | None) -> None:
+    """Check a stored run, or a history for linearizability.
+
+    RUN is an ID from `runs`, a run's folder, or `last`. FILE is Jepsen's EDN or log, Porcupine's key-value text, or the
+    history.jsonl of a run.
+    """
+    is_file = os.path.exists(run) and not Path(run).is_dir()  # noqa: PTH110  Path.exists raises for a long name.
+    if to is not None:
+        calls = _read_history(run) if is_file else calls_of(store.find(kept_runs(), run).evidence().history)
+        for line in history_formats.WRITERS[to](calls):
+            click.echo(line)
+    elif is_file:
+        sys.exit(_check_history(run, _find_model(model or "kv"), seconds).exit_status)
+    elif model is not None:
+        raise UserError(f"--model is for a file with a history, and {run} is not a file")
+    else:
+        sys.exit(_check_run(store.find(kept_runs(), run), scenarios).exit_status)
+
+
+def _check_run(run: StoredRun, scenarios: Path | None) -> Verdict:
+    if run.state is RunState.GOING_ON:
+        raise UserError(f"{run.id} is {telling.outcome(run)}; check it when it has ended")
+    own_checks = _checks_of(scenarios, run.manifest.name) if scenarios else ()
+    out = console()
+    with out.status("checking"):
+        result = judge_again(run, own_checks)
+    for now, before in itertools.zip_longest(result.findings.all, result.said.all if result.said else ()):
+        for line in telling.finding(now):
+            tell(out, f"  {line}")
+        if before not in (None, now):
+            tell(out, f"          the run said {before.verdict}: {before.reason}")
+    if run.manifest.machine.code != code_digest():
+        tell(out, "the run was recorded by another version of the bench")
+    comparison = ", as the run said" if result.agrees else f", the run: {telling.outcome(run)}"
+    tell(out, comparison, beside=f"[{VERDICT_COLOURS[result.verdict]}]{result.verdict}[/]")
+    return result.verdict
+
+
+def _checks_of(file: Path, name: str) -> tuple[Check, ...]:
+    scenarios = load(file.absolute())
+    if name not in scenarios:
+        raise UserError(f"{file} has no scenario {name!r}; see: python -m bench list {file}")
+    return scenarios[name].checks
+
+
+def _check_history(file: str, model: Model, seconds: float) -> Verdict:
+    out = console()
+    with out.status("checking"):
+        checked = _linearize(_read_history(file), model, seconds)
+    for line in checked.counterexample.lines() if checked.counterexample else ():
+        tell(out, f"  {line}")
+    tell(out, f" {checked.reason}", beside=f"[{VERDICT_COLOURS[checked.verdict]}]{checked.verdict}[/]")
+    return checked.verdict
+
+
+def _linearize(calls: list[Call], model: Model, seconds: float) -> Checked:
+    """Check linearizability. A user's model that hangs or exits makes the result UNKNOWN."""
+    budget = Budget(steps=sys.maxsize, remembered=MAX_CONFIGURATIONS, seconds=seconds, clock=time.monotonic)
+    try:
+        with time_limit(seconds + 1):
+            return check_linearizable(calls, model, budget)
+    except LimitReachedError:
+        return Checked(Verdict.UNKNOWN, f"the model {model.name} does not return: it was stopped after {seconds:g} s")
+    except KeyboardInterrupt:
+        raise
+    except BaseException as error:  # noqa: BLE001
+        return Checked(Verdict.UNKNOWN, f"the model {model.name} failed: {type(error).__name__}: {error}")
+
+
+def _read_history(file: str) -> list[Call]:
+    with Path(file).open(encoding="utf-8", errors="replace") as lines:
+        try:
+            return history_formats.read(lines)
+        except UserError as error:
+            raise UserError(f"{file}: {error}") from error
+
+
+def _find_model(argument: str) -> Model:
+    file, _, name = argument.rpartition("::")
+    model = getattr(executed(Path(file).absolute()), name, None) if file else MODELS.get(name)
+    if not isinstance(model, Model):
+        what = f"{file} has no Model called {name}" if file else f"there is no model {name}"
+        raise UserError(f"{what}; there are {', '.join(MODELS)}, and FILE.py::NAME for your own")
+    return model
