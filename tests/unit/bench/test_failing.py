@@ -5,7 +5,6 @@ from __future__ import annotations
 import errno
 import subprocess
 import sys
-import tempfile
 from pathlib import Path
 
 import pytest
@@ -58,8 +57,8 @@ def test_runs_are_not_kept_in_a_file(tmp_path: Path, monkeypatch: pytest.MonkeyP
 
 
 def test_where_no_temporary_file_can_be_written_the_variable_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
-    def none_usable() -> str:
+    def none_usable(_: Path) -> str:
         raise FileNotFoundError(errno.ENOENT, "No usable temporary directory found")
 
-    monkeypatch.setattr(tempfile, "gettempdir", none_usable)
-    assert said("doctor").endswith("; set TMPDIR to a folder that can be written")
+    monkeypatch.setattr("bench.store.runs_in", none_usable)
+    assert said("runs").endswith("; set TMPDIR to a folder that can be written")
