@@ -1,7 +1,26 @@
+"""Options and scheduling for the whole test suite."""
+
 from __future__ import annotations
+
+import os
 
 import pytest
 
+MAX_WORKERS = 8
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--regenerate", action="store_true", help="write down anew what the golden transcripts say")
+    parser.addoption("--long", action="store_true", help="also run the tests marked `long`")
+    parser.addoption("--regenerate", action="store_true", help="record golden transcripts and regression data again")
+
+
+def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
+    """Use one worker per core for unit tests, and two for integration tests, which wait half of the time."""
+    only_unit = all("tests/unit" in argument for argument in config.args)
+    return min(MAX_WORKERS, (os.cpu_count() or 1) * (1 if only_unit else 2))
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if not config.getoption("--long"):
+        config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("long")])
+        items[:] = [item for item in items if not item.get_closest_marker("long")]

@@ -15,6 +15,7 @@ from bench.runner import Run, run_case
 from bench.schedule import AnyFault, Ask, Clients, Crash, Cut, Delay, FullDisk, Noise, Pause, Schedule
 from bench.store import read
 from bench.verdict import Verdict
+from tests.marks import long_except
 
 NODES = ("n1", "n2", "n3", "n4")
 FAULTS = (
@@ -33,12 +34,6 @@ def case_of(*faults: AnyFault, length_s: float, flaw: str | None = None) -> Case
     return Case(schedule=schedule, settings=Settings().of_profile("low-latency"), flaw=flaw)
 
 
-@pytest.fixture(params=["live", "simulated"])
-def world(request: pytest.FixtureRequest) -> str:
-    """Toxiproxy is got for the live one alone."""
-    return str(request.param)
-
-
 def played(case: Case, world: str, folder: Path, **how: Any) -> Run:
     """From its file, as whoever is sent one plays it."""
     file = folder / "case.json"
@@ -46,6 +41,7 @@ def played(case: Case, world: str, folder: Path, **how: Any) -> Run:
     return run_case(cases.load(file), runs=folder / "runs", world=world, **how)
 
 
+@pytest.mark.parametrize("world", ["live", "simulated"])
 def test_what_processes_can_do_is_played_in_its_time_and_over_in_the_end(world: str, tmp_path: Path) -> None:
     done = played(case_of(*FAULTS, length_s=4.5), world, tmp_path)
     assert done.verdict is Verdict.VALID, done.explain()
@@ -63,6 +59,7 @@ def test_what_processes_can_do_is_played_in_its_time_and_over_in_the_end(world: 
     assert again == done.findings[1:], "what is stored is judged as what was played"
 
 
+@pytest.mark.parametrize("world", long_except(["simulated"], ["live", "simulated"]))
 def test_a_flaw_is_convicted_from_its_file(world: str, tmp_path: Path) -> None:
     """A server that takes no later term from anybody waits for ever for a leader that it would follow."""
     done = played(case_of(length_s=0.5, flaw="stuck_terms"), world, tmp_path)

@@ -18,6 +18,8 @@ from bench.live.waiting import wait_until
 from tests.integration.browser import errors
 from tests.integration.test_commands import Terminal, terminal_in, with_cluster
 
+pytestmark = pytest.mark.xdist_group("browser")
+
 NONE: dict[str, str] = {}
 
 
@@ -195,6 +197,7 @@ def test_what_has_markup_in_it_is_shown_and_never_run(page: Page) -> None:
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.long
 def test_ten_pages_at_once_all_see_a_cut_and_the_command_line_is_served(page: Page) -> None:
     """More than a browser opens connections to one server."""
     address = page.browser.current_url

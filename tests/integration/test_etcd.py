@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -24,11 +23,12 @@ from bench.verdict import Verdict
 from faults.errors import UserError
 from faults.links import Mode
 from tests.integration.live import open_things, unopened
+from tests.marks import long_except
 
 SYSTEM = "etcd"
 NODES = ("n1", "n2", "n3")
-FAULTS = int(os.environ.get("ETCD_FAULTS", "20"))
-"""How many an etcd has to bear."""
+ONE_WAY_CUT = "split_brain[leader_alone-nothing_out-refuse]"
+FAULTS = 20
 FAULTS_PER_S = 2
 
 
@@ -96,10 +96,7 @@ def test_no_client_asks_again_for_what_might_be_done_twice(cluster: LiveCluster)
     assert {one.asked.sequence for one in cluster.history if isinstance(one.asked, Writing)} == {0}
 
 
-@pytest.mark.parametrize(
-    "name",
-    ["kill_leader", "split_brain[leader_alone-both_ways-blackhole]", "split_brain[leader_alone-nothing_out-refuse]"],
-)
+@pytest.mark.parametrize("name", long_except([ONE_WAY_CUT], [ONE_WAY_CUT, "kill_leader"]))
 def test_the_same_scenarios_are_judged_by_what_clients_are_told(name: str, tmp_path: Path, toxiproxy: Path) -> None:
     done = run_scenario(SCENARIOS[name], runs=tmp_path, world="live", system=SYSTEM)
     assert done.verdict is Verdict.VALID, done.explain()
@@ -126,6 +123,7 @@ AT_RANDOM: tuple[Callable[[random.Random, dict[str, Any]], AnyFault], ...] = (
 
 
 @pytest.mark.timeout(120 + 2 * FAULTS)
+@pytest.mark.long
 def test_whatever_is_done_to_it_at_whatever_time_it_is_all_there_again_and_then_nothing_is_left(
     tmp_path: Path, toxiproxy: Path
 ) -> None:

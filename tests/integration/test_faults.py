@@ -22,6 +22,7 @@ from bench.live.ports import Ports
 from faults.links import RESTARTED, Address, Kind, Link, LinkState, Mode, Route
 from faults.network import FaultEvent, ToxiproxyNetwork
 from faults.toxiproxy import ToxiproxyError, ToxiproxyServer
+from tests.marks import long_except
 
 LINK = Link("a", "b")
 SILENCE_S = 0.3
@@ -260,7 +261,8 @@ FAULTS: dict[str, tuple[Begin, LinkState]] = {
 
 @pytest.mark.xdist_group("pairs of faults")
 @pytest.mark.parametrize("over", ["the first", "the second"])
-@pytest.mark.parametrize(("first", "second"), list(itertools.product(FAULTS, repeat=2)))
+@pytest.mark.parametrize("first", long_except([Mode.HOLD, "delay"], FAULTS))
+@pytest.mark.parametrize("second", FAULTS)
 def test_of_two_faults_on_a_link_each_ends_alone(shared: Bench, first: str, second: str, over: str) -> None:
     network, server = shared.network, shared.server.pid
     (begin, alone), (begin_also, also) = FAULTS[first], FAULTS[second]
@@ -512,7 +514,7 @@ def fill(connection: socket.socket) -> None:
         connection.send(bytes(65536))
 
 
-@pytest.mark.parametrize("mode", [Mode.BLACKHOLE, Mode.HOLD])
+@pytest.mark.parametrize("mode", long_except([Mode.BLACKHOLE], [Mode.BLACKHOLE, Mode.HOLD]))
 def test_a_toxiproxy_that_a_stopped_node_has_wedged_is_replaced(
     mode: Mode, sink: subprocess.Popen[str], toxiproxy: Path, tmp_path: Path, ports: Ports
 ) -> None:

@@ -51,8 +51,7 @@ def applied(cluster: LiveCluster, node: str) -> int:
     return cluster.wait_until(lambda: cluster.status(node), f"{node} answers").applied_index
 
 
-@pytest.mark.parametrize("mode", list(Mode))
-@pytest.mark.parametrize("host", ["LOCALHOST", "127.0.0.93"])
+@pytest.mark.parametrize(("host", "mode"), [("LOCALHOST", Mode.BLACKHOLE), ("127.0.0.93", Mode.REFUSE)])
 def test_a_member_that_is_joined_again_by_another_name_is_cut_off_by_a_cut(
     cluster: LiveCluster, host: str, mode: Mode
 ) -> None:

@@ -39,32 +39,10 @@ def test_a_cluster_grows_from_one_to_three_and_outlives_its_leader(shell: Shell)
     wait_until(lambda: requests.get(f"{others['node3']}/kv/a", timeout=5).json().get("value") == "1", "the value")
 
 
-def test_a_node_comes_back_with_what_it_had(shell: Shell) -> None:
-    port = shell.free_port()
-    process, url = shell.start("node1", port, KONSUL_RAFT_BOOTSTRAP="true")
-    wait_until(lambda: leader_of(url), "a leader")
-    assert requests.put(f"{url}/kv/a", data='{"value": "1"}', timeout=10).status_code == 200
-    process.kill()
-    process.wait()
-    _, url = shell.start("node1", port, KONSUL_RAFT_BOOTSTRAP="true")
-    wait_until(lambda: leader_of(url), "a leader again")
-    assert requests.get(f"{url}/kv/a?consistent=true", timeout=10).json()["value"] == "1"
-
-
 def test_a_node_stops_on_request(shell: Shell) -> None:
     process, _ = shell.start("node1", shell.free_port(), KONSUL_RAFT_BOOTSTRAP="true")
     process.terminate()
     assert process.wait(20) == 0
-
-
-def test_a_join_of_nobody_ends_and_leaves_the_cluster_as_it_was(shell: Shell) -> None:
-    _, url = shell.start("node1", shell.free_port(), KONSUL_RAFT_BOOTSTRAP="true")
-    wait_until(lambda: leader_of(url), "a leader")
-    body = f'{{"node_id": "ghost", "address": "127.0.0.1:{shell.free_port()}"}}'
-    answer = requests.post(f"{url}/cluster/join", data=body, timeout=30)
-    assert (answer.status_code, answer.json()["error"]) == (400, "unreachable")
-    assert requests.get(f"{url}/cluster/peers", timeout=5).json()["count"] == 1
-    assert requests.put(f"{url}/kv/a", data='{"value": "1"}', timeout=10).status_code == 200
 
 
 def test_a_port_that_a_bench_holds_is_left_alone(shell: Shell) -> None:

@@ -63,8 +63,8 @@ def test_a_sound_one_is_valid_in_the_same_story(tmp_path: Path, toxiproxy: Path)
 
 
 def test_a_case_has_a_database_of_ones_own_read_back_what_it_acknowledged(tmp_path: Path, toxiproxy: Path) -> None:
-    system, clients = str(TOYS / "register.toml"), Clients(at_s=0, for_s=10, number=2)
-    schedule = Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2", "n3"), length_s=10, faults=(clients,))
+    system, clients = str(TOYS / "register.toml"), Clients(at_s=0, for_s=2, number=2)
+    schedule = Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2", "n3"), length_s=2, faults=(clients,))
     case = Case(schedule=schedule, workload="keys", retries=False, system=system)
     done = run_case(case, runs=tmp_path, world="live")
     kept = next(finding for finding in done.findings if finding.check == "acknowledged_writes_survive")
@@ -113,6 +113,7 @@ def nats_server(a_door: None) -> None:
 
 
 @pytest.mark.usefixtures("nats_server")
+@pytest.mark.long
 def test_nats_server_keeps_what_it_acknowledged_when_it_is_killed_and_not_when_the_power_goes(
     tmp_path: Path, toxiproxy: Path
 ) -> None:
@@ -127,6 +128,7 @@ def test_nats_server_keeps_what_it_acknowledged_when_it_is_killed_and_not_when_t
 
 
 @pytest.mark.usefixtures("nats_server")
+@pytest.mark.long
 def test_nats_server_keeps_it_when_the_power_goes_if_it_always_syncs(tmp_path: Path, toxiproxy: Path) -> None:
     system, world = str(NATS.with_name("nats_always.py")), "live"
     done = run_scenario(SCENARIOS["power_loss"], runs=tmp_path, world=world, system=system)

@@ -115,7 +115,7 @@ def test_who_kills_a_search_loses_nothing_that_it_had_found(toxiproxy: Path, tmp
     assert recheck(kept).state is State.STILL_FAILS
 
 
-@pytest.mark.skipif("LONG_TESTS" not in os.environ, reason="it takes minutes: set LONG_TESTS")
+@pytest.mark.long
 @pytest.mark.timeout(900)
 def test_a_tiny_database_that_loses_acknowledged_writes_is_convicted_made_small_and_convicted_again(
     toxiproxy: Path, tmp_path: Path, a_door: None

@@ -29,6 +29,8 @@ return words.filter((word) => beyond(word.getBoundingClientRect())).map((word) =
 """
 """The words of which one does not see all."""
 
+pytestmark = pytest.mark.xdist_group("browser")
+
 
 @pytest.fixture
 def report(browser: Chrome, tmp_path: Path) -> Chrome:

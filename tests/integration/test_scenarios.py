@@ -1,4 +1,7 @@
-"""Every scenario against real nodes behind the real Toxiproxy; the same source as `python -m bench run`."""
+"""The built-in scenarios on real processes, as `python -m bench run` plays them.
+
+The unit tests play every member of every family in virtual time. Here the large families are sampled; --long plays all.
+"""
 
 from __future__ import annotations
 
@@ -9,15 +12,33 @@ import pytest
 from bench import store
 from bench.judging import judge_again
 from bench.runner import run_scenario
-from bench.scenarios import SCENARIOS, Scenario
+from bench.scenarios import SCENARIOS
 from bench.verdict import Verdict
+from tests.marks import long_except
+
+SAMPLE = (
+    # Every pair of shape, direction and mode occurs once.
+    "split_brain[leader_alone-both_ways-blackhole]",
+    "split_brain[leader_alone-nothing_in-refuse]",
+    "split_brain[leader_alone-nothing_out-hold]",
+    "split_brain[two_halves-both_ways-refuse]",
+    "split_brain[two_halves-nothing_in-hold]",
+    "split_brain[two_halves-nothing_out-blackhole]",
+    "split_brain[leader_with_minority-both_ways-hold]",
+    "split_brain[leader_with_minority-nothing_in-blackhole]",
+    "split_brain[leader_with_minority-nothing_out-refuse]",
+    "faults_at_random[mixed]",
+    "retries_take_effect_once[hold]",
+)
+SAMPLED_FAMILIES = {SCENARIOS[name].family for name in SAMPLE}
+ALWAYS = {*SAMPLE, *(name for name, scenario in SCENARIOS.items() if scenario.family not in SAMPLED_FAMILIES)}
 
 
-@pytest.mark.parametrize("scenario", SCENARIOS.values(), ids=SCENARIOS.keys())
-def test_the_promise_is_kept_and_the_stored_run_says_so_again(
-    scenario: Scenario, tmp_path: Path, toxiproxy: Path
-) -> None:
-    finished = run_scenario(scenario, runs=tmp_path, world="live")
-    assert finished.verdict in (Verdict.VALID, Verdict.SKIPPED), finished.explain()
-    again = judge_again(store.read(finished.folder))
-    assert (again.verdict, again.agrees) == (finished.verdict, True)
+@pytest.mark.usefixtures("toxiproxy")
+@pytest.mark.parametrize("name", long_except(ALWAYS, SCENARIOS))
+def test_a_scenario_passes_live_and_when_checked_again(name: str, tmp_path: Path) -> None:
+    run = run_scenario(SCENARIOS[name], runs=tmp_path, world="live")
+    if run.verdict is Verdict.SKIPPED and SCENARIOS[name].needs:
+        pytest.skip(run.findings[0].reason)
+    assert run.verdict is Verdict.VALID, run.explain()
+    assert judge_again(store.read(run.folder)).agrees

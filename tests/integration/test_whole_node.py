@@ -61,46 +61,7 @@ def test_a_node_restarts_from_its_snapshot_and_what_followed(shell: Shell) -> No
     assert cluster.ask("n1", "GET", "/kv/once").json()["value"] == "newer"
 
 
-def test_a_new_follower_is_given_the_snapshot_of_what_the_log_has_no_more(shell: Shell) -> None:
-    cluster = Cluster(shell, 1, **OFTEN)
-    fill(cluster, "n1", 200)
-    cluster.ask("n1", "POST", "/cluster/snapshot")
-    cluster.start("n2")
-    assert cluster.join("n2").status_code == 200
-    cluster.wait_until_agreed("n1", "n2")
-    assert cluster.metric("n2", "konsul_raft_restore_total") == 1
-    assert cluster.ask("n2", "GET", "/kv/k3").json()["value"] == "v3"
-    cluster.kill("n2")
-    cluster.start("n2")
-    cluster.wait_until_agreed("n1", "n2")
-
-
-def test_a_damaged_snapshot_costs_nothing_but_the_replay(shell: Shell) -> None:
-    cluster = Cluster(shell, 1, **OFTEN)
-    for keys in (100, 200):
-        fill(cluster, "n1", keys)
-        cluster.ask("n1", "POST", "/cluster/snapshot")
-    cluster.kill("n1")
-    newest = max((data_of(shell, "n1") / "snapshots").glob("*.snap"), key=lambda path: int(path.stem.split("-")[1]))
-    newest.write_bytes(newest.read_bytes()[:-5])
-    cluster.start("n1")
-    cluster.leader()
-    assert cluster.ask("n1", "GET", "/kv/k150?consistent=true").json()["value"] == "v150"
-    assert f"{newest.name} is damaged" in shell.log_of("n1")
-
-
 # Membership
-
-
-def test_a_leader_that_is_let_go_says_so_and_another_leads(shell: Shell) -> None:
-    cluster = Cluster(shell, 3)
-    assert cluster.ask("n1", "DELETE", "/cluster/leave/n1").json() == {"status": "ok"}
-    assert cluster.ask("n1", "GET", "/cluster/status").json()["state"] == "Follower"
-    new = wait_until(lambda: {cluster.leader()} - {"n1"}, "another leader").pop()
-    assert cluster.members(new) == ["n2", "n3"]
-    assert put(cluster, new, "a", "1").status_code == 200
-    assert cluster.join("n1").status_code == 200
-    assert sorted(cluster.members(new)) == ["n1", "n2", "n3"]
 
 
 def test_who_is_not_there_or_is_somebody_else_is_not_let_in(shell: Shell) -> None:
@@ -124,17 +85,6 @@ def test_who_is_not_there_or_is_somebody_else_is_not_let_in(shell: Shell) -> Non
     assert cluster.ask("n1", "DELETE", "/cluster/leave/nobody").status_code == 400
     assert cluster.ask("n1", "DELETE", "/cluster/leave/n1").status_code == 400, "the last voter stays"
     stranger.end()
-
-
-def test_a_member_that_moved_is_joined_again_under_its_new_address(shell: Shell) -> None:
-    cluster = Cluster(shell, 3)
-    cluster.kill("n3")
-    cluster.ports["n3"] = shell.free_port()
-    cluster.start("n3")
-    assert cluster.join("n3").status_code == 200
-    addresses = {peer["id"]: peer["address"] for peer in cluster.status("n1")["peers"]}
-    assert addresses["n3"] == f"127.0.0.1:{cluster.ports['n3']}"
-    cluster.wait_until_agreed("n1", "n2", "n3")
 
 
 def sent_to(cluster: Cluster, follower: str) -> str:
@@ -184,6 +134,7 @@ def test_clients_are_sent_to_a_leader_that_has_moved_and_to_one_that_was_joined_
         wait_until(partial(all_are_sent_to, cluster, leader), f"all know where {leader} serves")
 
 
+@pytest.mark.long
 def test_a_hundred_joins_and_leaves_at_once_leave_one_valid_configuration(shell: Shell) -> None:
     cluster = Cluster(shell, 3)
 
@@ -223,18 +174,11 @@ def test_leadership_is_not_handed_to_nobody(shell: Shell) -> None:
     assert cluster.leader() == "n1"
 
 
-def test_a_leader_told_to_stop_hands_over_first(shell: Shell) -> None:
-    cluster = Cluster(shell, 3)
-    cluster.processes["n1"].terminate()
-    assert cluster.processes["n1"].wait(20) == 0
-    assert '"event":"transfer"' in (shell.folder / "n1.trace").read_text()
-    assert cluster.leader() in ("n2", "n3")
-
-
 # Reads and writes
 
 
 @pytest.mark.parametrize("consistency", ["leader", "consistent"])
+@pytest.mark.long
 def test_a_leader_that_wakes_up_deposed_answers_nothing_stale(shell: Shell, consistency: str) -> None:
     """The read waits in the socket of the stopped node, which believes in itself when it wakes."""
     cluster = Cluster(shell, 3)
