@@ -24,6 +24,5 @@ have to be kept in step at each zoom. And of those that pip installs, plotly and
 may, and matplotlib takes longer to import than a report takes to be made.
 
 `seen` has all that is known of a run. A case that was played in virtual time is played once more for that, unless it is
-long, which shows its messages and the causes of the breach. `page` writes the page of one run,
-`image` a PNG.
+long, which shows its messages and the causes of the breach. `page` writes the page of one run.
 """

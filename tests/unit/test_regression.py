@@ -7,16 +7,20 @@ give the reason in the commit message.
 from __future__ import annotations
 
 import json
+import tarfile
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
-from bench import museum
+from bench import museum, store
 from bench.case import Case
+from bench.judging import judge_again
 from bench.search.account import story
 from bench.search.explore import Search
 from bench.search.trial import convicted, try_out
+from bench.verdict import combined
+from tests.marks import long_except
 
 DATA = Path(__file__).parent / "testdata" / "regression"
 CASES = sorted((Path(museum.__file__).parent / "cases").glob("*.json"))
@@ -39,7 +43,7 @@ def compare(request: pytest.FixtureRequest) -> Compare:
 
 
 @pytest.mark.parametrize("nodes", [3, 5])
-@pytest.mark.parametrize("seed", range(150))
+@pytest.mark.parametrize("seed", long_except(range(10), range(150)))
 def test_a_seed_has_its_recorded_digest(nodes: int, seed: int, compare: Compare) -> None:
     trial = try_out(Search(nodes).case_of(seed))
     assert trial.violation is None
@@ -60,3 +64,15 @@ def test_a_seeded_bug_has_its_recorded_fingerprint_and_explanation(file: Path, c
         for event in explanation.events
     ]
     compare("bugs.json", file.stem, {"fingerprint": str(violation.fingerprint), "events": events})
+
+
+@pytest.mark.long
+def test_the_evidence_of_200_stored_runs_gets_its_recorded_verdict(tmp_path: Path) -> None:
+    with tarfile.open(DATA / "runs.tar.xz") as archive:
+        archive.extractall(tmp_path, filter="data")
+    runs = store.runs_in(tmp_path).runs
+    assert len(runs) == 200
+    for run in runs:
+        again = judge_again(run)
+        assert again.said is not None
+        assert combined(again.findings.judged) is combined(again.said.judged), run.folder

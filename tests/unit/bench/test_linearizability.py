@@ -38,6 +38,7 @@ from bench.player import Player
 from bench.search.explore import case_of
 from bench.simulated.cluster import SimulatedCluster
 from bench.verdict import Finding, Verdict
+from tests.marks import long_except
 from tests.unit.bench.linearizing import ASKING, MODEL_OF, compare, compared, history
 
 clients = itertools.count()
@@ -75,7 +76,7 @@ def judged(*calls: Call, model: Model = register, budget: Budget | None = None) 
 # By trying everything
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", long_except([0], range(4)))
 def test_both_searches_say_what_trying_everything_says(seed: int) -> None:
     """And are stuck at the same call, up to which there is an order."""
     found = compare(2100, seed)
