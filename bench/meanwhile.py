@@ -24,12 +24,9 @@ TAKE_TIME = frozenset(
     (
         "all_agree_in_the_end",
         "clients_are_served_in_the_end",
-        "connected_majority_has_a_leader",
-        "followers_catch_up",
         "nobody_waits_in_vain",
         "questions_are_answered_in_the_end",
         "served_while_a_majority_is_well",
-        "what_a_leader_takes_on_is_committed",
     )
 )
 """The promises of which that can be told."""

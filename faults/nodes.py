@@ -28,7 +28,6 @@ class NodeKind(StrEnum):
     NO_MEMORY = "no memory"
     CLOCK = "clock"
     STRIKE = "strike"
-    UNREACHED = "unreached"
 
 
 @dataclass(frozen=True)
@@ -47,8 +46,6 @@ class NodeState:
     """None means the clock's own rate."""
     strikes: tuple[Callable[[], None], ...] = ()
     """What happens in the middle of the next save."""
-    unreached: bool = False
-    """Some address given for the node does not lead to it."""
 
     def __post_init__(self) -> None:
         if self.disk_latency_ms < 0:
@@ -67,7 +64,6 @@ class NodeState:
             memory_full=self.memory_full or other.memory_full,
             clock_rate=self.clock_rate if other.clock_rate is None else other.clock_rate,
             strikes=self.strikes + other.strikes,
-            unreached=self.unreached or other.unreached,
         )
 
     @property
@@ -104,11 +100,6 @@ class NodeState:
                 each()
 
         return strike if self.strikes else None
-
-    @property
-    def excused(self) -> bool:
-        """Whether the node is not to be waited for, although it runs."""
-        return self.disk_latency_ms > 0 or self.unreached
 
 
 WELL = NodeState()

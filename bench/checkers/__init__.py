@@ -4,9 +4,8 @@ A checker looks at its own assumptions first and answers UNKNOWN where the evide
 leader ever seen, a write that nobody read back. VALID is said only of what was looked at. INVALID names the lines that
 contradict each other.
 
-* `elections`: one leader a term, no two leaders at any instant, a successor at once where one was asked for, and no
+* `elections`: no two leaders at any instant, a successor at once where one was asked for, and no
   leader deposed while a majority followed it.
-* `logs`: nodes that applied up to one index applied the same entries.
 * `transitions`: each step that a node wrote down is one of Raft's, of which `specification` has the rules.
 * `clocks`: whether clocks ran about alike, on which what leases keep rests.
 * `stable`: whether each node kept what it had saved, on which most of this rests.
@@ -30,13 +29,11 @@ from bench.checkers.elections import (
     leadership_is_handed_over,
     nobody_disturbs_a_leader,
     one_leader_at_a_time,
-    one_leader_per_term,
 )
 from bench.checkers.faults import faults_touched_traffic, some_fault_touched_traffic
 from bench.checkers.interference import the_bench_did_not_interfere
 from bench.checkers.linearizability import Budget, check_linearizable, linearizable, stale_reads_are_true
 from bench.checkers.liveness import served_while_a_majority_is_well
-from bench.checkers.logs import logs_agree
 from bench.checkers.sessions import (
     reads_never_go_back,
     retried_writes_take_effect_once,
@@ -46,7 +43,7 @@ from bench.checkers.statuses import nodes_say_one_thing
 from bench.checkers.totals import totals_add_up
 from bench.checkers.transitions import traces_follow_raft
 
-SAFETY = (one_leader_per_term, one_leader_at_a_time, logs_agree, traces_follow_raft)
+SAFETY = (one_leader_at_a_time, traces_follow_raft)
 """What Raft promises of the nodes, whatever a scenario is about."""
 ONE_STORY = (
     linearizable,
@@ -72,11 +69,9 @@ __all__ = [
     "faults_touched_traffic",
     "leadership_is_handed_over",
     "linearizable",
-    "logs_agree",
     "nobody_disturbs_a_leader",
     "nodes_say_one_thing",
     "one_leader_at_a_time",
-    "one_leader_per_term",
     "reads_never_go_back",
     "retried_writes_take_effect_once",
     "served_while_a_majority_is_well",

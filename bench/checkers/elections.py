@@ -13,7 +13,7 @@ from bench.checkers.interference import rests_on_the_bench
 from bench.checkers.stable import rests_on_stable_storage
 from bench.evidence import SAID, Evidence, Record
 from bench.verdict import Finding, Verdict
-from bench.words import counted, times
+from bench.words import times
 
 
 @dataclass(frozen=True, order=True)
@@ -27,21 +27,6 @@ class Reign:
 
     def __str__(self) -> str:
         return f"{self.node} in term {self.term} from {self.since_s:.4f} to {self.until_s:.4f}"
-
-
-@rests_on_stable_storage
-def one_leader_per_term(evidence: Evidence) -> Finding:
-    """Election safety (Raft §5.2, Figure 3): at most one leader can be elected in a given term."""
-    leaders: dict[int, set[str]] = {}
-    for reign in reigns(evidence):
-        leaders.setdefault(reign.term, set()).add(reign.node)
-    for term, nodes in sorted(leaders.items()):
-        if len(nodes) > 1:
-            reason = f"term {term} had leaders {', '.join(sorted(nodes))}"
-            since_s = max(reign.since_s for reign in reigns(evidence) if reign.term == term)
-            return Finding("one_leader_per_term", Verdict.INVALID, reason, since_s)
-    terms = counted(len(leaders), "term")
-    return _seen("one_leader_per_term", len(leaders), f"{terms} with a leader, one each")
 
 
 @rests_on_stable_storage

@@ -44,7 +44,7 @@ def served_while_a_majority_is_well(evidence: Evidence) -> Finding:
     owed = [majority for majority in majorities(evidence) if majority.lasted_s > patience_s]
     if not owed:
         return Finding(CHECK, Verdict.VALID, f"nothing was owed: no majority was well for more than {patience_s:g} s")
-    traced = sorted(reign for reign in reigns(evidence) if reign.since_s < reign.until_s)
+    traced = sorted(part for reign in reigns(evidence) for part in _with_a_lease(reign, evidence))
     led = traced or sorted(said_reigns(evidence.timeline))
     asked = [_asked(kind, evidence.history, led) for kind in KINDS]
     # A node that is busy may not come to say that it leads. Whoever is served has a leader all the same.
@@ -66,6 +66,17 @@ def served_while_a_majority_is_well(evidence: Evidence) -> Finding:
 def patience_of(settings: Settings) -> float:
     """How long anybody waits for what is owed, in seconds."""
     return max(PATIENCE * settings.election_timeout_s, LEAST_S)
+
+
+def _with_a_lease(reign: Reign, evidence: Evidence) -> Iterator[Reign]:
+    """Split a leadership where its lease had expired: a leader that fails to step down may get a new one much later."""
+    leases = [one for one in evidence.traces[reign.node] if one["event"] == "lease" and one["term"] == reign.term]
+    for earlier, later in itertools.pairwise(leases):
+        if earlier["until_s"] is not None and reign.since_s < earlier["until_s"] < later["at_s"] < reign.until_s:
+            yield replace(reign, until_s=earlier["until_s"])
+            reign = replace(reign, since_s=later["at_s"])
+    if reign.since_s < reign.until_s:
+        yield reign
 
 
 def _excused(found: Finding, excuse: str | None) -> Finding:

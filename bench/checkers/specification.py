@@ -85,8 +85,11 @@ class NodeState:
 class Seen:
     """What all nodes together have shown so far."""
 
-    last_s: Mapping[str, float]
-    """When each node wrote its last record; without those whose absence of records means nothing."""
+    last_s: Mapping[str, float] | None
+    """When each node wrote its last record; without the nodes whose silence proves nothing. None if records are checked
+    as they are written, so that none can be missing."""
+    digests: dict[int, tuple[str, str]] = field(default_factory=dict)
+    """By index: the first node that applied the log up to there, and its digest."""
     votes: dict[tuple[int, str], set[str]] = field(default_factory=dict)
     """Who voted in this term for this candidate."""
     leaders: dict[int, str] = field(default_factory=dict)
@@ -99,7 +102,7 @@ class Seen:
 
     def was_heard(self, node: str, after_s: float) -> bool:
         """Whether the node wrote something after this instant, so that all it had done before is known."""
-        return after_s < self.last_s.get(node, -math.inf)
+        return self.last_s is None or after_s < self.last_s.get(node, -math.inf)
 
 
 def _names(nodes: Collection[str]) -> str:
@@ -315,6 +318,13 @@ def applying_goes_up(state: NodeState, record: Record, seen: Seen) -> str:
     return f"it had applied up to {state.applied}" if record["index"] < state.applied else ""
 
 
+@rule("§5.4.3, State Machine Safety", APART)
+def logs_agree(state: NodeState, record: Record, seen: Seen) -> str:
+    """Nodes that have applied the log up to the same index have the same digest, which chains all those entries."""
+    node, digest = seen.digests.get(record["index"], (state.node, record["digest"]))
+    return f"{node} had applied a different log up to there" if digest != record["digest"] else ""
+
+
 @rule("§7", APART)
 def snapshots_are_of_what_is_applied(state: NodeState, record: Record, seen: Seen) -> str:
     return f"it has applied only up to {state.applied}" if record["index"] > state.applied else ""
@@ -409,7 +419,7 @@ RULES: Mapping[str, tuple[Rule, ...]] = {
         leaders_commit_first,
         configurations_agree,
     ),
-    "applied": (acts_in_its_term, only_what_is_committed_is_applied, applying_goes_up),
+    "applied": (acts_in_its_term, only_what_is_committed_is_applied, applying_goes_up, logs_agree),
     "membership": (
         acts_in_its_term,
         leaders_only_append,
@@ -475,6 +485,7 @@ def _commits(state: NodeState, record: Record, seen: Seen) -> None:
 def _applies(state: NodeState, record: Record, seen: Seen) -> None:
     """The first thing that a node that starts has applied is its snapshot."""
     state.applied = record["index"]
+    seen.digests.setdefault(state.applied, (state.node, record["digest"]))
     if not state.commit_index:
         state.commit_index = state.snapshot = record["index"]
         state.held = max(state.held, state.commit_index)

@@ -74,6 +74,30 @@ class Breach(NamedTuple):
         return f"{node} {did}, although {self.why_not} ({self.rule.name}: Raft {self.rule.paper})"
 
 
+class TraceChecker:
+    """Applies the rules to one record after another, during a run or after it. See `Seen.last_s` for the argument."""
+
+    def __init__(self, last_s: Mapping[str, float] | None = None) -> None:
+        self.seen = Seen(last_s)
+        self.states: dict[str, NodeState] = {}
+
+    def check(self, node: str, record: Record) -> Breach | None:
+        """Return the first rule that the record violates; if there is none, advance the node's state."""
+        event, seen = record["event"], self.seen
+        if (state := self.states.get(node)) is None:
+            state = self.states[node] = NodeState(node)
+        for rule in RULES.get(event, ()):
+            if why_not := rule.why_not(state, record, seen):
+                return Breach(Written(record["at_s"], node, record), rule, why_not)
+        if (follow := FOLLOWS.get(event)) is not None:
+            follow(state, record, seen)
+        return None
+
+    def lose_disk(self, node: str) -> None:
+        """Allow the node to restart without its persistent state."""
+        self.states.pop(node, None)
+
+
 @rests_on_stable_storage
 def traces_follow_raft(evidence: Evidence) -> Finding:
     """Every transition in the nodes' traces is one that Raft allows (Figures 2 and 4, thesis 4), up to the first that
@@ -84,13 +108,17 @@ def traces_follow_raft(evidence: Evidence) -> Finding:
     written = in_order(_with_losses(evidence))
     breach = first_breach(written, _last_s(evidence))
     if breach is not None:
-        at_s = breach.written.record["at_s"]
-        details = tuple(_details(breach, written))
-        return Finding(CHECK, Verdict.INVALID, str(breach), at_s, details, breach=breach.rule.name)
+        return finding_of(breach, tuple(_details(breach, written)))
     if not any(record.get("role") == LEADER for _, _, record in written):
         return Finding(CHECK, Verdict.UNKNOWN, "no trace shows a leader, so little was checked")
     nodes = counted(sum(map(bool, evidence.traces.values())), "node")
     return Finding(CHECK, Verdict.VALID, f"{counted(len(written), 'record')} of {nodes} follow Raft")
+
+
+def finding_of(breach: Breach, details: tuple[str, ...]) -> Finding:
+    """Return the INVALID finding for a violated rule."""
+    at_s = breach.written.record["at_s"]
+    return Finding(CHECK, Verdict.INVALID, str(breach), at_s, details, breach=breach.rule.name)
 
 
 def in_order(traces: Mapping[str, tuple[Record, ...]]) -> list[Written]:
@@ -123,17 +151,10 @@ def _starts_after(record: Record, down_s: float) -> bool:
 
 def first_breach(written: list[Written], last_s: Mapping[str, float]) -> Breach | None:
     """The first transition that is not allowed; `last_s` is when each node was last heard of (`Seen.last_s`)."""
-    seen, states = Seen(last_s), dict[str, NodeState]()
+    checker = TraceChecker(last_s)
     for one in written:
-        _, node, record = one
-        event = record["event"]
-        if (state := states.get(node)) is None:
-            state = states[node] = NodeState(node)
-        for rule in RULES.get(event, ()):
-            if why_not := rule.why_not(state, record, seen):
-                return Breach(one, rule, why_not)
-        if (follow := FOLLOWS.get(event)) is not None:
-            follow(state, record, seen)
+        if (breach := checker.check(one.node, one.record)) is not None:
+            return breach._replace(written=one)
     return None
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bench.checkers import CLIENTS, SAFETY, logs_agree, one_leader_per_term
+from bench.checkers import CLIENTS, SAFETY, traces_follow_raft
 from bench.cluster import Cluster
 from bench.operations import Outcome
 from bench.scenarios.registry import scenario
@@ -38,7 +38,7 @@ def clock_skew(cluster: Cluster, leader_rate: float) -> None:
     read_back(cluster)
 
 
-@scenario(nodes=3, checks=[one_leader_per_term, logs_agree, *CLIENTS], needs=["clocks"])
+@scenario(nodes=3, checks=[traces_follow_raft, *CLIENTS], needs=["clocks"])
 def clock_stands_still(cluster: Cluster) -> None:
     """A leader whose clock stands still and that is cut off acknowledges nothing, and reads nothing old."""
     old = put(cluster, "x", "old")

@@ -20,7 +20,7 @@ from bench.schedule import AnyFault
 from bench.simulated.clients import SimulatedWorkers
 from bench.simulated.invariants import Invariants
 from bench.simulated.network import LATE_MS, SimulatedNetwork
-from bench.simulated.node import SimulatedNode, recorded
+from bench.simulated.node import SimulatedNode
 from bench.simulated.observer import Observer
 from bench.simulated.process import Process
 from bench.simulated.settings import world_settings
@@ -34,7 +34,6 @@ from faults.errors import UserError
 from faults.nodes import NodeKind, NodeState
 from node.flaws import Parts, load
 from node.raft import Raft
-from node.server import Started, Stopped
 
 T = TypeVar("T")
 
@@ -85,8 +84,6 @@ class SimulatedCluster(Cluster):
         self.network = self.world.network
         self.network.still = self.still
         self._own_rates = {name: node.clock.rate for name, node in self.world.nodes.items()}
-        self._clocks_alike = True
-        """Whether they have been so far."""
         self._look_at_clocks()
         self._boot_random = self.world.engine.random("boots")
         self._booting: dict[str, int] = {}
@@ -130,26 +127,26 @@ class SimulatedCluster(Cluster):
 
     def evidence(self) -> Evidence:
         """What a run leaves behind."""
-        traces = {name: tuple(map(recorded, node.records)) for name, node in self.world.nodes.items()}
+        traces = {name: tuple(node.records) for name, node in self.world.nodes.items()}
         return Evidence(tuple(self.history), traces, tuple(self.timeline), self.plan.settings)
 
     def seen_from_outside(self) -> Evidence:
         """The same without what nodes trace, except when each started and stopped."""
         lives = {
-            name: tuple(recorded(record) for record in node.records if type(record[1]) in (Started, Stopped))
+            name: tuple(record for record in node.records if record["event"] in ("start", "stop"))
             for name, node in self.world.nodes.items()
         }
         return Evidence(tuple(self.history), lives, tuple(self.timeline), self.plan.settings)
 
     def at_rest(self) -> None:
         super().at_rest()
-        settled_s = max(self.world.network.clear().values(), default=0.0)
+        settled_s = self.network.settled_s()
         if settled_s > self.now_s + LATE_MS / 1000:
             # All agreed, but a node whose messages wait behind delayed ones may lose sight of its leader again.
             self.pass_time(settled_s)
             self.wait_until_agreed()
         with self._telling():
-            self.world.observer.at_rest(self.world, clocks_alike=self._clocks_alike)
+            self.world.drain_requests()
 
     # Clients
 
@@ -235,11 +232,10 @@ class SimulatedCluster(Cluster):
     def _unreached(self, node: str, addresses: frozenset[str]) -> Iterator[None]:
         """Peers that have these addresses for the node do not reach it until the block ends; then the addresses lead to
         it."""
-        with self.node_faults.lasting(node, NodeKind.UNREACHED, NodeState(unreached=True)):
-            try:
-                yield
-            finally:
-                self._node(node).lead_here(addresses)
+        try:
+            yield
+        finally:
+            self._node(node).lead_here(addresses)
 
     def _another_address(self, node: str) -> str:
         return f"{node}:{7000 + next(self._addresses_given)}"
@@ -253,10 +249,6 @@ class SimulatedCluster(Cluster):
             found.in_next_save = state.in_next_save
         if state.clock_rate != former.clock_rate:
             self._set_clock_rate(node, self._own_rates[node] if state.clock_rate is None else state.clock_rate)
-        excused = state.excused or self._is_unlike(state)
-        if excused != (former.excused or self._is_unlike(former)):
-            self.world.observer.excuse(node, excused)
-            self.world.topology_changed()
         if state.down:
             self._crash(node)
         if state.paused != former.paused:
@@ -276,11 +268,6 @@ class SimulatedCluster(Cluster):
         """What leases guarantee is no longer promised once they may end too late."""
         if not alike([node.clock.rate for node in self.world.nodes.values()]):
             self.world.observer.clocks_differ()
-            self._clocks_alike = False
-
-    def _is_unlike(self, state: NodeState) -> bool:
-        """Whether its clock's rate keeps it from doing in time what others do."""
-        return state.clock_rate is not None and not alike([state.clock_rate, 1.0])
 
     def _crash(self, node: str) -> None:
         if self._has_process(node):

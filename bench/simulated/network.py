@@ -154,13 +154,6 @@ class SimulatedLink:
         self._stream = Stream(self)
 
     @property
-    def clear(self) -> bool:
-        """Whether what is sent arrives, and about as soon as usual. It may arrive twice."""
-        state = self.state
-        late = state.latency_ms + state.jitter_ms > LATE_MS
-        return state.cut is None and state.rate_kib_s is None and not (late or state.loss or state.reordering)
-
-    @property
     def settled_s(self) -> float:
         """When the last of what is under way arrives: whatever is sent later cannot arrive before it."""
         return self._stream.last_s
@@ -323,11 +316,9 @@ class SimulatedNetwork(LinkFaults):
             if source not in (CLIENT, node):
                 links[node].break_off(for_good=True)
 
-    def clear(self) -> dict[tuple[str, str], float]:
-        """The clear links between nodes, by source and target, each with when the last of what is under way on it
-        arrives: after a delay is over, later messages wait behind what it has delayed."""
-        between = ((link, found) for link, found in self.links.items() if link.source != CLIENT and found.clear)
-        return {(link.source, link.target): found.settled_s for link, found in between}
+    def settled_s(self) -> float:
+        """Return when the last message now in flight between nodes arrives."""
+        return max((found.settled_s for link, found in self.links.items() if link.source != CLIENT), default=0.0)
 
     def _enforce(self, links: tuple[Link, ...]) -> None:
         clients = [link for link in links if link.source == CLIENT]

@@ -6,19 +6,15 @@ and when, and what clients were told. It changes nothing; to stop the world it r
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
-from typing import TYPE_CHECKING, Protocol
+from collections.abc import Sequence
+from typing import Protocol
 
-from bench.operations import Told
+from bench.evidence import Record
 from bench.simulated.requests import Replied, Request
 from node.machine.kv import KeyValueStore, Result
 from node.machine.state_machine import Frozen
 from node.raft import Effects, Entry, HardState, Message, Raft, Snapshot
 from node.server import Answer, Leased, Lost, Status
-
-if TYPE_CHECKING:
-    from bench.simulated.world import VirtualWorld
-
 
 PeerItem = Message | Lost
 """What a node takes in that is of its peers."""
@@ -43,9 +39,6 @@ class Observer:
     def crashed(self, name: str, at_s: float) -> None:
         """The node is gone, with everything that was not synced."""
 
-    def stopping(self, name: str) -> None:
-        """The node is told to end; a leader hands over first."""
-
     def wiped(self, name: str) -> None:
         """The node, which is down, lost its disk, and with it whatever it had promised."""
 
@@ -54,9 +47,6 @@ class Observer:
 
     def came_back_older(self, name: str) -> None:
         """The disk of the node, which is down, is again as it was when it was copied."""
-
-    def excuse(self, name: str, excused: bool) -> None:
-        """The node is slowed down from now on, or no longer; while it is, nothing may depend on its being in time."""
 
     def clocks_differ(self) -> None:
         """Some clock runs so much faster or slower than another that leases may end too late."""
@@ -82,6 +72,9 @@ class Observer:
         """The node deletes the entries before `first_kept`; it was told to keep `trailing_logs` before its newest
         snapshot."""
 
+    def traced(self, name: str, record: Record, at_s: float) -> None:
+        """The node wrote a record to its trace."""
+
     def leased(self, name: str, lease: Leased, at_s: float) -> None:
         """The node wrote in its trace until when it leads, by its own clock."""
 
@@ -98,8 +91,7 @@ class Observer:
         """The entry was a command with this result; `store`, which is only to be read, has its effect."""
 
     def held(self, name: str, index: int, content: Frozen, at_s: float) -> None:
-        """The content of the node's state machine after `index`: told when it was restored, and when all nodes have
-        agreed."""
+        """The node restored its state machine from a snapshot; this is the content after `index`."""
 
     def asked(self, name: str, request: Request, at_s: float) -> None:
         """A request reached the node, which is up. It may come again, and its client may have given up."""
@@ -114,15 +106,5 @@ class Observer:
     def replied(self, name: str, replied: Replied) -> None:
         """The node sends a reply to a request. It may be lost, and its client may have given up."""
 
-    def told(self, client_id: str, sequence: int, answer: Told, at_s: float) -> None:
-        """A client with an id was told this about a try of its write, or had no answer in time."""
-
-    def topology(self, running: Collection[str], clear: Mapping[tuple[str, str], float], at_s: float) -> None:
-        """A fault began or ended. `running` nodes are up and not paused; `clear` are the directed links, by source and
-        target, on which nothing is cut, lost, or later than usual, each with when the last of what a fault has made
-        late is over: what was sent on it, and what its ends save.
-        """
-
-    def at_rest(self, world: VirtualWorld, *, clocks_alike: bool) -> None:
-        """Every fault is over, all nodes agree and nothing is owed any more. `clocks_alike` says whether clocks ran so
-        all the time that leases ended in time."""
+    def never_answered(self, name: str, request: Request) -> None:
+        """A request has no answer although all faults are over and the nodes have converged."""

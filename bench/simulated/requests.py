@@ -17,7 +17,6 @@ import msgspec
 
 from bench.operations import Freshness, Get, Outcome, Question, Told
 from bench.systems import konsul_http
-from node.server import Answer, Status
 from node.server import Question as ServerQuestion
 from node.web.endpoints import ENDPOINTS, Endpoint
 from node.web.replies import ApiError, HttpRequest, Reply, not_taken
@@ -123,11 +122,6 @@ class Replied(NamedTuple):
     """A node has replied to a request."""
 
     request: Request
-    answer: Answer | None
-    """What came of the question; None if it was not asked."""
-    status: Status
-    """What the node says of itself at that moment."""
-    reply: Reply
     told: Told
     """What the client makes of it."""
     at_s: float

@@ -14,18 +14,20 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from bench.operations import Freshness, Get, GetAll, Told
 from bench.simulated import requests
 from bench.simulated.clock import DriftingClock
 from bench.simulated.process import Process
 from bench.simulated.requests import Replied, Request, arriving
-from bench.simulated.stage import Stage
 from node.raft import LogPosition
 from node.server import PATIENCE_S, Answer, Asked, Read
 from node.web.endpoints import asks_nobody, reply_to
 from node.web.replies import Reply, turned_away
+
+if TYPE_CHECKING:
+    from bench.simulated.world import VirtualWorld
 
 LATE_S = 0.5
 """The most time until a thread goes on with an answer that it waited for. Half of them take some millionths of a
@@ -37,21 +39,21 @@ SQUARINGS = 4
 class Surface:
     """Those of one `process`, until it ends; `send` takes the client's request and what it is told."""
 
-    __slots__ = ("_chance", "_clock", "_in_hand", "_name", "_process", "_send", "_stage", "_stopped", "_waiting")
+    __slots__ = ("_chance", "_clock", "_in_hand", "_name", "_process", "_send", "_stopped", "_waiting", "_world")
 
     def __init__(
         self,
         name: str,
         process: Process,
         *,
-        stage: Stage,
+        world: VirtualWorld,
         clock: DriftingClock,
         chance: Callable[[], float],
         send: Callable[[tuple[Request, Told]], None],
     ) -> None:
         self._name = name
         self._process = process
-        self._stage = stage
+        self._world = world
         self._clock = clock
         self._chance = chance
         self._send = send
@@ -70,10 +72,10 @@ class Surface:
     def receive(self, request: Request) -> None:
         """Take a request, even if its client has given up: it waited in a socket, and the node cannot know. It may
         still take effect."""
-        stage = self._stage
+        world = self._world
         self._waiting[id(request)] = request
         request.applied_index = min(request.applied_index, self._process.raft.last_applied)
-        stage.observer.asked(self._name, request, stage.engine.now)
+        world.observer.asked(self._name, request, world.engine.now)
         self._unless_paused(self._read, request)
 
     def resume(self) -> None:
@@ -88,9 +90,9 @@ class Surface:
         request: Request = answer.to
         if self._waiting.pop(id(request), None) is None or request.answered:
             return
-        stage = self._stage
+        world = self._world
         if answer.error is None:
-            stage.observer.answered(self._name, request, answer, stage.engine.now)
+            world.observer.answered(self._name, request, answer, world.engine.now)
         if answer.position is not None:
             self._note_position(request, answer.position)
         if answer.until_s == math.inf:
@@ -100,7 +102,7 @@ class Surface:
         late = self._chance()
         for _ in range(SQUARINGS):
             late *= late
-        stage.engine.after(LATE_S * late, self._on_woken, answer)
+        world.engine.after(LATE_S * late, self._on_woken, answer)
 
     def finish(self) -> None:
         """The process ends as it was told: whoever has an answer is told before."""
@@ -116,7 +118,7 @@ class Surface:
             go_on(what)
 
     def _read(self, request: Request) -> None:
-        process, engine = self._process, self._stage.engine
+        process, engine = self._process, self._world.engine
         _, _, read, question = arriving(request.asked)
         if isinstance(question, Reply):
             self._turn_away(request, question)
@@ -133,7 +135,7 @@ class Surface:
 
     def _turn_away(self, request: Request, reply: Reply) -> None:
         self._waiting.pop(id(request), None)
-        self._reply(request, None, reply)
+        self._reply(request, reply)
 
     def _from_store(self, request: Request, read: Read) -> Answer:
         status = self._process.status
@@ -145,11 +147,11 @@ class Surface:
             self._unless_paused(self._tell, answer)
 
     def _on_late(self, request: Request) -> None:
-        stage, process = self._stage, self._process
+        world, process = self._world, self._process
         if process.dead or request.answered or id(request) not in self._waiting:
             return
         if not process.paused:
-            stage.observer.unanswered(self._name, request, process.busy, stage.engine.now)
+            world.observer.unanswered(self._name, request, process.busy, world.engine.now)
         self._unless_paused(self._give_up, request)
 
     def _give_up(self, request: Request) -> None:
@@ -160,20 +162,20 @@ class Surface:
         request: Request = answer.to
         self._in_hand.pop(id(request), None)
         _, endpoint, read, _ = arriving(request.asked)
-        now = self._clock.at(self._stage.engine.now)
-        self._reply(request, answer, reply_to(endpoint, read, answer, self._process.status, now))
+        now = self._clock.at(self._world.engine.now)
+        self._reply(request, reply_to(endpoint, read, answer, self._process.status, now))
 
-    def _reply(self, request: Request, answer: Answer | None, reply: Reply) -> None:
+    def _reply(self, request: Request, reply: Reply) -> None:
         if request.answered:
             return
         request.answered = True
-        stage = self._stage
-        told = requests.told_by(reply, request.asked, stage.served_at)
-        replied = Replied(request, answer, self._process.status, reply, told, stage.engine.now)
-        stage.observer.replied(self._name, replied)
+        world = self._world
+        told = requests.told_by(reply, request.asked, world.served_at)
+        replied = Replied(request, told, world.engine.now)
+        world.observer.replied(self._name, replied)
         self._send((request, told))
 
     def _note_position(self, request: Request, position: LogPosition) -> None:
         """Remember the highest index that a client was told of, except by a read that may be stale."""
         if not isinstance(request.asked, Get | GetAll) or request.freshness is not Freshness.STALE:
-            self._stage.told_index = max(self._stage.told_index, position.index)
+            self._world.told_index = max(self._world.told_index, position.index)

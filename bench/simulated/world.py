@@ -2,23 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
+from typing import Any
 
 from bench.history import History
-from bench.operations import Join, Operation, Question, Told, Writing, with_changes
+from bench.operations import Join, Operation, Question, Told, with_changes
 from bench.simulated import requests
-from bench.simulated.network import first_address
+from bench.simulated.chronicle import Chronicle
+from bench.simulated.engine import Engine
+from bench.simulated.network import SimulatedNetwork, first_address, named
 from bench.simulated.node import SimulatedNode
 from bench.simulated.observer import Observer
 from bench.simulated.requests import Request
 from bench.simulated.settings import WorldSettings
-from bench.simulated.stage import OnEvent, Stage
 from bench.simulated.words import Answered
-from faults.links import CLIENT
+from faults.links import CLIENT, Link
 from node.raft import Configuration
+from node.server import ANSWER_TIMEOUT_S
+
+OnEvent = Callable[[str, dict[str, Any]], None]
+POLL_S = 0.05
+"""Interval between checks for unanswered requests."""
 
 
-class VirtualWorld(Stage):
+class VirtualWorld:
     """`names` are all nodes there will ever be; none runs before `SimulatedNode.start`."""
 
     def __init__(
@@ -32,11 +39,21 @@ class VirtualWorld(Stage):
         history: History | None = None,
     ) -> None:
         names = tuple(names)
-        super().__init__(seed, names, settings=settings, observer=observer, on_event=on_event)
+        self.engine = Engine(seed)
+        self.settings = settings or WorldSettings()
+        self.observer = observer or Observer()
+        self.chronicle = Chronicle()
+        self.changed = False
+        """Whether anything may have become true since this was last set to False."""
+        self.told_index = 0
+        """The highest log index that a client was told of, as written or as read."""
+        self.served_at: dict[str, str] = {}
+        """The node that serves clients at an address, or did before it moved."""
+        self.network = SimulatedNetwork(self.engine, names, self._on_fault, self.settings.bounds)
+        self._on_event = on_event or (lambda event, fields: None)
         self.history = history or History()
         self._outstanding: dict[int, Request] = {}
         self.nodes = {name: SimulatedNode(name, self) for name in names}
-        self.inhabitants |= self.nodes
         receivers = {name: node.receive for name, node in self.nodes.items()}
         self.network.deliver_to({CLIENT: self._receive_answer} | receivers)
         self.network.tell_of_ends(receivers)
@@ -44,6 +61,29 @@ class VirtualWorld(Stage):
     def found(self, members: Iterable[str]) -> Configuration:
         """The first configuration of a cluster of these nodes."""
         return Configuration.first((name, first_address(name)) for name in members)
+
+    def say(self, who: str, words: str, told: object = None) -> None:
+        self.chronicle.note((self.engine.now, who, words), told)
+
+    def _on_fault(
+        self, action: str, links: tuple[Link, ...], detail: str, attempted: int | None, broken: Collection[str]
+    ) -> None:
+        self.say("bench", f"{action} {named(links)} {detail}".strip())
+        for node in broken:
+            self.break_off(node)
+        counted = {} if attempted is None else {"attempted": attempted}
+        self._on_event(action, {"links": named(links), "detail": detail, **counted})
+        self.changed = True
+
+    def drain_requests(self) -> None:
+        """Wait for the open requests, and report to the observer those that get no answer."""
+        engine = self.engine
+        deadline_s = engine.now + ANSWER_TIMEOUT_S
+        while engine.now < deadline_s and any(node.unanswered for node in self.nodes.values()):
+            engine.run(engine.now + POLL_S)
+        for name, node in self.nodes.items():
+            if node.unanswered is not None:
+                self.observer.never_answered(name, node.unanswered)
 
     # Clients
 
@@ -63,6 +103,7 @@ class VirtualWorld(Stage):
         self.engine.after(self.settings.client_timeout_s, self._give_up, request)
 
     def break_off(self, node: str) -> None:
+        """Close the connections of a node's clients."""
         for request in [request for request in self._outstanding.values() if request.node == node]:
             request.answered = True
             self._settle(request, requests.CONNECTION_LOST)
@@ -81,8 +122,6 @@ class VirtualWorld(Stage):
             request.done(request, told)
 
     def _record(self, number: int, request: Request, told: Told) -> Operation:
-        asked, now_s = request.asked, self.engine.now
-        if isinstance(asked, Writing) and asked.sequence:
-            self.observer.told(asked.client_id, asked.sequence, told, now_s)
+        now_s = self.engine.now
         self.chronicle.note((now_s, "client", (request.client, told)), Answered(request, told))
         return self.history.completed(number, told, now_s)

@@ -1,10 +1,6 @@
-"""Who may lead, and who may be voted for."""
+"""Pre-votes and leader stickiness. Both depend on messages, which traces do not record."""
 
 from __future__ import annotations
-
-import bisect
-from collections.abc import Iterator
-from operator import itemgetter
 
 from bench.simulated.invariants.ledger import Ledger, Step, Watched, accepts
 from bench.simulated.invariants.violation import listed, violated
@@ -14,77 +10,6 @@ from node.raft.transitions import MembershipChanged, Role, RoleChanged, TermChan
 from node.server import Lost
 
 ROUNDED_S = 1e-6
-
-# Leaders
-
-
-def one_leader_in_a_term(ledger: Ledger, step: Step) -> None:
-    """Election Safety, over all history (Figure 3)."""
-    for change in step.effects.transitions:
-        if isinstance(change, RoleChanged) and change.role is Role.LEADER:
-            leader = ledger.leaders.get(change.term, step.name)
-            if leader != step.name:
-                violated(one_leader_in_a_term, f"{leader} and {step.name} were both elected in term {change.term}")
-
-
-def leaders_were_elected(ledger: Ledger, step: Step) -> None:
-    """§5.2: the leader of a term was voted for in that term by a majority of the voters that it counts."""
-    voters = step.before.voters
-    for change in step.effects.transitions:
-        if isinstance(change, MembershipChanged):
-            voters = change.voters
-        elif isinstance(change, RoleChanged) and change.role is Role.LEADER:
-            votes = {voter for voter in voters if ledger.votes.get((voter, change.term)) == step.name} | {step.name}
-            if not has_majority(votes, voters):
-                words = f"{step.name} leads in term {change.term} with the votes of {listed(votes)} of {listed(voters)}"
-                violated(leaders_were_elected, words)
-
-
-def one_leader_at_a_time(ledger: Ledger, step: Step) -> None:
-    """At no instant do two servers call themselves leader: `sum(konsul_raft_is_leader) <= 1`, paused ones included.
-    This relies on clocks that run at about the same rate."""
-    if not ledger.clocks_alike:
-        return
-    for other, (until_s, clock) in ledger.leases.items():
-        if other == step.name:
-            continue
-        left_s = until_s - clock.at(step.at_s)
-        if left_s > 0 and step.holds_lease():
-            words = f"{step.name} leads in term {step.term} while {other} has {left_s:.3f} s of its lease left"
-            violated(one_leader_at_a_time, words)
-
-
-def only_voters_lead(ledger: Ledger, step: Step) -> None:
-    """A server must not be elected if it votes in none of the configurations that may count, as far as it can know: it
-    would hold up the voters. One that is being removed may be elected until it knows that it is removed (thesis 4.2.2).
-    """
-    for change in step.effects.transitions:
-        if isinstance(change, RoleChanged) and change.role is Role.LEADER and step.name not in step.voters:
-            known = bisect.bisect_right(ledger.configurations, step.before.commit_index, key=itemgetter(0))
-            if not any(step.name in voters for _, voters in ledger.configurations[max(known - 1, 0) :]):
-                violated(only_voters_lead, f"{step.name} was elected in term {change.term} and is no voter")
-
-
-# Votes
-
-
-def one_vote_in_a_term(ledger: Ledger, step: Step) -> None:
-    """§5.2, over a server's whole history and all its lives; a candidate's request is its vote for itself."""
-    votes = list(_votes_given(step))
-    for term, candidate in votes:
-        first = next(candidate for voted_in, candidate in votes if voted_in == term)
-        former = ledger.votes.get((step.name, term), first)
-        if former != candidate:
-            violated(one_vote_in_a_term, f"{step.name} voted for {former} and for {candidate} in term {term}")
-
-
-def _votes_given(step: Step) -> Iterator[tuple[int, str]]:
-    """The term and the candidate of each vote."""
-    for message in step.effects.messages:
-        if isinstance(message, RequestVote):
-            yield message.term, step.name
-        elif isinstance(message, RequestVoteResponse) and message.granted:
-            yield message.term, message.recipient
 
 
 def voters_keep_to_their_leader(ledger: Ledger, step: Step) -> None:
@@ -106,9 +31,6 @@ def voters_keep_to_their_leader(ledger: Ledger, step: Step) -> None:
             contact_s, last_vote = step.now_s, vote
         elif any(accepts(message, item) for item in step.inbox):
             contact_s = step.now_s
-
-
-# Candidates
 
 
 def candidates_have_asked(ledger: Ledger, step: Step) -> None:

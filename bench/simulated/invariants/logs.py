@@ -9,12 +9,6 @@ from bench.simulated.invariants.violation import violated
 from node.raft import Entry, Raft, Role, Snapshot
 
 
-def term_never_goes_back(ledger: Ledger, step: Step) -> None:
-    """CCF's MonotonicTerm, across restarts: the disk's term is what the server came back with."""
-    if step.term < step.before.term:
-        violated(term_never_goes_back, f"{step.name} went from term {step.before.term} to {step.term}")
-
-
 def what_is_believed_is_durable(ledger: Ledger, step: Step) -> None:
     """Term, vote and log are on stable storage before anybody hears of them (Figure 2, persistent state)."""
     disk, log = ledger.disks[step.name], step.log

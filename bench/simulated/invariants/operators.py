@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
-from bench.operations import Join, Leave, TakeSnapshot, Transfer
+from bench.operations import Join, Leave, TakeSnapshot
 from bench.simulated.invariants.ledger import Disk, Ledger, Step
-from bench.simulated.invariants.violation import listed, violated
+from bench.simulated.invariants.violation import violated
 from bench.simulated.requests import Request
 from node.raft import Suffrage, TimeoutNow
 
@@ -30,24 +30,6 @@ def who_left_is_gone(ledger: Ledger, name: str, request: Request, value: Any) ->
     since = ledger.configurations_since(request.required_index)
     if all(configuration.get(leave.node) is not None for configuration in since):
         violated(who_left_is_gone, f"{name} says that {leave.node} is gone; that was never committed")
-
-
-def successor_was_elected(ledger: Ledger, name: str, request: Request, value: Any) -> None:
-    """The server named as the next leader was elected, in a later term than any in which the asked server led."""
-    if ledger.last_led(value) <= ledger.last_led(name):
-        violated(successor_was_elected, f"{name} says that {value} leads after it, which nobody elected")
-
-
-def the_one_asked_for_is_told_to_stand(ledger: Ledger, step: Step) -> None:
-    """Thesis 3.10: a leader tells whoever was asked for to stand. Only where the choice was left to it, or where it is
-    no voter any more, it may be another."""
-    asked: Collection[str | None] = ledger.successors.get(step.name, ())
-    if None in asked or step.name not in step.voters:
-        return
-    for message in step.effects.messages:
-        if isinstance(message, TimeoutNow) and message.recipient not in asked:
-            words = f"{step.name} tells {message.recipient} to stand; asked for was"
-            violated(the_one_asked_for_is_told_to_stand, f"{words} {listed(filter(None, asked))}")
 
 
 def who_takes_over_has_everything(ledger: Ledger, step: Step) -> None:
@@ -73,6 +55,5 @@ def snapshot_is_there(ledger: Ledger, name: str, request: Request, value: Any) -
 ON_DONE: Mapping[type, Callable[[Ledger, str, Request, Any], None]] = {
     Join: joined_is_a_voter,
     Leave: who_left_is_gone,
-    Transfer: successor_was_elected,
     TakeSnapshot: snapshot_is_there,
 }

@@ -7,13 +7,13 @@ import math
 import xml.etree.ElementTree as ET
 
 import pytest
+from bench.report.image import png
 
 from bench.evidence import SAID, STORY_OVER, Evidence, Record
 from bench.operations import Get, Operation, Outcome, Put, Told
 from bench.report.axis import MOST_OPERATIONS, axis_of
 from bench.report.drawing import svg as drawn
 from bench.report.drawing import ticks
-from bench.report.image import png
 from bench.report.page import styles
 from bench.report.shapes import Axis, Group, Lane, Message, Span
 from bench.timeline import line

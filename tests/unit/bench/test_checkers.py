@@ -9,10 +9,8 @@ from bench.checkers import (
     acknowledged_writes_survive,
     faults_touched_traffic,
     leadership_is_handed_over,
-    logs_agree,
     nobody_disturbs_a_leader,
     one_leader_at_a_time,
-    one_leader_per_term,
 )
 from bench.checkers.clocks import MOST_RATIO, alike, unlike
 from bench.evidence import Evidence, Record
@@ -43,10 +41,6 @@ def fault(at_s: float, event: str, links: str, **fields: int) -> Record:
     return {"event": event, "at_s": at_s, "links": links, "detail": "", **fields}
 
 
-def applied(index: int, digest: str) -> Record:
-    return {"event": "applied", "at_s": 0.0, "term": 1, "index": index, "digest": digest}
-
-
 def evidence(*timeline: Record, history: tuple[Operation, ...] = (), **traces: list[Record]) -> Evidence:
     return Evidence(history, {node: tuple(trace) for node, trace in traces.items()}, timeline)
 
@@ -66,14 +60,8 @@ def read(at_s: float, key: str, found: str | None, **changes: Any) -> Operation:
     return operation(at_s, Get(key), Told(Outcome.OK, result=found), **changes)
 
 
-def test_two_leaders_of_one_term_are_found() -> None:
-    found = evidence(n1=[role(1, "Leader", 2), role(2, "Follower", 2)], n2=[role(3, "Leader", 2)])
-    assert one_leader_per_term(found).verdict is Verdict.INVALID
-
-
 def test_two_leaders_at_one_instant_are_found_though_their_terms_differ() -> None:
     found = evidence(n1=[*leads(1, 2), role(3.001, "Follower", 2)], n2=leads(3, 3))
-    assert one_leader_per_term(found).verdict is Verdict.VALID
     assert one_leader_at_a_time(found).verdict is Verdict.INVALID
 
 
@@ -205,25 +193,13 @@ def test_a_handing_over_that_was_waited_for_is_found(successor: tuple[Record, ..
 @pytest.mark.parametrize(
     "check",
     [
-        one_leader_per_term,
         one_leader_at_a_time,
         leadership_is_handed_over,
-        logs_agree,
         acknowledged_writes_survive,
     ],
 )
 def test_where_nothing_was_seen_nothing_is_known(check: Any) -> None:
     assert check(evidence(n1=[])).verdict is Verdict.UNKNOWN
-
-
-def test_different_logs_up_to_one_index_are_found() -> None:
-    found = evidence(n1=[applied(3, "a"), applied(5, "b")], n2=[applied(5, "c")])
-    assert logs_agree(found).verdict is Verdict.INVALID
-    assert logs_agree(evidence(n1=[applied(5, "b")], n2=[applied(5, "b")])).verdict is Verdict.VALID
-
-
-def test_a_node_that_applies_another_log_after_a_restart_is_found() -> None:
-    assert logs_agree(evidence(n1=[applied(5, "b"), applied(5, "c")])).verdict is Verdict.INVALID
 
 
 def test_a_cut_that_swallowed_messages_was_felt() -> None:

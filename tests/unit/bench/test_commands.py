@@ -101,7 +101,7 @@ def test_a_flaw_is_noticed_and_kept_with_the_run(tmp_path: Path, monkeypatch: py
     monkeypatch.setenv("BENCH_RUNS", str(tmp_path))
     arguments = ["run", "kill_leader", "--world", "simulated", "--flaw", "commit_old_term"]
     done = CliRunner().invoke(cli, arguments)
-    assert (done.exit_code, "only_the_leaders_term_is_counted" in done.output) == (1, True), done.output
+    assert (done.exit_code, "traces_follow_raft" in done.output) == (1, True), done.output
     (run,) = store.runs_in(tmp_path).runs
     assert run.manifest.plan.flaw == "commit_old_term"
 

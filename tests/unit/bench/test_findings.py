@@ -175,7 +175,7 @@ def test_findings_are_no_runs_and_pruning_runs_leaves_them(runs: Path) -> None:
     assert "no runs" in bench("runs").output
     assert "nothing to remove" in bench("runs", "--prune", "0").output
     listed = bench("findings").output
-    assert "only_the_leaders_term_is_counted" in listed
+    assert "traces_follow_raft" in listed
     assert "commit_old_term" in listed
 
 
@@ -192,7 +192,7 @@ def test_a_finding_whose_flaw_is_gone_is_named_and_the_others_are_listed(runs: P
     findings.keep(runs, found(), Sight.CORE)
     gone.file.write_bytes(a_case("no_such_flaw").to_json())
     done = bench("findings")
-    assert "only_the_leaders_term_is_counted" in done.output
+    assert "traces_follow_raft" in done.output
     assert f"not listed: {gone.file}: at flaw: there is no flaw 'no_such_flaw'" in done.output
 
 
@@ -210,7 +210,7 @@ def test_a_run_becomes_a_small_case_that_plays(runs: Path, tmp_path: Path) -> No
     assert cases.load(small).schedule.faults == ()
     command = done.output.splitlines()[-1].split()
     assert command[:4] == ["python", "-m", "bench", "play"]
-    assert "INVALID only_the_leaders_term_is_counted" in bench(*command[3:]).output
+    assert "INVALID traces_follow_raft" in bench(*command[3:]).output
 
 
 def test_when_time_is_up_the_smallest_so_far_is_kept(tmp_path: Path) -> None:
@@ -228,7 +228,7 @@ def test_what_fails_no_more_or_otherwise_or_is_no_case_is_a_sentence(runs: Path,
     kept.write_bytes(a_case("forget_vote").to_json())
     for asked, words in (
         (file, "breaks no promise in virtual time"),
-        (kept, "it broke only_the_leaders_term_is_counted before"),
+        (kept, "it broke traces_follow_raft (leaders_count_their_own) before"),
         ("no-such-run", "no run"),
     ):
         done = bench("shrink", asked, "--jobs", 1)

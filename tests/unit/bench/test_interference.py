@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.checkers import leadership_is_handed_over, one_leader_per_term, the_bench_did_not_interfere
+from bench.checkers import leadership_is_handed_over, the_bench_did_not_interfere, traces_follow_raft
 from bench.cluster import Cluster, PromiseBrokenError, WaitTimeoutError
 from bench.evidence import FAILURE, PORT_TAKEN, Evidence
 from bench.judging import excused, judge
@@ -88,11 +88,12 @@ def test_a_successor_that_the_bench_cut_off_need_not_lead_and_two_leaders_are_tw
     def leads(term: int) -> dict[str, object]:
         return {"event": "role", "at_s": float(term), "role": "Leader", "term": term}
 
+    start = {"event": "start", "at_s": 0.0, "term": 3, "voted_for": None, "last_index": 0}
     handed = {"event": "transfer", "at_s": 1.5, "to": "n2", "term": 1}
     traces = {"n1": (leads(1), handed, leads(3)), "n2": (leads(3),)}
     for timeline, verdict in (((), Verdict.INVALID), ((FULL,), Verdict.UNKNOWN)):
         assert leadership_is_handed_over(Evidence((), traces, timeline)).verdict is verdict
-        assert one_leader_per_term(Evidence((), traces, timeline)).verdict is Verdict.INVALID
+        assert traces_follow_raft(Evidence((), {"n1": (start, leads(3))}, timeline)).verdict is Verdict.INVALID
 
 
 @pytest.mark.parametrize("fails", [waits_in_vain, is_disappointed])

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 import pytest
 
-from bench.case import Settings, plan
+from bench.case import Case, Settings, plan
 from bench.checkers import served_while_a_majority_is_well
 from bench.checkers.majorities import majorities
 from bench.cluster import PromiseBrokenError
@@ -16,8 +16,9 @@ from bench.evidence import STORY_OVER, Evidence, Record
 from bench.operations import Freshness, Get, Operation, Outcome, Put, Question, Told, Try
 from bench.player import Player
 from bench.scenarios import write
-from bench.schedule import Fault, FullDisk, JoinAstray, Move, SlowDisk
+from bench.schedule import Cut, Fault, FullDisk, JoinAstray, Move, Schedule, SlowDisk
 from bench.search.explore import case_of
+from bench.search.trial import try_out
 from bench.simulated.cluster import SimulatedCluster
 from bench.simulated.observer import Observer
 from bench.verdict import Finding, Verdict
@@ -401,3 +402,12 @@ def played(seed: int, flaw: str | None = None) -> Finding:
     with contextlib.suppress(PromiseBrokenError), cluster.opened():
         Player(cluster, case).play()
     return served_while_a_majority_is_well(cluster.evidence())
+
+
+def test_a_leader_without_a_lease_does_not_count_even_if_it_gets_one_again_in_the_same_term() -> None:
+    nodes = ("n1", "n2", "n3")
+    deaf = Cut(at_s=2, for_s=12, targets=("leader",), both_ways=False)
+    case = Case(schedule=Schedule(nodes=nodes, members=nodes, length_s=15, faults=(deaf,)), seed=1, flaw="deaf_leader")
+    violation = try_out(case).violation
+    assert violation is not None
+    assert violation.finding.check == "served_while_a_majority_is_well"

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from bench.case import Settings
-from bench.checkers import SAFETY, logs_agree
+from bench.checkers import SAFETY, traces_follow_raft
 from bench.cluster import NEEDS, Cluster
 from bench.scenarios import SCENARIOS, crashes, find, scenario
 from bench.scenarios.registry import Scenario, gather, scenarios_of
@@ -51,7 +51,7 @@ def test_a_scenario_says_what_its_cluster_is_made_of() -> None:
 
 
 def test_a_family_has_a_member_for_every_combination() -> None:
-    @scenario(nodes=lambda size, **_: size, checks=[logs_agree], each={"size": [3, 5], "how": [min, max]})
+    @scenario(nodes=lambda size, **_: size, checks=[traces_follow_raft], each={"size": [3, 5], "how": [min, max]})
     def grown(cluster: Cluster, size: int, how: object) -> None:
         """It grows."""
 

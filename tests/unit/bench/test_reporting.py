@@ -97,7 +97,7 @@ def test_a_run_as_json_is_one_document_with_every_scenario_and_seed(run_file: Ru
     outcome["witness"] = None
     assert outcome in first["findings"]
     witnesses = {one["check"]: one["witness"] for one in first["findings"]}
-    assert witnesses["one_leader_per_term"] == "traces"
+    assert witnesses["one_leader_at_a_time"] == "traces"
 
 
 def test_what_a_scenario_prints_and_how_far_the_run_is_stay_out_of_the_document(run_file: RunFile) -> None:
@@ -114,7 +114,7 @@ def test_a_played_case_as_json_is_what_came_of_its_run(tmp_path: Path, monkeypat
     told = json.loads(done.stdout)
     assert (done.exit_code, told["verdict"], told["world"], told["seed"]) == (1, "INVALID", "simulated", 0)
     assert told["digest"] in CliRunner().invoke(cli, ["play", str(file)]).output
-    assert [one["verdict"] for one in told["findings"] if one["check"] == "only_the_leaders_term_is_counted"]
+    assert [one["verdict"] for one in told["findings"] if one["check"] == "traces_follow_raft"]
 
 
 def test_junits_file_has_each_scenario_and_seed_as_a_test_and_says_what_went_wrong(

@@ -248,7 +248,7 @@ def test_the_evidence_of_a_story_that_goes_wrong_is_stored_and_judged_too(
 ) -> None:
     done = run(doomed(play, limit_s=0.2 if play is endless else 60.0), tmp_path)
     assert (done.verdict, done.findings[0].check, done.findings[0].verdict) == (verdict, check, verdict)
-    assert {finding.check for finding in done.findings} > {"one_leader_per_term", "faults_touched_traffic"}
+    assert {finding.check for finding in done.findings} > {"one_leader_at_a_time", "faults_touched_traffic"}
     stored = store.read(done.folder)
     assert (stored.state, judge_again(stored).agrees) == (RunState.ENDED, True)
     assert set(stored.evidence().traces) == set(THREE)
@@ -425,13 +425,13 @@ def test_a_check_that_goes_wrong_has_found_nothing_out(
 
 
 def test_a_check_of_ones_own_is_not_taken_for_one_of_ours() -> None:
-    def logs_agree(evidence: Evidence) -> Finding:
-        return Finding("logs_agree", Verdict.VALID, "as far as anybody knows")
+    def traces_follow_raft(evidence: Evidence) -> Finding:
+        return Finding("traces_follow_raft", Verdict.VALID, "as far as anybody knows")
 
-    name = judging.name_of(logs_agree)
+    name = judging.name_of(traces_follow_raft)
     assert judging.find(name) is None
-    assert judging.find(name, [logs_agree]) is logs_agree
-    assert judging.find("logs_agree", [logs_agree]) is checkers.logs_agree
+    assert judging.find(name, [traces_follow_raft]) is traces_follow_raft
+    assert judging.find("traces_follow_raft", [traces_follow_raft]) is checkers.traces_follow_raft
 
 
 @pytest.mark.parametrize("name", ["os.system", "SAFETY", "own:os.system", "Evidence", "checkers"])

@@ -170,8 +170,8 @@ def test_a_case_that_keeps_its_promises_or_breaks_another_is_not_shrunk() -> Non
     promise = Fingerprint("committed_stays")
     with pytest.raises(UserError, match=r"breaks no promise in virtual time; it broke committed_stays"):
         broken_again(case_of(0, 3, length_s=1), Sight.CORE, promise)
-    with pytest.raises(UserError, match=r"breaks only_the_leaders_term\w+; it broke committed_stays before"):
+    with pytest.raises(UserError, match=r"breaks traces_follow_raft .+; it broke committed_stays before"):
         broken_again(case_of(0, 5, "commit_old_term"), Sight.CORE, promise)
-    other_kind = Fingerprint("only_the_leaders_term_is_counted", "another kind")
+    other_kind = Fingerprint("traces_follow_raft", "another kind")
     with pytest.raises(UserError, match=r"it broke \w+ \(another kind\) before"):
         broken_again(case_of(0, 5, "commit_old_term"), Sight.CORE, other_kind)

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from bench.case import plan
-from bench.checkers import acknowledged_writes_survive, logs_agree, one_leader_at_a_time, one_leader_per_term
+from bench.checkers import acknowledged_writes_survive, one_leader_at_a_time
 from bench.checkers.stable import excused
 from bench.cluster import Cluster, PromiseBrokenError
 from bench.evidence import Evidence, Record
@@ -34,7 +34,7 @@ HISTORY = (
     Operation(1, "n2", Get("k", Freshness.LINEARIZABLE), Told(Outcome.OK), 5.0, 5.5),
 )
 """What was acknowledged is not read."""
-RESTING: tuple[Check, ...] = (one_leader_per_term, one_leader_at_a_time, logs_agree, acknowledged_writes_survive)
+RESTING: tuple[Check, ...] = (one_leader_at_a_time, acknowledged_writes_survive)
 
 
 def restarted(**how: Any) -> Record:
@@ -77,7 +77,7 @@ def test_what_was_broken_before_a_disk_forgot_is_the_nodes_fault(check: Check) -
 
 def test_what_holds_all_the_same_is_valid() -> None:
     led = {"n1": TRACES["n1"]}
-    assert one_leader_per_term(Evidence((), led, (restarted(wipe=True),))).verdict is Verdict.VALID
+    assert one_leader_at_a_time(Evidence((), led, (restarted(wipe=True),))).verdict is Verdict.VALID
 
 
 def cluster() -> SimulatedCluster:

@@ -118,7 +118,7 @@ def test_a_run_is_shown_with_its_findings_its_timeline_and_the_end_of_its_log(ru
     for name in ("last", folder.name, folder):
         done = bench("show", name)
         assert done.exit_code == 0
-        for words in ("simulated: n1, n2, n3", "seed 7", "VALID   one_leader_per_term", "kills n", "Leader in term"):
+        for words in ("simulated: n1, n2, n3", "seed 7", "VALID   one_leader_at_a_time", "kills n", "Leader in term"):
             assert words in done.output
         assert f"  {folder}" in done.output.splitlines()
         assert done.output.splitlines()[-1].strip() == "python -m bench run kill_leader --world simulated --seed 7"
@@ -167,14 +167,14 @@ def test_a_finding_that_differs_is_told_with_what_the_run_said(runs: Path, monke
     """As when a check has been mended since."""
 
     def mended(_: Evidence) -> Finding:
-        return Finding("logs_agree", Verdict.INVALID, "they do not")
+        return Finding("traces_follow_raft", Verdict.INVALID, "they do not")
 
     played(runs)
-    monkeypatch.setitem(judging.OURS, "logs_agree", mended)
+    monkeypatch.setitem(judging.OURS, "traces_follow_raft", mended)
     done = bench("check", "last")
     assert done.exit_code == 1
     lines = done.output.splitlines()
-    found = lines.index("  INVALID logs_agree: they do not")
+    found = lines.index("  INVALID traces_follow_raft: they do not")
     assert lines[found + 1].strip().startswith("the run said VALID: ")
     assert lines[-1] == "INVALID, the run: VALID"
 
@@ -192,7 +192,7 @@ def test_a_run_that_did_not_end_is_judged_by_what_it_left(runs: Path) -> None:
         pass
     done = bench("check", "last")
     assert (done.exit_code, "UNKNOWN outcome: the run did not end" in done.output) == (2, True)
-    assert "UNKNOWN logs_agree: " in done.output
+    assert "UNKNOWN traces_follow_raft: " in done.output
 
 
 def test_what_ended_unjudged_is_judged_now(runs: Path) -> None:
@@ -200,7 +200,7 @@ def test_what_ended_unjudged_is_judged_now(runs: Path) -> None:
         recording.trace("n1", [{"event": "role", "at_s": 1.0, "term": 1, "role": "Leader"}])
         recording.finish(Findings())
     done = bench("check", "last")
-    assert "VALID   one_leader_per_term: " in done.output
+    assert "UNKNOWN one_leader_at_a_time: no trace shows a leader" in done.output
     assert done.output.splitlines()[-1] == "UNKNOWN, the run: ended, without a verdict"
 
 
@@ -222,7 +222,7 @@ def somebody_wrote(evidence):
     wrote = len([one for one in evidence.history if isinstance(one.asked, Put)])
     return Finding("somebody_wrote", Verdict.VALID if wrote else Verdict.INVALID, f"{wrote} writes")
 
-@scenario(nodes=3, checks=[somebody_wrote, logs_agree])
+@scenario(nodes=3, checks=[somebody_wrote, traces_follow_raft])
 def writes(cluster):
     "It writes."
     cluster.client(cluster.wait_for_leader()).put("k", "v")

@@ -218,6 +218,7 @@ NOT_ALLOWED: list[tuple[str, list[Line]]] = [
     ("one_log_is_committed", [*SUCCEEDED, commit("n2", 3, 5, 3), commit("n3", 3, 5, 2)]),
     ("only_what_is_committed_is_applied", [*WRITTEN, applied("n3", 2, 5)]),
     ("applying_goes_up", [*WRITTEN, applied("n3", 2, 3)]),
+    ("logs_agree", [*WRITTEN, write("n3", "applied", 2, index=4, digest="other")]),
     ("snapshots_are_of_what_is_applied", [*WRITTEN, commit("n1", 2, 5, 2), taken("n1", 2, 5)]),
     ("snapshots_are_newer", [*WRITTEN, taken("n1", 2, 4), taken("n1", 2, 3)]),
     ("old_snapshots_are_not_installed", [*WRITTEN, installed("n3", 2, 3)]),

@@ -28,9 +28,3 @@ def test_each_trouble_of_a_disk_is_told() -> None:
     both = NodeState(disk_latency_ms=20) + NodeState(disk_latency_ms=30, save_fails=True)
     assert (both.troubles, both.awaits) == (["saves 50 ms late"], ["fails in one save"])
     assert WELL.troubles == DOWN.troubles == WELL.awaits == []
-
-
-@pytest.mark.parametrize("does", [NodeState(disk_latency_ms=1), NodeState(unreached=True)])
-def test_a_node_that_is_slow_or_not_reached_runs_and_is_waited_for_by_nobody(does: NodeState) -> None:
-    assert (does.may_start, does.excused) == (True, True)
-    assert not WELL.excused

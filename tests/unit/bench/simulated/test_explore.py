@@ -5,7 +5,7 @@ import itertools
 import json
 import re
 import shlex
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator
 from pathlib import Path
 from types import FunctionType
 from typing import Any
@@ -65,26 +65,28 @@ def explored(arguments: Collection[str]) -> testing.Result:
     return testing.CliRunner().invoke(cli, ["explore", *arguments])
 
 
-class Told(Invariants):
-    """Remembers who was up and what was clear, and when."""
+class Told:
+    """Samples of the running nodes and the links without faults, taken every 10 ms."""
 
-    def __init__(self) -> None:
-        super().__init__()
+    def __init__(self, world: VirtualWorld) -> None:
         self.seen: list[tuple[float, frozenset[str], frozenset[tuple[str, str]]]] = []
+        self.sample(world)
 
-    def topology(self, running: Collection[str], clear: Mapping[tuple[str, str], float], at_s: float) -> None:
-        super().topology(running, clear, at_s)
-        self.seen.append((at_s, frozenset(running), frozenset(clear)))
+    def sample(self, world: VirtualWorld) -> None:
+        running = frozenset(name for name, node in world.nodes.items() if node.running)
+        clear = frozenset((link.source, link.target) for link, found in world.network.links.items() if not found.rough)
+        self.seen.append((world.engine.now, running, clear))
+        world.engine.after(0.01, self.sample, world)
 
     def at(self, at_s: float) -> tuple[frozenset[str], frozenset[tuple[str, str]]]:
         return next((running, clear) for since_s, running, clear in reversed(self.seen) if since_s <= at_s)
 
 
 def played(*faults: Fault, length_s: float = 4.0) -> tuple[VirtualWorld, Told]:
-    watcher = Told()
     schedule = Schedule(nodes=NODES, members=NODES, length_s=length_s, faults=faults)  # type: ignore[arg-type]
     case = Case(schedule=schedule, settings=Settings(start_s=0.0, trailing_logs=1024), seed=1)
-    cluster = SimulatedCluster(case.plan, observer=watcher)
+    cluster = SimulatedCluster(case.plan, observer=Invariants())
+    watcher = Told(cluster.world)
     with cluster.opened():
         Player(cluster, case).play()
     return cluster.world, watcher
@@ -207,7 +209,7 @@ def test_the_core_keeps_its_promises_under_a_few_schedules() -> None:
     [
         ("heed_every_candidate", "candidates_disturb_nobody"),
         ("forget_vote", "what_is_believed_is_durable"),
-        ("commit_old_term", "only_the_leaders_term_is_counted"),
+        ("commit_old_term", "traces_follow_raft"),
         ("stuck_terms", "all_agree_in_the_end"),
         ("unconfirmed_reads", "clients_are_served_in_the_end"),
     ],
@@ -484,7 +486,7 @@ def test_what_is_found_from_outside_is_stored_and_played_again_from_outside() ->
     assert found.exit_code == 1
     (again,) = (line for line in found.output.splitlines() if "bench play" in line)
     assert again.endswith("--outside")
-    assert "one_leader_per_term" not in found.output
+    assert "one_leader_at_a_time" not in found.output
     played_again = testing.CliRunner().invoke(cli, shlex.split(again)[3:])
     assert played_again.exit_code == 1
     first, second = (re.search("digest (.*)", result.output) for result in (found, played_again))

@@ -79,7 +79,7 @@ def test_a_cut_is_of_one_direction_and_one_link() -> None:
     wire.network.cut([Link("b", "a"), Link("a", "c")])
     wire.send(5)
     assert wire.settle() == [0, 1, 2, 3, 4]
-    assert {*wire.network.clear()} == {("a", "b"), ("b", "c"), ("c", "a"), ("c", "b")}
+    assert {link for link, state in wire.network.state().items() if state.cut} == {Link("b", "a"), Link("a", "c")}
 
 
 def test_a_delay_is_felt_by_all_and_lets_none_overtake() -> None:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TypeVar
 
+import msgspec
 import pytest
 
 from bench.operations import Cas, Freshness, Get, Join, Leave, Outcome, Put, TakeSnapshot, Transfer
@@ -20,7 +21,7 @@ from node.raft.transitions import RoleChanged, SnapshotInstalled, TermChanged
 from node.server import SnapshotPolicy
 from tests.unit.bench.simulated.worlds import asked, followers_of, founded, leader_of, pass_time, put
 
-T = TypeVar("T")
+T = TypeVar("T", bound=msgspec.Struct)
 SMALL_SNAPSHOTS = WorldSettings(snapshots=SnapshotPolicy(threshold=20, trailing_logs=5))
 
 
@@ -30,7 +31,8 @@ def last_synced(world: VirtualWorld, name: str) -> int:
 
 
 def events(world: VirtualWorld, name: str, kind: type[T]) -> list[tuple[float, T]]:
-    return [(at_s, what) for at_s, what in world.nodes[name].records if isinstance(what, kind)]
+    records = [record for record in world.nodes[name].records if record["event"] == kind.__struct_config__.tag]
+    return [(record["at_s"], msgspec.convert(record, kind)) for record in records]
 
 
 def test_what_a_leader_acknowledges_is_synced_on_every_disk() -> None:

@@ -243,13 +243,11 @@ LOOKED_S = (1.9, 2.9, 3.9, 5.9)
 """Long after the first fault began, the second, one ended, and the other."""
 
 
-def set_up(
-    *faults: AnyFault, length_s: float, watcher: Invariants | None = None, **settings: float
-) -> tuple[SimulatedCluster, Case]:
+def set_up(*faults: AnyFault, length_s: float, **settings: float) -> tuple[SimulatedCluster, Case]:
     """A case, and the cluster that it is to be played on."""
     schedule = Schedule(nodes=NODES, members=NODES, length_s=length_s, faults=faults)
     case = Case(schedule=schedule, settings=Settings(**{"start_s": 0.0, **settings}), seed=1)  # type: ignore[arg-type]
-    return SimulatedCluster(case.plan, observer=watcher or Invariants()), case
+    return SimulatedCluster(case.plan, observer=Invariants()), case
 
 
 def seen(*faults: AnyFault) -> list[tuple[bool, float, bool, float]]:
@@ -299,26 +297,6 @@ def test_a_disk_is_as_slow_as_all_that_slows_it_down_and_a_clock_runs_at_the_new
 def test_a_node_that_two_torn_crashes_strike_in_one_save_is_up_when_both_are_over(ends_s: tuple[int, int]) -> None:
     found = seen(*(on_n3("torn crash", 1, until_s) for until_s in ends_s))
     assert [running for running, *_ in found] == [False, False, False, True]
-
-
-class Excused(Invariants):
-    """Remembers for whom it was told that nobody may wait, and for whom no more."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.excuses: list[tuple[str, bool]] = []
-
-    def excuse(self, name: str, excused: bool) -> None:
-        super().excuse(name, excused)
-        self.excuses.append((name, excused))
-
-
-def test_a_node_is_excused_as_long_as_one_of_two_reasons_lasts() -> None:
-    watcher = Excused()
-    cluster, case = set_up(on_n3("move", 1, 3), on_n3("slow disk", 2, 4), length_s=5, watcher=watcher)
-    with cluster.opened():
-        Player(cluster, case).play()
-    assert watcher.excuses == [("n3", True), ("n3", False)]
 
 
 # On links, by schedule

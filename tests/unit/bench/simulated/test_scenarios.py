@@ -27,7 +27,7 @@ from bench.store import read
 from bench.verdict import Verdict
 from node import flaws
 from node.machine.kv import KeyValueStore, Result
-from node.raft import Entry, EntryKind
+from node.raft import Entry
 
 SEED = 1
 """One each, so that the suite stays quick; `python -m bench run --world simulated --seeds 0-99` walks more."""
@@ -87,11 +87,11 @@ def test_a_promise_broken_between_two_lines_of_the_story_is_seen_at_once(tmp_pat
     def play(cluster: SimulatedCluster) -> None:
         leader = cluster.wait_for_leader()
         cluster.client(leader).put("x", "1")
-        cluster.world.observer.applied(leader, Entry(1, 1, EntryKind.COMMAND, b""), b"another", 0.0)
+        cluster.world.observer.traced(leader, {"event": "term", "at_s": 0.0, "term": 0}, 0.0)
 
     finished = run_scenario(told(play), runs=tmp_path, world="simulated")
     assert finished.verdict is Verdict.INVALID
-    assert "state_machines_agree" in finished.explain()
+    assert "terms_go_up" in finished.explain()
 
 
 class Biased(Invariants):
@@ -162,16 +162,16 @@ def test_a_follower_that_forgets_what_a_late_message_does_not_have_is_found_wher
 
 def test_noise_is_on_every_link_until_its_block_ends_in_whatever_way() -> None:
     with SimulatedCluster(plan(3, seed=1)) as cluster:
-        links = {*cluster.network.clear()}
+        links = cluster.network.state()
         with pytest.raises(AssertionError, match="the story ends"):
             lose_everything(cluster)
-        assert {*cluster.network.clear()} == links
+        assert cluster.network.state() == links
         assert not any(link.rough for link in cluster.network.links.values())
 
 
 def lose_everything(cluster: SimulatedCluster) -> None:
     with cluster.noise(loss=1.0, duplication=0.5, reordering=0.5):
-        assert cluster.network.clear() == {}
+        assert all(link.state.loss == 1.0 for link in cluster.network.from_node["n1"].values())
         cluster.wait_until(lambda: not any(map(cluster.leads, cluster.nodes)), "nobody hears of a leader any more")
         raise AssertionError("the story ends")
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from unittest.mock import MagicMock
 
 import pytest
 
@@ -49,7 +48,7 @@ def test_a_client_that_was_told_of_its_write_is_told_of_with_what_it_was_told() 
     scribe = Scribe()
     request = Request(7, "n1", Put("k", "v"), 0, lambda *_: None)
     for told in (Told(Outcome.OK, modify_index=3), Told(Outcome.UNKNOWN, "timeout")):
-        scribe.replied("n1", Replied(request, None, MagicMock(), MagicMock(), told, 1.0))
+        scribe.replied("n1", Replied(request, told, 1.0))
     (event,) = scribe.events()
     assert (str(event), event.entries) == ("n1 told client 7 that it was done: put k = v", (3,))
 

@@ -98,7 +98,7 @@ def test_who_was_stopped_longer_than_a_client_may_wait_says_that_nothing_is_know
     assert observer.replies == []
     world.nodes[leader].resume()
     pass_time(world, 0.1)
-    assert [(replied.reply.status, replied.told.outcome) for replied in observer.replies] == [(504, Outcome.UNKNOWN)]
+    assert [replied.told.outcome for replied in observer.replies] == [Outcome.UNKNOWN]
 
 
 def test_a_batch_of_which_only_some_keys_expect_an_index_is_refused_as_by_a_real_node() -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from bench.cluster import PromiseBrokenError
 from bench.simulated.invariants import Invariants, Ledger, elections
-from bench.simulated.invariants.ledger import Disk, note_contact, note_doubt, note_elected, note_lease, note_votes
+from bench.simulated.invariants.ledger import Disk, note_contact, note_doubt, note_votes
 from node.raft import (
     AppendEntries,
     AppendEntriesResponse,
@@ -25,51 +25,13 @@ from node.raft import (
 from node.raft.transitions import Role, RoleChanged, TermChanged, Transition, Voted
 from node.server import Lost
 from tests.unit.bench.simulated.invariants.steps import (
-    ABC,
     NOTHING,
     Clock,
     assert_violated,
-    elected,
-    goes_by,
     raft,
     server,
     step,
 )
-
-
-def test_two_leaders_of_one_term_are_seen_even_with_years_between_them() -> None:
-    ledger = Ledger()
-    goes_by(elections.one_leader_in_a_term, note_elected, ledger, step("a", transitions=[elected(1)]))
-    goes_by(elections.one_leader_in_a_term, note_elected, ledger, step("b", transitions=[elected(2)]))
-    goes_by(elections.one_leader_in_a_term, note_elected, ledger, step("a", transitions=[elected(1)]))
-    again = step("c", transitions=[elected(1)], at_s=1e9)
-    assert_violated(elections.one_leader_in_a_term, ledger, again, words="a and c were both elected in term 1")
-
-
-def test_a_leader_before_the_others_lease_is_over_is_seen() -> None:
-    ledger = Ledger()
-    goes_by(elections.one_leader_at_a_time, note_lease, ledger, step("a", role=Role.LEADER, lease_until_s=1.5))
-    goes_by(
-        elections.one_leader_at_a_time, note_lease, ledger, step("b", role=Role.LEADER, lease_until_s=9.0, at_s=1.5)
-    )
-    early = step("c", role=Role.LEADER, lease_until_s=9.0, at_s=8.9)
-    assert_violated(elections.one_leader_at_a_time, ledger, early, words=r"while b has 0\.100 s of its lease left")
-
-
-def test_a_second_vote_in_a_term_is_seen_and_a_repeated_one_is_none() -> None:
-    ledger = Ledger()
-    candidacy = RequestVote(
-        sender="a", recipient="b", term=2, last_log_index=0, last_log_term=0, lease_s=0.5, sent_at_s=0.0
-    )
-    again = msgspec.structs.replace(candidacy, recipient="c")
-    vote = RequestVoteResponse(sender="a", recipient="b", term=3, granted=True, sent_at_s=0.0)
-    refusal = RequestVoteResponse(sender="a", recipient="b", term=2, granted=False, sent_at_s=0.0)
-    goes_by(elections.one_vote_in_a_term, note_votes, ledger, step(messages=[candidacy, again, vote, refusal, vote]))
-    second = RequestVoteResponse(sender="a", recipient="b", term=2, granted=True, sent_at_s=0.0)
-    sending = step(messages=[second])
-    assert_violated(elections.one_vote_in_a_term, ledger, sending, words="a voted for a and for b in term 2")
-    at_once = step(messages=[candidacy, second])
-    assert_violated(elections.one_vote_in_a_term, Ledger(), at_once, words="a voted for a and for b in term 2")
 
 
 def granted(to: str, term: int) -> RequestVoteResponse:
@@ -237,17 +199,6 @@ def candidate(term: int) -> Transition:
     return RoleChanged(at_s=1.0, term=term, role=Role.CANDIDATE)
 
 
-def test_a_leader_without_the_votes_of_a_majority_is_seen() -> None:
-    """A vote that came late, from an earlier candidacy, elects nobody."""
-    ledger = Ledger(votes={("a", 2): "a", ("b", 1): "a", ("c", 2): "b"})
-    leads = step("a", transitions=[elected(2)])
-    assert_violated(
-        elections.leaders_were_elected, ledger, leads, words="a leads in term 2 with the votes of a of a, b"
-    )
-    ledger.votes["b", 2] = "a"
-    elections.leaders_were_elected(ledger, leads)
-
-
 def test_a_candidate_whom_no_majority_wanted_is_seen() -> None:
     ledger = Ledger()
     hasty = step("c", messages=[stands("c", 3)], transitions=[candidate(3)])
@@ -313,16 +264,3 @@ def test_the_term_of_whom_a_leader_told_to_stand_may_be_taken_at_once() -> None:
     voter = server("a", term=1, contact_s=5.0)
     at_once = step(before=voter, term=2, now_s=5.1, transitions=[in_term(2)], inbox=[stands("c", 2)])
     elections.candidates_disturb_nobody(ledger, at_once)
-
-
-def test_a_leader_that_is_no_voter_is_seen() -> None:
-    elections.only_voters_lead(Ledger(), step("a", transitions=[elected(1)]))
-    stranger = step("d", transitions=[elected(1)])
-    assert_violated(elections.only_voters_lead, Ledger(), stranger, words="d was elected in term 1 and is no voter")
-
-
-def test_a_server_that_may_not_know_that_it_is_gone_may_lead_and_one_that_knows_may_not() -> None:
-    ledger = Ledger(committed=[0, 1, 1], configurations=[(1, (*ABC, "d")), (2, ABC)])
-    elections.only_voters_lead(ledger, step(before=server("d", commit_index=1), transitions=[elected(2)]))
-    gone = step(before=server("d", commit_index=2), transitions=[elected(2)])
-    assert_violated(elections.only_voters_lead, ledger, gone, words="d was elected in term 2 and is no voter")

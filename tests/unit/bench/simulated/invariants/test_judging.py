@@ -11,10 +11,10 @@ import pytest
 from bench.simulated import invariants
 
 ROOM = Path(invariants.__file__).parent
-WRITING = {"__init__", "ledger", "progress", "rest", "touch", "violation", "watch"}
+WRITING = {"__init__", "ledger", "violation", "watch"}
 """What is noted, who notes or lets time pass, and what judges nothing; every other file of the room judges."""
 JUDGING = sorted(file for file in ROOM.glob("*.py") if file.stem not in WRITING)
-NOTING = ("ledger", "progress", "touch")
+NOTING = ("ledger",)
 BUILT_IN = {"setattr", "delattr"} | {
     name
     for mutable, frozen in ((dict, MappingProxyType), (set, frozenset), (list, tuple))
@@ -63,7 +63,7 @@ def test_who_judges_writes_nothing(file: Path) -> None:
 
 
 def test_the_subjects_judge() -> None:
-    subjects = {"elections", "logs", "commits", "membership", "clients", "replies", "operators", "status", "liveness"}
+    subjects = {"elections", "logs", "commits", "membership", "clients", "operators", "status", "liveness"}
     assert {file.stem for file in JUDGING} == subjects
 
 
@@ -79,7 +79,6 @@ def test_the_subjects_judge() -> None:
         "ledger.told_to_stand.add(('c', 3))",
         "ledger.committed.append(1)",
         "ledger.disks['a'].save(None, (), None)",
-        "ledger.touch.led(1.0)",
         "note_votes(ledger, step)",
         "forget = ledger.wiped.clear; forget()",
         "setattr(server, 'term', 1)",

@@ -24,11 +24,6 @@ from tests.unit.bench.simulated.invariants.steps import (
 )
 
 
-def test_a_term_that_goes_back_is_seen() -> None:
-    logs.term_never_goes_back(Ledger(), step(before=server(term=3), term=3))
-    assert_violated(logs.term_never_goes_back, Ledger(), step(before=server(term=3), term=2), words="3 to 2")
-
-
 def test_a_vote_that_is_on_no_disk_is_seen() -> None:
     ledger = Ledger(disks={"a": Disk(term=1)})
     logs.what_is_believed_is_durable(ledger, step())

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from bench.operations import Join, Leave, Question, TakeSnapshot, Transfer
+from bench.operations import Join, Leave, Question, TakeSnapshot
 from bench.simulated.invariants import Ledger, operators
-from bench.simulated.invariants.ledger import Disk, Step, note_asked, note_stopping
+from bench.simulated.invariants.ledger import Disk, Step
 from bench.simulated.requests import Request
 from node.raft import Configuration, EntryKind, TimeoutNow
 from tests.unit.bench.simulated.invariants.steps import ABC, assert_violated, disks, entries, entry, step
@@ -32,22 +32,6 @@ def committed(*configurations: Configuration) -> Ledger:
 
 def tells(recipient: str, **changed: Any) -> Step:
     return step("a", messages=[TimeoutNow(sender="a", recipient=recipient, term=1)], **changed)
-
-
-def test_a_hand_over_to_another_than_was_asked_for_is_seen() -> None:
-    ledger = Ledger()
-    note_asked(ledger, "a", asked(Transfer("b")))
-    operators.the_one_asked_for_is_told_to_stand(ledger, tells("b"))
-    operators.the_one_asked_for_is_told_to_stand(ledger, tells("c", voters=("b", "c")))
-    assert_violated(operators.the_one_asked_for_is_told_to_stand, ledger, tells("c"), words="a tells c .* was b")
-    note_stopping(ledger, "a")
-    operators.the_one_asked_for_is_told_to_stand(ledger, tells("c"))
-
-
-def test_whoever_is_asked_for_nobody_in_particular_may_choose() -> None:
-    ledger = Ledger()
-    note_asked(ledger, "a", asked(Transfer()))
-    operators.the_one_asked_for_is_told_to_stand(ledger, tells("c"))
 
 
 def test_a_hand_over_to_who_lacks_entries_is_seen() -> None:
@@ -77,13 +61,6 @@ def test_who_left_before_it_was_asked_for_and_came_back_is_not_gone() -> None:
     ledger = committed(FIRST.without_server("c"), FIRST)
     left = asked(Leave("c"), required_index=2)
     assert_violated(operators.who_left_is_gone, ledger, "a", left, None, words="c is gone; that was never")
-
-
-@pytest.mark.parametrize("successor", [None, "a", "c"])
-def test_a_successor_that_nobody_elected_after_it_is_seen(successor: str | None) -> None:
-    ledger = Ledger(leaders={1: "c", 2: "a", 3: "b"})
-    operators.successor_was_elected(ledger, "a", asked(Transfer()), "b")
-    assert_violated(operators.successor_was_elected, ledger, "a", asked(Transfer()), successor, words="nobody elected")
 
 
 @pytest.mark.parametrize("index", [4, 8])
