@@ -49,6 +49,7 @@ from bench.operations import (
     Transfer,
 )
 from bench.schedule import AnyFault
+from bench.verdict import Finding, Verdict
 from bench.words import Hindered, hindrances, in_term, nobody
 from bench.workload import BRISK, Pace, Script, distinct_writes, needs_of, script_of
 from faults.errors import UserError
@@ -124,32 +125,14 @@ class DidNotStartError(WaitTimeoutError):
 
 
 class PromiseBrokenError(Exception):
-    """The nodes were seen to break a promise during the run: the promise's name, and what was seen."""
+    """A violation detected during a run. `fields` are further fields of its `Finding`."""
 
-    def __init__(
-        self,
-        promise: str,
-        words: str,
-        *,
-        indexes: tuple[int, ...] = (),
-        at_s: float | None = None,
-        breach: str = "",
-        details: tuple[str, ...] = (),
-    ) -> None:
-        super().__init__(f"{promise}: {words}")
-        self.promise = promise
-        self.words = words
-        self.indexes = indexes
-        """Where in the log it was broken."""
-        self.at_s = at_s
-        """When it was seen, on the clock of the run."""
-        self.breach = breach
-        """Which kind of breach it is, where the promise can be broken in several ways."""
-        self.details = details
-        """What shows it, a line each."""
+    def __init__(self, check: str, reason: str, **fields: Any) -> None:
+        super().__init__(check, reason)
+        self.finding = Finding(**{"check": check, "verdict": Verdict.INVALID, "reason": reason, **fields})
 
-    def __reduce__(self) -> tuple[Any, ...]:
-        return type(self), (self.promise, self.words), dict(vars(self))
+    def __str__(self) -> str:
+        return f"{self.finding.check}: {self.finding.reason}"
 
 
 class NoSuchNodeError(UserError):
@@ -461,7 +444,7 @@ class Cluster(abc.ABC):
         """To be called when every fault is over. Raises PromiseBrokenError for a node that has stopped by itself."""
         for node in self.nodes:
             if not self.is_running(node) and node not in self._without_port:
-                raise PromiseBrokenError("nothing_fails", f"{node} has stopped by itself")
+                raise PromiseBrokenError("nothing_fails", f"{node} has stopped by itself", nodes=(node,))
 
     def _is_up(self, node: str) -> bool:
         if not self._answers(node):

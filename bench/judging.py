@@ -96,9 +96,9 @@ def find(name: str, own: Iterable[Check] = ()) -> Check | None:
 
 def broken(error: PromiseBrokenError, now_s: float) -> Finding:
     """The finding of a promise that was seen to be broken while a run was played."""
-    at_s = now_s if error.at_s is None else error.at_s
-    witness = Sight.OUTSIDE if error.promise in ("nothing_fails", *OWED_IN_THE_END) else Sight.CORE
-    return Finding(error.promise, Verdict.INVALID, error.words, at_s, error.details, witness, error.breach)
+    found = error.finding
+    witness = Sight.OUTSIDE if found.check in ("nothing_fails", *OWED_IN_THE_END) else Sight.CORE
+    return replace(found, at_s=now_s if found.at_s is None else found.at_s, witness=witness)
 
 
 def excused(finding: Finding, evidence: Evidence) -> Finding:

@@ -8,7 +8,6 @@ that time only the first of each node is told.
 from __future__ import annotations
 
 import itertools
-import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
@@ -30,8 +29,6 @@ TAKE_TIME = frozenset(
     )
 )
 """The promises of which that can be told."""
-INSTANTS = re.compile(r"\b(?:at|since|from) (\d+\.\d+)")
-"""How findings say since when something is owed."""
 AWAY = {"pause": "paused", timeline.DOWN: "down"}
 """Faults of a node that does nothing, the graver one last."""
 ELECTIONS = (Kind.STANDS, Kind.VOTE, Kind.LEADS, Kind.OVER)
@@ -46,10 +43,9 @@ class Span(NamedTuple):
         return self.until_s - self.since_s
 
 
-def with_meanwhile(events: Iterable[Event], evidence: Evidence, now_s: float, words: str = "") -> Iterator[Event]:
-    """The events up to `now_s`, with how nodes spent the longest quiet time in place of what they repeated in it. If
-    `words` name an instant since when something was owed, only the time since then counts."""
-    began_s = max((at_s for at_s in map(float, INSTANTS.findall(words)) if at_s < now_s), default=0.0)
+def with_meanwhile(events: Iterable[Event], evidence: Evidence, now_s: float, began_s: float = 0.0) -> Iterator[Event]:
+    """The events up to `now_s`, with how nodes spent the longest quiet time in place of what they repeated in it.
+    Only the time since `began_s` counts."""
     disturbed = {event.at_s for event in of_the_bench(evidence.timeline) if began_s < event.at_s < now_s}
     spans = itertools.starmap(Span, itertools.pairwise(sorted({began_s, *disturbed, now_s})))
     quiet = max(spans, key=lambda span: span.length_s)

@@ -17,7 +17,7 @@ from functools import partial
 from typing import Any
 
 from bench.case import Case
-from bench.cluster import Cluster, PromiseBrokenError, Workers, why_apart
+from bench.cluster import Cluster, PromiseBrokenError, Workers, leader_among, why_apart
 from bench.landmarks import Turn, recast
 from bench.operations import (
     Freshness,
@@ -328,7 +328,10 @@ class Player:
                     cluster.all_must_run()
                     statuses = cluster.statuses()
                     told = tuple(f"{node}: {status or 'silent'}" for node, status in statuses.items())
-                    raise PromiseBrokenError("all_agree_in_the_end", why_apart(statuses.values()), details=told)
+                    leader = leader_among(statuses.values())
+                    nodes = tuple(statuses) if leader is None else (leader.name,)
+                    reason = why_apart(statuses.values())
+                    raise PromiseBrokenError("all_agree_in_the_end", reason, details=told, nodes=nodes)
                 for node in self._elsewhere():
                     # Again after a while: an earlier request may have arrived only after this one.
                     if cluster.now_s - corrected_s.get(node, -math.inf) >= CORRECT_AGAIN_S:

@@ -328,7 +328,7 @@ def _violation(cluster: Cluster, error: PromiseBrokenError) -> Finding:
     """Return the run's first violation, since later ones are its consequences, with the operations that it concerns."""
     first = cluster.broken or error
     finding = judging.broken(first, cluster.now_s)
-    acknowledged = [op for op in cluster.history if op.outcome is Outcome.OK and op.modify_index in first.indexes]
+    acknowledged = [op for op in cluster.history if op.outcome is Outcome.OK and op.modify_index in finding.indexes]
     pending = [op for op in cluster.history if math.isinf(op.completed_s)][-MAX_PENDING_SHOWN:]
     details = (
         *finding.details,

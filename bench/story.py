@@ -17,7 +17,6 @@ Where events come from
 from __future__ import annotations
 
 import itertools
-import re
 import textwrap
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -35,10 +34,6 @@ DECIMALS = 6
 """Of a second, to which that comes."""
 MOST_LINES = 4
 """Of one event."""
-TERMS = re.compile(r"\b(?:terms?|entry_term)[ =](\d+)")
-ENTRIES = re.compile(r"\b(?:entry|entries|entries from|snapshot of|index|commit_index|configuration at|up to)[ =](\d+)")
-"""How findings name what they are about."""
-READ = re.compile(r"\bread\b")
 
 
 class Kind(StrEnum):
@@ -167,32 +162,17 @@ def story_of(
     # The bench and a scribe may both tell of a crash.
     once = {(event.at_s, event.who, event.did): event for event in events if event.at_s <= breach_s}
     before = sorted(once.values(), key=lambda event: (round(event.at_s, DECIMALS), ORDER.get(event.kind, 0)))
-    asked = _in_question(finding, before, nodes, indexes)
+    asked = _in_question(finding, before, indexes)
     breach = Event(breach_s, tuple(sorted(asked.nodes)), finding.reason, Kind.BREACH)
-    if READ.search(finding.reason):
-        before += _stale(before, finding.reason, breach_s)
+    if finding.keys and finding.nodes:
+        before += _stale(before, finding.nodes[0], breach_s)
     kept = [event for event in before if _matters(event, asked)]
     led_to = _together(_with_causes(before, [*kept, breach]))
-    return Story(tuple(nodes), finding, (*led_to, breach._replace(who=tuple(_culprits(finding.reason, breach.who)))))
+    return Story(tuple(nodes), finding, (*led_to, breach))
 
 
-def _culprits(words: str, named: Collection[str]) -> Iterator[str]:
-    """Who broke the promise: of those who are named, whoever the sentence begins with. Others may be named because they
-    had a vote, or were harmed; and where the sentence begins with nobody, it may have been anybody."""
-    while found := next((node for node in named if re.match(rf"{re.escape(node)}\b", words)), None):
-        yield found
-        words = re.sub("^(, | and )", "", words[len(found) :])
-
-
-def _in_question(
-    finding: Finding, events: Sequence[Event], nodes: Collection[str], indexes: Collection[int]
-) -> InQuestion:
-    words = finding.reason
-    if not (indexes or ENTRIES.search(words) or TERMS.search(words)):
-        words = "\n".join(finding.details)
-    named = _named(finding.reason, nodes) or _named("\n".join(finding.details), nodes)
-    entries = set(indexes or map(int, ENTRIES.findall(words)))
-    terms = set(map(int, TERMS.findall(words)))
+def _in_question(finding: Finding, events: Sequence[Event], indexes: Collection[int]) -> InQuestion:
+    named, entries, terms = frozenset(finding.nodes), set(indexes or finding.indexes), set(finding.terms)
     for event in reversed(events):
         # A snapshot is of no term, and says of no entry who wrote it.
         if event.kind in (Kind.SAVE, Kind.MEMBERS) and event.terms and not entries.isdisjoint(event.entries):
@@ -200,22 +180,17 @@ def _in_question(
             terms.update(event.terms)
     latest = {node: max(event.terms) for event in events if event.terms for node in event.who}
     terms.update(latest[node] for node in named if node in latest)
-    if not terms:
+    if not terms or not (named or finding.terms):
         terms.add(max(latest.values(), default=0))
     reigns = (max(event.terms) for event in events if event.kind is Kind.LEADS)
     terms.add(max((term for term in reigns if term < min(terms)), default=0))
     return InQuestion(named, frozenset(terms), frozenset(entries))
 
 
-def _named(words: str, nodes: Iterable[str]) -> frozenset[str]:
-    return frozenset(node for node in nodes if re.search(rf"\b{re.escape(node)}\b", words))
-
-
-def _stale(events: Sequence[Event], words: str, breach_s: float) -> list[Event]:
-    """What the node that answered a read, which is named last, had applied by then."""
-    applied = {node: event for event in events if event.kind is Kind.STATE for node in event.who}
-    answered = max(applied, key=lambda node: words.rfind(node), default="")
-    return [applied[answered]._replace(at_s=breach_s, kind=Kind.MEANWHILE)] if answered in words and applied else []
+def _stale(events: Sequence[Event], node: str, breach_s: float) -> list[Event]:
+    """Return how far the node had applied its log at the time of the violation."""
+    applied = [event for event in events if event.kind is Kind.STATE and node in event.who]
+    return [event._replace(at_s=breach_s, kind=Kind.MEANWHILE) for event in applied[-1:]]
 
 
 def _matters(event: Event, asked: InQuestion) -> bool:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import NamedTuple
 
 from bench.evidence import Evidence
+from bench.operations import Cas, Delete, Get, Operation, Put, key_by_key
 
 
 class Verdict(StrEnum):
@@ -72,6 +73,27 @@ class Finding:
     """None for what an author's own story or check says."""
     breach: str = field(default="", compare=False)
     """Which kind of breach it is, where the check knows several."""
+
+    # What the violation is about. An explanation selects its events by these fields, never by the text above.
+    nodes: tuple[str, ...] = field(default=(), compare=False)
+    """The nodes involved, starting with the one that showed the violation."""
+    terms: tuple[int, ...] = field(default=(), compare=False)
+    indexes: tuple[int, ...] = field(default=(), compare=False)
+    """Log indexes."""
+    keys: tuple[str, ...] = field(default=(), compare=False)
+    """The keys for which the first node gave a wrong response."""
+    since_s: float | None = field(default=None, compare=False)
+    """For a liveness violation, the time from which progress was due."""
+
+    def about(self, *operations: Operation) -> Finding:
+        """Return a copy with the nodes, indexes and keys of these operations; the last one got the wrong response."""
+        parts = (part.asked for last in operations[-1:] for part in key_by_key(last))
+        return replace(
+            self,
+            nodes=tuple(dict.fromkeys(one.node for one in reversed(operations))),
+            indexes=tuple(one.modify_index for one in operations if one.modify_index),
+            keys=tuple(part.key for part in parts if isinstance(part, Get | Put | Cas | Delete)),
+        )
 
     @property
     def fingerprint(self) -> Fingerprint:

@@ -138,6 +138,12 @@ class Asked(NamedTuple):
     to: Any
 
 
+class Refusal(str):
+    """A log line that reports a peer's violation of the protocol."""
+
+    __slots__ = ()
+
+
 class Hint(NamedTuple):
     """The connection to `peer` broke, or is possible again."""
 
@@ -418,7 +424,7 @@ class Server:
             try:
                 receive(message, now)
             except ProtocolViolationError as error:
-                self._said.append(f"refused a message: {error}")
+                self._said.append(Refusal(f"refused a message: {error}"))
         if origin.sender not in self._placed:
             self._note_unplaced(origin, envelope.messages)
 

@@ -72,7 +72,7 @@ def acknowledged_writes_survive(evidence: Evidence) -> Finding:
             if wrong := _lost(key, written, read):
                 write, reason = wrong
                 shown = (line(write), line(read.read))
-                return Finding(CHECK, Verdict.INVALID, reason, read.read.completed_s, shown)
+                return Finding(CHECK, Verdict.INVALID, reason, read.read.completed_s, shown).about(write, read.read)
         last_s = max(effect.write.completed_s for effect in done)
         unread += not any(read.since_s >= last_s for read in reads[key])
     return _summed_up(acknowledged.values(), unread)

@@ -42,7 +42,8 @@ def one_leader_at_a_time(evidence: Evidence) -> Finding:
             both_s = min(earlier.until_s, later.until_s) - later.since_s
             lasted = f"for {1000 * both_s:.0f} ms" if math.isfinite(both_s) else "until the end"
             reason = f"two leaders at once {lasted}: {earlier}; {later}"
-            return Finding("one_leader_at_a_time", Verdict.INVALID, reason, later.since_s)
+            nodes, terms = (later.node, earlier.node), (later.term, earlier.term)
+            return Finding("one_leader_at_a_time", Verdict.INVALID, reason, later.since_s, nodes=nodes, terms=terms)
     return _seen("one_leader_at_a_time", len(found), f"{times(len(found))} a node led, no two at once")
 
 
@@ -56,9 +57,13 @@ def leadership_is_handed_over(evidence: Evidence) -> Finding:
         next_up = next((reign for reign in found if reign.term > record["term"]), None)
         what = f"{node} handed over to {record['to']} at {record['at_s']:.4f}, "
         if next_up is None or (next_up.node, next_up.term) != (record["to"], record["term"] + 1):
-            return Finding("leadership_is_handed_over", Verdict.INVALID, f"{what}and next led {next_up or 'nobody'}")
-        if _asked_for_pre_votes(evidence.traces[next_up.node], record["at_s"], next_up.since_s):
-            return Finding("leadership_is_handed_over", Verdict.INVALID, f"{what}who stood only after a time-out")
+            what += f"and next led {next_up or 'nobody'}"
+        elif _asked_for_pre_votes(evidence.traces[next_up.node], record["at_s"], next_up.since_s):
+            what += "who stood only after a time-out"
+        else:
+            continue
+        nodes, terms = (node, record["to"]), (record["term"], record["term"] + 1)
+        return Finding("leadership_is_handed_over", Verdict.INVALID, what, nodes=nodes, terms=terms)
     if not handed:
         return Finding("leadership_is_handed_over", Verdict.UNKNOWN, "no leader handed over, so nothing was checked")
     return Finding("leadership_is_handed_over", Verdict.VALID, f"{len(handed)} times, and the successor led at once")
@@ -80,8 +85,9 @@ def nobody_disturbs_a_leader(evidence: Evidence) -> Finding:
             if cause is None:
                 return Finding(check, Verdict.UNKNOWN, f"{node}'s trace does not say why it led no more")
             if cause == "higher term":
-                what = f"{end['by']} deposed {node} with term {end['term']} at {end['at_s']:.4f}"
-                return Finding(check, Verdict.INVALID, f"{what}, while a majority followed it", end["at_s"])
+                by, term, at_s = end["by"], end["term"], end["at_s"]
+                reason = f"{by} deposed {node} with term {term} at {at_s:.4f}, while a majority followed it"
+                return Finding(check, Verdict.INVALID, reason, at_s, nodes=(node, by), terms=(term,))
             causes[cause] += 1
     ended = "".join(f", {count} ended by {cause}" for cause, count in sorted(causes.items()))
     began = sum(map(_began, evidence.traces.values()))

@@ -331,12 +331,18 @@ def linearizable(evidence: Evidence) -> Finding:
         earlier, later = astray
         reason = f"index {later.told} was told of at {later.completed_s:.4f}, and index {earlier.told} "
         reason += f"is that of a write that was asked for at {earlier.invoked_s:.4f}"
-        return Finding(CHECK, Verdict.INVALID, reason, earlier.completed_s, (told(later), told(earlier)))
+        return _violation(reason, (later, earlier), (told(later), told(earlier)))
     checked = check_linearizable(calls, kv, replace(BUDGET, steps=BUDGET.steps + STEPS_A_CALL * len(calls)))
     found = checked.counterexample
     if found is None:
         return Finding(CHECK, checked.verdict, checked.reason)
-    return Finding(CHECK, checked.verdict, checked.reason, found.call.completed_s, tuple(found.lines()))
+    return _violation(checked.reason, (*found.order[-1:], *found.overlapping, found.call), tuple(found.lines()))
+
+
+def _violation(reason: str, calls: Sequence[Call], details: tuple[str, ...]) -> Finding:
+    """Return the finding for calls of which the last contradicts the others."""
+    found = Finding(CHECK, Verdict.INVALID, reason, calls[-1].completed_s, details)
+    return found.about(*(call.source for call in calls if call.source is not None))
 
 
 def _out_of_log_order(calls: Sequence[Call]) -> tuple[Call, Call] | None:
@@ -373,5 +379,5 @@ def stale_reads_are_true(evidence: Evidence) -> Finding:
         if asked_s > read.completed_s:
             why = "nobody wrote" if math.isinf(asked_s) else f"was only asked for at {asked_s:.4f}"
             what = f"{read.node} read {key} = {words.short(read.value or '')!r} at {read.completed_s:.4f}"
-            return Finding(check, Verdict.INVALID, f"{what}, which {why}", read.completed_s, (line(read),))
+            return Finding(check, Verdict.INVALID, f"{what}, which {why}", read.completed_s, (line(read),)).about(read)
     return Finding(check, Verdict.VALID, f"{len(reads)} reads that may be old, each of what was written before")

@@ -101,7 +101,8 @@ def _without_leader(majority: Majority, led: Iterable[Reign], patience_s: float)
             reason = (
                 f"{_well(majority)} since {majority.since_s:.4f}, and nobody led from {since_s:.4f} to {until_s:.4f}"
             )
-            return Finding(CHECK, Verdict.INVALID, reason, since_s + patience_s)
+            nodes = tuple(sorted(majority.nodes))
+            return Finding(CHECK, Verdict.INVALID, reason, since_s + patience_s, nodes=nodes, since_s=since_s)
         since_s = since_s if reign is None else max(since_s, reign.until_s)
     return None
 
@@ -175,4 +176,5 @@ def _in_a_row(majority: Majority, kind: Kind, row: Sequence[Vain], at_s: float) 
     from_to = f"from {row[0].at_s:.4f} to {row[-1].at_s:.4f}"
     what = f"none of {counted(len(row), kind.name)} was answered that the leader was asked {from_to}"
     shown = tuple(line(one.operation) for one in row[:SHOWN])
-    return Finding(CHECK, Verdict.INVALID, f"{_well(majority)} since {majority.since_s:.4f}, and {what}", at_s, shown)
+    reason, nodes = f"{_well(majority)} since {majority.since_s:.4f}, and {what}", tuple(sorted(majority.nodes))
+    return Finding(CHECK, Verdict.INVALID, reason, at_s, shown, nodes=nodes, since_s=row[0].at_s)

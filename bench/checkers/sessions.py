@@ -77,7 +77,9 @@ def reads_never_go_back(evidence: Evidence) -> Finding:
             reason = f"{read.operation.node} had shown what stands at {former.first}, and then showed what ended "
             reason += f"at {read.last:g}"
             shown = (line(former.operation), line(read.operation))
-            return Finding(check, Verdict.INVALID, reason, read.operation.completed_s, shown)
+            return Finding(check, Verdict.INVALID, reason, read.operation.completed_s, shown).about(
+                former.operation, read.operation
+            )
     return Finding(check, Verdict.VALID, f"{counted(len(reads), 'read')}, none older than one before at its node")
 
 
@@ -92,7 +94,9 @@ def several_keys_are_read_at_once(evidence: Evidence) -> Finding:
             older = min(read.spans, key=lambda key: read.spans[key].last)
             reason = f"{read.operation.node} showed {newer} as it was written at {read.first}, and {older} as it was "
             reason += f"no longer after {read.last:g}"
-            return Finding(check, Verdict.INVALID, reason, read.operation.completed_s, (line(read.operation),))
+            return Finding(check, Verdict.INVALID, reason, read.operation.completed_s, (line(read.operation),)).about(
+                read.operation
+            )
     return Finding(check, Verdict.VALID, f"{counted(len(reads), 'read')} of several keys, each of one instant")
 
 
@@ -118,7 +122,9 @@ def retried_writes_take_effect_once(evidence: Evidence) -> Finding:
                 f"{read.asked.key} = {read.value!r} was asked for {len(write.tries)} times, {why}, and was there at "
             )
             reason += f"{read.completed_s:.4f}"
-            return Finding(check, Verdict.INVALID, reason, read.completed_s, (line(write), line(read)))
+            return Finding(check, Verdict.INVALID, reason, read.completed_s, (line(write), line(read))).about(
+                write, read
+            )
     return Finding(check, Verdict.VALID, f"{counted(len(retried), 'retried write')}, none done twice")
 
 

@@ -21,8 +21,6 @@ from bench.verdict import Finding, Verdict
 from bench.words import counted, in_term
 
 CHECK = "nodes_say_one_thing"
-Contradiction = tuple[str, Record]
-"""In words, and the record with which it came up."""
 
 
 @rests_on_stable_storage
@@ -35,14 +33,20 @@ def nodes_say_one_thing(evidence: Evidence) -> Finding:
     held = [(record["applied_index"], record) for record in said if record["digest"]]
     held += [(record["index"], record) for record in evidence.timeline if record["event"] == HELD]
     found = _digests_agree(held), _one_leads_in_a_term(said), _terms_never_go_back(said), _one_leads_at_a_time(alike)
-    for words, record in itertools.chain(*found):
-        return Finding(CHECK, Verdict.INVALID, words, record["at_s"])
+    for violation in itertools.chain(*found):
+        return violation
     if not said:
         return Finding(CHECK, Verdict.VALID, "no node was asked what it says of itself")
     return Finding(CHECK, Verdict.VALID, f"{counted(len(said), 'answer')} of nodes, and none contradicts another")
 
 
-def _digests_agree(held: Sequence[tuple[int, Record]]) -> Iterator[Contradiction]:
+def _violation(reason: str, record: Record, *others: str, indexes: tuple[int, ...] = ()) -> Finding:
+    """Return the finding for a status that contradicts an earlier one, of the same node or of `others`."""
+    nodes, terms = (record["node"], *others), (record["term"],) if record.get("term") else ()
+    return Finding(CHECK, Verdict.INVALID, reason, record["at_s"], nodes=nodes, terms=terms, indexes=indexes)
+
+
+def _digests_agree(held: Sequence[tuple[int, Record]]) -> Iterator[Finding]:
     """State machine safety (Raft §5.4.3), as far as digests tell: of the log that each has applied, or of what it held
     then, which is the same on all that have applied one log."""
     first: dict[int, Record] = {}
@@ -50,26 +54,27 @@ def _digests_agree(held: Sequence[tuple[int, Record]]) -> Iterator[Contradiction
         other = first.setdefault(index, record)
         if other["digest"] != record["digest"]:
             who = f"{other['node']} at {other['at_s']:.4f} and {record['node']} at {record['at_s']:.4f}"
-            yield f"up to index {index} {who} had applied different logs", record
+            reason = f"up to index {index} {who} had applied different logs"
+            yield _violation(reason, record, other["node"], indexes=(index,))
 
 
-def _one_leads_in_a_term(said: Sequence[Record]) -> Iterator[Contradiction]:
+def _one_leads_in_a_term(said: Sequence[Record]) -> Iterator[Finding]:
     """Election safety (Raft §5.2)."""
     leader: dict[int, str] = {}
     for record in _with_a_term(said):
         if record["role"] == "Leader" and leader.setdefault(record["term"], record["node"]) != record["node"]:
             words = f"in term {record['term']} {leader[record['term']]} said that it led, and {record['node']} too"
-            yield words, record
+            yield _violation(words, record, leader[record["term"]])
 
 
-def _terms_never_go_back(said: Sequence[Record]) -> Iterator[Contradiction]:
+def _terms_never_go_back(said: Sequence[Record]) -> Iterator[Finding]:
     """The term is on disk before anybody hears of it (Raft, Figure 2, persistent state)."""
     last: dict[str, Record] = {}
     for record in _with_a_term(said):
         former = last.get(record["node"], record)
         if record["term"] < former["term"]:
             was = f"said at {former['at_s']:.4f} that it was in term {former['term']}"
-            yield f"{record['node']} {was}, and then in term {record['term']}", record
+            yield _violation(f"{record['node']} {was}, and then in term {record['term']}", record)
         last[record["node"]] = record
 
 
@@ -77,7 +82,7 @@ def _with_a_term(said: Iterable[Record]) -> Iterator[Record]:
     return (record for record in said if record["term"] is not None)
 
 
-def _one_leads_at_a_time(said: Sequence[Record]) -> Iterator[Contradiction]:
+def _one_leads_at_a_time(said: Sequence[Record]) -> Iterator[Finding]:
     """`sum(konsul_raft_is_leader) <= 1` at every instant, which the leader's lease keeps (thesis 6.4.1)."""
     # Without a term, a node that led twice looks as if it had led all the time in between.
     reigns = list(said_reigns(_with_a_term(said)))
@@ -85,4 +90,4 @@ def _one_leads_at_a_time(said: Sequence[Record]) -> Iterator[Contradiction]:
         for reign in reigns if record["role"] == "Leader" else ():
             if reign.node != record["node"] and reign.since_s <= record["since_s"] and record["at_s"] <= reign.until_s:
                 words = f"{record['node']} said that it led{in_term(record['term'])}, while {reign.node} led"
-                yield f"{words}{in_term(reign.term)}", record
+                yield _violation(f"{words}{in_term(reign.term)}", record, reign.node)

@@ -66,7 +66,9 @@ def totals_add_up(evidence: Evidence) -> Finding:
         for rule in RULES[_kind_of(total.key)]:
             for wrong in rule(total):
                 at_s = max(operation.completed_s for operation in wrong.shown)
-                return Finding(CHECK, Verdict.INVALID, wrong.what, at_s, tuple(map(line, wrong.shown)))
+                return Finding(CHECK, Verdict.INVALID, wrong.what, at_s, tuple(map(line, wrong.shown))).about(
+                    *wrong.shown
+                )
     if not totals:
         return Finding(CHECK, Verdict.VALID, "no list, counter or set was changed")
     kinds = Counter(_kind_of(total.key) for total in totals)

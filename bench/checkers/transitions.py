@@ -7,7 +7,8 @@ wrong before any promise is broken, and with which step.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
 from operator import itemgetter
 from typing import NamedTuple
 
@@ -48,7 +49,16 @@ DEEDS: Mapping[str, str] = {
     "snapshot_taken": "took a snapshot of entries up to {index} in term {term}",
     "snapshot_installed": "installed a snapshot of entries up to {index} in term {term}",
 }
-"""What a node did that wrote such a record. Stories find terms and entries in these words (`bench.story`)."""
+"""What a node did that wrote such a record."""
+COMPARED_INDEXES: Mapping[str, Callable[[NodeState, Record], tuple[int, ...]]] = {
+    "logs_last": lambda _, record: (record["last_index"], record["last_index"] + 1),
+    "voters_lead": lambda state, _: (state.configuration.index,) if state.configuration else (),
+    "changes_wait_for_the_last": lambda state, _: (state.configuration.index,) if state.configuration else (),
+    "old_snapshots_are_not_installed": lambda state, _: (state.commit_index,),
+    "commits_go_up": lambda state, _: (state.commit_index,),
+    "leaders_commit_first": lambda _, record: (record["commit_index"] - 1,),
+}
+"""By rule, the log indexes that a violation is about besides the record's own."""
 
 
 class Written(NamedTuple):
@@ -66,6 +76,8 @@ class Breach(NamedTuple):
     written: Written
     rule: Rule
     why_not: str
+    state: NodeState
+    """The node's state before the transition."""
 
     def __str__(self) -> str:
         _, node, record = self.written
@@ -88,7 +100,7 @@ class TraceChecker:
             state = self.states[node] = NodeState(node)
         for rule in RULES.get(event, ()):
             if why_not := rule.why_not(state, record, seen):
-                return Breach(Written(record["at_s"], node, record), rule, why_not)
+                return Breach(Written(record["at_s"], node, record), rule, why_not, state)
         if (follow := FOLLOWS.get(event)) is not None:
             follow(state, record, seen)
         return None
@@ -117,8 +129,15 @@ def traces_follow_raft(evidence: Evidence) -> Finding:
 
 def finding_of(breach: Breach, details: tuple[str, ...]) -> Finding:
     """Return the INVALID finding for a violated rule."""
-    at_s = breach.written.record["at_s"]
-    return Finding(CHECK, Verdict.INVALID, str(breach), at_s, details, breach=breach.rule.name)
+    (_, node, record), rule = breach.written, breach.rule.name
+    indexes = tuple(record[field] for field in ("index", "commit_index") if field in record)
+    if rule in COMPARED_INDEXES:
+        indexes += COMPARED_INDEXES[rule](breach.state, record)
+    terms = tuple(record[field] for field in ("term", "entry_term") if field in record)
+    found = Finding(CHECK, Verdict.INVALID, str(breach), record["at_s"], details, breach=rule)
+    members = breach.state.configuration
+    electors = sorted(members.voters - {node}) if members and rule == "majorities_elect" else []
+    return replace(found, nodes=(node, *electors), terms=terms, indexes=indexes)
 
 
 def in_order(traces: Mapping[str, tuple[Record, ...]]) -> list[Written]:

@@ -460,7 +460,7 @@ class LiveCluster(Cluster):
             may_stop = may_stop or node in self._without_port
             if not may_stop and not self._disks[node].incomplete and code != -signal.SIGKILL:
                 words = f"{node} has stopped by itself, with exit status {code}"
-                self.broken = self.broken or PromiseBrokenError("nothing_fails", words, at_s=self.now_s)
+                self.broken = self.broken or PromiseBrokenError("nothing_fails", words, at_s=self.now_s, nodes=(node,))
         else:
             self.note("kill", node=node)
 

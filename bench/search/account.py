@@ -42,10 +42,10 @@ def account(case: Case, sight: Sight = Sight.CORE) -> Account:
     if found is None:
         return Account(None, *seen)
     # That nodes do not agree in the end says of no entry where they parted.
-    indexes = scribe.parted() if found.check in OWED_IN_THE_END else cluster.broken.indexes if cluster.broken else ()
+    indexes = scribe.parted() if found.check in OWED_IN_THE_END else ()
     # A round in which a node fails is never over, and what it had heard is nowhere else.
     last = cluster.world.chronicle.last if found.check == FAILS else ()
-    read = scribe.where_from(found.reason, cluster.now_s if found.at_s is None else found.at_s)
+    read = scribe.where_from(found, cluster.now_s if found.at_s is None else found.at_s)
     events = [*of_the_bench(cluster.timeline), *scribe.events(last), *read]
     return Account(_told(found, events, cluster.evidence(), case.schedule.nodes, indexes, cluster.now_s), *seen)
 
@@ -75,5 +75,5 @@ def _told(
     """Where a promise takes time, with how that was spent; unless nodes applied different logs, which no time mends."""
     if found.check in TAKE_TIME and all(event.kind is not Kind.APART for event in events):
         until_s = now_s if found.at_s is None else found.at_s
-        events = list(with_meanwhile(events, evidence, until_s, found.reason))
+        events = list(with_meanwhile(events, evidence, until_s, found.since_s or 0.0))
     return story_of(events, found, nodes, indexes, now_s)

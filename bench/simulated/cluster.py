@@ -8,6 +8,7 @@ import itertools
 import traceback
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 from typing import Self, TypeVar
 
@@ -33,7 +34,7 @@ from bench.workload import BRISK, Pace, Script
 from faults.errors import UserError
 from faults.nodes import NodeKind, NodeState
 from node.flaws import Parts, load
-from node.raft import Raft
+from node.raft import Entry, Raft
 
 T = TypeVar("T")
 
@@ -326,17 +327,14 @@ class SimulatedCluster(Cluster):
         try:
             yield
         except PromiseBrokenError as error:
-            error.at_s = self.now_s
+            error.finding = replace(error.finding, at_s=self.now_s)
             self.broken = self.broken or error
             raise
         except Exception as error:
             where = traceback.extract_tb(error.__traceback__)[-1]
             if NODE not in Path(where.filename).parents:
                 raise
-            what = f"{type(error).__name__} in {where.name}"
-            died = f"{_who_died(error)}: {what}, line {where.lineno}"
-            words = f"{died}: {error}" if str(error) else died
-            found = PromiseBrokenError("nothing_fails", words, at_s=self.now_s, breach=what)
+            found = _crash(error, where, self.now_s)
             self.broken = self.broken or found
             raise found from error
 
@@ -356,10 +354,16 @@ class SimulatedCluster(Cluster):
         self.world.chronicle.remark(self.now_s, "fault", words)
 
 
-def _who_died(error: Exception) -> str:
-    """The node whose process was acting when this was raised."""
-    acting = (frame.f_locals.get("self") for frame, _ in traceback.walk_tb(error.__traceback__))
-    return next((process.raft.id for process in acting if isinstance(process, Process)), "a node")
+def _crash(error: Exception, where: traceback.FrameSummary, at_s: float) -> PromiseBrokenError:
+    """Return the violation for an exception in a node, with the log entry that the failing function was handling."""
+    scopes = [frame.f_locals for frame, _ in traceback.walk_tb(error.__traceback__)]
+    nodes = tuple(scope["self"].raft.id for scope in scopes if isinstance(scope.get("self"), Process))[:1]
+    entry = scopes[-1].get("entry")
+    index = entry.index if isinstance(entry, Entry) else scopes[-1].get("index")
+    indexes = (index,) if isinstance(index, int) else ()
+    what = f"{type(error).__name__} in {where.name}"
+    reason = f"{nodes[0] if nodes else 'a node'}: {what}, line {where.lineno}: {error}".removesuffix(": ")
+    return PromiseBrokenError("nothing_fails", reason, at_s=at_s, breach=what, nodes=nodes, indexes=indexes)
 
 
 def _status_of(node: SimulatedNode, now_s: float) -> NodeStatus:

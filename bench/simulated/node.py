@@ -341,7 +341,7 @@ class SimulatedNode:
         self._world.observer.published(self.name, status, self._world.engine.now)
 
     def say(self, words: str) -> None:
-        self._world.say(self.name, words)
+        self._world.say(self.name, str(words))
         self._world.observer.said(self.name, words, self._world.engine.now)
 
     def changed(self) -> None:

@@ -6,7 +6,6 @@ they do: what breaks a promise is written down too.
 
 from __future__ import annotations
 
-import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
@@ -21,6 +20,7 @@ from bench.simulated.invariants.ledger import Disk
 from bench.simulated.observer import LocalClock, Observer, PeerItem
 from bench.simulated.requests import Replied
 from bench.story import Arrow, Event, Kind
+from bench.verdict import Finding
 from bench.words import listed, question, short
 from node.machine.kv import Batch, Command, Decision, DeleteKey, KeyValueStore, Result, SetKey
 from node.machine.state_machine import Frozen
@@ -43,15 +43,12 @@ from node.raft import (
     Transition,
 )
 from node.raft.transitions import RoleChanged
+from node.server import Refusal
 
 LATE_S = 0.1
 """A message that takes longer is told with when it was sent."""
 NOT_TAKEN = ("not leader", "no leader")
 """Why a node refuses a write that it did not take on."""
-KEYS = re.compile(r"(\S+) = '")
-"""How findings name a key with its value."""
-REFUSED = "refused a message: "
-"""How a node says that another breaks a promise."""
 JUST_SENT_S = 0.05
 """What was sent so shortly before the end was not lost, but on its way."""
 
@@ -163,13 +160,13 @@ class Scribe(Observer):
                 return (index,)
         return ()
 
-    def where_from(self, words: str, at_s: float) -> Iterator[Event]:
-        """For each key in these words, the entry from which each node that is named had it by then, if it was applied
+    def where_from(self, finding: Finding, at_s: float) -> Iterator[Event]:
+        """For each key of the finding, the entry from which each node that is named had it by then, if it was applied
         there one by one."""
-        for key in dict.fromkeys(KEYS.findall(words)):
+        for key in finding.keys:
             for (name, changed), entries in self._changed.items():
                 before = [entry for applied_s, entry in entries if applied_s <= at_s]
-                if changed == key and before and re.search(rf"\b{re.escape(name)} read\b", words):
+                if changed == key and before and name in finding.nodes[:1]:
                     did = f"had {key} from entry {before[-1].index}: {_content(before[-1])}"
                     yield Event(at_s, (name,), did, Kind.MEANWHILE)
 
@@ -223,7 +220,7 @@ class Scribe(Observer):
 
     def said(self, name: str, words: str, at_s: float) -> None:
         """A message that breaks a promise is refused again and again, and told of once."""
-        if words.startswith(REFUSED) and (name, words) not in self._heard:
+        if isinstance(words, Refusal) and (name, words) not in self._heard:
             self._heard.add((name, words))
             self._events.append(Event(at_s, (name,), words, Kind.REFUSED))
 

@@ -17,7 +17,7 @@ def committed_is_on_a_majority(ledger: Ledger, step: Step) -> None:
         holders = [name for name in voters if (disk := ledger.disks.get(name)) and disk.holds(index, term)]
         if not has_majority(holders, voters):
             words = f"{step.name} commits entry {index} of term {term} that {listed(holders)} of {listed(voters)} hold"
-            violated(committed_is_on_a_majority, words, index)
+            violated(committed_is_on_a_majority, words, [step.name, *voters], index)
 
 
 def _leader_commits(step: Step) -> Iterator[tuple[Committed, tuple[str, ...]]]:
@@ -41,4 +41,4 @@ def leader_has_what_is_committed(ledger: Ledger, step: Step) -> None:
         term = ledger.committed[index]
         if not step.log.has(index, term):
             words = f"{step.name} leads term {step.term} without the committed entry {index} of term {term}"
-            violated(leader_has_what_is_committed, words, index)
+            violated(leader_has_what_is_committed, words, [step.name], index)

@@ -27,7 +27,7 @@ def voters_keep_to_their_leader(ledger: Ledger, step: Step) -> None:
             told, again = vote in ledger.told_to_stand, vote == last_vote
             if _is_bound(before, patient_s) and not (told or again):
                 words = f"{step.name} voted for {message.recipient} {patient_s:.3f} s after it heard from another"
-                violated(voters_keep_to_their_leader, words)
+                violated(voters_keep_to_their_leader, words, [step.name, message.recipient])
             contact_s, last_vote = step.now_s, vote
         elif any(accepts(message, item) for item in step.inbox):
             contact_s = step.now_s
@@ -45,7 +45,7 @@ def candidates_have_asked(ledger: Ledger, step: Step) -> None:
             granted = {step.name, *ledger.pre_votes.get(stands, ())}
             if stands not in ledger.told_to_stand and not has_majority(granted, voters):
                 words = f"{step.name} stands in term {change.term}, which only {listed(granted)} of {listed(voters)}"
-                violated(candidates_have_asked, f"{words} wanted")
+                violated(candidates_have_asked, f"{words} wanted", [step.name, *voters], terms=(change.term,))
 
 
 def candidates_disturb_nobody(ledger: Ledger, step: Step) -> None:
@@ -60,9 +60,15 @@ def candidates_disturb_nobody(ledger: Ledger, step: Step) -> None:
             words = f"{step.name} took term {change.term} from {candidate}"
             left_s, patient_s = before.lease_until_s - step.now_s, step.now_s - before.contact_s
             if role is Role.LEADER and left_s > 0:
-                violated(candidates_disturb_nobody, f"{words} with {left_s:.3f} s of its lease left")
+                violated(
+                    candidates_disturb_nobody, f"{words} with {left_s:.3f} s of its lease left", [step.name, candidate]
+                )
             if role is not Role.LEADER and _is_bound(before, patient_s) and not _has_reason_to_doubt(step):
-                violated(candidates_disturb_nobody, f"{words} {patient_s:.3f} s after it heard from another")
+                violated(
+                    candidates_disturb_nobody,
+                    f"{words} {patient_s:.3f} s after it heard from another",
+                    [step.name, candidate],
+                )
 
 
 def _is_bound(server: Watched, patient_s: float) -> bool:

@@ -18,7 +18,7 @@ def nobody_talks_for_nothing(ledger: Ledger, name: str) -> None:
     server = ledger.servers[name]
     if server.rounds > MOST_ROUNDS:
         words = f"{name} has sent messages {server.rounds} times since {server.counted_since_s:.3f}"
-        violated(nobody_talks_for_nothing, f"{words}, and had nothing to write and no question to answer")
+        violated(nobody_talks_for_nothing, f"{words}, and had nothing to write and no question to answer", [name])
 
 
 def nobody_waits_in_vain(ledger: Ledger, name: str, question: Question, busy: bool) -> None:
@@ -32,9 +32,9 @@ def nobody_waits_in_vain(ledger: Ledger, name: str, question: Question, busy: bo
         isinstance(question, Read) and question.consistency is Consistency.DEFAULT
     )
     if not busy and (waits_for_nobody or not (leads or isinstance(question, TransferLeadership))):
-        violated(nobody_waits_in_vain, f"{name}, which leads: {leads}, has never answered {question}")
+        violated(nobody_waits_in_vain, f"{name}, which leads: {leads}, has never answered {question}", [name])
 
 
 def questions_are_answered_in_the_end(name: str, question: Question) -> None:
     """With every fault over, each question that reached a live server has an answer."""
-    violated(questions_are_answered_in_the_end, f"{name} has not answered {question}")
+    violated(questions_are_answered_in_the_end, f"{name} has not answered {question}", [name])

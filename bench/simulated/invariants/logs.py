@@ -17,10 +17,11 @@ def what_is_believed_is_durable(ledger: Ledger, step: Step) -> None:
             what_is_believed_is_durable,
             f"{step.name} is in term {step.term} and voted for {step.voted_for or 'nobody'}; "
             f"its disk says term {disk.term}, for {disk.voted_for or 'nobody'}",
+            [step.name],
         )
     if disk.last_index != log.last_index or not disk.holds(log.last_index, log.last_term):
         words = f"{step.name} has entries to {log.last_index} of term {log.last_term}, its disk to {disk.last_index}"
-        violated(what_is_believed_is_durable, words, max(log.last_index, disk.last_index))
+        violated(what_is_believed_is_durable, words, [step.name], max(log.last_index, disk.last_index))
 
 
 def disk_comes_back_whole(ledger: Ledger, name: str, raft: Raft) -> None:
@@ -30,7 +31,12 @@ def disk_comes_back_whole(ledger: Ledger, name: str, raft: Raft) -> None:
     synced = {index: term for index, term in disk.terms.items() if index >= log.first_index}
     if kept != synced or (raft.current_term, raft.voted_for) != (disk.term, disk.voted_for):
         words = f"{name} came back in term {raft.current_term} with a log to {log.last_index}"
-        violated(disk_comes_back_whole, f"{words}; synced were term {disk.term} and a log to {disk.last_index}")
+        violated(
+            disk_comes_back_whole,
+            f"{words}; synced were term {disk.term} and a log to {disk.last_index}",
+            [name],
+            disk.last_index,
+        )
 
 
 def only_what_conflicts_goes(ledger: Ledger, name: str, entries: Sequence[Entry], snapshot: Snapshot | None) -> None:
@@ -42,15 +48,20 @@ def only_what_conflicts_goes(ledger: Ledger, name: str, entries: Sequence[Entry]
         gone = [index for index in disk.terms if index > meta.index and index not in kept]
         if gone and disk.terms.get(meta.index) == meta.term:
             words = f"{name} drops entries from {min(gone)} on for a snapshot of {meta.index}, which they follow"
-            violated(only_what_conflicts_goes, words)
+            violated(only_what_conflicts_goes, words, [name], meta.index, min(gone))
     elif entries and entries[0].index <= disk.last_index:
         first = entries[0]
         former = disk.terms.get(first.index)
         if former == first.term:
             words = f"{name} saves entry {first.index} of term {first.term} again, and drops what followed it"
-            violated(only_what_conflicts_goes, words)
+            violated(only_what_conflicts_goes, words, [name], first.index)
         if first.index <= ledger.commit_index and former == ledger.committed[first.index]:
-            violated(only_what_conflicts_goes, f"{name} drops the committed entry {first.index} of term {former}")
+            violated(
+                only_what_conflicts_goes,
+                f"{name} drops the committed entry {first.index} of term {former}",
+                [name],
+                first.index,
+            )
 
 
 def only_what_a_snapshot_stands_for_goes(ledger: Ledger, name: str, first_kept: int, trailing_logs: int) -> None:
@@ -59,7 +70,9 @@ def only_what_a_snapshot_stands_for_goes(ledger: Ledger, name: str, first_kept: 
     snapshot_index = ledger.disks[name].snapshot_index
     if first_kept > max(snapshot_index - trailing_logs, 0) + 1:
         words = f"{name} lets go of what is before {first_kept}, with a snapshot of {snapshot_index}"
-        violated(only_what_a_snapshot_stands_for_goes, f"{words} and {trailing_logs} entries to keep")
+        violated(
+            only_what_a_snapshot_stands_for_goes, f"{words} and {trailing_logs} entries to keep", [name], snapshot_index
+        )
 
 
 def logs_match(ledger: Ledger, step: Step) -> None:
@@ -71,9 +84,14 @@ def logs_match(ledger: Ledger, step: Step) -> None:
         known_previous, known = ledger.entries.get((entry.index, entry.term), (previous, entry))
         if known_previous != previous or (known is not entry and known != entry):
             words = f"{step.name} has another entry at index {entry.index} of term {entry.term}, or another before it"
-            violated(logs_match, words)
+            violated(logs_match, words, [step.name], entry.index)
         if entry.term < previous:
-            violated(logs_match, f"{step.name} has entry {entry.index} of term {entry.term} behind one of {previous}")
+            violated(
+                logs_match,
+                f"{step.name} has entry {entry.index} of term {entry.term} behind one of {previous}",
+                [step.name],
+                entry.index,
+            )
         previous = entry.term
 
 
@@ -88,7 +106,7 @@ def match_index_never_goes_back(ledger: Ledger, step: Step) -> None:
         anew = match_index == 0 and (reconfigured or name in ledger.wiped)
         if match_index < before.matches.get(name, 0) and not anew:
             words = f"{step.name}'s match index for {name} went from {before.matches[name]} to {match_index}"
-            violated(match_index_never_goes_back, words, match_index)
+            violated(match_index_never_goes_back, words, [step.name, name], match_index)
 
 
 def matches_are_true(ledger: Ledger, step: Step) -> None:
@@ -105,4 +123,4 @@ def matches_are_true(ledger: Ledger, step: Step) -> None:
             continue
         if match_index > step.log.base_index and not disk.holds(match_index, step.log.term_at(match_index)):
             words = f"{step.name} takes {name} to have entry {match_index} of term {step.log.term_at(match_index)}"
-            violated(matches_are_true, f"{words}, which its disk has not")
+            violated(matches_are_true, f"{words}, which its disk has not", [step.name, name], match_index)

@@ -17,7 +17,12 @@ def configuration_is_the_logs(ledger: Ledger, step: Step) -> None:
     if index <= log.base_index:
         return
     if index > log.last_index or log[index].kind is not EntryKind.CONFIGURATION:
-        violated(configuration_is_the_logs, f"{step.name} goes by a configuration at {index} that its log has not")
+        violated(
+            configuration_is_the_logs,
+            f"{step.name} goes by a configuration at {index} that its log has not",
+            [step.name],
+            index,
+        )
 
 
 def who_begins_to_vote_has_a_log(ledger: Ledger, step: Step) -> None:
@@ -28,7 +33,9 @@ def who_begins_to_vote_has_a_log(ledger: Ledger, step: Step) -> None:
             for name in set(change.voters) - set(step.before.voters):
                 if name not in ledger.disks or not ledger.disks[name].last_index:
                     words = f"{step.name} lets {name} vote from entry {change.index} on"
-                    violated(who_begins_to_vote_has_a_log, f"{words}, which has no log yet")
+                    violated(
+                        who_begins_to_vote_has_a_log, f"{words}, which has no log yet", [step.name, name], change.index
+                    )
 
 
 def who_may_be_needed_stands(ledger: Ledger, step: Step) -> None:
@@ -39,4 +46,9 @@ def who_may_be_needed_stands(ledger: Ledger, step: Step) -> None:
     in_force = next((voters for index, voters in reversed(ledger.configurations) if index <= step.commit_index), ())
     if step.name in in_force and step.before.raft.deadline == math.inf:
         words = f"{step.name} will not stand for election, although entry {step.configuration_index}"
-        violated(who_may_be_needed_stands, f"{words}, which removes it, is not committed", step.configuration_index)
+        violated(
+            who_may_be_needed_stands,
+            f"{words}, which removes it, is not committed",
+            [step.name],
+            step.configuration_index,
+        )

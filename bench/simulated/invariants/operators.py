@@ -20,7 +20,9 @@ def joined_is_a_voter(ledger: Ledger, name: str, request: Request, value: Any) -
         server = configuration.get(join.node)
         if server is not None and server.address == join.address and server.suffrage is Suffrage.VOTER:
             return
-    violated(joined_is_a_voter, f"{name} says that {join.node} at {join.address} is in; that was never committed")
+    violated(
+        joined_is_a_voter, f"{name} says that {join.node} at {join.address} is in; that was never committed", [name]
+    )
 
 
 def who_left_is_gone(ledger: Ledger, name: str, request: Request, value: Any) -> None:
@@ -29,7 +31,7 @@ def who_left_is_gone(ledger: Ledger, name: str, request: Request, value: Any) ->
     assert isinstance(leave, Leave)
     since = ledger.configurations_since(request.required_index)
     if all(configuration.get(leave.node) is not None for configuration in since):
-        violated(who_left_is_gone, f"{name} says that {leave.node} is gone; that was never committed")
+        violated(who_left_is_gone, f"{name} says that {leave.node} is gone; that was never committed", [name])
 
 
 def who_takes_over_has_everything(ledger: Ledger, step: Step) -> None:
@@ -41,7 +43,12 @@ def who_takes_over_has_everything(ledger: Ledger, step: Step) -> None:
         disk, log = ledger.disks.get(message.recipient, Disk()), step.log
         if disk.term <= step.term and not disk.holds(log.last_index, log.last_term):
             words = f"{step.name} tells {message.recipient} to stand, which has entries to {disk.last_index}"
-            violated(who_takes_over_has_everything, f"{words}; its own log has {log.last_index}", log.last_index)
+            violated(
+                who_takes_over_has_everything,
+                f"{words}; its own log has {log.last_index}",
+                [step.name, message.recipient],
+                log.last_index,
+            )
 
 
 def snapshot_is_there(ledger: Ledger, name: str, request: Request, value: Any) -> None:
@@ -49,7 +56,7 @@ def snapshot_is_there(ledger: Ledger, name: str, request: Request, value: Any) -
     index = ledger.disks[name].snapshot_index
     if not request.applied_index <= value <= index:
         words = f"{name} says that it has a snapshot of {value}, asked at {request.applied_index}; its disk has {index}"
-        violated(snapshot_is_there, words)
+        violated(snapshot_is_there, words, [name], index)
 
 
 ON_DONE: Mapping[type, Callable[[Ledger, str, Request, Any], None]] = {

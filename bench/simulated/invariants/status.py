@@ -16,4 +16,4 @@ def status_matches_trace(ledger: Ledger, name: str, status: Status) -> None:
     traced = state.term, state.role, state.applied, traced_digest, ledger.servers[name].lease_until_s
     if reported != traced:
         words = f"{name} reports term, role, applied index, digest and lease as {reported}; its trace has {traced}"
-        violated(status_matches_trace, words)
+        violated(status_matches_trace, words, [name])

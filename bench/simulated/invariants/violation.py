@@ -8,9 +8,13 @@ from typing import NoReturn
 from bench.cluster import PromiseBrokenError
 
 
-def violated(invariant: Callable[..., None], words: str, *indexes: int) -> NoReturn:
-    """The promise has the name of its invariant's function; `indexes` is where in the log it was broken."""
-    raise PromiseBrokenError(invariant.__name__, words, indexes=indexes)
+def violated(
+    invariant: Callable[..., None], reason: str, nodes: Iterable[str], *indexes: int, terms: tuple[int, ...] = ()
+) -> NoReturn:
+    """Raise a violation named after the invariant, about these nodes (the offender first), indexes and terms."""
+    raise PromiseBrokenError(
+        invariant.__name__, reason, nodes=tuple(dict.fromkeys(nodes)), indexes=indexes, terms=terms
+    )
 
 
 def listed(names: Iterable[str]) -> str:

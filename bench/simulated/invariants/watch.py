@@ -139,8 +139,7 @@ class Invariants(Observer):
 
     def traced(self, name: str, record: Record, at_s: float) -> None:
         if (breach := self.ledger.traces.check(name, record)) is not None:
-            found = finding_of(breach, ())
-            raise PromiseBrokenError(found.check, found.reason, breach=found.breach)
+            raise PromiseBrokenError(**vars(finding_of(breach, ())))
 
     def leased(self, name: str, lease: Leased, at_s: float) -> None:
         self.ledger.servers[name].lease_until_s = math.inf if lease.until_s is None else lease.until_s

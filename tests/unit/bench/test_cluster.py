@@ -84,7 +84,7 @@ def test_a_clock_that_has_drifted_runs_at_its_own_rate_again() -> None:
 
 def test_a_promise_that_was_broken_in_another_process_is_told_as_it_was_there() -> None:
     told = pickle.loads(pickle.dumps(PromiseBrokenError("logs_match", "n1 and n2 differ")))
-    assert (told.promise, told.words, str(told)) == ("logs_match", "n1 and n2 differ", "logs_match: n1 and n2 differ")
+    assert (told.finding.check, str(told)) == ("logs_match", "logs_match: n1 and n2 differ")
 
 
 def seen(role: str, term: int, members: str, *staged: str, last_index: int = 1) -> NodeStatus:

@@ -71,7 +71,7 @@ def test_who_is_killed_when_the_quiet_time_ends_was_up_in_it() -> None:
 
 def test_where_the_finding_names_an_instant_the_time_since_then_is_told() -> None:
     evidence = Evidence((), {"n1": (became(0.5, "Leader", 2),)}, (CUT,))
-    events = with_meanwhile(of_traces(evidence.traces), evidence, 21.0, "nobody led from 18.5000 to 30.0000")
+    events = with_meanwhile(of_traces(evidence.traces), evidence, 21.0, 18.5)
     assert [str(event) for event in events if event.kind is Kind.MEANWHILE] == [
         "n1 had led term 2 and committed nothing for 2.5 s"
     ]

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
+from typing import Any
 from xml.etree import ElementTree
 
 from bench.diagram import svg
@@ -27,26 +29,28 @@ def led(at_s: float, term: int = 2) -> Record:
     return did(at_s, "role", role="Leader", term=term)
 
 
-def broken(words: str, at_s: float = 9.0) -> Finding:
-    return Finding("a_promise", Verdict.INVALID, words, at_s)
+def broken(**about: Any) -> Finding:
+    return Finding("a_property", Verdict.INVALID, "a reason", 9.0, **about)
 
 
-def told(words: str, *timeline: Record, also: Iterable[Event] = (), **traces: tuple[Record, ...]) -> list[str]:
-    """Each line of the story but the breach, without its time."""
+def told(finding: Finding, *timeline: Record, also: Iterable[Event] = (), **traces: tuple[Record, ...]) -> list[str]:
+    """Return the lines of the explanation, without times and without the violation."""
     events = [*of_the_bench(timeline), *of_traces(traces), *also]
-    *lines, breach = story_of(events, broken(words), NODES).lines()
-    assert breach.endswith(f"BROKEN: {words}")
+    *lines, breach = story_of(events, finding, NODES).lines()
+    assert breach.endswith("BROKEN: a reason")
     return [line.split(maxsplit=1)[1] for line in lines]
 
 
 def test_a_leader_is_told_of_with_the_votes_that_made_it_one() -> None:
     members = did(0.1, "membership", index=1, voters=NODES, others=(), term=1)
-    found = told("term 2", n1=(members, voted(1.0, "n1"), led(1.2)), n2=(voted(1.1, "n1"),), n3=(voted(1.3, "n1"),))
+    found = told(
+        broken(terms=(2,)), n1=(members, voted(1.0, "n1"), led(1.2)), n2=(voted(1.1, "n1"),), n3=(voted(1.3, "n1"),)
+    )
     assert found == ["n1 became leader of term 2 with 2 of 3 votes: n1 and n2"]
 
 
 def test_a_vote_for_another_made_nobody_leader() -> None:
-    found = told("term 2", n1=(voted(1.0, "n1"), led(1.2)), n2=(voted(1.1, "n1"),), n3=(voted(1.0, "n3"),))
+    found = told(broken(terms=(2,)), n1=(voted(1.0, "n1"), led(1.2)), n2=(voted(1.1, "n1"),), n3=(voted(1.0, "n3"),))
     assert "n1 became leader of term 2 with 2 votes: n1 and n2" in found
 
 
@@ -60,11 +64,11 @@ def test_a_leader_commits_what_it_had_not_committed_and_ceases_to_lead_its_own_t
 
 def test_only_the_terms_in_question_are_told_of() -> None:
     trace = (voted(1.0, "n1", 2), led(1.2, 2), voted(3.0, "n1", 4), led(3.2, 4))
-    assert told("n2 did something in term 2", n1=trace) == ["n1 became leader of term 2 with 1 vote: n1"]
+    assert told(broken(nodes=("n2",), terms=(2,)), n1=trace) == ["n1 became leader of term 2 with 1 vote: n1"]
 
 
 def test_a_second_vote_in_a_term_is_told_with_the_first() -> None:
-    found = told("term 2", n3=(voted(1.0, "n1"), voted(2.0, "n2")), n2=(voted(1.5, "n2"), led(2.5)))
+    found = told(broken(terms=(2,)), n3=(voted(1.0, "n1"), voted(2.0, "n2")), n2=(voted(1.5, "n2"), led(2.5)))
     assert "n3 voted for n2 in term 2, although it had voted for n1" in found
 
 
@@ -72,13 +76,13 @@ def test_who_is_killed_and_started_again_in_one_instant_goes_down_once_and_befor
     again = did(3.0 - 1e-12, "start", term=2, voted_for="n1", last_index=1)
     also_seen = Event(3.0, ("n1",), DOWN, Kind.DOWN)
     life = did(0.5, "term", term=2), voted(1.0, "n1"), led(1.2), again
-    found = told("n1 in term 2", did(3.0, "kill", node="n1"), also=[also_seen], n1=life)
+    found = told(broken(nodes=("n1",), terms=(2,)), did(3.0, "kill", node="n1"), also=[also_seen], n1=life)
     assert found[1:] == ["n1 went down", "n1 started again in term 2"]
 
 
 def test_a_node_that_came_back_without_its_vote_is_caught_in_it() -> None:
     life = did(0.5, "term", term=2), voted(1.0, "n1"), did(3.0, "start", term=2, voted_for=None, last_index=1)
-    found = told("n3 in term 2", did(2.0, "kill", node="n3"), n3=life)
+    found = told(broken(nodes=("n3",), terms=(2,)), did(2.0, "kill", node="n3"), n3=life)
     assert found == [
         "n3 voted for n1 in term 2",
         "n3 went down",
@@ -92,7 +96,9 @@ def test_of_an_entry_in_question_every_leader_is_told_that_had_another_there() -
         Event(4.0, ("n2",), "appended entry 7 too", Kind.SAVE, (3,), (7,)),
         Event(5.0, ("n2",), "appended entry 8", Kind.SAVE, (3,), (8,)),
     ]
-    found = told("entry 7", n1=(voted(1.0, "n1"), led(1.0)), n2=(voted(3.0, "n2", 3), led(3.0, 3)), also=saves)
+    found = told(
+        broken(indexes=(7,)), n1=(voted(1.0, "n1"), led(1.0)), n2=(voted(3.0, "n2", 3), led(3.0, 3)), also=saves
+    )
     assert found == [
         "n1 became leader of term 2 with 1 vote: n1",
         "n1 appended entry 7",
@@ -106,13 +112,13 @@ def test_what_nodes_did_alike_is_told_as_one_and_links_by_the_nodes_that_lost_th
     events = list(of_the_bench([did(1.0, "cut", links=links), did(2.0, "cut", links="n1->n2"), did(3.0, "story_over")]))
     assert list(map(str, events)) == ["n3 was cut off from n1 and n2", "n1 was no longer heard by n2"]
     saves = [Event(2.0 + turn, (node,), "was there", Kind.SAVE, (), (7,)) for turn, node in enumerate(NODES)]
-    assert told("entry 7", also=saves) == ["n1, n2 and n3 were there"]
+    assert told(broken(indexes=(7,)), also=saves) == ["n1, n2 and n3 were there"]
 
 
 def test_a_fault_is_told_if_it_lasted_when_its_node_came_into_the_story() -> None:
     over = did(0.1, "kill", node="n1"), did(0.2, "resume", node="n1")
     lasting = did(0.3, "cut", links="n1->n2,n2->n1")
-    assert told("term 2", *over, lasting, n1=(voted(1.0, "n1"),)) == [
+    assert told(broken(terms=(2,)), *over, lasting, n1=(voted(1.0, "n1"),)) == [
         "n1 was cut off from n2",
         "n1 stood for election in term 2",
     ]
@@ -120,25 +126,27 @@ def test_a_fault_is_told_if_it_lasted_when_its_node_came_into_the_story() -> Non
 
 def test_the_reign_before_the_terms_in_question_is_told_and_none_before_that() -> None:
     reigns = [record for term in (2, 3, 4) for record in (voted(term, "n1", term), led(term, term))]
-    found = told("term 4", n1=tuple(reigns))
+    found = told(broken(terms=(4,)), n1=tuple(reigns))
     assert found == [f"n1 became leader of term {term} with 1 vote: n1" for term in (3, 4)]
 
 
 def test_a_change_of_members_is_told_whatever_the_promise_is_about() -> None:
     change = Event(2.0, ("n1",), "let n3 go", Kind.MEMBERS, (2,), (5,))
-    assert "n1 let n3 go" in told("term 7", also=[change])
+    assert "n1 let n3 go" in told(broken(terms=(7,)), also=[change])
 
 
 def test_a_vote_of_who_is_no_voter_does_not_count() -> None:
     members = did(0.1, "membership", index=1, voters=("n1", "n2"), others=("n3",), term=1)
-    found = told("term 2", n1=(voted(1.1, "n3"),), n2=(voted(1.1, "n3"),), n3=(members, voted(1.0, "n3"), led(1.2)))
+    found = told(
+        broken(terms=(2,)), n1=(voted(1.1, "n3"),), n2=(voted(1.1, "n3"),), n3=(members, voted(1.0, "n3"), led(1.2))
+    )
     assert found == ["n3 became leader of term 2 with 2 of 2 votes: n1 and n2, and is no voter itself"]
 
 
 def test_a_node_that_lost_what_it_had_committed_is_caught_when_it_starts() -> None:
     life = did(0.5, "term", term=2), voted(0.6, "n3"), did(1.0, "commit", commit_index=4, term=2)
     start = did(3.0, "start", term=2, voted_for="n3", last_index=2)
-    found = told("n3 in term 2", did(2.0, "kill", node="n3"), n3=(*life, start))
+    found = told(broken(nodes=("n3",), terms=(2,)), did(2.0, "kill", node="n3"), n3=(*life, start))
     assert "n3 started again in term 2, with entries up to 2, although it had committed up to 4" in found
 
 
@@ -207,24 +215,25 @@ def test_a_link_that_is_slow_and_then_is_not_was_never_cut() -> None:
 def test_who_answered_a_read_is_told_of_with_what_it_had_applied_by_then() -> None:
     states = [Event(at_s, ("n2",), f"had applied {at_s:g}", Kind.STATE) for at_s in (1.0, 2.0, 10.0)]
     others = [Event(3.0, ("n1",), "had applied more", Kind.STATE)]
-    assert told("n1 acknowledged what n2 did not read", also=[*states, *others]) == ["n2 had applied 2"]
+    assert told(broken(nodes=("n2", "n1"), keys=("k",)), also=[*states, *others]) == ["n2 had applied 2"]
 
 
-def test_only_who_broke_the_promise_is_marked_and_not_whom_the_sentence_names_besides() -> None:
-    def culprits(words: str) -> tuple[str, ...]:
-        return story_of([], broken(words), NODES).events[-1].who
-
-    assert culprits("n3 voted for n1 in term 2, although it had voted for n2 in this term") == ("n3",)
-    assert culprits("n1 and n2 were both elected in term 3, and n3 was not") == ("n1", "n2")
-    assert culprits("nobody leads, although every fault is over: n1: Follower in term 2") == ()
+def test_rewording_a_finding_leaves_the_events_of_its_explanation_unchanged() -> None:
+    trace = tuple(record for term in range(2, 8) for record in (voted(term, "n1", term), led(term, term)))
+    events = [*of_traces({"n1": trace}), Event(8.0, ("n2",), "appended entry 7", Kind.SAVE, (7,), (7,))]
+    finding = broken(terms=(3,))
+    reworded = replace(finding, reason="n2 read entry 7 in term 6 at 5.0", details=("n1 in term 5",))
+    before, after = (story_of(events, one, NODES).events[:-1] for one in (finding, reworded))
+    assert before == after
+    assert [event.terms for event in after] == [(2,), (3,)]
 
 
 def test_it_was_decided_in_the_last_moments_after_a_long_time_without_any() -> None:
     saves = [Event(at_s, ("n1",), f"did {at_s}", Kind.SAVE, (), (7,)) for at_s in (1.0, 1.5, 4.0, 6.0, 6.001, 6.002)]
     waited = Event(9.0, ("n1",), "had waited", Kind.MEANWHILE)
-    assert story_of([*saves, waited], broken("entry 7"), NODES).decisive_s == (6.0, 6.002)
-    assert story_of(saves[:2], broken("entry 7"), NODES).decisive_s == (1.0, 1.5)
-    assert story_of([], broken("entry 7"), NODES).decisive_s[0] >= 9.0
+    assert story_of([*saves, waited], broken(indexes=(7,)), NODES).decisive_s == (6.0, 6.002)
+    assert story_of(saves[:2], broken(indexes=(7,)), NODES).decisive_s == (1.0, 1.5)
+    assert story_of([], broken(indexes=(7,)), NODES).decisive_s[0] >= 9.0
 
 
 def test_a_diagram_has_the_words_of_each_event_escaped_and_each_lost_message_broken() -> None:
@@ -233,7 +242,7 @@ def test_a_diagram_has_the_words_of_each_event_escaped_and_each_lost_message_bro
         Event(2.0, ("n1",), "put <b> & more", Kind.LOST, (), (7,), (lost,)),
         Event(2.5, ("n3",), "took it", Kind.SAVE, (), (7,), (came,)),
     ]
-    drawn = ElementTree.fromstring(svg(story_of(events, broken("entry 7"), NODES)))
+    drawn = ElementTree.fromstring(svg(story_of(events, broken(indexes=(7,)), NODES)))
     styles = [part.get("class") for part in drawn.iter()]
     assert (styles.count("lost"), styles.count("sent"), styles.count("breach")) == (1, 1, 1)
-    assert {"n1 put <b> & more", "n3 took it", "BROKEN: entry 7"} <= {part.text for part in drawn.iter()}
+    assert {"n1 put <b> & more", "n3 took it", "BROKEN: a reason"} <= {part.text for part in drawn.iter()}

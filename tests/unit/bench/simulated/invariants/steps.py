@@ -114,4 +114,4 @@ def goes_by(invariant: Callable[..., None], note: Callable[..., None], ledger: L
 def assert_violated(invariant: Callable[..., None], *arguments: Any, words: str) -> None:
     with pytest.raises(PromiseBrokenError, match=words) as caught:
         invariant(*arguments)
-    assert caught.value.promise == invariant.__name__
+    assert caught.value.finding.check == invariant.__name__
