@@ -130,7 +130,7 @@ class ToxiproxyServer:
         if self.has_ended:
             assert self._process is not None
             raise ToxiproxyError(f"Toxiproxy at {self._api} has ended with exit status {self._process.exit_code}")
-        if self._is_stopped():
+        if self.is_suspended():
             raise ToxiproxyError(f"Toxiproxy at {self._api} does not answer: its process is stopped")
         with self._addressed():
             try:
@@ -170,7 +170,8 @@ class ToxiproxyServer:
         ]
         self.call(lambda: APIConsumer.post("/populate", json=proxies))
 
-    def _is_stopped(self) -> bool:
+    def is_suspended(self) -> bool:
+        """Whether a signal such as SIGSTOP has suspended the process."""
         try:
             return self.pid is not None and psutil.Process(self.pid).status() == psutil.STATUS_STOPPED
         except psutil.Error:

@@ -479,6 +479,8 @@ class LiveCluster(Cluster):
     def _look_after(self, proxies: ToxiproxyServer) -> Iterator[str]:
         """Have links follow what became of nodes, and return what Toxiproxy has failed in."""
         self.network.follow_nodes()
+        if proxies.is_suspended():
+            yield "links forwarded nothing: a signal suspended Toxiproxy; run this again"
         if proxies.ran_out_of_files():
             yield "Toxiproxy ran out of file descriptors, and links are dead; raise the limit with ulimit -n"
 

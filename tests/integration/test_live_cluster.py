@@ -439,6 +439,13 @@ def test_clients_and_faults_that_a_scenario_has_left_behind_end_with_the_cluster
 # What the bench itself does
 
 
+def test_a_suspended_toxiproxy_makes_the_run_unknown(cluster: LiveCluster) -> None:
+    (server,) = (one for one in psutil.Process().children(recursive=True) if "toxiproxy" in one.name())
+    server.suspend()
+    cluster.wait_until(lambda: "suspended Toxiproxy" in str(cluster.timeline), "the bench has noticed")
+    assert the_bench_did_not_interfere(Evidence((), {}, tuple(cluster.timeline))).verdict is Verdict.UNKNOWN
+
+
 def test_a_toxiproxy_that_dies_is_started_again_and_noted_although_no_link_changes(cluster: LiveCluster) -> None:
     (server,) = (one for one in psutil.Process().children(recursive=True) if "toxiproxy" in one.name())
     server.kill()
