@@ -349,10 +349,10 @@ class Server:
         effects = self._under_way
         assert effects is not None, "saved, and there was nothing to save"
         self._under_way = None
-        if effects.must_save:
-            self._save_took_s = now - self._stepped_s
         raft, snapshots, pending = self.raft, self._snapshots, self._pending
         if effects.news:
+            if effects.must_save:
+                self._save_took_s = now - self._stepped_s
             self._follow(effects, stored, now)
         if self._led:
             self._note_lease(now)

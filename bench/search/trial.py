@@ -9,6 +9,7 @@ import msgspec
 
 from bench import judging
 from bench.case import Case
+from bench.checkers import traces_follow_raft
 from bench.cluster import PromiseBrokenError
 from bench.landmarks import Turn, turns
 from bench.player import Player
@@ -96,5 +97,7 @@ def _convicted(cluster: SimulatedCluster, sight: Sight) -> Finding | None:
     """The first finding that the evidence shows a promise to be broken."""
     evidence = cluster.seen_from_outside() if sight is Sight.OUTSIDE else cluster.evidence()
     checks = [check for check in judging.of_a_case(sight) if check in judging.WITNESSES]
+    if sight is Sight.CORE:
+        checks.remove(traces_follow_raft)  # Its rules were checked during the run.
     found = (replace(check(evidence), witness=judging.WITNESSES[check]) for check in checks)
     return next((finding for finding in found if finding.verdict is Verdict.INVALID), None)

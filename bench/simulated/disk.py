@@ -10,7 +10,8 @@ from __future__ import annotations
 
 import random
 from dataclasses import dataclass, field, replace
-from typing import NamedTuple
+
+import msgspec
 
 from node.raft import Entry, HardState, Snapshot
 
@@ -25,7 +26,7 @@ class DiskError(Exception):
     """Nothing of this save or snapshot is on the disk; the node must stop."""
 
 
-class Save(NamedTuple):
+class Save(msgspec.Struct, frozen=True):
     hard_state: HardState | None
     entries: tuple[Entry, ...]
     snapshot: Snapshot | None = None

@@ -43,6 +43,8 @@ LATEST_S = 0.3
 LATE_MS = 20
 """A link that is no later than this is as good as one without delay."""
 
+LOSSY_CUTS = (Mode.BLACKHOLE, Mode.REFUSE)
+
 Receive = Callable[[Any], None]
 OnChange = Callable[[str, tuple[Link, ...], str, int | None, Collection[str]], None]
 """What was done, to which links, in words, `FaultEvent.attempted`, and the nodes whose client connections it broke."""
@@ -64,7 +66,7 @@ class Bounds(NamedTuple):
     """Beyond this many waiting messages, further ones are lost."""
 
 
-class Sent(NamedTuple):
+class Sent(msgspec.Struct, frozen=True):
     """A message under way on a faulty link."""
 
     item: Any
@@ -172,7 +174,7 @@ class SimulatedLink:
 
     def _send_roughly(self, item: Any) -> None:
         self.attempted += 1
-        if self.state.cut not in (Mode.BLACKHOLE, Mode.REFUSE) and self._random() >= self.state.loss:
+        if self.state.cut not in LOSSY_CUTS and self._random() >= self.state.loss:
             self._take_on(item)
 
     def _take_on(self, item: Any) -> None:
@@ -219,7 +221,7 @@ class SimulatedLink:
         if former.cut is not state.cut:
             if state.cut is Mode.BLACKHOLE:
                 self.close()
-            elif state.cut is Mode.REFUSE or former.cut in (Mode.BLACKHOLE, Mode.REFUSE):
+            elif state.cut is Mode.REFUSE or former.cut in LOSSY_CUTS:
                 self.break_off(for_good=state.cut is Mode.REFUSE)
             self.holding = state.cut is Mode.HOLD
         self.rough = state != UP

@@ -118,7 +118,7 @@ class Request:
         return self.asked.freshness if isinstance(self.asked, Get) else Freshness.STALE
 
 
-class Replied(NamedTuple):
+class Replied(msgspec.Struct, frozen=True):
     """A node has replied to a request."""
 
     request: Request

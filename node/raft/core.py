@@ -38,6 +38,7 @@ from node.raft.messages import (
 from node.raft.snapshot import Snapshot, SnapshotMeta
 from node.raft.state import NEVER, Handover, PendingRead
 from node.raft.transitions import (
+    LEADER,
     Committed,
     Role,
     SnapshotTaken,
@@ -61,7 +62,7 @@ class Raft(Following, Leading):
         """When `tick` is next due and the effects should be taken."""
         if self.last_applied < self.commit_index and self._serves:
             return self._now
-        if self.role is Role.LEADER:
+        if self.role is LEADER:
             return min(
                 self._next_heartbeat_s,
                 self._gives_up_at_s(),
@@ -88,7 +89,7 @@ class Raft(Following, Leading):
     def tick(self, now: float) -> None:
         """The time is now `now`: do what `deadline` announced."""
         self._advance_clock(now)
-        if self.role is Role.LEADER:
+        if self.role is LEADER:
             self._tick_leader()
         elif self._may_campaign():
             self._tick_election()
@@ -102,7 +103,7 @@ class Raft(Following, Leading):
         for message in waiting:
             if (message.term, message.recipient) == (self.current_term, self.id):
                 self._heed(message)
-        if self.role is Role.LEADER:
+        if self.role is LEADER:
             self._beat()
         messages, self._pending.messages = self._pending.messages, []
         return tuple(messages)
@@ -110,7 +111,7 @@ class Raft(Following, Leading):
     @property
     def next_beat_s(self) -> float:
         """When `keep_in_touch` is next due, whether anything arrives or not."""
-        return self._beaten_s + self.timing.heartbeat_interval_s if self.role is Role.LEADER else NEVER
+        return self._beaten_s + self.timing.heartbeat_interval_s if self.role is LEADER else NEVER
 
     def propose(self, data: bytes, now: float) -> LogPosition:
         """Append a command.
@@ -276,16 +277,16 @@ class Raft(Following, Leading):
     def campaign(self, now: float) -> None:
         """Stand for election now instead of at the timeout, if this node may stand at all."""
         self._advance_clock(now)
-        if self.role is not Role.LEADER and self._may_campaign():
+        if self.role is not LEADER and self._may_campaign():
             self._become_pre_candidate()
 
     def take_effects(self) -> Effects:
         """Everything that follows from what the core was told since the last call; the caller now owes it rule 1."""
-        led = self.role is Role.LEADER
+        led = self.role is LEADER
         if led:
             self._look_after_members()
             self._hand_over()
-        leads = self.role is Role.LEADER
+        leads = self.role is LEADER
         pending, ahead = self._pending, 0
         if leads:
             runs_ahead, others = self._may_run_ahead(), len(pending.messages)
@@ -294,11 +295,11 @@ class Raft(Following, Leading):
         # Who is elected while another's lease may run applies nothing, and so tells no client of a write, before it is
         # over; not even if it is deposed meanwhile.
         last = self.commit_index if self._serves else self.last_applied
-        if pending.quiet and self.last_applied == last:
+        if self.last_applied == last and pending.quiet:
             if not pending.messages:
                 return NOTHING
-            self._pending = Due()
-            return Effects(messages=tuple(pending.messages))
+            messages, pending.messages = tuple(pending.messages), []
+            return Effects(messages=messages)
         self._pending = Due()
         first = pending.first_unsaved
         if leads or not led:
@@ -359,7 +360,7 @@ class Raft(Following, Leading):
 
     def _check_answer(self, response: AppendEntriesResponse) -> None:
         """An answer is about our own log, and a leader's log only grows (Leader Append-Only, §5.3)."""
-        beyond = self.role is Role.LEADER and response.match_index > self.log.last_index
+        beyond = self.role is LEADER and response.match_index > self.log.last_index
         if response.term == self.current_term and (beyond or not (response.success or response.conflict_index)):
             raise ProtocolViolationError(f"{response.sender} answers what it was never sent")
 
@@ -379,7 +380,7 @@ class Raft(Following, Leading):
 
     def _require_role(self, now: float) -> None:
         self._advance_clock(now)
-        if self.role is not Role.LEADER:
+        if self.role is not LEADER:
             raise NotLeaderError(self.leader)
 
 

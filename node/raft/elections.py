@@ -23,6 +23,7 @@ from node.raft.rules import Rules
 from node.raft.settings import CLOCK_RATIO
 from node.raft.state import NEVER, NO_LEASE, NOBODY, Lease
 from node.raft.transitions import (
+    LEADER,
     Cause,
     Role,
     RoleChanged,
@@ -40,7 +41,7 @@ class Elections(Rules):
 
     def _become_follower(self, term: int, *, leader: str | None = None, by: str | None = None) -> None:
         """`by` is the sender of the message that brings the term, if one does."""
-        ended = self._end_of_reign(term, by) if self.role is Role.LEADER else None
+        ended = self._end_of_reign(term, by) if self.role is LEADER else None
         if term > self.current_term:
             self._set_term(term)
             self._incoming = None
@@ -93,7 +94,7 @@ class Elections(Rules):
         self._count_votes()
 
     def _become_leader(self) -> None:
-        self._set_role(Role.LEADER)
+        self._set_role(LEADER)
         self.leader = self.id
         self._progress = {}
         self._track_members()
@@ -148,12 +149,14 @@ class Elections(Rules):
 
     def _note_lease(self, leader: str | None, term: int, until_s: float) -> None:
         """`leader` may lead in this term until then, unless it is known to have entered a later one."""
-        self._leases[leader] = max(self._leases.get(leader, NO_LEASE), Lease(term, until_s))
+        lease = Lease(term, until_s)
+        if lease >= self._leases.get(leader, NO_LEASE):
+            self._leases[leader] = lease
 
     def _note_end_of_leases(self, leader: str, term: int) -> None:
         """`leader` leads no more in any term before this one."""
         self._note_lease(leader, term, LONG_AGO)
-        if self.role is Role.LEADER:
+        if self.role is LEADER:
             self._serves_from_s = self._former_leases_end_s()
 
     def _end_leases_before(self, term: int) -> None:
@@ -328,7 +331,7 @@ class Elections(Rules):
             self._count_votes()
 
     def _on_timeout_now(self, request: TimeoutNow) -> None:
-        if self._is_told_to_stand(request) and self.role is not Role.LEADER and self._may_campaign():
+        if self._is_told_to_stand(request) and self.role is not LEADER and self._may_campaign():
             self._end_leases_before(self.current_term + 1)
             self._become_candidate(by_transfer=True)
 

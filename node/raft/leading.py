@@ -23,8 +23,8 @@ from node.raft.messages import (
 from node.raft.progress import Progress, Sending
 from node.raft.state import NEVER, Handover
 from node.raft.transitions import (
+    LEADER,
     LeadershipTransferred,
-    Role,
 )
 
 
@@ -88,7 +88,7 @@ class Leading(Elections):
             return
         previous = progress.next_index - 1
         entries: tuple[Entry, ...] = ()
-        if progress.probing or self._has_room(progress):
+        if previous < self.log.last_index and (progress.probing or self._has_room(progress)):
             entries = self.log.batch(
                 progress.next_index,
                 max_entries=1 if progress.probing else self.limits.entries_per_message,
@@ -202,7 +202,7 @@ class Leading(Elections):
 
     def _answered(self, response: FollowerResponse) -> Progress | None:
         """The progress of the follower that answered, whose answer extends the lease; None if it does not count."""
-        if self.role is not Role.LEADER or not self._counts_answer(response):
+        if self.role is not LEADER or not self._counts_answer(response):
             return None
         if self._unreachable:
             self._unreachable.pop(response.sender, None)

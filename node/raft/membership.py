@@ -69,12 +69,12 @@ class Configuration(msgspec.Struct, frozen=True, dict=True):
     def voters(self) -> tuple[str, ...]:
         return tuple(server.id for server in self.servers if server.suffrage is Suffrage.VOTER)
 
-    @property
+    @cached_property
     def others(self) -> tuple[str, ...]:
         """Members that do not vote."""
         return tuple(server.id for server in self.servers if server.suffrage is not Suffrage.VOTER)
 
-    @property
+    @cached_property
     def names(self) -> tuple[str, ...]:
         return tuple(server.id for server in self.servers)
 

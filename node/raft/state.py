@@ -6,7 +6,8 @@ import math
 import random
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import NamedTuple
+
+import msgspec
 
 from node.raft import quorum
 from node.raft.effects import Due, LogPosition
@@ -25,6 +26,7 @@ from node.raft.progress import LONG_AGO, Progress
 from node.raft.settings import CLOCK_RATIO, FlowLimits, Timing
 from node.raft.snapshot import Incoming, Snapshot
 from node.raft.transitions import (
+    LEADER,
     Committed,
     MembershipChanged,
     Role,
@@ -49,7 +51,7 @@ class Handover:
     deadline_s: float
 
 
-class Lease(NamedTuple):
+class Lease(msgspec.Struct, frozen=True, order=True):
     """The latest term in which a server may lead, and until when. A later term ends what was before."""
 
     term: int
@@ -215,7 +217,7 @@ class State:
     def lease_until_s(self) -> float:
         """Until when this node is leader; an answer given later must not claim that it leads. -inf when it does not, or
         not yet."""
-        return self._followed_until_s if self.role is Role.LEADER and self._serves else LONG_AGO
+        return self._followed_until_s if self.role is LEADER and self._serves else LONG_AGO
 
     @property
     def _serves(self) -> bool:
@@ -262,7 +264,7 @@ class State:
             self._on_membership()
 
     def _on_membership(self) -> None:
-        if self.role is Role.LEADER:
+        if self.role is LEADER:
             self._track_members()
         self._pending.transitions.append(self.membership())
 

@@ -18,6 +18,10 @@ class Role(StrEnum):
     LEADER = "Leader"
 
 
+LEADER = Role.LEADER
+"""For code that runs in every round: in Python 3.11, looking up an enum member costs as much as a function call."""
+
+
 class Transition(msgspec.Struct, frozen=True, kw_only=True, tag_field="event", tag=True):
     at_s: float
     term: int

@@ -18,6 +18,7 @@ from bench.simulated.invariants.ledger import (
     note_commits,
     note_contact,
     note_copy,
+    note_doubt,
     note_entries,
     note_matches,
     note_older,
@@ -34,6 +35,7 @@ from bench.simulated.requests import Request
 from node.machine.kv import KeyValueStore, Result
 from node.machine.state_machine import Frozen
 from node.raft import Effects, Entry, HardState, PreVoteResponse, Raft, RequestVoteResponse, Snapshot, TimeoutNow
+from node.raft.effects import NOTHING
 from node.raft.snapshot import Data
 from node.server import Answer, Leased, Status
 
@@ -65,8 +67,9 @@ def check_round(ledger: Ledger, step: Step) -> None:
         note_matches(ledger, step)
     note_contact(ledger, step)
     if effects.transitions:
-        commits.committed_is_on_a_majority(ledger, step)
-        note_commits(ledger, step)
+        if step.commit_index > ledger.commit_index:
+            commits.committed_is_on_a_majority(ledger, step)
+            note_commits(ledger, step)
         note_state(ledger, step)
 
 
@@ -104,6 +107,11 @@ class Invariants(Observer):
 
     def stepped(self, name: str, raft: Raft, effects: Effects, at_s: float, inbox: Sequence[PeerItem] = ()) -> None:
         server = self.ledger.servers[name]
+        if effects is NOTHING and raft.match_indexes is server.matches:
+            # Usually a leader has received the response to a heartbeat.
+            for item in inbox:
+                note_doubt(server, item, server.clock.at(at_s))
+            return
         if effects.messages:
             liveness.nobody_talks_for_nothing(self.ledger, name)
             note_round(self.ledger, name, effects, at_s)
