@@ -139,7 +139,7 @@ class NoSuchNodeError(UserError):
     """A name that is neither a node of this cluster nor a role that some node has now."""
 
 
-class CannotError(Exception):
+class CannotError(UserError):
     """This cluster cannot do what was asked of it; the text says why."""
 
 

@@ -1,5 +1,8 @@
 """Errors for problems that a user can fix."""
 
+import difflib
+from collections.abc import Collection
+
 
 class UserError(ValueError):
     """A problem that the user can fix, such as a wrong name, a damaged file or a missing program.
@@ -17,3 +20,12 @@ def error_at_line(number: int, reason: str) -> UserError:
     """Return the error for a line of a file. The reason may quote the file, so it is shortened and made printable."""
     printable = "".join(letter if letter.isprintable() else "?" for letter in reason.strip()[:200])
     return UserError(f"line {number}: {printable}")
+
+
+def require_known(kind: str, name: str, known: Collection[str]) -> str:
+    """Return the name if it is known. Otherwise raise a UserError that suggests similar names."""
+    if name not in known:
+        similar = difflib.get_close_matches(name, known)
+        hint = f"did you mean {', '.join(similar)}?" if similar else f"there are {', '.join(known)}"
+        raise UserError(f"there is no {kind} {name!r}; {hint}")
+    return name

@@ -22,7 +22,6 @@ from flask import Blueprint, Flask, Response, request
 from waitress import wasyncore
 from werkzeug.exceptions import Forbidden, HTTPException, NotFound, RequestEntityTooLarge, Unauthorized
 
-from bench.cluster import CannotError, NoSuchNodeError, WaitTimeoutError
 from bench.dashboard.pages import MOST_STREAMS, PAGE, page, watching
 from bench.dashboard.recent import Recent
 from bench.dashboard.shared import Shared
@@ -133,14 +132,7 @@ def control_app(token: str, commands: Mapping[str, Command], *watched: Blueprint
         _, perform = commands[name]
         try:
             return _answer(perform(decoders[name].decode(request.get_data() or b"{}")))
-        except (
-            CannotError,
-            NoSuchNodeError,
-            WaitTimeoutError,
-            ValueError,
-            msgspec.MsgspecError,
-            ProcessLookupError,
-        ) as error:
+        except (ValueError, msgspec.MsgspecError, ProcessLookupError) as error:
             return _answer({"error": str(error)}, 400)
         except OSError as error:
             words = refusal(error)

@@ -213,13 +213,6 @@ class Connection:
     def close(self) -> None:
         self.socket.close()
 
-    def ask(self, request: bytes) -> Timed:
-        """Send it, and wait for the answer."""
-        self.send(request)
-        while (answer := self.receive()) is None:
-            pass
-        return answer
-
     def receive(self) -> Timed | None:
         """The answer, once it is here whole."""
         data = self.socket.recv(65536)

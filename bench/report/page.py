@@ -21,7 +21,7 @@ from markupsafe import Markup
 from bench import diagram, judging, telling, timeline
 from bench.checkers import transitions
 from bench.checkers.specification import BY_NAME
-from bench.museum.catalogue import EXHIBITS
+from bench.museum import BUGS
 from bench.report.drawing import svg
 from bench.report.seen import Seen
 from bench.simulated import invariants
@@ -83,7 +83,7 @@ def page(seen: Seen) -> str:
         wrong=[one for one in told if one.finding.verdict is decisive],
         others=[one for one in told if one.finding.verdict is not decisive],
         flaw=about(manifest.plan.flaw) if manifest.plan.flaw is not None else "",
-        exhibit=EXHIBITS.get(manifest.plan.flaw or ""),
+        exhibit=BUGS.get(manifest.plan.flaw or ""),
         picture=Markup(svg(seen.axis)),
         story=Markup(diagram.svg(seen.story)) if seen.story is not None else "",
         faults=telling.faults(seen.case.schedule).splitlines() if seen.case is not None else [],

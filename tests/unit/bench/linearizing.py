@@ -15,9 +15,9 @@ from typing import Any, NamedTuple
 
 from bench.checkers.guess import has_order_of_ranks
 from bench.checkers.orders import Part, Stuck, in_breadth, in_depth
-from bench.measure.histories import Asked, Shape, made
 from bench.models import MODELS, Call, Refused
 from bench.operations import Item
+from tests.unit.bench.made_histories import Asked, Shape, made
 
 Outcomes = Iterator[tuple[Any, Any]]
 """Each state that a call may leave, with what its client is told then."""

@@ -10,11 +10,7 @@ from click.testing import CliRunner
 
 from bench import cli as commands
 from bench.cli import COMMANDS, cli
-from bench.commands.measuring import USUAL
 from bench.manifest import code_digest
-from bench.measure.registry import measurements
-from bench.scenarios import SCENARIOS
-from bench.simulated.flaws import flaw_names
 
 WIDTH = 80
 ALL = ["", *COMMANDS]
@@ -57,20 +53,6 @@ def test_each_option_is_explained_in_a_sentence(command: str) -> None:
 @pytest.mark.parametrize("command", ALL)
 def test_help_ends_with_an_example_that_can_be_copied(command: str) -> None:
     assert re.search(rf"Examples?:\s.*python -m bench {command}", helped(command), re.DOTALL)
-
-
-@pytest.mark.parametrize(
-    ("command", "names"),
-    [
-        ("run", [scenario.family for scenario in SCENARIOS.values()]),
-        ("list", [scenario.family for scenario in SCENARIOS.values()]),
-        ("run", flaw_names()),
-        ("explore", flaw_names()),
-        ("measure", [*measurements(), *USUAL]),
-    ],
-)
-def test_what_can_be_named_is_named(command: str, names: list[str]) -> None:
-    assert set(names) <= set(re.findall(r"\w+", helped(command)))
 
 
 def test_the_version_is_the_sources_that_every_run_names() -> None:

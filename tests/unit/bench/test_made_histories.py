@@ -7,10 +7,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from bench.checkers import check_linearizable
-from bench.measure.histories import MUTATIONS, Shape, mutated, of_registers
 from bench.models import register
 from bench.verdict import Verdict
 from tests.unit.bench.linearizing import compared
+from tests.unit.bench.made_histories import MUTATIONS, Shape, mutated, of_registers
 
 SEEDS = st.integers(0, 2**32)
 SMALL, LARGE = Shape(7, 3, 0.2), Shape(170, 5, 0.05)

@@ -2,40 +2,19 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import msgspec
 import pytest
 from click.testing import CliRunner
 
 from bench import cases, museum
 from bench.cli import cli
-from bench.museum import counting, curating, table
-from bench.museum.baseline import plain_schedule
-from bench.museum.catalogue import EXHIBITS, Group
-from bench.schedule import ROLES, Clients, Crash, Cut
-from bench.search.trial import convicted
+from bench.search.trial import try_out
+from node import flaws
 
 
 def test_what_is_kept_of_stock_systems_names_theirs() -> None:
     stock = [cases.load(file) for file in (Path(museum.__file__).parent / "stock").glob("*.json")]
     assert {case.system for case in stock} == {"etcd@3.5.2", "konsul-go"}
-
-
-def test_every_group_has_cases() -> None:
-    assert {EXHIBITS[name].group for name in table.read()} == set(Group)
-
-
-@pytest.mark.parametrize("name", EXHIBITS)
-def test_each_case_shows_its_bug_in_few_faults_and_the_correct_node_keeps_its_promises_under_it(name: str) -> None:
-    case, row = cases.load(curating.case_file(name)), table.read().get(name)
-    assert case.flaw == name
-    assert len(case.schedule.faults) <= 8
-    seen = convicted(case)
-    assert seen is not None
-    assert row is None or str(seen[1].fingerprint) == row.shows
-    assert curating.acquitted(case)
-
-
-def test_the_table_says_what_was_counted() -> None:
-    assert table.TABLE.read_text() == table.table(table.read())
 
 
 def test_a_bug_is_told_with_how_it_came_about_and_the_correct_node_beside_it() -> None:
@@ -49,18 +28,16 @@ def test_a_bug_is_told_with_how_it_came_about_and_the_correct_node_beside_it() -
 def test_a_bug_that_the_museum_has_not_is_refused_in_a_sentence() -> None:
     asked = CliRunner().invoke(cli, ["museum", "forget_vows"])
     assert (asked.exit_code, asked.exception is None or isinstance(asked.exception, SystemExit)) == (2, True)
-    assert "there is no 'forget_vows' in the museum" in asked.output
+    assert "there is no bug 'forget_vows'; did you mean forget_vote" in asked.output
 
 
-def test_ranges_of_seeds_are_walked_until_the_bug_is_seen_or_the_time_is_over() -> None:
-    found = counting.count("forget_vote", "inside", ranges=3, cpu_s=60)
-    assert [(one.seeds, one.by) for one in found] == [(1, "what_is_believed_is_durable")] * 3
-    (given_up,) = counting.count("late_order", "outside", ranges=3, cpu_s=0.01)
-    assert given_up.by is None
+def test_every_flaw_is_in_the_catalogue_and_in_the_list() -> None:
+    assert set(museum.BUGS) == set(flaws.names()) <= set(CliRunner().invoke(cli, ["museum"]).output.split())
 
 
-def test_a_plain_tester_kills_and_cuts_and_knows_no_roles() -> None:
-    schedules = [plain_schedule(seed, 5) for seed in range(50)]
-    faults = [fault for schedule in schedules for fault in schedule.faults]
-    assert {type(fault) for fault in faults} == {Clients, Crash, Cut}
-    assert not {name for fault in faults for name in fault.named()}.intersection(ROLES)
+@pytest.mark.parametrize("name", museum.BUGS)
+def test_the_correct_node_passes_under_the_case_of_a_bug(name: str) -> None:
+    """test_regression.py checks that the case shows the bug."""
+    case = cases.load(museum.BUGS[name].case_file)
+    assert case.flaw == name
+    assert try_out(msgspec.structs.replace(case, flaw=None)).violation is None

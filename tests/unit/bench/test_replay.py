@@ -14,7 +14,7 @@ from bench.cli import cli
 from bench.landmarks import Turn, recast, turns
 from bench.manifest import Manifest, RunKind, this_machine
 from bench.measure.statistics import wilson
-from bench.museum.curating import case_file
+from bench.museum import BUGS
 from bench.schedule import Clients, Crash, Schedule
 from bench.search.replay import rehearsed
 from bench.verdict import Sight
@@ -124,7 +124,7 @@ def test_who_asks_to_be_shown_a_case_is_told_which_commands_do_that(tmp_path: Pa
 
 def test_a_case_in_a_file_is_judged_as_the_museum_judges_it() -> None:
     """The core's invariants would see another promise broken first, and shrink another bug's case."""
-    done = bench("explain", case_file("forget_vote"), "--jobs", "1")
+    done = bench("explain", BUGS["forget_vote"].case_file, "--jobs", "1")
     assert done.output.startswith("traces_follow_raft (votes_last)"), done.output
 
 

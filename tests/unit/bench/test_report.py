@@ -18,7 +18,7 @@ from bench.case import Case, plan
 from bench.cli import cli
 from bench.cluster import Cluster
 from bench.manifest import Manifest, RunKind
-from bench.museum.curating import case_file
+from bench.museum import BUGS
 from bench.operations import Put
 from bench.report.leaving import leave
 from bench.report.page import promise
@@ -52,7 +52,7 @@ def page_of(folder: Path) -> str:
 def test_the_page_of_a_broken_promise_says_what_was_promised_how_it_came_about_and_how_to_have_it_again(
     runs: Path,
 ) -> None:
-    done = run_case(cases.load(case_file("no_prev_check")), runs=runs, world="simulated", name="bug")
+    done = run_case(cases.load(BUGS["no_prev_check"].case_file), runs=runs, world="simulated", name="bug")
     page = page_of(done.folder)
     (broken,) = [finding for finding in done.findings if finding.verdict is Verdict.INVALID]
     assert f'data-at="{broken.at_s}">{broken.reason}</a>' in page
@@ -61,7 +61,9 @@ def test_the_page_of_a_broken_promise_says_what_was_promised_how_it_came_about_a
     assert f"BROKEN: {broken.reason}" in page, "the story"
     assert "python -m bench play bug.json" in page
     (address,) = re.findall('download="bug.json" href="data:application/json;base64,([^"]*)"', page)
-    assert Case.from_json(base64.b64decode(address)) == cases.load(case_file("no_prev_check")), "to be saved from it"
+    assert Case.from_json(base64.b64decode(address)) == cases.load(BUGS["no_prev_check"].case_file), (
+        "to be saved from it"
+    )
     assert 'class="lost"' in page, "messages, which only another run of the case shows"
 
 
@@ -78,7 +80,7 @@ def test_the_faults_beside_a_finding_are_those_of_its_instant(runs: Path) -> Non
 
 
 def test_a_case_that_comes_with_the_bench_is_named_by_its_place_and_says_what_its_bug_may_lead_to(runs: Path) -> None:
-    assert bench("play", case_file("forget_vote"), "--as-live").exit_code == 1
+    assert bench("play", BUGS["forget_vote"].case_file, "--as-live").exit_code == 1
     page = page_of(store.find(runs, "last").folder)
     assert "python -m bench play bench/museum/cases/forget_vote.json --as-live" in page
     assert "What may follow: One term may have two leaders" in page
@@ -88,7 +90,7 @@ def test_a_case_that_comes_with_the_bench_is_named_by_its_place_and_says_what_it
 def test_a_case_that_another_program_has_played_is_not_played_once_more(
     runs: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    done = run_case(cases.load(case_file("no_prev_check")), runs=runs, world="simulated", name="bug")
+    done = run_case(cases.load(BUGS["no_prev_check"].case_file), runs=runs, world="simulated", name="bug")
     monkeypatch.setattr("bench.report.seen.code_digest", lambda: "another")
     assert bench("show", done.folder, "--svg", runs / "run.svg").exit_code == 0
     assert 'class="lost"' not in page_of(done.folder)
@@ -98,7 +100,7 @@ def test_a_case_that_another_program_has_played_is_not_played_once_more(
 def test_a_long_run_is_not_played_once_more_to_its_end_and_says_what_that_leaves_out(
     runs: Path, monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
-    done = run_case(cases.load(case_file("no_prev_check")), runs=runs, world="simulated", name="bug")
+    done = run_case(cases.load(BUGS["no_prev_check"].case_file), runs=runs, world="simulated", name="bug")
     monkeypatch.setattr(f"bench.report.seen.{limit}", 0)
     assert bench("show", done.folder, "--svg", runs / "run.svg").exit_code == 0
     page = page_of(done.folder)

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from bench import cases
-from bench.museum.curating import case_file
+from bench.museum import BUGS
 from bench.operations import Outcome, Put, Told
 from bench.search.account import story
 from bench.search.trial import convicted
@@ -85,7 +85,7 @@ def test_a_vote_for_a_log_that_is_behind_ones_own_is_told_with_where_both_end() 
     ],
 )
 def test_the_story_of_a_bug_names_what_did_it(bug: str, line: str) -> None:
-    case = cases.load(case_file(bug))
+    case = cases.load(BUGS[bug].case_file)
     seen = convicted(case)
     assert seen is not None
     told = story(case, seen[0])
@@ -95,7 +95,7 @@ def test_the_story_of_a_bug_names_what_did_it(bug: str, line: str) -> None:
 
 def test_nobody_is_said_to_have_voted_for_a_worse_log_whose_vote_only_came_late() -> None:
     """In this case votes of term 3 arrive when others have entries of term 4."""
-    case = cases.load(case_file("lease_by_receipt"))
+    case = cases.load(BUGS["lease_by_receipt"].case_file)
     told = story(case)
     assert told is not None
     assert not any("whose log ended" in str(event) for event in told.events)

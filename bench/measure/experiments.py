@@ -1,0 +1,152 @@
+"""The measurements. Each starts a new cluster of three nodes and yields samples for as long as they are wanted."""
+
+from __future__ import annotations
+
+import itertools
+import tempfile
+import time
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import AbstractContextManager, closing, contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+from bench.case import Plan
+from bench.live.cluster import LiveCluster
+from bench.manifest import Manifest, RunKind
+from bench.measure.load import Timed, Writer, drive
+from bench.store import Recording
+from bench.systems import find_system
+from faults.errors import UserError
+from faults.links import Mode
+from faults.nodes import NodeKind, NodeState
+
+WARM_UP_WRITES = 50
+DEADLINE_S = 60.0
+
+Fault = Callable[[LiveCluster, str], AbstractContextManager[object]]
+Samples = Generator[float, None, None]
+
+FAULTS: dict[str, Fault] = {
+    "kill": lambda cluster, node: cluster.node_faults.lasting(node, NodeKind.DOWN, NodeState(down=True)),
+    "pause": lambda cluster, node: cluster.node_faults.lasting(node, NodeKind.PAUSE, NodeState(paused=True)),
+    "blackhole": lambda cluster, node: cluster.network.isolated(node, Mode.BLACKHOLE),
+    "refuse": lambda cluster, node: cluster.network.isolated(node, Mode.REFUSE),
+}
+"""The ways in which a cluster loses its leader."""
+
+
+def failover(cluster: LiveCluster, fault: Fault) -> Samples:
+    """Yield the longest gap between acknowledged writes when the leader is lost."""
+    with cluster:
+        while True:
+            acknowledged_s = _lose_leader(cluster, fault)
+            yield 1000 * max(later - earlier for earlier, later in itertools.pairwise(acknowledged_s))
+
+
+def election(cluster: LiveCluster, fault: Fault) -> Samples:
+    """Yield the time from the first pre-vote to the new leader's first commit. Yields nothing without traces."""
+    if cluster.can("traces") is not None:
+        return
+    with cluster:
+        while True:
+            cluster.wait_until_agreed()
+            old = cluster.wait_for_leader()
+            since_s = _lose_leader(cluster, fault)[0] - cluster.recording.zero_s
+            traces = cluster.recording.evidence().traces
+            records = [one for node in traces if node != old for one in traces[node] if one["at_s"] >= since_s]
+            new_terms = {one["term"] for one in records if one.get("role") == "Leader"}
+            campaign_s = min(one["at_s"] for one in records if one.get("role") in ("PreCandidate", "Candidate"))
+            commit_s = min(one["at_s"] for one in records if one.get("entry_term") in new_terms)
+            yield 1000 * (commit_s - campaign_s)
+
+
+def start(cluster: LiveCluster, _: Fault) -> Samples:
+    """Yield the time from starting the first process to the first acknowledged write."""
+    began_s = time.monotonic()
+    with cluster, _writer(cluster) as writer:
+        cluster.wait_until(lambda: bool(writer.acknowledged), "a write is acknowledged", DEADLINE_S)
+    yield 1000 * (writer.acknowledged[0].answered_s - began_s)
+
+
+def writes(cluster: LiveCluster, _: Fault) -> Samples:
+    """Yield the latency of each write of a single client, through Toxiproxy."""
+    with cluster, closing(_responses(cluster, clients=1)) as responses:
+        yield from (response.latency_ms for response in responses)
+
+
+def throughput(cluster: LiveCluster, _: Fault) -> Samples:
+    """Yield the number of writes that 64 clients get acknowledged in each second."""
+    with cluster, closing(_responses(cluster, clients=64)) as responses:
+        began_s = next(responses).answered_s
+        for _second, group in itertools.groupby(responses, lambda response: int(response.answered_s - began_s)):
+            yield len(list(group))
+
+
+class Measurement(NamedTuple):
+    sample: Callable[[LiveCluster, Fault], Samples]
+    unit: str
+    default_trials: int
+    trials_per_turn: int
+
+
+MEASUREMENTS = {
+    "failover": Measurement(failover, "ms", 10, 5),
+    "election": Measurement(election, "ms", 10, 5),
+    "start": Measurement(start, "ms", 5, 1),
+    "writes": Measurement(writes, "ms", 2000, 500),
+    "throughput": Measurement(throughput, "writes/s", 10, 5),
+}
+
+
+def by_turns(
+    measurement: Measurement, plans: Sequence[Plan], fault: Fault, trials: int, server: Path
+) -> Generator[tuple[Plan, float], None, None]:
+    """Yield `trials` samples for each plan. `server` is the Toxiproxy binary. Raises UserError if a cluster fails."""
+    for done in range(0, trials, measurement.trials_per_turn):
+        for plan in plans:
+            with _new_cluster(plan, server) as cluster, closing(measurement.sample(cluster, fault)) as samples:
+                for sample in itertools.islice(samples, min(measurement.trials_per_turn, trials - done)):
+                    yield plan, sample
+
+
+@contextmanager
+def _new_cluster(plan: Plan, server: Path) -> Iterator[LiveCluster]:
+    manifest = Manifest(kind=RunKind.MEASURE, name="measure", world="live", plan=plan)
+    with tempfile.TemporaryDirectory(prefix="bench-") as folder, Recording(Path(folder), manifest) as recording:
+        yield LiveCluster(plan, recording, system=find_system(plan.system), server=server)
+
+
+def _lose_leader(cluster: LiveCluster, fault: Fault) -> list[float]:
+    """Return the monotonic times of the acknowledgements from just before the fault until another node serves."""
+    cluster.wait_until_agreed()
+    with _writer(cluster) as writer:
+        acks = writer.acknowledged
+        cluster.wait_until(lambda: len(acks) >= WARM_UP_WRITES, "a client is served")
+        leader, last_before = cluster.wait_for_leader(), len(acks) - 1
+        with fault(cluster, leader):
+            injected_s = time.monotonic()
+            cluster.wait_until(
+                lambda: any(ack.node != leader and ack.sent_s > injected_s for ack in acks),
+                "another node acknowledges a write",
+                DEADLINE_S,
+            )
+            return [ack.answered_s for ack in acks[last_before:]]
+
+
+def _writer(cluster: LiveCluster) -> Writer:
+    addresses = {node: cluster.node_plan(node).client for node in cluster.nodes}
+    return Writer(addresses, _puts(cluster), cluster.system.is_acknowledged)
+
+
+def _responses(cluster: LiveCluster, clients: int) -> Generator[Timed, None, None]:
+    leader = cluster.node_plan(cluster.wait_for_leader()).client
+    with closing(drive(leader, _puts(cluster), connections=clients)) as responses:
+        for response in itertools.islice(responses, WARM_UP_WRITES, None):
+            # A refusal is fast, and would flatter the result.
+            if not cluster.system.is_acknowledged(response.status):
+                raise UserError(f"a write failed with status {response.status}; measure again on a less busy machine")
+            yield response
+
+
+def _puts(cluster: LiveCluster) -> Iterator[bytes]:
+    return (cluster.system.put_request(f"k{number % 1000}", "x" * 100) for number in itertools.count())
