@@ -20,8 +20,6 @@ from faults.errors import UserError
 from faults.links import Mode
 
 VERSION = 1
-LARGEST_BYTES = 4 * 1024 * 1024
-"""Of a case file."""
 
 KNOWN = {
     "fault": [kind.__name__ for kind in get_args(AnyFault)],
@@ -203,8 +201,6 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     @classmethod
     def from_json(cls, data: bytes) -> Case:
         """Raises UserError."""
-        if len(data) > LARGEST_BYTES:
-            raise UserError(f"it has more than {LARGEST_BYTES} bytes, which is too many for a case")
         try:
             return msgspec.json.decode(data, type=cls)
         except msgspec.ValidationError as error:

@@ -51,13 +51,9 @@ COMMANDS = {
     "run": "bench.commands.running",
     "measure": "bench.commands.measuring",
     "explore": "bench.commands.exploring",
-    "play": "bench.commands.playing",
-    "bisect": "bench.commands.bisecting",
-    "explain": "bench.commands.explaining",
     "replay": "bench.commands.replaying",
     "shrink": "bench.commands.shrinking",
     "museum": "bench.commands.museum",
-    "findings": "bench.commands.finding",
     "runs": "bench.commands.storing",
     "show": "bench.commands.storing",
     "check": "bench.commands.check",
@@ -140,7 +136,7 @@ def _starts_processes(arguments: Sequence[str]) -> bool:
             return True
         case ["run", *more]:
             return "simulated" not in more
-        case ["play" | "explore", *more]:
+        case ["replay", *more]:
             return "live" in more
     return False
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import os
 import platform
-import subprocess
 from datetime import UTC, datetime
 from enum import StrEnum
 from functools import cache
@@ -30,7 +29,6 @@ class RunKind(StrEnum):
     SCENARIO = "scenario"
     CASE = "case"
     UP = "up"
-    EXPLORE = "explore"
     MEASURE = "measure"
 
 
@@ -74,8 +72,6 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     """The checks that judge its evidence (`bench.judging`)."""
     sight: Sight = Sight.CORE
     """How far into the nodes its judges see."""
-    left_out: tuple[str, ...] = ()
-    """What of the case was not played, and why."""
     machine: Machine = msgspec.field(default_factory=this_machine)
     pid: int = msgspec.field(default_factory=os.getpid)
     """The process of the bench that wrote it."""
@@ -102,16 +98,3 @@ def code_digest() -> str:
             content = file.read_bytes()
             digest.update(f"{file.relative_to(ROOT)} {len(content)}\n".encode() + content)
     return digest.hexdigest()
-
-
-@cache
-def commit() -> str | None:
-    """The commit of these sources, with -dirty if they have changed since; None where Git knows nothing of them."""
-    # `describe --dirty` writes to the index, and leaves it locked if it is killed.
-    asked = ["git", "-C", str(ROOT), "--no-optional-locks", "status", "--porcelain=v2", "--branch", "-uno"]
-    try:
-        head, *others = subprocess.run(asked, check=True, capture_output=True, text=True).stdout.splitlines()
-    except (OSError, subprocess.CalledProcessError):
-        return None
-    changed = any(not line.startswith("#") for line in others)
-    return f"{head.removeprefix('# branch.oid ')[:7]}{'-dirty' if changed else ''}"

@@ -18,7 +18,6 @@ from typing import Any
 
 from bench.case import Case
 from bench.cluster import Cluster, PromiseBrokenError, Workers, leader_among, why_apart
-from bench.landmarks import Turn, recast
 from bench.operations import (
     Freshness,
     Get,
@@ -71,8 +70,6 @@ CORRECT_AGAIN_S = 1.0
 """Between two requests to correct one node's address."""
 PATIENCE = 20
 """How many election timeouts after the last fault all nodes must agree and clients be served."""
-TURN_PATIENCE = 5
-"""How many election timeouts a turn of the story is waited for."""
 AT_ONCE = 500
 """How many keys are read in one request."""
 OWED_IN_THE_END = ("all_agree_in_the_end", "clients_are_served_in_the_end")
@@ -91,16 +88,11 @@ READERS = 8
 
 class Player:
     """Plays `case` on `cluster`, which is open and has no running node yet. `play` raises any promise that the world
-    sees broken meanwhile. With `turns` the story goes by them, and by the clock in between (`bench.landmarks`)."""
+    sees broken meanwhile."""
 
-    def __init__(self, cluster: Cluster, case: Case, turns: Sequence[Turn] = ()) -> None:
+    def __init__(self, cluster: Cluster, case: Case) -> None:
         self.cluster = cluster
         self.case = case
-        self._turns = turns
-        self._cast = {node: node for node in cluster.nodes}
-        """Which node plays the part of each node of the case."""
-        self._led_term = 0
-        """Of the leader at the last turn."""
         self._chances = self._random("player")
         self._due: list[tuple[float, int, Callable[[], None]]] = []
         """What is to be done, in seconds from the beginning."""
@@ -109,7 +101,7 @@ class Player:
         self._at_work: list[Workers] = []
         """All workers that were ever started."""
         self._began_s = 0.0
-        """What the cluster's clock read when the story began, or would have if it had always gone by the clock."""
+        """What the cluster's clock read when the story began."""
         self._starting_s = 0.0
         """How long the nodes took to start, which is no part of the story."""
 
@@ -119,9 +111,6 @@ class Player:
         cluster, schedule = self.cluster, self.case.schedule
         self._began_s = cluster.now_s
         with ExitStack() as lasting:
-            # Before the faults of the same instant, which may be aimed at the new leader.
-            for turn in self._turns:
-                self._at(turn.at_s, partial(self._wait_for, turn))
             for fault in schedule.faults:
                 self._at(fault.at_s, partial(self._begin, fault, lasting))
             # After the faults that are there from the beginning, which may keep a node down.
@@ -145,18 +134,6 @@ class Player:
                 cluster.pass_time(self._began_s + at_s)
             action()
         cluster.pass_time(self._began_s + until_s)
-
-    def _wait_for(self, turn: Turn) -> None:
-        """Wait until there is a new leader, who now plays the part of the turn's. The story goes on from there."""
-        deadline_s = self.cluster.now_s + TURN_PATIENCE * self.case.settings.election_timeout_s
-        while (leader := self.cluster.leader()) is None or leader.term <= self._led_term:
-            if self.cluster.now_s >= deadline_s:
-                self.cluster.remark("the story goes on without a new leader")
-                break
-            self._look()
-        else:
-            self._led_term, self._cast = leader.term, recast(self._cast, turn.leader, leader.name)
-        self._began_s = self.cluster.now_s - turn.at_s
 
     def _look_around(self, at_s: float) -> None:
         """Have the nodes asked what they say of themselves, now and again."""
@@ -186,8 +163,8 @@ class Player:
     def _meant(self, name: str) -> str:
         """The node that a name or a role means now, with a remark in the timeline; any node if none has the role."""
         if name not in ROLES:
-            return self._cast[name]
-        found, nodes = self.cluster.leader(), list(self._cast.values())
+            return name
+        found, nodes = self.cluster.leader(), self.cluster.nodes
         leader = found.name if found else None
         others = [other for other in nodes if other != leader]
         meant = leader if leader is not None and name == "leader" else self._chances.choice(others or nodes)
@@ -242,7 +219,7 @@ class Player:
             script_of(case.workload, number, self._random(f"client/{number}"), retries=case.retries)
             for number in numbers
         ]
-        workers = self._workers(scripts, list(self._cast.values()), Pace(PAUSE_S, case.rate_per_s))
+        workers = self._workers(scripts, self.cluster.nodes, Pace(PAUSE_S, case.rate_per_s))
         # After all else that is due now: those of the beginning find nodes that have started.
         self._at(fault.at_s, workers.start)
         try:

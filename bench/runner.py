@@ -21,7 +21,6 @@ from bench.case import Case
 from bench.cluster import CannotError, Cluster, PromiseBrokenError, WaitTimeoutError
 from bench.evidence import STORY_OVER
 from bench.judging import OUTCOME
-from bench.landmarks import Turn
 from bench.limits import LimitReachedError, time_limit
 from bench.live.cluster import LiveCluster
 from bench.manifest import Manifest, RunKind
@@ -78,7 +77,7 @@ class Run:
     @property
     def again(self) -> str:
         """The command that repeats it; empty if none does."""
-        return next(telling.again(store.read(self.folder)), "")
+        return next(telling.again(store.read(self.folder)), "") if self.folder.exists() else ""
 
     def explain(self) -> str:
         """The findings, what happened when, and the end of the log: what a reader needs before opening the folder."""
@@ -124,28 +123,18 @@ def run_scenario(
         return _run(scenario, _new_cluster(recording), recording, skipped, on_failure)
 
 
-def run_case(
-    case: Case,
-    *,
-    runs: Path,
-    world: str,
-    name: str = "case",
-    file: Path | None = None,
-    kind: RunKind = RunKind.CASE,
-    leave_out: bool = False,
-    sight: Sight = Sight.CORE,
-    turns: Sequence[Turn] = (),
-) -> Run:
+def run_case(case: Case, *, runs: Path, world: str, name: str = "case", sight: Sight = Sight.CORE) -> Run:
     """Run the case on a new cluster in the "live" or the "simulated" world, and store the run under `runs`.
 
-    Faults that the cluster cannot inject make the run SKIPPED; with `leave_out`, the case runs without them.
+    Faults that the cluster cannot inject are left out, and SKIPPED findings list them.
     """
     if find_system(case.system).can("traces") is not None:
         sight = Sight.OUTSIDE
+    elif world == "live" and sight is Sight.CORE:
+        sight = Sight.TRACES
     manifest = Manifest(
-        kind=kind,
+        kind=RunKind.CASE,
         name=name,
-        file=str(file.absolute()) if file else None,
         world=world,
         plan=case.plan,
         checks=tuple(map(judging.name_of, judging.of_a_case(sight))),
@@ -153,11 +142,11 @@ def run_case(
     )
     with Recording(runs, manifest) as recording:
         cluster = _new_cluster(recording)
-        unmet = _unmet(cluster, case.needs) if leave_out else {}
+        unmet = _unmet(cluster, case.needs)
         skipped = [_left_out(case, need, reason) for need, reason in unmet.items()]
         case = case.without(frozenset(unmet))
-        recording.plays(case, ["; ".join([finding.reason, *finding.details]) for finding in skipped])
-        return _run(_as_scenario(case, name, sight, turns), cluster, recording, skipped)
+        recording.plays(case)
+        return _run(_as_scenario(case, name, sight), cluster, recording, skipped)
 
 
 def _run(
@@ -271,11 +260,11 @@ def _store(recording: Recording, findings: Findings, digest: str | None = None) 
     return Run(recording.manifest.name, recording.folder, findings.all, recording.manifest.seconds or 0.0, digest)
 
 
-def _as_scenario(case: Case, name: str, sight: Sight, turns: Sequence[Turn]) -> Scenario:
+def _as_scenario(case: Case, name: str, sight: Sight) -> Scenario:
     def play_case(cluster: Cluster) -> None:
         # The player raises a violation for everything that it requires of the nodes. So these two are not INVALID.
         try:
-            Player(cluster, case, turns).play()
+            Player(cluster, case).play()
         except WaitTimeoutError as error:
             raise UserError(str(error)) from error
         except AssertionError as error:
@@ -288,7 +277,7 @@ def _as_scenario(case: Case, name: str, sight: Sight, turns: Sequence[Turn]) -> 
         play=play_case,
         nodes=len(case.plan.members),
         checks=judging.of_a_case(sight),
-        needs=(*needs_of(case.workload, retries=case.retries), *case.needs),
+        needs=tuple(needs_of(case.workload, retries=case.retries)),
         starts_nodes=False,
         limit_s=LIMIT_S + 3 * case.schedule.length_s,  # Real processes can fall behind the schedule.
     )

@@ -1,82 +1,31 @@
-"""Seeds as they are asked for and told: numbers and ranges, such as 0, 5, 7-9, which include both ends. Pure.
-
-They are kept as ranges, so that a hundred million take no more room than ten.
-"""
+"""Seeds as text: numbers and inclusive ranges, such as 0,5,7-9."""
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field
+import re
+from collections.abc import Sequence
 
 from faults.errors import UserError
 
-DIGITS = 18
-"""So that a seed fits into 64 bits, wherever it is kept."""
-MOST_TOLD = 10
-"""Of many seeds so many are told, a range counting as one."""
+MAX_RANGES_SHOWN = 10
 
 
-@dataclass(frozen=True)
-class Seeds:
-    """Each once, the lowest first. There is at least one."""
-
-    ranges: tuple[range, ...]
-    """Apart from one another."""
-
-    @classmethod
-    def of(cls, text: str) -> Seeds:
-        """Those of a text such as 7, 0-99 or 0,5,7-9. Raises UserError."""
-        ranges: list[range] = []
-        for part in sorted(map(_range, text.split(",")), key=lambda part: part.start):
-            if ranges and part.start <= ranges[-1].stop:
-                before = ranges.pop()
-                part = range(before.start, max(before.stop, part.stop))
-            ranges.append(part)
-        return cls(tuple(ranges))
-
-    def __iter__(self) -> Iterator[int]:
-        return itertools.chain.from_iterable(self.ranges)
-
-    def __len__(self) -> int:
-        return sum(map(len, self.ranges))
-
-    def __str__(self) -> str:
-        return in_words(self.ranges)
+def parse_seeds(text: str) -> Sequence[int]:
+    """Return the seeds in ascending order, each once. Raises UserError."""
+    ranges = []
+    for part in text.split(","):
+        match = re.fullmatch(r"(\d{1,18})(?:-(\d{1,18}))?", part.strip(), re.ASCII)
+        if match is None or int(match[2] or match[1]) < int(match[1]):
+            raise UserError(f"{part!r} is no seed; write 7, or several as 0-99 or 0,5,7-9")
+        ranges.append(range(int(match[1]), int(match[2] or match[1]) + 1))
+    return ranges[0] if len(ranges) == 1 else sorted(set().union(*ranges))
 
 
-@dataclass
-class Counted:
-    """Seeds that come one by one, the lowest first; only the first few are kept."""
-
-    count: int = 0
-    _first: list[range] = field(default_factory=list)
-    _more: int = 0
-
-    def add(self, seed: int) -> None:
-        self.count += 1
-        if not self._more and self._first and self._first[-1].stop == seed:
-            self._first[-1] = range(self._first[-1].start, seed + 1)
-        elif len(self._first) < MOST_TOLD:
-            self._first.append(range(seed, seed + 1))
-        else:
-            self._more += 1
-
-    def __str__(self) -> str:
-        return in_words(self._first) + (f" and {self._more} more" if self._more else "")
-
-
-def in_words(ranges: Iterable[range]) -> str:
-    return ", ".join(f"{one.start}-{one.stop - 1}" if len(one) > 1 else str(one.start) for one in ranges)
-
-
-def _range(text: str) -> range:
-    first, dash, last = (part.strip() for part in text.partition("-"))
-    last = last if dash else first
-    if not all(part.isascii() and part.isdigit() for part in (first, last)):
-        raise UserError(f"{text!r} is no seed; write 7, or several as 0-99 or 0,5,7-9")
-    if max(len(first), len(last)) > DIGITS:
-        raise UserError(f"{text!r} has a seed of more than {DIGITS} digits")
-    if int(last) < int(first):
-        raise UserError(f"{text!r} ends before it begins")
-    return range(int(first), int(last) + 1)
+def format_seeds(seeds: Sequence[int]) -> str:
+    """Return ascending seeds as ranges, shortened if there are many."""
+    groups = itertools.groupby(enumerate(seeds), lambda pair: pair[1] - pair[0])
+    ranges = [[seed for _, seed in group] for _, group in groups]
+    shown = ", ".join(f"{one[0]}-{one[-1]}" if len(one) > 1 else str(one[0]) for one in ranges[:MAX_RANGES_SHOWN])
+    more = sum(map(len, ranges[MAX_RANGES_SHOWN:]))
+    return f"{shown} and {more} more" if more else shown

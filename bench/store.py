@@ -3,6 +3,7 @@
     runs/<scenario or case>/<UTC time>[-seed-N][-k]/
         manifest.json        what was run, on which machine, and the verdict (`bench.manifest`)
         case.json            the case, if the run played one
+        smallest.json        the smallest case with the same violation, from `explore` or `shrink`
         history.jsonl        the clients' operations
         timeline.jsonl       the bench's actions
         nodes/<node>/        trace.jsonl and the node's data
@@ -54,6 +55,7 @@ T = TypeVar("T")
 MANIFEST, CASE, VERDICT, REPORT = "manifest.json", "case.json", "verdict.json", "report.html"
 HISTORY, TIMELINE, TRACE = "history.jsonl", "timeline.jsonl", "nodes/{}/trace.jsonl"
 LOG, OUTPUT, KEPT_LOG = "cluster.log", "up.log", "kept.log"
+SMALLEST = "smallest.json"
 MIB = 1024 * 1024
 TAIL_BYTES = 64 * 1024
 UNSAFE_IN_NAME = re.compile(r"[^A-Za-z0-9_.,+=\[\]-]|^\.+")
@@ -135,10 +137,9 @@ class Recording:
         self._history.close()
         self._timeline.close()
 
-    def plays(self, case: Case, left_out: Iterable[str] = ()) -> None:
-        """Store the case, and the reasons why some of its faults were left out."""
+    def plays(self, case: Case) -> None:
+        """Store the case."""
         (self.folder / CASE).write_bytes(case.to_json())
-        self._update_manifest(left_out=tuple(left_out))
 
     def event(self, event: history.Event) -> None:
         """Append to the history. Raises RunOverError after `over`."""

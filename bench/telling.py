@@ -59,7 +59,6 @@ def header(manifest: Manifest) -> list[str]:
         f"{of}, {manifest.world}: {members}",
         f"  {'; '.join(filter(None, details))}",
         f"  {manifest.began:%Y-%m-%d %H:%M:%S} UTC{took}; {made_on}",
-        *(f"  not played: {words}" for words in manifest.left_out),
     ]
 
 
@@ -70,27 +69,6 @@ def faults(schedule: Schedule) -> str:
         return f"no fault is needed: it fails as soon as the cluster of {nodes} starts"
     of = f"{counted(len(schedule.faults), 'fault')} in {schedule.length_s:g} s of {nodes}"
     return _section(of, map(planned, schedule.faults))
-
-
-def leads(run: StoredRun, file: Path) -> str:
-    """Where the evidence is, and the commands for who wants to know more of its case, which is in this file."""
-    digest = [f"digest {run.manifest.digest}"] if run.manifest.digest else []
-    live = ["--world", "live"]
-    again = playing(file, run.manifest.sight, *(live if run.manifest.world == "live" else []))
-    # Virtual time, where a case is explained, plays only our own node.
-    explained = file if run.manifest.plan.system == OURS else run.folder
-    sections = {
-        "evidence": [str(run.folder), *digest],
-        "in a browser": [str(run.report)] if run.report.exists() else [],
-    }
-    if run.manifest.sight is Sight.CORE:
-        # A try on real processes would convict nobody.
-        sections["real processes cannot show it; to look for a case that they can"] = [_as_live(run.manifest.plan.flaw)]
-        sections["why, and once more"] = [command("explain", explained), again]
-    else:
-        further = [command("explain", explained), command("replay", file, *live), again]
-        sections["why, on real processes, and once more"] = further
-    return "\n".join(_section(about, lines) for about, lines in sections.items() if lines)
 
 
 def _section(about: str, lines: Iterable[str]) -> str:
@@ -140,40 +118,24 @@ def again(run: StoredRun) -> Iterator[str]:
             options += ["--system", manifest.plan.system] if manifest.plan.system != OURS else []
             options += ["--flaw", manifest.plan.flaw] if manifest.plan.flaw is not None else []
             yield shlex.join([*PROGRAM.split(), "run", name, *options])
-        case RunKind.CASE | RunKind.EXPLORE:
+        case RunKind.CASE:
             yield again_from(run.folder / CASE, manifest)
 
 
 def again_from(file: Path, manifest: Manifest) -> str:
     """The command that plays this case as it was played in that run."""
-    leave_out = ["--leave-out"] if manifest.left_out else []
     live = ["--world", "live"] if manifest.world == "live" else []
-    return playing(file, manifest.sight, *live, *leave_out)
+    return playing(file, manifest.sight, *live)
 
 
 def playing(file: Path, sight: Sight, *options: str) -> str:
     """The command that plays this case, judged as far as that."""
-    return command("play", file, *options, *SIGHTS[sight])
+    return command("replay", file, *options, *SIGHTS[sight])
 
 
 def command(name: str, file: Path, *options: str) -> str:
     """As it is typed."""
     return shlex.join([*PROGRAM.split(), name, str(near(file)), *options])
-
-
-def if_none_fails(file: Path, flaw: str | None, rounds: int, *, shows_it: bool) -> str:
-    """What to try next when no try of a case on real processes has failed; `shows_it` is whether the case still fails
-    in virtual time, played and judged as they are."""
-    if shows_it:
-        further = command("replay", file, "--world", "live", "--rounds", str(rounds))
-        return f"chance is another there each time; {rounds} rounds in each try are more likely to meet it\n  {further}"
-    why = "as real processes play and judge it, the case passes in virtual time too; look for one that they can show"
-    return f"{why}\n  {_as_live(flaw)}"
-
-
-def _as_live(flaw: str | None) -> str:
-    """The command that looks for cases which real processes can show."""
-    return shlex.join([*PROGRAM.split(), "explore", "--as-live", *(["--flaw", flaw] if flaw is not None else [])])
 
 
 def near(path: Path) -> Path:

@@ -1,142 +1,127 @@
-"""replay: does a known failure come again? `play` tells of one run; this asks how often it is the same."""
+"""The `replay` command: plays a case again, in either world."""
 
 from __future__ import annotations
 
+import json
 import sys
-from contextlib import closing
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import replace
 from pathlib import Path
 
 import click
 from rich.console import Console
-from rich.progress import track
 
-from bench import findings, telling
+from bench import cases, store, telling
+from bench.case import Case
 from bench.commands.getting import get_toxiproxy
-from bench.commands.helping import examples
 from bench.commands.options import (
-    Count,
+    jobs_option,
     kept_runs,
     refuse_others,
     runs_folder,
     sight_options,
-    system_options,
+    system_option,
     world_option,
 )
-from bench.commands.showing import console, tell
-from bench.findings import Known
-from bench.manifest import Manifest, this_machine
-from bench.search.replay import ROUNDS, Rehearsed, Tally, live_tries, rehearsed, rounds_of
-from bench.search.trial import Trial, try_out
-from bench.systems import OURS
-from bench.verdict import Fingerprint, Sight, Verdict
-from bench.words import times
-
-TRIES = {"simulated": 2, "live": 20}
-"""If nobody says how many."""
-MOST_ROUNDS = 100
-REPLAYED_S = 30.0
-"""Longer than for each try of a search, so that a case that fails in half of the rounds hardly ever passes."""
+from bench.commands.reporting import as_json, reasons
+from bench.commands.showing import console, tell, tell_story
+from bench.report.seen import seen
+from bench.runner import Run, run_case
+from bench.search.live import live_pool, repeated
+from bench.verdict import Sight, Verdict, worst
+from faults.errors import UserError
 
 
-@click.command("replay", epilog=examples("replay last", "replay case.json --world live --tries 20"))
-@click.argument("case", metavar="CASE")
+@click.command("replay", epilog="Example: python -m bench replay case.json --world live --tries 10")
+@click.argument("source", metavar="CASE|RUN")
 @world_option("simulated")
-@click.option("--tries", type=Count(1), help="How often it is played; 2 times in virtual time, 20 on real processes.")
-@click.option(
-    "--rounds",
-    type=Count(1, MOST_ROUNDS),
-    help="On real processes each try plays the faults so often in a row, because what is left to chance differs: "
-    f"{ROUNDS} times those of our own node, and of any other as often as fits into {REPLAYED_S:g} s.",
-)
-@system_options
-@click.option("--jobs", type=Count(1, 16), help="How many live tries go on at once; by default one for two cores.")
-@sight_options("Judge as real processes are judged, by traces and clients.")
+@system_option
+@sight_options
+@click.option("--tries", type=click.IntRange(1), default=1, help="Live only: play it this often, and count failures.")
+@click.option("--rounds", type=click.IntRange(1, 100), default=1, help="Repeat the schedule this often in each run.")
+@jobs_option
+@click.option("--json", "wants_json", is_flag=True, help="Print the result as JSON.")
 def replay_command(
-    case: str,
+    source: str,
     world: str,
-    tries: int | None,
-    rounds: int | None,
     system: str | None,
-    jobs: int | None,
     sight: Sight | None,
+    tries: int,
+    rounds: int,
+    jobs: int | None,
+    wants_json: bool,
 ) -> None:
-    """Say whether CASE fails again, and as before.
+    """Play a case again, check it, and explain a violation.
 
-    CASE is the file of a case, or a run that played one: its id, its folder, or `last`.
-
-    In virtual time each try must be the same to the byte, and the same as the run. On real processes it says how many
-    tries broke a promise. There the story waits until a new leader is seen wherever one was elected in virtual time.
-    Faults that real processes cannot have are left out, and only the runs are kept that broke a promise.
-
-    Exit status: 0 it passes; 1 it fails; 2 it cannot be played, or not twice in the same way, or no try was judged.
+    CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`. In virtual time a case always gives the same
+    run. Live, faults that real processes cannot have are left out and listed.
     """
-    out = console()
-    known = findings.known(kept_runs(), case).on(system)
-    refuse_others(world, known.case.system)
-    tries = tries or TRIES[world]
-    rounds = rounds or rounds_of(known.case, REPLAYED_S)
-    if world == "simulated":
-        sys.exit(_in_virtual_time(out, known, known.judged_by(sight), tries))
-    name = known.run.manifest.name if known.run is not None else Path(case).stem
-    to_play = rehearsed(known.case, known.judged_by(sight), rounds)
-    verdict = _live(out, to_play, name, tries, jobs)
-    if verdict is Verdict.VALID and known.case.system == OURS:
-        more = min(2 * rounds, MOST_ROUNDS)
-        tell(out, telling.if_none_fails(known.file, known.case.flaw, more, shows_it=to_play.broke is not None))
+    case, name, stored_sight = find_case(source)
+    case, sight = repeated(case.on(system), rounds), sight or stored_sight
+    refuse_others(world, case.system)
+    out, runs = console(stderr=wants_json), runs_folder().absolute()
+    if world == "live":
+        get_toxiproxy(system=case.system)
+    if tries == 1:
+        with out.status("playing"):
+            done = [run_case(case, runs=runs, world=world, name=name, sight=sight)]
+    elif world == "live":
+        with live_pool(runs, name, sight, jobs) as run_cases:
+            done = follow(out, run_cases([case] * tries))
+    else:
+        raise UserError("--tries is for --world live: in virtual time every try is the same")
+    verdict = worst(run.verdict for run in done)
+    shown = next(run for run in done if run.verdict is verdict)
+    if wants_json:
+        click.echo(json.dumps({**as_json(shown), "tries": Counter(run.verdict for run in done)}, indent=2))
+    elif shown.folder.exists():
+        print_run(out, shown.folder, case)
     sys.exit(verdict.exit_status)
 
 
-def _in_virtual_time(out: Console, known: Known, sight: Sight, tries: int) -> int:
-    # Outside a terminal progress would leave an empty line.
-    numbers = track(range(tries), "playing", console=out, transient=True, disable=not out.is_terminal)
-    played = [try_out(known.case, sight) for _ in numbers]
-    first, alike = played[0], sum(trial.digest == played[0].digest for trial in played)
-    if first.violation is None:
-        tell(out, "VALID   no promise is broken: the case passes")
+def find_case(source: str) -> tuple[Case, str, Sight]:
+    """Return the case in a file or a stored run, a name for its runs, and how it was checked. Raises UserError."""
+    if source.endswith(".json") or Path(source).is_file():
+        file = Path(source)
     else:
-        tell(out, "\n".join(telling.finding(first.violation.finding)))
-    if sight is known.sight and known.said != _broken(first) and (known.said or known.run):
-        tell(out, f"before it {_in_words(known.said)}, and now it {_in_words(_broken(first))}")
-    tell(out, f"{alike} of {tries} tries are the same to the byte, with digest {first.digest}")
-    if known.run is not None and known.run.manifest.world == "simulated" and known.run.manifest.sight is sight:
-        tell(out, _compared(first.digest, known.run.manifest))
-    if alike < tries:
-        return Verdict.UNKNOWN.exit_status
-    return 1 if first.violation is not None else 0
+        file = store.find(kept_runs(), source).folder / store.CASE
+        if not file.exists():
+            raise UserError(f"{source} played no case; `show {source}` prints the command that repeats it")
+    if not (file.parent / store.MANIFEST).exists():
+        return cases.load(file), file.stem, Sight.CORE
+    manifest = store.read(file.parent).manifest
+    return cases.load(file), manifest.name, manifest.sight
 
 
-def _compared(digest: str, then: Manifest) -> str:
-    """With the run that played it before."""
-    if then.digest == digest:
-        return "so was the run"
-    now, machine = this_machine(), then.machine
-    others = [f"Python {machine.python}, and this is {now.python}"] * (machine.python != now.python)
-    others += ["other sources of the bench or the node"] * (machine.code != now.code)
-    why = f"it was made by {' and by '.join(others)}" if others else "although Python and the sources are the same"
-    return f"the run was another, with digest {then.digest}: {why}"
-
-
-def _broken(trial: Trial) -> Fingerprint | None:
-    return trial.violation.fingerprint if trial.violation is not None else None
-
-
-def _in_words(broken: Fingerprint | None) -> str:
-    return f"broke {broken}" if broken is not None else "broke no promise"
-
-
-def _live(out: Console, to_play: Rehearsed, name: str, tries: int, jobs: int | None) -> Verdict:
-    server = get_toxiproxy(system=to_play.case.system)
-    if to_play.case.system == OURS:
-        tell(out, f"in virtual time, with what real processes can play, it {_in_words(to_play.broke)}")
-    tell(out, f"playing it {times(tries)}, each for {to_play.case.schedule.length_s:.0f} s or more; Ctrl-C ends it")
-    runs = live_tries(to_play, server=server, runs=runs_folder(), name=name, tries=tries, jobs=jobs)
-    tally = Tally()
+def follow(out: Console, runs: Iterable[Run], *, until_invalid: bool = False) -> list[Run]:
+    """Print a line for each live run as it ends, and the totals even after Ctrl-C. Return the runs."""
+    done: list[Run] = []
     try:
-        with closing(runs):
-            for run in track(runs, "playing", tries, console=out, transient=True, disable=not out.is_terminal):
-                tally.add(run)
-                beside = f"  {run.fingerprint}  {run.folder}" if run.fingerprint is not None else ""
-                tell(out, f"{run.verdict:8}{run.seconds:5.1f} s{beside}")
+        with out.status("playing on real processes"):
+            for run in runs:
+                done.append(run)
+                why = "" if run.verdict is Verdict.VALID else f"  {run.fingerprint or reasons(run)}"
+                tell(out, f"{run.verdict:8}{run.seconds:5.1f} s  {run.folder.name}{why}")
+                if until_invalid and run.verdict is Verdict.INVALID:
+                    break
     finally:
-        tell(out, str(tally))
-    return tally.verdict
+        for verdict, count in Counter(run.verdict for run in done).items():
+            tell(out, f"{count} of {len(done)} {verdict}")
+    return done
+
+
+def print_run(out: Console, folder: Path, case: Case) -> None:
+    """Print the findings of a case's run, its faults, the explanation of a violation, and where the evidence is."""
+    run = store.read(folder)
+    report = seen(run)
+    notable = [finding for finding in report.findings if finding.verdict in (run.manifest.verdict, Verdict.SKIPPED)]
+    if report.story is not None:
+        # The explanation replaces the details, and later violations are usually consequences of the first.
+        notable = [replace(report.story.finding, details=()), *(f for f in notable if f.verdict is Verdict.SKIPPED)]
+    tell(out, "\n".join([*telling.findings(notable), telling.faults(case.schedule)]))
+    if report.story is not None:
+        tell_story(out, report.story)
+    tell(out, f"evidence and report.html\n  {folder}")
+    if run.manifest.digest:
+        tell(out, f"  digest {run.manifest.digest}")

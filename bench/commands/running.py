@@ -20,19 +20,16 @@ from rich.status import Status
 from rich.table import Table
 
 from bench.commands.getting import get_toxiproxy
-from bench.commands.helping import Listing, Name, Names, examples
+from bench.commands.helping import examples
 from bench.commands.keeping import keeping
 from bench.commands.options import (
-    FLAWS,
     Milliseconds,
     NodeCount,
-    Seed,
-    SeedList,
     flaw_option,
     profile_option,
     refuse_others,
     runs_folder,
-    system_options,
+    system_option,
     world_option,
 )
 from bench.commands.reporting import Report, reasons, reported, stdout_for_json
@@ -40,8 +37,7 @@ from bench.commands.showing import VERDICT_COLOURS, console, tell
 from bench.runner import Run, run_scenario
 from bench.scenarios import SCENARIOS, Scenario
 from bench.scenarios.files import named
-from bench.scenarios.registry import EVERY
-from bench.seeds import Counted, Seeds
+from bench.seeds import format_seeds, parse_seeds
 from bench.systems import OURS
 from bench.verdict import Verdict, worst
 from faults import lifeline
@@ -52,25 +48,11 @@ FAILED = {Verdict.INVALID: "failed", Verdict.UNKNOWN: "came out UNKNOWN"}
 """What is said of the seeds whose runs went wrong."""
 
 
-def _completions(incomplete: str) -> Iterable[str]:
-    """Families, and their members once a bracket is typed."""
-    return SCENARIOS if "[" in incomplete else [EVERY, *_families()]
-
-
-def _families() -> Iterable[str]:
-    return dict.fromkeys(scenario.family for scenario in SCENARIOS.values())
-
-
-FAMILIES: dict[str, Names] = {"Scenarios and families of them": _families}
-
-
 @click.command(
     "list",
-    cls=Listing,
-    lists=FAMILIES,
     epilog=examples("list", "list 'split_*' my_scenarios.py"),
 )
-@click.argument("names", nargs=-1, type=Name("name", _completions))
+@click.argument("names", nargs=-1)
 @click.option("--all", "every", is_flag=True, help="List each member of a family too.")
 def list_command(names: tuple[str, ...], every: bool) -> None:
     """List scenarios, and what each promises.
@@ -92,21 +74,18 @@ def list_command(names: tuple[str, ...], every: bool) -> None:
 
 @click.command(
     "run",
-    cls=Listing,
-    lists=FAMILIES | FLAWS,
     epilog=examples(
         "run kill_leader 'split_*' --world simulated --seeds 0-99",
         "run my_scenarios.py::mine",
         "run all --world simulated --junit results.xml",
     ),
 )
-@click.argument("scenarios", nargs=-1, required=True, type=Name("scenario", _completions))
+@click.argument("scenarios", nargs=-1, required=True)
 @world_option("live")
-@click.option("--seed", type=Seed(), help="All chance in a simulated world comes from this number, or from 0.")
-@click.option("--seeds", type=SeedList(), help="Run with each of these seeds: 0-99, or 0,5,7-9, with both ends.")
+@click.option("--seed", "--seeds", "seeds", help="Simulated only: one seed (7) or several (0-99 or 0,5,7-9).")
 @click.option("--nodes", type=NodeCount(1, 9), help="Another size of cluster than the scenario's own.")
 @profile_option("low-latency")
-@system_options
+@system_option
 @flaw_option
 @click.option("--limit", type=Milliseconds(), help="How long a scenario may take: 90s; 5m unless it says otherwise.")
 @click.option("--keep", is_flag=True, help="Keep the cluster of a story that goes wrong, as it was, for a look.")
@@ -115,8 +94,7 @@ def list_command(names: tuple[str, ...], every: bool) -> None:
 def run_command(
     scenarios: tuple[str, ...],
     world: str,
-    seed: int | None,
-    seeds: Seeds | None,
+    seeds: str | None,
     nodes: int | None,
     profile: str,
     system: str | None,
@@ -135,8 +113,9 @@ def run_command(
     Exit status: 0 all VALID, or SKIPPED because their world cannot play them; 1 one was INVALID; 2 one was UNKNOWN, or
     it was not possible as asked.
     """
-    _refuse_contradictions(world, seed, seeds, limit, keep, as_json)
+    _refuse_contradictions(world, seeds, limit, keep, as_json)
     refuse_others(world, system)
+    chosen_seeds = parse_seeds("0" if seeds is None else seeds)
     with stdout_for_json(as_json) as stdout:
         chosen = [_large_enough(scenario, nodes) for scenario in named(scenarios)]
         folder = runs_folder().absolute()
@@ -151,7 +130,7 @@ def run_command(
                 for number, scenario in enumerate(chosen, 1):
                     report.waiting = chosen[number:]
                     title = f"{number} of {len(chosen)}: {scenario.name}"
-                    each = _counted_aloud(seeds or [seed or 0], title, progress.update)
+                    each = _counted_aloud(chosen_seeds, title, progress.update)
                     _play_each(scenario, each, play, report, tally, out)
             finally:
                 for line in tally.summary(folder):
@@ -192,13 +171,9 @@ def _play_each(
         tell(out, own.last.unreported)
 
 
-def _refuse_contradictions(
-    world: str, seed: int | None, seeds: Seeds | None, limit: int | None, keep: bool, as_json: bool
-) -> None:
-    seeded = seed is not None or seeds is not None
+def _refuse_contradictions(world: str, seeds: str | None, limit: int | None, keep: bool, as_json: bool) -> None:
     contradictions = {
-        "--seed is one and --seeds are several; write either": seed is not None and seeds is not None,
-        "real processes have no seed; add --world simulated": world == "live" and seeded,
+        "real processes have no seed; add --world simulated": world == "live" and seeds is not None,
         "--keep is for real processes; a simulated run is repeated by its seed": world == "simulated" and keep,
         "--keep waits for somebody to look, and --json is for programs; write either": keep and as_json,
         "no scenario ends within --limit 0s; write it as 90s or 10m": limit == 0,
@@ -232,7 +207,7 @@ class _Tally:
     last: Run | None = None
     wrong: list[Run] = field(default_factory=list)
     """The first of those that are neither VALID nor SKIPPED."""
-    seeds: dict[Verdict, Counted] = field(default_factory=lambda: {verdict: Counted() for verdict in FAILED})
+    seeds: dict[Verdict, list[int]] = field(default_factory=lambda: {verdict: [] for verdict in FAILED})
     """Of those that are neither."""
 
     def add(self, seed: int, done: Run) -> bool:
@@ -242,7 +217,7 @@ class _Tally:
         self.last = done
         if done.verdict not in FAILED:
             return False
-        self.seeds[done.verdict].add(seed)
+        self.seeds[done.verdict].append(seed)
         if len(self.wrong) < MOST_NAMED:
             self.wrong.append(done)
         return True
@@ -262,9 +237,9 @@ class _Tally:
         if self.count == 1:
             return name
         wrong = [
-            f"{seeds.count} of {self.count} seeds {FAILED[verdict]}: {seeds}"
+            f"{len(seeds)} of {self.count} seeds {FAILED[verdict]}: {format_seeds(seeds)}"
             for verdict, seeds in self.seeds.items()
-            if seeds.count
+            if seeds
         ]
         return f"{name}: {'; '.join(wrong)}" if wrong else f"{name} ({self.count} seeds)"
 
@@ -279,7 +254,7 @@ class _Tally:
         for title, alike in itertools.groupby(self.wrong, key=_in_a_line):
             yield title
             yield from (f"  {done.folder}" for done in alike)
-        more = sum(seeds.count for seeds in self.seeds.values()) - len(self.wrong)
+        more = sum(len(seeds) for seeds in self.seeds.values()) - len(self.wrong)
         if more:
             yield f"and {more} more"
 

@@ -1,270 +1,119 @@
-"""shrink: a case that breaks a promise, made small."""
+"""The `shrink` command: reduces a failing case."""
 
 from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Generator
-from contextlib import closing
-from dataclasses import replace
-from functools import partial
-from itertools import repeat
+from collections.abc import Generator
+from contextlib import closing, suppress
 from pathlib import Path
-from typing import NamedTuple
 
 import click
-from rich.progress import Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
+from rich.console import Console
 
-from bench import cases, findings, store, telling
+from bench import store, telling
 from bench.case import Case
 from bench.commands.getting import get_toxiproxy
-from bench.commands.helping import examples
 from bench.commands.options import (
-    Amount,
-    Count,
-    kept_runs,
+    Milliseconds,
+    jobs_option,
     refuse_others,
     runs_folder,
     sight_options,
-    system_options,
+    system_option,
     world_option,
 )
-from bench.commands.showing import console, tell, tell_story
-from bench.findings import Kept, Known
-from bench.limits import LimitReachedError, time_limit
-from bench.manifest import RunKind
+from bench.commands.replaying import find_case, follow, print_run
+from bench.commands.showing import console, tell
+from bench.manifest import Manifest
 from bench.runner import Run, run_case
-from bench.search.account import story, story_left_by
-from bench.search.live import LiveViolation, ahead, hurry_ahead, shown_by, shrink_live
+from bench.search.live import live_pool, repeated, rounds_of, shrink_live
 from bench.search.processes import in_virtual_time
 from bench.search.reductions import size
-from bench.search.replay import playing, rehearsed, stage
-from bench.search.shrink import Shrunk, broken_again, shrink
+from bench.search.shrink import Shrunk, shrink
 from bench.search.trial import Violation, is_steady
-from bench.systems import OURS
 from bench.verdict import Sight, first_broken
 from bench.words import counted
 from faults.errors import UserError
 
-LIMITS_S = {"simulated": 120.0, "live": 600.0}
-"""If nobody says how long."""
-SEARCHING = 0.7
-"""Real processes look for smaller cases for so much of their time, and then count how surely the last one fails."""
+DEFAULT_LIMIT_S = {"simulated": 60.0, "live": 300.0}
+FIRST_LIVE_TRIES = 10
 
 
-@click.command("shrink", epilog=examples("shrink last", "shrink case.json --to small.json", "shrink last --world live"))
-@click.argument("asked", metavar="RUN|CASE")
+@click.command("shrink", epilog="Example: python -m bench shrink last --for 5m")
+@click.argument("source", metavar="CASE|RUN")
 @world_option("simulated")
-@click.option(
-    "--to",
-    type=click.Path(path_type=Path, dir_okay=False),
-    metavar="FILE",
-    help="Write the small case there too; it is always kept in the folder of findings.",
-)
-@click.option(
-    "--limit",
-    type=Amount(0),
-    metavar="SECONDS",
-    help="Stop after so long, with the smallest case so far; 120 in virtual time, 600 on real processes.",
-)
-@click.option(
-    "--jobs", type=Count(1, 256), help="How many tries go on at once; by default one for each core, or for two if live."
-)
-@system_options
-@sight_options("Judge a case in a file as real processes are judged, by traces and clients.")
+@system_option
+@sight_options
+@click.option("--for", "limit_ms", type=Milliseconds(), help="The time limit; by default 1m simulated, 5m live.")
+@jobs_option
 def shrink_command(
-    asked: str,
-    world: str,
-    to: Path | None,
-    limit: float | None,
-    jobs: int | None,
-    system: str | None,
-    sight: Sight | None,
+    source: str, world: str, system: str | None, sight: Sight | None, limit_ms: int | None, jobs: int | None
 ) -> None:
-    """Make a case that breaks a promise small.
+    """Reduce a failing case to the faults that it needs.
 
-    Faults, nodes, clients and settings are left out, and times made shorter, as long as the same promise is broken in
-    the same way. At the end no single fault, node or client can be left out.
+    Faults, nodes, clients and settings are removed for as long as the case fails in the same way. Each smaller case is
+    saved at once, and Ctrl-C ends the search with the smallest so far.
 
-    With --world live real processes have the last word. For our own node virtual time goes ahead, and they say how far
-    they follow. How surely the case fails is counted first, and each smaller one is tried so often that one as sure
-    would be missed in one of 20 cases at most.
-
-    RUN is an id as `runs` prints it, the run's folder, or `last`; CASE is a file. Each smaller case is kept at once:
-    Ctrl-C ends this with the smallest so far, and who kills it loses nothing.
-
-    Exit status: 0 the small case is kept; 2 the case breaks no promise, or another than it did, or it was not possible
-    as asked.
+    CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`.
     """
-    known, runs = findings.known(kept_runs(), asked).on(system), runs_folder().absolute()
-    refuse_others(world, known.case.system)
-    limit_s, judged_by = LIMITS_S[world] if limit is None else limit, known.judged_by(sight)
+    case, name, stored_sight = find_case(source)
+    case, sight = case.on(system), sight or stored_sight
+    refuse_others(world, case.system)
+    out, runs = console(), runs_folder().absolute()
     if world == "live":
-        small = make_small_live(known, judged_by, runs, limit_s=limit_s, jobs=jobs)
+        get_toxiproxy(system=case.system)
+        with live_pool(runs, name, sight, jobs) as run_cases:
+            tries = run_cases([repeated(case, rounds_of(case))] * FIRST_LIVE_TRIES)
+            run = follow(out, tries, until_invalid=True)[-1]
     else:
-        with console().status("playing it as it is"):
-            found = broken_again(known.case, judged_by, known.said)
-        small = make_small(found, judged_by, runs, limit_s=limit_s, jobs=jobs)
-    if to is not None:
-        with findings.writing(to):
-            store.write_whole(to, small.kept.case.to_json())
-    tell_found(small)
+        run = run_case(case, runs=runs, world=world, name=name, sight=sight)
+    shrink_and_print(out, run, case, DEFAULT_LIMIT_S[world] if limit_ms is None else limit_ms / 1000, jobs)
 
 
-class Found(NamedTuple):
-    """What a search ends with."""
-
-    kept: Kept
-    case: Case
-    """That is told of. Real processes may have broken a smaller one before, and its run is gone."""
-    run: Run
-    """Of that case."""
-    file: Path
-    """Of the case to go on with."""
-    how_far: str = ""
-    """How far it was made small, in a sentence."""
-
-
-def tell_found(found: Found) -> None:
-    """On a screen. If the case fails in virtual time too, the story is from there, where every message is seen."""
-    out, run, broken = console(), store.read(found.run.folder), first_broken(found.run.findings)
-    assert broken is not None
-    case, sight = found.case, run.manifest.sight
-    told, heading = story(case, sight) if case.system == OURS else None, "how it came to that"
-    if told is None or told.finding.fingerprint != broken.fingerprint:
-        told = story_left_by(run.evidence(), run.manifest, broken)
-    elif run.manifest.world == "live":
-        heading = "how the same comes about in virtual time"
-    tell(out, found.how_far)
-    # The story says what the details do.
-    tell(out, "\n".join([*telling.finding(replace(broken, details=())), telling.faults(case.schedule)]))
-    tell_story(out, told, heading)
-    tell(out, telling.leads(run, found.file))
-
-
-def as_it_is(found: Violation, sight: Sight, runs: Path) -> Found:
-    """Keep what was found, and do not shrink it. Raises UserError."""
-    kept, run = findings.keep(runs, found, sight, again=True), _stored(found.finding.check, found.case, sight, runs)
-    return Found(kept, found.case, run, run.case_file)
-
-
-def make_small(
-    found: Violation, sight: Sight, runs: Path, *, limit_s: float, jobs: int | None = None, quiet: bool = False
-) -> Found:
-    """Shrink what was found, with progress, for so long or until Ctrl-C. Each smaller case is kept at once. What is
-    told of in the end is the smallest that is kept, whoever found it. Raises UserError."""
-
-    def steps() -> Generator[Shrunk, None, None]:
-        yield Shrunk(found)
-        # Real processes are to play it.
-        steady = sight is Sight.TRACES and is_steady(found, sight)
-        with in_virtual_time(sight, jobs or os.cpu_count() or 1, steady=steady) as tries:
-            yield from shrink(found, tries)
-
-    kept, _, how_far = _followed(steps(), partial(findings.keep, runs, sight=sight), found.case, limit_s, quiet)
-    run = _stored(found.finding.check, kept.case, kept.seen.sight, runs)
-    return Found(kept, kept.case, run, kept.file, how_far)
-
-
-def make_small_live(
-    known: Known, sight: Sight, runs: Path, *, limit_s: float, jobs: int | None = None, quiet: bool = False
-) -> Found:
-    """The same with real processes. Raises UserError if they have not broken the promise by
-    then that the case broke."""
-    case, said = known.case, known.said
-    if sight is Sight.CORE:  # Nobody reads the core of a real process.
-        sight, said = Sight.TRACES, None
-    server = get_toxiproxy(system=case.system)
-
-    def steps() -> Generator[Shrunk, None, None]:
-        until_s = time.monotonic() + SEARCHING * limit_s
-        # A try may go on for longer than the limit has patience, and a stage that is left in a hurry never ends.
-        with stage(jobs) as played, time_limit(limit_s):
-
-            def play(case: Case, tries: int) -> Generator[Run, None, None]:
-                to_play = playing(rehearsed(case, sight), server=server, runs=runs, name="shrink")
-                return played(repeat(to_play, tries))
-
-            way = ahead(case, said, sight, known.run)
-            if case.system != OURS:
-                way = yield from hurry_ahead(way, play, until_s, shown_by(way.cases[0], known.run))
-            yield from (replace(step, tries=way.tries + step.tries) for step in shrink_live(way, play, until_s))
-
-    keep = partial(findings.keep, runs, sight=sight, world="live")
-    kept, small, how_far = _followed(steps(), keep, case, limit_s, quiet)
-    assert isinstance(small, LiveViolation)
-    return Found(kept, small.case, small.run, kept.file, f"{how_far}\n{small.sure}")
-
-
-def live_as_it_is(run: Run, sight: Sight, runs: Path) -> Found:
-    """Keep the case of this run of real processes, and do not shrink it. Raises UserError."""
-    broken = first_broken(run.findings)
-    assert broken is not None
-    violation = Violation(cases.load(run.case_file), broken, "")
-    kept = findings.keep(runs, violation, sight, world="live", again=True)
-    return Found(kept, violation.case, run, run.case_file)
-
-
-def small_if_it_fails_again(
-    run: Run, sight: Sight, runs: Path, *, limit_s: float, jobs: int | None = None, quiet: bool = False
-) -> Found:
-    """Shrink the case of this run of real processes, or keep it as it is if it does not fail again."""
-    known = findings.known(runs, str(run.folder))
-    try:
-        return make_small_live(known, sight, runs, limit_s=limit_s, jobs=jobs, quiet=quiet)
-    except UserError as error:
-        return live_as_it_is(run, sight, runs)._replace(how_far=f"it was not made small: {error}")
-
-
-def _followed(
-    steps: Generator[Shrunk, None, None], keep: Callable[..., Kept], case: Case, limit_s: float, quiet: bool
-) -> tuple[Kept, Violation, str]:
-    """The smallest case that is kept when the time is up, at Ctrl-C or at the end, what this search has found, and how
-    far it was made small."""
-    began_s = time.monotonic()
-    so_far: Shrunk | None = None
-    if not quiet and not (out := console()).is_terminal:
-        tell(out, f"shrinking {_extent(case)}, for {limit_s:.0f} s at the most; Ctrl-C keeps what is small by then")
-    try:
-        with _progress(quiet) as progress, closing(steps):
-            task = progress.add_task("shrinking", words=_extent(case))
+def shrink_and_print(out: Console, run: Run, case: Case, limit_s: float, jobs: int | None) -> Path:
+    """Shrink the case of a failed run for about `limit_s`, print the result, and return the smallest case's file."""
+    finding = first_broken(run.findings)
+    if finding is None:
+        raise UserError(f"nothing to shrink: the case is {run.verdict}; see: python -m bench replay")
+    manifest, file = store.read(run.folder).manifest, run.folder / store.SMALLEST
+    best = Shrunk(Violation(case, finding, run_folder=run.folder))
+    store.write_whole(file, case.to_json())
+    if limit_s:
+        deadline_s = time.monotonic() + limit_s
+        tell(out, f"shrinking {_extent(case)} for up to {limit_s:g} s; Ctrl-C keeps the smallest case so far")
+        steps = _steps(best.violation, manifest, jobs)
+        with suppress(KeyboardInterrupt), closing(steps), out.status("shrinking") as progress:
             for step in steps:
-                before, so_far = so_far, step
-                if before is None or step.violation is not before.violation:
-                    keep(step.violation, again=before is None)
-                progress.update(task, words=_words(so_far))
-                if so_far.tries and time.monotonic() - began_s > limit_s:
+                if step.case is not best.case:
+                    store.write_whole(file, step.case.to_json())
+                best = step
+                progress.update(f"shrinking: {_extent(best.case)} after {best.tries} tries")
+                if time.monotonic() > deadline_s:
                     break
-    except (KeyboardInterrupt, LimitReachedError):
-        pass  # Enough: what is small by now is kept.
-    if so_far is None:
-        raise UserError(f"it did not fail again in {time.monotonic() - began_s:.0f} s; allow more time")
-    kept = keep(so_far.violation)  # Once more, because the last time may have been interrupted.
-    ended = "no single fault, node or client can be left out" if so_far.minimal else "not all was tried"
-    ended += (
-        f"; a smaller one was found before: {telling.near(kept.file)}" if size(kept.case) < size(so_far.case) else ""
-    )
-    way = f"shrunk from {_extent(case)} to" if size(so_far.case) < size(case) else "it stays at"
-    how_far = f"{way} {_words(so_far)}, {time.monotonic() - began_s:.0f} s: {ended}"
-    return kept, so_far.violation, how_far
+        end = "nothing more can be removed" if best.minimal else "`shrink` may reduce it further"
+        tell(out, f"shrunk to {_extent(best.case)} in {counted(best.tries, 'try', 'tries')}; {end}")
+    folder = best.violation.run_folder
+    if folder is None:
+        folder = run_case(best.case, runs=runs_folder(), world="simulated", name=run.name, sight=manifest.sight).folder
+    print_run(out, folder, best.case)
+    live = ["--world", "live", "--rounds", str(rounds_of(best.case))] if manifest.world == "live" else []
+    tell(out, f"the smallest case, once more\n  {telling.playing(file, manifest.sight, *live)}")
+    return file
 
 
-def _stored(name: str, case: Case, sight: Sight, runs: Path) -> Run:
-    """Play the case as a run like any other, with everything written down."""
-    return run_case(case, runs=runs, name=name, kind=RunKind.EXPLORE, world="simulated", sight=sight)
-
-
-def _progress(quiet: bool) -> Progress:
-    out = console()
-    columns = (SpinnerColumn(), TextColumn("shrinking: {task.fields[words]}"), TimeElapsedColumn())
-    return Progress(*columns, console=out, disable=quiet or not out.is_terminal, transient=True)
-
-
-def _words(so_far: Shrunk) -> str:
-    return f"{_extent(so_far.case)} in {counted(so_far.tries, 'try', 'tries')}"
+def _steps(found: Violation, manifest: Manifest, jobs: int | None) -> Generator[Shrunk, None, None]:
+    if manifest.world == "live":
+        with live_pool(runs_folder().absolute(), manifest.name, manifest.sight, jobs) as run_cases:
+            yield from shrink_live(found, run_cases)
+    else:
+        # A case that is meant for real processes must not depend on a lucky seed.
+        steady = manifest.sight is Sight.TRACES and is_steady(found, manifest.sight)
+        with in_virtual_time(manifest.sight, jobs or os.cpu_count() or 1, steady=steady) as tries:
+            yield from shrink(found, tries)
 
 
 def _extent(case: Case) -> str:
     faults, nodes, clients, *_ = size(case)
-    of = f"{counted(nodes, 'node')} and {counted(clients, 'client')}"
-    return f"{counted(faults, 'fault')} in {case.schedule.length_s:g} s of {of}"
+    cluster = f"{counted(nodes, 'node')} and {counted(clients, 'client')}"
+    return f"{counted(faults, 'fault')} in {case.schedule.length_s:g} s on {cluster}"

@@ -28,6 +28,7 @@ SECONDS = {"d": 86_400, "h": 3_600, "min": 60, "s": 1}
 def runs_command(as_json: bool, keep: int | None) -> None:
     """List the runs that are kept, newest first.
 
+    "(found)" marks a run whose folder has the smallest.json of `explore` or `shrink`.
     --prune removes no run that is still going on, and no folder that the bench did not make.
     """
     folder = kept_runs()
@@ -93,6 +94,7 @@ def _table(runs: tuple[StoredRun, ...]) -> Table:
         verdict = run.manifest.verdict
         colour = VERDICT_COLOURS[verdict] if verdict is not None else "dim"
         outcome = f"[{colour}]{verdict or _state(run)}[/]"
+        outcome += " (found)" if (run.folder / store.SMALLEST).exists() else ""
         cells = escape(run.id), escape(run.manifest.name), escape(run.manifest.world), outcome
         table.add_row(*cells, _age(run.manifest.began), decimal(run.size_bytes))
     return table
@@ -114,6 +116,7 @@ def _as_json(run: StoredRun) -> dict[str, object]:
         "system": manifest.plan.system,
         "flaw": manifest.plan.flaw,
         "state": run.state,
+        "found": (run.folder / store.SMALLEST).exists(),
         "size_bytes": run.size_bytes,
         "folder": str(run.folder.absolute()),
     }

@@ -31,7 +31,7 @@ from bench.commands.options import (
     profile_option,
     runs_folder,
     state_folder,
-    system_options,
+    system_option,
 )
 from bench.commands.showing import cluster_table, console, tell, where_kept
 from bench.judging import name_of
@@ -44,6 +44,7 @@ from bench.manifest import Manifest, RunKind
 from bench.operations import Outcome
 from bench.store import StoredRun
 from bench.systems import OURS, find_system
+from bench.systems.command import name_typed
 from bench.telling import PROGRAM
 from faults import lifeline
 from faults.errors import UserError
@@ -84,11 +85,13 @@ class Wanted(NamedTuple):
 )
 @click.option("--detached", is_flag=True, hidden=True, help="What --detach runs: what it says goes to its run.")
 @click.option("--dashboard", is_flag=True, help="Print the address of its live page, as: python -m bench dashboard.")
-@system_options
+@system_option
+@click.option("--command", help="Instead of --system: the command of one node, such as './mydb {node} {peer} {peers}'.")
 @name_option
 def up_command(
     nodes: int,
     system: str | None,
+    command: str | None,
     profile: str,
     spare: int,
     prometheus: bool,
@@ -99,6 +102,10 @@ def up_command(
     name: str,
 ) -> None:
     """Start a cluster of NODES (1 to 9) and show it until Ctrl-C."""
+    if command is not None:
+        if system is not None:
+            raise click.UsageError("--command and --system both choose the system; use one of them")
+        system = find_system(name_typed(command, {}, "")).name
     registry.check_free(name)
     runs = runs_folder()
     state_folder()
@@ -159,7 +166,7 @@ def _report(run: StoredRun, out: Console) -> None:
     # Only now: a cluster is up sooner without these imports.
     from bench.report.leaving import leave
 
-    why = leave(run.folder) if run.size_bytes <= AT_ONCE_BYTES else f"to see it: {PROGRAM} report {run.id}"
+    why = leave(run.folder) if run.size_bytes <= AT_ONCE_BYTES else f"to see it: {PROGRAM} show {run.id} --open"
     if why:
         _say(out, why)
 

@@ -29,7 +29,6 @@ from bench.simulated.flaws import about
 from bench.store import RunState
 from bench.verdict import Finding, Verdict
 
-BENCH = Path(__file__).parents[1]
 STATIC = Path(__file__).with_name("static")
 LOG_TAIL = 20
 SENTENCES = {
@@ -62,7 +61,7 @@ class Attached(NamedTuple):
     """The case, for whoever was sent the page and has nothing else."""
 
     file: Path
-    """Where commands find it: in the repository, if it comes with the bench, or else where it was saved."""
+    """The name under which the browser saves it."""
     address: str
     """All of it, as a link."""
 
@@ -96,9 +95,7 @@ def page(seen: Seen) -> str:
 def _attached(seen: Seen) -> Attached | None:
     if seen.case is None:
         return None
-    manifest = seen.run.manifest
-    kept = Path(manifest.file or "")
-    file = kept.relative_to(BENCH.parent) if kept.is_relative_to(BENCH) else Path(f"{manifest.name}.json")
+    file = Path(f"{seen.run.manifest.name}.json")
     return Attached(file, f"data:application/json;base64,{base64.b64encode(seen.case.to_json()).decode()}")
 
 
@@ -111,7 +108,6 @@ def _again(seen: Seen, attached: Attached | None) -> Iterator[tuple[str, str]]:
     if run.state is RunState.ENDED and manifest.verdict is None:
         yield "whether it kept its promises", telling.command("check", run.folder)
     if attached is not None and manifest.verdict is Verdict.INVALID:
-        yield "which of its faults are needed", telling.command("explain", attached.file)
         yield "a smaller case that fails alike", telling.command("shrink", attached.file, *live)
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
@@ -12,7 +12,7 @@ import msgspec
 
 from bench.case import PROFILES, Case, Settings
 from bench.schedule import Schedule
-from bench.search.processes import freeze, in_virtual_time, processes
+from bench.search.processes import freeze, processes
 from bench.search.stories import generate
 from bench.search.storms import storm_of
 from bench.search.trial import Violation, try_out
@@ -35,10 +35,6 @@ RETRYING = 0.75
 """How often clients ask until each question is decided."""
 
 
-Schedules = Callable[[int, int, float | None], Schedule]
-"""Makes the schedule of a seed for so many nodes, of a length if one is asked for."""
-
-
 class Search(NamedTuple):
     """Which cases are made of seeds, and who judges them."""
 
@@ -49,14 +45,12 @@ class Search(NamedTuple):
     sight: Sight = Sight.CORE
     without: frozenset[str] = frozenset()
     """Faults that need one of these are left out (`bench.cluster.NEEDS`)."""
-    schedules: Schedules | None = None
-    """Who makes the schedules, in place of `schedule_of`."""
     system: str = OURS
 
     def case_of(self, seed: int) -> Case:
         if self.system != OURS and seed % STORMY == 0 and "bulk" in workloads(self.without):
             return storm_of(seed, self.nodes, self.length_s, workload="bulk").without(self.without).on(self.system)
-        made = case_of(seed, self.nodes, self.flaw, self.length_s, self.schedules or schedule_of).without(self.without)
+        made = case_of(seed, self.nodes, self.flaw, self.length_s).without(self.without)
         return made if self.system == OURS else _for_others(made, self.without).on(self.system)
 
 
@@ -128,18 +122,12 @@ def schedule_of(seed: int, nodes: int, length_s: float | None = None) -> Schedul
     return generate(rng, nodes, length_s=length_s or usual_s)
 
 
-def case_of(
-    seed: int,
-    nodes: int,
-    flaw: str | None = None,
-    length_s: float | None = None,
-    schedules: Schedules = schedule_of,
-) -> Case:
+def case_of(seed: int, nodes: int, flaw: str | None = None, length_s: float | None = None) -> Case:
     """The case of a seed."""
     rng = random.Random(f"{seed}/workload")
     (workload,) = rng.choices([name for name, _ in WORKLOADS], [often for _, often in WORKLOADS])
     return Case(
-        schedule=schedules(seed, nodes, length_s),
+        schedule=schedule_of(seed, nodes, length_s),
         settings=settings_of(seed),
         seed=seed,
         workload=workload,
@@ -161,23 +149,16 @@ def walk(seeds: Iterable[int], search: Search) -> Walk:
     return total
 
 
-def explore(ranges: Iterable[range], search: Search, jobs: int = 1) -> Iterator[Walk]:
-    """Walk all seeds of these ranges, which ascend, with `jobs` processes. The walks come in order, so that the first
+def explore(seeds: Sequence[int], search: Search, jobs: int = 1) -> Iterator[Walk]:
+    """Walk the seeds, which ascend, with `jobs` processes. The walks come in order, so that the first
     violation is that of the lowest seed, and end with it."""
-    chunks = (seeds[first : first + CHUNK] for seeds in ranges for first in range(0, len(seeds), CHUNK))
+    chunks = (seeds[first : first + CHUNK] for first in range(0, len(seeds), CHUNK))
     walking = partial(walk, search=search)
     if jobs == 1:
         yield from _until_violation(map(walking, chunks))
         return
     with processes(jobs) as pool:
         yield from _until_violation(pool.imap(walking, chunks))
-
-
-def shown_live(seeds: Iterable[int], search: Search, jobs: int) -> Violation | None:
-    """What the first of these seeds breaks whose case is likely to fail on real processes too: they can play it, their
-    judges see it, and it needs no luck. None if there is no such seed."""
-    with in_virtual_time(search.sight, jobs, steady=True) as tries:
-        return next(filter(None, tries(map(search.case_of, seeds))), None)
 
 
 def _until_violation(walks: Iterator[Walk]) -> Iterator[Walk]:

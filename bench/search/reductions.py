@@ -243,10 +243,10 @@ PASSES: Mapping[Reduce, bool] = {
 }
 """In this order, and whether other seeds are tried where a case's own does not do. That takes long, so it comes when
 cases are short."""
-LEAVING_OUT: Mapping[Reduce, bool] = dict.fromkeys((_fewer_faults, _fewer_nodes, _fewer_clients, one_less), False)
-"""Those after which no single fault, node or client can be left out. The others only make a case easier to read."""
-IN_A_HURRY: Mapping[Reduce, bool] = dict.fromkeys((_fewer_faults, _sooner_over, _fewer_clients), False)
-"""Those that make the most of few tries."""
+LIVE_PASSES: Mapping[Reduce, bool] = dict.fromkeys(
+    (_fewer_faults, _sooner_over, _fewer_clients, _fewer_nodes, one_less), False
+)
+"""The reductions that are worth a slow live try."""
 
 
 # How a case is changed

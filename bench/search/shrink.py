@@ -18,9 +18,7 @@ import msgspec
 from bench.case import Case
 from bench.search.processes import Tries
 from bench.search.reductions import PASSES, Reduce, ending, size
-from bench.search.trial import Violation, try_out
-from bench.verdict import Fingerprint, Sight
-from faults.errors import UserError
+from bench.search.trial import Violation
 
 SEEDS = (0, 1, 2)
 """What is tried besides a case's own seed."""
@@ -54,17 +52,6 @@ def shrink(
                 yield so_far
         so_far = replace(so_far, minimal=so_far.violation is before)
     yield so_far
-
-
-def broken_again(case: Case, sight: Sight, before: Fingerprint | None) -> Violation:
-    """Play the case as it is, which broke this promise `before`, if that is known. Raises UserError."""
-    found = try_out(case, sight).violation
-    broke = f"it broke {before} before" if before is not None else "there is nothing to shrink"
-    if found is None:
-        raise UserError(f"this case breaks no promise in virtual time; {broke}")
-    if before not in (None, found.fingerprint):
-        raise UserError(f"this case breaks {found.fingerprint}; {broke}")
-    return found
 
 
 def _until_broken(violation: Violation) -> Reduce:

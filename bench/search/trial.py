@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from dataclasses import dataclass, replace
+from pathlib import Path
 
 import msgspec
 
@@ -11,7 +12,6 @@ from bench import judging
 from bench.case import Case
 from bench.checkers import traces_follow_raft
 from bench.cluster import PromiseBrokenError
-from bench.landmarks import Turn, turns
 from bench.player import Player
 from bench.simulated.cluster import SimulatedCluster, watcher
 from bench.verdict import Finding, Fingerprint, Sight, Verdict
@@ -27,8 +27,10 @@ class Violation:
 
     case: Case
     finding: Finding
-    digest: str
+    digest: str = ""
     """A digest of all that happened until then; playing the case again gives the same."""
+    run_folder: Path | None = None
+    """The stored run that shows the violation, if there is one."""
 
     @property
     def fingerprint(self) -> Fingerprint:
@@ -44,8 +46,6 @@ class Trial:
     violation: Violation | None = None
     digest: str = ""
     """Of all that happened."""
-    turns: tuple[Turn, ...] = ()
-    """By which real processes can follow the story (`bench.landmarks`)."""
 
 
 def try_out(case: Case, sight: Sight = Sight.CORE) -> Trial:
@@ -56,7 +56,7 @@ def try_out(case: Case, sight: Sight = Sight.CORE) -> Trial:
     found = play(cluster, case, sight)
     digest = cluster.world.chronicle.digest()
     violation = Violation(case, found, digest) if found else None
-    return Trial(cluster.now_s, time.process_time() - began_s, violation, digest, tuple(turns(cluster.timeline)))
+    return Trial(cluster.now_s, time.process_time() - began_s, violation, digest)
 
 
 def convicted(case: Case) -> tuple[Sight, Violation] | None:

@@ -28,7 +28,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
-from zlib import crc32
 
 from faults.errors import UserError
 
@@ -107,10 +106,4 @@ def find_system(name: str) -> System:
     if kind not in SYSTEMS:
         files = " and ".join(f"*{suffix}" for suffix in FILES)
         raise UserError(f"there is no system {kind!r}; there are {', '.join(SYSTEMS)}, and files {files}")
-    return SYSTEMS[kind](which)
-
-
-def short_name(system: str) -> str:
-    """For the name of a file: no two systems have the same."""
-    kind = Path(system).stem if is_file(system) else system.partition(WHICH)[0]
-    return f"{kind}-{crc32(system.encode()):08x}" if is_file(system) or kind == COMMAND else system
+    return SYSTEMS[kind](str(Path(which).absolute()) if "/" in which else which)

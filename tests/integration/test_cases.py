@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -34,11 +33,11 @@ def case_of(*faults: AnyFault, length_s: float, flaw: str | None = None) -> Case
     return Case(schedule=schedule, settings=Settings().of_profile("low-latency"), flaw=flaw)
 
 
-def played(case: Case, world: str, folder: Path, **how: Any) -> Run:
+def played(case: Case, world: str, folder: Path) -> Run:
     """From its file, as whoever is sent one plays it."""
     file = folder / "case.json"
     file.write_bytes(case.to_json())
-    return run_case(cases.load(file), runs=folder / "runs", world=world, **how)
+    return run_case(cases.load(file), runs=folder / "runs", world=world)
 
 
 @pytest.mark.parametrize("world", ["live", "simulated"])
@@ -68,15 +67,13 @@ def test_a_flaw_is_convicted_from_its_file(world: str, tmp_path: Path) -> None:
     assert set(convicted) <= {"all_agree_in_the_end", "served_while_a_majority_is_well"}, done.explain()
 
 
-def test_a_case_that_needs_what_processes_cannot_do_is_skipped_or_played_without_that_and_says_so(
+def test_a_case_that_needs_what_processes_cannot_do_is_played_without_that_and_says_so(
     toxiproxy: Path, tmp_path: Path
 ) -> None:
     case = case_of(Clients(at_s=0, for_s=1, number=1), Noise(at_s=0.2, for_s=0.5, loss=0.5), length_s=1)
-    skipped = played(case, "live", tmp_path)
-    assert (skipped.verdict, [finding.check for finding in skipped.findings]) == (Verdict.SKIPPED, ["noise"])
-    done = played(case, "live", tmp_path, leave_out=True)
+    done = played(case, "live", tmp_path)
     assert done.verdict is Verdict.VALID, done.explain()
-    (left_out,) = read(done.folder).manifest.left_out
+    (left_out,) = done.findings[0].details
     assert "messages are lost (50%)" in left_out
     stored = cases.load(done.case_file)
     assert stored.schedule.faults == case.schedule.faults[:1], "what is stored is what was played"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import re
 import signal
@@ -10,17 +11,12 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-import msgspec
 import psutil
 import pytest
 
 from bench import cases
-from bench.findings import State, kept_in, recheck
 from bench.live.waiting import wait_until
-from bench.schedule import Clients
 from bench.search.explore import case_of
-from bench.search.replay import live_tries, rehearsed
-from bench.verdict import Fingerprint, Sight
 
 ROOT = Path(__file__).parents[2]
 SURE = ROOT / "bench" / "museum" / "cases" / "forget_vote.json"
@@ -43,22 +39,18 @@ def bench(runs: Path, toxiproxy: Path, *arguments: str | Path) -> subprocess.Pop
     )
 
 
-def test_a_sure_failure_comes_again_on_real_processes_and_its_run_is_kept(toxiproxy: Path, tmp_path: Path) -> None:
-    to_play = rehearsed(cases.load(SURE), Sight.TRACES, rounds=1)
-    (run,) = live_tries(to_play, server=toxiproxy, runs=tmp_path, name="mine", tries=1)
-    assert run.fingerprint == to_play.broke == Fingerprint("traces_follow_raft", "votes_last")
-    assert cases.load(run.case_file) == to_play.case
-
-
 @pytest.mark.parametrize(
     ("send", "number", "status", "said"),
-    [(os.killpg, signal.SIGINT, 130, ""), (os.kill, signal.SIGTERM, 143, " by SIGTERM")],
+    [
+        pytest.param(os.killpg, signal.SIGINT, 130, "", marks=pytest.mark.long),
+        (os.kill, signal.SIGTERM, 143, " by SIGTERM"),
+    ],
 )
 def test_a_signal_ends_every_cluster_and_tells_what_came_of_the_tries_before(
     send: Callable[[int, int], None], number: int, status: int, said: str, toxiproxy: Path, tmp_path: Path
 ) -> None:
     """A terminal sends it to the whole process group, and `kill` to one process."""
-    replay = bench(tmp_path, toxiproxy, "replay", SURE, "--world", "live", "--jobs", "2", "--rounds", "1")
+    replay = bench(tmp_path, toxiproxy, "replay", SURE, "--world", "live", "--jobs", "2", "--tries", "99")
     assert replay.stdout is not None
     lines = iter(replay.stdout.readline, "")
     assert any(line.startswith("INVALID") for line in lines), "the first try ends"
@@ -67,7 +59,7 @@ def test_a_signal_ends_every_cluster_and_tells_what_came_of_the_tries_before(
     send(replay.pid, number)
     told = "".join(lines)
     assert replay.wait(30) == status, told
-    assert re.search(r"(\d+) of \1 tries .* broke a promise", told), told
+    assert re.search(r"(\d+) of \1 INVALID", told), told
     assert told.endswith(f"bench: interrupted{said}\n")
     assert not psutil.wait_procs(started, timeout=30)[1], "nothing is left running"
 
@@ -79,40 +71,21 @@ def test_where_no_cluster_can_be_started_each_try_says_why(tmp_path: Path) -> No
     replay = bench(tmp_path, ends_at_once, "replay", SURE, "--world", "live", "--tries", "2", "--rounds", "1")
     told, _ = replay.communicate(timeout=60)
     assert replay.returncode == 2, told
-    assert len(re.findall("once not judged: .* did not start on", told)) == 2, told
+    assert len(re.findall("UNKNOWN.* did not start on", told)) == 2, told
 
 
-@pytest.mark.timeout(300)
-def test_who_has_enough_of_shrinking_gets_the_smallest_so_far_and_how_sure_it_is(
-    toxiproxy: Path, tmp_path: Path
-) -> None:
-    sure, large, small = cases.load(SURE), tmp_path / "large.json", tmp_path / "small.json"
-    clients = [Clients(at_s=0.0, for_s=1.0, number=number) for number in (1, 2, 3)]
-    schedule = msgspec.structs.replace(sure.schedule, faults=(*clients, *sure.schedule.faults))
-    large.write_bytes(msgspec.structs.replace(sure, schedule=schedule).to_json())
-    shrink = bench(tmp_path / "runs", toxiproxy, "shrink", large, "--world", "live", "--to", small)
-    wait_until(lambda: kept_in(tmp_path / "runs").kept, "it has failed again", 200)
+def fewest_faults(runs: Path) -> float:
+    return min((len(cases.load(file).schedule.faults) for file in runs.glob("*/*/smallest.json")), default=math.inf)
+
+
+def test_ctrl_c_ends_shrinking_with_the_smallest_case_so_far(toxiproxy: Path, tmp_path: Path) -> None:
+    case, file = case_of(25, 3, "no_prev_check"), tmp_path / "large.json"
+    file.write_bytes(case.to_json())
+    shrink = bench(tmp_path, toxiproxy, "shrink", file, "--jobs", "1")
+    wait_until(lambda: fewest_faults(tmp_path) < len(case.schedule.faults), "a smaller case is saved", 60)
     os.killpg(shrink.pid, signal.SIGINT)
-    told, _ = shrink.communicate(timeout=90)
-    assert shrink.returncode == 0, told
-    # On a quiet machine it may have come to its end meanwhile.
-    assert re.search(r"\nit fails in [1-4] of \d+ tries", told), told
-    assert "did not know that it had voted for n1" in told
-    assert 1 <= len(cases.load(small).schedule.faults) <= 4
-
-
-def test_who_kills_a_search_loses_nothing_that_it_had_found(toxiproxy: Path, tmp_path: Path) -> None:
-    case = tmp_path / "large.json"
-    case.write_bytes(case_of(0, 5, "commit_old_term").to_json())
-    shrink = bench(tmp_path / "runs", toxiproxy, "shrink", case)
-    wait_until(lambda: list((tmp_path / "runs" / "findings").glob("*.seen.json")), "something is kept")
-    os.killpg(shrink.pid, signal.SIGKILL)
-    shrink.communicate()
-    listed = kept_in(tmp_path / "runs")
-    assert listed.unreadable == ()
-    (kept,) = listed.kept
-    assert kept.case.schedule.faults, "in the end no fault is left, so this was kept on the way"
-    assert recheck(kept).state is State.STILL_FAILS
+    output, _ = shrink.communicate(timeout=60)
+    assert (shrink.returncode, "may reduce it further" in output) == (0, True), output
 
 
 @pytest.mark.long
@@ -122,7 +95,7 @@ def test_a_tiny_database_that_loses_acknowledged_writes_is_convicted_made_small_
 ) -> None:
     """By one command, which somebody ends when the case is small enough, and the line that it prints."""
     explore = bench(tmp_path, toxiproxy, "explore", "--world", "live", "--system", FORGETFUL, "--for", "3m")
-    wait_until(lambda: [one for one in kept_in(tmp_path).kept if len(one.case.schedule.faults) < FEW], "few", 600)
+    wait_until(lambda: fewest_faults(tmp_path) < FEW, "few", 600)
     os.killpg(explore.pid, signal.SIGINT)
     told, _ = explore.communicate(timeout=90)
     assert explore.returncode == 1, told

@@ -51,7 +51,6 @@ FORBIDDEN = {
     "bench/happened.py": IO,
     "bench/history.py": IO,
     "bench/history_formats.py": IO,
-    "bench/measure/statistics.py": IO,
     "bench/meanwhile.py": IO,
     "bench/models": IO,
     "bench/operations.py": IO,

@@ -83,5 +83,5 @@ def test_the_readmes_case_plays(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     assert shown is not None
     file = tmp_path / "case.json"
     file.write_text(shown[1])
-    done = CliRunner().invoke(cli, ["play", str(file)])
+    done = CliRunner().invoke(cli, ["replay", str(file)])
     assert done.exit_code == 0, done.output

@@ -7,14 +7,12 @@ import math
 import xml.etree.ElementTree as ET
 
 import pytest
-from bench.report.image import png
 
 from bench.evidence import SAID, STORY_OVER, Evidence, Record
 from bench.operations import Get, Operation, Outcome, Put, Told
 from bench.report.axis import MOST_OPERATIONS, axis_of
 from bench.report.drawing import svg as drawn
 from bench.report.drawing import ticks
-from bench.report.page import styles
 from bench.report.shapes import Axis, Group, Lane, Message, Span
 from bench.timeline import line
 from bench.verdict import Finding, Verdict
@@ -262,8 +260,3 @@ def test_a_label_without_room_waits_until_somebody_looks_closer() -> None:
         word.text: word.get("display") for word in ET.fromstring(drawn(Axis(to_s=10, lanes=(lane,)))).iter(f"{SVG}text")
     }
     assert (words["wide"], words["narrow"]) == (None, "none")
-
-
-def test_a_picture_for_a_bug_report_needs_no_browser() -> None:
-    picture = drawn(axis(did(2.0, STORY_OVER), n1=LED), styles())
-    assert png(picture).startswith(b"\x89PNG")

@@ -12,8 +12,8 @@ import pytest
 from bench.cases import load
 from bench.cluster import CannotError
 from bench.operations import Cas, Delete, Get, Outcome, Put, Question, Told
-from bench.systems import find_system, short_name
-from bench.systems.command import CommandConnection, name_typed
+from bench.systems import find_system
+from bench.systems.command import CommandConnection
 from bench.systems.described_http import as_bytes, request_of, told
 from bench.systems.description import Description, read
 from bench.systems.templates import filled, filled_table
@@ -137,16 +137,6 @@ def test_what_the_file_does_not_say_nobody_can(tmp_path: Path) -> None:
     for need, part in {"keys": "[put] and [get]", "cas": "[cas]", "leader": "[leader]"}.items():
         assert f"add {part}" in str(system.can(need))
     assert system.can("slow_disk") is None
-
-
-def test_what_was_typed_is_found_again_by_its_name() -> None:
-    name = name_typed("mydb.py --listen {client}", {"A": "b"}, "ready")
-    assert find_system(name).name == name
-    assert "/" not in short_name(name)
-
-
-def test_two_files_of_one_name_are_two_systems() -> None:
-    assert short_name("/a/mydb.toml") != short_name("/b/mydb.toml")
 
 
 def test_a_case_whose_file_has_moved_can_still_be_read(tmp_path: Path) -> None:

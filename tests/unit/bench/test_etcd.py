@@ -7,6 +7,7 @@ import logging
 from pathlib import Path
 
 import pytest
+from bench.search.releases import mended_by
 
 from bench.case import Settings
 from bench.operations import (
@@ -24,7 +25,6 @@ from bench.operations import (
     Told,
     Writing,
 )
-from bench.search.releases import mended_by, releases_of
 from bench.systems import find_system
 from bench.systems.etcd import options_of
 from bench.systems.etcd_http import line_of, request_of, told
@@ -148,23 +148,6 @@ def test_an_etcd_that_cannot_be_asked_is_told_in_a_sentence_with_the_way_out(
 
 
 # The release that mended it
-
-
-def test_the_first_sound_release_is_found_by_halves() -> None:
-    tried: list[str] = []
-
-    def fails(release: str) -> bool:
-        tried.append(release)
-        return release < "3.5.3"
-
-    assert mended_by(releases_of("3.5.0..3.5.8"), fails) == "3.5.3"
-    assert tried == ["3.5.0", "3.5.8", "3.5.4", "3.5.2", "3.5.3"]
-
-
-@pytest.mark.parametrize("span", ["3.5", "3.5.1..3.6.2", "3.5.5..3.5.1"])
-def test_what_is_no_span_of_releases_is_refused(span: str) -> None:
-    with pytest.raises(UserError, match="no releases of one line"):
-        releases_of(span)
 
 
 @pytest.mark.parametrize(("broken", "words"), [(False, "does not fail with 3.5.1"), (True, "still fails with 3.5.2")])

@@ -6,11 +6,9 @@ import pytest
 
 from bench.case import Case, Settings
 from bench.cluster import PromiseBrokenError
-from bench.evidence import Record
-from bench.landmarks import Turn, turns
 from bench.operations import Get, Join, Leave, Operating, TakeSnapshot, Transfer, Writing
 from bench.player import Player
-from bench.schedule import AnyFault, Ask, Clients, Crash, Cut, Schedule
+from bench.schedule import AnyFault, Ask, Clients, Crash, Schedule
 from bench.simulated.cluster import SimulatedCluster
 
 THREE = ("n1", "n2", "n3")
@@ -122,44 +120,6 @@ def test_a_node_that_has_stopped_by_itself_is_a_promise_broken() -> None:
         played(kind=Mortal)
 
 
-def led_late(crash: Crash) -> tuple[SimulatedCluster, Record]:
-    """In the case n2 leads after 0.2 s. Here nobody does before the others are started, 1 s later. Returns whom the
-    crash has killed, too."""
-    late = [Crash(at_s=0.0, for_s=0.1, node=node) for node in ("n2", "n3")]
-    schedule = Schedule(nodes=THREE, members=THREE, length_s=3.0, faults=(*late, crash))
-    case = Case(schedule=schedule, settings=Settings(start_s=1.0), seed=3)
-    cluster = SimulatedCluster(case.plan)
-    with cluster.opened():
-        Player(cluster, case, [Turn(0.2, "n2")]).play()
-    (killed,) = [record for record in cluster.timeline if record["event"] == "kill"]
-    return cluster, killed
-
-
-def test_a_story_waits_for_its_turn_and_whoever_leads_then_plays_the_leaders_part() -> None:
-    crash = Crash(at_s=0.5, for_s=0.5, node="n2")
-    cluster, killed = led_late(crash)
-    first = next(turns(cluster.timeline))
-    assert killed["node"] == first.leader
-    assert killed["at_s"] == pytest.approx(first.at_s + 0.3, abs=0.15)
-
-
-def test_a_fault_that_was_the_first_to_see_a_new_leader_waits_for_one() -> None:
-    crash = Crash(at_s=0.2, for_s=0.5, node="leader")
-    cluster, killed = led_late(crash)
-    lives = cluster.evidence().traces[killed["node"]]
-    assert any(record.get("role") == "Leader" and record["at_s"] < killed["at_s"] for record in lives)
-
-
-def test_at_the_next_turn_the_leader_of_the_last_one_is_no_new_leader() -> None:
-    """The second turn comes when the first leader has just been cut off, and still says that it leads."""
-    faults = (Cut(at_s=0.5, for_s=2.0, sources=("leader",)), Crash(at_s=0.7, for_s=0.5, node="n2"))
-    case = Case(schedule=Schedule(nodes=THREE, members=THREE, length_s=3.0, faults=faults), seed=3)
-    cluster = SimulatedCluster(case.plan)
-    with cluster.opened():
-        Player(cluster, case, [Turn(0.2, "n1"), Turn(0.6, "n2")]).play()
-    (killed,) = [record["node"] for record in cluster.timeline if record["event"] == "kill"]
-    first, second, *_ = turns(cluster.timeline)
-    assert killed == second.leader != first.leader
 
 
 class Bereft(SimulatedCluster):

@@ -80,7 +80,7 @@ def test_the_faults_beside_a_finding_are_those_of_its_instant(runs: Path) -> Non
 
 
 def test_a_case_that_comes_with_the_bench_is_named_by_its_place_and_says_what_its_bug_may_lead_to(runs: Path) -> None:
-    assert bench("play", BUGS["forget_vote"].case_file, "--as-live").exit_code == 1
+    assert bench("replay", BUGS["forget_vote"].case_file, "--as-live").exit_code == 1
     page = page_of(store.find(runs, "last").folder)
     assert "python -m bench play bench/museum/cases/forget_vote.json --as-live" in page
     assert "What may follow: One term may have two leaders" in page

@@ -110,10 +110,10 @@ def test_a_played_case_as_json_is_what_came_of_its_run(tmp_path: Path, monkeypat
     monkeypatch.setenv("BENCH_RUNS", str(tmp_path / "runs"))
     file = tmp_path / "case.json"
     file.write_bytes(case_of(0, 5, "commit_old_term").to_json())
-    done = CliRunner().invoke(cli, ["play", str(file), "--json"])
+    done = CliRunner().invoke(cli, ["replay", str(file), "--json"])
     told = json.loads(done.stdout)
-    assert (done.exit_code, told["verdict"], told["world"], told["seed"]) == (1, "INVALID", "simulated", 0)
-    assert told["digest"] in CliRunner().invoke(cli, ["play", str(file)]).output
+    assert (done.exit_code, told["verdict"]) == (1, "INVALID")
+    assert told["digest"] in CliRunner().invoke(cli, ["replay", str(file)]).output
     assert [one["verdict"] for one in told["findings"] if one["check"] == "traces_follow_raft"]
 
 

@@ -157,13 +157,13 @@ def test_a_case_whose_clients_need_what_a_system_cannot_do_is_skipped(
 
     asked = msgspec.structs.replace(NOISY, workload=workload, retries=retries)
     monkeypatch.setattr(runner, "SimulatedCluster", Plain)
-    done = run_case(asked, runs=tmp_path, world="simulated", leave_out=True)
+    done = run_case(asked, runs=tmp_path, world="simulated")
     assert (done.verdict, [finding.check for finding in done.findings]) == (Verdict.SKIPPED, skipped)
 
 
 def test_what_is_left_out_of_a_case_is_listed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(runner, "SimulatedCluster", Quiet)
-    done = run_case(NOISY, runs=tmp_path, world="simulated", leave_out=True)
+    done = run_case(NOISY, runs=tmp_path, world="simulated")
     (left_out,) = [finding for finding in done.findings if finding.verdict is Verdict.SKIPPED]
     assert done.verdict is Verdict.VALID
     assert left_out.reason == "no noise here"
@@ -201,7 +201,7 @@ def test_a_full_disk_ends_every_run_and_is_not_laid_at_the_nodes_door(
 
 def test_a_flaw_is_never_left_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(runner, "SimulatedCluster", Quiet)
-    done = run_case(case(flaw="vote_twice"), runs=tmp_path, world="simulated", leave_out=True)
+    done = run_case(case(flaw="vote_twice"), runs=tmp_path, world="simulated")
     assert done.findings == (Finding("flaws", Verdict.SKIPPED, "no flaws here"),)
 
 
@@ -235,7 +235,7 @@ def doomed(play: Callable[[Cluster], None], **fields: object) -> Scenario:
 
 
 @pytest.mark.parametrize(
-    ("play", "verdict", "check"),
+    ("replay", "verdict", "check"),
     [
         (broken, Verdict.INVALID, "logs_match"),
         (failed, Verdict.INVALID, "outcome"),

@@ -14,11 +14,10 @@ from bench.schedule import Ask, Clients, Crash, Cut, Noise, Pause, Schedule
 from bench.search.explore import case_of
 from bench.search.processes import Tries, in_virtual_time
 from bench.search.reductions import Size, one_less, size
-from bench.search.shrink import broken_again, shrink
+from bench.search.shrink import shrink
 from bench.search.trial import Violation, try_out
-from bench.verdict import Finding, Fingerprint, Sight, Verdict
+from bench.verdict import Finding, Sight, Verdict
 from bench.workload import WORKLOADS
-from faults.errors import UserError
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
 LARGE = Case(
@@ -164,14 +163,3 @@ def test_a_case_becomes_as_small_however_many_processes_try() -> None:
     assert ends[0] == ends[1]
     assert ends[0].violation.fingerprint == found.fingerprint
     assert ends[0].case.schedule.faults == ()
-
-
-def test_a_case_that_keeps_its_promises_or_breaks_another_is_not_shrunk() -> None:
-    promise = Fingerprint("committed_stays")
-    with pytest.raises(UserError, match=r"breaks no promise in virtual time; it broke committed_stays"):
-        broken_again(case_of(0, 3, length_s=1), Sight.CORE, promise)
-    with pytest.raises(UserError, match=r"breaks traces_follow_raft .+; it broke committed_stays before"):
-        broken_again(case_of(0, 5, "commit_old_term"), Sight.CORE, promise)
-    other_kind = Fingerprint("traces_follow_raft", "another kind")
-    with pytest.raises(UserError, match=r"it broke \w+ \(another kind\) before"):
-        broken_again(case_of(0, 5, "commit_old_term"), Sight.CORE, other_kind)

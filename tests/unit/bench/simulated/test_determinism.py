@@ -49,9 +49,7 @@ def test_what_exploring_finds_it_finds_in_every_process(tmp_path: Path) -> None:
         environment = {**os.environ, "PYTHONHASHSEED": hash_seed, "BENCH_RUNS": str(tmp_path)}
         told = subprocess.run(command, cwd=ROOT, env=environment, check=False, capture_output=True)
         found.append(json.loads(told.stdout)["violation"])
-    assert len({read.pop("finding") for read in found}) == 1
-    assert {read.pop("file") for read in found} == {str(run.folder / "case.json") for run in runs_in(tmp_path).runs}
-    assert found[0] == found[1]
+    assert found[0]["digest"] == found[1]["digest"]
 
 
 def test_a_part_that_draws_more_does_not_shift_the_others_chances() -> None:

@@ -331,8 +331,9 @@ def test_a_seed_gives_the_same_violation_again_and_every_word_of_it() -> None:
     assert try_out(case).violation == try_out(case).violation
 
 
+@pytest.mark.long
 def test_what_is_told_first_is_the_lowest_seed_however_many_processes_walk() -> None:
-    alone, together = (list(explore([range(24)], Search(flaw="commit_past_prev"), jobs)) for jobs in (1, 2))
+    alone, together = (list(explore(range(24), Search(flaw="commit_past_prev"), jobs)) for jobs in (1, 2))
     assert [done.violation for done in alone] == [done.violation for done in together]
     assert alone[-1].violation is not None
     total = plus(alone[0], alone[-1]) if len(alone) > 1 else alone[0]
@@ -340,10 +341,10 @@ def test_what_is_told_first_is_the_lowest_seed_however_many_processes_walk() -> 
 
 
 def test_a_schedule_that_breaks_a_promise_says_which_and_how_to_see_it_again() -> None:
-    result = explored(["--seeds", "8", "--jobs", "1", "--flaw", "commit_old_term", "--nodes", "5"])
+    result = explored(["--seeds", "8", "--jobs", "1", "--flaw", "commit_old_term", "--as-live"])
     assert result.exit_code == 1
     assert "INVALID traces_follow_raft" in result.output, "real processes can show it too"
-    (again,) = re.findall(r"python -m bench (play .+)", result.output.splitlines()[-1])
+    (again,) = re.findall(r"python -m bench (replay .+)", result.output.splitlines()[-1])
     (digest,) = re.findall(r"digest (\w+)", result.output)
     once_more = testing.CliRunner().invoke(cli, shlex.split(again))
     assert once_more.exit_code == 1
@@ -353,30 +354,25 @@ def test_a_schedule_that_breaks_a_promise_says_which_and_how_to_see_it_again() -
 
 def test_what_is_found_is_made_small_and_told_on_a_screen() -> None:
     result = explored(["--seeds", "1", "--jobs", "1", "--flaw", "commit_old_term"])
-    assert re.search("shrunk from [1-9][0-9]* faults", result.output)
+    assert re.search("shrinking [1-9][0-9]* faults", result.output)
     assert "to 0 faults" in result.output
     assert "no fault is needed: it fails as soon as the cluster of" in result.output
     assert "BROKEN: n1" in result.output
     assert len(result.output.splitlines()) <= 24
-    told = json.loads(explored(["--seeds", "1", "--jobs", "1", "--flaw", "commit_old_term", "--json"]).output)
-    small = cases.load(Path(told["violation"]["finding"]))
-    assert Case.from_json(json.dumps(told["violation"]["case"]).encode()) == small
-    assert small.schedule.faults == ()
 
 
 def test_schedules_can_be_asked_for_of_another_length_and_once_more() -> None:
     arguments = ["--seeds", "1", "--jobs", "1", "--length", "30", "--no-shrink"]
     valid = explored([*arguments, "--json"])
-    assert 30 <= json.loads(valid.output)["virtual_s"] < 60
+    assert 30 <= json.loads(valid.stdout)["virtual_s"] < 60
     flawed = explored([*arguments, "--flaw", "commit_old_term", "--json"])
-    assert cases.load(Path(json.loads(flawed.output)["violation"]["file"])).schedule.length_s == 30
+    assert cases.load(Path(json.loads(flawed.stdout)["violation"]["file"])).schedule.length_s == 30
 
 
 @pytest.mark.parametrize(
     ("arguments", "seeds"),
     [
         (["--seeds", "3"], [0, 1, 2]),
-        (["--seeds", "3", "--first", "7"], [7, 8, 9]),
         (["--seeds", "7-9"], [7, 8, 9]),
         (["--seeds", "5,20-22"], [5, 20, 21, 22]),
     ],
@@ -386,8 +382,8 @@ def test_seeds_are_asked_for_by_how_many_or_by_which(
 ) -> None:
     walked: list[int] = []
 
-    def walks(ranges: Iterable[range], *_: object, **__: object) -> Iterator[Walk]:
-        for seed in itertools.chain.from_iterable(ranges):
+    def walks(asked: Iterable[int], *_: object, **__: object) -> Iterator[Walk]:
+        for seed in asked:
             walked.append(seed)
             yield Walk(1, 1.0, 1.0)
 
@@ -397,8 +393,8 @@ def test_seeds_are_asked_for_by_how_many_or_by_which(
 
 
 def test_what_led_to_a_violation_is_logged_in_words_and_in_the_order_in_which_it_happened() -> None:
-    arguments = ["--seeds", "64", "--jobs", "1", "--json", "--flaw", "commit_past_prev", "--nodes", "5", "--no-shrink"]
-    violation = json.loads(explored(arguments).output)["violation"]
+    arguments = ["--seeds", "1", "--jobs", "1", "--json", "--flaw", "commit_old_term", "--nodes", "5", "--no-shrink"]
+    violation = json.loads(explored(arguments).stdout)["violation"]
     events = Path(violation["file"]).with_name("cluster.log").read_text().splitlines()
     assert [float(line.split()[0]) for line in events] == sorted(float(line.split()[0]) for line in events)
     assert any(" -> " in line for line in events)
@@ -409,10 +405,9 @@ def test_the_outcome_can_be_had_as_json_with_the_schedule() -> None:
     arguments = ["--seeds", "1", "--jobs", "1", "--json"]
     valid = explored(arguments)
     assert valid.exit_code == 0
-    assert json.loads(valid.output)["violation"] is None
+    assert json.loads(valid.stdout)["violation"] is None
     invalid = explored([*arguments, "--flaw", "commit_old_term", "--no-shrink"])
-    violation = json.loads(invalid.output)["violation"]
-    assert Case.from_json(json.dumps(violation["case"]).encode()) == case_of(0, 5, "commit_old_term")
+    violation = json.loads(invalid.stdout)["violation"]
     assert cases.load(Path(violation["file"])) == case_of(0, 5, "commit_old_term")
 
 
@@ -424,9 +419,6 @@ def test_the_outcome_can_be_had_as_json_with_the_schedule() -> None:
         (["--seeds", "0"], "0 is no number of seeds"),
         (["--seeds", "9-0"], "'9-0' ends before it begins"),
         (["--seeds", "9" * 30], "a seed of more than 18 digits"),
-        (["--seeds", "0-9", "--first", "3"], "--seeds 0-9 says already which is the first"),
-        (["--first", "x"], "'x'"),
-        (["--first", "9" * 30], "a seed of more than 18 digits"),
     ],
 )
 def test_what_cannot_be_explored_is_refused_with_status_2(arguments: list[str], words: str) -> None:
@@ -484,7 +476,7 @@ def test_from_outside_nobody_watches_the_core() -> None:
 def test_what_is_found_from_outside_is_stored_and_played_again_from_outside() -> None:
     found = explored(["--seeds", "40", "--outside", "--jobs", "1", "--no-shrink"])
     assert found.exit_code == 1
-    (again,) = (line for line in found.output.splitlines() if "bench play" in line)
+    (again,) = (line for line in found.output.splitlines() if "bench replay" in line)
     assert again.endswith("--outside")
     assert "one_leader_at_a_time" not in found.output
     played_again = testing.CliRunner().invoke(cli, shlex.split(again)[3:])
