@@ -1,7 +1,7 @@
-"""The commands of ``python -m bench``: this file is the table; the commands themselves are in `bench.commands`.
+"""The table of commands of `python -m bench`.
 
-A module is imported when its command is called, so that ``--help`` and the small commands stay quick, and so that
-``up`` can start the forkserver before anything heavy is imported.
+A command's module is imported only when the command runs. That keeps `--help` and the small commands fast, and lets
+`up` start the forkserver before anything heavy is imported.
 """
 
 from __future__ import annotations
@@ -12,141 +12,108 @@ from collections.abc import Sequence
 from typing import Any
 
 import click
-from click.shell_completion import CompletionItem
 
-COMMANDS = {
-    "up": "bench.commands.up",
-    "clusters": "bench.commands.clusters",
-    "status": "bench.commands.watching",
-    "watch": "bench.commands.watching",
-    "dashboard": "bench.commands.dashboard",
-    "leader": "bench.commands.watching",
-    "logs": "bench.commands.watching",
-    "get": "bench.commands.asking",
-    "put": "bench.commands.asking",
-    "delete": "bench.commands.asking",
-    "kill": "bench.commands.breaking",
-    "power-off": "bench.commands.breaking",
-    "restart": "bench.commands.breaking",
-    "pause": "bench.commands.breaking",
-    "resume": "bench.commands.breaking",
-    "isolate": "bench.commands.breaking",
-    "split": "bench.commands.breaking",
-    "cut": "bench.commands.breaking",
-    "delay": "bench.commands.breaking",
-    "limit": "bench.commands.breaking",
-    "slow-disk": "bench.commands.breaking",
-    "fail-disk": "bench.commands.breaking",
-    "fill-disk": "bench.commands.breaking",
-    "copy-disk": "bench.commands.breaking",
-    "heal": "bench.commands.breaking",
-    "workload": "bench.commands.activity",
-    "scenario": "bench.commands.activity",
-    "join": "bench.commands.operating",
-    "leave": "bench.commands.operating",
-    "transfer": "bench.commands.operating",
-    "snapshot": "bench.commands.operating",
-    "down": "bench.commands.breaking",
-    "list": "bench.commands.running",
-    "run": "bench.commands.running",
-    "measure": "bench.commands.measuring",
-    "explore": "bench.commands.exploring",
-    "replay": "bench.commands.replaying",
-    "shrink": "bench.commands.shrinking",
-    "museum": "bench.commands.museum",
-    "runs": "bench.commands.storing",
-    "show": "bench.commands.storing",
-    "check": "bench.commands.check",
-    "doctor": "bench.commands.doctor",
-    "monitoring": "bench.commands.monitoring",
-    "completion": "bench.commands.completion",
+from bench.commands.failing import in_one_line
+
+GROUPS = {
+    "Cluster": {
+        "up": ("up", "Start a cluster."),
+        "status": ("watching", "Show nodes and faulty links, or open the live page."),
+        "logs": ("watching", "Print the nodes' logs."),
+        "clusters": ("clusters", "List the running clusters."),
+        "down": ("clusters", "Stop a cluster."),
+        "doctor": ("doctor", "Check what this machine can run."),
+    },
+    "Faults": {
+        "kill": ("breaking", "Kill a node."),
+        "power-off": ("breaking", "Kill nodes and discard what they had not synced."),
+        "restart": ("breaking", "Start a node again."),
+        "pause": ("breaking", "Freeze a node."),
+        "resume": ("breaking", "Unfreeze a node."),
+        "disk": ("breaking", "Make a node's disk slow, failing or full, or copy it."),
+        "isolate": ("breaking", "Cut a node off from all others."),
+        "split": ("breaking", "Partition the cluster into groups."),
+        "cut": ("breaking", "Cut the link between two nodes."),
+        "delay": ("breaking", "Add latency to a link."),
+        "limit": ("breaking", "Limit a link's bandwidth."),
+        "heal": ("breaking", "Remove faults from links."),
+    },
+    "Clients": {
+        "get": ("asking", "Read a key."),
+        "put": ("asking", "Write a key."),
+        "delete": ("asking", "Delete a key."),
+        "workload": ("asking", "Start or stop background clients."),
+        "member": ("asking", "Add or remove a node, transfer leadership, take a snapshot."),
+    },
+    "Scenarios": {
+        "list": ("running", "List the scenarios."),
+        "run": ("running", "Run scenarios and check them."),
+        "measure": ("measuring", "Measure failover, start, latency and throughput."),
+    },
+    "Search": {
+        "explore": ("exploring", "Play random fault schedules until one fails."),
+        "shrink": ("shrinking", "Reduce a failing case."),
+        "replay": ("replaying", "Play a case again and explain it."),
+        "museum": ("museum", "List or play the seeded bugs."),
+    },
+    "Runs": {
+        "runs": ("storing", "List or prune stored runs."),
+        "show": ("storing", "Show a run, in the terminal or a browser."),
+        "check": ("check", "Check a stored run or a Jepsen history."),
+    },
 }
+"""For each command, its module in `bench.commands` and its line in the help."""
+COMMANDS = {name: module for group in GROUPS.values() for name, (module, _) in group.items()}
+HELP = ["-h", "--help"]
 
 
-LONGEST_ABOUT = 80
-COMPLETION = "_BENCH_COMPLETE"
-"""The environment variable by which a shell asks how words go on (`bench.commands.completion`)."""
-
-
-class _Lazy(click.Group):
-    """Imports a command when it is called, and tells users of their mistakes without a traceback."""
-
+class _LazyGroup(click.Group):
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(COMMANDS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in COMMANDS:
             return None
-        function = f"{cmd_name.replace('-', '_')}_command"
-        found: click.Command = getattr(importlib.import_module(COMMANDS[cmd_name]), function)
-        return found
+        module = importlib.import_module(f"bench.commands.{COMMANDS[cmd_name]}")
+        command: click.Command = getattr(module, f"{cmd_name.replace('-', '_')}_command")
+        return command
 
-    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem[str]]:
-        """Commands with what they do, which click would cut short."""
-        found = super().shell_complete(ctx, incomplete)
-        commands = {item.value: self.get_command(ctx, item.value) for item in found}
-        about = {name: command.get_short_help_str(LONGEST_ABOUT) for name, command in commands.items() if command}
-        return [CompletionItem(item.value, item.type, about.get(item.value)) for item in found]
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        for title, group in GROUPS.items():
+            with formatter.section(title):
+                formatter.write_dl([(f"{name:9}", summary) for name, (_, summary) in group.items()])
 
     def invoke(self, ctx: click.Context) -> Any:
-        from bench.commands.failing import in_one_line
-
         with in_one_line():
             return super().invoke(ctx)
 
 
-HELP = ("-h", "--help")
-
-
-def _print_version(ctx: click.Context, _: click.Parameter, wanted: bool) -> None:
-    if wanted and not ctx.resilient_parsing:
-        from bench.commands.version import version
-
-        click.echo(version())
-        ctx.exit()
-
-
 @click.group(
-    cls=_Lazy,
-    context_settings={"help_option_names": list(HELP)},
-    epilog="Exit status: 0 done, VALID or SKIPPED, 1 INVALID, 2 not possible as asked, or UNKNOWN, "
-    "130 interrupted by Ctrl-C, 143 by SIGTERM.\n\n"
-    "\b\nExamples:\n"
-    "  python -m bench up 3\n"
-    "  python -m bench isolate leader    (in another terminal)\n"
-    "  python -m bench run all --world simulated",
-)
-@click.option(
-    "--version",
-    is_flag=True,
-    expose_value=False,
-    is_eager=True,
-    callback=_print_version,
-    help="Say by which sources, Python and toxiproxy-server it runs, and exit.",
+    cls=_LazyGroup,
+    context_settings={"help_option_names": HELP},
+    epilog="Exit status: 0 done, VALID or SKIPPED; 1 INVALID; 2 UNKNOWN or an error; 130 Ctrl-C; 143 SIGTERM.\n\n"
+    "Example: python -m bench up 3",
 )
 def cli() -> None:
-    """A Raft cluster of real processes on this machine, and the faults to break it with."""
+    """Run a replicated system on this machine, inject faults, and check its guarantees."""
 
 
-def _starts_processes(arguments: Sequence[str]) -> bool:
+def _starts_nodes(arguments: Sequence[str]) -> bool:
     match arguments:
-        case [_, *more] if set(HELP) & set(more):
+        case [_, *more] if {*HELP, "--detach"} & set(more):
             return False
         case ["up" | "measure", *_]:
             return True
         case ["run", *more]:
             return "simulated" not in more
-        case ["replay", *more]:
-            return "live" in more
     return False
 
 
 def main() -> None:
-    # Before anything else is imported, so that the forkserver imports the node on another core meanwhile.
-    if _starts_processes(sys.argv[1:]):
-        from bench.commands.failing import in_one_line
+    """Run the command in `sys.argv`."""
+    if _starts_nodes(sys.argv[1:]):
         from bench.systems.early import preload
 
         with in_one_line():
-            preload()
-    cli(prog_name="python -m bench", complete_var=COMPLETION)
+            preload()  # The forkserver imports the node on another core while this process imports the bench.
+    cli(prog_name="python -m bench")

@@ -18,6 +18,8 @@ from typing import ClassVar, NamedTuple, TypeVar
 
 import msgspec
 
+from faults.errors import UserError
+
 DECISIONS = ("cas mismatch", "key not found")
 """A state machine's own refusals. A client refused for any other reason may ask another node."""
 
@@ -282,12 +284,12 @@ LARGEST_REQUEST = 512 * 1024
 
 
 def check_key(key: str) -> str:
-    """Return the key. Raises ValueError for one that cannot stand in a URL, or not be shown in a line."""
+    """Return the key. Raises UserError for one that cannot stand in a URL, or not be shown in a line."""
     # Most keys are printable, and a look at each letter takes long.
     if not key or key in NO_KEYS or not (key.isprintable() or all(map(_is_text, key))):
-        raise ValueError(f"{key!r} is no key; a key is not empty, not . or .., and has no control character")
+        raise UserError(f"{key!r} is no key; a key is not empty, not . or .., and has no control character")
     if len(key) * 4 > LONGEST_KEY and (size := len(key.encode())) > LONGEST_KEY:
-        raise ValueError(f"{key[:20]!r}... is no key: it has {size} bytes; a key has at most {LONGEST_KEY}")
+        raise UserError(f"{key[:20]!r}... is no key: it has {size} bytes; a key has at most {LONGEST_KEY}")
     return key
 
 
@@ -296,7 +298,7 @@ def _is_text(letter: str) -> bool:
 
 
 def check(asked: Question) -> None:
-    """Raise ValueError for a request whose keys or values some systems would take, and others refuse or misread."""
+    """Raise UserError for a request whose keys or values some systems would take, and others refuse or misread."""
     match asked:
         case Put(key=key) | Cas(key=key) | Delete(key=key) | Get(key=key):
             check_key(key)
@@ -309,9 +311,9 @@ def check(asked: Question) -> None:
     try:
         size = len(msgspec.json.encode(asked))
     except UnicodeEncodeError as error:
-        raise ValueError(f"{error.object[error.start : error.end]!r} in a value is no text in UTF-8") from None
+        raise UserError(f"{error.object[error.start : error.end]!r} in a value is no text in UTF-8") from None
     if size > LARGEST_REQUEST:
-        raise ValueError(f"a request of {size} bytes is too large; write at most {LARGEST_REQUEST} at once")
+        raise UserError(f"a request of {size} bytes is too large; write at most {LARGEST_REQUEST} at once")
 
 
 Q = TypeVar("Q", bound=msgspec.Struct)

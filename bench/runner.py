@@ -35,8 +35,7 @@ from bench.systems import OURS, find_system
 from bench.verdict import Finding, Fingerprint, Sight, Verdict, combined, first_broken
 from bench.workload import needs_of
 from faults.acquire import find_server
-from faults.errors import UserError
-from faults.room import FULL
+from faults.errors import FULL, UserError
 from faults.signals import heeded
 
 AROUND_S = 120.0

@@ -27,7 +27,6 @@ import itertools
 import os
 import re
 import shutil
-import tempfile
 import threading
 import time
 import zlib
@@ -48,7 +47,6 @@ from bench.schedule import Name
 from bench.systems import find_system
 from bench.verdict import Finding, combined
 from faults.errors import UserError, error_at_line
-from faults.room import FULL
 
 T = TypeVar("T")
 
@@ -60,33 +58,6 @@ MIB = 1024 * 1024
 TAIL_BYTES = 64 * 1024
 UNSAFE_IN_NAME = re.compile(r"[^A-Za-z0-9_.,+=\[\]-]|^\.+")
 DECODE_ERRORS = (msgspec.MsgspecError, ValueError, RecursionError)
-
-
-def usable(folder: Path, variable: str) -> Path:
-    """Make the folder if it is not there, and write to it. Raises UserError.
-
-    Checking permissions is not enough: a read-only disk, or /proc, permits what it then refuses.
-    """
-    try:
-        folder.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryFile(dir=folder) as file:
-            file.write(b"?")
-    except OSError as error:
-        why = "it is no folder" if folder.exists() and not folder.is_dir() else error.strerror
-        raise UserError(
-            f"cannot write to {folder.absolute()} ({why}); set {variable} to a folder that can be written"
-        ) from error
-    return folder
-
-
-def refusal(error: OSError) -> str | None:
-    """Say in one line what the machine refused, and what to do. None if the error names no file: it may be a bug."""
-    if error.errno in FULL:
-        return f"{error.strerror}; make room, or set BENCH_RUNS to another folder; what was kept before still is"
-    if isinstance(error, FileNotFoundError) and error.filename is None:
-        # Only tempfile raises one without a file's name.
-        return f"{error.strerror}; set TMPDIR to a folder that can be written"
-    return None if error.filename is None else f"cannot use {error.filename}: {error.strerror}"
 
 
 class RunOverError(Exception):

@@ -6,11 +6,14 @@ import shlex
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+from rich.filesize import decimal
+
 from bench import timeline
 from bench.evidence import Evidence
 from bench.manifest import Manifest, RunKind
 from bench.schedule import Schedule
 from bench.store import CASE, RunState, StoredRun
+from bench.story import Story
 from bench.systems import OURS
 from bench.verdict import Finding, Sight, Verdict
 from bench.words import counted, listed, planned
@@ -150,3 +153,13 @@ def _shortened(lines: list[str], run: StoredRun) -> list[str]:
         return lines
     more = f"{left_out} more; all of it: {PROGRAM} show {run.id}"
     return [*lines[:FIRST], f"      ...  {more}", *lines[-(LONGEST - FIRST) :]]
+
+
+def explanation(story: Story) -> str:
+    """Return the events that led to a violation."""
+    return "\n".join(["how it came to that, in seconds from the beginning", *story.lines()])
+
+
+def where_kept(run: StoredRun) -> str:
+    """Return the last line of `up` and `down`."""
+    return f"its run is kept in {run.folder} ({decimal(run.size_bytes)})"

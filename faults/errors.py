@@ -1,7 +1,10 @@
 """Errors for problems that a user can fix."""
 
 import difflib
+import errno
 from collections.abc import Collection
+
+FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 
 class UserError(ValueError):
@@ -29,3 +32,15 @@ def require_known(kind: str, name: str, known: Collection[str]) -> str:
         hint = f"did you mean {', '.join(similar)}?" if similar else f"there are {', '.join(known)}"
         raise UserError(f"there is no {kind} {name!r}; {hint}")
     return name
+
+
+def refusal(error: OSError) -> str | None:
+    """Say in one line what the machine refused, and what to do. None if the error names no file: it may be a bug."""
+    if error.errno == errno.EMFILE:
+        return "too many open files; raise the limit with ulimit -n, or use fewer nodes and clients"
+    if error.errno in FULL:
+        return f"{error.strerror}; make room, or set BENCH_RUNS to another folder; what was kept before still is"
+    if isinstance(error, FileNotFoundError) and error.filename is None:
+        # Only tempfile raises one without a file's name.
+        return f"{error.strerror}; set TMPDIR to a folder that can be written"
+    return None if error.filename is None else f"cannot use {error.filename}: {error.strerror}"

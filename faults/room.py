@@ -5,14 +5,11 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
-import errno
 import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import BinaryIO
 
-FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
-"""What writing fails with where there is no more room."""
 KEEP_SIZE, PUNCH_HOLE = 1, 2
 """What fallocate(2) calls them."""
 ZEROS = bytes(1024 * 1024)

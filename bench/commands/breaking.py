@@ -2,61 +2,18 @@
 
 from __future__ import annotations
 
-import os
-from pathlib import Path
-
 import click
-from click.core import ParameterSource
 
-from bench import store
-from bench.commands.options import Milliseconds, complete_nodes, mode_option, name_as_typed, name_option
-from bench.commands.showing import console, tell, where_kept
-from bench.live import registry
+from bench.commands.options import Milliseconds, mode_option, name_option
 from bench.live.remote import ask
-from bench.live.waiting import wait_until
-from bench.manifest import RunKind
-from bench.store import RunState
 from bench.words import counted
-from faults.errors import UserError
 from faults.links import Kind
 
 HEALED_ALONE = [Kind.CUT.value, Kind.DELAY.value, Kind.LIMIT.value]
-DOWN_DEADLINE_S = 30
-
-
-def _on_node(name: str, help: str, done: str) -> click.Command:
-    """A command that takes a node and nothing else."""
-
-    @click.command(name, help=help, epilog=f"Example: python -m bench {name} leader")
-    @click.argument("node", shell_complete=complete_nodes)
-    @name_option
-    def command(node: str, **options: str) -> None:
-        click.echo(f"{ask(options['name'], name, node=node)['node']} {done}")
-
-    return command
-
-
-pause_command = _on_node("pause", "Stop NODE where it is (SIGSTOP).", "is paused")
-fill_disk_command = _on_node(
-    "fill-disk",
-    """Leave NODE no room to write anything more.
-
-    It stops at its next write; `restart` gives it room again.
-    """,
-    "can write nothing more",
-)
-fail_disk_command = _on_node(
-    "fail-disk",
-    """Have the next save of NODE fail (EIO), and no other.
-
-    A node that goes on has taken for written what may not be. `restart` starts one that has stopped.
-    """,
-    "fails in its next save",
-)
 
 
 @click.command("kill", epilog="Example: python -m bench kill leader --in-save")
-@click.argument("node", shell_complete=complete_nodes)
+@click.argument("node")
 @click.option("--in-save", is_flag=True, help="When it next makes sure that something is on its disk, and has not yet.")
 @name_option
 def kill_command(node: str, in_save: bool, name: str) -> None:
@@ -66,7 +23,7 @@ def kill_command(node: str, in_save: bool, name: str) -> None:
 
 
 @click.command("power-off", epilog="Example: python -m bench power-off n1 n2 n3")
-@click.argument("nodes", nargs=-1, required=True, shell_complete=complete_nodes)
+@click.argument("nodes", nargs=-1, required=True)
 @name_option
 def power_off_command(nodes: tuple[str, ...], name: str) -> None:
     """Take the power from NODES at once.
@@ -84,8 +41,16 @@ def power_off_command(nodes: tuple[str, ...], name: str) -> None:
             click.echo(f"  left as it is, written in place or with O_SYNC: {path}")
 
 
+@click.command("pause", epilog="Example: python -m bench pause leader")
+@click.argument("node")
+@name_option
+def pause_command(node: str, name: str) -> None:
+    """Freeze NODE with SIGSTOP."""
+    click.echo(f"{ask(name, 'pause', node=node)['node']} is paused")
+
+
 @click.command("resume", epilog="Example: python -m bench resume")
-@click.argument("node", required=False, shell_complete=complete_nodes)
+@click.argument("node", required=False)
 @name_option
 def resume_command(node: str | None, name: str) -> None:
     """Let a paused NODE go on (SIGCONT), or whoever is paused."""
@@ -94,9 +59,9 @@ def resume_command(node: str | None, name: str) -> None:
 
 
 @click.command("restart", epilog="Example: python -m bench restart n1 --wipe")
-@click.argument("node", shell_complete=complete_nodes)
+@click.argument("node")
 @click.option("--wipe", is_flag=True, help="Start on an empty data folder, as after the loss of the disk.")
-@click.option("--older", is_flag=True, help="Start on the data of the last copy-disk, as from a backup.")
+@click.option("--older", is_flag=True, help="Start on the data of the last `disk copy`, as from a backup.")
 @click.option("--without", metavar="KIND", default="", help="Start without these files: log, or snapshots.")
 @name_option
 def restart_command(node: str, wipe: bool, older: bool, without: str, name: str) -> None:
@@ -112,19 +77,34 @@ def restart_command(node: str, wipe: bool, older: bool, without: str, name: str)
     click.echo(f"{done['node']} is started again")
 
 
-@click.command("copy-disk", epilog="Example: python -m bench copy-disk n1")
-@click.argument("node", shell_complete=complete_nodes)
+@click.command("disk", epilog="Example: python -m bench disk leader slow 100ms")
+@click.argument("node")
+@click.argument("action", type=click.Choice(["slow", "fail", "full", "copy"]))
+@click.argument("latency", type=Milliseconds(), required=False)
 @name_option
-def copy_disk_command(node: str, name: str) -> None:
-    """Keep a copy of the data of NODE, which must be down.
+def disk_command(node: str, action: str, latency: int | None, name: str) -> None:
+    """Make the disk of NODE slow, failing or full, or copy it.
 
-    It takes the place of a former copy; `restart --older` starts the node on it.
+    \b
+    slow  Each fsync takes LATENCY longer; 0s ends that.
+    fail  The next fsync fails with EIO.
+    full  No file can grow until the node restarts.
+    copy  Back up the data of a stopped node, for `restart --older`.
     """
-    click.echo(f"the data of {ask(name, 'copy-disk', node=node)['node']} are copied")
+    if (action == "slow") != (latency is not None):
+        raise click.UsageError("slow takes a latency such as 100ms, and the other actions take none")
+    node = ask(name, "disk", node=node, action=action, latency_ms=latency or 0)["node"]
+    messages = {
+        "slow": f"each save of {node} takes {latency} ms longer" if latency else f"{node} saves as fast as it can",
+        "fail": f"{node} fails in its next save",
+        "full": f"{node} can write nothing more",
+        "copy": f"the data of {node} are copied",
+    }
+    click.echo(messages[action])
 
 
 @click.command("isolate", epilog="Example: python -m bench isolate leader --mode hold")
-@click.argument("node", shell_complete=complete_nodes)
+@click.argument("node")
 @mode_option
 @name_option
 def isolate_command(node: str, mode: str, name: str) -> None:
@@ -148,8 +128,8 @@ def split_command(groups: tuple[str, ...], mode: str, name: str) -> None:
 
 
 @click.command("cut", epilog="Example: python -m bench cut n1 n2 --one-way --mode refuse")
-@click.argument("a", shell_complete=complete_nodes)
-@click.argument("b", shell_complete=complete_nodes)
+@click.argument("a")
+@click.argument("b")
 @click.option("--one-way", is_flag=True, help="Only what A sends to B.")
 @mode_option
 @name_option
@@ -168,8 +148,8 @@ def cut_command(a: str, b: str, one_way: bool, mode: str, name: str) -> None:
     context_settings={"ignore_unknown_options": True},
     epilog="Example: python -m bench delay n1 n2 200ms --jitter 20ms",
 )
-@click.argument("a", shell_complete=complete_nodes)
-@click.argument("b", shell_complete=complete_nodes)
+@click.argument("a")
+@click.argument("b")
 @click.argument("latency", type=Milliseconds())
 @click.option("--jitter", type=Milliseconds(), default=0, help="Up to so much more or less, and at most the latency.")
 @name_option
@@ -181,12 +161,12 @@ def delay_command(a: str, b: str, latency: int, jitter: int, name: str) -> None:
     if jitter > latency:
         raise click.UsageError(f"a jitter of {jitter} ms is more than the latency of {latency} ms")
     links = ask(name, "delay", a=a, b=b, latency_ms=latency, jitter_ms=jitter)["links"]
-    tell(console(), f"delayed by {latency} ms{f' ± {jitter} ms' if jitter else ''}: {', '.join(links)}")
+    click.echo(f"delayed by {latency} ms{f' ± {jitter} ms' if jitter else ''}: {', '.join(links)}")
 
 
 @click.command("limit", epilog="Example: python -m bench limit n1 n2 16")
-@click.argument("a", shell_complete=complete_nodes)
-@click.argument("b", shell_complete=complete_nodes)
+@click.argument("a")
+@click.argument("b")
 @click.argument("rate", type=click.IntRange(1, 1_048_576), metavar="KIB_PER_SECOND")
 @name_option
 def limit_command(a: str, b: str, rate: int, name: str) -> None:
@@ -195,95 +175,30 @@ def limit_command(a: str, b: str, rate: int, name: str) -> None:
     This replaces a former limit between them.
     """
     links = ask(name, "limit", a=a, b=b, rate_kib_s=rate)["links"]
-    tell(console(), f"limited to {rate} KiB/s: {', '.join(links)}")
+    click.echo(f"limited to {rate} KiB/s: {', '.join(links)}")
 
 
-@click.command("slow-disk", epilog="Example: python -m bench slow-disk leader 100ms")
-@click.argument("node", shell_complete=complete_nodes)
-@click.argument("latency", type=Milliseconds())
-@name_option
-def slow_disk_command(node: str, latency: int, name: str) -> None:
-    """Have each save of NODE take so much longer.
-
-    A save is what makes sure that something is on the disk: fsync, fdatasync, msync. This replaces a former latency,
-    and 0s ends it.
-    """
-    found = ask(name, "slow-disk", node=node, latency_ms=latency)["node"]
-    click.echo(f"each save of {found} takes {latency} ms longer" if latency else f"{found} saves as fast as it can")
-
-
-UNHURT = "nothing to heal there; faults of nodes end with restart, resume or slow-disk NODE 0s"
+UNHURT = "nothing to heal there; faults of nodes end with restart, resume or disk NODE slow 0s"
 
 
 @click.command("heal", epilog="Example: python -m bench heal n1 n2 --only delay")
-@click.argument("a", required=False, shell_complete=complete_nodes)
-@click.argument("b", required=False, shell_complete=complete_nodes)
+@click.argument("a", required=False)
+@click.argument("b", required=False)
 @click.option("--only", type=click.Choice(HEALED_ALONE), help="Leave what else is on the links.")
-@click.option("--once-met", is_flag=True, help="First wait until a message between nodes has met one of the faults.")
 @name_option
-def heal_command(a: str | None, b: str | None, only: str | None, once_met: bool, name: str) -> None:
+def heal_command(a: str | None, b: str | None, only: str | None, name: str) -> None:
     """Undo every cut, delay and limit, or those between A and B.
 
     That is both ways; `client` is as for cut.
     """
-    answer = ask(name, "heal", a=a, b=b, only=only, once_met=once_met)
+    answer = ask(name, "heal", a=a, b=b, only=only)
     healed = [f"{link}{' (bypassed)' * (link in answer['bypassed'])}" for link in answer["links"]]
-    tell(console(), f"healed: {', '.join(healed)}" if healed else UNHURT)
+    click.echo(f"healed: {', '.join(healed)}" if healed else UNHURT)
     if answer["met"]:
         click.echo(f"met meanwhile: {counted(answer['met'], answer['counted'])} between nodes")
     for link, state in answer["left"].items():
         click.echo(f"still on {link}: {state}")
 
 
-@click.command("down", epilog="Example: python -m bench down --name other")
-@click.option("--all", "every", is_flag=True, help="End every cluster that runs; it is no mistake if none does.")
-@name_option
-@click.pass_context
-def down_command(ctx: click.Context, every: bool, name: str) -> None:
-    """End the cluster.
-
-    It returns when nothing of the cluster is left. Exit status: 0 it has ended; 2 it has not, or there is none of this
-    name.
-    """
-    if not every:
-        _take_down(name, name_as_typed(name))
-        return
-    if ctx.get_parameter_source("name") is not ParameterSource.DEFAULT:
-        raise click.UsageError("--all is every cluster and --name is one; write either")
-    names = registry.running()
-    failed = [each for each in names if not _has_been_taken_down(each)]
-    if not names:
-        click.echo("no cluster is running")
-    if failed:
-        raise UserError(f"still running: {', '.join(failed)}")
-
-
-def _take_down(name: str, typed: str) -> None:
-    """Raises UserError, WaitTimeoutError, UserError."""
-    entry = registry.look_up(name)
-    ending = ask(name, "down", by=f"python -m bench down{typed} (pid {os.getpid()})")
-    run = store.read(Path(ending["folder"]))
-
-    def is_over() -> bool:
-        if run.manifest.kind is not RunKind.UP:
-            # A process that keeps the cluster of a scenario goes on when the cluster has ended.
-            return run.state is not RunState.GOING_ON
-        return not registry.is_taken(name) or registry.look_up(name) not in (entry, None)
-
-    wait_until(is_over, f"{name} has ended; kill -9 of its process is safe too", DOWN_DEADLINE_S)
-    click.echo(f"{name} is down; ended: {', '.join([*ending['nodes'], 'Toxiproxy'])}")
-    click.echo(where_kept(run))
-
-
-def _has_been_taken_down(name: str) -> bool:
-    """One that does not obey is told of, and keeps nobody from the others."""
-    try:
-        _take_down(name, " --all")
-    except UserError as error:
-        click.echo(f"bench: {error}", err=True)
-        return False
-    return True
-
-
 def _tell_cut(answer: dict[str, list[str]], mode: str) -> None:
-    tell(console(), f"cut ({mode}): {', '.join(answer['links'])}")
+    click.echo(f"cut ({mode}): {', '.join(answer['links'])}")

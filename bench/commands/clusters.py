@@ -1,84 +1,78 @@
-"""clusters: what runs on this machine."""
+"""The `clusters` and `down` commands."""
 
 from __future__ import annotations
 
-import json
+import os
 from pathlib import Path
-from typing import NamedTuple
 
 import click
-from rich.table import Table
+from click.core import ParameterSource
 
 from bench import store
-from bench.commands.showing import console
+from bench.commands.options import name_as_typed, name_option
 from bench.live import registry
-from bench.live.registry import Registered
-from bench.manifest import Manifest, RunKind
+from bench.live.remote import ask
+from bench.live.waiting import wait_until
+from bench.manifest import RunKind
+from bench.store import RunState
+from bench.telling import where_kept
 from faults.errors import UserError
 
-
-class Found(NamedTuple):
-    """A cluster that runs, and what its run says of it: nothing, if its folder is gone."""
-
-    name: str
-    entry: Registered
-    manifest: Manifest | None
+DOWN_DEADLINE_S = 30
 
 
-@click.command("clusters", epilog="Example: python -m bench clusters --json")
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON document, for programs.")
-def clusters_command(as_json: bool) -> None:
-    """List the clusters that run.
+@click.command("clusters", epilog="Example: python -m bench clusters")
+def clusters_command() -> None:
+    """List the running clusters, each with its process ID and the folder of its run."""
+    lines = [f"{name}  {entry.pid}  {entry.folder}" for name, entry in registry.running_ones()]
+    click.echo("\n".join(lines) or "no cluster is running; start one with: python -m bench up 3")
 
-    These are the clusters of `up`, and those of failed scenarios that `run --keep` keeps. Each command takes one of
-    these names with --name.
+
+@click.command("down", epilog="Example: python -m bench down --name other")
+@click.option("--all", "every", is_flag=True, help="End every cluster that runs; it is no mistake if none does.")
+@name_option
+@click.pass_context
+def down_command(ctx: click.Context, every: bool, name: str) -> None:
+    """End the cluster.
+
+    It returns when nothing of the cluster is left. Exit status: 0 it has ended; 2 it has not, or there is none of this
+    name.
     """
-    found = [Found(name, entry, _manifest(entry)) for name, entry in registry.running_ones()]
-    if as_json:
-        click.echo(json.dumps([_as_json(each) for each in found], indent=2))
-    elif not found:
-        click.echo("no cluster is running; start one with: python -m bench up 3")
-    else:
-        out = console()
-        out.print(_table(found))
-        for each in found:
-            out.print(_where(each), markup=False, soft_wrap=True)
+    if not every:
+        _take_down(name, name_as_typed(name))
+        return
+    if ctx.get_parameter_source("name") is not ParameterSource.DEFAULT:
+        raise click.UsageError("--all is every cluster and --name is one; write either")
+    names = registry.running()
+    failed = [each for each in names if not _has_been_taken_down(each)]
+    if not names:
+        click.echo("no cluster is running")
+    if failed:
+        raise UserError(f"still running: {', '.join(failed)}")
 
 
-def _manifest(entry: Registered) -> Manifest | None:
+def _take_down(name: str, typed: str) -> None:
+    """Raises UserError, WaitTimeoutError, UserError."""
+    entry = registry.look_up(name)
+    ending = ask(name, "down", by=f"python -m bench down{typed} (pid {os.getpid()})")
+    run = store.read(Path(ending["folder"]))
+
+    def is_over() -> bool:
+        if run.manifest.kind is not RunKind.UP:
+            # A process that keeps the cluster of a scenario goes on when the cluster has ended.
+            return run.state is not RunState.GOING_ON
+        return not registry.is_taken(name) or registry.look_up(name) not in (entry, None)
+
+    wait_until(is_over, f"{name} has ended; kill -9 of its process is safe too", DOWN_DEADLINE_S)
+    click.echo(f"{name} is down; ended: {', '.join([*ending['nodes'], 'Toxiproxy'])}")
+    click.echo(where_kept(run))
+
+
+def _has_been_taken_down(name: str) -> bool:
+    """One that does not obey is told of, and keeps nobody from the others."""
     try:
-        return store.read(Path(entry.folder)).manifest
-    except UserError:
-        return None
-
-
-def _table(found: list[Found]) -> Table:
-    """No wider than a terminal of 80 columns, whatever the names are."""
-    table = Table(box=None, pad_edge=False)
-    for heading in ("name", "pid", "nodes", "since", "profile"):
-        table.add_column(heading, justify="right" if heading == "pid" else "left", no_wrap=True)
-    for name, entry, manifest in found:
-        table.add_row(name, str(entry.pid), *(("?", "?", "?") if manifest is None else _cells(manifest)))
-    return table
-
-
-def _cells(manifest: Manifest) -> tuple[str, str, str]:
-    members, spare = len(manifest.plan.members), len(manifest.plan.nodes) - len(manifest.plan.members)
-    since = f"{manifest.began.astimezone():%d %b %H:%M}"
-    return f"{members}{f'+{spare}' if spare else ''}", since, manifest.profile or "-"
-
-
-def _where(found: Found) -> str:
-    name, entry, manifest = found
-    kept = f", kept of {manifest.name}," if manifest is not None and manifest.kind is not RunKind.UP else ""
-    return f"{name}{kept} is in {entry.folder}"
-
-
-def _as_json(found: Found) -> dict[str, object]:
-    name, entry, manifest = found
-    told: dict[str, object] = {"name": name, "pid": entry.pid, "folder": entry.folder}
-    if manifest is None:
-        return told
-    nodes = {"nodes": manifest.plan.nodes, "members": manifest.plan.members}
-    run = {"kind": manifest.kind, "run": manifest.name, "profile": manifest.profile}
-    return {**told, **nodes, **run, "since": manifest.began.isoformat()}
+        _take_down(name, " --all")
+    except UserError as error:
+        click.echo(f"bench: {error}", err=True)
+        return False
+    return True

@@ -5,7 +5,6 @@ from __future__ import annotations
 import platform
 import sys
 from collections.abc import Callable, Iterator
-from importlib import metadata
 
 import click
 from rich.markup import escape
@@ -13,30 +12,12 @@ from rich.table import Table
 
 from bench.commands.options import runs_folder, state_folder
 from bench.commands.showing import console
+from bench.manifest import code_digest
 from bench.monitoring.prometheus import find_prometheus, version_of
 from bench.systems import SYSTEMS, find_system
 from faults import lifeline, syscalls
 from faults.acquire import VARIABLE, describe_sources, server_named
 from faults.errors import UserError
-
-PACKAGES = (
-    "click",
-    "durationpy",
-    "filelock",
-    "flask",
-    "httptools",
-    "msgspec",
-    "multiprocessing-logging",
-    "platformdirs",
-    "prometheus-client",
-    "psutil",
-    "pytest",
-    "pytest-xdist",
-    "requests",
-    "rich",
-    "toxiproxy-python",
-    "waitress",
-)
 
 
 @click.command("doctor", epilog="Example: python -m bench doctor")
@@ -45,7 +26,7 @@ def doctor_command() -> None:
     table = Table(box=None, pad_edge=False)
     for heading in ("what", "", "detail"):
         table.add_column(heading, overflow="fold")
-    rows = [*_python(), *_packages(), *_surroundings()]
+    rows = _surroundings()
     sources = [(f"toxiproxy-server: {name}", found, detail) for name, found, detail in describe_sources()]
     for group, missing in ((rows, "red"), ([*sources, *_systems(), _prometheus(), _door()], "dim")):
         for what, well, detail in group:
@@ -83,23 +64,10 @@ def _door() -> tuple[str, bool, str]:
     return "system calls led by seccomp", why is None, why or "disks can be slow and fail; any program can be on links"
 
 
-def _python() -> list[tuple[str, bool, str]]:
-    return [("Python", sys.version_info >= (3, 11), f"{platform.python_version()} (3.11 to 3.13 are tested)")]
-
-
-def _packages() -> list[tuple[str, bool, str]]:
-    rows = []
-    for package in PACKAGES:
-        try:
-            rows.append((package, True, metadata.version(package)))
-        except metadata.PackageNotFoundError:
-            rows.append((package, False, "get it with: pip install -r requirements.txt"))
-    return rows
-
-
 def _surroundings() -> list[tuple[str, bool, str]]:
     """What `up` and `run` need first, tried as they do."""
     tried: dict[str, Callable[[], object]] = {
+        "version": lambda: f"sources {code_digest()[:8]}, Python {platform.python_version()}",
         "runs folder": lambda: runs_folder().absolute(),
         "state folder": state_folder,
         "lifeline": lifeline.wanted,

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import errno
 import signal
 import sys
 from collections.abc import Iterator
 
 import click
 
-from faults.errors import UserCodeError, UserError
+from faults.errors import UserCodeError, UserError, refusal
 from faults.signals import interrupting
 
 KILLED = 128
@@ -21,14 +20,9 @@ KILLED = 128
 def in_one_line() -> Iterator[None]:
     """Turn the errors a user can mend into a line on stderr. A bug of ours keeps its traceback; a mistake in a user's
     own file is shown as Python shows it. SIGTERM and SIGHUP end a command as Ctrl-C does."""
-    with interrupting(), _errors_told():
-        yield
-
-
-@contextlib.contextmanager
-def _errors_told() -> Iterator[None]:
     try:
-        yield
+        with interrupting():
+            yield
     except click.UsageError as error:
         where = f"; see {error.ctx.command_path} --help" if error.ctx else ""
         _say(f"{error.format_message().rstrip('.')}{where}")
@@ -47,18 +41,11 @@ def _errors_told() -> Iterator[None]:
         _say(str(error))
         sys.exit(2)
     except OSError as error:
-        from bench.store import refusal
-
-        if error.errno == errno.EMFILE:
-            _say("too many open files; raise the limit with ulimit -n, or use fewer nodes and clients")
-        elif (words := refusal(error)) is not None:
-            _say(words)
-        else:
+        if (message := refusal(error)) is None:
             raise
+        _say(message)
         sys.exit(2)
 
 
-def _say(words: str) -> None:
-    from bench.commands.showing import console, tell
-
-    tell(console(stderr=True), f"bench: {words}")
+def _say(message: str) -> None:
+    click.echo(f"bench: {message}", err=True)

@@ -3,15 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import itertools
 import os
 import queue
-import re
-import select
 import signal
 import sys
-import termios
-import tty
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
@@ -26,15 +21,12 @@ from bench.commands.showing import cluster_table, console, tell
 from bench.live import registry
 from bench.live.cluster import LiveCluster
 from bench.live.control import Control
-from bench.live.serving import Ended, controlled, registered
+from bench.live.serving import Ended, controlled, registered, wait_for_end
 from bench.runner import Run, run_scenario
 from bench.scenarios import Scenario
 from bench.verdict import Finding
-from faults.errors import UserError
 from faults.signals import handled
 
-LOOK_S = 0.1
-"""How often it is looked whether the look is over."""
 SIGNALS = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "SIGHUP"}
 COMMANDS = ("status", "logs", "down")
 """What is shown of how to look, with the cluster's name."""
@@ -60,11 +52,12 @@ def keeping(progress: Status) -> Callable[..., Run]:
 def _look(progress: Status, obeyed: list[int], cluster: Cluster, finding: Finding) -> None:
     assert isinstance(cluster, LiveCluster)
     cluster.stay()
+    name = f"kept-{os.getpid()}"
     ended: Ended = queue.SimpleQueue()
     with _resting(progress), _signals(ended, obeyed), controlled(cluster, ended) as control:
-        with _name_of(cluster) as name, registered(name, cluster, control):
+        with registry.taken(name), registered(name, cluster, control):
             _explain(name, control, finding, cluster)
-            why = _wait(ended)
+            why = wait_for_end(ended)
         _tell(f"{why}; judging the run")
 
 
@@ -97,20 +90,6 @@ def _signals(ended: Ended, obeyed: list[int]) -> Iterator[None]:
         yield
 
 
-@contextlib.contextmanager
-def _name_of(cluster: LiveCluster) -> Iterator[str]:
-    """The scenario's own name, as far as a cluster can have it, with a number if others have it."""
-    scenario = cluster.recording.manifest.name
-    fit = re.sub(r"[^a-z0-9]+", "-", scenario.partition("[")[0].lower()).strip("-")[:28].strip("-") or "kept"
-    with contextlib.ExitStack() as exits:
-        for number in itertools.count(1):
-            name = fit if number == 1 else f"{fit}-{number}"
-            with contextlib.suppress(UserError):
-                exits.enter_context(registry.taken(name))
-                break
-        yield name
-
-
 def _explain(name: str, control: Control, finding: Finding, cluster: LiveCluster) -> None:
     out = console()
     tell(out, f"{cluster.recording.manifest.name} went wrong; its cluster is kept as it was:")
@@ -122,44 +101,5 @@ def _explain(name: str, control: Control, finding: Finding, cluster: LiveCluster
         tell(out, f"  python -m bench {command} --name {name}")
     tell(out, "logs and data:")
     tell(out, f"  {cluster.recording.folder}")
-    keys = "a key, " if _has_keys() else ""
-    tell(out, f"it ends by {keys}Ctrl-C or down; what happens to it is no part of the run")
+    tell(out, "it ends by Ctrl-C or down; what happens to it is no part of the run")
     sys.stdout.flush()
-
-
-def _wait(ended: Ended) -> str:
-    """Until it is to end; returns why."""
-    with _keys() as was_pressed:
-        while True:
-            with contextlib.suppress(queue.Empty):
-                return ended.get(timeout=LOOK_S)
-            if was_pressed():
-                return "ended by a key"
-
-
-@contextlib.contextmanager
-def _keys() -> Iterator[Callable[[], bool]]:
-    """Whether a key has been pressed, where there are keys."""
-    if not _has_keys():
-        yield lambda: False
-        return
-    keyboard = sys.stdin.fileno()
-    former = termios.tcgetattr(keyboard)
-
-    def was_pressed() -> bool:
-        # With SIGHUP the terminal goes too, and cannot be read from.
-        with contextlib.suppress(OSError):
-            return bool(select.select([keyboard], [], [], 0)[0] and os.read(keyboard, 1024))
-        return False
-
-    try:
-        tty.setcbreak(keyboard)
-        yield was_pressed
-    finally:
-        with contextlib.suppress(termios.error):
-            termios.tcsetattr(keyboard, termios.TCSANOW, former)
-
-
-def _has_keys() -> bool:
-    """Not if another program has the terminal now, since asking for a key would stop this one."""
-    return sys.stdin.isatty() and os.tcgetpgrp(sys.stdin.fileno()) == os.getpgrp()

@@ -9,7 +9,7 @@ import msgspec
 from rich.table import Table
 
 from bench import cases, telling
-from bench.commands.showing import console, tell, tell_story
+from bench.commands.showing import console, tell
 from bench.museum import BUGS
 from bench.search.account import story
 from bench.search.trial import convicted, try_out
@@ -42,7 +42,7 @@ def _play(name: str) -> bool:
     sight, violation = detected
     tell(out, "\n".join(telling.finding(violation.finding)))
     if explanation := story(case, sight):
-        tell_story(out, explanation)
+        tell(out, telling.explanation(explanation))
     passes = try_out(msgspec.structs.replace(case, flaw=None)).violation is None
     tell(out, f"{'VALID' if passes else 'INVALID':8}the correct node, under the same case")
     tell(out, f"with a report for the browser\n  {telling.playing(bug.case_file, sight)}")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import tempfile
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, TypeVar
@@ -12,15 +13,11 @@ import durationpy
 
 from bench.case import PROFILES
 from bench.live import registry
-from bench.monitoring.files import FASTEST
 from bench.museum import BUGS
-from bench.operations import check_key
-from bench.schedule import ROLES
-from bench.store import usable
 from bench.systems import ONLY_OURS, OURS, SYSTEMS, find_system
 from bench.verdict import Sight
 from faults.errors import UserError, require_known
-from faults.links import CLIENT, Mode
+from faults.links import Mode
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -28,27 +25,10 @@ RUNS = "BENCH_RUNS"
 DEFAULT_NAME = "default"
 
 
-def _complete_clusters(_: click.Context, __: click.Parameter, incomplete: str) -> list[str]:
-    return [name for name in registry.running() if name.startswith(incomplete)]
-
-
-def complete_nodes(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    """The nodes of the running cluster and the roles that stand for one; none if there is no such cluster."""
-    from bench.live.remote import ask
-
-    try:
-        nodes = [row["node"] for row in ask(ctx.params.get("name") or DEFAULT_NAME, "status")["nodes"]]
-    except UserError:
-        return []
-    others = [CLIENT] if param.name in ("a", "b") else []
-    return [name for name in (*nodes, *ROLES, *others) if name.startswith(incomplete)]
-
-
 name_option = click.option(
     "--name",
     default=DEFAULT_NAME,
     show_default=True,
-    shell_complete=_complete_clusters,
     help="Which cluster, when several run.",
 )
 mode_option = click.option(
@@ -117,31 +97,6 @@ def refuse_others(world: str, system: str | None) -> None:
         raise UserError(ONLY_OURS.format(system))
 
 
-class Count(click.IntRange):
-    """A whole number, called so where one is asked for and where something else was given."""
-
-    name = "count"
-
-
-class NodeCount(Count):
-    """How many nodes a cluster has; refused in words of its own."""
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        try:
-            return int(super().convert(value, param, ctx))
-        except click.BadParameter:
-            self.fail(f"{value!r} is no size of cluster; write a number from {self.min} to {self.max}", param, ctx)
-
-
-alerts_faster_option = click.option(
-    "--alerts-faster",
-    type=Count(1, FASTEST),
-    default=1,
-    show_default=True,
-    help="Divide all times of the alerts by this, so that they can be looked at: with 30, 30s becomes 1s.",
-)
-
-
 class Milliseconds(click.ParamType[int]):
     """A Go duration, as whole milliseconds."""
 
@@ -159,30 +114,6 @@ class Milliseconds(click.ParamType[int]):
         return milliseconds
 
 
-class Key(click.ParamType[str]):
-    """A key of the nodes' store."""
-
-    name = "key"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        try:
-            return check_key(str(value))
-        except ValueError as error:
-            self.fail(str(error), param, ctx)
-
-
-class Text(click.ParamType[str]):
-    """Any text; what the shell passes on may be none."""
-
-    name = "text"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        try:
-            return str(value).encode().decode()
-        except UnicodeEncodeError:
-            self.fail(f"{value!r} is no text in UTF-8", param, ctx)
-
-
 def runs_folder() -> Path:
     """Where runs are kept: BENCH_RUNS, or ./runs. Raises UserError."""
     return usable(kept_runs(), RUNS)
@@ -196,3 +127,20 @@ def kept_runs() -> Path:
 def state_folder() -> Path:
     """Where running clusters are registered: BENCH_STATE_DIR, or the user's own folder. Raises UserError."""
     return usable(registry.state_folder(), registry.STATE)
+
+
+def usable(folder: Path, variable: str) -> Path:
+    """Make the folder if it is not there, and write to it. Raises UserError.
+
+    Checking permissions is not enough: a read-only disk, or /proc, permits what it then refuses.
+    """
+    try:
+        folder.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryFile(dir=folder) as file:
+            file.write(b"?")
+    except OSError as error:
+        why = "it is no folder" if folder.exists() and not folder.is_dir() else error.strerror
+        raise UserError(
+            f"cannot write to {folder.absolute()} ({why}); set {variable} to a folder that can be written"
+        ) from error
+    return folder

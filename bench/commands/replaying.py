@@ -25,7 +25,7 @@ from bench.commands.options import (
     world_option,
 )
 from bench.commands.reporting import as_json, reasons
-from bench.commands.showing import console, tell, tell_story
+from bench.commands.showing import console, tell
 from bench.report.seen import seen
 from bench.runner import Run, run_case
 from bench.search.live import live_pool, repeated
@@ -121,7 +121,7 @@ def print_run(out: Console, folder: Path, case: Case) -> None:
         notable = [replace(report.story.finding, details=()), *(f for f in notable if f.verdict is Verdict.SKIPPED)]
     tell(out, "\n".join([*telling.findings(notable), telling.faults(case.schedule)]))
     if report.story is not None:
-        tell_story(out, report.story)
+        tell(out, telling.explanation(report.story))
     tell(out, f"evidence and report.html\n  {folder}")
     if run.manifest.digest:
         tell(out, f"  digest {run.manifest.digest}")

@@ -20,11 +20,9 @@ from rich.status import Status
 from rich.table import Table
 
 from bench.commands.getting import get_toxiproxy
-from bench.commands.helping import examples
 from bench.commands.keeping import keeping
 from bench.commands.options import (
     Milliseconds,
-    NodeCount,
     flaw_option,
     profile_option,
     refuse_others,
@@ -40,7 +38,6 @@ from bench.scenarios.files import named
 from bench.seeds import format_seeds, parse_seeds
 from bench.systems import OURS
 from bench.verdict import Verdict, worst
-from faults import lifeline
 
 MOST_NAMED = 20
 """How many of the runs that went wrong are named at the end with their folders."""
@@ -50,7 +47,7 @@ FAILED = {Verdict.INVALID: "failed", Verdict.UNKNOWN: "came out UNKNOWN"}
 
 @click.command(
     "list",
-    epilog=examples("list", "list 'split_*' my_scenarios.py"),
+    epilog="Example: python -m bench list",
 )
 @click.argument("names", nargs=-1)
 @click.option("--all", "every", is_flag=True, help="List each member of a family too.")
@@ -74,16 +71,12 @@ def list_command(names: tuple[str, ...], every: bool) -> None:
 
 @click.command(
     "run",
-    epilog=examples(
-        "run kill_leader 'split_*' --world simulated --seeds 0-99",
-        "run my_scenarios.py::mine",
-        "run all --world simulated --junit results.xml",
-    ),
+    epilog="Example: python -m bench run kill_leader 'split_*' --world simulated --seeds 0-99",
 )
 @click.argument("scenarios", nargs=-1, required=True)
 @world_option("live")
 @click.option("--seed", "--seeds", "seeds", help="Simulated only: one seed (7) or several (0-99 or 0,5,7-9).")
-@click.option("--nodes", type=NodeCount(1, 9), help="Another size of cluster than the scenario's own.")
+@click.option("--nodes", type=click.IntRange(1, 9), help="Another size of cluster than the scenario's own.")
 @profile_option("low-latency")
 @system_option
 @flaw_option
@@ -193,8 +186,9 @@ def _in_world(world: str, progress: Status, keep: bool, system: str) -> Callable
     """`run_scenario` in this world."""
     if world == "simulated":
         return partial(run_scenario, world="simulated")
-    lifeline.wanted()
-    get_toxiproxy(progress, system)
+    progress.stop()
+    get_toxiproxy(system)
+    progress.start()
     return keeping(progress) if keep else partial(run_scenario, world="live")
 
 

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
 from rich.console import Console, ConsoleOptions, Group, RenderableType, RenderResult
+from rich.live import Live
 from rich.markup import escape
 from rich.table import Table
 from rich.text import Text
 
 from bench.picture import picture
-from bench.store import StoredRun
-from bench.story import WIDTH, Story
 from bench.verdict import Verdict
 from faults.links import Link
 
@@ -25,6 +24,7 @@ VERDICT_COLOURS = {
     Verdict.SKIPPED: "dim",
 }
 ALERT = "bold red"
+EVENTS_SHOWN = 8
 PIPE_WIDTH = 200
 USUAL_WIDTH = 80
 COPIED = ("/", "python -m bench")
@@ -57,32 +57,11 @@ def tell(out: Console, words: str, *, beside: str = "") -> None:
         beside = ""
 
 
-def tell_story(out: Console, told: Story, heading: str = "how it came to that") -> None:
-    """Print how a promise came to be broken."""
-    lines = told.lines(min(out.width, WIDTH))
-    tell(out, "\n".join([f"{heading}, in seconds from the beginning", *lines]))
-
-
 def _coloured(text: str) -> str:
     """As markup; a verdict at its beginning has its colour."""
     word = text.partition(" ")[0]
     colour = VERDICT_COLOURS.get(Verdict(word)) if word in set(Verdict) else None
     return f"[{colour}]{word}[/]{escape(text[len(word) :])}" if colour else escape(text)
-
-
-def size_in_words(size_bytes: int) -> str:
-    """A size for people to read."""
-    size, units = float(size_bytes), iter(("B", "KiB", "MiB"))
-    for unit in units:
-        if size < 1024:
-            return f"{size:.3g} {unit}"
-        size /= 1024
-    return f"{size:.1f} GiB"
-
-
-def where_kept(run: StoredRun) -> str:
-    """The last word on a cluster that has ended."""
-    return f"its run is kept in {run.folder} ({size_in_words(run.size_bytes)})"
 
 
 COLUMNS = {
@@ -111,9 +90,27 @@ def cluster_table(status: Mapping[str, Any], *, lately: bool = False) -> Rendera
         table.add_row(*("-" if cells[field] is None else str(cells[field]) for field in COLUMNS.values()))
     alerts = (Text.assemble((one["alert"], ALERT), f": {one['words']}") for one in status.get("alerts", ()))
     watched = [f"Prometheus: {status['prometheus']}"] if status.get("prometheus") else []
-    happened = [_happening(*one) for one in status["happened"]] if lately else []
+    happened = [_happening(*one) for one in status["happened"][-EVENTS_SHOWN:]] if lately else []
     troubles = [f"{row['node']} {words}" for row in status["nodes"] for words in row.get("troubles", ())]
     return Group(table, *troubles, _Links(status), *watched, *alerts, *happened)
+
+
+def watch(out: Console, statuses: Iterable[Mapping[str, Any]]) -> None:
+    """Show a table that follows `statuses`. In a pipe, print the table once and then each new event."""
+    if out.is_terminal:
+        with Live(console=out, auto_refresh=False) as live:
+            for status in statuses:
+                live.update(cluster_table(status, lately=True), refresh=True)
+        return
+    printed = None
+    for status in statuses:
+        if printed is None:
+            out.print(cluster_table(status), soft_wrap=True)
+        else:
+            for event in status["happened"]:
+                if event not in printed:
+                    out.print(_happening(*event))
+        printed = status["happened"]
 
 
 def _happening(at_s: float, who: str, what: str) -> Text:

@@ -14,7 +14,7 @@ from rich.markup import escape
 from rich.table import Table
 
 from bench import store, telling
-from bench.commands.options import Count, kept_runs
+from bench.commands.options import kept_runs
 from bench.commands.showing import VERDICT_COLOURS, console, tell
 from bench.report import drawing, leaving, page
 from bench.store import RunState, StoredRun
@@ -24,7 +24,7 @@ SECONDS = {"d": 86_400, "h": 3_600, "min": 60, "s": 1}
 
 @click.command("runs", epilog="Example: python -m bench runs --prune 20")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON, for programs.")
-@click.option("--prune", "keep", type=Count(0), metavar="KEEP", help="Remove all but the KEEP newest runs.")
+@click.option("--prune", "keep", type=click.IntRange(0), metavar="KEEP", help="Remove all but the KEEP newest runs.")
 def runs_command(as_json: bool, keep: int | None) -> None:
     """List the runs that are kept, newest first.
 

@@ -10,22 +10,19 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import click
 import psutil
 from rich.console import Console
-from rich.live import Live
 
 from bench import store
 from bench.case import Plan, plan
 from bench.checkers import ONE_STORY, SAFETY, the_bench_did_not_interfere
 from bench.commands.getting import get_toxiproxy
-from bench.commands.helping import examples
 from bench.commands.options import (
-    NodeCount,
-    alerts_faster_option,
     name_as_typed,
     name_option,
     profile_option,
@@ -33,20 +30,21 @@ from bench.commands.options import (
     state_folder,
     system_option,
 )
-from bench.commands.showing import cluster_table, console, tell, where_kept
+from bench.commands.showing import cluster_table, console, tell, watch
 from bench.judging import name_of
 from bench.live import registry
 from bench.live.cluster import LiveCluster
 from bench.live.control import Control
 from bench.live.possible import no_prometheus
-from bench.live.serving import Ended, controlled, registered
+from bench.live.remote import ask
+from bench.live.serving import Ended, controlled, registered, wait_for_end
 from bench.manifest import Manifest, RunKind
+from bench.monitoring.files import FASTEST
 from bench.operations import Outcome
 from bench.store import StoredRun
 from bench.systems import OURS, find_system
 from bench.systems.command import name_typed
-from bench.telling import PROGRAM
-from faults import lifeline
+from bench.telling import PROGRAM, where_kept
 from faults.errors import UserError
 from faults.processes import redirect_output
 
@@ -55,7 +53,7 @@ SIGNALS = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "S
 UNHEARD = "ended, because nobody reads any more what it prints"
 FIRST = "bench-first"
 """The key of the first write."""
-REFRESH_S = 0.5
+REFRESH_S = 0.3
 DETACH_DEADLINE_S = 600
 AT_ONCE_BYTES = 64 * 1024 * 1024
 """A run of this size, such as some minutes of ten clients, has its report within two seconds."""
@@ -66,25 +64,20 @@ class Wanted(NamedTuple):
 
     name: str
     detached: bool
-    page: bool
-    """Whether the address of its live page is to be printed."""
     alerts_faster: int | None
     """A Prometheus is to watch the nodes, all times of its rules divided by that; None means that none watches."""
 
 
-@click.command(
-    "up", epilog=examples("up 3 --profile low-latency", "up 3 --prometheus --alerts-faster 30", "up 3 --system etcd")
-)
-@click.argument("nodes", type=NodeCount(1, 9))
+@click.command("up", epilog="Example: python -m bench up 3 --profile low-latency")
+@click.argument("nodes", type=click.IntRange(1, 9))
 @profile_option("default")
 @click.option("--spare", type=click.IntRange(0, 6), default=0, help="How many more nodes run and may join.")
 @click.option("--prometheus", is_flag=True, help="Have a Prometheus watch the nodes, with alerts, until they end.")
-@alerts_faster_option
+@click.option("--alerts-faster", type=click.IntRange(1, FASTEST), default=1, help="Divide the alerts' delays by this.")
 @click.option(
     "--detach", is_flag=True, help="Return once the first write is acknowledged; end it with: python -m bench down."
 )
 @click.option("--detached", is_flag=True, hidden=True, help="What --detach runs: what it says goes to its run.")
-@click.option("--dashboard", is_flag=True, help="Print the address of its live page, as: python -m bench dashboard.")
 @system_option
 @click.option("--command", help="Instead of --system: the command of one node, such as './mydb {node} {peer} {peers}'.")
 @name_option
@@ -98,7 +91,6 @@ def up_command(
     alerts_faster: int,
     detach: bool,
     detached: bool,
-    dashboard: bool,
     name: str,
 ) -> None:
     """Start a cluster of NODES (1 to 9) and show it until Ctrl-C."""
@@ -109,7 +101,6 @@ def up_command(
     registry.check_free(name)
     runs = runs_folder()
     state_folder()
-    lifeline.wanted()
     if alerts_faster != 1 and not prometheus:
         raise click.UsageError("--alerts-faster is for the alerts of a Prometheus; add --prometheus")
     if prometheus and (missing := no_prometheus()) is not None:
@@ -120,10 +111,10 @@ def up_command(
         raise click.UsageError(f"--spare is for nodes that may join: {reason}")
     planned = plan(nodes, spare=spare, profile=profile, system=system or OURS)
     if detach:
-        _detach(name, dashboard, planned.system)
+        _detach(name, planned.system)
         return
     with registry.taken(name):
-        _run(planned, profile, runs, Wanted(name, detached, dashboard, alerts_faster if prometheus else None))
+        _run(planned, profile, runs, Wanted(name, detached, alerts_faster if prometheus else None))
 
 
 def _run(planned: Plan, profile: str, runs: Path, wanted: Wanted) -> None:
@@ -181,12 +172,12 @@ def _serve(cluster: LiveCluster, wanted: Wanted, ended: Ended, out: Console, got
             redirect_output(cluster.recording.output)
         if wanted.alerts_faster is not None:
             _watch(cluster, wanted.alerts_faster, out)
-        with registered(wanted.name, cluster, control) as entry:
+        with registered(wanted.name, cluster, control):
             try:
                 _explain(cluster, wanted.name, leader, seconds, out)
-                if wanted.page and not wanted.detached:
-                    out.print(f"live page: {entry.page()}", soft_wrap=True)
-                return _show(control, ended, out)
+                # Without a terminal the table is printed once, so that the nodes are not polled for nobody.
+                watch(out, _statuses_until(ended, control) if out.is_terminal else [control.commands.status()])
+                return wait_for_end(ended)
             except (BrokenPipeError, SystemExit):  # rich ends the program when its reader is gone.
                 return UNHEARD
             except OSError as error:
@@ -224,38 +215,18 @@ def _explain(cluster: LiveCluster, name: str, leader: str, seconds: float, out: 
     for example in cluster.system.examples(cluster.node_plan(leader)):
         out.print(f"  {example}", soft_wrap=True)
     whom = "leader" if cluster.can("leader") is None else leader
-    tell(out, "from another terminal, beside kill: split, cut, delay, limit, heal, join, leave, dashboard, down")
+    tell(out, "from another terminal, beside kill: split, cut, delay, limit, heal, member, status --open, down")
     tell(out, f"  python -m bench kill {whom}{name_as_typed(name)}")
     out.print(f"logs and data: {cluster.recording.folder}", soft_wrap=True)
 
 
-def _show(control: Control, ended: Ended, out: Console) -> str:
-    """The live table on a terminal; elsewhere the table once. Returns why it is over."""
-    if not out.is_terminal:
-        out.print(cluster_table(_status(control)), soft_wrap=True)
-        sys.stdout.flush()
-        while not (why := _why_ended(ended)):
-            pass
-        return why
-    with Live(cluster_table(_status(control), lately=True), console=out, auto_refresh=False) as live:
-        while not (why := _why_ended(ended)):
-            live.update(cluster_table(_status(control), lately=True), refresh=True)
-    return why
+def _statuses_until(ended: Ended, control: Control) -> Iterator[dict[str, Any]]:
+    while ended.empty():
+        yield control.commands.status()
+        time.sleep(REFRESH_S)
 
 
-def _why_ended(ended: Ended) -> str | None:
-    """Wait for the end, but no longer than until the table is due again."""
-    try:
-        return ended.get(timeout=REFRESH_S)
-    except queue.Empty:
-        return None
-
-
-def _status(control: Control) -> dict[str, Any]:
-    return control.commands.status()
-
-
-def _detach(name: str, dashboard: bool, system: str) -> None:
+def _detach(name: str, system: str) -> None:
     """Run the same command in a session of its own; returns once that is registered, which is after its first write."""
     # Here, where somebody sees how far that is.
     get_toxiproxy(system=system)
@@ -276,14 +247,11 @@ def _detach(name: str, dashboard: bool, system: str) -> None:
             words = said.read().decode(errors="replace").strip()
             click.echo(words or f"bench: what was to run in the background ended with exit status {status}", err=True)
             sys.exit(2)
-    from bench.live.remote import ask, find
 
     out = console()
     out.print(cluster_table(ask(name, "status")), soft_wrap=True)
     out.print(f"running in the background (pid {child.pid}); end it with: python -m bench down{name_as_typed(name)}")
     out.print(f"what it says goes to {folder / store.OUTPUT}", soft_wrap=True)
-    if dashboard:
-        out.print(f"live page: {find(name).page()}", soft_wrap=True)
 
 
 def _wait_for(child: subprocess.Popen[bytes], name: str) -> Path | None:

@@ -1,107 +1,70 @@
-"""status, watch, leader, logs: looking at a running cluster."""
+"""The `status` and `logs` commands."""
 
 from __future__ import annotations
 
 import json
 import time
-from collections.abc import Iterator, Mapping
+import webbrowser
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import click
 
-from bench.commands.options import complete_nodes, name_option
+from bench.commands.options import name_option
+from bench.commands.showing import cluster_table, console, watch
 from bench.live import registry
-from bench.live.remote import ask
-from bench.live.waiting import wait_until
+from bench.live.remote import ask, find
 from faults.errors import UserError
 
-FOLLOW_PAUSE_S = 0.1
-WATCH_PAUSE_S = 0.2
-END_DEADLINE_S = 30
+POLL_S = 0.2
 
 
-@click.command("status", epilog="Example: python -m bench status --json")
-@click.option("--json", "as_json", is_flag=True, help="For programs.")
+@click.command("status", epilog="Example: python -m bench status --watch")
+@click.option("--watch", "view", flag_value="watch", help="Keep the table up to date. In a pipe, print each event.")
+@click.option("--open", "view", flag_value="page", help="Print the address of the live page, and open it in a browser.")
+@click.option("--leader", "view", flag_value="leader", help="Print only the leader's name.")
+@click.option("--json", "view", flag_value="json", help="Print JSON.")
 @name_option
-def status_command(as_json: bool, name: str) -> None:
-    """Show every node and every link that is not simply up."""
-    status = ask(name, "status")
-    if as_json:
-        click.echo(json.dumps(status, indent=2))
-        return
-    from bench.commands.showing import cluster_table, console
-
-    console().print(cluster_table(status), soft_wrap=True)
-
-
-@click.command("watch", epilog="Example: python -m bench watch | grep Leader")
-@name_option
-def watch_command(name: str) -> None:
-    """Show what status shows, live, and what happened last.
-
-    It ends with the cluster. In a pipe it prints a line for each change of a node's role, term or state and of a link,
-    with the seconds since it began.
-    """
-    from bench.commands.showing import cluster_table, console
-
-    began_s, out = time.monotonic(), console()
-    if out.is_terminal:
-        from rich.live import Live
-
-        with Live(console=out, auto_refresh=False) as live:
-            for status in _statuses(name):
-                live.update(cluster_table(status, lately=True), refresh=True)
-    else:
-        from bench.commands.changes import changes
-
-        former: Mapping[str, Any] = {}
-        for status in _statuses(name):
-            for words in changes(former, status):
-                click.echo(f"{time.monotonic() - began_s:8.2f}  {words}")
-            former = status
-    click.echo(f"{name} has ended")
+def status_command(view: str | None, name: str) -> None:
+    """Show every node and every faulty link."""
+    entry = find(name)
+    match view:
+        case "watch":
+            watch(console(), _statuses(name, entry))
+            click.echo(f"{name} has ended")
+        case "page":
+            click.echo(entry.page())
+            # Other users can read a browser's command line, so it gets a single-use key instead of the token.
+            webbrowser.open(entry.page(ask(name, "key")["key"]))
+        case "leader":
+            click.echo(ask(name, "resolve", node="leader")["node"])
+        case "json":
+            click.echo(json.dumps(ask(name, "status"), indent=2))
+        case _:
+            console().print(cluster_table(ask(name, "status")), soft_wrap=True)
 
 
-def _statuses(name: str) -> Iterator[dict[str, Any]]:
-    """The cluster's status, again and again until it ends. Raises UserError if there is none, or it hangs."""
-    entry = registry.look_up(name)
-    # The first answer says whether there is a cluster at all.
-    yield ask(name, "status")
+def _statuses(name: str, entry: registry.Registered) -> Iterator[dict[str, Any]]:
     while registry.look_up(name) == entry:
-        time.sleep(WATCH_PAUSE_S)
         try:
-            status = ask(name, "status")
+            yield ask(name, "status")
         except UserError:
-            # It answers no more a little before its end is seen from here.
-            wait_until(lambda: registry.look_up(name) != entry, f"{name} answers, or has ended", END_DEADLINE_S)
-            return
-        yield status
-
-
-@click.command("leader", epilog="Example: python -m bench leader")
-@name_option
-def leader_command(name: str) -> None:
-    """Print the name of the node that leads now."""
-    click.echo(ask(name, "resolve", node="leader")["node"])
+            if registry.look_up(name) == entry:  # Otherwise the cluster ended during the request.
+                raise
+        time.sleep(POLL_S)
 
 
 @click.command("logs", epilog="Example: python -m bench logs -f leader")
-@click.option("-f", "--follow", is_flag=True, help="Go on printing what comes.")
-@click.argument("node", required=False, shell_complete=complete_nodes)
+@click.option("-f", "--follow", is_flag=True, help="Keep printing new lines.")
+@click.argument("node", required=False)
 @name_option
 def logs_command(follow: bool, node: str | None, name: str) -> None:
-    """Print the nodes' logs, all in one stream, or one NODE's.
-
-    NODE is a name, leader or follower.
-    """
-    wanted = ask(name, "resolve", node=node)["node"] if node else None
-    with Path(ask(name, "status")["log"]).open() as stream:
-        while True:
-            line = stream.readline()
-            if line and (wanted is None or line.split(maxsplit=1)[:1] == [wanted]):
-                click.echo(line, nl=False)
+    """Print the logs of all nodes in one stream, or those of NODE."""
+    prefix = f"{ask(name, 'resolve', node=node)['node']} " if node else ""
+    with Path(ask(name, "status")["log"]).open() as log:
+        while (line := log.readline()) or (follow and registry.look_up(name)):
             if not line:
-                if not follow or registry.look_up(name) is None:
-                    return
-                time.sleep(FOLLOW_PAUSE_S)
+                time.sleep(POLL_S)
+            elif line.startswith(prefix):
+                click.echo(line, nl=False)

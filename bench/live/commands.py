@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable
-from functools import partial
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 import msgspec
 
@@ -24,12 +24,12 @@ from bench.operations import (
     Put,
     TakeSnapshot,
     Transfer,
-    check_key,
 )
 from bench.picture import groups_of, words_of
 from bench.words import hindrances, no_key, not_served
 from bench.workload import WORKLOADS
 from faults import cuts
+from faults.errors import require_known
 from faults.links import CLIENT, UP, Kind, Link, Mode
 from faults.nodes import NodeKind, NodeState
 
@@ -38,121 +38,20 @@ POSSIBLE = {"kill": ("running", "paused"), "pause": ("running",), "resume": ("pa
 
 HARMLESS = ("status", "resolve", "get", "workload", "scenario", "scenarios")
 """What makes no story go wrong that is being played. A write may: a story reads what it has written."""
-LONGEST_SAVE_MS = 3_600_000
-LATELY = 8
+NAMES = (
+    *HARMLESS,
+    *("kill", "power-off", "restart", "pause", "resume", "disk"),
+    *("isolate", "split", "cut", "delay", "limit", "heal"),
+    *("put", "delete", "member", "down"),
+)
+DISK_FAULTS = {
+    "fail": ("failed_save", NodeKind.FAILED_SAVE, NodeState(save_fails=True)),
+    "full": ("full_disk", NodeKind.FULL_DISK, NodeState(disk_full=True)),
+}
+LATELY = 50
 """So many of the last things that happened are told with the status."""
 Command = tuple[Any, Callable[[Any], dict[str, Any]]]
 """The type of a command's arguments, and the function that performs it."""
-
-
-class NodeAsked(msgspec.Struct, forbid_unknown_fields=True):
-    node: str
-    wipe: bool = False
-    older: bool = False
-    without: str = ""
-
-
-class KillAsked(msgspec.Struct, forbid_unknown_fields=True):
-    node: str
-    in_save: bool = False
-    """In the middle of its next save."""
-
-
-class PowerOffAsked(msgspec.Struct, forbid_unknown_fields=True):
-    nodes: Annotated[list[str], msgspec.Meta(min_length=1)]
-
-
-class ResumeAsked(msgspec.Struct, forbid_unknown_fields=True):
-    node: str | None = None
-    """None means whoever is paused."""
-
-
-class IsolateAsked(msgspec.Struct, forbid_unknown_fields=True):
-    node: str
-    mode: Mode = Mode.BLACKHOLE
-
-
-class SplitAsked(msgspec.Struct, forbid_unknown_fields=True):
-    groups: list[list[str]]
-    mode: Mode = Mode.BLACKHOLE
-
-
-class CutAsked(msgspec.Struct, forbid_unknown_fields=True):
-    a: str
-    b: str
-    one_way: bool = False
-    mode: Mode = Mode.BLACKHOLE
-
-
-class DelayAsked(msgspec.Struct, forbid_unknown_fields=True):
-    a: str
-    b: str
-    latency_ms: int
-    jitter_ms: int = 0
-
-
-class LimitAsked(msgspec.Struct, forbid_unknown_fields=True):
-    a: str
-    b: str
-    rate_kib_s: int
-
-
-class SlowDiskAsked(msgspec.Struct, forbid_unknown_fields=True):
-    node: str
-    latency_ms: Annotated[int, msgspec.Meta(ge=0, le=LONGEST_SAVE_MS)]
-    """So much longer each save takes; 0 ends that."""
-
-
-class TransferAsked(msgspec.Struct, forbid_unknown_fields=True):
-    node: str | None = None
-    """The new leader; None leaves the choice to the leader."""
-
-
-class HealAsked(msgspec.Struct, forbid_unknown_fields=True):
-    a: str | None = None
-    b: str | None = None
-    """Both ends of the links to be healed; neither means everything."""
-    only: Kind | None = None
-    once_met: bool = False
-    """First wait until a message between nodes has met one of the faults."""
-
-
-class DownAsked(msgspec.Struct, forbid_unknown_fields=True):
-    by: str = "whoever has its token"
-    """Who asks, in words."""
-
-
-class KeyAsked(msgspec.Struct, forbid_unknown_fields=True):
-    key: str
-    node: str | None = None
-    """The first to be asked; None means the leader, or where nobody leads any node that runs."""
-
-    def __post_init__(self) -> None:
-        check_key(self.key)
-
-
-class GetAsked(KeyAsked, forbid_unknown_fields=True):
-    freshness: Freshness = Freshness.STALE
-
-
-class PutAsked(KeyAsked, forbid_unknown_fields=True, kw_only=True):
-    value: str
-
-
-class WorkloadAsked(msgspec.Struct, forbid_unknown_fields=True):
-    workload: str | None = None
-    """None has whoever is at work stop."""
-    clients: Annotated[int, msgspec.Meta(ge=1, le=64)] = 3
-    rate_per_s: Annotated[float, msgspec.Meta(gt=0, le=10_000)] = 10.0
-    """How often each client asks."""
-
-
-class ScenarioAsked(msgspec.Struct, forbid_unknown_fields=True):
-    scenario: str
-
-
-class NothingAsked(msgspec.Struct, forbid_unknown_fields=True):
-    pass
 
 
 class Commands:
@@ -168,52 +67,25 @@ class Commands:
         self._load = Load(cluster)
         self._stage = Stage(cluster)
         self.happenings = Happenings(cluster.recording.log, cluster.timeline)
-        commands: dict[str, Command] = {
-            "status": (NothingAsked, lambda _: self.status()),
-            "resolve": (NodeAsked, lambda asked: {"node": cluster.resolve(asked.node)}),
-            "kill": (KillAsked, self._kill),
-            "power-off": (PowerOffAsked, self._power_off),
-            "restart": (NodeAsked, self._restart),
-            "copy-disk": (NodeAsked, lambda asked: {"node": cluster.copy_disk(asked.node)}),
-            "pause": (NodeAsked, lambda asked: {"node": self._act("pause", cluster.pause, asked.node)}),
-            "resume": (ResumeAsked, self._resume),
-            "isolate": (IsolateAsked, self._isolate),
-            "split": (SplitAsked, self._split),
-            "cut": (CutAsked, self._cut),
-            "delay": (DelayAsked, self._delay),
-            "limit": (LimitAsked, self._limit),
-            "slow-disk": (SlowDiskAsked, self._slow_disk),
-            "fill-disk": (NodeAsked, partial(self._break_disk, NodeKind.FULL_DISK, NodeState(disk_full=True))),
-            "fail-disk": (NodeAsked, partial(self._break_disk, NodeKind.FAILED_SAVE, NodeState(save_fails=True))),
-            "heal": (HealAsked, self._heal),
-            "get": (GetAsked, self._get),
-            "put": (PutAsked, lambda asked: self._write(asked, Put(asked.key, asked.value))),
-            "delete": (KeyAsked, lambda asked: self._write(asked, Delete(asked.key))),
-            "join": (NodeAsked, lambda asked: self._operate("leader", Join(cluster.resolve(asked.node)))),
-            "leave": (NodeAsked, lambda asked: self._operate("leader", Leave(cluster.resolve(asked.node)))),
-            "transfer": (TransferAsked, self._transfer),
-            "snapshot": (NodeAsked, lambda asked: self._operate(asked.node, TakeSnapshot())),
-            "workload": (WorkloadAsked, self._workload),
-            "scenario": (ScenarioAsked, self._scenario),
-            "scenarios": (NothingAsked, lambda _: {"promises": self._stage.promises()}),
-            "down": (DownAsked, self._down),
-        }
-        self.table = {name: (kind, self._telling(name, perform)) for name, (kind, perform) in commands.items()}
+        self.table = {name: self._command(name) for name in NAMES}
 
-    def _telling(self, name: str, perform: Callable[[Any], dict[str, Any]]) -> Callable[[Any], dict[str, Any]]:
-        """Performs the command, and adds to its answer what the bench did meanwhile without being asked."""
+    def _command(self, name: str) -> Command:
+        """Make a command of the method with this name. Its parameters are the fields of the request."""
+        method = getattr(self, name.replace("-", "_"))
+        parameters = inspect.signature(method, eval_str=True).parameters.values()
+        fields = [(p.name, p.annotation, msgspec.NODEFAULT if p.default is p.empty else p.default) for p in parameters]
 
-        def performed(asked: Any) -> dict[str, Any]:
-            before, done = len(self._cluster.unasked), len(self._cluster.timeline)
+        def perform(request: msgspec.Struct) -> dict[str, Any]:
+            warnings, records = len(self._cluster.unasked), len(self._cluster.timeline)
             if name not in HARMLESS:
                 self._stage.meddled(name)
             try:
-                return {**perform(asked), "unasked": self._cluster.unasked[before:]}
+                return {**method(**msgspec.structs.asdict(request)), "unasked": self._cluster.unasked[warnings:]}
             finally:
-                if len(self._cluster.timeline) > done:
+                if len(self._cluster.timeline) > records:
                     self._on_change()
 
-        return performed
+        return msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True), perform
 
     def status(self, *, looks_past: bool = True) -> dict[str, Any]:
         """One row per node, the links that are not simply up, in words and in short words, the groups that they part,
@@ -260,18 +132,30 @@ class Commands:
             "log": str(recording.log),
         }
 
-    def _workload(self, asked: WorkloadAsked) -> dict[str, Any]:
-        if asked.workload is None:
+    def workload(
+        self,
+        workload: str | None = None,
+        clients: Annotated[int, msgspec.Meta(ge=1, le=64)] = 3,
+        rate_per_s: Annotated[float, msgspec.Meta(gt=0, le=10_000)] = 10.0,
+    ) -> dict[str, Any]:
+        if workload is None:
             self._load.stop()
-        elif asked.workload not in WORKLOADS:
-            raise ValueError(f"there is no workload {asked.workload!r}; there are {', '.join(WORKLOADS)}")
         else:
-            self._load.start(asked.workload, asked.clients, asked.rate_per_s)
+            self._load.start(require_known("workload", workload, WORKLOADS), clients, rate_per_s)
         return self._load.state()
 
-    def _scenario(self, asked: ScenarioAsked) -> dict[str, Any]:
-        self._stage.play(asked.scenario)
+    def scenario(self, scenario: str) -> dict[str, Any]:
+        self._stage.play(scenario)
         return self._stage.state()
+
+    def scenarios(self) -> dict[str, Any]:
+        return {"promises": self._stage.promises()}
+
+    def resolve(self, node: str) -> dict[str, Any]:
+        return {"node": self._cluster.resolve(node)}
+
+    def pause(self, node: str) -> dict[str, Any]:
+        return {"node": self._act("pause", self._cluster.pause, node)}
 
     def _act(self, command: str, perform: Callable[[str], str], name: str) -> str:
         node = self._cluster.resolve(name)
@@ -281,16 +165,16 @@ class Commands:
             raise ValueError(f"cannot {command} {node}: it is {state}{way_out}")
         return perform(node)
 
-    def _kill(self, asked: KillAsked) -> dict[str, Any]:
-        if asked.in_save:
+    def kill(self, node: str, in_save: bool = False) -> dict[str, Any]:
+        if in_save:
             self._must_can("torn_saves")
-        perform = self._cluster.kill_in_next_save if asked.in_save else self._cluster.kill
-        return {"node": self._act("kill", perform, asked.node)}
+        perform = self._cluster.kill_in_next_save if in_save else self._cluster.kill
+        return {"node": self._act("kill", perform, node)}
 
-    def _power_off(self, asked: PowerOffAsked) -> dict[str, Any]:
+    def power_off(self, nodes: list[str]) -> dict[str, Any]:
         """For each node how many bytes each of its files has lost, and which files were left as they were."""
         self._must_can("power_loss")
-        lost = self._cluster.take_power(asked.nodes)
+        lost = self._cluster.take_power(nodes)
         return {
             "nodes": {
                 node: {
@@ -301,69 +185,91 @@ class Commands:
             }
         }
 
-    def _resume(self, asked: ResumeAsked) -> dict[str, Any]:
+    def resume(self, node: str | None = None) -> dict[str, Any]:
         cluster = self._cluster
         paused = [node for node in cluster.nodes if cluster.state(node) == "paused"]
-        if asked.node is None and not paused:
+        if node is None and not paused:
             raise ValueError("nobody is paused, so there is nobody to resume")
-        named = paused if asked.node is None else [asked.node]
+        named = paused if node is None else [node]
         return {"nodes": [self._act("resume", cluster.resume, node) for node in named]}
 
-    def _restart(self, asked: NodeAsked) -> dict[str, Any]:
-        found = self._cluster.restart(asked.node, wipe=asked.wipe, older=asked.older, without=asked.without)
+    def restart(self, node: str, wipe: bool = False, older: bool = False, without: str = "") -> dict[str, Any]:
+        found = self._cluster.restart(node, wipe=wipe, older=older, without=without)
         return {"node": found}
 
-    def _isolate(self, asked: IsolateAsked) -> dict[str, Any]:
-        node = self._cluster.resolve(asked.node)
-        return self._put_cut(cuts.isolate(node, self._cluster.nodes), asked.mode)
+    def isolate(self, node: str, mode: Mode = Mode.BLACKHOLE) -> dict[str, Any]:
+        node = self._cluster.resolve(node)
+        return self._put_cut(cuts.isolate(node, self._cluster.nodes), mode)
 
-    def _split(self, asked: SplitAsked) -> dict[str, Any]:
-        groups = [[self._cluster.resolve(name) for name in group] for group in asked.groups]
-        return self._put_cut(cuts.split(*groups), asked.mode)
+    def split(self, groups: list[list[str]], mode: Mode = Mode.BLACKHOLE) -> dict[str, Any]:
+        groups = [[self._cluster.resolve(name) for name in group] for group in groups]
+        return self._put_cut(cuts.split(*groups), mode)
 
-    def _cut(self, asked: CutAsked) -> dict[str, Any]:
-        return self._put_cut(self._between(asked.a, asked.b, one_way=asked.one_way), asked.mode)
+    def cut(self, a: str, b: str, one_way: bool = False, mode: Mode = Mode.BLACKHOLE) -> dict[str, Any]:
+        return self._put_cut(self._between(a, b, one_way=one_way), mode)
 
-    def _delay(self, asked: DelayAsked) -> dict[str, Any]:
-        links = self._between(asked.a, asked.b)
-        self._cluster.network.delay(links, asked.latency_ms, asked.jitter_ms)
+    def delay(self, a: str, b: str, latency_ms: int, jitter_ms: int = 0) -> dict[str, Any]:
+        links = self._between(a, b)
+        self._cluster.network.delay(links, latency_ms, jitter_ms)
         return {"links": sorted(map(str, links))}
 
-    def _limit(self, asked: LimitAsked) -> dict[str, Any]:
-        links = self._between(asked.a, asked.b)
-        self._cluster.network.limit(links, asked.rate_kib_s)
+    def limit(self, a: str, b: str, rate_kib_s: int) -> dict[str, Any]:
+        links = self._between(a, b)
+        self._cluster.network.limit(links, rate_kib_s)
         return {"links": sorted(map(str, links))}
 
-    def _slow_disk(self, asked: SlowDiskAsked) -> dict[str, Any]:
-        self._must_can("slow_disk")
-        return {"node": self._cluster.slow_disk(asked.node, asked.latency_ms)}
-
-    def _break_disk(self, kind: NodeKind, does: NodeState, asked: NodeAsked) -> dict[str, Any]:
-        """Does not wait until the node stops: where nothing is written it may run for long."""
-        cluster, event = self._cluster, kind.value.replace(" ", "_")
-        self._must_can(event)
-        node = cluster.resolve(asked.node)
-        cluster.node_faults.command(node, kind, does)
-        cluster.note(event, node=node)
+    def disk(
+        self,
+        node: str,
+        action: Literal["slow", "fail", "full", "copy"],
+        latency_ms: Annotated[int, msgspec.Meta(ge=0, le=3_600_000)] = 0,
+    ) -> dict[str, Any]:
+        cluster, node = self._cluster, self._cluster.resolve(node)
+        if action == "copy":
+            cluster.copy_disk(node)
+        elif action == "slow":
+            self._must_can("slow_disk")
+            cluster.slow_disk(node, latency_ms)
+        else:
+            # Unlike a scenario, the command does not wait for the node to stop: an idle node may not write for long.
+            need, kind, state = DISK_FAULTS[action]
+            self._must_can(need)
+            cluster.node_faults.command(node, kind, state)
+            cluster.note(need, node=node)
         return {"node": node}
 
     def _must_can(self, need: str) -> None:
         if (reason := self._cluster.can(need)) is not None:
             raise ValueError(reason)
 
-    def _get(self, asked: GetAsked) -> dict[str, Any]:
-        told = self._as_client(asked, Get(asked.key, asked.freshness))
+    def get(self, key: str, node: str | None = None, freshness: Freshness = Freshness.STALE) -> dict[str, Any]:
+        told = self._as_client(node, Get(key, freshness))
         if told.value is None:
-            raise ValueError(no_key(asked.key))
+            raise ValueError(no_key(key))
         return {"node": told.node, "value": told.value}
 
-    def _write(self, asked: KeyAsked, question: Put | Delete) -> dict[str, Any]:
-        told = self._as_client(asked, question)
-        return {"node": told.node, "index": told.modify_index}
+    def put(self, key: str, value: str, node: str | None = None) -> dict[str, Any]:
+        write = self._as_client(node, Put(key, value))
+        return {"node": write.node, "index": write.modify_index}
 
-    def _as_client(self, asked: KeyAsked, question: Get | Put | Delete) -> Operation:
+    def delete(self, key: str, node: str | None = None) -> dict[str, Any]:
+        write = self._as_client(node, Delete(key))
+        return {"node": write.node, "index": write.modify_index}
+
+    def member(self, action: Literal["join", "leave", "transfer", "snapshot"], node: str) -> dict[str, Any]:
+        node = self._cluster.resolve(node)
+        requests: dict[str, Operating] = {"join": Join(node), "leave": Leave(node), "transfer": Transfer(node)}
+        target, request = (node, TakeSnapshot()) if action == "snapshot" else ("leader", requests[action])
+        self._must_can(request.NEED)
+        done = self._cluster.client(target).ask(request)
+        if done.outcome is not Outcome.OK:
+            what = "refused" if done.outcome is Outcome.FAILED else "has not said whether it was done"
+            raise ValueError(f"{done.node} {what}: {done.told.message or done.reason}")
+        return {"node": node}
+
+    def _as_client(self, node: str | None, question: Get | Put | Delete) -> Operation:
         """What a client that follows redirects was told. Raises ValueError if it was not served."""
-        told = self._cluster.follower_of_redirects(self._asked_first(asked.node)).ask(question)
+        told = self._cluster.follower_of_redirects(self._asked_first(node)).ask(question)
         if told.outcome is not Outcome.OK:
             raise ValueError(not_served(told, hindrances(self._cluster.hindered())))
         return told
@@ -379,31 +285,11 @@ class Commands:
             raise ValueError(f"{node} is down, and was asked nothing; ask another, or start it with: restart {node}")
         return node
 
-    def _transfer(self, asked: TransferAsked) -> dict[str, Any]:
-        to = self._cluster.resolve(asked.node) if asked.node is not None else ""
-        told = self._asked("leader", Transfer(to))
-        return {"node": told.value}
-
-    def _operate(self, node: str, question: Join | Leave | TakeSnapshot) -> dict[str, Any]:
-        told = self._asked(node, question)
-        return {"node": getattr(question, "node", told.node)}
-
-    def _asked(self, node: str, question: Operating) -> Operation:
-        """The operation, if it was done. Raises ValueError if it was refused, or may yet be done."""
-        self._must_can(question.NEED)
-        told = self._cluster.client(node).ask(question)
-        if told.outcome is not Outcome.OK:
-            certain = "refused" if told.outcome is Outcome.FAILED else "has not said whether it was done"
-            raise ValueError(f"{told.node} {certain}: {told.told.message or told.reason}")
-        return told
-
-    def _heal(self, asked: HealAsked) -> dict[str, Any]:
+    def heal(self, a: str | None = None, b: str | None = None, only: Kind | None = None) -> dict[str, Any]:
         network = self._cluster.network
-        links = self._ends(asked.a, asked.b)
-        if asked.once_met:
-            self._cluster.wait_until_met(links)
+        links = self._ends(a, b)
         met, before = sum(network.met(links).values()), network.state()
-        network.heal(links, asked.only)
+        network.heal(links, only)
         after = network.state()
         healed = sorted(link for link in after if after[link] != before[link])
         left = {str(link): str(after[link]) for link in healed if after[link] != UP}
@@ -423,10 +309,10 @@ class Commands:
             raise ValueError(f"a link has two ends; name the other one beside {a or b}, or neither to heal everything")
         return self._between(a, b)
 
-    def _down(self, asked: DownAsked) -> dict[str, Any]:
+    def down(self, by: str = "whoever has its token") -> dict[str, Any]:
         """Answers with what is about to end."""
         ends = [node for node in self._cluster.nodes if self._cluster.pid(node) is not None]
-        self._on_down(asked.by)
+        self._on_down(by)
         return {"nodes": ends, "folder": str(self._cluster.recording.folder)}
 
     def _put_cut(self, links: frozenset[Link], mode: Mode) -> dict[str, Any]:

@@ -27,7 +27,7 @@ from bench.dashboard.recent import Recent
 from bench.dashboard.shared import Shared
 from bench.live.cluster import LiveCluster
 from bench.live.commands import Command, Commands
-from bench.store import refusal
+from faults.errors import refusal
 
 LOOK_S, PICTURE_S = 0.4, 1.0
 """How long what a page shows lasts, unless somebody changes the cluster."""
@@ -113,7 +113,7 @@ def control_app(token: str, commands: Mapping[str, Command], *watched: Blueprint
             raise Unauthorized("the token is wrong")
         origin = request.headers.get("Origin")
         if origin not in (None, f"http://{request.host}"):
-            raise Forbidden(f"a page of {origin} may ask nothing here; see: python -m bench dashboard")
+            raise Forbidden(f"a page of {origin} may ask nothing here; see: python -m bench status --open")
 
     @app.post("/key")
     def new_key() -> Response:

@@ -5,8 +5,6 @@ from __future__ import annotations
 import sys
 from typing import Any
 
-import requests
-
 from bench.live import registry
 from bench.live.registry import Registered
 from faults.errors import UserError
@@ -30,6 +28,8 @@ def ask(cluster: str, command: str, **arguments: object) -> dict[str, Any]:
     What the bench did to the cluster without being asked is printed on stderr.
     """
     entry = find(cluster)
+    import requests  # Slow to import, and not needed to report that no cluster runs.
+
     with requests.Session() as session:
         session.trust_env = False
         try:

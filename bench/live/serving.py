@@ -39,3 +39,10 @@ def registered(name: str, cluster: LiveCluster, control: Control) -> Iterator[re
         yield entry
     finally:
         registry.forget(name)
+
+
+def wait_for_end(ended: Ended) -> str:
+    """Block until the cluster is asked to end, and return the reason."""
+    while True:
+        with contextlib.suppress(queue.Empty):
+            return ended.get(timeout=0.1)

@@ -82,7 +82,7 @@ class KonsulGoSystem(SpeaksKonsul):
 
     def __init__(self, which: str = "") -> None:
         if which and "/" not in which:
-            raise UserError(f"{which!r} is no path of a program; name Konsul's own with --binary")
+            raise UserError(f"{which!r} is no path of a program; name Konsul's own as konsul-go@./konsul")
         self.name = f"{NAME}{WHICH}{which}" if which else NAME
         self._which = which
         super().__init__()

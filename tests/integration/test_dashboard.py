@@ -25,7 +25,7 @@ NONE: dict[str, str] = {}
 
 @pytest.fixture(scope="module")
 def up(chrome: Chrome, tmp_path_factory: pytest.TempPathFactory, toxiproxy: Path) -> Iterator[Terminal]:
-    """One cluster for all tests but the last; each leaves it well. Without a browser there is none."""
+    """One cluster for all tests; each leaves it well. Without a browser there is none."""
     with terminal_in(tmp_path_factory.mktemp("dashboard"), toxiproxy) as found, pytest.MonkeyPatch.context() as patch:
         patch.setenv("BENCH_STATE_DIR", found.environment["BENCH_STATE_DIR"])
         yield with_cluster(found)
@@ -174,6 +174,7 @@ def test_a_scenario_is_played_on_the_cluster_that_is_seen(page: Page) -> None:
     page.until(lambda: page.find("#played").text == "three_nodes: VALID", "it came out right")
 
 
+@pytest.mark.long
 def test_an_alert_is_on_the_page_while_it_fires(up: Terminal, browser: Chrome, prometheus: Path) -> None:
     named = "--name", "watched"
     assert up.run("up", "1", "--detach", "--prometheus", "--alerts-faster", "30", *named).returncode == 0
@@ -215,12 +216,13 @@ def test_ten_pages_at_once_all_see_a_cut_and_the_command_line_is_served(page: Pa
 
 def test_a_page_without_the_token_shows_nothing(up: Terminal, browser: Chrome) -> None:
     browser.get(find("default").url)
-    wait_until(lambda: "python -m bench dashboard" in browser.page_source, "it says where the address is")
+    wait_until(lambda: "python -m bench status --open" in browser.page_source, "it says where the address is")
     assert browser.find_elements(By.CSS_SELECTOR, "#nodes tbody tr") == []
 
 
 def test_the_page_says_that_the_cluster_has_ended(up: Terminal, browser: Chrome) -> None:
-    page = Page(browser, up.run("dashboard").stdout.strip())
-    assert up.run("down").returncode == 0
+    assert up.run("up", "1", "--detach", "--name", "last").returncode == 0
+    page = Page(browser, find("last").page())
+    assert up.run("down", "--name", "last").returncode == 0
     page.until(lambda: "The cluster has ended" in page.find("#said").text, "it says so")
     assert errors(browser) == []

@@ -12,7 +12,7 @@ import pytest
 from bench.case import Case, Settings, plan
 from bench.evidence import HELD
 from bench.live.cluster import LiveCluster
-from bench.live.commands import Commands, NodeAsked
+from bench.live.commands import Commands
 from bench.operations import Freshness, Get, Outcome, Writing
 from bench.runner import run_case, run_scenario
 from bench.scenarios import SCENARIOS
@@ -85,9 +85,8 @@ def test_members_are_held_to_what_the_others_had_at_the_same_revision(cluster: L
 
 
 def test_an_operator_who_asks_for_what_etcd_has_not_is_told_why(cluster: LiveCluster) -> None:
-    _, take_snapshot = Commands(cluster, lambda _: None).table["snapshot"]
     with pytest.raises(ValueError, match="by itself, and not when it is asked"):
-        take_snapshot(NodeAsked("leader"))
+        Commands(cluster, lambda _: None).member("snapshot", "leader")
 
 
 def test_no_client_asks_again_for_what_might_be_done_twice(cluster: LiveCluster) -> None:

@@ -14,7 +14,7 @@ from bench.case import Plan
 from bench.checkers import faults_touched_traffic
 from bench.evidence import Evidence
 from bench.live.cluster import LiveCluster
-from bench.live.commands import Commands, HealAsked
+from bench.live.commands import Commands
 from bench.live.waiting import wait_until
 from bench.operations import Join, Outcome
 from bench.scenarios.steps import hand_over, write
@@ -116,8 +116,7 @@ def test_who_goes_past_a_cut_link_is_seen_when_it_heals_and_no_cut_is_believed(u
         unled.wait_until(lambda: applied(unled, "bo") > before, "bo hears of it all the same")
         assert commands.status()["links"]["cy->bo"] == "cut (blackhole), bypassed"
         assert commands.status()["links"]["ada->bo"] == "cut (blackhole)"
-        _, heal = commands.table["heal"]
-        assert heal(HealAsked("cy", "bo"))["bypassed"] == ["cy->bo"]
+        assert commands.heal("cy", "bo")["bypassed"] == ["cy->bo"]
     bo = unled.node_plan("bo").raft
     past = [record for record in unled.timeline if record["event"] == BYPASS and record["links"] == "cy->bo"]
     assert [record["detail"].partition(" to ")[2] for record in past] == [str(bo)]

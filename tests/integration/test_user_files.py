@@ -98,7 +98,7 @@ class Kept:
         )
 
     def said(self, *arguments: str) -> str:
-        done = self.start(*arguments, "--name", "goes-wrong")
+        done = self.start(*arguments, "--name", f"kept-{self.program.pid}")
         said, _ = done.communicate(timeout=60)
         assert done.returncode == 0, said
         return said
@@ -132,7 +132,7 @@ def kept(tmp_path: Path, toxiproxy: Path) -> Iterator[Kept]:
 def test_the_cluster_of_a_story_that_went_wrong_is_kept_as_it_was_until_it_is_taken_down(kept: Kept) -> None:
     said = kept.read_until("no part of the run")
     assert "stories.py:13 cut off is n" in said
-    assert "python -m bench status --name goes-wrong" in said
+    assert f"python -m bench status --name kept-{kept.program.pid}" in said
     old, second = said.partition("cut off is ")[2].partition("\n")[0].split(", and paused ")
     status = kept.status()
     assert {row["node"]: row["state"] for row in status["nodes"]}[second] == "paused"
@@ -142,10 +142,10 @@ def test_the_cluster_of_a_story_that_went_wrong_is_kept_as_it_was_until_it_is_ta
     assert kept.said("heal").startswith("healed: ")
     kept.said("kill", old)
     kept.said("restart", old, "--wipe")
-    assert kept.said("down").startswith("goes-wrong is down; ended: n1, n2, n3, Toxiproxy\n")
+    assert kept.said("down").startswith(f"kept-{kept.program.pid} is down; ended: n1, n2, n3, Toxiproxy\n")
     assert kept.run().state is RunState.ENDED, "down returns when the run is stored"
     rest, _ = kept.program.communicate(timeout=60)
-    assert rest.startswith("taken down by: python -m bench down --name goes-wrong (pid ")
+    assert rest.startswith(f"taken down by: python -m bench down --name kept-{kept.program.pid} (pid ")
     assert "1 of 2 VALID" in rest
     assert kept.program.returncode == 1
     events = [record["event"] for record in kept.run().evidence().timeline]
@@ -156,7 +156,11 @@ def test_the_cluster_of_a_story_that_went_wrong_is_kept_as_it_was_until_it_is_ta
 
 @pytest.mark.parametrize(
     ("number", "status", "words"),
-    [("INT", 1, "1 of 2 VALID"), ("TERM", 143, "INVALID; evidence in"), ("HUP", 129, "INVALID; ")],
+    [
+        ("INT", 1, "1 of 2 VALID"),
+        ("TERM", 143, "INVALID; evidence in"),
+        pytest.param("HUP", 129, "INVALID; ", marks=pytest.mark.long),
+    ],
 )
 def test_a_signal_ends_the_look_and_the_run_is_stored(kept: Kept, number: str, status: int, words: str) -> None:
     kept.read_until("no part of the run")

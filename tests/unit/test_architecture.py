@@ -44,7 +44,6 @@ FORBIDDEN = {
     "bench/calls.py": IO,
     "bench/case.py": IO,
     "bench/checkers": IO,
-    "bench/commands/changes.py": IO,
     "bench/diagram.py": IO,
     "bench/values.py": IO,
     "bench/evidence.py": IO,

@@ -358,4 +358,4 @@ async function enter() {
   paint();
 }
 
-enter().catch(() => say("This page needs the whole address that is printed by: python -m bench dashboard"));
+enter().catch(() => say("This page needs the whole address that is printed by: python -m bench status --open"));

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from bench.case import LARGEST_BYTES, PROFILES, Case, Settings, plan
+from bench.case import PROFILES, Case, Settings, plan
 from bench.operations import Leave
 from bench.schedule import Ask, Clients, Crash, Noise, Schedule, SlowDisk
 from bench.search.explore import case_of
@@ -118,7 +118,6 @@ def test_what_is_no_case_is_refused_with_place_and_reason(
         pytest.param(b"null", id="null"),
         pytest.param(b'{"schedule":' * 1000, id="half and deep"),
         pytest.param(b"[" * 100_000, id="deep"),
-        pytest.param(b" " * LARGEST_BYTES + b"{}", id="enormous"),
     ],
 )
 def test_what_is_no_json_of_a_case_is_refused_in_a_sentence(content: bytes) -> None:

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import json
 import os
-import shutil
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -53,47 +51,6 @@ def clusters(runs: Path) -> Iterator[dict[str, Recording]]:
             yield found
 
 
-def test_a_cluster_is_listed_with_its_process_its_size_its_age_and_its_folder(clusters: dict[str, Recording]) -> None:
-    heading, first, second, *where = said("clusters").output.splitlines()
-    assert heading.split() == ["name", "pid", "nodes", "since", "profile"]
-    assert (first.split()[:3], first.split()[-1]) == ([LONGEST, str(os.getpid()), "3"], "tight")
-    assert second.split()[:3] == ["doomed", str(os.getpid()), "2+1"]
-    assert where == [
-        f"{LONGEST} is in {clusters[LONGEST].folder}",
-        f"doomed, kept of doomed[leader], is in {clusters['doomed'].folder}",
-    ]
-
-
-def test_the_table_of_clusters_fits_into_80_columns(
-    clusters: dict[str, Recording], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    heading, first, *_ = said("clusters").output.splitlines()
-    assert max(len(heading.rstrip()), len(first.rstrip())) <= 80
-
-
-def test_programs_are_told_of_clusters_in_json(clusters: dict[str, Recording]) -> None:
-    up, kept = json.loads(said("clusters", "--json").output)
-    manifest = clusters["doomed"].manifest
-    assert kept == {
-        "name": "doomed",
-        "pid": os.getpid(),
-        "folder": str(clusters["doomed"].folder),
-        "nodes": ["n1", "n2", "n3"],
-        "members": ["n1", "n2"],
-        "kind": "scenario",
-        "run": "doomed[leader]",
-        "profile": None,
-        "since": manifest.began.isoformat(),
-    }
-    assert (up["name"], up["profile"]) == (LONGEST, "tight")
-
-
-def test_a_cluster_whose_folder_was_removed_is_listed_all_the_same(clusters: dict[str, Recording]) -> None:
-    shutil.rmtree(clusters["doomed"].folder)
-    done = said("clusters")
-    assert (done.exit_code, f"doomed is in {clusters['doomed'].folder}" in done.output) == (0, True), done.output
-
-
 def test_where_no_cluster_runs_a_sentence_says_so() -> None:
     listed, ended = said("clusters"), said("down", "--all")
     assert (listed.exit_code, listed.output) == (
@@ -101,7 +58,6 @@ def test_where_no_cluster_runs_a_sentence_says_so() -> None:
         "no cluster is running; start one with: python -m bench up 3\n",
     )
     assert (ended.exit_code, ended.output) == (0, "no cluster is running\n")
-    assert json.loads(said("clusters", "--json").output) == []
 
 
 def test_who_ends_all_clusters_names_none() -> None:
@@ -164,3 +120,8 @@ def test_a_damaged_state_file_hides_no_other_cluster_and_its_name_can_be_used_ag
     with registry.taken("default"):
         registry.register("default", entry)
         assert registry.look_up("default") == entry
+
+
+def test_each_cluster_is_listed_with_its_folder(clusters: dict[str, Recording]) -> None:
+    rows = map(str.split, said("clusters").output.splitlines())
+    assert {name: folder for name, _, folder in rows} == {name: str(run.folder) for name, run in clusters.items()}

@@ -7,6 +7,7 @@ import os
 from typing import Any
 from unittest.mock import MagicMock
 
+import msgspec
 import pytest
 import requests
 from flask.testing import FlaskClient
@@ -16,24 +17,21 @@ from bench.dashboard.shared import Shared
 from bench.live import registry
 from bench.live.activity import Stage
 from bench.live.cluster import LiveCluster
-from bench.live.commands import (
-    Command,
-    Commands,
-    CutAsked,
-    GetAsked,
-    HealAsked,
-    KeyAsked,
-    KillAsked,
-    NodeAsked,
-    NothingAsked,
-    PutAsked,
-)
+from bench.live.commands import Command, Commands
 from bench.live.control import Served, control_app
 from bench.live.remote import ask
 from bench.operations import Outcome
-from faults.links import Kind, Link
+from faults.links import Kind, Link, Mode
 
 TOKEN = {"Authorization": "Bearer secret"}
+
+
+class NothingAsked(msgspec.Struct):
+    pass
+
+
+class NodeAsked(msgspec.Struct, forbid_unknown_fields=True):
+    node: str
 
 
 class Asked(list[NodeAsked]):
@@ -165,74 +163,72 @@ def test_pages_are_told_of_a_command_that_did_something() -> None:
     changes: list[int] = []
     cluster = cluster_of()
     commands = Commands(cluster, lambda _: None, lambda: changes.append(1))
-    kind, perform = commands.table["copy-disk"]
-    perform(kind("n1"))
+    kind, perform = commands.table["disk"]
+    perform(kind(node="n1", action="copy"))
     assert changes == []
     cluster.copy_disk.side_effect = lambda node: cluster.timeline.append({"event": "copied"}) or node
-    perform(kind("n1"))
+    perform(kind(node="n1", action="copy"))
     assert changes == [1]
 
 
 @pytest.mark.parametrize(
     ("command", "asked", "is_blamed"),
     [
-        ("kill", KillAsked("n1"), True),
-        ("put", PutAsked("x", value="1"), True),
-        ("delete", KeyAsked("x"), True),
-        ("get", GetAsked("x"), False),
+        ("kill", {"node": "n1"}, True),
+        ("put", {"key": "x", "value": "1"}, True),
+        ("delete", {"key": "x"}, True),
+        ("get", {"key": "x"}, False),
     ],
 )
 def test_who_breaks_or_writes_something_while_a_story_is_told_meddles_with_it_and_who_reads_does_not(
-    monkeypatch: pytest.MonkeyPatch, command: str, asked: KeyAsked | KillAsked, is_blamed: bool
+    monkeypatch: pytest.MonkeyPatch, command: str, asked: dict[str, str], is_blamed: bool
 ) -> None:
     meddled: list[str] = []
     monkeypatch.setattr(Stage, "meddled", lambda _, command: meddled.append(command))
     cluster = cluster_of(nodes=["n1"])
     cluster.state.return_value = "running"
     cluster.follower_of_redirects.return_value.ask.return_value.outcome = Outcome.OK
-    _, perform = Commands(cluster, lambda _: None).table[command]
-    perform(asked)
+    kind, perform = Commands(cluster, lambda _: None).table[command]
+    perform(kind(**asked))
     assert meddled == [command] * is_blamed
 
 
 @pytest.mark.parametrize(
     ("asked", "cut"),
     [
-        (CutAsked("n1", "n2"), {Link("n1", "n2"), Link("n2", "n1")}),
-        (CutAsked("n1", "n2", one_way=True), {Link("n1", "n2")}),
-        (CutAsked("client", "n2", one_way=True), {Link("client", "n2")}),
+        (("n1", "n2", False), {Link("n1", "n2"), Link("n2", "n1")}),
+        (("n1", "n2", True), {Link("n1", "n2")}),
+        (("client", "n2", True), {Link("client", "n2")}),
     ],
 )
-def test_a_cut_one_way_loses_what_the_first_sends_to_the_second(asked: CutAsked, cut: set[Link]) -> None:
+def test_a_cut_one_way_loses_what_the_first_sends_to_the_second(asked: tuple[str, str, bool], cut: set[Link]) -> None:
     cluster = cluster_of(network=MagicMock())
     cluster.resolve = str
-    _, perform = Commands(cluster, lambda _: None).table["cut"]
-    perform(asked)
-    cluster.network.cut.assert_called_once_with(cut, asked.mode)
+    Commands(cluster, lambda _: None).cut(*asked, mode=Mode.HOLD)
+    cluster.network.cut.assert_called_once_with(cut, Mode.HOLD)
 
 
 @pytest.mark.parametrize("only", [None, Kind.CUT])
 def test_only_the_faults_that_are_named_are_healed(only: Kind | None) -> None:
     cluster = cluster_of(network=MagicMock())
     cluster.resolve = str
-    _, perform = Commands(cluster, lambda _: None).table["heal"]
-    perform(HealAsked("n1", "n2", only=only))
+    Commands(cluster, lambda _: None).heal("n1", "n2", only)
     cluster.network.heal.assert_called_once_with({Link("n1", "n2"), Link("n2", "n1")}, only)
 
 
 def test_whoever_asks_is_told_what_the_bench_did_meanwhile_without_being_asked() -> None:
     """Toxiproxy may have to be started again for any command, which breaks every connection."""
-    cluster = cluster_of(unasked=["long ago"])
+    cluster = cluster_of(unasked=["long ago"], resolve=str)
 
     def copied(node: str) -> str:
         cluster.unasked.append("it had to be started again")
         return node
 
     cluster.copy_disk.side_effect = copied
-    kind, perform = Commands(cluster, lambda _: None).table["copy-disk"]
-    assert perform(kind("n1")) == {"node": "n1", "unasked": ["it had to be started again"]}
+    kind, perform = Commands(cluster, lambda _: None).table["disk"]
+    assert perform(kind(node="n1", action="copy")) == {"node": "n1", "unasked": ["it had to be started again"]}
     cluster.copy_disk.side_effect = lambda node: node
-    assert perform(kind("n1")) == {"node": "n1", "unasked": []}
+    assert perform(kind(node="n1", action="copy")) == {"node": "n1", "unasked": []}
 
 
 def test_what_was_not_asked_for_is_told_on_stderr_beside_the_answer(

@@ -7,7 +7,6 @@ import logging
 from pathlib import Path
 
 import pytest
-from bench.search.releases import mended_by
 
 from bench.case import Settings
 from bench.operations import (
@@ -148,9 +147,3 @@ def test_an_etcd_that_cannot_be_asked_is_told_in_a_sentence_with_the_way_out(
 
 
 # The release that mended it
-
-
-@pytest.mark.parametrize(("broken", "words"), [(False, "does not fail with 3.5.1"), (True, "still fails with 3.5.2")])
-def test_without_a_change_between_them_no_release_is_named(broken: bool, words: str) -> None:
-    with pytest.raises(UserError, match=words):
-        mended_by(["3.5.1", "3.5.2"], lambda _: broken)

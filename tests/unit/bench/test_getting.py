@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import io
 from pathlib import Path
 
 import pytest
-from rich.console import Console
 
-from bench.commands import getting
 from bench.commands.getting import get_toxiproxy
 
 BUILDS = """#!/bin/sh
@@ -35,7 +32,7 @@ def go(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def test_elsewhere_than_on_a_terminal_a_way_is_told_where_it_begins_and_where_it_ends(
     go: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert get_toxiproxy().read_text() == "built\n"
+    assert get_toxiproxy("konsul").read_text() == "built\n"
     out, err = capsys.readouterr()
     began, ended = err.splitlines()
     assert (out, began) == ("", "go install: getting toxiproxy-server 2.12.0")
@@ -43,21 +40,7 @@ def test_elsewhere_than_on_a_terminal_a_way_is_told_where_it_begins_and_where_it
 
 
 def test_what_is_there_is_not_worth_a_word(go: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    get_toxiproxy()
+    get_toxiproxy("konsul")
     capsys.readouterr()
-    get_toxiproxy()
+    get_toxiproxy("konsul")
     assert capsys.readouterr() == ("", "")
-
-
-def test_on_a_terminal_it_is_told_how_far_it_is_and_the_command_goes_on_showing_what_it_does(
-    go: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    shown = io.StringIO()
-    terminal = Console(file=shown, force_terminal=True, width=80)
-    monkeypatch.setattr(getting, "console", lambda **_: terminal)
-    with terminal.status("starting") as status:
-        get_toxiproxy(status)
-        status.update("playing")
-    before, _, after = shown.getvalue().partition("is in the cache")
-    assert "packages compiled: 1" in before
-    assert "playing" in after

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+import subprocess
+import sys
 
 import click
 import pytest
@@ -10,7 +12,6 @@ from click.testing import CliRunner
 
 from bench import cli as commands
 from bench.cli import COMMANDS, cli
-from bench.manifest import code_digest
 
 WIDTH = 80
 ALL = ["", *COMMANDS]
@@ -37,13 +38,6 @@ def test_help_is_had_by_two_options_and_fits_80_columns_without_being_cut(comman
     assert [line for line in rest.splitlines() if line.endswith("...")] == []
 
 
-def test_the_list_of_commands_says_in_a_sentence_what_each_does() -> None:
-    _, _, listed = helped("").partition("Commands:\n")
-    lines = listed.partition("\n\n")[0].splitlines()
-    assert [line.split()[0] for line in lines] == list(COMMANDS)
-    assert [line for line in lines if not line.endswith((".", ")."))] == []
-
-
 @pytest.mark.parametrize("command", COMMANDS)
 def test_each_option_is_explained_in_a_sentence(command: str) -> None:
     unsaid = [option.name for option in options_of(command) if not re.fullmatch(r"(?s)[A-Z].*\.", option.help or "")]
@@ -55,13 +49,7 @@ def test_help_ends_with_an_example_that_can_be_copied(command: str) -> None:
     assert re.search(rf"Examples?:\s.*python -m bench {command}", helped(command), re.DOTALL)
 
 
-def test_the_version_is_the_sources_that_every_run_names() -> None:
-    done = CliRunner().invoke(cli, ["--version"])
-    assert (done.exit_code, len(done.output.splitlines())) == (0, 1)
-    assert code_digest()[:8] in done.output
-
-
-@pytest.mark.parametrize("argv", ["run -h", "run kill_leader --help", "measure -h", "up -h", "--version", "list"])
+@pytest.mark.parametrize("argv", ["run -h", "run kill_leader --help", "measure -h", "up -h", "list"])
 def test_who_asks_for_words_starts_no_process(argv: str, monkeypatch: pytest.MonkeyPatch) -> None:
     preloaded: list[str] = []
     monkeypatch.setattr("bench.systems.early.preload", lambda: preloaded.append(argv))
@@ -69,3 +57,18 @@ def test_who_asks_for_words_starts_no_process(argv: str, monkeypatch: pytest.Mon
     with pytest.raises(SystemExit):
         commands.main()
     assert preloaded == []
+
+
+def test_every_command_is_listed_in_a_group() -> None:
+    listed = helped("").partition("Cluster:")[2].partition("Exit status")[0]
+    assert re.findall(r"(?m)^  (\S+)", listed) == list(COMMANDS)
+
+
+@pytest.mark.parametrize(
+    ("command", "heavy"), [("--help", {"rich", "msgspec"}), ("status --name none", {"node", "flask", "requests"})]
+)
+def test_small_commands_import_nothing_heavy(command: str, heavy: set[str]) -> None:
+    argv = [sys.executable, "-X", "importtime", "-m", "bench", *command.split()]
+    imported = set(subprocess.run(argv, capture_output=True, text=True, check=False).stderr.split())
+    assert "click" in imported
+    assert not heavy & imported

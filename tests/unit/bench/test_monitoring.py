@@ -7,9 +7,7 @@ import re
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner, Result
 
-from bench.cli import cli
 from bench.monitoring.files import FILES, TARGETS, contents, faster
 from faults.links import Address
 
@@ -53,38 +51,3 @@ def test_prometheus_is_told_where_each_node_is(tmp_path: Path) -> None:
         ("n1", ["127.0.0.1:1"]),
         ("n2", ["127.0.0.1:2"]),
     ]
-
-
-@pytest.fixture
-def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """For the files, where no cluster runs."""
-    monkeypatch.setenv("BENCH_STATE_DIR", str(tmp_path / "state"))
-    return tmp_path / "watch"
-
-
-def monitoring(folder: Path, *options: str) -> Result:
-    return CliRunner().invoke(cli, ["monitoring", str(folder), *options])
-
-
-def test_without_a_cluster_the_files_are_there_and_it_is_said_how_to_name_the_nodes(folder: Path) -> None:
-    done = monitoring(folder)
-    assert done.exit_code == 0, done.output
-    written = {file.relative_to(folder): file.read_text() for file in folder.rglob("*") if file.is_file()}
-    assert set(written) == {file.relative_to(FILES) for file in FILES.rglob("*") if file.is_file()}
-    assert "no cluster is running" in done.output
-
-
-def test_a_folder_that_cannot_be_written_to_is_named(folder: Path) -> None:
-    done = monitoring(Path("/dev/null/watch"))
-    assert (done.exit_code, "cannot write to /dev/null/watch" in done.output) == (2, True)
-
-
-def test_what_somebody_has_changed_is_replaced_only_by_force(folder: Path) -> None:
-    monitoring(folder)
-    changed = folder / "konsul-alerts.yml"
-    changed.write_text("mine")
-    (folder / TARGETS).unlink()
-    done = monitoring(folder)
-    assert (done.exit_code, changed.read_text(), (folder / TARGETS).exists()) == (2, "mine", False)
-    assert monitoring(folder, "--force").exit_code == 0
-    assert changed.read_text() == (FILES / changed.name).read_text()

@@ -120,8 +120,6 @@ def test_a_node_that_has_stopped_by_itself_is_a_promise_broken() -> None:
         played(kind=Mortal)
 
 
-
-
 class Bereft(SimulatedCluster):
     """Which loses its majority when every fault is over, without anybody noticing."""
 

@@ -59,7 +59,7 @@ def test_the_page_of_a_broken_promise_says_what_was_promised_how_it_came_about_a
     assert promise(broken.check) in page
     assert "entries are taken behind whatever stands there" in page, "which bug the nodes have on purpose"
     assert f"BROKEN: {broken.reason}" in page, "the story"
-    assert "python -m bench play bug.json" in page
+    assert "python -m bench replay bug.json" in page
     (address,) = re.findall('download="bug.json" href="data:application/json;base64,([^"]*)"', page)
     assert Case.from_json(base64.b64decode(address)) == cases.load(BUGS["no_prev_check"].case_file), (
         "to be saved from it"
@@ -79,10 +79,10 @@ def test_the_faults_beside_a_finding_are_those_of_its_instant(runs: Path) -> Non
     assert re.fullmatch(r"since \d+\.\d+ n1<->n2, n2<->n3 are cut \(blackhole\)\.", told)
 
 
-def test_a_case_that_comes_with_the_bench_is_named_by_its_place_and_says_what_its_bug_may_lead_to(runs: Path) -> None:
+def test_a_case_that_comes_with_the_bench_says_what_its_bug_may_lead_to(runs: Path) -> None:
     assert bench("replay", BUGS["forget_vote"].case_file, "--as-live").exit_code == 1
     page = page_of(store.find(runs, "last").folder)
-    assert "python -m bench play bench/museum/cases/forget_vote.json --as-live" in page
+    assert "python -m bench replay forget_vote.json --as-live" in page
     assert "What may follow: One term may have two leaders" in page
     assert "Raft demands instead: Figure 2: votedFor is updated on stable storage" in page
 

@@ -128,20 +128,6 @@ class Quiet(SimulatedCluster):
 NOISY = case(Noise(at_s=1.0, for_s=1.0, loss=0.5), Clients(at_s=0.0, for_s=4.0, number=2))
 
 
-def test_a_case_that_needs_what_a_world_cannot_do_is_skipped_with_the_reason(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(runner, "SimulatedCluster", Quiet)
-    done = run_case(NOISY, runs=tmp_path, world="simulated")
-    assert (done.verdict, done.findings) == (
-        Verdict.SKIPPED,
-        (Finding("noise", Verdict.SKIPPED, "no noise here"),),
-    )
-    stored = store.read(done.folder)
-    assert (stored.case(), judge_again(stored).agrees) == (NOISY, True)
-    assert stored.evidence().timeline == ()
-
-
 @pytest.mark.parametrize(
     ("workload", "retries", "skipped"),
     [("mixed", False, ["batches"]), ("batches", True, ["batches", "identity"]), ("register", True, ["identity"])],
@@ -169,7 +155,6 @@ def test_what_is_left_out_of_a_case_is_listed(tmp_path: Path, monkeypatch: pytes
     assert left_out.reason == "no noise here"
     assert left_out.details == ("left out: at 1 s messages are lost (50%) for 1 s",)
     stored = store.read(done.folder)
-    assert stored.manifest.left_out == ("; ".join([left_out.reason, *left_out.details]),)
     assert stored.case() == NOISY.without(frozenset({"noise"}))
 
 
@@ -235,7 +220,7 @@ def doomed(play: Callable[[Cluster], None], **fields: object) -> Scenario:
 
 
 @pytest.mark.parametrize(
-    ("replay", "verdict", "check"),
+    ("play", "verdict", "check"),
     [
         (broken, Verdict.INVALID, "logs_match"),
         (failed, Verdict.INVALID, "outcome"),

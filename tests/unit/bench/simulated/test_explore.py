@@ -415,10 +415,10 @@ def test_the_outcome_can_be_had_as_json_with_the_schedule() -> None:
     ("arguments", "words"),
     [
         (["--flaw", "os"], "'os'"),
-        (["--nodes", "1"], "from 2 to 9"),
+        (["--nodes", "1"], "2<=x<=9"),
         (["--seeds", "0"], "0 is no number of seeds"),
-        (["--seeds", "9-0"], "'9-0' ends before it begins"),
-        (["--seeds", "9" * 30], "a seed of more than 18 digits"),
+        (["--seeds", "9-0"], "'9-0' is no seed"),
+        (["--seeds", "9" * 30], "is no seed"),
     ],
 )
 def test_what_cannot_be_explored_is_refused_with_status_2(arguments: list[str], words: str) -> None:
