@@ -9,7 +9,6 @@ processes it is the same story, as far as a machine can repeat it.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Annotated, NamedTuple, get_args
 
 import msgspec
@@ -53,7 +52,7 @@ PROFILES = {
 leader."""
 
 
-class Settings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """What nodes and clients are told before they start. Raises UserError for timings with which none can lead."""
 
     heartbeat_timeout_s: Seconds = 1.0
@@ -188,15 +187,11 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         return msgspec.structs.replace(self, schedule=msgspec.structs.replace(self.schedule, faults=kept))
 
     def to_json(self) -> bytes:
-        """One setting or fault per line, for people and for diffs."""
-        return b"".join(self._lines())
-
-    def _lines(self) -> Iterator[bytes]:
-        encode, fields = msgspec.json.encode, msgspec.to_builtins(self)
-        head = {key: fields[key] for key in ("version", "system", "flaw", "workload", "rate_per_s", "retries", "seed")}
-        yield encode(head)[:-1] + b',\n"settings": {\n'
-        yield b",\n".join(b"  " + encode(key) + b": " + encode(value) for key, value in fields["settings"].items())
-        yield b'\n},\n"schedule": ' + self.schedule.to_json().rstrip() + b"}\n"
+        """Return the case with one line for each fault, and only the settings that differ from their defaults."""
+        encode, fields = msgspec.json.encode, msgspec.structs.asdict(self)
+        head = {name: value for name, value in fields.items() if name not in ("settings", "schedule")}
+        parts = encode(head)[:-1], encode(self.settings), self.schedule.to_json().rstrip()
+        return b'%s,\n"settings": %s,\n"schedule": %s}\n' % parts
 
     @classmethod
     def from_json(cls, data: bytes) -> Case:

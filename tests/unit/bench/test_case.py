@@ -36,9 +36,10 @@ def test_a_case_comes_back_from_json_as_it_was(case: Case) -> None:
     assert Case.from_json(case.to_json()) == case
 
 
-def test_a_case_has_a_line_for_each_setting_and_each_fault() -> None:
+def test_a_case_has_a_line_for_changed_settings_and_for_each_fault() -> None:
     lines = CASE.to_json().decode().splitlines()
-    assert '  "trailing_logs": 3,' in lines
+    assert '"trailing_logs":3' in lines[1]
+    assert "commit_timeout_s" not in lines[1]
     assert sum('"fault":' in line for line in lines) == len(FAULTS)
 
 
