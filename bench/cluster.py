@@ -301,18 +301,6 @@ class Client:
         return self.ask(TakeSnapshot())
 
 
-class Sample(Protocol):
-    """One number that a query gives."""
-
-    @property
-    def metric(self) -> Mapping[str, str]:
-        """Its labels."""
-        ...
-
-    @property
-    def number(self) -> float: ...
-
-
 class Workers(Protocol):
     """Clients in the background, one for each script; see `Cluster.workers`."""
 
@@ -339,10 +327,6 @@ class Monitor(Protocol):
 
     def fires(self, name: str) -> bool:
         """Whether the alert of this name does, for whatever node."""
-        ...
-
-    def ask(self, query: str) -> Sequence[Sample]:
-        """What a query gives now. Its times are divided as those of the rules are."""
         ...
 
 

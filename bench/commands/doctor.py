@@ -13,7 +13,7 @@ from rich.table import Table
 from bench.commands.options import runs_folder, state_folder
 from bench.commands.showing import console
 from bench.manifest import code_digest
-from bench.monitoring.prometheus import find_prometheus, version_of
+from bench.monitoring.prometheus import find_prometheus
 from bench.systems import SYSTEMS, find_system
 from faults import lifeline, syscalls
 from faults.acquire import VARIABLE, describe_sources, server_named
@@ -55,7 +55,7 @@ def _prometheus() -> tuple[str, bool, str]:
         found = find_prometheus()
     except UserError as error:
         return "Prometheus", False, str(error)
-    return "Prometheus", True, f"{found} ({'.'.join(map(str, version_of(str(found))))})"
+    return "Prometheus", True, str(found)
 
 
 def _door() -> tuple[str, bool, str]:

@@ -229,14 +229,13 @@ class LiveCluster(Cluster):
         members = members_of(statuses.values()) or self.plan.members
         return {node: self._plans[node].http for node in self.nodes if node in members}
 
-    def watched(self, statuses: Mapping[str, NodeStatus | None]) -> dict[str, Any]:
-        """What watches the nodes, which alerts are firing, and where a Prometheus of somebody else's can ask them."""
+    def watched(self) -> dict[str, Any]:
+        """Return the address of Prometheus and the firing alerts, for `status`."""
         found = self.prometheus
         firing = found.glance() if found is not None else []
         return {
             "prometheus": None if found is None else str(found),
             "alerts": [{"alert": one.name, "severity": one.severity, "words": one.words} for one in firing],
-            "scraped": {node: str(address) for node, address in self.scraped(statuses).items()},
         }
 
     def _lost_prometheus(self, why: str) -> None:

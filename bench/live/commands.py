@@ -124,7 +124,7 @@ class Commands:
             "links": {str(link): words for link, words in said.items() if words != str(UP)},
             "short": {link: words for link, words in wrong.items() if words},
             "groups": groups_of(cluster.nodes, [link for link in state if state[link].cut]),
-            **cluster.watched(statuses),
+            **cluster.watched(),
             "clients": self._load.state(),
             "scenario": self._stage.state(),
             "happened": [(one.at_s, one.who, one.what) for one in self.happenings.after(0)[-LATELY:]],

@@ -12,7 +12,6 @@ from faults.links import Address
 FILES = Path(__file__).parent / "konsul"
 CONFIGURATION = "prometheus.yml"
 TARGETS = "targets.json"
-PROVISIONING = "grafana/provisioning"
 DASHBOARDS = "grafana/dashboards"
 
 USUAL_DASHBOARDS = "/etc/grafana/dashboards"

@@ -5,15 +5,12 @@ from __future__ import annotations
 import os
 import re
 import shutil
-import subprocess
 import threading
 import time
 from collections.abc import Callable, Mapping
-from functools import cache
 from pathlib import Path
-from typing import TypeVar
+from typing import NamedTuple
 
-import msgspec
 import requests
 
 from bench.monitoring import files
@@ -23,10 +20,6 @@ from faults.links import Address
 from faults.processes import ManagedProcess, launch_program
 
 VARIABLE = "PROMETHEUS"
-USUAL = "/usr/bin/prometheus"
-"""Where Debian has it, which a PATH may leave out."""
-OLDEST = (2, 7)
-"""The first that can look back over what a query gives, as the rules do."""
 WAY_OUT = f"install it (Debian: apt install prometheus) so that it is on PATH, or set {VARIABLE} to it"
 
 START_DEADLINE_S = 30.0
@@ -36,89 +29,23 @@ GLANCE_TIMEOUT_S = 1.0
 LOOK_S = 1.0
 """How often it is looked whom to watch."""
 
-T = TypeVar("T")
 
+class Alert(NamedTuple):
+    """A firing alert."""
 
-class Alert(msgspec.Struct, frozen=True):
-    """One that Prometheus knows of."""
-
-    state: str
-    """``pending`` until its time is over, then ``firing``."""
-    labels: dict[str, str]
-    annotations: dict[str, str]
-
-    @property
-    def name(self) -> str:
-        return self.labels["alertname"]
-
-    @property
-    def severity(self) -> str:
-        return self.labels.get("severity", "")
-
-    @property
-    def words(self) -> str:
-        return self.annotations.get("description", "")
-
-
-class Sample(msgspec.Struct, frozen=True):
-    metric: dict[str, str]
-    """Its labels."""
-    value: tuple[float, str]
-    """When, and what as text."""
-
-    @property
-    def number(self) -> float:
-        return float(self.value[1])
-
-
-class _Alerts(msgspec.Struct):
-    alerts: list[Alert]
-
-
-class _Samples(msgspec.Struct):
-    result: list[Sample]
-
-
-class _AlertsAnswer(msgspec.Struct):
-    data: _Alerts
-
-
-class _SamplesAnswer(msgspec.Struct):
-    data: _Samples
-
-
-# Made before any thread: msgspec prepares a type at its first use, and crashes if two threads do that at once.
-ALERTS = msgspec.json.Decoder(_AlertsAnswer)
-SAMPLES = msgspec.json.Decoder(_SamplesAnswer)
+    name: str
+    severity: str
+    words: str
 
 
 def find_prometheus() -> Path:
-    """The one that PROMETHEUS names, or that is on PATH, or Debian's. Raises UserError if there is none, or if it
-    is too old."""
+    """Return the binary that PROMETHEUS names, or the one on PATH. Raises UserError."""
     named = os.environ.get(VARIABLE)
-    found = shutil.which(named or "prometheus") or (None if named else shutil.which(USUAL))
+    found = shutil.which(named or "prometheus")
     if found is None:
         missing = f"{VARIABLE} is {named}, which is no executable file" if named else "there is no Prometheus"
         raise UserError(f"{missing}; {WAY_OUT}")
-    version = version_of(found)
-    if version < OLDEST:
-        wanted, has = (".".join(map(str, numbers)) for numbers in (OLDEST, version))
-        raise UserError(f"{found} is Prometheus {has}, and {wanted} or newer is needed; {WAY_OUT}")
     return Path(found).absolute()
-
-
-@cache
-def version_of(binary: str) -> tuple[int, ...]:
-    """Its first two numbers. Raises UserError."""
-    try:
-        # The first ones said it on stderr.
-        said = subprocess.run([binary, "--version"], capture_output=True, text=True, errors="replace", timeout=30)
-    except (OSError, subprocess.TimeoutExpired) as error:
-        raise UserError(f"{binary} cannot be run ({error}); {WAY_OUT}") from error
-    found = re.search(r"prometheus, version (\d+)\.(\d+)", said.stdout + said.stderr)
-    if found is None:
-        raise UserError(f"{binary} does not say which Prometheus it is; {WAY_OUT}")
-    return int(found[1]), int(found[2])
 
 
 class Prometheus:
@@ -159,10 +86,6 @@ class Prometheus:
         self._process: ManagedProcess | None = None
         self._over = threading.Event()
         self._follower = threading.Thread(target=self._follow, name="prometheus", daemon=True)
-
-    def __repr__(self) -> str:
-        """Short, as a failed assertion shows it."""
-        return f"<Prometheus at {self.url}>"
 
     def __str__(self) -> str:
         """Where it is, or that it has ended, and why."""
@@ -223,8 +146,12 @@ class Prometheus:
 
     def alerts(self, timeout_s: float = ANSWER_TIMEOUT_S) -> list[Alert]:
         """Those that are firing. Raises UserError."""
-        told = _read(ALERTS, self._get("/api/v1/alerts", timeout_s))
-        return [alert for alert in told.data.alerts if alert.state == "firing"]
+        alerts = self._get("/api/v1/alerts", timeout_s).json()["data"]["alerts"]
+        return [
+            Alert(alert["labels"]["alertname"], alert["labels"]["severity"], alert["annotations"]["description"])
+            for alert in alerts
+            if alert["state"] == "firing"
+        ]
 
     def glance(self) -> list[Alert]:
         """Those that were firing when it last answered in time; none once it has ended."""
@@ -238,23 +165,14 @@ class Prometheus:
         """Whether the alert of this name does, for whatever node. Raises UserError."""
         return any(alert.name == name for alert in self.alerts())
 
-    def ask(self, query: str) -> list[Sample]:
-        """What a query gives now, its times divided as those of the rules are. Raises UserError."""
-        asked = files.faster(query, self.times_faster)
-        return _read(SAMPLES, self._get("/api/v1/query", ANSWER_TIMEOUT_S, query=asked)).data.result
-
-    def _get(self, path: str, timeout_s: float, **asked: str) -> requests.Response:
+    def _get(self, path: str, timeout_s: float) -> requests.Response:
         if not self._is_alive:
             raise UserError(f"Prometheus {self._end_in_words()}")
         with requests.Session() as session:
             session.trust_env = False
             try:
-                return session.get(self.url + path, params=asked, timeout=timeout_s)
+                response = session.get(self.url + path, timeout=timeout_s)
+                response.raise_for_status()
+                return response
             except requests.RequestException as error:
                 raise UserError(f"Prometheus at {self.url} does not answer ({type(error).__name__})") from error
-
-
-def _read(decoder: msgspec.json.Decoder[T], answer: requests.Response) -> T:
-    if not answer.ok:
-        raise UserError(f"Prometheus refuses: {answer.text.strip()}")
-    return decoder.decode(answer.content)

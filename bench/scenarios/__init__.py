@@ -39,7 +39,7 @@ from bench.checkers import (
     stale_reads_are_true,
     traces_follow_raft,
 )
-from bench.cluster import Client, Cluster, Monitor, NodeStatus, Workers
+from bench.cluster import Client, Cluster, NodeStatus, Workers
 from bench.evidence import Evidence
 from bench.operations import (
     Cas,
@@ -119,7 +119,6 @@ __all__ = [
     "Leave",
     "Link",
     "Mode",
-    "Monitor",
     "NodeStatus",
     "Operation",
     "Outcome",

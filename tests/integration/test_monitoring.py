@@ -59,7 +59,7 @@ def test_prometheus_takes_the_files(promtool: str, tmp_path: Path) -> None:
 # A cluster that is watched
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster(tmp_path_factory: pytest.TempPathFactory, toxiproxy: Path, prometheus: Path) -> Iterator[LiveCluster]:
     """Three members and one node to spare."""
     planned = plan(3, spare=1, profile="low-latency")
@@ -76,9 +76,10 @@ def watching(cluster: LiveCluster) -> Prometheus:
 def seen(cluster: LiveCluster, query: str) -> dict[str, float]:
     """What a query gives for each node, or for whatever else its labels tell apart."""
     labels = ("node_id", "state", "instance")
+    response = requests.get(f"{watching(cluster).url}/api/v1/query", {"query": faster(query, FASTER)}, timeout=10)
     return {
-        next((one.metric[label] for label in labels if label in one.metric), ""): one.number
-        for one in watching(cluster).ask(query)
+        next((one["metric"][label] for label in labels if label in one["metric"]), ""): float(one["value"][1])
+        for one in response.json()["data"]["result"]
     }
 
 
@@ -139,6 +140,7 @@ def test_every_panel_shows_what_is_so(cluster: LiveCluster) -> None:
         cluster.wait_until(partial(shows_it, title), f"{title} shows what is so")
 
 
+@pytest.mark.long
 def test_no_cut_blinds_the_monitor(cluster: LiveCluster) -> None:
     leader = cluster.wait_for_leader()
     with cluster.network.isolated(leader), cluster.network.cutting([Link(CLIENT, leader)]):
@@ -149,6 +151,7 @@ def test_no_cut_blinds_the_monitor(cluster: LiveCluster) -> None:
     cluster.wait_until_agreed()
 
 
+@pytest.mark.long
 def test_who_joins_is_watched_who_is_down_is_seen_to_be_and_who_leaves_is_not_missed(cluster: LiveCluster) -> None:
     spare = cluster.nodes[-1]
     assert spare not in seen(cluster, "up")
@@ -171,27 +174,6 @@ def test_a_prometheus_that_dies_is_told_of_and_the_cluster_goes_on(cluster: Live
         watching(cluster).fires("KonsulNoLeader")
     with cluster.writing() as load:
         write_more(cluster, load)
-
-
-@pytest.mark.parametrize(
-    ("says", "why"),
-    [
-        (None, "which is no executable file"),
-        ("prometheus, version 1.5.2+ds (branch: debian/sid)", "is Prometheus 1.5, and 2.7 or newer is needed"),
-        ("hello", "does not say which Prometheus it is"),
-    ],
-)
-def test_what_cannot_be_used_is_told_with_the_way_out(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, says: str | None, why: str
-) -> None:
-    named = tmp_path / "prometheus"
-    if says is not None:
-        named.write_text(f"#!/bin/sh\necho '{says}' >&2\n")
-        named.chmod(0o755)
-    monkeypatch.setenv("PROMETHEUS", str(named))
-    with pytest.raises(UserError, match=f"{why}; install it") as told:
-        find_prometheus()
-    assert str(named) in str(told.value)
 
 
 def test_a_prometheus_that_cannot_start_says_why(prometheus: Path, tmp_path: Path) -> None:
@@ -226,6 +208,7 @@ def leading(address: Address) -> Iterator[None]:
         server.shutdown()
 
 
+@pytest.mark.long
 def test_two_nodes_that_both_lead_for_long_are_a_split_brain(prometheus: Path, tmp_path: Path, ports: Ports) -> None:
     own, *nodes = (ports.first_free(22000) for _ in range(3))
     targets = {str(number): address for number, address in enumerate(nodes)}
@@ -244,7 +227,6 @@ def test_two_nodes_that_both_lead_for_long_are_a_split_brain(prometheus: Path, t
         exits.callback(watched.stop)
         watched.start()
         wait_until(lambda: watched.fires("KonsulSplitBrain"), "KonsulSplitBrain fires", 60)
-        assert {alert.state for alert in watched.alerts()} == {"firing"}, "one that still waits fires not yet"
         answer = requests.get(f"{watched.url}/api/v1/alerts", headers={"Origin": "http://evil.example"}, timeout=10)
         assert "Access-Control-Allow-Origin" not in answer.headers, "no website reads it"
     assert not (tmp_path / "prometheus").exists()
