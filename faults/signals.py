@@ -8,7 +8,7 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import AbstractContextManager, ExitStack
+from contextlib import AbstractContextManager
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -74,14 +74,3 @@ def postponed() -> Iterator[None]:
     finally:
         for number in arrived:
             signal.raise_signal(number)
-
-
-@contextlib.contextmanager
-def ending_whole(block: AbstractContextManager[T]) -> Iterator[T]:
-    """The same block, whose end no signal of ENDING cuts short: it takes effect after that. Half an end leaves
-    processes behind."""
-    with ExitStack() as last, ExitStack() as exits:
-        found = exits.enter_context(block)
-        # It is called first when the block ends.
-        exits.callback(lambda: last.enter_context(postponed()))
-        yield found

@@ -5,10 +5,6 @@ from __future__ import annotations
 from node import flaws
 
 
-def flaw_names() -> tuple[str, ...]:
-    return flaws.names()
-
-
 def about(name: str) -> str:
     """What the flaw is, and who had it, in a line."""
     return flaws.about(name)

@@ -31,7 +31,7 @@ import requests
 from bench.case import Plan
 from bench.cluster import NodeStatus
 from bench.evidence import UNTOLD
-from bench.operations import Freshness, Get, Outcome, Put, Question, Told
+from bench.operations import Get, Outcome, Put, Question, Told
 from bench.systems import COMMAND, WHICH
 from bench.systems.described_http import as_bytes, found_in, request_of, told
 from bench.systems.description import Description, LeaderRequest, Typed
@@ -166,9 +166,6 @@ class CommandSystem(System):
 
     def put_request(self, key: str, value: str) -> bytes:
         return as_bytes(request_of(self._described, Put(key, value)))
-
-    def read_request(self, key: str) -> bytes:
-        return as_bytes(request_of(self._described, Get(key, Freshness.LINEARIZABLE)))
 
     # What a node says of itself
 

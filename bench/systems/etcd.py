@@ -27,7 +27,7 @@ from pathlib import Path
 
 from bench.case import Plan, Settings
 from bench.cluster import NodeStatus
-from bench.operations import Freshness, Get, Put
+from bench.operations import Put
 from bench.systems.etcd_api import TIMEOUT_S, Api, EtcdConnection
 from bench.systems.etcd_http import Status, as_bytes, line_of, request_of
 from bench.systems.program import ProgramProcess
@@ -101,9 +101,6 @@ class EtcdSystem(System):
             raise UserError(f"{found} is etcd {has}, and {wanted} or newer is needed; {WAY_OUT}")
         return Path(found).absolute()
 
-    def release(self) -> str:
-        return ".".join(map(str, release_of(str(self.fetch(lambda _: None)))))
-
     def start(
         self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], founds: bool, stream: logging.Handler
     ) -> ProgramProcess:
@@ -117,10 +114,6 @@ class EtcdSystem(System):
         running = ProgramProcess([str(binary), *options], node=node, stream=stream, read=line_of)
         self._running[node.folder] = running
         return running
-
-    def by_hand(self, node: NodePlan, cluster: Plan, peers: Mapping[str, NodePlan]) -> Sequence[str]:
-        founders = {name: str(peers[name].raft) for name in cluster.members}
-        return [str(self.fetch(lambda _: None)), *options_of(node, founders, cluster.settings, is_new=True)]
 
     def answers(self, node: NodePlan) -> bool:
         """It hears its peers at once, and clients only when it has found a leader."""
@@ -137,9 +130,6 @@ class EtcdSystem(System):
 
     def put_request(self, key: str, value: str) -> bytes:
         return as_bytes(request_of(Put(key, value)))
-
-    def read_request(self, key: str) -> bytes:
-        return as_bytes(request_of(Get(key, Freshness.LINEARIZABLE)))
 
     # What a node says of itself
 

@@ -12,7 +12,7 @@ import requests
 
 from bench.case import Plan, Settings
 from bench.cluster import BY_DOOR, NodeStatus
-from bench.operations import Freshness, Get, Outcome, Put, Question, Told
+from bench.operations import Outcome, Put, Question, Told
 from bench.systems import OURS, WHICH, early
 from bench.systems.konsul_http import (
     STATUS,
@@ -47,9 +47,6 @@ class SpeaksKonsul(System):
 
     def put_request(self, key: str, value: str) -> bytes:
         return as_bytes(request_of(Put(key, value), {}))
-
-    def read_request(self, key: str) -> bytes:
-        return as_bytes(request_of(Get(key, Freshness.LINEARIZABLE), {}))
 
     def status(self, node: NodePlan) -> NodeStatus | None:
         body = read_status(self._session.requests, node)

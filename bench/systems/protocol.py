@@ -70,9 +70,8 @@ by ``python -m bench up 3 --system my_system.py``::
 from __future__ import annotations
 
 import abc
-import contextlib
 import logging
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
 from pathlib import Path
@@ -161,10 +160,6 @@ class System(abc.ABC):
         are no program of their own. Raises UserError."""
         return None
 
-    def release(self) -> str:
-        """Which release of it is here; empty if it does not say."""
-        return ""
-
     def prepare(self) -> None:
         """Prepare so that nodes start quickly. Must be called before any other process is started."""
         processes.preload([])
@@ -175,11 +170,6 @@ class System(abc.ABC):
     ) -> Running:
         """Start the node on its data, if it has any. Without data it founds the cluster with the other first members if
         it `founds`; otherwise it has lost what it had, or is yet to join. Its log goes to `stream` too."""
-
-    def by_hand(self, node: NodePlan, cluster: Plan, peers: Mapping[str, NodePlan]) -> Sequence[str] | None:
-        """The command by which a person would start this first member of a new cluster, without the bench and its
-        links; None where nobody has said, or where it takes more than a command for each node."""
-        return None
 
     def answers(self, node: NodePlan) -> bool:
         """Whether it has started, as far as it can by itself."""
@@ -228,28 +218,11 @@ class System(abc.ABC):
         """The files of its data by kind, such as ``log`` and ``snapshots``."""
         return {}
 
-    def disk_bytes(self, node: NodePlan) -> Mapping[str, int]:
-        """How much it has on its disk of each kind."""
-        return {kind: _bytes_of(files) for kind, files in self.data_files(node).items()}
-
     # For the load generator: whole HTTP/1.1 requests, answered with a Content-Length. Raises CannotError
 
     def put_request(self, key: str, value: str) -> bytes:
         raise CannotError(f"nobody has said by which request a key of {self.name} is written")
 
-    def read_request(self, key: str) -> bytes:
-        """A linearizable read."""
-        raise CannotError(f"nobody has said by which request a key of {self.name} is read")
-
     def is_acknowledged(self, status: int) -> bool:
         """Whether an answer with this HTTP status says that the request was done."""
         return status == HTTPStatus.OK
-
-
-def _bytes_of(files: Iterable[Path]) -> int:
-    """The size of those that are still there."""
-    total = 0
-    for file in files:
-        with contextlib.suppress(FileNotFoundError):
-            total += file.stat().st_size
-    return total

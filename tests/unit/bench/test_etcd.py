@@ -144,6 +144,3 @@ def test_an_etcd_that_cannot_be_asked_is_told_in_a_sentence_with_the_way_out(
     old.chmod(0o755)
     with pytest.raises(UserError, match=words):
         find_system(f"etcd@{old}").fetch(lambda _: None)
-
-
-# The release that mended it

@@ -216,7 +216,6 @@ def test_a_whole_request_can_be_written_to_a_socket() -> None:
     typed, length = b"Content-Type: application/json", b"Content-Length: %d" % len(body)
     assert head.split(b"\r\n") == [b"PUT /kv/k HTTP/1.1", b"Host: localhost", typed, length]
     assert json.loads(body) == {"value": 'v"'}
-    assert system.read_request("k") == b"GET /kv/k?consistent=true&metadata=true HTTP/1.1\r\nHost: localhost\r\n\r\n"
     assert [system.is_acknowledged(status) for status in (200, 307, 409, 503)] == [True, False, False, False]
 
 

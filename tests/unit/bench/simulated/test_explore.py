@@ -40,7 +40,6 @@ from bench.search.explore import Search, Walk, case_of, explore, plus, walk
 from bench.search.trial import try_out
 from bench.simulated import surface
 from bench.simulated.cluster import SimulatedCluster
-from bench.simulated.flaws import flaw_names
 from bench.simulated.invariants import Invariants
 from bench.simulated.process import Process
 from bench.simulated.world import VirtualWorld
@@ -433,10 +432,6 @@ def test_every_kind_of_cut_is_over_when_the_schedule_is() -> None:
     for pair in overlapping:
         world, _ = played(*pair)
         assert world.network.state()[Link("n1", "n2")].cut is None
-
-
-def test_every_flaw_can_be_asked_for() -> None:
-    assert {"forget_vote", "commit_old_term", "lease_by_receipt"} <= set(flaw_names())
 
 
 # From outside
