@@ -438,12 +438,6 @@ BY_NAME: Mapping[str, Rule] = {rule.name: rule for rules in RULES.values() for r
 # What is so from then on
 
 
-def _starts_anew(state: NodeState, record: Record, seen: Seen) -> None:
-    """The persistent state of Figure 2 begins anew too."""
-    state.held = state.stood_in = state.reign = 0
-    _starts(state, record, seen)
-
-
 def _starts(state: NodeState, record: Record, seen: Seen) -> None:
     """The volatile state of Figure 2 begins anew."""
     state.term, state.voted_for, state.role = record["term"], record["voted_for"], FOLLOWER
@@ -508,7 +502,7 @@ def _has_snapshot(state: NodeState, record: Record, seen: Seen) -> None:
 
 FOLLOWS: Mapping[str, Callable[[NodeState, Record, Seen], None]] = {
     "start": _starts,
-    START_ANEW: _starts_anew,
+    START_ANEW: _starts,
     "term": _enters_term,
     "vote": _votes,
     "role": _takes_role,

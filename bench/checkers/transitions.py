@@ -172,6 +172,8 @@ def first_breach(written: list[Written], last_s: Mapping[str, float]) -> Breach 
     """The first transition that is not allowed; `last_s` is when each node was last heard of (`Seen.last_s`)."""
     checker = TraceChecker(last_s)
     for one in written:
+        if one.record["event"] == START_ANEW:
+            checker.lose_disk(one.node)
         if (breach := checker.check(one.node, one.record)) is not None:
             return breach._replace(written=one)
     return None

@@ -2,8 +2,7 @@
 
 It keeps what `node.disk` keeps and promises what that promises: a save is one transaction, there whole or not at all.
 When the machine dies during a save, the transaction may have been completed although nobody was told, or not. Anything
-worse happens only on request: a slow disk, a full one, one whose fsync lies (a crash loses what was written since the
-last honest save), and one without transactions, which tears the last write.
+worse happens only on request: a slow disk, a full one, and one without transactions, which tears the last write.
 """
 
 from __future__ import annotations
@@ -71,15 +70,12 @@ class SimulatedDisk:
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
         self._synced = Content()
-        self._unsynced: list[Save] = []
         self._under_way: Save | None = None
         self.extra_s = 0.0
         """Every save takes this much longer."""
         self.full = False
         self.fails_next = False
         """The next save fails, and those after it succeed."""
-        self.honest = True
-        """Whether a sync that returned has really happened."""
         self.transactional = True
         """Whether a save cut short by a crash is there whole or not at all, as on `node.disk`. Otherwise some of its
         entries remain, without its hard state. A snapshot is there whole or not at all on any disk."""
@@ -97,38 +93,29 @@ class SimulatedDisk:
         usual_s = FASTEST_S + USUAL_SPREAD_S * chance * chance
         return self.extra_s + (usual_s if chance < 0.98 else usual_s + RARE_S * self._rng.random())
 
-    def sync(self) -> list[Save]:
-        """The save under way returns. Returns what is now durable: nothing if the disk lies, else this save and all
-        before it."""
-        assert self._under_way is not None
-        self._unsynced.append(self._under_way)
-        self._under_way = None
-        if not self.honest:
-            return []
-        writes, self._unsynced = self._unsynced, []
-        for write in writes:
-            self._synced.take(write)
-        return writes
+    def sync(self) -> Save:
+        """Complete the save in progress, and return it."""
+        write, self._under_way = self._under_way, None
+        assert write is not None
+        self._synced.take(write)
+        return write
 
     def keep(self, snapshot: Snapshot) -> int:
         """Make a snapshot durable in the background. Returns its index, since no older one is kept to fall back on.
         Raises DiskError."""
         if self.full:
             raise DiskError(NO_SPACE)
-        if not self._unsynced:
-            self._synced.keep(snapshot)
+        self._synced.keep(snapshot)
         return snapshot.meta.index
 
     def forget(self, first_kept: int) -> None:
         """Delete the entries before this one."""
-        if not self._unsynced:
-            self._synced.forget(first_kept)
+        self._synced.forget(first_kept)
 
     def crash(self, *, torn: bool = False) -> Save | None:
         """The machine dies. Returns what became durable although nobody was told: in half the cases the save under way,
         or the part of it that is left if the crash has `torn` it."""
         write, self._under_way = self._under_way, None
-        self._unsynced.clear()
         if write is None or (self._rng.random() < 0.5 and not torn):
             return None
         if torn:

@@ -7,9 +7,9 @@ and when, and what clients were told. It changes nothing; to stop the world it r
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Protocol
 
 from bench.evidence import Record
+from bench.simulated.clock import DriftingClock
 from bench.simulated.requests import Replied, Request
 from node.machine.kv import KeyValueStore, Result
 from node.machine.state_machine import Frozen
@@ -20,20 +20,13 @@ PeerItem = Message | Lost
 """What a node takes in that is of its peers."""
 
 
-class LocalClock(Protocol):
-    """One node's own clock: what it reads now, and at which instant of the world it will read something."""
-
-    def at(self, world_s: float) -> float: ...
-    def when(self, local_s: float) -> float: ...
-
-
 class Observer:
     """Does nothing; override what is of interest. Every `at_s` is the world's time, in seconds.
 
     `raft` and `clock` are the node's own objects, to be read and never changed; they stay current until it crashes.
     """
 
-    def started(self, name: str, raft: Raft, clock: LocalClock, at_s: float) -> None:
+    def started(self, name: str, raft: Raft, clock: DriftingClock, at_s: float) -> None:
         """The node is up with what its disk had; the first time, and after every crash."""
 
     def crashed(self, name: str, at_s: float) -> None:

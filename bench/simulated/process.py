@@ -233,8 +233,7 @@ class Process:
         if self.dead:
             return
         self._beside = False
-        for write in self._disk.sync():
-            self._around.durable(write)
+        self._around.durable(self._disk.sync())
         self._engine.after(WAKING_S * self._chance(), self._on_saved, effects)
 
     def _on_saved(self, effects: Effects) -> None:

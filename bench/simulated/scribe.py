@@ -16,8 +16,9 @@ from bench.evidence import Record
 from bench.happened import DOWN, of_traces
 from bench.operations import Outcome, Writing
 from bench.simulated.chronicle import Happening
+from bench.simulated.clock import DriftingClock
 from bench.simulated.invariants.ledger import Disk
-from bench.simulated.observer import LocalClock, Observer, PeerItem
+from bench.simulated.observer import Observer, PeerItem
 from bench.simulated.requests import Replied
 from bench.story import Arrow, Event, Kind
 from bench.verdict import Finding
@@ -172,7 +173,7 @@ class Scribe(Observer):
 
     # What it is told
 
-    def started(self, name: str, raft: Raft, clock: LocalClock, at_s: float) -> None:
+    def started(self, name: str, raft: Raft, clock: DriftingClock, at_s: float) -> None:
         found = {"term": raft.current_term, "voted_for": raft.voted_for, "last_index": raft.log.last_index}
         found |= {"snapshot_index": raft.last_applied}
         self._traces[name].append({"event": "start", "at_s": at_s, **found})

@@ -12,6 +12,7 @@ import msgspec
 
 from bench.checkers.transitions import TraceChecker
 from bench.simulated import observer
+from bench.simulated.clock import DriftingClock
 from node.machine.kv import Batch, Command, DeleteKey, KeyValueStore, Result, SetKey, Value
 from node.raft import (
     AppendEntries,
@@ -80,7 +81,7 @@ class Watched:
 
     name: str
     raft: Raft
-    clock: observer.LocalClock
+    clock: DriftingClock
     role: Role = Role.FOLLOWER
     term: int = 0
     matches: Mapping[str, int] = field(default_factory=dict)
@@ -284,7 +285,7 @@ def note_state(ledger: Ledger, step: Step) -> None:
 # What becomes of servers and of their disks
 
 
-def note_start(ledger: Ledger, name: str, raft: Raft, clock: observer.LocalClock) -> None:
+def note_start(ledger: Ledger, name: str, raft: Raft, clock: DriftingClock) -> None:
     ledger.disks.setdefault(name, Disk())
     ledger.servers[name] = Watched(
         name,

@@ -9,6 +9,7 @@ from bench.checkers.transitions import finding_of
 from bench.cluster import PromiseBrokenError
 from bench.evidence import Record
 from bench.operations import Freshness, Get, GetAll
+from bench.simulated.clock import DriftingClock
 from bench.simulated.invariants import clients, commits, elections, liveness, logs, membership, operators
 from bench.simulated.invariants.ledger import (
     Ledger,
@@ -30,7 +31,7 @@ from bench.simulated.invariants.ledger import (
     note_wipe,
 )
 from bench.simulated.invariants.status import status_matches_trace
-from bench.simulated.observer import LocalClock, Observer, PeerItem
+from bench.simulated.observer import Observer, PeerItem
 from bench.simulated.requests import Request
 from node.machine.kv import KeyValueStore, Result
 from node.machine.state_machine import Frozen
@@ -83,7 +84,7 @@ class Invariants(Observer):
 
     # Nodes
 
-    def started(self, name: str, raft: Raft, clock: LocalClock, at_s: float) -> None:
+    def started(self, name: str, raft: Raft, clock: DriftingClock, at_s: float) -> None:
         logs.disk_comes_back_whole(self.ledger, name, raft)
         note_start(self.ledger, name, raft, clock)
 

@@ -85,26 +85,6 @@ def test_a_torn_snapshot_is_not_there_on_any_disk() -> None:
         assert [entry.index for entry in disk.load().entries] == [1, 2, 3]
 
 
-def test_a_disk_that_lies_loses_what_was_never_synced() -> None:
-    disk = SimulatedDisk(random.Random(1))
-    saved(disk, Save(HardState(1, "a"), entries(1, 2)))
-    disk.honest = False
-    saved(disk, Save(HardState(2, "b"), entries(3, 4)))
-    disk.crash()
-    assert (disk.load().hard_state, len(disk.load().entries)) == (HardState(1, "a"), 2)
-
-
-def test_an_honest_save_makes_durable_what_was_written_before_it() -> None:
-    disk = SimulatedDisk(random.Random(1))
-    disk.honest = False
-    saved(disk, Save(HardState(1, "a"), entries(1, 2)))
-    disk.honest = True
-    disk.begin(Save(None, entries(3, 3)))
-    assert len(disk.sync()) == 2
-    disk.crash()
-    assert (disk.load().hard_state, len(disk.load().entries)) == (HardState(1, "a"), 3)
-
-
 def test_a_full_disk_refuses_a_save_and_keeps_what_it_has() -> None:
     disk = SimulatedDisk(random.Random(1))
     saved(disk, Save(HardState(1, "a"), entries(1, 2)))

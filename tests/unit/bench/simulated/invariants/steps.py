@@ -10,6 +10,7 @@ import msgspec
 import pytest
 
 from bench.cluster import PromiseBrokenError
+from bench.simulated.clock import DriftingClock
 from bench.simulated.invariants import Ledger
 from bench.simulated.invariants.ledger import Disk, Step, Watched
 from node import server as node
@@ -21,14 +22,7 @@ ABC = ("a", "b", "c")
 NOTHING = Effects(hard_state=None, snapshot=None, entries=(), messages=(), committed=(), reads=(), transitions=())
 
 
-class Clock:
-    """The world's own time."""
-
-    def at(self, world_s: float) -> float:
-        return world_s
-
-    def when(self, local_s: float) -> float:
-        return local_s
+CLOCK = DriftingClock(reads_s=0.0)
 
 
 def raft(name: str, log: Log | None = None, hard_state: HardState | None = None) -> Raft:
@@ -82,7 +76,7 @@ def step(name: str = "a", *, before: Watched | None = None, log: Sequence[Entry]
 
 
 def server(name: str = "a", **known: Any) -> Watched:
-    return Watched(name, raft(name), Clock(), **{"voters": ABC, **known})
+    return Watched(name, raft(name), CLOCK, **{"voters": ABC, **known})
 
 
 def disks(**terms: Sequence[int]) -> dict[str, Disk]:

@@ -25,8 +25,8 @@ from node.raft import (
 from node.raft.transitions import Role, RoleChanged, TermChanged, Transition, Voted
 from node.server import Lost
 from tests.unit.bench.simulated.invariants.steps import (
+    CLOCK,
     NOTHING,
-    Clock,
     assert_violated,
     raft,
     server,
@@ -166,7 +166,7 @@ def test_a_leader_that_was_heard_counts_though_what_it_said_was_refused() -> Non
 def test_a_server_that_lived_before_counts_its_start() -> None:
     watcher, core = Invariants(), raft("a", hard_state=HardState(1, "b"))
     watcher.ledger.disks["a"] = Disk(term=1, voted_for="b")
-    watcher.started("a", core, Clock(), 5.0)
+    watcher.started("a", core, CLOCK, 5.0)
     again = msgspec.structs.replace(NOTHING, messages=(granted("b", 1),))
     watcher.stepped("a", core, again, 5.1)
     hasty = msgspec.structs.replace(NOTHING, messages=(granted("c", 2),))
@@ -176,7 +176,7 @@ def test_a_server_that_lived_before_counts_its_start() -> None:
 
 def test_a_round_in_which_a_leader_was_heard_is_remembered() -> None:
     watcher, core = Invariants(), raft("a")
-    watcher.started("a", core, Clock(), 0.0)
+    watcher.started("a", core, CLOCK, 0.0)
     accepted = msgspec.structs.replace(ACCEPTED, term=0)
     hears = msgspec.structs.replace(NOTHING, messages=(accepted,))
     watcher.stepped("a", core, hears, 5.0, [heard("b", 0)])

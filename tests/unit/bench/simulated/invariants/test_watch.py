@@ -8,13 +8,13 @@ import pytest
 from bench.cluster import PromiseBrokenError
 from bench.simulated.invariants import Invariants
 from node.raft import Configuration
-from tests.unit.bench.simulated.invariants.steps import SAID, Clock, raft
+from tests.unit.bench.simulated.invariants.steps import CLOCK, SAID, raft
 
 
 def test_a_round_is_judged_once_it_is_durable_and_not_when_a_crash_undoes_it() -> None:
     """A vote given in a round that was never saved was given to nobody."""
     watcher, core = Invariants(), raft("a")
-    watcher.started("a", core, Clock(), 0.0)
+    watcher.started("a", core, CLOCK, 0.0)
     core.bootstrap(Configuration.first([("a", "a:1")]), 1.0)
     watcher.stepped("a", core, core.take_effects(), 1.0)
     assert watcher.ledger.committed == [0]
@@ -22,7 +22,7 @@ def test_a_round_is_judged_once_it_is_durable_and_not_when_a_crash_undoes_it() -
     assert watcher.ledger.committed == [0]
 
     again = raft("a")
-    watcher.started("a", again, Clock(), 2.0)
+    watcher.started("a", again, CLOCK, 2.0)
     again.bootstrap(Configuration.first([("a", "a:2")]), 2.0)
     effects = again.take_effects()
     watcher.stepped("a", again, effects, 2.0)
@@ -40,7 +40,7 @@ def test_a_trace_rule_is_checked_as_the_record_is_written() -> None:
 @pytest.mark.parametrize("wrong", [{"term": 1}, {"applied_index": 1}, {"digest": b"x"}, {"lease_until_s": 9.0}])
 def test_a_status_that_differs_from_the_trace_is_detected(wrong: dict[str, object]) -> None:
     watcher = Invariants()
-    watcher.started("a", raft("a"), Clock(), 0.0)
+    watcher.started("a", raft("a"), CLOCK, 0.0)
     watcher.traced("a", {"event": "applied", "at_s": 0.0, "term": 0, "index": 0, "digest": SAID.digest.hex()}, 0.0)
     watcher.published("a", SAID, 0.0)
     with pytest.raises(PromiseBrokenError, match="status_matches_trace"):
