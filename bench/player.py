@@ -308,7 +308,7 @@ class Player:
                     leader = leader_among(statuses.values())
                     nodes = tuple(statuses) if leader is None else (leader.name,)
                     reason = why_apart(statuses.values())
-                    raise PromiseBrokenError("all_agree_in_the_end", reason, details=told, nodes=nodes)
+                    raise PromiseBrokenError("all_agree_in_the_end", reason, details=told, nodes=nodes, since_s=0.0)
                 for node in self._elsewhere():
                     # Again after a while: an earlier request may have arrived only after this one.
                     if cluster.now_s - corrected_s.get(node, -math.inf) >= CORRECT_AGAIN_S:
@@ -354,7 +354,7 @@ class Player:
                 served, deadline_s = done, max(deadline_s, self._soon_s())
             if cluster.now_s >= deadline_s:
                 last, reason = (heard[-1].asked, heard[-1].reason) if heard else (asked[0], "no answer")
-                raise PromiseBrokenError("clients_are_served_in_the_end", f"{question(last)}: {reason}")
+                raise PromiseBrokenError("clients_are_served_in_the_end", f"{question(last)}: {reason}", since_s=0.0)
             self._look()
         workers.stop()
         return max(deadline_s, self._soon_s()) if asked else deadline_s

@@ -250,7 +250,7 @@ def _collect(cluster: Cluster, recording: Recording) -> str | None:
         return None
     for node, trace in cluster.evidence().traces.items():
         recording.trace(node, trace)
-    recording.log.write_text("".join(f"{line}\n" for line in cluster.world.chronicle.words()))
+    recording.log.write_text("".join(f"{line}\n" for line in timeline.log(cluster.evidence(), cluster.world.log)))
     return cluster.world.chronicle.digest()
 
 

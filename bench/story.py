@@ -1,243 +1,178 @@
-"""A story: of all that happened in a run, what a broken promise goes back to, in words. Pure.
+"""The explanation of a violation: the events of a run that led to it. Pure.
 
-The principle
--------------
-A broken promise is about a few facts: who was voted for and led in a term, and what stands at an index of the log. The
-finding names the first of them; an entry in question brings the term of its leader into question, and the entry before
-it if the two did not fit. Backwards from the breach, an event matters if it changed one of these facts; a lost message,
-if it would have. So does the reign that was going on when the first of these terms began, and every change of members,
-for all votes are counted by them. A crash matters between two such events of its node, and a fault on links if one of
-its nodes has any. What several nodes did alike is told as one event.
+A finding names nodes, terms and log indexes. An index adds the terms of the entries written there, a node adds its
+latest term, and the leadership before the first of these terms counts too. The explanation keeps the events that
+concern those terms and indexes, every membership change, and the faults that hit a node between two such events.
 
-Where events come from
-----------------------
-`bench.happened` makes them of what any run leaves behind, and `bench.simulated.scribe` of what is seen in virtual time.
+No single event causes a liveness violation. Its explanation also summarises the longest period without new faults.
 """
 
 from __future__ import annotations
 
 import itertools
 import textwrap
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from enum import StrEnum
-from typing import NamedTuple
 
+from bench.events import Event, Kind, of_faults
+from bench.evidence import LAUNCHED, Evidence, Record
+from bench.operations import Operation, Outcome
+from bench.timeline import DECIMALS, DOWN, intervals
 from bench.verdict import Finding
-from bench.words import listed
+from bench.words import counted, question, times
 
 WIDTH = 100
-"""Of the lines of a story."""
-ROUNDING_S = 1e-6
-"""What a node wrote down by its own clock, and what others saw of it, may be so far apart."""
-DECIMALS = 6
-"""Of a second, to which that comes."""
 MOST_LINES = 4
-"""Of one event."""
-
-
-class Kind(StrEnum):
-    """What an event is, for who draws it."""
-
-    LEADS = "leads"
-    OVER = "over"
-    STANDS = "stands"
-    VOTE = "vote"
-    SAVE = "save"
-    MEMBERS = "members"
-    """An entry that says who votes."""
-    STATE = "state"
-    """What a node had applied."""
-    APART = "apart"
-    """Where logs or states first differ."""
-    REFUSED = "refused"
-    """A message that no node may send."""
-    MEANWHILE = "meanwhile"
-    """What went on for long."""
-    CLAIM = "claim"
-    COMMIT = "commit"
-    ANSWER = "answer"
-    LOST = "lost"
-    DOWN = "down"
-    UP = "up"
-    FAULT = "fault"
-    HEALED = "healed"
-    BREACH = "breach"
-
-
+"""Per event."""
+ELECTIONS = (Kind.STANDS, Kind.VOTE, Kind.LEADS, Kind.OVER)
+ALWAYS_SHOWN = (Kind.MEMBERS, Kind.APART, Kind.REFUSED, Kind.MEANWHILE)
 BEGINS, ENDS = (Kind.DOWN, Kind.FAULT), (Kind.UP, Kind.HEALED)
-"""What befalls nodes."""
-LATER = (
-    Kind.STANDS,
-    Kind.LEADS,
-    Kind.SAVE,
-    Kind.MEMBERS,
-    Kind.COMMIT,
-    Kind.OVER,
-    Kind.APART,
-    Kind.ANSWER,
-    Kind.STATE,
-    Kind.MEANWHILE,
-)
-ORDER = {Kind.DOWN: -1, **{kind: place for place, kind in enumerate(LATER, start=1)}}
-"""What comes before the others in one instant, and what after them: who is started again was down before, and nothing
-is committed before it is written."""
-
-
-class Arrow(NamedTuple):
-    """A message on the way to an event."""
-
-    source: str
-    sent_s: float
-    target: str
-    arrived_s: float | None
-    """None if it never arrived."""
-
-
-class Event(NamedTuple):
-    at_s: float
-    who: tuple[str, ...]
-    did: str
-    """In the past tense, so that it may be said of one or of several."""
-    kind: Kind
-    terms: Collection[int] = ()
-    """In which it changed who is voted for or leads."""
-    entries: Collection[int] = ()
-    """The indexes of the log at which it changed what stands there, or what is known of that."""
-    arrows: tuple[Arrow, ...] = ()
-
-    def __str__(self) -> str:
-        if self.kind is Kind.BREACH:
-            return f"BROKEN: {self.did}"
-        did = f"were {self.did[4:]}" if self.who[1:] and self.did.startswith("was ") else self.did
-        return f"{listed(sorted(self.who))} {did}"
-
-
-class InQuestion(NamedTuple):
-    """The facts that a breach is about."""
-
-    nodes: frozenset[str]
-    terms: frozenset[int]
-    entries: frozenset[int]
+LATER = (Kind.STANDS, Kind.LEADS, Kind.SAVE, Kind.MEMBERS, Kind.COMMIT, Kind.OVER, Kind.APART, Kind.ANSWER)
+ORDER = {Kind.DOWN: -1, **{kind: place for place, kind in enumerate((*LATER, Kind.MEANWHILE), start=1)}}
+"""The order of simultaneous events, in which a crash precedes the restart and a write precedes its commit."""
 
 
 @dataclass(frozen=True)
 class Story:
-    """How a promise came to be broken."""
+    """A violation and the events that led to it."""
 
-    nodes: tuple[str, ...]
     finding: Finding
     events: tuple[Event, ...]
-    """In order; the last of them is the breach."""
+    """In time order, ending with the violation."""
 
     @property
     def decisive_s(self) -> tuple[float, float]:
-        """From when to when it was decided: the last moments after a long time without any, two at least. What went on
-        for long decided nothing."""
-        times = sorted({event.at_s for event in self.events if event.kind not in (Kind.MEANWHILE, Kind.BREACH)})
-        times = times or [self.events[-1].at_s]
-        pauses_s = [after_s - before_s for before_s, after_s in itertools.pairwise(times[:-1])]
-        # The last pause that is not short beside the longest: nodes may have rested twice.
+        """The period of the final burst of events, after the last long pause."""
+        instants = sorted({event.at_s for event in self.events if event.kind not in (Kind.MEANWHILE, Kind.BREACH)})
+        instants = instants or [self.events[-1].at_s]
+        pauses_s = [after_s - before_s for before_s, after_s in itertools.pairwise(instants[:-1])]
         long_s = max(pauses_s, default=0.0) / 2
-        began = max((turn for turn, pause_s in enumerate(pauses_s, 1) if pause_s >= long_s), default=0)
-        return times[began], times[-1]
+        first = max((place for place, pause_s in enumerate(pauses_s, 1) if pause_s >= long_s), default=0)
+        return instants[first], instants[-1]
 
     def lines(self, width: int = WIDTH) -> list[str]:
-        """In words, with the seconds since the run began."""
-        return [line for event in self.events for line in _wrapped(f"{event.at_s:8.4f}  ", str(event), width)]
+        """Return the events as wrapped text, with the seconds since the start of the run."""
+        wrapper = textwrap.TextWrapper(width, subsequent_indent=" " * 10, max_lines=MOST_LINES, placeholder=" ...")
+        return [line for event in self.events for line in wrapper.wrap(f"{event.at_s:8.4f}  {event}")]
 
 
-def _wrapped(head: str, words: str, width: int) -> list[str]:
-    return textwrap.wrap(
-        words, width, initial_indent=head, subsequent_indent=" " * len(head), max_lines=MOST_LINES, placeholder=" ..."
-    )
+def story_of(finding: Finding, evidence: Evidence, events: Iterable[Event], at_s: float) -> Story:
+    """Explain a violation at `at_s` by the faults in the evidence and the nodes' `events`."""
+    events = [*of_faults(evidence.timeline), *events]
+    # Diverged states explain a liveness violation by themselves.
+    if finding.since_s is not None and all(event.kind is not Kind.APART for event in events):
+        events = _with_summary(events, evidence, finding.since_s, at_s)
+    violation = Event(at_s + 10**-DECIMALS, finding.nodes, finding.reason, Kind.BREACH)
+    before = [event for event in events if event.at_s <= violation.at_s]
+    before.sort(key=lambda event: (round(event.at_s, DECIMALS), ORDER.get(event.kind, 0)))
+    selected = _with_faults(before, [*_relevant(finding, before), violation])
+    return Story(finding, (*_merged(selected), violation))
 
 
-def story_of(
-    events: Iterable[Event], finding: Finding, nodes: Sequence[str], indexes: Collection[int] = (), now_s: float = 0.0
-) -> Story:
-    """What of the `events` led to what was found. `indexes` is where in the log the promise was broken, if it is known
-    better than in words, and `now_s` when the run ended, for a finding that says of no instant."""
-    breach_s = (now_s if finding.at_s is None else finding.at_s) + ROUNDING_S
-    # The bench and a scribe may both tell of a crash.
-    once = {(event.at_s, event.who, event.did): event for event in events if event.at_s <= breach_s}
-    before = sorted(once.values(), key=lambda event: (round(event.at_s, DECIMALS), ORDER.get(event.kind, 0)))
-    asked = _in_question(finding, before, indexes)
-    breach = Event(breach_s, tuple(sorted(asked.nodes)), finding.reason, Kind.BREACH)
-    if finding.keys and finding.nodes:
-        before += _stale(before, finding.nodes[0], breach_s)
-    kept = [event for event in before if _matters(event, asked)]
-    led_to = _together(_with_causes(before, [*kept, breach]))
-    return Story(tuple(nodes), finding, (*led_to, breach))
-
-
-def _in_question(finding: Finding, events: Sequence[Event], indexes: Collection[int]) -> InQuestion:
-    named, entries, terms = frozenset(finding.nodes), set(indexes or finding.indexes), set(finding.terms)
+def _relevant(finding: Finding, events: Sequence[Event]) -> Iterator[Event]:
+    """Yield the events that concern the finding's terms and indexes."""
+    indexes, terms = set(finding.indexes), set(finding.terms)
     for event in reversed(events):
-        # A snapshot is of no term, and says of no entry who wrote it.
-        if event.kind in (Kind.SAVE, Kind.MEMBERS) and event.terms and not entries.isdisjoint(event.entries):
-            entries.update(event.entries)
+        # A snapshot has no term, and does not make all of its entries relevant.
+        if event.kind in (Kind.SAVE, Kind.MEMBERS) and event.terms and not indexes.isdisjoint(event.entries):
+            indexes.update(event.entries)
             terms.update(event.terms)
     latest = {node: max(event.terms) for event in events if event.terms for node in event.who}
-    terms.update(latest[node] for node in named if node in latest)
-    if not terms or not (named or finding.terms):
+    terms.update(latest[node] for node in finding.nodes if node in latest)
+    if not terms or not (finding.nodes or finding.terms):
         terms.add(max(latest.values(), default=0))
-    reigns = (max(event.terms) for event in events if event.kind is Kind.LEADS)
-    terms.add(max((term for term in reigns if term < min(terms)), default=0))
-    return InQuestion(named, frozenset(terms), frozenset(entries))
+    led = (max(event.terms) for event in events if event.kind is Kind.LEADS)
+    terms.add(max((term for term in led if term < min(terms)), default=0))
+    for event in events:
+        in_term = event.kind in ELECTIONS and not terms.isdisjoint(event.terms)
+        if in_term or event.kind in ALWAYS_SHOWN or any(index in event.entries for index in indexes):
+            yield event
 
 
-def _stale(events: Sequence[Event], node: str, breach_s: float) -> list[Event]:
-    """Return how far the node had applied its log at the time of the violation."""
-    applied = [event for event in events if event.kind is Kind.STATE and node in event.who]
-    return [event._replace(at_s=breach_s, kind=Kind.MEANWHILE) for event in applied[-1:]]
+def _with_faults(events: Sequence[Event], kept: Sequence[Event]) -> Iterator[Event]:
+    """Yield the kept events, and the faults that were active on each node between its first and last of them.
 
-
-def _matters(event: Event, asked: InQuestion) -> bool:
-    match event.kind:
-        case Kind.MEMBERS | Kind.APART | Kind.REFUSED | Kind.MEANWHILE:
-            return True
-        case Kind.VOTE | Kind.STANDS | Kind.LEADS | Kind.OVER:
-            return not asked.terms.isdisjoint(event.terms)
-        case Kind.SAVE | Kind.CLAIM | Kind.COMMIT | Kind.ANSWER | Kind.LOST:
-            return any(index in event.entries for index in asked.entries)
-    return False
-
-
-def _with_causes(events: Sequence[Event], kept: Sequence[Event]) -> Iterator[Event]:
-    """With what befell the nodes of these events from the first to the last of them, or lasted when the first came; a
-    leader's last is when the next leader has its first."""
-    since_s, until_s, standing = dict[str, float](), dict[str, float](), dict[str, float]()
+    A leader stays involved until its successor is elected.
+    """
+    since_s, until_s, faulty_since_s = dict[str, float](), dict[str, float](), dict[str, float]()
     chosen, leader = set(map(id, kept)), ""
     for event in (*events, kept[-1]):
-        for node in (*event.who, *(arrow.target for arrow in event.arrows if arrow.arrived_s is None)):
+        for node in (*event.who, *event.unreached):
             if id(event) in chosen:
-                since_s.setdefault(node, standing.get(node, event.at_s))
+                since_s.setdefault(node, faulty_since_s.get(node, event.at_s))
                 until_s[node] = event.at_s
             elif event.kind in BEGINS:
-                standing.setdefault(node, event.at_s)
+                faulty_since_s.setdefault(node, event.at_s)
             elif event.kind in ENDS:
-                standing.pop(node, None)
+                faulty_since_s.pop(node, None)
         if event.kind is Kind.LEADS and id(event) in chosen:
             until_s[leader], (leader,) = event.at_s, event.who
     until_s[leader] = kept[-1].at_s
     for event in events:
-        befell = event.kind in (*BEGINS, *ENDS) and any(
-            since_s[node] <= event.at_s <= until_s[node] for node in event.who if node in since_s
-        )
-        if id(event) in chosen or befell:
+        involved = any(since_s[node] <= event.at_s <= until_s[node] for node in event.who if node in since_s)
+        if id(event) in chosen or (involved and event.kind in (*BEGINS, *ENDS)):
             yield event
 
 
-def _together(events: Iterable[Event]) -> list[Event]:
-    """What several nodes did alike, with nothing else between, as one event; and what one did again and again."""
-    told: list[Event] = []
-    for event in events:
-        last = told[-1] if told else None
-        if last is not None and (last.did, last.kind) == (event.did, event.kind):
-            told[-1] = last._replace(
-                who=tuple(dict.fromkeys((*last.who, *event.who))), arrows=(*last.arrows, *event.arrows)
-            )
-        else:
-            told.append(event)
-    return told
+def _merged(events: Iterable[Event]) -> Iterator[Event]:
+    """Merge consecutive events that differ only in their node and time."""
+    for _, group in itertools.groupby(events, key=lambda event: event._replace(at_s=0.0, who=())):
+        alike = list(group)
+        yield alike[0]._replace(who=tuple(dict.fromkeys(node for event in alike for node in event.who)))
+
+
+# Liveness violations
+
+
+def _with_summary(events: Iterable[Event], evidence: Evidence, due_s: float, now_s: float) -> Iterator[Event]:
+    """Summarise the longest period without new faults, and keep only each node's first election in it."""
+    faults_s = sorted(event.at_s for event in of_faults(evidence.timeline) if due_s < event.at_s < now_s)
+    since_s, until_s = max(itertools.pairwise([due_s, *faults_s, now_s]), key=lambda span: span[1] - span[0])
+    first_terms: dict[str, int] = {}
+    leaders: dict[int, str] = {}
+    for event in sorted(events, key=lambda event: event.at_s):
+        node, term = event.who[0], min(event.terms, default=0)
+        if event.kind is Kind.LEADS:
+            leaders[term] = node
+        summarised = event.kind in ELECTIONS and since_s < event.at_s <= until_s
+        if not summarised or term <= first_terms.setdefault(node, term):
+            yield event
+    traced = {node: trace for node, trace in evidence.traces.items() if any(one["event"] != LAUNCHED for one in trace)}
+    summaries = {node: _activity(trace, since_s, until_s, leaders) for node, trace in traced.items()}
+    for kind, state in (("pause", "paused"), (DOWN, "down")):
+        for start, end_s in intervals(evidence, until_s):
+            if start.kind == kind and start.at_s < until_s <= end_s:
+                summaries[start.whom] = f"had been {state} for {until_s - max(since_s, start.at_s):.1f} s"
+    yield from (Event(until_s, (node,), summaries[node], Kind.MEANWHILE) for node in sorted(summaries))
+    yield from _unserved([one for one in evidence.history if since_s <= one.invoked_s <= now_s])
+
+
+def _activity(trace: Iterable[Record], since_s: float, until_s: float, leaders: Mapping[int, str]) -> str:
+    """Describe the role that a node held for most of the period, or else its repeated elections."""
+    role, term, stable_s = "Follower", 0, since_s
+    counts: dict[str, int] = defaultdict(int)
+    for record in itertools.takewhile(lambda record: record["at_s"] <= until_s, trace):
+        event, term = record["event"], record["term"]
+        if event in ("start", "term", "role"):
+            stable_s = max(stable_s, record["at_s"])
+            role = "Follower" if event == "start" else record.get("role", role)
+        counts[role if event == "role" else event] += record["at_s"] > since_s
+    if stable_s > (since_s + until_s) / 2:
+        elections = f"stood in {counts['Candidate']} and led {counts['Leader']}"
+        return f"had seen {counted(counts['term'], 'term')} in {until_s - since_s:.1f} s, {elections}"
+    if role == "Follower":
+        role = f"Follower of {leaders.get(term, 'nobody')}"
+    stalled = " and committed nothing" if role == "Leader" and not counts["commit"] else ""
+    return f"had been {role} in term {term} for {until_s - stable_s:.1f} s{stalled}"
+
+
+def _unserved(history: Sequence[Operation]) -> Iterator[Event]:
+    """Yield an event for the last request if every try of it failed."""
+    if not history:
+        return
+    last = max(history, key=lambda operation: operation.invoked_s)
+    tries = [one for one in history if (one.client, one.asked) == (last.client, last.asked)]
+    if all(one.outcome is not Outcome.OK for one in tries):
+        did = f"failed to serve client {last.client}'s {question(last.asked)} {times(len(tries))}: {tries[0].reason}"
+        yield Event(tries[0].invoked_s, tuple(dict.fromkeys(one.node for one in tries)), did, Kind.MEANWHILE)

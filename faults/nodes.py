@@ -16,6 +16,12 @@ from enum import StrEnum
 from faults.lasting import Change, Lasting, total, with_also, without, without_kinds
 from faults.stillness import Stillness
 
+# Descriptions of a node under a fault, which follow its name.
+SLOW_DISK = "saves {:g} ms late"
+FULL_DISK = "has no room on its disk"
+NO_MEMORY = "gets no more memory"
+FAILED_SAVE = "fails in one save"
+
 
 class NodeKind(StrEnum):
     """The kinds of faults on nodes."""
@@ -79,16 +85,16 @@ class NodeState:
     def troubles(self) -> list[str]:
         """What is wrong with the disk and the memory of the node, in words that go on after its name."""
         said = {
-            f"saves {self.disk_latency_ms:g} ms late": self.disk_latency_ms > 0,
-            "has no room on its disk": self.disk_full,
-            "gets no more memory": self.memory_full,
+            SLOW_DISK.format(self.disk_latency_ms): self.disk_latency_ms > 0,
+            FULL_DISK: self.disk_full,
+            NO_MEMORY: self.memory_full,
         }
         return [words for words, so in said.items() if so]
 
     @property
     def awaits(self) -> list[str]:
         """What its next save brings, in such words."""
-        said = {"fails in one save": self.save_fails, "dies in its next save": bool(self.strikes)}
+        said = {FAILED_SAVE: self.save_fails, "dies in its next save": bool(self.strikes)}
         return [words for words, so in said.items() if so]
 
     @property

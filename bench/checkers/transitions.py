@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from bench.checkers.specification import FOLLOWS, LEADER, RULES, START_ANEW, NodeState, Rule, Seen
 from bench.checkers.stable import losses, rests_on_stable_storage
+from bench.events import phrase, raw
 from bench.evidence import Evidence, Record
 from bench.verdict import Finding, Verdict
 from bench.words import counted
@@ -36,20 +37,6 @@ RELATED: Mapping[str, tuple[str, tuple[str, ...]]] = {
     "snapshot_installed": ("index", ("snapshot_taken", "snapshot_installed")),
 }
 """Which records of other nodes throw light on one: those of these events that have the same in this field."""
-DEEDS: Mapping[str, str] = {
-    "start": "started again in term {term} with {vote}",
-    "term": "entered term {term}",
-    "vote": "voted for {candidate} in term {term}",
-    "role": "became {role} in term {term}",
-    "lease": "held a lease in term {term}",
-    "transfer": "told {to} to stand for election in term {term}",
-    "commit": "committed entry {commit_index} of term {entry_term} in term {term}",
-    "applied": "applied entries up to {index} in term {term}",
-    "membership": "changed its members by entry {index} in term {term}",
-    "snapshot_taken": "took a snapshot of entries up to {index} in term {term}",
-    "snapshot_installed": "installed a snapshot of entries up to {index} in term {term}",
-}
-"""What a node did that wrote such a record."""
 COMPARED_INDEXES: Mapping[str, Callable[[NodeState, Record], tuple[int, ...]]] = {
     "logs_last": lambda _, record: (record["last_index"], record["last_index"] + 1),
     "voters_lead": lambda state, _: (state.configuration.index,) if state.configuration else (),
@@ -81,9 +68,7 @@ class Breach(NamedTuple):
 
     def __str__(self) -> str:
         _, node, record = self.written
-        vote = f"a vote for {record['voted_for']}" if record.get("voted_for") else "no vote"
-        did = DEEDS[record["event"]].format_map({**record, "vote": vote})
-        return f"{node} {did}, although {self.why_not} ({self.rule.name}: Raft {self.rule.paper})"
+        return f"{node} {phrase(record)}, although {self.why_not} ({self.rule.name}: Raft {self.rule.paper})"
 
 
 class TraceChecker:
@@ -206,15 +191,4 @@ def _is_related(other: Record, record: Record) -> bool:
 
 
 def _line(written: Written) -> str:
-    return f"{written.record['at_s']:.4f} {written.node} {_told(written.record)}"
-
-
-def _told(record: Record) -> str:
-    """The event and its fields, the term last."""
-    hidden = ("at_s", "event", "term", "monotonic_s", "digest", "pid", "node")
-    fields = [f"{name}={_value(value)}" for name, value in record.items() if name not in hidden]
-    return " ".join([record["event"], *fields, f"in term {record['term']}"])
-
-
-def _value(value: object) -> str:
-    return ",".join(map(str, value)) if isinstance(value, list | tuple) else str(value)
+    return f"{written.record['at_s']:.4f} {written.node} {raw(written.record)}"

@@ -11,13 +11,12 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from bench import timeline
+from bench.events import actions
 from bench.evidence import Record
 
 LINE = re.compile(r"(\S+) +(\d+\.\d+) ([A-Z]+) +\S+: (.*)")
 """The first line of a record in the log (`bench.live.log`): who, when, how grave, what."""
 USUAL = "INFO"
-BENCH = "bench"
 MOST = 300
 """So many are remembered."""
 TAIL_BYTES = 64 * 1024
@@ -54,9 +53,8 @@ class Happenings:
 
     def _by_the_bench(self) -> Iterator[tuple[float, str, str]]:
         first, self._read_done = self._read_done, len(self._done)
-        for record in self._done[max(first, self._read_done - MOST) : self._read_done]:
-            if what := timeline.of_the_bench(record):
-                yield record["at_s"], BENCH, what
+        for event in actions(self._done[max(first, self._read_done - MOST) : self._read_done]):
+            yield event.at_s, event.who[0], event.did
 
     def _by_nodes(self) -> Iterator[tuple[float, str, str]]:
         with self._log.open("rb") as log:

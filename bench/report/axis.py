@@ -13,7 +13,6 @@ from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
-from bench import timeline
 from bench.checkers.majorities import end_of
 from bench.evidence import Evidence
 from bench.report import nodes
@@ -50,7 +49,7 @@ def axis_of(
     broken = [found for found in findings if found.verdict is Verdict.INVALID]
     pins = [Pin(found.at_s, f"{found.check}: {found.reason}") for found in broken if found.at_s is not None]
     to_s = now_s if now_s is not None else max([end_of(evidence), *(pin.at_s for pin in pins)]) or 1.0
-    faults = nodes.faults(timeline.changes(evidence), to_s)
+    faults = nodes.faults(evidence, to_s)
     of_nodes = [nodes.lane(node, evidence, faults.get(node, ()), from_s, to_s) for node in members]
     spans = itertools.chain(*faults.values(), *(lane.spans for lane in of_nodes))
     instants = sorted([pin.at_s for pin in pins] or {span.from_s for span in spans})

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
 from bench.checkers import elections
+from bench.events import phrase
 from bench.evidence import LAUNCHED, SAID, UNTOLD, Evidence, Record
 from bench.report.shapes import Group, Lane, Mark, Message, Span, Step
-from bench.timeline import ALL, DOWN, OF_A_NODE, Change, in_order
-from bench.words import in_term, links, listed
+from bench.timeline import DOWN, Change, intervals
+from bench.words import links
 from faults.links import Kind
 
 STEPS = 400
@@ -25,21 +26,13 @@ Faults = Mapping[str, Sequence[Span]]
 # Faults
 
 
-def faults(changes: Iterable[Change], to_s: float) -> Faults:
-    """Each fault from its beginning to its end, or to `to_s`."""
-    standing: dict[str, dict[str, Change]] = defaultdict(dict)
-    found: dict[str, list[Span]] = defaultdict(list)
-    for change in in_order(change for change in changes if change.at_s < to_s):
-        there = standing[change.whom]
-        for kind in [kind for kind in there if change.kind in (kind, ALL)]:
-            began = there.pop(kind)
-            if began.at_s < change.at_s:
-                found[change.whom].append(_fault(began, change.at_s))
-        if change.what:
-            there[change.kind] = change
-    for whom, there in standing.items():
-        found[whom] += [_fault(began, to_s) for began in there.values()]
-    return {whom: spans for whom, spans in found.items() if spans}
+def faults(evidence: Evidence, to_s: float) -> Faults:
+    """Return the span of each fault, cut off at `to_s`."""
+    found: dict[str, list[Span]] = {}
+    for start, end_s in intervals(evidence, to_s):
+        if start.at_s < min(end_s, to_s):
+            found.setdefault(start.whom, []).append(_fault(start, min(end_s, to_s)))
+    return found
 
 
 def _fault(began: Change, until_s: float) -> Span:
@@ -133,21 +126,9 @@ def _reigns(node: str, changes: Iterable[_Reign], to_s: float) -> Iterator[Span]
 def _changes(told: Iterable[Record]) -> Iterator[_Reign]:
     role = ""
     for record in told:
-        match record["event"]:
-            case "role":
-                role, text = record["role"], OF_A_NODE["role"](record)
-            case "start":
-                role, text = "Follower", f"starts in term {record['term']}"
-            case "term":
-                text = f"{role}{in_term(record['term'])}"
-            case event if event == SAID:
-                role = record["role"]
-                text = f"reports {'no leader' if role == UNTOLD else f'to be {role}'}{in_term(record['term'])}"
-            case "stop":
-                role, text = "", ""
-            case _:
-                continue
-        yield _Reign(record["at_s"], role, record["term"] if role else 0, text)
+        if record["event"] in ("start", "stop", "term", "role", SAID):
+            role = {"start": "Follower", "stop": ""}.get(record["event"], record.get("role", role))
+            yield _Reign(record["at_s"], role, record["term"] if role else 0, phrase(record))
 
 
 def _marks(trace: Sequence[Record]) -> Iterator[Mark]:
@@ -155,18 +136,12 @@ def _marks(trace: Sequence[Record]) -> Iterator[Mark]:
     for record in trace[1:]:
         # A node that starts says once more which configuration it has.
         if record["event"] in MARKS and (record["event"] != "membership" or record["index"] > 1):
-            yield Mark(record["at_s"], *MARKS[record["event"]](record))
+            yield Mark(record["at_s"], MARKS[record["event"]], phrase(record))
 
 
-MARKS: Mapping[str, Callable[[Record], tuple[str, str]]] = {
-    "start": lambda record: ("start", f"starts again in term {record['term']}"),
-    "vote": lambda record: ("vote", f"votes for {record['candidate']} in term {record['term']}"),
-    "transfer": lambda record: ("order", f"hands over to {record['to']}"),
-    "membership": lambda record: ("order", f"from now on {listed(record['voters'] or ['nobody'])} vote"),
-    "snapshot_taken": lambda record: ("order", f"takes a snapshot of all up to {record['index']}"),
-    "snapshot_installed": lambda record: ("order", f"takes over a snapshot of all up to {record['index']}"),
-}
-"""How these records look, and what is told of them."""
+MARKS = {"start": "start", "vote": "vote"}
+MARKS |= dict.fromkeys(("transfer", "membership", "snapshot_taken", "snapshot_installed"), "order")
+"""The style of each record that is drawn as a mark."""
 
 
 def _steps(trace: Iterable[Record], from_s: float, to_s: float) -> Iterator[Step]:

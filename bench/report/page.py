@@ -18,7 +18,7 @@ from typing import NamedTuple
 import jinja2
 from markupsafe import Markup
 
-from bench import diagram, judging, telling, timeline
+from bench import judging, telling, timeline
 from bench.checkers import transitions
 from bench.checkers.specification import BY_NAME
 from bench.museum import BUGS
@@ -84,7 +84,7 @@ def page(seen: Seen) -> str:
         flaw=about(manifest.plan.flaw) if manifest.plan.flaw is not None else "",
         exhibit=BUGS.get(manifest.plan.flaw or ""),
         picture=Markup(svg(seen.axis)),
-        story=Markup(diagram.svg(seen.story)) if seen.story is not None else "",
+        story=seen.story.events if seen.story is not None else (),
         faults=telling.faults(seen.case.schedule).splitlines() if seen.case is not None else [],
         attached=attached,
         again=dict(_again(seen, attached)),

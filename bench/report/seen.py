@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+import msgspec
+
 from bench.case import Case
+from bench.events import raw
 from bench.evidence import Evidence, Record
 from bench.limits import LimitReachedError, time_limit
 from bench.manifest import Manifest, code_digest
 from bench.report.axis import axis_of
 from bench.report.shapes import Axis, Message
 from bench.search.account import Account, account, story_left_by
-from bench.simulated.scribe import Sent
-from bench.simulated.words import happening, is_heartbeat
 from bench.store import StoredRun
 from bench.story import Story
 from bench.verdict import Finding, first_broken
@@ -23,7 +24,7 @@ MOST_AGAIN = 10_000
 AGAIN_S = 30.0
 """No other run goes on for longer: the first one may have been ended because it would never have."""
 
-Traces = Mapping[str, tuple[Record, ...]]
+Traces = Mapping[str, Sequence[Record]]
 
 
 @dataclass(frozen=True)
@@ -77,12 +78,14 @@ def _to_the_end(left: Traces, again: Traces) -> Iterator[tuple[str, tuple[Record
 
 
 def _messages(again: Account) -> Iterator[Message]:
-    """Without heartbeats, which say no more than that a leader is there."""
-    for sent in again.messages:
-        if not is_heartbeat(sent.message):
-            yield Message(sent.message.sender, sent.at_s, sent.message.recipient, sent.arrived_s, _told(sent))
-
-
-def _told(sent: Sent) -> str:
-    until = f"arrived at {sent.arrived_s:.6f}" if sent.arrived_s is not None else "and never arrived"
-    return f"{happening(sent.message.sender, sent.message)}, sent at {sent.at_s:.6f}, {until}"
+    """Yield the messages to draw, which exclude heartbeats and plain acknowledgements."""
+    for message, sent_s, arrived_s in again.messages:
+        name, fields = type(message).__name__, msgspec.structs.asdict(message)
+        if name in ("Heartbeat", "HeartbeatResponse") or fields.get("success") or fields.get("entries") == ():
+            continue
+        shown = {key: value for key, value in fields.items() if isinstance(value, int)}
+        if "entries" in fields:
+            shown["entries"] = len(fields["entries"])
+        fate = f"arrived at {arrived_s:.6f}" if arrived_s is not None else "and never arrived"
+        text = f"{message.sender} -> {message.recipient} {raw({'event': name, **shown})}, sent at {sent_s:.6f}, {fate}"
+        yield Message(message.sender, sent_s, message.recipient, arrived_s, text)

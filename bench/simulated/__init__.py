@@ -33,6 +33,6 @@ The way through
 ---------------
 `engine` and `clock` -> `network` and `disk` -> `process` (which gets these as arguments, and knows no world) -> `node`
 -> `world` -> `cluster` (a `bench.cluster.Cluster`) and `clients`. `observer` is told
-of every step: `chronicle` remembers it, `words` puts it in words, and `invariants` says which promise was broken. A
+of every step: `chronicle` hashes it, and `invariants` says which promise was broken. A
 `scribe` writes down what led to what, for one run that is to be explained.
 """

@@ -17,7 +17,6 @@ from bench.checkers.clocks import alike
 from bench.cluster import Cluster, NodeStatus, PromiseBrokenError, Recorder, WaitTimeoutError, leader_among
 from bench.evidence import Evidence, Said
 from bench.operations import Operation, Question
-from bench.schedule import AnyFault
 from bench.simulated.clients import SimulatedWorkers
 from bench.simulated.invariants import Invariants
 from bench.simulated.network import LATE_MS, SimulatedNetwork
@@ -25,7 +24,6 @@ from bench.simulated.node import SimulatedNode
 from bench.simulated.observer import Observer
 from bench.simulated.process import Process
 from bench.simulated.settings import world_settings
-from bench.simulated.words import Over
 from bench.simulated.world import VirtualWorld
 from bench.systems import ONLY_OURS, OURS
 from bench.verdict import Sight
@@ -348,21 +346,6 @@ class SimulatedCluster(Cluster):
             found = _crash(error, where, self.now_s)
             self.broken = self.broken or found
             raise found from error
-
-    # What was done
-
-    def note(self, event: str, **fields: object) -> None:
-        super().note(event, **fields)
-        if event in ("kill", "restart", "pause", "resume"):
-            self.world.say("bench", f"{event} {fields['node']}")
-
-    def tell(self, fault: AnyFault, *, over: bool = False) -> None:
-        super().tell(fault, over=over)
-        self.world.chronicle.note((self.now_s, "fault", Over(fault) if over else fault))
-
-    def remark(self, words: str) -> None:
-        super().remark(words)
-        self.world.chronicle.remark(self.now_s, "fault", words)
 
 
 def _crash(error: Exception, where: traceback.FrameSummary, at_s: float) -> PromiseBrokenError:

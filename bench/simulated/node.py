@@ -269,7 +269,7 @@ class SimulatedNode:
 
     def _receive_request(self, request: Request) -> None:
         world = self._world
-        world.chronicle.note((world.engine.now, self.name, request.asked), request)
+        world.chronicle.note((world.engine.now, self.name, request.asked))
         if self._surface is None:
             self._answers.send((request, requests.CONNECTION_LOST))
         else:
@@ -341,7 +341,7 @@ class SimulatedNode:
         self._world.observer.published(self.name, status, self._world.engine.now)
 
     def say(self, words: str) -> None:
-        self._world.say(self.name, str(words))
+        self._world.say(self.name, words)
         self._world.observer.said(self.name, words, self._world.engine.now)
 
     def changed(self) -> None:
@@ -350,7 +350,8 @@ class SimulatedNode:
     def ended(self, reason: str) -> None:
         if not reason and self._surface is not None:
             self._surface.finish()
-        self._world.say(self.name, reason or "stop")
+        if reason:
+            self._world.say(self.name, reason)
         self.crash()
 
 

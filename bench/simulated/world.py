@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable
 from typing import Any
 
+from bench.evidence import Record
 from bench.history import History
 from bench.operations import Join, Operation, Question, Told, with_changes
 from bench.simulated import requests
@@ -15,7 +16,6 @@ from bench.simulated.node import SimulatedNode
 from bench.simulated.observer import Observer
 from bench.simulated.requests import Request
 from bench.simulated.settings import WorldSettings
-from bench.simulated.words import Answered
 from faults.links import CLIENT, Link
 from node.raft import Configuration
 from node.server import ANSWER_TIMEOUT_S
@@ -43,6 +43,7 @@ class VirtualWorld:
         self.settings = settings or WorldSettings()
         self.observer = observer or Observer()
         self.chronicle = Chronicle()
+        self.log: list[Record] = []
         self.changed = False
         """Whether anything may have become true since this was last set to False."""
         self.told_index = 0
@@ -62,13 +63,13 @@ class VirtualWorld:
         """The first configuration of a cluster of these nodes."""
         return Configuration.first((name, first_address(name)) for name in members)
 
-    def say(self, who: str, words: str, told: object = None) -> None:
-        self.chronicle.note((self.engine.now, who, words), told)
+    def say(self, node: str, words: str) -> None:
+        """Add a line to the run's log."""
+        self.log.append({"at_s": self.engine.now, "event": "remark", "node": node, "words": words})
 
     def _on_fault(
         self, action: str, links: tuple[Link, ...], detail: str, attempted: int | None, broken: Collection[str]
     ) -> None:
-        self.say("bench", f"{action} {named(links)} {detail}".strip())
         for node in broken:
             self.break_off(node)
         counted = {} if attempted is None else {"attempted": attempted}
@@ -123,5 +124,5 @@ class VirtualWorld:
 
     def _record(self, number: int, request: Request, told: Told) -> Operation:
         now_s = self.engine.now
-        self.chronicle.note((now_s, "client", (request.client, told)), Answered(request, told))
+        self.chronicle.note((now_s, "client", (request.client, told.outcome, told.result, told.modify_index)))
         return self.history.completed(number, told, now_s)

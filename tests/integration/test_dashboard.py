@@ -114,7 +114,7 @@ def test_groups_that_are_typed_are_cut_off_and_one_may_read_the_log_of_the_bench
     page.find("#split input").send_keys("n1,n2 n3\n")
     page.until(lambda: status()["groups"] == [["n1", "n2"], ["n3"]], "n3 is alone")
     Select(page.find("#who")).select_by_visible_text("bench")
-    page.until(lambda: "cuts n1<->n3, n2<->n3" in page.find("#log").text, "the log says so")
+    page.until(lambda: "cut n1<->n3, n2<->n3" in page.find("#log").text, "the log says so")
     assert {told.get_attribute("data-who") for told in shown(page, "#log li")} == {"bench"}
 
 

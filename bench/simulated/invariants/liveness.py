@@ -32,9 +32,11 @@ def nobody_waits_in_vain(ledger: Ledger, name: str, question: Question, busy: bo
         isinstance(question, Read) and question.consistency is Consistency.DEFAULT
     )
     if not busy and (waits_for_nobody or not (leads or isinstance(question, TransferLeadership))):
-        violated(nobody_waits_in_vain, f"{name}, which leads: {leads}, has never answered {question}", [name])
+        violated(
+            nobody_waits_in_vain, f"{name}, which leads: {leads}, has never answered {question}", [name], since_s=0.0
+        )
 
 
 def questions_are_answered_in_the_end(name: str, question: Question) -> None:
     """With every fault over, each question that reached a live server has an answer."""
-    violated(questions_are_answered_in_the_end, f"{name} has not answered {question}", [name])
+    violated(questions_are_answered_in_the_end, f"{name} has not answered {question}", [name], since_s=0.0)

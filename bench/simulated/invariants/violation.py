@@ -9,12 +9,10 @@ from bench.cluster import PromiseBrokenError
 
 
 def violated(
-    invariant: Callable[..., None], reason: str, nodes: Iterable[str], *indexes: int, terms: tuple[int, ...] = ()
+    invariant: Callable[..., None], reason: str, nodes: Iterable[str], *indexes: int, **fields: object
 ) -> NoReturn:
-    """Raise a violation named after the invariant, about these nodes (the offender first), indexes and terms."""
-    raise PromiseBrokenError(
-        invariant.__name__, reason, nodes=tuple(dict.fromkeys(nodes)), indexes=indexes, terms=terms
-    )
+    """Raise a violation named after the invariant, about these nodes (the offender first) and log indexes."""
+    raise PromiseBrokenError(invariant.__name__, reason, nodes=tuple(dict.fromkeys(nodes)), indexes=indexes, **fields)
 
 
 def listed(names: Iterable[str]) -> str:

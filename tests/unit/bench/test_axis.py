@@ -73,7 +73,7 @@ def test_a_leader_that_is_killed_leads_until_then_and_is_down_until_it_starts_ag
 def test_a_node_that_is_killed_and_started_again_in_one_instant_is_seen_to_be() -> None:
     found = axis(did(3.0, "kill", node="n1"), n1=(*LED, did(3.0, "start", term=2)))
     (mark,) = lanes(found, Group.NODES)["n1"].marks
-    assert (mark.at_s, mark.text) == (3.0, "starts again in term 2")
+    assert (mark.at_s, mark.kind) == (3.0, "start")
 
 
 def test_a_node_without_a_trace_has_the_role_that_it_said_it_had() -> None:

@@ -27,7 +27,7 @@ def add(log: Path, text: str) -> None:
 def test_what_nodes_log_and_what_the_bench_does_is_told_in_one_order_and_once(log: Path) -> None:
     done: list[dict[str, Any]] = [{"at_s": 1.0, "event": "kill", "node": "n3"}, {"at_s": 2.0, "event": "story_over"}]
     happenings = Happenings(log, done)
-    assert happenings.after(0) == [(1, 1.0, "bench", "kills n3"), (2, 1.5, "n1", "Leader in term 2")]
+    assert happenings.after(0) == [(1, 1.0, "n3", "was killed"), (2, 1.5, "n1", "Leader in term 2")]
     assert happenings.after(2) == []
     add(log, "n2     12.2500 WARNING node.disk: slow <b>\n  a traceback\n")
     assert happenings.after(2) == [(3, 12.25, "n2", "WARNING: slow <b>")]

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from bench import timeline
-from bench.evidence import ERROR, SAID, STORY_OVER, Evidence, Record
+from bench.evidence import ERROR, STORY_OVER, Evidence, Record
 from bench.operations import Get, Operation, Outcome, Put, Told
 from bench.schedule import Crash, SlowDisk
 from faults.links import BYPASS, KEPT, RESTARTED
@@ -38,17 +38,17 @@ def test_operations_faults_and_roles_stand_in_one_order() -> None:
         n1=(did(1.0, "role", term=2, role="Leader"), did(2.75, "role", term=2, role="Follower", cause="lease over")),
     )
     assert found == [
-        ["1.0000", "n1", "Leader in term 2"],
-        ["2.0000", "bench", "cuts n1<->n2 (hold)"],
+        ["1.0000", "n1", "became Leader in term 2"],
+        ["2.0000", "bench", "cut n1<->n2 (hold)"],
         ["2.5000", "client", "7  asks n2: get k: ok, v"],
-        ["2.7500", "n1", "Follower in term 2 (lease over)"],
-        ["3.0000", "bench", "heals n1<->n2, which had met 4 messages"],
+        ["2.7500", "n1", "became Follower in term 2 (lease over)"],
+        ["3.0000", "bench", "healed n1<->n2 (messages affected: 4)"],
     ]
 
 
 def test_a_fault_that_outlasts_the_story_is_told_with_what_it_has_met_and_is_still_in_force() -> None:
     records = did(1.0, "cut", links="n1->n2", detail="hold"), did(2.0, KEPT, links="n1->n2", detail="cut", attempted=4)
-    assert told(*records)[1] == ["2.0000", "bench", "keeps faulty n1->n2, which had met 4 messages"]
+    assert told(*records)[1] == ["2.0000", "bench", "kept the fault on n1->n2 (messages affected: 4)"]
     assert timeline.in_force(Evidence((), {}, records), 3.0) == ["since 1.0000 n1->n2 is cut (hold)"]
 
 
@@ -64,7 +64,7 @@ def test_what_the_bench_does_when_the_story_is_over_is_not_told() -> None:
         did(2.1, "kill", node="n2"),
         n2=(did(2.2, "role", term=3, role="Leader"),),
     )
-    assert found == [["1.0000", "bench", "kills n1"]]
+    assert found == [["1.0000", "n1", "was killed"]]
 
 
 def test_clients_that_ask_much_are_told_of_in_sums_between_one_thing_and_the_next() -> None:
@@ -78,12 +78,12 @@ def test_clients_that_ask_much_are_told_of_in_sums_between_one_thing_and_the_nex
         ["1.2000", "client", "1  asks n1: put k = v: ok"],
         ["1.3000", "client", "1  asks n1: put k = v: ok"],
         ["1.4000", "client", "1  asks n1: put k = v: ok"],
-        ["1.4500", "bench", "pauses n3"],
+        ["1.4500", "n3", "was paused"],
         ["1.5000", "client", "1  asks n1: put k = v: failed (not leader)"],
     ]
     more = tuple(put(1, 1.5 + number / 100, Outcome.FAILED, "not leader") for number in range(6))
     assert told(history=(*busy[:5], *more)) == [
-        ["1.0000", "clients", "ask 11 times until 1.5500: 6 failed (not leader), 5 ok"]
+        ["1.0000", "clients", "sent 11 requests until 1.5500: 6 failed (not leader), 5 ok"]
     ]
 
 
@@ -99,20 +99,19 @@ def test_an_answer_that_took_long_or_never_came_is_told_so() -> None:
 def test_of_a_cases_faults_those_are_told_of_which_no_other_record_tells() -> None:
     crash, slow = Crash(at_s=1, for_s=1, node="n1"), SlowDisk(at_s=1, for_s=1, node="n2", latency_ms=5)
     found = told(did(1.0, "begins", fault=crash), did(1.0, "kill", node="n1"), did(1.1, "begins", fault=slow))
-    assert [line[2] for line in found] == ["kills n1", "each save of n2 takes 5 ms longer for 1 s"]
+    assert [line[2] for line in found] == ["was killed", "began: each save of n2 takes 5 ms longer for 1 s"]
 
 
-@pytest.mark.parametrize("event", sorted({*timeline.OF_THE_BENCH} - {SAID, STORY_OVER}))
-def test_whatever_the_bench_did_is_told_in_words(event: str) -> None:
-    fields = {"node": "n1", "links": "n1->n2", "detail": "x", "nodes": ["n1"], "words": "w", "address": "a"}
-    record = did(1.0, event, **fields, exit_code=1, lost_bytes=12, latency_ms=5.0, rate=0.5)
-    ((_, who, what),) = told(record)
-    assert who == "bench"
-    assert "=" not in what
+def test_the_log_has_faults_transitions_and_remarks_in_time_order() -> None:
+    trace = did(1.0, "vote", term=2, candidate="n2"), did(1.5, "lease", term=2)
+    evidence = Evidence((), {"n1": trace}, (did(3.0, "kill", node="n1", torn=True),))
+    log = timeline.log(evidence, [did(2.0, "remark", node="n1", words="{disk} full")])
+    phrases = [line.split(maxsplit=2)[2] for line in log]
+    assert phrases == ["voted for n2 in term 2", "{disk} full", "was killed during an fsync"]
 
 
 def test_an_event_that_nobody_knows_is_told_as_it_stands_there() -> None:
-    assert told(did(1.0, "invented", node="n1", monotonic_s=5.0)) == [["1.0000", "bench", "invented node=n1"]]
+    assert told(did(1.0, "invented", node="n1", size=3, monotonic_s=5.0)) == [["1.0000", "n1", "invented size=3"]]
 
 
 # In force

@@ -252,15 +252,15 @@ def test_the_finding_names_who_what_why_and_when_and_shows_what_came_before() ->
         "n3 voted for n2 in term 2, although it had voted for n1 in this term (one_vote_in_a_term: Raft §5.2)"
     )
     assert finding.at_s == float(len(ELECTED))
-    assert f"not allowed: {finding.at_s:.4f} n3 vote candidate=n2 in term 2" in finding.details
-    assert any(line.startswith("before: ") and "n3 vote candidate=n1 in term 2" in line for line in finding.details)
+    assert f"not allowed: {finding.at_s:.4f} n3 vote term=2 candidate=n2" in finding.details
+    assert any(line.startswith("before: ") and "n3 vote term=2 candidate=n1" in line for line in finding.details)
     assert any(line.startswith("others: ") and "n1 vote candidate=n1" in line for line in finding.details)
 
 
 def test_a_second_change_of_members_is_told_with_the_entries_of_both() -> None:
     finding = found([*WRITTEN, members("n1", 2, 5, *THREE, "n4"), members("n1", 2, 6, *THREE)])
     assert finding.reason.startswith(
-        "n1 changed its members by entry 6 in term 2, although the change before that, by entry 5, was not committed"
+        "n1 adopted the configuration of entry 6 (voters: n1, n2 and n3), although the change before that, by entry 5"
     )
 
 

@@ -10,12 +10,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
-from bench.simulated import words
+import msgspec
+
+from bench.events import phrase
 from node.raft import (
+    AppendEntries,
+    AppendEntriesResponse,
     Configuration,
     Effects,
     Entry,
     EntryKind,
+    InstallSnapshot,
+    InstallSnapshotResponse,
     NotLeaderError,
     Raft,
     ReadReady,
@@ -147,17 +153,17 @@ class _Told(Network):
         super().__init__(size)
 
     def carried_out(self, name: str, effects: Effects) -> None:
-        self._said += [f"{name}: {words.change(transition)}" for transition in effects.transitions]
+        self._said += [f"{name}: {phrase(msgspec.to_builtins(transition))}" for transition in effects.transitions]
         self._said += [f"{name}: {_read(ready)}" for ready in effects.reads]
         self._said += [
-            f"{message.sender} -x {message.recipient} {words.message(message, _listed)}"
+            f"{message.sender} -x {message.recipient} {_message(message)}"
             for message in effects.messages
             if (message.sender, message.recipient) in self.cut
         ]
 
     def deliver(self, message: AnyMessage) -> None:
         if message.recipient in self.nodes:
-            self._said.append(f"{message.sender} -> {message.recipient} {words.message(message, _listed)}")
+            self._said.append(f"{message.sender} -> {message.recipient} {_message(message)}")
         super().deliver(message)
 
 
@@ -177,6 +183,25 @@ def _entry(entry: Entry) -> str:
             configuration = Configuration.from_entry(entry)
             what = ",".join([*configuration.voters, *(f"({name})" for name in configuration.others)])
     return f"{entry.index}/{entry.term}:{what}"
+
+
+def _message(sent: AnyMessage) -> str:
+    """Format a message without its sender, recipient and clock readings."""
+    match sent:
+        case AppendEntries():
+            after = f"after {sent.prev_log_index}/{sent.prev_log_term} commit={sent.leader_commit}"
+            what = f"{_listed(sent.entries)} {after}"
+        case AppendEntriesResponse():
+            what = f"match={sent.match_index}" if sent.success else f"refused, try {sent.conflict_index}"
+        case InstallSnapshot():
+            what = f"{sent.last_index}/{sent.last_term} bytes {sent.offset}+{len(sent.data)}/{sent.total}"
+        case InstallSnapshotResponse():
+            what = f"{sent.last_index} has {sent.offset}"
+        case _:
+            fields = msgspec.structs.asdict(sent)
+            left_out = ("sender", "recipient", "term", "sent_at_s", "lease_s")
+            what = " ".join(f"{key}={value}" for key, value in fields.items() if key not in left_out and value != ())
+    return f"{type(sent).__name__} term={sent.term} {what}".rstrip()
 
 
 def _listed(entries: Sequence[Entry]) -> str:
