@@ -32,7 +32,7 @@ from bench.scenarios.registry import LIMIT_S, Scenario
 from bench.simulated.cluster import SimulatedCluster, watcher
 from bench.store import Findings, Recording
 from bench.systems import OURS, find_system
-from bench.verdict import Finding, Fingerprint, Sight, Verdict, combined, first_broken
+from bench.verdict import Finding, Fingerprint, Sight, Verdict, cite, combined, first_broken
 from bench.workload import needs_of
 from faults.acquire import find_server
 from faults.errors import FULL, UserError
@@ -323,4 +323,4 @@ def _violation(cluster: Cluster, error: PromiseBrokenError) -> Finding:
         *(f"acknowledged: {timeline.line(op).strip()}" for op in acknowledged),
         *(f"under way: {timeline.line(op).strip()}" for op in pending),
     )
-    return replace(finding, details=details)
+    return replace(finding, details=details, operations=cite([*acknowledged, *pending]))

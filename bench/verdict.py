@@ -56,6 +56,19 @@ class Fingerprint(NamedTuple):
         return f"{self.check} ({self.breach})" if self.breach else self.check
 
 
+class Cited(NamedTuple):
+    """A reference from a finding to an operation of the history."""
+
+    client: int
+    invoked_s: float
+    note: str = ""
+
+
+def cite(operations: Iterable[Operation]) -> tuple[Cited, ...]:
+    """Return references to these operations."""
+    return tuple(Cited(operation.client, operation.invoked_s) for operation in operations)
+
+
 @dataclass(frozen=True)
 class Finding:
     """What one check found, with the evidence in words."""
@@ -84,12 +97,15 @@ class Finding:
     """The keys for which the first node gave a wrong response."""
     since_s: float | None = field(default=None, compare=False)
     """For a liveness violation, the time from which progress was due."""
+    operations: tuple[Cited, ...] = field(default=(), compare=False)
+    """The operations that show the violation; the HTML page gives each a lane."""
 
     def about(self, *operations: Operation) -> Finding:
         """Return a copy with the nodes, indexes and keys of these operations; the last one got the wrong response."""
         parts = (part.asked for last in operations[-1:] for part in key_by_key(last))
         return replace(
             self,
+            operations=cite(operations),
             nodes=tuple(dict.fromkeys(one.node for one in reversed(operations))),
             indexes=tuple(one.modify_index for one in operations if one.modify_index),
             keys=tuple(part.key for part in parts if isinstance(part, Get | Put | Cas | Delete)),

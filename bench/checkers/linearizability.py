@@ -31,7 +31,7 @@ from bench.models.keys import ITEMS
 from bench.operations import Cas, Freshness, Get, Operation, Outcome, Put
 from bench.timeline import line
 from bench.values import text
-from bench.verdict import Finding, Verdict
+from bench.verdict import Cited, Finding, Verdict
 
 FIRST_TURN = 4096
 """How many steps a search takes in its first turn; each further turn is twice as long."""
@@ -94,9 +94,18 @@ class Counterexample:
 
     def _told(self, call: Call) -> Iterator[str]:
         yield f"  {told(call)}"
-        for one, seen in self.could_see:
-            if one is call:
-                yield f"{SEEN}it could have been told {', '.join(map(_shown, seen)) or 'nothing'}"
+        if note := self._allowed(call):
+            yield f"{SEEN}{note}"
+
+    def _allowed(self, call: Call) -> str:
+        seen = next((seen for one, seen in self.could_see if one is call), None)
+        return "" if seen is None else f"it could have been told {', '.join(map(_shown, seen)) or 'nothing'}"
+
+    def cited(self) -> Iterator[Cited]:
+        """Yield the operations that `lines` shows, each with the responses that would have been legal."""
+        for call in (self.call, *self.overlapping[:SHOWN], *self.order[-SHOWN:]):
+            if call.source is not None:
+                yield Cited(call.source.client, call.source.invoked_s, self._allowed(call))
 
 
 @dataclass(frozen=True)
@@ -336,7 +345,8 @@ def linearizable(evidence: Evidence) -> Finding:
     found = checked.counterexample
     if found is None:
         return Finding(CHECK, checked.verdict, checked.reason)
-    return _violation(checked.reason, (*found.order[-1:], *found.overlapping, found.call), tuple(found.lines()))
+    violation = _violation(checked.reason, (*found.order[-1:], *found.overlapping, found.call), tuple(found.lines()))
+    return replace(violation, operations=tuple(found.cited()))
 
 
 def _violation(reason: str, calls: Sequence[Call], details: tuple[str, ...]) -> Finding:

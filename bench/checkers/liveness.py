@@ -22,7 +22,7 @@ from bench.checkers.stable import rests_on_stable_storage
 from bench.evidence import Evidence
 from bench.operations import Freshness, Get, Operation, Outcome, Writing
 from bench.timeline import line
-from bench.verdict import Finding, Verdict
+from bench.verdict import Finding, Verdict, cite
 from bench.words import counted
 
 CHECK = "served_while_a_majority_is_well"
@@ -175,6 +175,7 @@ def _unserved(majority: Majority, asked: Iterable[Asked], patience_s: float) -> 
 def _in_a_row(majority: Majority, kind: Kind, row: Sequence[Vain], at_s: float) -> Finding:
     from_to = f"from {row[0].at_s:.4f} to {row[-1].at_s:.4f}"
     what = f"none of {counted(len(row), kind.name)} was answered that the leader was asked {from_to}"
-    shown = tuple(line(one.operation) for one in row[:SHOWN])
+    failed = [one.operation for one in row[:SHOWN]]
+    shown, cited = tuple(map(line, failed)), cite(failed)
     reason, nodes = f"{_well(majority)} since {majority.since_s:.4f}, and {what}", tuple(sorted(majority.nodes))
-    return Finding(CHECK, Verdict.INVALID, reason, at_s, shown, nodes=nodes, since_s=row[0].at_s)
+    return Finding(CHECK, Verdict.INVALID, reason, at_s, shown, nodes=nodes, since_s=row[0].at_s, operations=cited)

@@ -1,6 +1,6 @@
 """The lanes of clients: what each asked, what contradicts itself, how many were served, and how quickly. Pure.
 
-A finding names the operations that show it in its details, each in the words of `bench.timeline.line`. These have a
+A finding cites the operations that show it. These have a
 lane each, with their words, and so have the few that a scenario asks one by one. All others share rows: a client stays
 in its row, which it leaves to another when it asks nothing more.
 """
@@ -10,7 +10,6 @@ from __future__ import annotations
 import heapq
 import itertools
 import math
-import re
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from statistics import median
@@ -23,11 +22,8 @@ from bench.evidence import Evidence
 from bench.operations import Operation, Outcome, Told
 from bench.report.shapes import Column, Group, Lane, Level, Span
 from bench.timeline import FEW
-from bench.verdict import Finding
+from bench.verdict import Cited, Finding
 
-NAMED = re.compile(r"(\d+\.\d{4})  client (\d+) ")
-"""An operation in the details of a finding."""
-COULD_SEE = "it could have been told"
 MOST_SHOWN = 8
 """So many operations have a lane each."""
 COLUMNS = 160
@@ -42,7 +38,10 @@ class Clients:
     def __init__(self, evidence: Evidence, broken: Iterable[Finding], from_s: float, to_s: float) -> None:
         self._evidence = evidence
         self._from_s, self._to_s = from_s, to_s
-        could_see = _named(broken)
+        could_see: dict[tuple[int, float], str] = {}
+        for cited in (one for finding in broken for one in finding.operations):
+            if len(could_see) < MOST_SHOWN or _key(cited) in could_see:
+                could_see[_key(cited)] = cited.note or could_see.get(_key(cited), "")
         asked = [done for done in evidence.history if done.invoked_s < to_s and done.completed_s > from_s]
         self.shown = [(done, could_see[_key(done)]) for done in asked if _key(done) in could_see] if could_see else []
         """Those that show what is broken, each with what it could have been told."""
@@ -151,20 +150,6 @@ def _in_units(seconds: float) -> str:
     return f"{seconds:.3g} s" if seconds >= 1 else f"{seconds * 1000:.3g} ms"
 
 
-def _named(broken: Iterable[Finding]) -> dict[tuple[str, str], str]:
-    """The operations in the details of findings, each with what it could have been told."""
-    named: dict[tuple[str, str], str] = {}
-    last = None
-    for line in itertools.chain.from_iterable(finding.details for finding in broken):
-        if (found := NAMED.search(line)) is not None:
-            last = (found[1], found[2])
-            if len(named) < MOST_SHOWN:
-                named.setdefault(last, "")
-        elif last in named and line.strip().startswith(COULD_SEE):
-            named[last] = line.strip()
-    return named
-
-
 def _of_the_story(asked: Sequence[Operation]) -> list[Operation]:
     """Those of clients that ask little, of whom `bench.timeline` tells in full; none if they are many all the same."""
     times = Counter(done.client for done in asked)
@@ -172,9 +157,8 @@ def _of_the_story(asked: Sequence[Operation]) -> list[Operation]:
     return found if len(found) <= MOST_SHOWN else []
 
 
-def _key(done: Operation) -> tuple[str, str]:
-    """By what a finding's details tell it from others."""
-    return f"{done.invoked_s:.4f}", str(done.client)
+def _key(done: Operation | Cited) -> tuple[int, float]:
+    return done.client, round(done.invoked_s, 4)
 
 
 def _look(told: Told) -> str:

@@ -14,8 +14,7 @@ from bench.report.axis import MOST_OPERATIONS, axis_of
 from bench.report.drawing import svg as drawn
 from bench.report.drawing import ticks
 from bench.report.shapes import Axis, Group, Lane, Message, Span
-from bench.timeline import line
-from bench.verdict import Finding, Verdict
+from bench.verdict import Cited, Finding, Verdict
 
 OK = Told(Outcome.OK)
 SVG = "{http://www.w3.org/2000/svg}"
@@ -138,8 +137,8 @@ def test_a_band_lasts_while_there_is_any_fault() -> None:
 
 def test_operations_that_contradict_one_another_are_drawn_out_with_what_they_could_have_been_told() -> None:
     write, read = put(1.0), Operation(3, "n2", Get("k"), Told(Outcome.OK, result=None), 2.0, 2.01)
-    details = (line(write), line(read), "    it could have been told 'v'")
-    broken = Finding("linearizable", Verdict.INVALID, "it fits into no order", 2.01, details)
+    cited = Cited(write.client, 1.0), Cited(read.client, 2.0, "it could have been told 'v'")
+    broken = Finding("linearizable", Verdict.INVALID, "it fits into no order", 2.01, operations=cited)
     found = axis(did(9.0, STORY_OVER), history=(write, read, *busy(4, 3.0)), found=(broken,))
     shown = [lane.spans[0].label for lane in found.lanes if lane.group is Group.EVIDENCE]
     assert shown == ["asks n1: put k = v: ok", "asks n2: get k: ok, no such key", "it could have been told 'v'"]
