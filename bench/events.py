@@ -207,7 +207,8 @@ def event_of(record: Record, **fields: object) -> Event:
 def actions(timeline: Iterable[Record]) -> Iterator[Event]:
     """Yield the events of a timeline, without status polls and without a case's faults that other records show."""
     for record in timeline:
-        repeated = "fault" in record and not isinstance(fault_of(record["fault"]), Clients | FullDisk | Move | SlowDisk)
+        fault = fault_of(record["fault"]) if "fault" in record else None
+        repeated = fault is not None and not isinstance(fault, Clients | FullDisk | Move | SlowDisk)
         if not repeated and record["event"] not in (SAID, STORY_OVER):
             yield event_of(record)
 

@@ -13,8 +13,8 @@ from bench.events import Event, actions, event_of, fault_of
 from bench.evidence import ERROR, STARTS, STORY_OVER, Evidence, Record
 from bench.operations import Operation
 from bench.schedule import FullDisk, JoinAstray, Move, SlowDisk
+from faults.lasting import FAILED_SAVE, FULL_DISK, NO_MEMORY, SLOW_DISK
 from faults.links import Kind, LinkState
-from faults.nodes import FAILED_SAVE, FULL_DISK, NO_MEMORY, SLOW_DISK
 
 FEW = 4
 """The most operations, of one client or in a row, that are listed one by one."""

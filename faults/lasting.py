@@ -12,6 +12,12 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Generic, Protocol, TypeVar
 
+# Descriptions of a node under a fault, which follow its name.
+SLOW_DISK = "saves {:g} ms late"
+FULL_DISK = "has no room on its disk"
+NO_MEMORY = "gets no more memory"
+FAILED_SAVE = "fails in one save"
+
 
 class Summable(Protocol):
     """What a fault does. The sum of two is both at once."""

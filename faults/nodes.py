@@ -13,14 +13,19 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 
-from faults.lasting import Change, Lasting, total, with_also, without, without_kinds
+from faults.lasting import (
+    FAILED_SAVE,
+    FULL_DISK,
+    NO_MEMORY,
+    SLOW_DISK,
+    Change,
+    Lasting,
+    total,
+    with_also,
+    without,
+    without_kinds,
+)
 from faults.stillness import Stillness
-
-# Descriptions of a node under a fault, which follow its name.
-SLOW_DISK = "saves {:g} ms late"
-FULL_DISK = "has no room on its disk"
-NO_MEMORY = "gets no more memory"
-FAILED_SAVE = "fails in one save"
 
 
 class NodeKind(StrEnum):

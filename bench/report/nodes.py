@@ -127,7 +127,7 @@ def _changes(told: Iterable[Record]) -> Iterator[_Reign]:
     role = ""
     for record in told:
         if record["event"] in ("start", "stop", "term", "role", SAID):
-            role = {"start": "Follower", "stop": ""}.get(record["event"], record.get("role", role))
+            role = {"start": "Follower", "stop": ""}.get(record["event"], str(record.get("role", role)))
             yield _Reign(record["at_s"], role, record["term"] if role else 0, phrase(record))
 
 

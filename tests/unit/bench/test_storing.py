@@ -118,7 +118,13 @@ def test_a_run_is_shown_with_its_findings_its_timeline_and_the_end_of_its_log(ru
     for name in ("last", folder.name, folder):
         done = bench("show", name)
         assert done.exit_code == 0
-        for words in ("simulated: n1, n2, n3", "seed 7", "VALID   one_leader_at_a_time", "kills n", "Leader in term"):
+        for words in (
+            "simulated: n1, n2, n3",
+            "seed 7",
+            "VALID   one_leader_at_a_time",
+            "was killed",
+            "Leader in term",
+        ):
             assert words in done.output
         assert f"  {folder}" in done.output.splitlines()
         assert done.output.splitlines()[-1].strip() == "python -m bench run kill_leader --world simulated --seed 7"
@@ -129,7 +135,7 @@ def test_a_run_that_goes_on_is_shown_as_far_as_it_went(runs: Path) -> None:
         recording.note({"event": "kill", "at_s": 1.0, "node": "n2"})
         shown = bench("show", "last").output
     assert "still going on, in process " in shown
-    assert "kills n2" in shown
+    assert "n2        was killed" in shown
     assert "it did not end" in bench("show", "last").output
 
 
@@ -137,7 +143,7 @@ def test_of_a_run_that_did_not_end_a_fault_that_nobody_knows_is_shown_as_it_stan
     with going_on(runs) as recording:
         recording.note({"event": "begins", "at_s": 1.0, "fault": {"fault": "Flood", "node": "n2"}})
     done = bench("show", "last")
-    assert (done.exit_code, "begins fault={'fault': 'Flood', 'node': 'n2'}" in done.output) == (0, True)
+    assert (done.exit_code, "began: {'fault': 'Flood', 'node': 'n2'}" in done.output) == (0, True)
 
 
 @pytest.mark.parametrize("command", ["show", "check"])

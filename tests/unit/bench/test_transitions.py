@@ -254,7 +254,7 @@ def test_the_finding_names_who_what_why_and_when_and_shows_what_came_before() ->
     assert finding.at_s == float(len(ELECTED))
     assert f"not allowed: {finding.at_s:.4f} n3 vote term=2 candidate=n2" in finding.details
     assert any(line.startswith("before: ") and "n3 vote term=2 candidate=n1" in line for line in finding.details)
-    assert any(line.startswith("others: ") and "n1 vote candidate=n1" in line for line in finding.details)
+    assert any(line.startswith("others: ") and "n1 vote term=2 candidate=n1" in line for line in finding.details)
 
 
 def test_a_second_change_of_members_is_told_with_the_entries_of_both() -> None:
