@@ -52,3 +52,14 @@ def who_may_be_needed_stands(ledger: Ledger, step: Step) -> None:
             [step.name],
             step.configuration_index,
         )
+
+
+def only_voters_lead(ledger: Ledger, step: Step) -> None:
+    """Thesis 4.2.2: a new leader votes in some configuration from its commit index on. This is stricter than the trace
+    rule `voters_lead`, because a trace shows only the latest configuration."""
+    if not step.begins_reign() or step.name in step.voters:
+        return
+    commit_index = ledger.traces.states[step.name].commit_index
+    if not any(step.name in configuration.voters for configuration in ledger.configurations_since(commit_index)):
+        reason = f"{step.name} was elected in term {step.term} but is not a voter"
+        violated(only_voters_lead, reason, [step.name], terms=(step.term,))

@@ -52,6 +52,7 @@ def check_round(ledger: Ledger, step: Step) -> None:
     if step.role is not before.role or step.term != before.term:
         elections.candidates_disturb_nobody(ledger, step)
         elections.candidates_have_asked(ledger, step)
+        membership.only_voters_lead(ledger, step)
         commits.leader_has_what_is_committed(ledger, step)
     if effects.messages and not ELECTION_MESSAGES.isdisjoint(map(type, effects.messages)):
         elections.voters_keep_to_their_leader(ledger, step)

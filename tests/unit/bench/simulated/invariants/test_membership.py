@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from bench.checkers.specification import NodeState
 from bench.simulated.invariants import Ledger, membership
-from node.raft import EntryKind
+from node.raft import Configuration, EntryKind
 from node.raft.transitions import Role
 from tests.unit.bench.simulated.invariants.steps import ABC, assert_violated, disks, entry, members, server, step
 
@@ -31,3 +32,11 @@ def test_one_that_is_removed_and_will_not_stand_though_it_may_be_needed_is_seen(
     ledger = Ledger(committed=[0, 1], configurations=[(1, ABC)])
     assert_violated(membership.who_may_be_needed_stands, ledger, removed, words="a will not stand for election")
     membership.who_may_be_needed_stands(Ledger(committed=[0, 1, 1], configurations=[(1, ABC)]), removed)
+
+
+def test_a_node_that_is_being_removed_may_be_elected_but_one_that_never_voted_may_not() -> None:
+    first = entry(1, 1, Configuration.first((name, f"{name}:1") for name in ABC).encode(), EntryKind.CONFIGURATION)
+    ledger = Ledger(committed=[0, 1], configurations=[(1, ABC)], entries={(1, 1): (0, first)})
+    ledger.traces.states = {name: NodeState(name, commit_index=1) for name in "cd"}
+    membership.only_voters_lead(ledger, step("c", role=Role.LEADER, voters=("a", "b")))
+    assert_violated(membership.only_voters_lead, ledger, step("d", role=Role.LEADER), words="not a voter")
