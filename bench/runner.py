@@ -18,6 +18,7 @@ from pathlib import Path
 
 from bench import judging, store, telling, timeline, words
 from bench.case import Case
+from bench.checkers import interference
 from bench.cluster import CannotError, Cluster, PromiseBrokenError, WaitTimeoutError
 from bench.evidence import STORY_OVER
 from bench.judging import OUTCOME
@@ -61,6 +62,12 @@ class Run:
     @property
     def verdict(self) -> Verdict:
         return combined(self.findings)
+
+    @property
+    def decisive(self) -> Finding:
+        """The finding that best explains the verdict. A failure of the bench is the cause of other UNKNOWN findings."""
+        candidates = [finding for finding in self.findings if finding.verdict is self.verdict]
+        return next((finding for finding in candidates if finding.check == interference.CHECK), candidates[0])
 
     @property
     def fingerprint(self) -> Fingerprint | None:

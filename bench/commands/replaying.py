@@ -24,7 +24,7 @@ from bench.commands.options import (
     system_option,
     world_option,
 )
-from bench.commands.reporting import as_json, reasons
+from bench.commands.reporting import as_json
 from bench.commands.showing import console, tell
 from bench.report.seen import seen
 from bench.runner import Run, run_case
@@ -101,7 +101,7 @@ def follow(out: Console, runs: Iterable[Run], *, until_invalid: bool = False) ->
         with out.status("playing on real processes"):
             for run in runs:
                 done.append(run)
-                why = "" if run.verdict is Verdict.VALID else f"  {run.fingerprint or reasons(run)}"
+                why = "" if run.verdict is Verdict.VALID else f"  {run.fingerprint or run.decisive.reason}"
                 tell(out, f"{run.verdict:8}{run.seconds:5.1f} s  {run.folder.name}{why}")
                 if until_invalid and run.verdict is Verdict.INVALID:
                     break

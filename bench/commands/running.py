@@ -19,7 +19,6 @@ from rich.markup import escape
 from rich.status import Status
 from rich.table import Table
 
-from bench.checkers import interference
 from bench.commands.getting import get_toxiproxy
 from bench.commands.keeping import keeping
 from bench.commands.options import (
@@ -256,10 +255,7 @@ class _Tally:
 
 def _in_a_line(done: Run) -> str:
     """What went wrong with it."""
-    decisive = [one for one in done.findings if one.verdict is done.verdict]
-    # A failure of the bench is the cause of the other UNKNOWN findings.
-    why = next((one for one in decisive if one.check == interference.CHECK), decisive[0])
-    return f"{done.verdict:8} {done.name}: {why.reason}"
+    return f"{done.verdict:8} {done.name}: {done.decisive.reason}"
 
 
 def _end(out: Console, status: int) -> None:
