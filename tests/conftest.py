@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import gc
 import os
+import signal
+import sys
 
 import pytest
 
@@ -12,6 +15,16 @@ MAX_WORKERS = 8
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--long", action="store_true", help="also run the tests marked `long`")
     parser.addoption("--regenerate", action="store_true", help="record golden transcripts and regression data again")
+
+
+def pytest_configure() -> None:
+    # A background job inherits these as ignored, and so would the commands that the tests interrupt.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    signal.signal(signal.SIGHUP, signal.SIG_DFL)
+    # Many CI images disable the bytecode cache. Each interpreter that a test starts would compile the bench again.
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+    sys.dont_write_bytecode = False
+    gc.set_threshold(50_000)  # As in `explore`: simulations allocate much and leave few cycles.
 
 
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:

@@ -350,7 +350,7 @@ def test_a_question_is_in_the_history_before_it_is_answered(cluster: LiveCluster
     """What a bench that is killed leaves behind is what is written by then."""
     leader = cluster.wait_for_leader()
     cluster.pause(leader)
-    workers = cluster.workers([distinct_writes(0, 0)], [leader])
+    workers = cluster.workers([distinct_writes(0, 0)], cluster.nodes)
     workers.start(at_once=True)
 
     def written() -> list[Operation]:

@@ -71,7 +71,7 @@ def test_where_no_cluster_can_be_started_each_try_says_why(tmp_path: Path) -> No
     replay = bench(tmp_path, ends_at_once, "replay", SURE, "--world", "live", "--tries", "2", "--rounds", "1")
     told, _ = replay.communicate(timeout=60)
     assert replay.returncode == 2, told
-    assert len(re.findall("UNKNOWN.* did not start on", told)) == 2, told
+    assert len(re.findall("UNKNOWN +[0-9].* did not start on", told)) == 2, told
 
 
 def fewest_faults(runs: Path) -> float:
