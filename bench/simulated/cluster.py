@@ -14,7 +14,7 @@ from typing import Self, TypeVar
 
 from bench.case import Plan
 from bench.checkers.clocks import alike
-from bench.cluster import Cluster, NodeStatus, PromiseBrokenError, Recorder, WaitTimeoutError, leader_among
+from bench.cluster import Cluster, NodeStatus, PromiseBrokenError, Recorder, WaitTimeoutError
 from bench.evidence import Evidence, Said
 from bench.operations import Operation, Question
 from bench.simulated.clients import SimulatedWorkers
@@ -33,7 +33,6 @@ from faults.errors import UserError
 from faults.nodes import NodeKind, NodeState
 from node.flaws import Parts, load
 from node.raft import Entry, Raft
-from node.raft.transitions import LEADER
 
 T = TypeVar("T")
 
@@ -111,11 +110,6 @@ class SimulatedCluster(Cluster):
     def status(self, node: str) -> NodeStatus | None:
         found = self._node(node)
         return _status_of(found, self.world.engine.now) if found.running else None
-
-    def leader(self) -> NodeStatus | None:
-        """Return the leader's status, without the cost of building the followers'."""
-        running = {name: node.process for name, node in self.world.nodes.items() if node.process is not None}
-        return leader_among([self.status(name) for name, process in running.items() if process.status.role is LEADER])
 
     def look(self) -> None:
         """Poll the nodes' statuses, unless the invariants check each status as it is published."""

@@ -80,7 +80,7 @@ def test_a_broken_promise_is_invalid_with_the_line_and_the_last_events(tmp_path:
     finished = run_scenario(told(play), runs=tmp_path, world="simulated")
     assert finished.verdict is Verdict.INVALID
     assert "the sky is green" in finished.explain()
-    assert "AppendEntries" in finished.explain(), "the end of the log is shown"
+    assert "the end of the log" in finished.explain(), "the end of the log is shown"
 
 
 def test_a_promise_broken_between_two_lines_of_the_story_is_seen_at_once(tmp_path: Path) -> None:
