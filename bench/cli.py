@@ -13,52 +13,52 @@ from typing import Any
 
 import click
 
-from bench.commands.failing import in_one_line
+from bench.commands.errors import in_one_line
 
 GROUPS = {
     "Cluster": {
         "up": ("up", "Start a cluster."),
-        "status": ("watching", "Show nodes and faulty links, or open the live page."),
-        "logs": ("watching", "Print the nodes' logs."),
+        "status": ("status", "Show nodes and faulty links, or open the live page."),
+        "logs": ("status", "Print the nodes' logs."),
         "clusters": ("clusters", "List the running clusters."),
         "down": ("clusters", "Stop a cluster."),
         "doctor": ("doctor", "Check what this machine can run."),
     },
     "Faults": {
-        "kill": ("breaking", "Kill a node."),
-        "power-off": ("breaking", "Kill nodes and discard what they had not synced."),
-        "restart": ("breaking", "Start a node again."),
-        "pause": ("breaking", "Freeze a node."),
-        "resume": ("breaking", "Unfreeze a node."),
-        "disk": ("breaking", "Make a node's disk slow, failing or full, or copy it."),
-        "isolate": ("breaking", "Cut a node off from all others."),
-        "split": ("breaking", "Partition the cluster into groups."),
-        "cut": ("breaking", "Cut the link between two nodes."),
-        "delay": ("breaking", "Add latency to a link."),
-        "limit": ("breaking", "Limit a link's bandwidth."),
-        "heal": ("breaking", "Remove faults from links."),
+        "kill": ("faults", "Kill a node."),
+        "power-off": ("faults", "Kill nodes and discard what they had not synced."),
+        "restart": ("faults", "Start a node again."),
+        "pause": ("faults", "Freeze a node."),
+        "resume": ("faults", "Unfreeze a node."),
+        "disk": ("faults", "Make a node's disk slow, failing or full, or copy it."),
+        "isolate": ("faults", "Cut a node off from all others."),
+        "split": ("faults", "Partition the cluster into groups."),
+        "cut": ("faults", "Cut the link between two nodes."),
+        "delay": ("faults", "Add latency to a link."),
+        "limit": ("faults", "Limit a link's bandwidth."),
+        "heal": ("faults", "Remove faults from links."),
     },
     "Clients": {
-        "get": ("asking", "Read a key."),
-        "put": ("asking", "Write a key."),
-        "delete": ("asking", "Delete a key."),
-        "workload": ("asking", "Start or stop background clients."),
-        "member": ("asking", "Add or remove a node, transfer leadership, take a snapshot."),
+        "get": ("clients", "Read a key."),
+        "put": ("clients", "Write a key."),
+        "delete": ("clients", "Delete a key."),
+        "workload": ("clients", "Start or stop background clients."),
+        "member": ("clients", "Add or remove a node, transfer leadership, take a snapshot."),
     },
     "Scenarios": {
-        "list": ("running", "List the scenarios."),
-        "run": ("running", "Run scenarios and check them."),
-        "measure": ("measuring", "Measure failover, start, latency and throughput."),
+        "list": ("run", "List the scenarios."),
+        "run": ("run", "Run scenarios and check them."),
+        "measure": ("measure", "Measure failover, start, latency and throughput."),
     },
     "Search": {
-        "explore": ("exploring", "Play random fault schedules until one fails."),
-        "shrink": ("shrinking", "Reduce a failing case."),
-        "replay": ("replaying", "Play a case again and explain it."),
-        "museum": ("museum", "List or play the seeded bugs."),
+        "explore": ("explore", "Play random fault schedules until one fails."),
+        "shrink": ("shrink", "Reduce a failing case."),
+        "replay": ("replay", "Play a case again and explain it."),
+        "museum": ("bugs", "List or play the seeded bugs."),
     },
     "Runs": {
-        "runs": ("storing", "List or prune stored runs."),
-        "show": ("storing", "Show a run, in the terminal or a browser."),
+        "runs": ("runs", "List or prune stored runs."),
+        "show": ("runs", "Show a run, in the terminal or a browser."),
         "check": ("check", "Check a stored run or a Jepsen history."),
     },
 }
@@ -112,7 +112,7 @@ def _starts_nodes(arguments: Sequence[str]) -> bool:
 def main() -> None:
     """Run the command in `sys.argv`."""
     if _starts_nodes(sys.argv[1:]):
-        from bench.systems.early import preload
+        from bench.systems.forkserver import preload
 
         with in_one_line():
             preload()  # The forkserver imports the node on another core while this process imports the bench.

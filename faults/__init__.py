@@ -48,9 +48,9 @@ replaced, with all the faults that last (`network`). Children die with the bench
 
 The way through
 ---------------
-`links` -> `cuts` -> `lasting` (what overlaps) and `stillness` (what outlasts an error) -> `nodes` (faults on nodes) ->
-`acquire` and `building` (getting the server, and other programs) -> `processes` and `lifeline` -> `syscalls`, `seccomp`
-and `synced` (programs that know nothing of links, disks that fail, and a loss of power) -> `toxiproxy` and `together`
-(how to speak to it) -> `toxics` -> `network`. `room` gives back what files reserve and do not use. `foreign` guards the
-use of other projects' internals.
+`links` -> `cuts` -> `active` (what overlaps) and `keep_on_failure` (what outlasts an error) -> `nodes` (faults on
+nodes) -> `install` and `go_build` (getting the server, and other programs) -> `processes` and `lifeline` -> `syscalls`,
+`seccomp` and `power_loss` (programs that know nothing of links, disks that fail, and a loss of power) -> `toxiproxy`
+and `batched_http` (how to speak to it) -> `toxics` -> `network`. `sparse_files` gives back what files reserve and do
+not use. `private_api` guards the use of other projects' internals.
 """

@@ -29,7 +29,7 @@ from typing import Any, Protocol
 import psutil
 
 from faults.errors import UserError
-from faults.foreign import written_for
+from faults.private_api import written_for
 
 PR_SET_PDEATHSIG = 1
 AGAIN_S = 0.01

@@ -6,7 +6,7 @@ A->B loses A's requests to B and their answers on the same connection, but nothi
 Other systems send to a peer on connections that the peer has opened, too: etcd sends most of its messages so. There
 (`both_ways`) the link A->B is what A sends to B on either's connections: one stream of each of the two proxies.
 
-Faults overlap, and each ends by itself (`faults.lasting`). The fault of a `with` block ends with the block. The fault
+Faults overlap, and each ends by itself (`faults.active`). The fault of a `with` block ends with the block. The fault
 of a command ends when it is healed or when another command of its kind replaces it. What is in force on a link is the
 sum of the faults that last, as if one stood behind the other on the link (`LinkState.__add__`). `heal` ends them all,
 whoever began them; the end of a block whose fault was healed before does nothing more.
@@ -31,10 +31,10 @@ from typing import Protocol, TypeVar
 from toxiproxy.proxy import Proxy
 
 from faults import cuts
-from faults.lasting import Change, Lasting, total, with_also, without, without_kinds
+from faults.active import Change, Lasting, total, with_also, without, without_kinds
+from faults.keep_on_failure import Stillness
 from faults.links import CLIENT, KEPT, ONE_OVER, RESTARTED, UP, Kind, Link, LinkState, Mode, Route
 from faults.listening import listens
-from faults.stillness import Stillness
 from faults.toxics import (
     CLEAR,
     REFUSED,

@@ -1,4 +1,4 @@
-"""Faults on nodes: which ones last on each (`faults.lasting`), and bringing their sum into force.
+"""Faults on nodes: which ones last on each (`faults.active`), and bringing their sum into force.
 
 A fault is on a node, not on one process of that node. A node that starts again while its disk is slow has a slow disk,
 and a node that a crash and a pause keep from running starts when both are over. The owner of the processes brings into
@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 
-from faults.lasting import (
+from faults.active import (
     FAILED_SAVE,
     FULL_DISK,
     NO_MEMORY,
@@ -25,7 +25,7 @@ from faults.lasting import (
     without,
     without_kinds,
 )
-from faults.stillness import Stillness
+from faults.keep_on_failure import Stillness
 
 
 class NodeKind(StrEnum):

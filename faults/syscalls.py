@@ -23,7 +23,7 @@ What it cannot do
 * UDP goes past the links. What is sent by a UDP socket that was given to `connect` with a peer's port is lost. TCP Fast
   Open connects in `sendto`, and passes by too.
 * A file that is opened with O_SYNC or O_DSYNC is saved by each `write`, which no fault delays or fails. Nor do they
-  concern `sync` and `syncfs`. A loss of power knows of all of these (`faults.synced`).
+  concern `sync` and `syncfs`. A loss of power knows of all of these (`faults.power_loss`).
 * A program of 32 bits has other calls, which pass by.
 * A program may no longer gain rights by setuid, as `sudo` and `ping` do.
 * A program that remembers the address that it gave to `connect` finds the link's there.
@@ -47,12 +47,12 @@ from collections.abc import Callable, Iterator, Mapping
 from ipaddress import ip_address
 from pathlib import Path
 
-from faults import lifeline, naming, seccomp
+from faults import lifeline, seccomp, syscall_files
 from faults.errors import UserError
 from faults.links import Address
+from faults.power_loss import Synced
 from faults.processes import launch
 from faults.seccomp import Call
-from faults.synced import Synced
 
 HERE = "127.0.0.1"
 """Where every listener of the bench is."""
@@ -107,7 +107,7 @@ class Door:
         self._striking = threading.Lock()
         self._late: dict[int, tuple[float, Call]] = {}
         """For each thread whose save takes longer, until when."""
-        self._opening: dict[int, naming.Name] = {}
+        self._opening: dict[int, syscall_files.Name] = {}
         """For each thread, the name that it opens with O_SYNC, until a file is found there."""
 
     @contextlib.contextmanager
@@ -241,7 +241,7 @@ class Door:
         with contextlib.ExitStack() as exits:
             files = []
             with self._noting():
-                for file in naming.saved(call):
+                for file in syscall_files.saved(call):
                     exits.callback(os.close, file)
                     files.append(file)
             # Who still waits now is who had the thread's id when the files were opened.
@@ -258,10 +258,10 @@ class Door:
         self._find_opened()
         with self._noting():
             if call.name == "pwritev2":
-                for file in naming.saved(call):
+                for file in syscall_files.saved(call):
                     self.synced.note_written_durably(file)
                     os.close(file)
-            elif call.name.startswith("open") and (name := naming.written_durably(call)) is not None:
+            elif call.name.startswith("open") and (name := syscall_files.written_durably(call)) is not None:
                 if call.thread in self._opening:
                     # It was deleted, or never there.
                     os.close(self._opening.pop(call.thread).folder)
@@ -272,7 +272,7 @@ class Door:
         """Look for the files that are opened with O_SYNC. A new one is there only after the call."""
         for thread, name in list(self._opening.items()):
             with self._noting():
-                file = naming.look_up(name)
+                file = syscall_files.look_up(name)
                 if file is not None:
                     self.synced.note_written_durably(file)
                     os.close(file)

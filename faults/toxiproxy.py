@@ -1,8 +1,8 @@
 """One Toxiproxy server of our own, and how to speak to it through toxiproxy-python.
 
 The library keeps host and port on a class, has no timeout and takes a 5xx for a success. All three are mended here and
-nowhere else. `faults.together`, which times out and raises, replaces the library's module-level `requests`. A lock ties
-the class to one server during a call. Written for toxiproxy-python 0.1.1.
+nowhere else. `faults.batched_http`, which times out and raises, replaces the library's module-level `requests`. A lock
+ties the class to one server during a call. Written for toxiproxy-python 0.1.1.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ import toxiproxy.api
 from toxiproxy import Toxiproxy
 from toxiproxy.api import APIConsumer
 
-from faults.acquire import describe_sources, find_server
+from faults.batched_http import NO_ANSWER, Requests
 from faults.errors import UserError
-from faults.foreign import replace
+from faults.install import describe_sources, find_server
 from faults.links import Address, Route
 from faults.listening import DiscardServer
+from faults.private_api import replace
 from faults.processes import ManagedProcess, launch_program
-from faults.together import NO_ANSWER, Requests
 
 __all__ = ["ToxiproxyError", "ToxiproxyServer", "describe_sources", "find_server"]
 

@@ -41,8 +41,8 @@ The rules
 
 The way through
 ---------------
-`__main__` wires up what `config` has read. `server` is the server. It uses `questions` (what it is asked and what an
-answer means), `pending` (who waits for what), `changes` (what takes several rounds), `snapshots` (when one is due),
+`__main__` wires up what `config` has read. `server` is the server. It uses `client_requests` (what it is asked and what
+an answer means), `pending` (who waits for what), `changes` (what takes several rounds), `snapshots` (when one is due),
 `status` and `records` (what it says of itself, to people and in its trace). All of these are pure. Around the server
 are `driver` (its thread), `disk` (what is durable), `web` (the two HTTP surfaces, with `metrics` and `meters`), `wire`
 (what travels between nodes), `transport` (how it travels) and `identity` (who is at an address). What decides an HTTP

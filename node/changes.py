@@ -10,9 +10,9 @@ import math
 from collections.abc import Callable
 from typing import Any, Protocol
 
+from node.client_requests import CHANGE_TIMEOUT_S, AddServer, RemoveServer, TransferLeadership
 from node.errors import LeadershipLostError, NotInTimeError
 from node.pending import Pending
-from node.questions import CHANGE_TIMEOUT_S, AddServer, RemoveServer, TransferLeadership
 from node.raft import (
     MembershipChangeError,
     NotLeaderError,

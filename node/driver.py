@@ -29,10 +29,10 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from node import wire
+from node.client_requests import Answer, Question
 from node.disk.storage import Storage
 from node.errors import LeadershipLostError, StoppingError
 from node.meters import Meters
-from node.questions import Answer, Question
 from node.raft import Configuration, Effects, Snapshot, Transition
 from node.raft.messages import AnyMessage
 from node.raft.transitions import RoleChanged, SnapshotInstalled
@@ -123,7 +123,7 @@ class Driver:
         self._inbox.put(envelope)
 
     def ask(self, question: Question) -> Future[Answer]:
-        """A future of the answer, which has a value; the future raises one of `node.questions.MEANINGS`."""
+        """A future of the answer, which has a value; the future raises one of `node.client_requests.MEANINGS`."""
         future: Future[Answer] = Future()
         self._inbox.put(Asked(question, future))
         if not self._running:

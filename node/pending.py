@@ -10,8 +10,8 @@ import math
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
+from node.client_requests import Answer, Consistency, Read
 from node.errors import LeadershipLostError, OverwrittenError
-from node.questions import Answer, Consistency, Read
 from node.raft import Entry, LogPosition, ReadReady
 
 

@@ -4,7 +4,7 @@
 
 The live driver (`node.driver`) gives it a thread, a queue, a disk and sockets. The bench's simulated process gives it
 virtual ones. Neither adds a rule of its own. `node.pending` knows who waits for what, `node.changes` what takes several
-rounds, `node.snapshots` when a snapshot is due, and `node.questions` what is asked and answered.
+rounds, `node.snapshots` when a snapshot is due, and `node.client_requests` what is asked and answered.
 
 The rules
 ---------
@@ -29,9 +29,7 @@ from typing import Any, NamedTuple, Protocol
 import msgspec
 
 from node.changes import CHANGES, REFUSED, Change, Transferring
-from node.machine.state_machine import Frozen, StateMachine
-from node.pending import Pending
-from node.questions import (
+from node.client_requests import (
     ANSWER_TIMEOUT_S,
     MEANINGS,
     PATIENCE_S,
@@ -45,6 +43,8 @@ from node.questions import (
     TransferLeadership,
     Write,
 )
+from node.machine.state_machine import Frozen, StateMachine
+from node.pending import Pending
 from node.raft import (
     FROM_LEADERS,
     Configuration,

@@ -5,8 +5,8 @@ from __future__ import annotations
 import threading
 from concurrent.futures import Future
 
+from node.client_requests import Answer, Question, Read, Write
 from node.machine.kv import Command, KeyValueStore
-from node.questions import Answer, Question, Read, Write
 
 
 class Standalone:

@@ -6,20 +6,20 @@ contradict each other.
 
 * `elections`: no two leaders at any instant, a successor at once where one was asked for, and no
   leader deposed while a majority followed it.
-* `transitions`: each step that a node wrote down is one of Raft's, of which `specification` has the rules.
+* `traces`: each step that a node wrote down is one of Raft's, of which `trace_rules` has the rules.
 * `clocks`: whether clocks ran about alike, on which what leases keep rests.
-* `stable`: whether each node kept what it had saved, on which most of this rests.
+* `stable_storage`: whether each node kept what it had saved, on which most of this rests.
 * `durability`: what was acknowledged is there.
 * `linearizability`: calls took effect one after the other, each while it was under way; of a run, and of any calls by
-  any model (`orders` has the searches).
+  any model (`order_search` has the searches).
 * `sessions`: several reads of one node or of one instant fit together, also where each may be old; what was asked for
   again was done once.
 * `statuses`: what nodes say of themselves when they are asked, now and again, is no contradiction.
 * `totals`: lists, counters and sets that clients change together add up.
-* `faults`: every fault on links met traffic, asked of each scenario; or one of them did, asked of each case.
+* `fault_coverage`: every fault on links met traffic, asked of each scenario; or one of them did, asked of each case.
 * `liveness`: a majority that was well had a leader, and served its clients (`majorities` says when that is owed).
 * `availability`: for how long no write was acknowledged, and beside which faults. A figure, which convicts nobody.
-* `hanging`: whether a client waited past its own timeout, for which no node is to blame.
+* `hung_clients`: whether a client waited past its own timeout, for which no node is to blame.
 * `interference`: the bench did nothing that nobody had asked for, and failed in nothing; asked of each run.
 """
 
@@ -30,7 +30,7 @@ from bench.checkers.elections import (
     nobody_disturbs_a_leader,
     one_leader_at_a_time,
 )
-from bench.checkers.faults import faults_touched_traffic, some_fault_touched_traffic
+from bench.checkers.fault_coverage import faults_touched_traffic, some_fault_touched_traffic
 from bench.checkers.interference import the_bench_did_not_interfere
 from bench.checkers.linearizability import Budget, check_linearizable, linearizable, stale_reads_are_true
 from bench.checkers.liveness import served_while_a_majority_is_well
@@ -41,7 +41,7 @@ from bench.checkers.sessions import (
 )
 from bench.checkers.statuses import nodes_say_one_thing
 from bench.checkers.totals import totals_add_up
-from bench.checkers.transitions import traces_follow_raft
+from bench.checkers.traces import traces_follow_raft
 
 SAFETY = (one_leader_at_a_time, traces_follow_raft)
 """What Raft promises of the nodes, whatever a scenario is about."""

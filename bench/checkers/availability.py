@@ -9,11 +9,11 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from bench.checkers.majorities import end_of
-from bench.evidence import Evidence
-from bench.operations import Operation, Writing
-from bench.timeline import in_force_within
-from bench.verdict import Finding, Verdict
-from bench.words import SLOW_S, counted
+from bench.core.evidence import Evidence
+from bench.core.operations import Operation, Writing
+from bench.core.phrases import SLOW_S, counted
+from bench.core.timeline import in_force_within
+from bench.core.verdict import Finding, Verdict
 
 CHECK = "availability"
 PAUSE_S = 1.0

@@ -11,10 +11,10 @@ import math
 from collections.abc import Callable, Collection
 from typing import NamedTuple
 
-from bench.calls import FRESH
-from bench.evidence import Evidence
-from bench.operations import Freshness, Get, Operation
-from bench.verdict import Finding, Verdict
+from bench.checkers.calls import FRESH
+from bench.core.evidence import Evidence
+from bench.core.operations import Freshness, Get, Operation
+from bench.core.verdict import Finding, Verdict
 
 MOST_RATIO = 1.1
 """What our node allows for (`node.raft.settings`)."""

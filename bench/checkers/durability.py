@@ -21,13 +21,13 @@ from typing import NamedTuple
 import msgspec
 
 from bench.checkers.clocks import fresh_reads
-from bench.checkers.faults import done_besides
-from bench.checkers.stable import rests_on_stable_storage
-from bench.evidence import Evidence, Record
-from bench.operations import Cas, Delete, Freshness, Get, Operation, Outcome, Put, Told
-from bench.timeline import line
-from bench.verdict import Finding, Verdict
-from bench.words import counted, short
+from bench.checkers.fault_coverage import done_besides
+from bench.checkers.stable_storage import rests_on_stable_storage
+from bench.core.evidence import Evidence, Record
+from bench.core.operations import Cas, Delete, Freshness, Get, Operation, Outcome, Put, Told
+from bench.core.phrases import counted, short
+from bench.core.timeline import line
+from bench.core.verdict import Finding, Verdict
 
 CHECK = "acknowledged_writes_survive"
 STARTS_ANEW = ("kill", "restart", "died", "shut_down")

@@ -10,10 +10,10 @@ from dataclasses import dataclass
 
 from bench.checkers.clocks import rests_on_clocks
 from bench.checkers.interference import rests_on_the_bench
-from bench.checkers.stable import rests_on_stable_storage
-from bench.evidence import SAID, Evidence, Record
-from bench.verdict import Finding, Verdict
-from bench.words import times
+from bench.checkers.stable_storage import rests_on_stable_storage
+from bench.core.evidence import SAID, Evidence, Record
+from bench.core.phrases import times
+from bench.core.verdict import Finding, Verdict
 
 
 @dataclass(frozen=True, order=True)

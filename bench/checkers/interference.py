@@ -6,9 +6,9 @@ import functools
 from collections.abc import Callable
 from dataclasses import replace
 
-from bench.checkers.faults import gone_past
-from bench.evidence import FAILURE, PORT_TAKEN, Evidence
-from bench.verdict import Finding, Verdict
+from bench.checkers.fault_coverage import gone_past
+from bench.core.evidence import FAILURE, PORT_TAKEN, Evidence
+from bench.core.verdict import Finding, Verdict
 from faults.links import RESTARTED
 
 CHECK = "the_bench_did_not_interfere"

@@ -1,11 +1,11 @@
 """Linearizability: whether each call can have taken effect at one instant between its invocation and its completion.
 
-`check_linearizable` judges any calls by any model (`bench.models`), and needs no run. The calls are taken apart by
-object. Where an object says in which order it did what it did, an order is guessed (`bench.checkers.guess`). The parts
-that are left are searched in turns, each by both searches of `bench.checkers.orders` in turns: so the search ends at
-the first illegal part, however long another may take, and neither search's weakness decides. What it may spend is a
-`Budget`. When that is used up the answer is UNKNOWN, never a guess, and so it is where the calls are no history
-that a verdict can rest on.
+`check_linearizable` judges any calls by any model (`bench.checkers.models`), and needs no run. The calls are taken
+apart by object. Where an object says in which order it did what it did, an order is guessed
+(`bench.checkers.log_order`). The parts that are left are searched in turns, each by both searches of
+`bench.checkers.order_search` in turns: so the search ends at the first illegal part, however long another may take, and
+neither search's weakness decides. What it may spend is a `Budget`. When that is used up the answer is UNKNOWN, never a
+guess, and so it is where the calls are no history that a verdict can rest on.
 
 `linearizable` asks it of a run. A write that was acknowledged says where it stands in the log, which leaves the search
 little to try. `stale_reads_are_true` asks of the reads that may be old what is left of their promise.
@@ -18,20 +18,20 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from bench import words
-from bench.calls import calls_of
+from bench.checkers.calls import calls_of
 from bench.checkers.clocks import fresh_reads
-from bench.checkers.faults import done_besides
-from bench.checkers.guess import has_order_of_ranks
-from bench.checkers.orders import ModelFailedError, Part, Search, Spent, Stuck, in_breadth, in_depth
-from bench.checkers.stable import rests_on_stable_storage
-from bench.evidence import Evidence
-from bench.models import MODELS, READS, Call, Model, Refused, kv, unknown_to
-from bench.models.keys import ITEMS
-from bench.operations import Cas, Freshness, Get, Operation, Outcome, Put
-from bench.timeline import line
-from bench.values import text
-from bench.verdict import Cited, Finding, Verdict
+from bench.checkers.fault_coverage import done_besides
+from bench.checkers.log_order import has_order_of_ranks
+from bench.checkers.models import MODELS, READS, Call, Model, Refused, kv, unknown_to
+from bench.checkers.models.keys import ITEMS
+from bench.checkers.order_search import ModelFailedError, Part, Search, Spent, Stuck, in_breadth, in_depth
+from bench.checkers.stable_storage import rests_on_stable_storage
+from bench.checkers.values import text
+from bench.core import phrases
+from bench.core.evidence import Evidence
+from bench.core.operations import Cas, Freshness, Get, Operation, Outcome, Put
+from bench.core.timeline import line
+from bench.core.verdict import Cited, Finding, Verdict
 
 FIRST_TURN = 4096
 """How many steps a search takes in its first turn; each further turn is twice as long."""
@@ -78,7 +78,7 @@ class Counterexample:
 
     def lines(self) -> Iterator[str]:
         """For people, a line each."""
-        of = f" of {words.short(self.part)}" if self.part else ""
+        of = f" of {phrases.short(self.part)}" if self.part else ""
         yield f"the first {self.completed} completed calls{of} have no order; those before the last of them have"
         yield "completed last, and fitting nowhere:"
         yield from self._told(self.call)
@@ -155,8 +155,8 @@ def check_linearizable(calls: Sequence[Call], model: Model, budget: Budget | Non
     raise on purpose to end everything, such as KeyboardInterrupt.
 
     The budget is looked at between two steps. A step that does not return is for the caller to stop, as the command
-    `check` and `bench.judging` do (`bench.limits.time_limit`). That can be done in the main thread alone: nothing
-    interrupts Python in another one."""
+    `check` and `bench.runs.checking` do (`bench.core.timeouts.time_limit`). That can be done in the main thread alone:
+    nothing interrupts Python in another one."""
     wrong = why_no_history(calls, model)
     if wrong:
         return Checked(Verdict.UNKNOWN, wrong)
@@ -232,7 +232,7 @@ class _Check:
             calls = "1 call has" if count == 1 else f"{count} calls have"
             return Checked(Verdict.VALID, f"{calls} an order{keys}", self._sizes, None, self._steps)
         key = found.call.key or found.part
-        of = f" of {words.short(key)}" if key else ""
+        of = f" of {phrases.short(key)}" if key else ""
         reason = f"{found.call.does}{of} by client {found.call.client}, completed at {found.call.completed_s:.4f}, "
         return Checked(Verdict.INVALID, f"{reason}fits into no order", self._sizes, found, self._steps)
 
@@ -388,6 +388,6 @@ def stale_reads_are_true(evidence: Evidence) -> Finding:
         asked_s = -math.inf if read.value is None else written.get((key, read.value), math.inf)
         if asked_s > read.completed_s:
             why = "nobody wrote" if math.isinf(asked_s) else f"was only asked for at {asked_s:.4f}"
-            what = f"{read.node} read {key} = {words.short(read.value or '')!r} at {read.completed_s:.4f}"
+            what = f"{read.node} read {key} = {phrases.short(read.value or '')!r} at {read.completed_s:.4f}"
             return Finding(check, Verdict.INVALID, f"{what}, which {why}", read.completed_s, (line(read),)).about(read)
     return Finding(check, Verdict.VALID, f"{len(reads)} reads that may be old, each of what was written before")

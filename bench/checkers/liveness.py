@@ -13,17 +13,17 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from bench.case import Settings
 from bench.checkers.elections import Reign, reigns, said_reigns
-from bench.checkers.hanging import hanging
+from bench.checkers.hung_clients import hanging
 from bench.checkers.interference import in_the_way
 from bench.checkers.majorities import Majority, majorities
-from bench.checkers.stable import rests_on_stable_storage
-from bench.evidence import Evidence
-from bench.operations import Freshness, Get, Operation, Outcome, Writing
-from bench.timeline import line
-from bench.verdict import Finding, Verdict, cite
-from bench.words import counted
+from bench.checkers.stable_storage import rests_on_stable_storage
+from bench.core.case import Settings
+from bench.core.evidence import Evidence
+from bench.core.operations import Freshness, Get, Operation, Outcome, Writing
+from bench.core.phrases import counted
+from bench.core.timeline import line
+from bench.core.verdict import Finding, Verdict, cite
 
 CHECK = "served_while_a_majority_is_well"
 PATIENCE = 10

@@ -15,8 +15,8 @@ import math
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from bench.evidence import SAID, STORY_OVER, Evidence
-from bench.timeline import ALL, DOWN, Change, changes
+from bench.core.evidence import SAID, STORY_OVER, Evidence
+from bench.core.timeline import ALL, DOWN, Change, changes
 from faults.links import CLIENT
 
 Nodes = frozenset[str]

@@ -18,13 +18,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from bench.checkers.clocks import fresh_reads
-from bench.checkers.faults import done_besides
-from bench.checkers.stable import rests_on_stable_storage
-from bench.evidence import STARTS, Evidence
-from bench.operations import Cas, Delete, Get, GetAll, Operation, Outcome, Put
-from bench.timeline import line
-from bench.verdict import Finding, Verdict
-from bench.words import counted
+from bench.checkers.fault_coverage import done_besides
+from bench.checkers.stable_storage import rests_on_stable_storage
+from bench.core.evidence import STARTS, Evidence
+from bench.core.operations import Cas, Delete, Get, GetAll, Operation, Outcome, Put
+from bench.core.phrases import counted
+from bench.core.timeline import line
+from bench.core.verdict import Finding, Verdict
 
 STARTS_ANEW = ("kill", "died", "shut_down", "restart", "start")
 """Records after which a node may show what is older than what it has shown."""

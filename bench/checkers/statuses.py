@@ -15,10 +15,10 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from bench.checkers.clocks import alike_until_s
 from bench.checkers.elections import said_reigns
-from bench.checkers.stable import rests_on_stable_storage
-from bench.evidence import HELD, SAID, Evidence, Record
-from bench.verdict import Finding, Verdict
-from bench.words import counted, in_term
+from bench.checkers.stable_storage import rests_on_stable_storage
+from bench.core.evidence import HELD, SAID, Evidence, Record
+from bench.core.phrases import counted, in_term
+from bench.core.verdict import Finding, Verdict
 
 CHECK = "nodes_say_one_thing"
 

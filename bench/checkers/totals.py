@@ -1,7 +1,7 @@
 """Lists, counters and sets that clients change together: whether what is read adds up.
 
-The workloads `append`, `counter` and `set` (`bench.workload`) read a value, and replace it if it is still there. So
-each change that was acknowledged is in whatever is read from then on, none is there that nobody asked for, none is
+The workloads `append`, `counter` and `set` (`bench.core.workload`) read a value, and replace it if it is still there.
+So each change that was acknowledged is in whatever is read from then on, none is there that nobody asked for, none is
 there twice, and a list only grows at its end. What is asked here follows from linearizability. But it is counted and
 not searched, so it has an answer for histories of any length, and one that a person can add up again.
 """
@@ -14,14 +14,14 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from bench.checkers.clocks import fresh_reads
-from bench.checkers.faults import done_besides
-from bench.checkers.stable import rests_on_stable_storage
-from bench.evidence import Evidence
-from bench.operations import Cas, Delete, Get, Operation, Outcome, Put
-from bench.timeline import line
-from bench.verdict import Finding, Verdict
-from bench.words import counted
-from bench.workload import COUNTER, LIST, SET
+from bench.checkers.fault_coverage import done_besides
+from bench.checkers.stable_storage import rests_on_stable_storage
+from bench.core.evidence import Evidence
+from bench.core.operations import Cas, Delete, Get, Operation, Outcome, Put
+from bench.core.phrases import counted
+from bench.core.timeline import line
+from bench.core.verdict import Finding, Verdict
+from bench.core.workload import COUNTER, LIST, SET
 
 CHECK = "totals_add_up"
 

@@ -10,19 +10,20 @@ from pathlib import Path
 
 import click
 
-from bench import history_formats, store, telling
-from bench.calls import calls_of
-from bench.checkers import Budget, check_linearizable
+from bench.checkers import Budget, check_linearizable, history_formats
+from bench.checkers.calls import calls_of
 from bench.checkers.linearizability import Checked
+from bench.checkers.models import MODELS, Call, Model
 from bench.commands.options import kept_runs
-from bench.commands.showing import VERDICT_COLOURS, console, tell
-from bench.judging import judge_again
-from bench.limits import LimitReachedError, time_limit
-from bench.manifest import code_digest
-from bench.models import MODELS, Call, Model
+from bench.commands.output import VERDICT_COLOURS, console, tell
+from bench.core.timeouts import LimitReachedError, time_limit
+from bench.core.verdict import Check, Verdict
+from bench.report import terminal
+from bench.runs import store
+from bench.runs.checking import judge_again
+from bench.runs.manifest import code_digest
+from bench.runs.store import RunState, StoredRun
 from bench.scenarios.files import executed, load
-from bench.store import RunState, StoredRun
-from bench.verdict import Check, Verdict
 from faults.errors import UserError
 
 MAX_CONFIGURATIONS = 2_000_000
@@ -58,19 +59,19 @@ def check_command(run: str, scenarios: Path | None, model: str | None, seconds: 
 
 def _check_run(run: StoredRun, scenarios: Path | None) -> Verdict:
     if run.state is RunState.GOING_ON:
-        raise UserError(f"{run.id} is {telling.outcome(run)}; check it when it has ended")
+        raise UserError(f"{run.id} is {terminal.outcome(run)}; check it when it has ended")
     own_checks = _checks_of(scenarios, run.manifest.name) if scenarios else ()
     out = console()
     with out.status("checking"):
         result = judge_again(run, own_checks)
     for now, before in itertools.zip_longest(result.findings.all, result.said.all if result.said else ()):
-        for line in telling.finding(now):
+        for line in terminal.finding(now):
             tell(out, f"  {line}")
         if before not in (None, now):
             tell(out, f"          the run said {before.verdict}: {before.reason}")
     if run.manifest.machine.code != code_digest():
         tell(out, "the run was recorded by another version of the bench")
-    comparison = ", as the run said" if result.agrees else f", the run: {telling.outcome(run)}"
+    comparison = ", as the run said" if result.agrees else f", the run: {terminal.outcome(run)}"
     tell(out, comparison, beside=f"[{VERDICT_COLOURS[result.verdict]}]{result.verdict}[/]")
     return result.verdict
 

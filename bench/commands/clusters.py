@@ -8,14 +8,14 @@ from pathlib import Path
 import click
 from click.core import ParameterSource
 
-from bench import store
 from bench.commands.options import name_as_typed, name_option
 from bench.live import registry
-from bench.live.remote import ask
+from bench.live.control_client import ask
 from bench.live.waiting import wait_until
-from bench.manifest import RunKind
-from bench.store import RunState
-from bench.telling import where_kept
+from bench.report.terminal import where_kept
+from bench.runs import store
+from bench.runs.manifest import RunKind
+from bench.runs.store import RunState
 from faults.errors import UserError
 
 DOWN_DEADLINE_S = 30

@@ -11,13 +11,13 @@ from rich.markup import escape
 from rich.table import Table
 
 from bench.commands.options import runs_folder, state_folder
-from bench.commands.showing import console
-from bench.manifest import code_digest
+from bench.commands.output import console
 from bench.monitoring.prometheus import find_prometheus
+from bench.runs.manifest import code_digest
 from bench.systems import SYSTEMS, find_system
 from faults import lifeline, syscalls
-from faults.acquire import VARIABLE, describe_sources, server_named
 from faults.errors import UserError
+from faults.install import VARIABLE, describe_sources, server_named
 
 
 @click.command("doctor", epilog="Example: python -m bench doctor")

@@ -11,11 +11,11 @@ from typing import Any, TypeVar
 import click
 import durationpy
 
-from bench.case import PROFILES
+from bench.core.case import PROFILES
+from bench.core.verdict import Sight
+from bench.corpus import BUGS
 from bench.live import registry
-from bench.museum import BUGS
 from bench.systems import ONLY_OURS, OURS, SYSTEMS, find_system
-from bench.verdict import Sight
 from faults.errors import UserError, require_known
 from faults.links import Mode
 

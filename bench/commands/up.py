@@ -18,10 +18,7 @@ import click
 import psutil
 from rich.console import Console
 
-from bench import store
-from bench.case import Plan, plan
 from bench.checkers import ONE_STORY, SAFETY, the_bench_did_not_interfere
-from bench.commands.getting import get_toxiproxy
 from bench.commands.options import (
     name_as_typed,
     name_option,
@@ -30,21 +27,24 @@ from bench.commands.options import (
     state_folder,
     system_option,
 )
-from bench.commands.showing import cluster_table, console, tell, watch
-from bench.judging import name_of
+from bench.commands.output import cluster_table, console, tell, watch
+from bench.commands.prerequisites import get_toxiproxy
+from bench.core.case import Plan, plan
+from bench.core.operations import Outcome
 from bench.live import registry
+from bench.live.capabilities import no_prometheus
 from bench.live.cluster import LiveCluster
 from bench.live.control import Control
-from bench.live.possible import no_prometheus
-from bench.live.remote import ask
+from bench.live.control_client import ask
 from bench.live.serving import Ended, controlled, registered, wait_for_end
-from bench.manifest import Manifest, RunKind
 from bench.monitoring.files import FASTEST
-from bench.operations import Outcome
-from bench.store import StoredRun
+from bench.report.terminal import PROGRAM, where_kept
+from bench.runs import store
+from bench.runs.checking import name_of
+from bench.runs.manifest import Manifest, RunKind
+from bench.runs.store import StoredRun
 from bench.systems import OURS, find_system
 from bench.systems.command import name_typed
-from bench.telling import PROGRAM, where_kept
 from faults.errors import UserError
 from faults.processes import redirect_output
 
@@ -155,7 +155,7 @@ def _run(planned: Plan, profile: str, runs: Path, wanted: Wanted) -> None:
 def _report(run: StoredRun, out: Console) -> None:
     """Leave it a page, unless whoever ended the cluster would have to wait for that."""
     # Only now: a cluster is up sooner without these imports.
-    from bench.report.leaving import leave
+    from bench.report.writer import leave
 
     why = leave(run.folder) if run.size_bytes <= AT_ONCE_BYTES else f"to see it: {PROGRAM} show {run.id} --open"
     if why:

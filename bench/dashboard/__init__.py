@@ -7,7 +7,7 @@
   nothing until it is opened, and ends with the cluster.
 * The token stands behind the # of the page's address. No browser sends that part to anybody. The page takes it from
   there and sends it in a header, which no page of another origin can do; there is no cookie that could be sent along.
-* `shared`: what all open pages see is made once, when one of them wants it, and never so often that it takes more than
+* `cache`: what all open pages see is made once, when one of them wants it, and never so often that it takes more than
   a small share of a core.
 * `recent`: the last minute of a cluster as evidence, which `bench.report` draws on its one axis of time.
 * `pages`: the addresses of all this. `static/dashboard.js` is the one script: what it shows is text, never markup.

@@ -20,8 +20,8 @@ import msgspec
 from flask import Blueprint, Response, render_template, request, send_from_directory
 
 from bench import report
-from bench.dashboard.shared import Shared
-from bench.workload import WORKLOADS
+from bench.core.workload import WORKLOADS
+from bench.dashboard.cache import Shared
 
 PAGE = "page"
 REPORT = Path(report.__file__).with_name("static")

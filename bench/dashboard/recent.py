@@ -10,9 +10,9 @@ from typing import Any
 
 import msgspec
 
-from bench.cluster import Cluster
-from bench.evidence import Evidence, Record
-from bench.history import joined
+from bench.core.cluster import Cluster
+from bench.core.evidence import Evidence, Record
+from bench.core.history import joined
 
 LONG_S = 60.0
 TAIL_BYTES = 4 * 1024 * 1024

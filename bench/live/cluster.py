@@ -11,32 +11,32 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
-from bench.case import Plan
-from bench.cluster import UP_DEADLINE_S, Cluster, DidNotStartError, NodeStatus, PromiseBrokenError, members_of
-from bench.evidence import FAILURE, HELD, PORT_TAKEN
-from bench.live import limits
+from bench.core.case import Plan
+from bench.core.cluster import UP_DEADLINE_S, Cluster, DidNotStartError, NodeStatus, PromiseBrokenError, members_of
+from bench.core.evidence import FAILURE, HELD, PORT_TAKEN
+from bench.core.operations import Operation, Question
+from bench.core.workload import BRISK, Pace, Script
+from bench.live import rlimits
 from bench.live.bypasses import Bypasses
-from bench.live.clients import Connections
+from bench.live.capabilities import cannot
+from bench.live.connections import Connections
 from bench.live.disks import Disk, spoil
-from bench.live.holdings import Holdings
 from bench.live.log import end_of, new_stream, say
+from bench.live.message_counts import Traffic
 from bench.live.ports import Ports, listener
-from bench.live.possible import cannot
-from bench.live.traffic import Traffic
+from bench.live.state_digests import Holdings
 from bench.live.waiting import wait_until
 from bench.live.watchdog import Watchdog
 from bench.live.workers import LiveWorkers
 from bench.monitoring.prometheus import Prometheus, find_prometheus
-from bench.operations import Operation, Question
-from bench.store import Recording
+from bench.runs.store import Recording
 from bench.systems.protocol import Connection, NodePlan, Running, System
-from bench.workload import BRISK, Pace, Script
-from faults import lifeline, room
+from faults import lifeline, sparse_files
 from faults.links import BYPASS, CLIENT, KEPT, RESTARTED, Address, Link, Route, peer_links
 from faults.network import FaultEvent, ToxiproxyNetwork
 from faults.nodes import WELL, NodeKind, NodeState
+from faults.power_loss import Lost
 from faults.processes import allow_open_files
-from faults.synced import Lost
 from faults.toxiproxy import ToxiproxyServer
 
 T = TypeVar("T")
@@ -330,7 +330,7 @@ class LiveCluster(Cluster):
             self._end(node, found, may_stop=former.may_end_it)
         elif found is not None:
             # A node that dies by itself at this instant is found dead when the fault is over.
-            limits.change(found.process.pid, former, state)
+            rlimits.change(found.process.pid, former, state)
             if former.may_end_it and not state.may_end_it:
                 self._damaged[node] = found
             self._hold(node, found, former, state)
@@ -374,7 +374,7 @@ class LiveCluster(Cluster):
         self.take_power(nodes)
 
     def take_power(self, nodes: Iterable[str]) -> dict[str, Lost]:
-        """The same, as far as it can be had (`faults.synced`). Returns what each node has lost."""
+        """The same, as far as it can be had (`faults.power_loss`). Returns what each node has lost."""
         self._must_can("power_loss")
         names = dict.fromkeys(map(self._running, nodes))
         for node in names:
@@ -473,7 +473,7 @@ class LiveCluster(Cluster):
                 for found in self._processes.values():
                     found.process.kill()
         for plan in self._plans.values():
-            room.give_back(plan.data)
+            sparse_files.give_back(plan.data)
 
     def _look_after(self, proxies: ToxiproxyServer) -> Iterator[str]:
         """Have links follow what became of nodes, and return what Toxiproxy has failed in."""

@@ -1,9 +1,10 @@
 """The running bench's own API: loopback, a port of its own, a token from a 0600 file.
 
 POST /<command> with a JSON body of that command's arguments; 200 with JSON, or 4xx with `error` for a wrong request.
-`bench.live.commands` has the table. A caller without the token is told nothing, not even which commands there are; all
-that it gets is the live page, which is the same for every cluster and empty without a token (`bench.dashboard`). A
-caller with it is refused all the same if Host or Origin shows that a website asks through a browser.
+`bench.live.control_commands` has the table. A caller without the token is told nothing, not even which commands there
+are; all that it gets is the live page, which is the same for every cluster and empty without a token
+(`bench.dashboard`). A caller with it is refused all the same if Host or Origin shows that a website asks through a
+browser.
 """
 
 from __future__ import annotations
@@ -22,11 +23,11 @@ from flask import Blueprint, Flask, Response, request
 from waitress import wasyncore
 from werkzeug.exceptions import Forbidden, HTTPException, NotFound, RequestEntityTooLarge, Unauthorized
 
+from bench.dashboard.cache import Shared
 from bench.dashboard.pages import MOST_STREAMS, PAGE, page, watching
 from bench.dashboard.recent import Recent
-from bench.dashboard.shared import Shared
 from bench.live.cluster import LiveCluster
-from bench.live.commands import Command, Commands
+from bench.live.control_commands import Command, Commands
 from faults.errors import refusal
 
 LOOK_S, PICTURE_S = 0.4, 1.0

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from faults import processes
 from faults.nodes import NodeState
-from faults.synced import Lost, Synced
+from faults.power_loss import Lost, Synced
 from faults.syscalls import Door
 
 

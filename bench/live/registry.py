@@ -19,8 +19,8 @@ import filelock
 import msgspec
 import platformdirs
 
-from faults.building import own_folder
 from faults.errors import UserError
+from faults.go_build import own_folder
 
 STATE = "BENCH_STATE_DIR"
 LOOK_S = 0.5

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 from typing import TypeVar
 
-from bench.cluster import WaitTimeoutError
+from bench.core.cluster import WaitTimeoutError
 
 T = TypeVar("T")
 

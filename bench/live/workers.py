@@ -7,9 +7,9 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 
-from bench.cluster import CannotError, NoSuchNodeError
-from bench.operations import Operation, Question
-from bench.workload import Pace, Script, Talker
+from bench.core.cluster import CannotError, NoSuchNodeError
+from bench.core.operations import Operation, Question
+from bench.core.workload import Pace, Script, Talker
 
 Ask = Callable[[int, str, Question], Operation]
 

@@ -10,11 +10,11 @@ from contextlib import AbstractContextManager, closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.case import Plan
+from bench.core.case import Plan
 from bench.live.cluster import LiveCluster
-from bench.manifest import Manifest, RunKind
 from bench.measure.load import Timed, Writer, drive
-from bench.store import Recording
+from bench.runs.manifest import Manifest, RunKind
+from bench.runs.store import Recording
 from bench.systems import find_system
 from faults.errors import UserError
 from faults.links import Mode

@@ -14,11 +14,11 @@ from collections.abc import Iterable, Iterator, Sequence
 import msgspec
 
 from bench.checkers.majorities import end_of
-from bench.evidence import Evidence
-from bench.report import nodes
-from bench.report.clients import Clients
+from bench.core.evidence import Evidence
+from bench.core.verdict import Finding, Verdict
+from bench.report import node_lanes
+from bench.report.client_lanes import Clients
 from bench.report.shapes import Axis, Lane, Message, Pin, Span
-from bench.verdict import Finding, Verdict
 
 MOST_OPERATIONS = 1500
 MOST_MESSAGES = 800
@@ -49,15 +49,15 @@ def axis_of(
     broken = [found for found in findings if found.verdict is Verdict.INVALID]
     pins = [Pin(found.at_s, f"{found.check}: {found.reason}") for found in broken if found.at_s is not None]
     to_s = now_s if now_s is not None else max([end_of(evidence), *(pin.at_s for pin in pins)]) or 1.0
-    faults = nodes.faults(evidence, to_s)
-    of_nodes = [nodes.lane(node, evidence, faults.get(node, ()), from_s, to_s) for node in members]
+    faults = node_lanes.faults(evidence, to_s)
+    of_nodes = [node_lanes.lane(node, evidence, faults.get(node, ()), from_s, to_s) for node in members]
     spans = itertools.chain(*faults.values(), *(lane.spans for lane in of_nodes))
     instants = sorted([pin.at_s for pin in pins] or {span.from_s for span in spans})
     clients = Clients(evidence, broken, from_s, to_s)
     asked = closest([done.invoked_s for done in clients.others], instants, most)
-    sent = messages or tuple(nodes.votes(evidence.traces))
+    sent = messages or tuple(node_lanes.votes(evidence.traces))
     drawn = closest([message.sent_s for message in sent], instants, MOST_MESSAGES)
-    lanes = (*of_nodes, *nodes.elsewhere(faults, members), *clients.lanes(asked))
+    lanes = (*of_nodes, *node_lanes.elsewhere(faults, members), *clients.lanes(asked))
     return Axis(
         from_s=from_s,
         to_s=to_s,

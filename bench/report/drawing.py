@@ -12,8 +12,8 @@ from html import escape
 from statistics import median
 from typing import NamedTuple
 
+from bench.core.phrases import writable
 from bench.report.shapes import Axis, Column, Group, Lane, Message, Span, Step
-from bench.words import writable
 
 WIDE, LEFT, RIGHT = 1000, 96, 10
 """The widths of the plot, of the names beside it, and of what is left free on its other side."""

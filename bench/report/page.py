@@ -18,16 +18,18 @@ from typing import NamedTuple
 import jinja2
 from markupsafe import Markup
 
-from bench import judging, telling, timeline
-from bench.checkers import transitions
-from bench.checkers.specification import BY_NAME
-from bench.museum import BUGS
+from bench.checkers import traces
+from bench.checkers.trace_rules import BY_NAME
+from bench.core import timeline
+from bench.core.verdict import Finding, Verdict
+from bench.corpus import BUGS
+from bench.report import terminal
 from bench.report.drawing import svg
-from bench.report.seen import Seen
+from bench.report.run_view import Seen
+from bench.runs import checking
+from bench.runs.store import RunState
 from bench.simulated import invariants
 from bench.simulated.flaws import about
-from bench.store import RunState
-from bench.verdict import Finding, Verdict
 
 STATIC = Path(__file__).with_name("static")
 LOG_TAIL = 20
@@ -76,16 +78,16 @@ def page(seen: Seen) -> str:
     return document(
         "run.html",
         manifest=manifest,
-        outcome=telling.outcome(seen.run),
+        outcome=terminal.outcome(seen.run),
         sentence=SENTENCES[manifest.verdict],
-        header=telling.header(manifest),
+        header=terminal.header(manifest),
         wrong=[one for one in told if one.finding.verdict is decisive],
         others=[one for one in told if one.finding.verdict is not decisive],
         flaw=about(manifest.plan.flaw) if manifest.plan.flaw is not None else "",
         exhibit=BUGS.get(manifest.plan.flaw or ""),
         picture=Markup(svg(seen.axis)),
         story=seen.story.events if seen.story is not None else (),
-        faults=telling.faults(seen.case.schedule).splitlines() if seen.case is not None else [],
+        faults=terminal.faults(seen.case.schedule).splitlines() if seen.case is not None else [],
         attached=attached,
         again=dict(_again(seen, attached)),
         log=seen.run.log_tail(LOG_TAIL),
@@ -103,18 +105,18 @@ def _again(seen: Seen, attached: Attached | None) -> Iterator[tuple[str, str]]:
     """Commands, by what one wants to know."""
     run, manifest = seen.run, seen.run.manifest
     live = ["--world", "live"] if manifest.world == "live" else []
-    once_more = telling.again(run) if attached is None else [telling.again_from(attached.file, manifest)]
+    once_more = terminal.again(run) if attached is None else [terminal.again_from(attached.file, manifest)]
     yield from (("once more", command) for command in once_more)
     if run.state is RunState.ENDED and manifest.verdict is None:
-        yield "whether it kept its promises", telling.command("check", run.folder)
+        yield "whether it kept its promises", terminal.command("check", run.folder)
     if attached is not None and manifest.verdict is Verdict.INVALID:
-        yield "a smaller case that fails alike", telling.command("shrink", attached.file, *live)
+        yield "a smaller case that fails alike", terminal.command("shrink", attached.file, *live)
 
 
 def _told(finding: Finding, seen: Seen) -> Told:
     broken_s = finding.at_s if finding.verdict is Verdict.INVALID else None
     in_force = timeline.in_force(seen.evidence, broken_s) if broken_s is not None else []
-    rule = BY_NAME.get(finding.breach) if finding.check == transitions.CHECK else None
+    rule = BY_NAME.get(finding.breach) if finding.check == traces.CHECK else None
     return Told(finding, promise(finding.check), rule.risk if rule is not None else "", in_force)
 
 
@@ -122,7 +124,7 @@ def promise(check: str) -> str:
     """What it asks for, as its function says; empty for what an author's own story or check asks for."""
     if check in OWED:
         return OWED[check]
-    places = [judging.OURS, *(vars(module) for module in vars(invariants).values() if inspect.ismodule(module))]
+    places = [checking.OURS, *(vars(module) for module in vars(invariants).values() if inspect.ismodule(module))]
     found = next((place[check] for place in places if check in place), None)
     return " ".join((inspect.getdoc(found) or "").partition("\n\n")[0].split())
 

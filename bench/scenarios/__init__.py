@@ -8,7 +8,7 @@ tests.
 
 A story may have nodes in reserve that can join (`spare`), and `settings` of its own. What not every world or system can
 do (clocks that drift, links that lose messages, files that are damaged) it `needs`, by the names of
-`bench.cluster.NEEDS`. Where a cluster cannot do that, the scenario is SKIPPED with the cluster's reason.
+`bench.core.cluster.NEEDS`. Where a cluster cannot do that, the scenario is SKIPPED with the cluster's reason.
 
 * `elections`, `partitions`, `crashes`, `clocks`: what fails, alone and together.
 * `membership`: who belongs, and who leads by request.
@@ -25,7 +25,6 @@ Users write theirs in files of their own (`files`), and import from here all tha
 
 from importlib import import_module
 
-from bench.case import Settings
 from bench.checkers import (
     CLIENTS,
     ONE_STORY,
@@ -39,9 +38,10 @@ from bench.checkers import (
     stale_reads_are_true,
     traces_follow_raft,
 )
-from bench.cluster import Client, Cluster, NodeStatus, Workers
-from bench.evidence import Evidence
-from bench.operations import (
+from bench.core.case import Settings
+from bench.core.cluster import Client, Cluster, NodeStatus, Workers
+from bench.core.evidence import Evidence
+from bench.core.operations import (
     Cas,
     Delete,
     DeleteAll,
@@ -58,6 +58,8 @@ from bench.operations import (
     TakeSnapshot,
     Transfer,
 )
+from bench.core.verdict import Finding, Verdict
+from bench.core.workload import Script, distinct_writes, retrying
 from bench.scenarios.asserts import explain_in
 from bench.scenarios.registry import Scenario, by_name, find, gather, scenario
 from bench.scenarios.steps import (
@@ -77,8 +79,6 @@ from bench.scenarios.steps import (
     write,
     write_more,
 )
-from bench.verdict import Finding, Verdict
-from bench.workload import Script, distinct_writes, retrying
 from faults.links import CLIENT, Link, Mode, peer_links
 
 MODULES = (

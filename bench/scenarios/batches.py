@@ -7,11 +7,11 @@ from collections import Counter
 from collections.abc import Sequence
 
 from bench.checkers import CLIENTS, ONE_STORY, SAFETY
-from bench.cluster import Client, Cluster
-from bench.operations import Item, Operation, Outcome, SetAll
+from bench.core.cluster import Client, Cluster
+from bench.core.operations import Item, Operation, Outcome, SetAll
+from bench.core.workload import Script
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import read_back, undisturbed, write_more
-from bench.workload import Script
 
 LOOKS = 100
 WIDTH = 5

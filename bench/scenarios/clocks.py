@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from bench.checkers import CLIENTS, SAFETY, traces_follow_raft
-from bench.cluster import Cluster
-from bench.operations import Outcome
+from bench.core.cluster import Cluster
+from bench.core.operations import Outcome
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import followers, put, read_back, read_newest, write, write_more
 

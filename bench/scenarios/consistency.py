@@ -7,12 +7,12 @@ from collections.abc import Sequence
 from functools import partial
 
 from bench.checkers import ONE_STORY, SAFETY
-from bench.cluster import Client, Cluster, Workers
-from bench.operations import Cas, Operation, Outcome, Put
+from bench.core.cluster import Client, Cluster, Workers
+from bench.core.operations import Cas, Operation, Outcome, Put
+from bench.core.workload import Script, retrying
 from bench.scenarios.registry import scenario
 from bench.scenarios.snapshots import OFTEN, snapshot_index
 from bench.scenarios.steps import come_back, decide, followers, hand_over, put, read_newest, undisturbed, write_more
-from bench.workload import Script, retrying
 from faults.links import CLIENT, Link, Mode
 
 LOOKS = 10

@@ -7,11 +7,11 @@ from collections.abc import Callable
 from functools import partial
 
 from bench.checkers import CLIENTS, ONE_STORY, SAFETY
-from bench.cluster import Cluster, DidNotStartError
-from bench.operations import Outcome, Put
+from bench.core.cluster import Cluster, DidNotStartError
+from bench.core.operations import Outcome, Put
+from bench.core.workload import Script
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import carry_on_without, come_back, followers, read_back, write, write_more
-from bench.workload import Script
 from faults.links import peer_links
 
 LARGE = "x" * 10_000

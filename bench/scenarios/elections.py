@@ -5,8 +5,8 @@ from __future__ import annotations
 import itertools
 
 from bench.checkers import CLIENTS, SAFETY, nobody_disturbs_a_leader
-from bench.cluster import Cluster
-from bench.operations import Outcome
+from bench.core.cluster import Cluster
+from bench.core.operations import Outcome
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import hand_over, read_back, write
 

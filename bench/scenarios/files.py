@@ -13,8 +13,8 @@ from dataclasses import replace
 from pathlib import Path
 from types import ModuleType
 
-from bench.limits import LimitReachedError, time_limit
-from bench.mistakes import as_python_tells
+from bench.core.timeouts import LimitReachedError, time_limit
+from bench.runs.tracebacks import as_python_tells
 from bench.scenarios import SCENARIOS
 from bench.scenarios.asserts import compiled
 from bench.scenarios.registry import Scenario, find, gather

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from bench.checkers import CLIENTS, SAFETY, leadership_is_handed_over, nobody_disturbs_a_leader
-from bench.cluster import Cluster
-from bench.operations import Join, Leave
+from bench.core.cluster import Cluster
+from bench.core.operations import Join, Leave
+from bench.core.workload import Script
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import (
     bring_in,
@@ -17,7 +18,6 @@ from bench.scenarios.steps import (
     write,
     write_more,
 )
-from bench.workload import Script
 
 CHANGES = 100
 

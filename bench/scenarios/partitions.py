@@ -7,8 +7,8 @@ from contextlib import AbstractContextManager
 from functools import partial
 
 from bench.checkers import CLIENTS, SAFETY
-from bench.cluster import Cluster
-from bench.operations import Outcome, Put
+from bench.core.cluster import Cluster
+from bench.core.operations import Outcome, Put
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import (
     WRITES,

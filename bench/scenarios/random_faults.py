@@ -5,11 +5,11 @@ from __future__ import annotations
 import random
 
 from bench.checkers import CLIENTS, SAFETY, nodes_say_one_thing, some_fault_touched_traffic
-from bench.cluster import Cluster
+from bench.core.cluster import Cluster
+from bench.core.random_schedules import generate
+from bench.core.workload import WORKLOADS
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import play_faults
-from bench.search.stories import generate
-from bench.workload import WORKLOADS
 
 RATE_PER_S = 20.0
 """How often each client asks."""

@@ -13,11 +13,11 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, TypeVar
 
-from bench import case
-from bench.case import Plan, Settings
-from bench.cluster import NEEDS
-from bench.schedule import MOST_NODES
-from bench.verdict import Check
+from bench.core import case
+from bench.core.case import Plan, Settings
+from bench.core.cluster import NEEDS
+from bench.core.schedule import MOST_NODES
+from bench.core.verdict import Check
 from faults.errors import UserError
 
 Story = TypeVar("Story", bound=Callable[..., None])
@@ -47,7 +47,7 @@ class Scenario:
     checks: tuple[Check, ...] = ()
     """What the evidence goes through."""
     needs: tuple[str, ...] = ()
-    """What a cluster must be able to do (`bench.cluster.NEEDS`); where it cannot, the scenario is SKIPPED."""
+    """What a cluster must be able to do (`bench.core.cluster.NEEDS`); where it cannot, the scenario is SKIPPED."""
     settings: Settings = field(default_factory=Settings)
     """What nodes and clients are told before they start, but for the timings of the profile."""
     limit_s: float = LIMIT_S

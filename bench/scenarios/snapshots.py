@@ -7,13 +7,13 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 
-from bench.case import Settings
 from bench.checkers import CLIENTS, SAFETY
-from bench.cluster import Cluster
-from bench.operations import Item, SetAll
+from bench.core.case import Settings
+from bench.core.cluster import Cluster
+from bench.core.operations import Item, SetAll
+from bench.core.workload import Script
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import bring_in, come_back, followers, members, read_back, write, write_more
-from bench.workload import Script
 
 OFTEN = Settings(snapshot_threshold=60, trailing_logs=10)
 BY_HAND = Settings(trailing_logs=1)

@@ -7,12 +7,12 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
 
-from bench.case import Case
-from bench.cluster import CannotError, Client, Cluster, Workers
-from bench.operations import Operation, Outcome, Question, Writing, acknowledged_keys
-from bench.player import Player
-from bench.schedule import AnyFault, Schedule
-from bench.workload import Script, needs_of
+from bench.core.case import Case
+from bench.core.cluster import CannotError, Client, Cluster, Workers
+from bench.core.nemesis import Player
+from bench.core.operations import Operation, Outcome, Question, Writing, acknowledged_keys
+from bench.core.schedule import AnyFault, Schedule
+from bench.core.workload import Script, needs_of
 
 WRITES = 30
 """Enough to have several under way whenever something happens."""

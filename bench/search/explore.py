@@ -10,27 +10,27 @@ from typing import NamedTuple
 
 import msgspec
 
-from bench.case import PROFILES, Case, Settings
-from bench.schedule import Schedule
-from bench.search.processes import freeze, processes
-from bench.search.stories import generate
-from bench.search.storms import storm_of
+from bench.core.case import PROFILES, Case, Settings
+from bench.core.random_schedules import generate
+from bench.core.schedule import Schedule
+from bench.core.verdict import Sight
+from bench.core.workload import workloads
+from bench.search.kill_loops import storm_of
+from bench.search.pool import freeze, processes
 from bench.search.trial import Violation, try_out
 from bench.systems import OURS
-from bench.verdict import Sight
-from bench.workload import workloads
 
 CHUNK = 8
 """Seeds that a worker takes at once."""
 
 LENGTHS_S = (9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 24.0)
-"""Most schedules are short; some are long (`bench.search.stories.LONG_S`)."""
+"""Most schedules are short; some are long (`bench.core.random_schedules.LONG_S`)."""
 WORKLOADS = (("mixed", 6), ("register", 3), ("batches", 2), ("append", 2), ("counter", 1), ("set", 1), ("keys", 1))
 """What clients do, and how often."""
 RATES_PER_S = (None, None, 2.0, 10.0)
 """How often each client asks; None is a quarter of a second after each answer."""
 STORMY = 2
-"""Of a system that is not ours every so many-th case is a storm (`bench.search.storms`)."""
+"""Of a system that is not ours every so many-th case is a storm (`bench.search.kill_loops`)."""
 RETRYING = 0.75
 """How often clients ask until each question is decided."""
 
@@ -44,7 +44,7 @@ class Search(NamedTuple):
     """How long each schedule is; of a usual length if that is not said."""
     sight: Sight = Sight.CORE
     without: frozenset[str] = frozenset()
-    """Faults that need one of these are left out (`bench.cluster.NEEDS`)."""
+    """Faults that need one of these are left out (`bench.core.cluster.NEEDS`)."""
     system: str = OURS
 
     def case_of(self, seed: int) -> Case:

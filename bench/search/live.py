@@ -15,14 +15,14 @@ from pathlib import Path
 
 import msgspec
 
-from bench import store
-from bench.case import Case
-from bench.runner import Run, run_case
+from bench.core.case import Case
+from bench.core.verdict import Sight, Verdict, first_broken
+from bench.runs import store
+from bench.runs.runner import Run, run_case
 from bench.search.reductions import LIVE_PASSES
 from bench.search.shrink import Shrunk, shrink
 from bench.search.trial import Violation
-from bench.systems.early import preload
-from bench.verdict import Sight, Verdict, first_broken
+from bench.systems.forkserver import preload
 from faults.lifeline import join_parent
 from faults.processes import launch
 from faults.signals import interrupting

@@ -14,9 +14,9 @@ from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
-from bench.case import Case, Settings
-from bench.schedule import AnyFault, Ask, Clients
-from bench.workload import WORKLOADS
+from bench.core.case import Case, Settings
+from bench.core.schedule import AnyFault, Ask, Clients
+from bench.core.workload import WORKLOADS
 from faults.errors import UserError
 
 S = TypeVar("S", bound=msgspec.Struct)

@@ -1,11 +1,11 @@
 """Makes a case that breaks a promise small, by trying smaller ones (`bench.search.reductions`).
 
-A step is taken only if the same promise is broken again, in the same way (`bench.verdict.Fingerprint`): so one bug
+A step is taken only if the same promise is broken again, in the same way (`bench.core.verdict.Fingerprint`): so one bug
 never turns into another. A change may also move what is left to chance. So what cannot be left out with the case's own
 seed is tried with a few others, and the case keeps the seed with which it could.
 
 At the end nothing is left that can be taken away: no single fault, node or client, no setting, no second. Who tries
-cases is an argument (`bench.search.processes.Tries`).
+cases is an argument (`bench.search.pool.Tries`).
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from dataclasses import dataclass, replace
 
 import msgspec
 
-from bench.case import Case
-from bench.search.processes import Tries
+from bench.core.case import Case
+from bench.search.pool import Tries
 from bench.search.reductions import PASSES, Reduce, ending, size
 from bench.search.trial import Violation
 

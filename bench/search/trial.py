@@ -8,13 +8,13 @@ from pathlib import Path
 
 import msgspec
 
-from bench import judging
-from bench.case import Case
 from bench.checkers import traces_follow_raft
-from bench.cluster import PromiseBrokenError
-from bench.player import Player
+from bench.core.case import Case
+from bench.core.cluster import PromiseBrokenError
+from bench.core.nemesis import Player
+from bench.core.verdict import Finding, Fingerprint, Sight, Verdict
+from bench.runs import checking
 from bench.simulated.cluster import SimulatedCluster, watcher
-from bench.verdict import Finding, Fingerprint, Sight, Verdict
 from faults.signals import heeded
 
 OTHER_SEEDS = range(101, 106)
@@ -87,17 +87,17 @@ def play(cluster: SimulatedCluster, case: Case, sight: Sight) -> Finding | None:
         with heeded(), cluster.opened():
             Player(cluster, case).play()
     except PromiseBrokenError as last:
-        # As in `bench.runner`: what a node does when it is let go says less than how it failed.
+        # As in `bench.runs.runner`: what a node does when it is let go says less than how it failed.
         cluster.broken = cluster.broken or last
-        return judging.broken(cluster.broken, cluster.now_s)
+        return checking.broken(cluster.broken, cluster.now_s)
     return _convicted(cluster, sight)
 
 
 def _convicted(cluster: SimulatedCluster, sight: Sight) -> Finding | None:
     """The first finding that the evidence shows a promise to be broken."""
     evidence = cluster.seen_from_outside() if sight is Sight.OUTSIDE else cluster.evidence()
-    checks = [check for check in judging.of_a_case(sight) if check in judging.WITNESSES]
+    checks = [check for check in checking.of_a_case(sight) if check in checking.WITNESSES]
     if sight is Sight.CORE:
         checks.remove(traces_follow_raft)  # Its rules were checked during the run.
-    found = (replace(check(evidence), witness=judging.WITNESSES[check]) for check in checks)
+    found = (replace(check(evidence), witness=checking.WITNESSES[check]) for check in checks)
     return next((finding for finding in found if finding.verdict is Verdict.INVALID), None)

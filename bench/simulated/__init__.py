@@ -24,15 +24,15 @@ What is real, and what is a model
   happen. `disk` promises what `node.disk` promises, and can break it.
 * `network` has the live network's faults under the same names, and loss, duplication and reordering besides, which no
   TCP proxy can make. `clock` gives each node a reading and a rate of its own.
-* `requests` and `surface` are HTTP without the text and the sockets. What a request asks, and what a reply says, is the
-  node's own code (`node.web.endpoints`); what the client makes of it is the live client's (`bench.systems`).
+* `requests` and `http_server` are HTTP without the text and the sockets. What a request asks, and what a reply says, is
+  the node's own code (`node.web.endpoints`); what the client makes of it is the live client's (`bench.systems`).
 * Not here: the thread around the server, the wire format, sockets, sqlite. Mistakes there are for the unit suite and
   the live world to find.
 
 The way through
 ---------------
 `engine` and `clock` -> `network` and `disk` -> `process` (which gets these as arguments, and knows no world) -> `node`
--> `world` -> `cluster` (a `bench.cluster.Cluster`) and `clients`. `observer` is told
-of every step: `chronicle` hashes it, and `invariants` says which promise was broken. A
-`scribe` writes down what led to what, for one run that is to be explained.
+-> `world` -> `cluster` (a `bench.core.cluster.Cluster`) and `clients`. `observer` is told
+of every step: `digest` hashes it, and `invariants` says which promise was broken. A
+`causal_recorder` writes down what led to what, for one run that is to be explained.
 """

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from bench.cluster import NoSuchNodeError
-from bench.operations import Operation
+from bench.core.cluster import NoSuchNodeError
+from bench.core.operations import Operation
+from bench.core.workload import Pace, Script, Talker
 from bench.simulated.world import VirtualWorld
-from bench.workload import Pace, Script, Talker
 
 
 class SimulatedWorkers:

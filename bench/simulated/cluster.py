@@ -12,11 +12,14 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Self, TypeVar
 
-from bench.case import Plan
 from bench.checkers.clocks import alike
-from bench.cluster import Cluster, NodeStatus, PromiseBrokenError, Recorder, WaitTimeoutError
-from bench.evidence import Evidence, Said
-from bench.operations import Operation, Question
+from bench.core.case import Plan
+from bench.core.cluster import Cluster, NodeStatus, PromiseBrokenError, Recorder, WaitTimeoutError
+from bench.core.evidence import Evidence, Said
+from bench.core.operations import Operation, Question
+from bench.core.phrases import question
+from bench.core.verdict import Sight
+from bench.core.workload import BRISK, Pace, Script
 from bench.simulated.clients import SimulatedWorkers
 from bench.simulated.invariants import Invariants
 from bench.simulated.network import LATE_MS, SimulatedNetwork
@@ -26,9 +29,6 @@ from bench.simulated.process import Process
 from bench.simulated.settings import world_settings
 from bench.simulated.world import VirtualWorld
 from bench.systems import ONLY_OURS, OURS
-from bench.verdict import Sight
-from bench.words import question
-from bench.workload import BRISK, Pace, Script
 from faults.errors import UserError
 from faults.nodes import NodeKind, NodeState
 from node.flaws import Parts, load

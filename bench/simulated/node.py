@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from bench.evidence import Record
+from bench.core.evidence import Record
 from bench.simulated import requests
 from bench.simulated.clock import DriftingClock
 from bench.simulated.disk import Content, Save, SimulatedDisk
+from bench.simulated.http_server import Surface
 from bench.simulated.network import Parcel, client_address, first_address
 from bench.simulated.observer import Observer
 from bench.simulated.process import Process
 from bench.simulated.requests import Request
-from bench.simulated.surface import Surface
 from node.machine.kv import Result
 from node.machine.state_machine import Frozen, StateMachine
 from node.raft import Configuration, Entry, Log, Snapshot, Transition

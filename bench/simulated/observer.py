@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from bench.evidence import Record
+from bench.core.evidence import Record
 from bench.simulated.clock import DriftingClock
 from bench.simulated.requests import Replied, Request
 from node.machine.kv import KeyValueStore, Result

@@ -15,7 +15,7 @@ from urllib.parse import parse_qsl, unquote
 
 import msgspec
 
-from bench.operations import Freshness, Get, Outcome, Question, Told
+from bench.core.operations import Freshness, Get, Outcome, Question, Told
 from bench.systems import konsul_http
 from node.server import Question as ServerQuestion
 from node.web.endpoints import ENDPOINTS, Endpoint

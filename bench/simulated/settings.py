@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from bench.case import Settings
+from bench.core.case import Settings
 from bench.simulated.network import Bounds
 from node.flaws import Parts
 from node.raft import FlowLimits, Timing

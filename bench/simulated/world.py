@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable
 from typing import Any
 
-from bench.evidence import Record
-from bench.history import History
-from bench.operations import Join, Operation, Question, Told, with_changes
+from bench.core.evidence import Record
+from bench.core.history import History
+from bench.core.operations import Join, Operation, Question, Told, with_changes
 from bench.simulated import requests
-from bench.simulated.chronicle import Chronicle
+from bench.simulated.digest import Chronicle
 from bench.simulated.engine import Engine
 from bench.simulated.network import SimulatedNetwork, first_address, named
 from bench.simulated.node import SimulatedNode

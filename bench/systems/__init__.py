@@ -13,9 +13,11 @@ that drives real processes uses that and nothing else. Whoever has a database of
 * `command`: any program, by a command that starts a node. A file like ``mydb.toml`` says so (`description`), or
   `--command`. Its texts have fields such as ``{peer}`` (`templates`), and what clients ask is a few HTTP requests
   (`described_http`).
-* `own`: a Python class in a user's own file, for what such a file cannot say. The end of `protocol` shows a whole one.
+* `user_class`: a Python class in a user's own file, for what such a file cannot say. The end of `protocol` shows a
+  whole one.
 * `program`: starting a node that is a program of its own, whoever wrote it.
-* `module`, `early`: starting a node that is a Python module, in a child of a forkserver that has imported it already.
+* `module`, `forkserver`: starting a node that is a Python module, in a child of a forkserver that has imported it
+  already.
 
 A name is all that a case keeps of its system: ``etcd`` is the one at hand, ``etcd@3.5.2`` a release, and
 ``etcd@/path/to/etcd`` a binary. Which of them a system has, it says itself. A file is kept by its whole path, so that
@@ -77,14 +79,14 @@ def _described(file: Path) -> System:
 
 
 def _own(file: Path) -> System:
-    from bench.systems.own import system_of
+    from bench.systems.user_class import system_of
 
     return system_of(file)
 
 
 SYSTEMS: dict[str, Callable[[str], System]] = {OURS: _konsul, "konsul-go": _konsul_go, "etcd": _etcd}
-"""Each makes a system of what stands behind the `WHICH` of its name. Each is imported when asked for: `early` must be
-imported before anything heavy, and this package comes with it."""
+"""Each makes a system of what stands behind the `WHICH` of its name. Each is imported when asked for: `forkserver` must
+be imported before anything heavy, and this package comes with it."""
 
 
 FILES: dict[str, Callable[[Path], System]] = {".toml": _described, ".py": _own}

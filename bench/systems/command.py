@@ -28,10 +28,10 @@ import msgspec
 import psutil
 import requests
 
-from bench.case import Plan
-from bench.cluster import NodeStatus
-from bench.evidence import UNTOLD
-from bench.operations import Get, Outcome, Put, Question, Told
+from bench.core.case import Plan
+from bench.core.cluster import NodeStatus
+from bench.core.evidence import UNTOLD
+from bench.core.operations import Get, Outcome, Put, Question, Told
 from bench.systems import COMMAND, WHICH
 from bench.systems.described_http import as_bytes, found_in, request_of, told
 from bench.systems.description import Description, LeaderRequest, Typed
@@ -39,8 +39,8 @@ from bench.systems.program import Line, ProgramProcess
 from bench.systems.protocol import NodePlan, System
 from bench.systems.sessions import OwnSession, new_session
 from bench.systems.templates import filled
-from faults.building import Progress
 from faults.errors import UserError
+from faults.go_build import Progress
 from faults.lifeline import marked, tree
 from faults.links import Address
 from faults.syscalls import available

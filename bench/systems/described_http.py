@@ -13,8 +13,8 @@ from urllib.parse import quote
 
 import msgspec
 
-from bench.cluster import CannotError
-from bench.operations import Cas, Get, Outcome, Put, Question, Told
+from bench.core.cluster import CannotError
+from bench.core.operations import Cas, Get, Outcome, Put, Question, Told
 from bench.systems.description import CasRequest, Description, GetRequest, Request
 from bench.systems.templates import filled, filled_table
 

@@ -25,15 +25,15 @@ from collections.abc import Mapping, Sequence
 from functools import cache
 from pathlib import Path
 
-from bench.case import Plan, Settings
-from bench.cluster import NodeStatus
-from bench.operations import Put
+from bench.core.case import Plan, Settings
+from bench.core.cluster import NodeStatus
+from bench.core.operations import Put
 from bench.systems.etcd_api import TIMEOUT_S, Api, EtcdConnection
 from bench.systems.etcd_http import Status, as_bytes, line_of, request_of
 from bench.systems.program import ProgramProcess
 from bench.systems.protocol import NodePlan, System
-from faults.building import Progress, Recipe, Way, default_cache, first_that_works, with_go, with_go_from_wheel
 from faults.errors import UserError
+from faults.go_build import Progress, Recipe, Way, default_cache, first_that_works, with_go, with_go_from_wheel
 from faults.links import Address
 from faults.syscalls import available
 

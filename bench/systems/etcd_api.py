@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 import msgspec
 import requests
 
-from bench.operations import Freshness, Get, Outcome, Question, Reading, Told, Transfer, Writing
+from bench.core.operations import Freshness, Get, Outcome, Question, Reading, Told, Transfer, Writing
 from bench.systems.etcd_http import HASH, LISTED, MEMBERS, STATUS, UNREADABLE, Member, Status, refused, request_of, told
 from bench.systems.protocol import NodePlan
 from bench.systems.sessions import OwnSession

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from bench.operations import (
+from bench.core.operations import (
     Cas,
     Delete,
     DeleteAll,

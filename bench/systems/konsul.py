@@ -10,10 +10,10 @@ from pathlib import Path
 import msgspec
 import requests
 
-from bench.case import Plan, Settings
-from bench.cluster import BY_DOOR, NodeStatus
-from bench.operations import Outcome, Put, Question, Told
-from bench.systems import OURS, WHICH, early
+from bench.core.case import Plan, Settings
+from bench.core.cluster import BY_DOOR, NodeStatus
+from bench.core.operations import Outcome, Put, Question, Told
+from bench.systems import OURS, WHICH, forkserver
 from bench.systems.konsul_http import (
     STATUS,
     UNREADABLE,
@@ -83,7 +83,7 @@ class KonsulSystem(SpeaksKonsul):
     # Processes
 
     def prepare(self) -> None:
-        early.preload()
+        forkserver.preload()
 
     def start(
         self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], founds: bool, stream: logging.Handler

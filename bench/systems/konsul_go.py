@@ -26,8 +26,8 @@ from pathlib import Path
 
 import requests
 
-from bench.case import Plan
-from bench.operations import (
+from bench.core.case import Plan
+from bench.core.operations import (
     DECISIONS,
     Delete,
     DeleteAll,
@@ -46,8 +46,8 @@ from bench.systems.konsul import KonsulConnection, SpeaksKonsul, environment
 from bench.systems.konsul_http import request_of
 from bench.systems.program import Line, ProgramProcess
 from bench.systems.protocol import NodePlan
-from faults.building import Progress
 from faults.errors import UserError
+from faults.go_build import Progress
 from faults.links import Address
 from faults.syscalls import available
 

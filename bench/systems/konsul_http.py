@@ -13,7 +13,7 @@ from urllib.parse import quote, urlencode, urlsplit
 
 import msgspec
 
-from bench.operations import (
+from bench.core.operations import (
     Cas,
     Delete,
     DeleteAll,

@@ -27,7 +27,7 @@ from typing import Any
 import multiprocessing_logging
 
 from bench.live.log import formatter
-from faults.foreign import replace, written_for
+from faults.private_api import replace, written_for
 from faults.processes import CONTEXT, SPAWN_LOCK, ManagedProcess, launch, redirect_output
 from faults.syscalls import Door
 

@@ -17,7 +17,7 @@ from typing import BinaryIO, NamedTuple
 
 import msgspec
 
-from bench.evidence import LAUNCHED
+from bench.core.evidence import LAUNCHED
 from bench.systems.protocol import NodePlan
 from faults.links import Address
 from faults.processes import ManagedProcess, launch_program

@@ -12,8 +12,8 @@ by ``python -m bench up 3 --system my_system.py``::
 
     import requests
 
-    from bench.cluster import NodeStatus
-    from bench.operations import Get, Outcome, Put, Told
+    from bench.core.cluster import NodeStatus
+    from bench.core.operations import Get, Outcome, Put, Told
     from bench.systems.program import ProgramProcess
     from bench.systems.protocol import System
 
@@ -77,11 +77,11 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Protocol
 
-from bench.case import Plan
-from bench.cluster import CannotError, NodeStatus
-from bench.operations import Question, Told
+from bench.core.case import Plan
+from bench.core.cluster import CannotError, NodeStatus
+from bench.core.operations import Question, Told
 from faults import processes
-from faults.building import Progress
+from faults.go_build import Progress
 from faults.links import Address
 from faults.processes import ManagedProcess
 
@@ -150,8 +150,8 @@ class System(abc.ABC):
 
     @abc.abstractmethod
     def can(self, need: str) -> str | None:
-        """None if its real nodes can do what `need`, one of `bench.cluster.NEEDS`, stands for; otherwise the reason why
-        not."""
+        """None if its real nodes can do what `need`, one of `bench.core.cluster.NEEDS`, stands for; otherwise the
+        reason why not."""
 
     # Processes
 

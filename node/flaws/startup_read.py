@@ -6,8 +6,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from node.client_requests import Read
 from node.pending import Pending
-from node.questions import Read
 
 
 class Flawed(Pending):

@@ -12,11 +12,11 @@ from functools import partial
 
 from flask import Flask, Response, request
 
+from node.client_requests import MEANINGS, PATIENCE_S, AddServer, Answer, Question
 from node.driver import Driver
 from node.identity import Identity, UnidentifiedError
 from node.machine.kv import KeyValueStore
 from node.metrics import Metrics
-from node.questions import MEANINGS, PATIENCE_S, AddServer, Answer, Question
 from node.standalone import Standalone
 from node.status import Status
 from node.web import descriptions

@@ -20,8 +20,7 @@ from typing import Any, NamedTuple, TypeGuard
 
 import msgspec
 
-from node.machine.kv import Batch, Command, Decision, DeleteKey, Result, SetKey, Value
-from node.questions import (
+from node.client_requests import (
     REFUSALS,
     AddServer,
     Answer,
@@ -33,6 +32,7 @@ from node.questions import (
     TransferLeadership,
     Write,
 )
+from node.machine.kv import Batch, Command, Decision, DeleteKey, Result, SetKey, Value
 from node.status import Status
 from node.web import bodies
 from node.web.replies import ApiError, HttpRequest, Reply, told_instead

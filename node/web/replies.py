@@ -3,7 +3,7 @@
 The `error` of a failed write says what became of it, and clients decide by that. "not leader", "no leader",
 "transferring", "overwritten", "stopping" and "cas mismatch" mean that the write never happened. "leadership lost",
 "timeout" and "superseded" mean that it may have happened, or may yet. What each error of the server means is in
-`node.questions`.
+`node.client_requests`.
 
 Every `now` is a reading of the node's own clock at the moment at which the reply is made. A node may have been stopped
 since its server answered, so an answer is looked at again then (`Answer.at`), and so is the lease (`Status`).
@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
-from node.questions import (
+from node.client_requests import (
     MEANINGS,
     NOT_LEADER,
     AddServer,
@@ -98,7 +98,7 @@ def turned_away(request: HttpRequest, question: Question, status: Status | None,
 
 
 def told_instead(error: Exception, request: HttpRequest, status: Status | None, now: float) -> Reply:
-    """What a client is told in place of a value; `error` is one of `node.questions.MEANINGS`."""
+    """What a client is told in place of a value; `error` is one of `node.client_requests.MEANINGS`."""
     if isinstance(error, NotLeaderError):
         assert status is not None, "without a cluster nobody needs to lead"
         return redirect(request, status, now)

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import psutil
 
-from bench import store
-from bench.case import Plan
+from bench.core.case import Plan
 from bench.live.cluster import LiveCluster
-from bench.manifest import Manifest, RunKind
+from bench.runs import store
+from bench.runs.manifest import Manifest, RunKind
 from bench.systems import find_system
 
 

@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from bench import cases
-from bench.case import Case, Settings
-from bench.judging import OF_A_CASE, judge
-from bench.operations import Join
-from bench.runner import Run, run_case
-from bench.schedule import AnyFault, Ask, Clients, Crash, Cut, Delay, FullDisk, Noise, Pause, Schedule
-from bench.store import read
-from bench.verdict import Verdict
+from bench.core.case import Case, Settings
+from bench.core.operations import Join
+from bench.core.schedule import AnyFault, Ask, Clients, Crash, Cut, Delay, FullDisk, Noise, Pause, Schedule
+from bench.core.verdict import Verdict
+from bench.runs import case_file
+from bench.runs.checking import OF_A_CASE, judge
+from bench.runs.runner import Run, run_case
+from bench.runs.store import read
 from tests.marks import long_except
 
 NODES = ("n1", "n2", "n3", "n4")
@@ -37,7 +37,7 @@ def played(case: Case, world: str, folder: Path) -> Run:
     """From its file, as whoever is sent one plays it."""
     file = folder / "case.json"
     file.write_bytes(case.to_json())
-    return run_case(cases.load(file), runs=folder / "runs", world=world)
+    return run_case(case_file.load(file), runs=folder / "runs", world=world)
 
 
 @pytest.mark.parametrize("world", ["live", "simulated"])
@@ -75,5 +75,5 @@ def test_a_case_that_needs_what_processes_cannot_do_is_played_without_that_and_s
     assert done.verdict is Verdict.VALID, done.explain()
     (left_out,) = done.findings[0].details
     assert "messages are lost (50%)" in left_out
-    stored = cases.load(done.case_file)
+    stored = case_file.load(done.case_file)
     assert stored.schedule.faults == case.schedule.faults[:1], "what is stored is what was played"

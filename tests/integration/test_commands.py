@@ -20,9 +20,9 @@ import requests
 from click.testing import CliRunner
 
 from bench.cli import cli
+from bench.core.operations import Outcome, Put
 from bench.live.waiting import wait_until
-from bench.operations import Outcome, Put
-from bench.store import RunState, StoredRun, read
+from bench.runs.store import RunState, StoredRun, read
 
 ROOT = Path(__file__).parents[2]
 FIRST = Put("bench-first", "write")

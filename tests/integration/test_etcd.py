@@ -9,17 +9,17 @@ from typing import Any
 
 import pytest
 
-from bench.case import Case, Settings, plan
-from bench.evidence import HELD
+from bench.core.case import Case, Settings, plan
+from bench.core.evidence import HELD
+from bench.core.operations import Freshness, Get, Outcome, Writing
+from bench.core.schedule import AnyFault, Clients, Crash, Cut, FullDisk, Pause, Schedule, SlowDisk
+from bench.core.verdict import Verdict
 from bench.live.cluster import LiveCluster
-from bench.live.commands import Commands
-from bench.operations import Freshness, Get, Outcome, Writing
-from bench.runner import run_case, run_scenario
+from bench.live.control_commands import Commands
+from bench.runs.runner import run_case, run_scenario
 from bench.scenarios import SCENARIOS
 from bench.scenarios.steps import write_more
-from bench.schedule import AnyFault, Clients, Crash, Cut, FullDisk, Pause, Schedule, SlowDisk
 from bench.systems import find_system
-from bench.verdict import Verdict
 from faults.errors import UserError
 from faults.links import Mode
 from tests.integration.live import open_things, unopened

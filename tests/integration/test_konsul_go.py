@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from bench.case import plan
+from bench.core.case import plan
+from bench.core.operations import Freshness, Get, Outcome
+from bench.core.verdict import Verdict
 from bench.live.cluster import LiveCluster
-from bench.operations import Freshness, Get, Outcome
-from bench.runner import run_scenario
+from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
 from bench.systems import find_system
-from bench.verdict import Verdict
 from faults.errors import UserError
 from tests.integration.live import unopened
 

@@ -10,18 +10,18 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from bench.case import Plan
 from bench.checkers import faults_touched_traffic
-from bench.evidence import Evidence
+from bench.core.case import Plan
+from bench.core.evidence import Evidence
+from bench.core.operations import Join, Outcome
+from bench.core.verdict import Finding, Verdict
 from bench.live.cluster import LiveCluster
-from bench.live.commands import Commands
+from bench.live.control_commands import Commands
 from bench.live.waiting import wait_until
-from bench.operations import Join, Outcome
 from bench.scenarios.steps import hand_over, write
 from bench.systems.konsul import KonsulSystem
 from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan
-from bench.verdict import Finding, Verdict
 from faults import cuts
 from faults.links import BYPASS, Link, Mode
 from tests.integration.live import unopened

@@ -15,16 +15,16 @@ from pathlib import Path
 import psutil
 import pytest
 
-from bench.case import Plan, plan
 from bench.checkers import acknowledged_writes_survive, leadership_is_handed_over, the_bench_did_not_interfere
-from bench.cluster import CannotError, DidNotStartError, NoSuchNodeError, WaitTimeoutError
-from bench.evidence import Evidence
+from bench.core.case import Plan, plan
+from bench.core.cluster import CannotError, DidNotStartError, NoSuchNodeError, WaitTimeoutError
+from bench.core.evidence import Evidence
+from bench.core.operations import Freshness, Get, Operation, Outcome, Put
+from bench.core.verdict import Verdict
+from bench.core.workload import Script, distinct_writes
 from bench.live.cluster import LiveCluster
-from bench.operations import Freshness, Get, Operation, Outcome, Put
 from bench.scenarios.steps import read_back, write
 from bench.systems.protocol import NodePlan
-from bench.verdict import Verdict
-from bench.workload import Script, distinct_writes
 from faults import syscalls
 from faults.errors import UserError
 from faults.links import CLIENT, RESTARTED, UP, Address, Link, peer_links

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from bench.case import PROFILES
 from bench.cli import cli
+from bench.core.case import PROFILES
 from bench.measure.experiments import MEASUREMENTS
 
 

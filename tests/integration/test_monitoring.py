@@ -17,7 +17,7 @@ import psutil
 import pytest
 import requests
 
-from bench.case import plan
+from bench.core.case import plan
 from bench.live.cluster import LiveCluster
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until

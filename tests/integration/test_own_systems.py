@@ -11,24 +11,26 @@ import psutil
 import pytest
 
 import bench.systems.protocol
-from bench import cases, cluster, museum
-from bench.case import Case, plan
-from bench.cluster import Cluster, DidNotStartError, WaitTimeoutError
+from bench import corpus
+from bench.core import cluster
+from bench.core.case import Case, plan
+from bench.core.cluster import Cluster, DidNotStartError, WaitTimeoutError
+from bench.core.operations import Operation, Outcome
+from bench.core.schedule import Clients, Schedule
+from bench.core.verdict import Sight, Verdict, first_broken
 from bench.live.cluster import LiveCluster
-from bench.operations import Operation, Outcome
-from bench.runner import Run, run_case, run_scenario
+from bench.runs import case_file
+from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios import SCENARIOS
 from bench.scenarios.registry import Scenario
-from bench.schedule import Clients, Schedule
 from bench.systems import command
 from bench.systems.command import name_typed, started_by
-from bench.verdict import Sight, Verdict, first_broken
 from faults.errors import UserError
 from faults.links import Mode
 from tests.integration.live import unopened
 
 TOYS = Path(__file__).parent / "toys"
-NATS = Path(museum.__file__).parent / "stock" / "nats.py"
+NATS = Path(corpus.__file__).parent / "third_party" / "nats.py"
 
 
 def _cut_off(found: Cluster) -> None:
@@ -69,7 +71,7 @@ def test_a_case_has_a_database_of_ones_own_read_back_what_it_acknowledged(tmp_pa
     done = run_case(case, runs=tmp_path, world="live")
     kept = next(finding for finding in done.findings if finding.check == "acknowledged_writes_survive")
     assert kept.verdict is Verdict.VALID, done.explain()
-    assert cases.load(done.case_file).system == system
+    assert case_file.load(done.case_file).system == system
 
 
 def test_the_class_that_the_essay_shows_puts_a_database_on_the_bench(tmp_path: Path, toxiproxy: Path) -> None:

@@ -11,8 +11,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from bench.case import plan
-from bench.live import limits
+from bench.core.case import plan
+from bench.live import rlimits
 from bench.live.bypasses import connections_of
 from bench.live.waiting import wait_until
 from bench.systems.command import name_typed, started_by
@@ -91,9 +91,9 @@ def test_a_killed_node_leaves_no_process(node: ManagedProcess) -> None:
 def test_a_full_disk_is_full_for_all_of_a_node(node: ManagedProcess, here: Path) -> None:
     wait_for_saves(here)
     full = NodeState(disk_full=True)
-    limits.change(node.pid, WELL, full)
+    rlimits.change(node.pid, WELL, full)
     wait_until(lambda: {process.rlimit(psutil.RLIMIT_FSIZE)[0] for process in tree(node.pid)} == {0}, "no room")
-    limits.change(node.pid, full, WELL)
+    rlimits.change(node.pid, full, WELL)
     wait_for_saves(here)
 
 

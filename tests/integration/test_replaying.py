@@ -14,12 +14,12 @@ from pathlib import Path
 import psutil
 import pytest
 
-from bench import cases
 from bench.live.waiting import wait_until
+from bench.runs import case_file
 from bench.search.explore import case_of
 
 ROOT = Path(__file__).parents[2]
-SURE = ROOT / "bench" / "museum" / "cases" / "forget_vote.json"
+SURE = ROOT / "bench" / "corpus" / "cases" / "forget_vote.json"
 """One node that is killed once, and then does not know for whom it had voted."""
 FORGETFUL = Path(__file__).parent / "toys" / "forgetful.toml"
 FEW = 10
@@ -75,7 +75,7 @@ def test_where_no_cluster_can_be_started_each_try_says_why(tmp_path: Path) -> No
 
 
 def fewest_faults(runs: Path) -> float:
-    return min((len(cases.load(file).schedule.faults) for file in runs.glob("*/*/smallest.json")), default=math.inf)
+    return min((len(case_file.load(file).schedule.faults) for file in runs.glob("*/*/smallest.json")), default=math.inf)
 
 
 def test_ctrl_c_ends_shrinking_with_the_smallest_case_so_far(toxiproxy: Path, tmp_path: Path) -> None:

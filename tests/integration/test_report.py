@@ -12,12 +12,12 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
 from selenium.webdriver.support.wait import WebDriverWait
 
-from bench import cases
-from bench.museum import BUGS
-from bench.operations import Put
-from bench.runner import run_case, run_scenario
+from bench.core.operations import Put
+from bench.core.verdict import Sight
+from bench.corpus import BUGS
+from bench.runs import case_file
+from bench.runs.runner import run_case, run_scenario
 from bench.scenarios import SCENARIOS, Cluster
-from bench.verdict import Sight
 from tests.integration.browser import errors
 
 DEADLINE_S = 20
@@ -35,7 +35,7 @@ pytestmark = pytest.mark.xdist_group("browser")
 @pytest.fixture
 def report(browser: Chrome, tmp_path: Path) -> Chrome:
     """Of a read that does not see what was acknowledged before it."""
-    case = cases.load(BUGS["local_read"].case_file)
+    case = case_file.load(BUGS["local_read"].case_file)
     done = run_case(case, runs=tmp_path, world="simulated", name="local_read", sight=Sight.OUTSIDE)
     browser.get((done.folder / "report.html").as_uri())
     return browser

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from bench import store
-from bench.judging import judge_again
-from bench.runner import run_scenario
+from bench.core.verdict import Verdict
+from bench.runs import store
+from bench.runs.checking import judge_again
+from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
-from bench.verdict import Verdict
 from tests.marks import long_except
 
 SAMPLE = (

@@ -14,12 +14,12 @@ from typing import Any
 import psutil
 import pytest
 
-from bench import store
-from bench.evidence import STORY_OVER
-from bench.judging import judge_again
+from bench.core.evidence import STORY_OVER
+from bench.core.verdict import Verdict
 from bench.live.waiting import wait_until
-from bench.store import RunState, StoredRun
-from bench.verdict import Verdict
+from bench.runs import store
+from bench.runs.checking import judge_again
+from bench.runs.store import RunState, StoredRun
 
 ROOT = Path(__file__).parents[2]
 

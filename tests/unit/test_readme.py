@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from bench.case import PROFILES
 from bench.cli import COMMANDS, cli
+from bench.core.case import PROFILES
 from bench.systems import find_system
 
 ROOT = Path(__file__).parents[2]

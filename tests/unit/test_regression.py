@@ -13,17 +13,18 @@ from pathlib import Path
 
 import pytest
 
-from bench import museum, store
-from bench.case import Case
-from bench.judging import judge_again
-from bench.search.account import story
+from bench import corpus
+from bench.core.case import Case
+from bench.core.verdict import combined
+from bench.report.explain import story
+from bench.runs import store
+from bench.runs.checking import judge_again
 from bench.search.explore import Search
 from bench.search.trial import convicted, try_out
-from bench.verdict import combined
 from tests.marks import long_except
 
 DATA = Path(__file__).parent / "testdata" / "regression"
-CASES = sorted((Path(museum.__file__).parent / "cases").glob("*.json"))
+CASES = sorted((Path(corpus.__file__).parent / "cases").glob("*.json"))
 
 Compare = Callable[[str, str, object], None]
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import math
 
-from bench.operations import (
+from bench.core.operations import (
     Freshness,
 )
 from bench.simulated.invariants.ledger import Ledger, Performed

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from bench.checkers.transitions import TraceChecker
+from bench.checkers.traces import TraceChecker
 from bench.simulated import observer
 from bench.simulated.clock import DriftingClock
 from node.machine.kv import Batch, Command, DeleteKey, KeyValueStore, Result, SetKey, Value

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from bench.operations import Join, Leave, TakeSnapshot
+from bench.core.operations import Join, Leave, TakeSnapshot
 from bench.simulated.invariants.ledger import Disk, Ledger, Step
 from bench.simulated.invariants.violation import violated
 from bench.simulated.requests import Request

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import NoReturn
 
-from bench.cluster import PromiseBrokenError
+from bench.core.cluster import PromiseBrokenError
 
 
 def violated(

@@ -5,10 +5,10 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
-from bench.checkers.transitions import finding_of
-from bench.cluster import PromiseBrokenError
-from bench.evidence import Record
-from bench.operations import Freshness, Get, GetAll
+from bench.checkers.traces import finding_of
+from bench.core.cluster import PromiseBrokenError
+from bench.core.evidence import Record
+from bench.core.operations import Freshness, Get, GetAll
 from bench.simulated.clock import DriftingClock
 from bench.simulated.invariants import clients, commits, elections, liveness, logs, membership, operators
 from bench.simulated.invariants.ledger import (

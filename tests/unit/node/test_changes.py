@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from node.changes import Joining
+from node.client_requests import AddServer
 from node.errors import LeadershipLostError
 from node.pending import Pending
-from node.questions import AddServer
 from node.raft import MembershipChangeError, NotLeaderError
 from tests.unit.raft.harness import Network
 

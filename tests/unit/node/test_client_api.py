@@ -14,11 +14,7 @@ import pytest
 from flask.testing import FlaskClient
 
 from node import wire
-from node.driver import Driver
-from node.identity import Identity, UnidentifiedError
-from node.machine.kv import Batch, Command, Decision, DeleteKey, KeyValueStore, Result, SetKey
-from node.meters import Meters
-from node.questions import (
+from node.client_requests import (
     MEANINGS,
     PATIENCE_S,
     AddServer,
@@ -31,6 +27,10 @@ from node.questions import (
     TransferLeadership,
     Write,
 )
+from node.driver import Driver
+from node.identity import Identity, UnidentifiedError
+from node.machine.kv import Batch, Command, Decision, DeleteKey, KeyValueStore, Result, SetKey
+from node.meters import Meters
 from node.raft import Configuration, MembershipChangeError, NotLeaderError, PreVote, Role
 from node.raft.membership import Member, Suffrage
 from node.status import Status

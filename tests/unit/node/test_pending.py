@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import math
 
+from node.client_requests import Consistency, Read
 from node.errors import LeadershipLostError, OverwrittenError
 from node.pending import Pending
-from node.questions import Consistency, Read
 from node.raft import Entry, EntryKind, LogPosition, ReadReady
 
 

@@ -8,9 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from node.errors import LeadershipLostError
-from node.machine.kv import Command, Decision, DeleteKey, Result, SetKey, Value
-from node.questions import (
+from node.client_requests import (
     MEANINGS,
     NOT_LEADER,
     AddServer,
@@ -23,6 +21,8 @@ from node.questions import (
     TransferLeadership,
     Write,
 )
+from node.errors import LeadershipLostError
+from node.machine.kv import Command, Decision, DeleteKey, Result, SetKey, Value
 from node.raft import Configuration, NotLeaderError, Role
 from node.raft.membership import Member
 from node.status import Status

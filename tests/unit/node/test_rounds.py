@@ -19,11 +19,11 @@ import msgspec
 import pytest
 
 from node import wire
+from node.client_requests import Answer
 from node.disk.storage import Storage
 from node.driver import ROWS_PER_ROUND, Driver
 from node.errors import LeadershipLostError, StoppingError
 from node.machine.state_machine import Frozen, StateMachine
-from node.questions import Answer
 from node.raft import (
     Configuration,
     Effects,

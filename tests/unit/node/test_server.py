@@ -10,10 +10,10 @@ from typing import Any, NamedTuple
 import msgspec
 import pytest
 
+from node.client_requests import REFUSALS
 from node.errors import LeadershipLostError, NothingToSnapshotError, NotInTimeError, StoppingError
 from node.machine.kv import Command, Decision, Result, SetKey
 from node.machine.state_machine import StateMachine
-from node.questions import REFUSALS
 from node.raft import (
     AppendEntries,
     Configuration,

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 import msgspec
 
-from bench.events import phrase
+from bench.core.events import phrase
 from node.raft import (
     AppendEntries,
     AppendEntriesResponse,

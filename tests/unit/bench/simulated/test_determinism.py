@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from bench.case import plan
+from bench.core.case import plan
+from bench.runs.store import runs_in
 from bench.scenarios import SCENARIOS
 from bench.simulated.cluster import SimulatedCluster
-from bench.store import runs_in
 
 ROOT = Path(__file__).parents[4]
 

@@ -9,7 +9,7 @@ from typing import TypeVar
 import msgspec
 import pytest
 
-from bench.operations import Cas, Freshness, Get, Join, Leave, Outcome, Put, TakeSnapshot, Transfer
+from bench.core.operations import Cas, Freshness, Get, Join, Leave, Outcome, Put, TakeSnapshot, Transfer
 from bench.simulated.network import first_address
 from bench.simulated.observer import Observer
 from bench.simulated.settings import WorldSettings

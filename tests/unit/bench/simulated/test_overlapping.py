@@ -9,10 +9,10 @@ from contextlib import AbstractContextManager, ExitStack
 import pytest
 from msgspec.structs import replace
 
-from bench.case import Case, Settings, plan
-from bench.cluster import NoSuchNodeError
-from bench.player import Player
-from bench.schedule import (
+from bench.core.case import Case, Settings, plan
+from bench.core.cluster import NoSuchNodeError
+from bench.core.nemesis import Player
+from bench.core.schedule import (
     AnyFault,
     Clients,
     Crash,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import msgspec
 
-from bench.case import plan
+from bench.core.case import plan
 from bench.simulated.cluster import SimulatedCluster
 from node.raft.transitions import Transition
 from node.trace import Trace

@@ -2,8 +2,8 @@ from __future__ import annotations
 
 import pytest
 
-from bench import words
-from bench.operations import (
+from bench.core import phrases
+from bench.core.operations import (
     Cas,
     Delete,
     DeleteAll,
@@ -19,7 +19,7 @@ from bench.operations import (
     TakeSnapshot,
     Transfer,
 )
-from bench.schedule import (
+from bench.core.schedule import (
     AnyFault,
     Ask,
     Clients,
@@ -57,7 +57,7 @@ from faults.links import Mode
     ],
 )
 def test_a_request_has_a_phrase(what: Question, said: str) -> None:
-    assert words.question(what) == said
+    assert phrases.question(what) == said
 
 
 @pytest.mark.parametrize(
@@ -89,4 +89,4 @@ def test_a_request_has_a_phrase(what: Question, said: str) -> None:
     ],
 )
 def test_a_fault_has_a_phrase(fault: AnyFault, said: str) -> None:
-    assert words.fault(fault) == said
+    assert phrases.fault(fault) == said

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bench.operations import Operation, Put, Question
+from bench.core.operations import Operation, Put, Question
 from bench.simulated.observer import Observer
 from bench.simulated.settings import WorldSettings
 from bench.simulated.world import VirtualWorld

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from bench.cluster import PromiseBrokenError
+from bench.core.cluster import PromiseBrokenError
 from bench.simulated.clock import DriftingClock
 from bench.simulated.invariants import Ledger
 from bench.simulated.invariants.ledger import Disk, Step, Watched

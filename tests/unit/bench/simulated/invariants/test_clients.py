@@ -6,8 +6,8 @@ import math
 
 import pytest
 
-from bench.cluster import PromiseBrokenError
-from bench.operations import (
+from bench.core.cluster import PromiseBrokenError
+from bench.core.operations import (
     Freshness,
 )
 from bench.simulated.invariants import Invariants, Ledger, clients

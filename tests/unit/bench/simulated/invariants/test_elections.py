@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from bench.cluster import PromiseBrokenError
+from bench.core.cluster import PromiseBrokenError
 from bench.simulated.invariants import Invariants, Ledger, elections
 from bench.simulated.invariants.ledger import Disk, note_contact, note_doubt, note_votes
 from node.raft import (

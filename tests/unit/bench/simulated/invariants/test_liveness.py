@@ -7,8 +7,8 @@ from collections.abc import Sequence
 import msgspec
 import pytest
 
-from bench.cluster import PromiseBrokenError
-from bench.operations import Get
+from bench.core.cluster import PromiseBrokenError
+from bench.core.operations import Get
 from bench.simulated.invariants import Invariants, Ledger, liveness
 from bench.simulated.invariants.ledger import note_round
 from bench.simulated.requests import Request

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from bench.operations import Join, Leave, Question, TakeSnapshot
+from bench.core.operations import Join, Leave, Question, TakeSnapshot
 from bench.simulated.invariants import Ledger, operators
 from bench.simulated.invariants.ledger import Disk, Step
 from bench.simulated.requests import Request

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from bench.cluster import PromiseBrokenError
+from bench.core.cluster import PromiseBrokenError
 from bench.simulated.invariants import Invariants
 from node.raft import Configuration
 from tests.unit.bench.simulated.invariants.steps import CLOCK, SAID, raft

@@ -1,0 +1,354 @@
+"""Readers and writers for the histories of Jepsen and Porcupine. No I/O: lines in, lines out.
+
+`read` recognizes four formats by their first line:
+
+* Jepsen's EDN: maps with `:type`, `:f`, `:value` and `:process`, and optionally `:key`, `:index`, `:time` (nanoseconds)
+  and `:modify-index` (the log index of the value written or read). The maps may be wrapped in one vector.
+* Jepsen's log or history.txt: `INFO  jepsen.util - 3	:invoke	:write	4`. Other lines are skipped.
+* Porcupine's key-value text: EDN with a `:key` and no `:index`, where "" means that the key has no value.
+* The history.jsonl of a run.
+
+A call that ends in `:fail` did not happen, unless `:error :refused` marks it as a conditional write whose condition was
+false. A call that ends in `:info`, or never ends, may have happened. The order in the file wins over `:time`.
+"""
+
+from __future__ import annotations
+
+import itertools
+import json
+import math
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from decimal import Context, Decimal
+from typing import Any, NamedTuple
+
+from bench.checkers.calls import calls_of
+from bench.checkers.models import MODELS, READS, Call, Refused
+from bench.checkers.values import Boolean, Double, Map, Symbol, text
+from bench.core import history
+from bench.core.operations import Item
+from faults.errors import UserError, error_at_line
+
+MAX_DEPTH = 32
+MAX_CLOCK_LAG_NS = 10**9
+"""A Jepsen client can pause between reading the clock and writing the event, for example to collect garbage."""
+REFUSED = Symbol(":refused")
+WRITES = frozenset().union(*(model.operations for model in MODELS.values())) - set(READS)
+"""The completion of these operations repeats their argument. Any other completion holds the result."""
+
+Numbered = Iterator[tuple[int, str]]
+
+
+class Event(NamedTuple):
+    """The invocation or completion of a call."""
+
+    line: int
+    type: str
+    process: Any
+    function: str
+    value: Any
+    key: str | None = None
+    time_ns: float | None = None
+    error: Any = None
+    modify_index: int | None = None
+
+
+def read(lines: Iterable[str]) -> list[Call]:
+    """Return the calls of a history in the order of invocation. Raises UserError, which names the line."""
+    numbered = enumerate((line.removeprefix("\ufeff") for line in lines), 1)
+    first = next(((number, line) for number, line in numbered if line.strip()), None)
+    if first is None:
+        raise UserError("the history is empty")
+    rest = itertools.chain([first], numbered)
+    if re.match(r'\s*\{\s*"', first[1]):
+        calls = calls_of(history.of_lines(line.encode(errors="replace") for _, line in rest))
+    else:
+        events = _edn_events(rest) if re.match(r"\s*[\[({#;^]", first[1]) else _log_events(rest)
+        calls = _calls(_split_keys(list(events)))
+    return sorted(calls, key=lambda call: call.invoked_s)
+
+
+# EDN (https://github.com/edn-format/edn), with the extensions that Clojure's printer uses
+
+_TOKEN = re.compile(r"""[\s,]+|;.*|(\#?"(?:[^"\\]|\\.)*+"?|\\(?:\w+|.)|\#[{_]|\#<[^>]*>|[^\s,;()\[\]{}"^\\]+|.)""")
+_CLOSING = {"{": "}", "[": "]", "(": ")", "#{": "}"}
+_CONSTANTS = {"nil": None, "true": Boolean(True), "false": Boolean(False)}
+_INTEGER = re.compile(r"[+-]?\d{1,999}N?")
+_DECIMAL = re.compile(r"[+-]?\d{1,99}(\.\d{0,99})?([eE][+-]?\d{1,4})?M?")
+_TAG = re.compile(r"#:?[A-Za-z].*")
+_SYMBOL = re.compile(r"""[:\\].+|\#["<'#].+|\d+/\d+|0x[\da-f]+|[^\d:#@`~)\]}][^@`~]*""")
+
+
+def parse_edn(lines: Iterable[tuple[int, str]], *, unwrap: bool = False) -> Iterator[tuple[int, Any]]:
+    """Yield each value with its line number; with `unwrap`, the items of a top-level vector. Raises UserError."""
+    tokens = ((number, token) for number, line in lines for token in _TOKEN.findall(line) if token)
+    return _values(tokens, 0, "", depth=0 if unwrap else 1)
+
+
+def _values(tokens: Numbered, opened_at: int, bracket: str, depth: int) -> Iterator[tuple[int, Any]]:
+    """Yield the values up to the end of `bracket`, or of the text."""
+    if depth > MAX_DEPTH:
+        raise error_at_line(opened_at, f"more than {MAX_DEPTH} brackets are open")
+    for line, token in tokens:
+        if token == _CLOSING.get(bracket):
+            return
+        if token in ("#_", "^"):  # A discarded value, or metadata.
+            _operand(tokens, line, token, depth)
+        elif depth == 0 and token in ("[", "("):
+            yield from _values(tokens, line, token, depth + 1)
+        elif token in _CLOSING:
+            yield line, _collection(line, token, [item for _, item in _values(tokens, line, token, depth + 1)])
+        elif _TAG.fullmatch(token):
+            yield line, _tagged(token, _operand(tokens, line, token, depth))
+        else:
+            yield line, _atom(line, token)
+    if bracket:
+        raise error_at_line(opened_at, f"{bracket} is not closed")
+
+
+def _operand(tokens: Numbered, line: int, prefix: str, depth: int) -> Any:
+    for _, value in _values(tokens, line, "", depth + 1):
+        return value
+    raise error_at_line(line, f"the history ends after {prefix}")
+
+
+def _collection(line: int, bracket: str, items: list[Any]) -> Any:
+    if bracket != "{":
+        return frozenset(items) if bracket == "#{" else tuple(items)
+    pairs = Map(zip(items[::2], items[1::2], strict=False))
+    if 2 * len(pairs) != len(items):
+        raise error_at_line(line, "a map has a duplicate key or a key without a value")
+    return pairs
+
+
+def _tagged(tag: str, value: Any) -> Any:
+    """Expand `#:a{:b 1}` to `{:a/b 1}` and unwrap Jepsen's records. Other tagged values compare by their text."""
+
+    def qualified(key: Any) -> Any:
+        return Symbol(f"{tag[1:]}/{key[1:]}") if _is_keyword(key) and "/" not in key else key
+
+    if tag.startswith("#:") and isinstance(value, Map):
+        return Map({qualified(key): item for key, item in value.items()})
+    return value if tag.startswith("#jepsen.") else Symbol(f"{tag} {text(value)}")
+
+
+def _atom(line: int, token: str) -> Any:
+    if token in _CONSTANTS:
+        return _CONSTANTS[token]
+    if token.startswith('"'):
+        try:
+            return json.loads(token, strict=False)
+        except ValueError:
+            raise error_at_line(line, f"invalid string: {token}") from None
+    if _INTEGER.fullmatch(token):
+        return int(token.rstrip("N"))
+    if _DECIMAL.fullmatch(token):
+        exact = token.endswith("M")
+        return Symbol(f"{Decimal(token[:-1]).normalize(Context(prec=200))}M") if exact else Double(token)
+    if _SYMBOL.fullmatch(token):
+        return Symbol(token)
+    raise error_at_line(line, f"unexpected {token}")
+
+
+def _is_keyword(value: Any) -> bool:
+    return isinstance(value, Symbol) and value.startswith(":")
+
+
+# From lines to events
+
+_LOGGED = re.compile(r"(?:^|\bjepsen\.(?:util|print)(?: -|:)? )(\d{1,18}\s+:.*)")
+_LOG_EVENT = re.compile(r"(\d+)\s+:(invoke|ok|fail|info)\s+:([\w./*+!?-]+)\s+(.+)")
+
+
+def _log_events(lines: Numbered) -> Iterator[Event]:
+    logged = [(number, match[1]) for number, line in lines if (match := _LOGGED.search(line))]
+    if not logged:
+        raise error_at_line(1, "this is neither EDN nor a line of Jepsen's log")
+    for number, line in logged:
+        match = _LOG_EVENT.match(line)
+        if match is None:
+            raise error_at_line(number, f"not an event: {line}")
+        process, kind, function, rest = match.groups()
+        # An error message can follow the value, or replace it if the call did not succeed.
+        value = next(parse_edn([(number, rest)]), (number, None))[1] if kind in ("invoke", "ok") else None
+        yield Event(number, kind, int(process), function, value)
+
+
+def _edn_events(lines: Numbered) -> Iterator[Event]:
+    last_index, last_ns = -1, -math.inf
+    for line, value in parse_edn(lines, unwrap=True):
+        fields = {str(name): item for name, item in value.items()} if isinstance(value, Map) else {}
+        if fields.get(":process") is None:
+            raise error_at_line(line, f"expected a map with a :process, got {text(value)}")
+        if isinstance(fields[":process"], Symbol):
+            continue  # The nemesis.
+        event, index = _event(line, fields), fields.get(":index")
+        if index not in (None, -1):
+            if not isinstance(index, int) or index <= last_index:
+                raise error_at_line(line, f"events are out of order: index {text(index)} comes after {last_index}")
+            last_index = index
+        elif event.time_ns is not None:
+            if (lag_ns := last_ns - event.time_ns) > MAX_CLOCK_LAG_NS:
+                raise error_at_line(line, f"events are out of order: time goes back by {lag_ns / 1e9:.1f} s")
+            last_ns = max(last_ns, event.time_ns)
+        yield event
+
+
+def _event(line: int, fields: Mapping[str, Any]) -> Event:
+    key, value, time_ns, index = map(fields.get, (":key", ":value", ":time", ":modify-index"))
+    valid = {
+        ":type": str(fields.get(":type")) in (":invoke", ":ok", ":fail", ":info"),
+        ":f": _is_keyword(fields.get(":f")),
+        ":time": isinstance(time_ns, float | int | None),
+        ":modify-index": isinstance(index, int | None),
+    }
+    for name in valid:
+        if not valid[name]:
+            raise error_at_line(line, f"invalid {name} {text(fields.get(name))}")
+    if key is not None and ":index" not in fields and value == "":
+        value = None
+    event = Event(line, fields[":type"][1:], fields[":process"], fields[":f"][1:], value, _key(key))
+    return event._replace(time_ns=None if time_ns == -1 else time_ns, error=fields.get(":error"), modify_index=index)
+
+
+def _key(value: Any) -> str | None:
+    """Models expect string keys. A key of another type becomes a Symbol, so that 1 and "1" stay different."""
+    return value if value is None or type(value) is str else Symbol(text(value))
+
+
+def _split_keys(events: list[Event]) -> Iterator[Event]:
+    """Split the `[key value]` pairs of jepsen.independent, if the first read is invoked with `[key nil]`."""
+    first = next((event for event in events if event.type == "invoke" and event.function in READS), None)
+    paired = first is not None and first.key is None and _is_pair(first.value) and first.value[1] is None
+    for event in events:
+        if not paired or event.type in ("info", "fail"):
+            yield event
+        elif _is_pair(event.value):
+            yield event._replace(key=_key(event.value[0]), value=event.value[1])
+        else:
+            raise error_at_line(event.line, f"expected [key value] as in the first read, got {text(event.value)}")
+
+
+def _is_pair(value: Any) -> bool:
+    return isinstance(value, tuple) and len(value) == 2
+
+
+# From events to calls
+
+
+def _calls(events: Iterable[Event]) -> Iterator[Call]:
+    pending: dict[Any, tuple[Event, float]] = {}
+    now_s = -1.0
+    for event in events:
+        now_s = now_s + 1 if event.time_ns is None else max(math.nextafter(now_s, math.inf), event.time_ns / 1e9)
+        start, invoked_s = pending.pop(event.process, (None, now_s))
+        if start is None and event.type == "invoke":
+            pending[event.process] = event, now_s
+        elif start is None:
+            raise error_at_line(event.line, f"process {event.process} has no call to complete")
+        elif not _completes(event, start):
+            raise error_at_line(event.line, f"process {event.process} must complete its call of line {start.line}")
+        elif event.type != "fail" or event.error == REFUSED:
+            yield _call(start, event, invoked_s, now_s)
+    for start, invoked_s in pending.values():
+        yield _call(start, start._replace(type="info"), invoked_s, math.inf)
+
+
+def _completes(end: Event, start: Event) -> bool:
+    if end.type == "invoke" or end.function != start.function:
+        return False
+    same_argument = end.function not in WRITES or end.value in (None, start.value)
+    return end.type != "ok" or (end.key == start.key and same_argument)
+
+
+def _call(start: Event, end: Event, invoked_s: float, completed_s: float) -> Call:
+    is_read, known = start.function in ("read", "get"), end.type != "info"
+    argument = None if is_read else _argument(start)
+    result = _result(end) if known else None
+    if _has_java_object((argument, result)):
+        raise error_at_line(end.line, "cannot compare a Java object by its address; convert it in the test's client")
+    # For a missing key, some stores report the index of the whole store.
+    index = end.modify_index if is_read and result is not None else None
+    return Call(start.process, start.function, argument, result, invoked_s, completed_s, start.key, known, at=index)
+
+
+def _argument(start: Event) -> Any:
+    if start.function not in ("set_all", "delete_all"):
+        return start.value
+    try:
+        return tuple(Item(*item) for item in start.value)
+    except TypeError:
+        raise error_at_line(start.line, "a batch must be a vector of [key value expected-index]") from None
+
+
+def _result(end: Event) -> Any:
+    if end.function == "cas":
+        return end.type == "ok"
+    if end.type == "fail":
+        return Refused(end.modify_index)
+    return end.modify_index if end.function in WRITES else end.value
+
+
+def _has_java_object(value: Any) -> bool:
+    if isinstance(value, Map):
+        return _has_java_object(tuple(value.items()))
+    if isinstance(value, tuple | frozenset):
+        return any(map(_has_java_object, value))
+    return isinstance(value, Symbol) and value.startswith(("#object", "#<"))
+
+
+# From calls to lines
+
+
+def jepsen(calls: Iterable[Call]) -> Iterator[str]:
+    """Yield the calls as Jepsen's EDN, one map per line."""
+    for index, (time_s, kind, process, call) in enumerate(_events_in_order(calls)):
+        fields: dict[str, Any] = {"index": index, "time": round(time_s * 1e9), "process": process}
+        fields |= {"type": Symbol(f":{kind}"), "f": Symbol(f":{call.does}")}
+        fields |= {} if call.key is None else {"key": call.key}
+        fields["value"] = call.told if kind == "ok" and call.does not in WRITES else call.value
+        if kind == "fail":
+            fields["error"] = REFUSED
+        at = call.at if call.does not in WRITES else call.told.at if isinstance(call.told, Refused) else call.told
+        if kind in ("ok", "fail") and call.does != "cas" and at is not None:
+            fields["modify-index"] = at
+        yield _line(fields)
+
+
+def porcupine(calls: Iterable[Call]) -> Iterator[str]:
+    """Yield the calls as Porcupine's key-value text. Raises UserError for an operation that the format lacks."""
+    for _, kind, process, call in _events_in_order(calls):
+        if call.does not in ("get", "put", "append"):
+            raise UserError(f"cannot write {call.does}: Porcupine has only get, put and append; use --to jepsen")
+        if kind == "info":
+            continue
+        value = (call.told or "") if kind == "ok" and call.does == "get" else call.value
+        fields = {"process": process, "type": Symbol(f":{kind}"), "f": Symbol(f":{call.does}"), "key": call.key or ""}
+        yield _line(fields | {"value": value})
+
+
+WRITERS = {"jepsen": jepsen, "porcupine": porcupine}
+
+
+def _line(fields: Mapping[str, Any]) -> str:
+    return "{" + ", ".join(f":{name} {text(value)}" for name, value in fields.items()) + "}"
+
+
+def _events_in_order(calls: Iterable[Call]) -> Iterator[tuple[float, str, int, Call]]:
+    """Yield time, type, process and call. As in Jepsen, a client continues as a new process after an `:info`."""
+    numbered = list(enumerate(calls))
+    starts = [(call.invoked_s, False, number, call) for number, call in numbered]
+    ends = [(call.completed_s, True, number, call) for number, call in numbered if math.isfinite(call.completed_s)]
+    idle: dict[Any, int] = {}
+    process_of: dict[int, int] = {}
+    new_processes = itertools.count()
+    for time_s, is_end, number, call in sorted(starts + ends):
+        if not is_end:
+            process_of[number] = idle.pop(call.client) if call.client in idle else next(new_processes)
+            kind = "invoke"
+        elif call.known:
+            idle.setdefault(call.client, process_of[number])
+            kind = "fail" if call.told is False or isinstance(call.told, Refused) else "ok"
+        else:
+            kind = "info"
+        yield time_s, kind, process_of[number], call

@@ -1,0 +1,87 @@
+"""The values of a Jepsen history, and their text in EDN.
+
+Values compare as Clojure's `=` compares them: `1` equals `1N`, but neither `1.0` nor `true`, and `:a` is no string. So
+only integers, strings, nil, vectors and sets are Python's own (`int`, `str`, `None`, `tuple`, `frozenset`). All values
+are hashable.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+from bench.core.operations import Item
+
+
+class Symbol(str):
+    """A keyword, a symbol, a character, or anything else that Python has no type for, as its text: `:a`, `1/2`,
+    `#inst "2026"`. It equals no string."""
+
+    __slots__ = ()
+    __hash__ = str.__hash__
+    __ne__ = object.__ne__
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Symbol) and str.__eq__(self, other)
+
+    def __repr__(self) -> str:
+        return str(self)
+
+
+class Double(float):
+    """A number with a point, which equals no integer."""
+
+    __slots__ = ()
+    __hash__ = float.__hash__
+    __ne__ = object.__ne__
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, float) and float.__eq__(self, other)
+
+
+class Boolean:
+    """It equals Python's `True` or `False`, and no number."""
+
+    __slots__ = ("_is_true",)
+
+    def __init__(self, is_true: bool) -> None:
+        self._is_true = is_true
+
+    def __bool__(self) -> bool:
+        return self._is_true
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Boolean | bool) and bool(other) is self._is_true
+
+    def __hash__(self) -> int:
+        return hash(self._is_true)
+
+    def __repr__(self) -> str:
+        return "true" if self else "false"
+
+
+class Map(dict[Any, Any]):
+    """A map, which nobody changes."""
+
+    __slots__ = ()
+
+    def __hash__(self) -> int:  # type: ignore[override]
+        return hash(frozenset(self.items()))
+
+
+def text(value: Any) -> str:
+    """The value as EDN; what EDN does not know, as Python shows it."""
+    if value is None or isinstance(value, bool):
+        return {None: "nil", True: "true", False: "false"}[value]
+    if type(value) is str:
+        return json.dumps(value, ensure_ascii=False)
+    if isinstance(value, Item):
+        return text((value.key, value.value, value.expected_index))
+    if isinstance(value, Mapping):
+        return f"{{{', '.join(sorted(f'{text(key)} {text(each)}' for key, each in value.items()))}}}"
+    if isinstance(value, frozenset | set):
+        return f"#{{{' '.join(sorted(map(text, value)))}}}"
+    if type(value) in (tuple, list):
+        return f"[{' '.join(map(text, value))}]"
+    return repr(value)

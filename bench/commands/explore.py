@@ -1,0 +1,140 @@
+"""The `explore` command: plays random cases until one fails."""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+import sys
+import time
+from collections.abc import Iterable, Sequence
+from itertools import takewhile
+
+import click
+from rich.console import Console
+
+from bench.commands.ci_output import as_json
+from bench.commands.options import (
+    Milliseconds,
+    flaw_option,
+    jobs_option,
+    refuse_others,
+    runs_folder,
+    sight_options,
+    system_option,
+    world_option,
+)
+from bench.commands.output import console, tell
+from bench.commands.prerequisites import get_toxiproxy
+from bench.commands.replay import follow
+from bench.commands.shrink import DEFAULT_LIMIT_S, shrink_and_print
+from bench.core.phrases import counted
+from bench.core.seeds import parse_seeds
+from bench.core.verdict import Sight, Verdict
+from bench.live.capabilities import cannot_here, cannot_live
+from bench.runs import case_file
+from bench.runs.runner import Run, run_case
+from bench.search.explore import Search, Walk, explore, plus
+from bench.search.live import live_pool
+from bench.systems import OURS, find_system
+from faults.errors import UserError
+
+Summary = dict[str, object]
+"""The JSON document. It is filled in along the way, so that an interrupted search still reports its progress."""
+
+
+@click.command("explore", epilog="Example: python -m bench explore --nodes 3 --flaw no_prev_check")
+@world_option("simulated")
+@click.option("--nodes", type=click.IntRange(2, 9), help="The cluster size; by default 5, or 3 for other systems.")
+@click.option("--seeds", default="1000", show_default=True, help="How many seeds (1000), or which (0-999 or 0,5,7-9).")
+@system_option
+@flaw_option
+@sight_options
+@click.option("--length", type=click.FloatRange(1), metavar="SECONDS", help="Of each schedule; by default 9 or 24.")
+@click.option("--for", "limit_ms", type=Milliseconds(), help="Stop exploring after this time, such as 10m.")
+@jobs_option
+@click.option("--no-shrink", is_flag=True, help="Report a failing case as it was found.")
+@click.option("--json", "wants_json", is_flag=True, help="Print the result as JSON.")
+def explore_command(
+    world: str,
+    nodes: int | None,
+    seeds: str,
+    system: str | None,
+    flaw: str | None,
+    sight: Sight | None,
+    length: float | None,
+    limit_ms: int | None,
+    jobs: int | None,
+    no_shrink: bool,
+    wants_json: bool,
+) -> None:
+    """Play random fault schedules until one fails.
+
+    Each seed gives one schedule of crashes, pauses, cuts, slow links, slow disks and membership changes under client
+    load. The first failing case is shrunk, explained, and written to its run's folder.
+    """
+    refuse_others(world, system)
+    system, sight = system or OURS, sight or Sight.CORE
+    chosen = range(parse_seeds(seeds)[0]) if seeds.isdigit() else parse_seeds(seeds)
+    if not chosen:
+        raise UserError("0 is no number of seeds; write 1000, or which as 0-999 or 0,5,7-9")
+    without = cannot_here(system) if world == "live" else cannot_live(system) if sight is Sight.TRACES else frozenset()
+    search = Search(nodes or (5 if system == OURS else 3), flaw, length, sight, without, system)
+    deadline_s = math.inf if limit_ms is None else time.monotonic() + limit_ms / 1000
+    out = console(stderr=wants_json)
+    summary: Summary = {"schedules": 0, "violation": None}
+    runs_folder()  # Fail now if a result could not be stored.
+    try:
+        failed = (_live if world == "live" else _simulated)(out, search, chosen, deadline_s, jobs, summary)
+        if failed is not None:
+            case = case_file.load(failed.case_file)
+            file = shrink_and_print(out, failed, case, 0 if no_shrink else DEFAULT_LIMIT_S[world], jobs)
+            summary["violation"] = {"seed": case.seed, "file": str(file), **as_json(failed)}
+    finally:
+        if wants_json:
+            click.echo(json.dumps(summary))
+    sys.exit((Verdict.INVALID if failed else Verdict.VALID if summary["schedules"] else Verdict.UNKNOWN).exit_status)
+
+
+def _simulated(
+    out: Console, search: Search, seeds: Sequence[int], deadline_s: float, jobs: int | None, summary: Summary
+) -> Run | None:
+    total = Walk()
+    try:
+        with out.status("exploring") as progress:
+            for walk in explore(seeds, search, jobs or os.cpu_count() or 1):
+                total = plus(total, walk)
+                progress.update(f"exploring: {total.seeds} of {len(seeds)} seeds")
+                if time.monotonic() > deadline_s:
+                    break
+    finally:
+        if total.seeds:
+            speed = round(total.virtual_s / total.cpu_s)
+            summary.update(schedules=total.seeds, virtual_s=round(total.virtual_s, 3), times_real_time=speed)
+            verdict = f"INVALID at seed {total.violation.case.seed}," if total.violation else "VALID  "
+            tell(out, f"{verdict} {counted(total.seeds, 'schedule')} of {search.nodes} nodes")
+            tell(out, f"        {total.virtual_s:.0f} s of virtual time, {speed} times real time on each core")
+    if total.violation is None:
+        return None
+    name = total.violation.finding.check
+    return run_case(total.violation.case, runs=runs_folder(), world="simulated", name=name, sight=search.sight)
+
+
+def _live(
+    out: Console, search: Search, seeds: Sequence[int], deadline_s: float, jobs: int | None, summary: Summary
+) -> Run | None:
+    if (reason := find_system(search.system).can("keys")) is not None:
+        raise UserError(f"there is nothing to check: {reason}")
+    get_toxiproxy(system=search.system)
+
+    def counting(runs: Iterable[Run]) -> Iterable[Run]:
+        checked = 0
+        for number, run in enumerate(runs, 1):
+            checked += run.verdict in (Verdict.VALID, Verdict.INVALID)
+            summary.update(schedules=checked, not_checked=number - checked)
+            yield run
+
+    in_time = takewhile(lambda _: time.monotonic() < deadline_s, seeds)
+    with live_pool(runs_folder().absolute(), "explore", search.sight, jobs) as run_cases:
+        done = follow(out, counting(run_cases(map(search.case_of, in_time))), until_invalid=True)
+    return next((run for run in done if run.verdict is Verdict.INVALID), None)

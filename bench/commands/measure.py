@@ -1,0 +1,73 @@
+"""The `measure` command: benchmarks of live clusters."""
+
+from __future__ import annotations
+
+import json
+from contextlib import closing
+from datetime import UTC, datetime
+from pathlib import Path
+
+import click
+import msgspec
+from rich.markup import escape
+from rich.table import Column, Table
+
+from bench.commands.options import profile_option, runs_folder
+from bench.commands.output import console
+from bench.commands.prerequisites import get_toxiproxy
+from bench.core.case import plan
+from bench.measure.experiments import FAULTS, MEASUREMENTS, by_turns
+from bench.measure.results import Series, svg
+from bench.runs.manifest import this_machine
+from bench.systems import OURS, find_system
+
+
+@click.command("measure", epilog="Example: python -m bench measure failover --system konsul --system etcd")
+@click.argument("names", nargs=-1, type=click.Choice(list(MEASUREMENTS)))
+@click.option("--system", "systems", multiple=True, default=[OURS], help="The system to measure; repeat it to compare.")
+@profile_option("default")
+@click.option("--fault", type=click.Choice(list(FAULTS)), default="kill", help="How the leader is lost.")
+@click.option("--trials", type=click.IntRange(1), help="Samples per measurement and system.")
+@click.option("--json", "as_json", is_flag=True, help="Print JSON with every sample.")
+def measure_command(
+    names: tuple[str, ...], systems: tuple[str, ...], profile: str, fault: str, trials: int | None, as_json: bool
+) -> None:
+    """Measure failover, start, latency and throughput.
+
+    Each sample comes from a live cluster of three nodes. Several systems are measured by turns. Ctrl-C prints the
+    results so far. docs/performance.md defines the measurements.
+    """
+    plans = [plan(3, profile=profile, system=find_system(system).name) for system in dict.fromkeys(systems)]
+    picture = runs_folder().absolute() / f"measured-{datetime.now(UTC):%Y%m%dT%H%M%SZ}.svg"
+    for system in systems:
+        server = get_toxiproxy(system=system)
+    results: list[Series] = []
+    try:
+        for name in names or MEASUREMENTS:
+            measurement = MEASUREMENTS[name]
+            count = trials or measurement.default_trials
+            series = {one: Series(name, one.system, measurement.unit, []) for one in plans}
+            results += series.values()
+            samples = by_turns(measurement, plans, FAULTS[fault], count, server)
+            with closing(samples), console(stderr=True).status(name) as progress:
+                for number, (one, sample) in enumerate(samples, 1):
+                    series[one].samples.append(sample)
+                    progress.update(f"{name}: {number} of {count * len(plans)}")
+    finally:
+        _print(results, picture, as_json)
+
+
+def _print(results: list[Series], picture: Path, as_json: bool) -> None:
+    picture.write_text(svg(results), encoding="utf-8")
+    if as_json:
+        rows = [series._asdict() | series.summary() for series in results]
+        machine = msgspec.to_builtins(this_machine())
+        click.echo(json.dumps({"machine": machine, "picture": str(picture), "results": rows}))
+        return
+    numbers = (Column(heading, justify="right") for heading in ("n", "p50", "p99", "max"))
+    table = Table("measurement", "system", "unit", *numbers, box=None, pad_edge=False)
+    for series in results:
+        figures = (f"{value:.1f}" for value in series.summary().values())
+        table.add_row(series.measurement, escape(series.system), series.unit, str(len(series.samples)), *figures)
+    console().print(table)
+    click.echo(f"picture: {picture}")

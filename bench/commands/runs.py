@@ -1,0 +1,128 @@
+"""The `runs` and `show` commands: list stored runs, and show one."""
+
+from __future__ import annotations
+
+import webbrowser
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Literal
+
+import click
+import msgspec
+from rich.filesize import decimal
+from rich.markup import escape
+from rich.table import Table
+
+from bench.commands.options import kept_runs
+from bench.commands.output import VERDICT_COLOURS, console, tell
+from bench.report import drawing, page, terminal, writer
+from bench.runs import store
+from bench.runs.store import RunState, StoredRun
+
+SECONDS = {"d": 86_400, "h": 3_600, "min": 60, "s": 1}
+
+
+@click.command("runs", epilog="Example: python -m bench runs --prune 20")
+@click.option("--json", "as_json", is_flag=True, help="Print JSON, for programs.")
+@click.option("--prune", "keep", type=click.IntRange(0), metavar="KEEP", help="Remove all but the KEEP newest runs.")
+def runs_command(as_json: bool, keep: int | None) -> None:
+    """List the runs that are kept, newest first.
+
+    "(found)" marks a run whose folder has the smallest.json of `explore` or `shrink`.
+    --prune removes no run that is still going on, and no folder that the bench did not make.
+    """
+    folder = kept_runs()
+    if keep is not None:
+        _prune(folder, keep)
+        return
+    out = console()
+    with out.status("reading"):
+        found = store.runs_in(folder)
+        told = list(map(_as_json, found.runs)) if as_json else _table(found.runs)
+    if as_json:
+        click.echo(msgspec.json.format(msgspec.json.encode(told), indent=2).decode())
+    elif found.runs:
+        out.print(told)
+    else:
+        click.echo(f"no runs in {folder.absolute()}")
+    for error in found.unreadable:
+        click.echo(f"bench: not listed: {error}", err=True)
+
+
+@click.command("show", epilog="Example: python -m bench show last --open")
+@click.argument("name", metavar="RUN")
+@click.option("--open", "in_browser", is_flag=True, help="Open the run's report in a browser.")
+@click.option("--svg", type=click.Path(path_type=Path, dir_okay=False), help="Write the report's picture to this file.")
+def show_command(name: str, in_browser: bool, svg: Path | None) -> None:
+    """Show a run's findings, its timeline and the end of its log.
+
+    RUN is an ID from `runs`, a run's folder, or `last`.
+    """
+    out, run = console(), store.find(kept_runs(), name)
+    if not in_browser and svg is None:
+        with out.status("reading"):
+            lines = [*terminal.header(run.manifest), terminal.explain(run, whole=True)]
+        tell(out, "\n".join(lines))
+        return
+    with out.status("drawing"):
+        report = writer.write(run)
+    if svg is not None:
+        svg.write_text(drawing.svg(report.axis, page.styles()), encoding="utf-8")
+    tell(out, f"written to\n  {(svg or run.report).absolute()}")
+    if in_browser and not webbrowser.open(run.report.absolute().as_uri()):
+        tell(out, "no browser was found; open that file in one")
+
+
+def _prune(folder: Path, keep: int) -> None:
+    out, count, freed = console(), 0, 0
+    with out.status("removing"):
+        for run, size_bytes in store.prune(folder, keep):
+            click.echo(f"removed {run.id}  {run.manifest.name}  {decimal(size_bytes)}")
+            count, freed = count + 1, freed + size_bytes
+    runs = "1 run" if count == 1 else f"{count} runs"
+    click.echo(f"{runs} removed, {decimal(freed)} freed" if count else "nothing to remove")
+
+
+def _table(runs: tuple[StoredRun, ...]) -> Table:
+    table = Table(box=None, pad_edge=False)
+    for heading in ("run", "what", "world", "verdict", "age", "size"):
+        # Where there is little room, the name of what was run goes on below, and never the id.
+        shrinks, right = heading == "what", heading in ("age", "size")
+        justify: Literal["left", "right"] = "right" if right else "left"
+        table.add_column(heading, justify=justify, no_wrap=not shrinks, overflow="fold")
+    for run in runs:
+        verdict = run.manifest.verdict
+        colour = VERDICT_COLOURS[verdict] if verdict is not None else "dim"
+        outcome = f"[{colour}]{verdict or _state(run)}[/]"
+        outcome += " (found)" if (run.folder / store.SMALLEST).exists() else ""
+        cells = escape(run.id), escape(run.manifest.name), escape(run.manifest.world), outcome
+        table.add_row(*cells, _age(run.manifest.began), decimal(run.size_bytes))
+    return table
+
+
+def _state(run: StoredRun) -> str:
+    """In place of a verdict."""
+    return "-" if run.state is RunState.ENDED else run.state
+
+
+def _as_json(run: StoredRun) -> dict[str, object]:
+    manifest = run.manifest
+    fields = ("kind", "name", "file", "world", "profile", "verdict", "began", "ended", "seconds", "digest")
+    told = {field: getattr(manifest, field) for field in fields}
+    return {
+        "id": run.id,
+        **told,
+        "seed": manifest.plan.seed,
+        "system": manifest.plan.system,
+        "flaw": manifest.plan.flaw,
+        "state": run.state,
+        "found": (run.folder / store.SMALLEST).exists(),
+        "size_bytes": run.size_bytes,
+        "folder": str(run.folder.absolute()),
+    }
+
+
+def _age(began: datetime) -> str:
+    age = max(datetime.now(UTC) - began, timedelta(0)).total_seconds()
+    unit = next((unit for unit, seconds in SECONDS.items() if age >= 2 * seconds), "s")
+    return f"{age // SECONDS[unit]:.0f} {unit}"

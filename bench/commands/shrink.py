@@ -1,0 +1,120 @@
+"""The `shrink` command: reduces a failing case."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Generator
+from contextlib import closing, suppress
+from pathlib import Path
+
+import click
+from rich.console import Console
+
+from bench.commands.options import (
+    Milliseconds,
+    jobs_option,
+    refuse_others,
+    runs_folder,
+    sight_options,
+    system_option,
+    world_option,
+)
+from bench.commands.output import console, tell
+from bench.commands.prerequisites import get_toxiproxy
+from bench.commands.replay import find_case, follow, print_run
+from bench.core.case import Case
+from bench.core.phrases import counted
+from bench.core.verdict import Sight, first_broken
+from bench.report import terminal
+from bench.runs import store
+from bench.runs.manifest import Manifest
+from bench.runs.runner import Run, run_case
+from bench.search.live import live_pool, repeated, rounds_of, shrink_live
+from bench.search.pool import in_virtual_time
+from bench.search.reductions import size
+from bench.search.shrink import Shrunk, shrink
+from bench.search.trial import Violation, is_steady
+from faults.errors import UserError
+
+DEFAULT_LIMIT_S = {"simulated": 60.0, "live": 300.0}
+FIRST_LIVE_TRIES = 10
+
+
+@click.command("shrink", epilog="Example: python -m bench shrink last --for 5m")
+@click.argument("source", metavar="CASE|RUN")
+@world_option("simulated")
+@system_option
+@sight_options
+@click.option("--for", "limit_ms", type=Milliseconds(), help="The time limit; by default 1m simulated, 5m live.")
+@jobs_option
+def shrink_command(
+    source: str, world: str, system: str | None, sight: Sight | None, limit_ms: int | None, jobs: int | None
+) -> None:
+    """Reduce a failing case to the faults that it needs.
+
+    Faults, nodes, clients and settings are removed for as long as the case fails in the same way. Each smaller case is
+    saved at once, and Ctrl-C ends the search with the smallest so far.
+
+    CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`.
+    """
+    case, name, stored_sight = find_case(source)
+    case, sight = case.on(system), sight or stored_sight
+    refuse_others(world, case.system)
+    out, runs = console(), runs_folder().absolute()
+    if world == "live":
+        get_toxiproxy(system=case.system)
+        with live_pool(runs, name, sight, jobs) as run_cases:
+            tries = run_cases([repeated(case, rounds_of(case))] * FIRST_LIVE_TRIES)
+            run = follow(out, tries, until_invalid=True)[-1]
+    else:
+        run = run_case(case, runs=runs, world=world, name=name, sight=sight)
+    shrink_and_print(out, run, case, DEFAULT_LIMIT_S[world] if limit_ms is None else limit_ms / 1000, jobs)
+
+
+def shrink_and_print(out: Console, run: Run, case: Case, limit_s: float, jobs: int | None) -> Path:
+    """Shrink the case of a failed run for about `limit_s`, print the result, and return the smallest case's file."""
+    finding = first_broken(run.findings)
+    if finding is None:
+        raise UserError(f"nothing to shrink: the case is {run.verdict}; see: python -m bench replay")
+    manifest, file = store.read(run.folder).manifest, run.folder / store.SMALLEST
+    best = Shrunk(Violation(case, finding, run_folder=run.folder))
+    store.write_whole(file, case.to_json())
+    if limit_s:
+        deadline_s = time.monotonic() + limit_s
+        tell(out, f"shrinking {_extent(case)} for up to {limit_s:g} s; Ctrl-C keeps the smallest case so far")
+        steps = _steps(best.violation, manifest, jobs)
+        with suppress(KeyboardInterrupt), closing(steps), out.status("shrinking") as progress:
+            for step in steps:
+                if step.case is not best.case:
+                    store.write_whole(file, step.case.to_json())
+                best = step
+                progress.update(f"shrinking: {_extent(best.case)} after {best.tries} tries")
+                if time.monotonic() > deadline_s:
+                    break
+        end = "nothing more can be removed" if best.minimal else "`shrink` may reduce it further"
+        tell(out, f"shrunk to {_extent(best.case)} in {counted(best.tries, 'try', 'tries')}; {end}")
+    folder = best.violation.run_folder
+    if folder is None:
+        folder = run_case(best.case, runs=runs_folder(), world="simulated", name=run.name, sight=manifest.sight).folder
+    print_run(out, folder, best.case)
+    live = ["--world", "live", "--rounds", str(rounds_of(best.case))] if manifest.world == "live" else []
+    tell(out, f"the smallest case, once more\n  {terminal.playing(file, manifest.sight, *live)}")
+    return file
+
+
+def _steps(found: Violation, manifest: Manifest, jobs: int | None) -> Generator[Shrunk, None, None]:
+    if manifest.world == "live":
+        with live_pool(runs_folder().absolute(), manifest.name, manifest.sight, jobs) as run_cases:
+            yield from shrink_live(found, run_cases)
+    else:
+        # A case that is meant for real processes must not depend on a lucky seed.
+        steady = manifest.sight is Sight.TRACES and is_steady(found, manifest.sight)
+        with in_virtual_time(manifest.sight, jobs or os.cpu_count() or 1, steady=steady) as tries:
+            yield from shrink(found, tries)
+
+
+def _extent(case: Case) -> str:
+    faults, nodes, clients, *_ = size(case)
+    cluster = f"{counted(nodes, 'node')} and {counted(clients, 'client')}"
+    return f"{counted(faults, 'fault')} in {case.schedule.length_s:g} s on {cluster}"

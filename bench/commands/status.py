@@ -1,0 +1,70 @@
+"""The `status` and `logs` commands."""
+
+from __future__ import annotations
+
+import json
+import time
+import webbrowser
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import click
+
+from bench.commands.options import name_option
+from bench.commands.output import cluster_table, console, watch
+from bench.live import registry
+from bench.live.control_client import ask, find
+from faults.errors import UserError
+
+POLL_S = 0.2
+
+
+@click.command("status", epilog="Example: python -m bench status --watch")
+@click.option("--watch", "view", flag_value="watch", help="Keep the table up to date. In a pipe, print each event.")
+@click.option("--open", "view", flag_value="page", help="Print the address of the live page, and open it in a browser.")
+@click.option("--leader", "view", flag_value="leader", help="Print only the leader's name.")
+@click.option("--json", "view", flag_value="json", help="Print JSON.")
+@name_option
+def status_command(view: str | None, name: str) -> None:
+    """Show every node and every faulty link."""
+    entry = find(name)
+    match view:
+        case "watch":
+            watch(console(), _statuses(name, entry))
+            click.echo(f"{name} has ended")
+        case "page":
+            click.echo(entry.page())
+            # Other users can read a browser's command line, so it gets a single-use key instead of the token.
+            webbrowser.open(entry.page(ask(name, "key")["key"]))
+        case "leader":
+            click.echo(ask(name, "resolve", node="leader")["node"])
+        case "json":
+            click.echo(json.dumps(ask(name, "status"), indent=2))
+        case _:
+            console().print(cluster_table(ask(name, "status")), soft_wrap=True)
+
+
+def _statuses(name: str, entry: registry.Registered) -> Iterator[dict[str, Any]]:
+    while registry.look_up(name) == entry:
+        try:
+            yield ask(name, "status")
+        except UserError:
+            if registry.look_up(name) == entry:  # Otherwise the cluster ended during the request.
+                raise
+        time.sleep(POLL_S)
+
+
+@click.command("logs", epilog="Example: python -m bench logs -f leader")
+@click.option("-f", "--follow", is_flag=True, help="Keep printing new lines.")
+@click.argument("node", required=False)
+@name_option
+def logs_command(follow: bool, node: str | None, name: str) -> None:
+    """Print the logs of all nodes in one stream, or those of NODE."""
+    prefix = f"{ask(name, 'resolve', node=node)['node']} " if node else ""
+    with Path(ask(name, "status")["log"]).open() as log:
+        while (line := log.readline()) or (follow and registry.look_up(name)):
+            if not line:
+                time.sleep(POLL_S)
+            elif line.startswith(prefix):
+                click.echo(line, nl=False)

@@ -1,0 +1,201 @@
+"""A run in time order: its events as lines of text, and the intervals in which its faults were active. Pure."""
+
+from __future__ import annotations
+
+import itertools
+import math
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from bench.core import phrases
+from bench.core.events import Event, actions, event_of, fault_of
+from bench.core.evidence import ERROR, STARTS, STORY_OVER, Evidence, Record
+from bench.core.operations import Operation
+from bench.core.schedule import FullDisk, JoinAstray, Move, SlowDisk
+from faults.active import FAILED_SAVE, FULL_DISK, NO_MEMORY, SLOW_DISK
+from faults.links import Kind, LinkState
+
+FEW = 4
+"""The most operations, of one client or in a row, that are listed one by one."""
+LOG_LINES = 2000
+DECIMALS = 6
+"""Times that are equal to this many decimals count as simultaneous, because node clocks have rounding errors."""
+
+
+def lines(evidence: Evidence) -> list[str]:
+    """Return faults, role changes and operations until the scenario ends. Operations of busy clients are summed up."""
+    end_s = next((record["at_s"] for record in evidence.timeline if record["event"] == STORY_OVER), math.inf)
+    traced = (event_of(record) for record in _traced(evidence) if record["event"] in (*STARTS, "stop", "role"))
+    rows: list[tuple[Event, Operation | None]] = [(event, None) for event in (*actions(evidence.timeline), *traced)]
+    counts = Counter(operation.client for operation in evidence.history)
+    rows += [(_request(one), one if counts[one.client] > FEW else None) for one in evidence.history]
+    rows = sorted((row for row in rows if row[0].at_s <= end_s), key=lambda row: row[0].at_s)
+    shown: list[Event] = []
+    for _, group in itertools.groupby(rows, key=lambda row: row[1] is None):
+        events, busy = zip(*group, strict=True)
+        shown += [_sum(busy)] if busy[0] is not None and len(busy) > FEW else events
+    return [_line(event) for event in shown]
+
+
+def log(evidence: Evidence, logged: Iterable[Record]) -> list[str]:
+    """Return the last lines of a simulated run's log: faults, state transitions and the nodes' `logged` remarks."""
+    traced = (record for record in _traced(evidence) if record["event"] not in ("applied", "lease"))
+    records = sorted([*evidence.timeline, *traced, *logged], key=lambda record: round(record["at_s"], DECIMALS))
+    return [_line(event) for event in actions(records[-LOG_LINES:])]
+
+
+def line(operation: Operation) -> str:
+    """Return one operation in the format of `lines`."""
+    return _line(_request(operation))
+
+
+def _line(event: Event) -> str:
+    return f"{event.at_s:9.4f}  {event.who[0]:9} {event.did}"
+
+
+def _traced(evidence: Evidence) -> Iterator[Record]:
+    return ({**record, "node": node} for node, trace in evidence.traces.items() for record in trace)
+
+
+def _request(operation: Operation) -> Event:
+    return Event(operation.invoked_s, (f"client {operation.client}",), phrases.operation(operation))
+
+
+def _sum(operations: Sequence[Operation]) -> Event:
+    outcomes = Counter(phrases.outcome(operation.told) for operation in operations)
+    counts = ", ".join(f"{count} {outcome}" for outcome, count in outcomes.most_common())
+    did = f"sent {len(operations)} requests until {operations[-1].invoked_s:.4f}: {counts}"
+    return Event(operations[0].invoked_s, ("clients",), did)
+
+
+# Active faults
+
+ALL = "all"
+"""Stands for every kind of fault."""
+DOWN = "down"
+STATES: Mapping[str, str] = {
+    DOWN: "is down",
+    "pause": "is paused",
+    "full_disk": FULL_DISK,
+    "failed_save": FAILED_SAVE,
+    "no_memory": NO_MEMORY,
+    Kind.CUT: "cut ({})",
+    Kind.DELAY: "delayed by {}",
+    Kind.LIMIT: "limited to {}",
+    Kind.NOISE: "disturbed: {}",
+}
+"""By kind of fault, the state of a node or link while the fault is active."""
+ENDED_BY_RESTART = ("pause", "full_disk", "failed_save", "no_memory")
+
+
+class Change(NamedTuple):
+    """The start or end of a fault."""
+
+    at_s: float
+    whom: str
+    """The node or link, or the role that a case names."""
+    kind: str
+    what: str = ""
+    """The state from then on; empty when the fault ends."""
+    late_s: float = 0.0
+    """The delay that the fault adds."""
+
+
+def intervals(evidence: Evidence, until_s: float) -> Iterator[tuple[Change, float]]:
+    """Yield the start of each fault up to `until_s` with its end time, which is infinite if it is still active.
+
+    An error in the scenario ends all faults. At the instant of the error they still count as active.
+    """
+    active: dict[str, dict[str, Change]] = defaultdict(dict)
+    for change in sorted(changes(evidence), key=lambda change: round(change.at_s, DECIMALS)):
+        if change.at_s > until_s or (change.kind == ERROR and change.at_s == until_s):
+            break
+        faults = active[change.whom]
+        for kind in [kind for kind in faults if change.kind in (kind, ALL)]:
+            yield faults.pop(kind), change.at_s
+        if change.what:
+            faults[change.kind] = change
+    yield from ((start, math.inf) for faults in active.values() for start in faults.values())
+
+
+def in_force(evidence: Evidence, at_s: float) -> list[str]:
+    """Return a line for each fault that was active at that instant."""
+    return in_force_within(evidence, at_s, at_s)
+
+
+def in_force_within(evidence: Evidence, since_s: float, until_s: float) -> list[str]:
+    """Return a line for each fault that was active during that period. Links that failed together share a line."""
+    alike: dict[tuple[float, str], list[str]] = defaultdict(list)
+    for start, end_s in intervals(evidence, until_s):
+        if end_s > since_s:
+            alike[start.at_s, start.what].append(start.whom)
+    found = []
+    for (start_s, what), names in sorted(alike.items()):
+        subjects = [f"{phrases.links(names)} {'are' if names[1:] else 'is'}"] if "->" in names[0] else names
+        found += [f"since {start_s:.4f} {subject} {what}" for subject in subjects]
+    return found
+
+
+def changes(evidence: Evidence) -> Iterator[Change]:
+    """Yield every start and end of a fault, unordered. A node with a trace is down until that shows its start."""
+    for record in evidence.timeline:
+        if record["event"] == ERROR:
+            yield Change(record["at_s"], "", ERROR)
+        elif "fault" in record:
+            yield from _of_a_case(record)
+        elif "links" in record:
+            yield from _on_links(record)
+        elif "node" in record:
+            yield from _on_a_node(record, evidence)
+    for node, trace in evidence.traces.items():
+        yield from (Change(record["at_s"], node, DOWN) for record in trace if record["event"] in STARTS)
+
+
+def _on_links(record: Record) -> Iterator[Change]:
+    at_s, event = record["at_s"], record["event"]
+    for link in filter(None, record["links"].split(",")):
+        if event == "heal":
+            yield Change(at_s, link, ALL)
+        elif event == "end":
+            yield from (Change(at_s, link, kind) for kind in record["detail"].split(", "))
+        elif event in STATES:
+            late_s = LinkState.latest_s(record["detail"]) if event == Kind.DELAY else 0.0
+            yield Change(at_s, link, event, STATES[event].format(record["detail"]), late_s)
+
+
+def _on_a_node(record: Record, evidence: Evidence) -> Iterator[Change]:
+    at_s, event, node = record["at_s"], record["event"], record["node"]
+    match event:
+        case "kill" | "died" | "shut_down":
+            yield Change(at_s, node, DOWN, STATES[DOWN])
+        case "restart":
+            ended = ENDED_BY_RESTART if evidence.traces.get(node) else (*ENDED_BY_RESTART, DOWN)
+            yield from (Change(at_s, node, kind) for kind in ended)
+        case "resume":
+            yield Change(at_s, node, "pause")
+        case "slow_disk":
+            latency_ms = record["latency_ms"]
+            yield Change(at_s, node, event, SLOW_DISK.format(latency_ms) if latency_ms else "", latency_ms / 1000)
+        case "clock_rate":
+            drift = record["rate"] - 1
+            tolerated = abs(drift) <= evidence.settings.clock_spread
+            yield Change(at_s, node, "clock", "" if tolerated else f"has a clock off by {drift:+.0%}")
+        case _ if event in STATES:
+            yield Change(at_s, node, event, STATES[event])
+
+
+def _of_a_case(record: Record) -> Iterator[Change]:
+    """Yield the change for a case's fault that leaves no other record."""
+    fault, late_s = fault_of(record["fault"]), 0.0
+    match fault:
+        case FullDisk():
+            what = FULL_DISK
+        case SlowDisk():
+            what, late_s = SLOW_DISK.format(fault.latency_ms), fault.latency_ms / 1000
+        case Move() | JoinAstray():
+            what = "is not at its configured address"
+        case _:
+            return
+    begins = record["event"] == "begins"
+    yield Change(record["at_s"], phrases.whom(fault.node), repr(fault), what if begins else "", late_s)

@@ -1,0 +1,178 @@
+"""The explanation of a violation: the events of a run that led to it. Pure.
+
+A finding names nodes, terms and log indexes. An index adds the terms of the entries written there, a node adds its
+latest term, and the leadership before the first of these terms counts too. The explanation keeps the events that
+concern those terms and indexes, every membership change, and the faults that hit a node between two such events.
+
+No single event causes a liveness violation. Its explanation also summarises the longest period without new faults.
+"""
+
+from __future__ import annotations
+
+import itertools
+import textwrap
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from bench.core.events import Event, Kind, of_faults
+from bench.core.evidence import LAUNCHED, Evidence, Record
+from bench.core.operations import Operation, Outcome
+from bench.core.phrases import counted, question, times
+from bench.core.timeline import DECIMALS, DOWN, intervals
+from bench.core.verdict import Finding
+
+WIDTH = 100
+MOST_LINES = 4
+"""Per event."""
+ELECTIONS = (Kind.STANDS, Kind.VOTE, Kind.LEADS, Kind.OVER)
+ALWAYS_SHOWN = (Kind.MEMBERS, Kind.APART, Kind.REFUSED, Kind.MEANWHILE)
+BEGINS, ENDS = (Kind.DOWN, Kind.FAULT), (Kind.UP, Kind.HEALED)
+LATER = (Kind.STANDS, Kind.LEADS, Kind.SAVE, Kind.MEMBERS, Kind.COMMIT, Kind.OVER, Kind.APART, Kind.ANSWER)
+ORDER = {Kind.DOWN: -1, **{kind: place for place, kind in enumerate((*LATER, Kind.MEANWHILE), start=1)}}
+"""The order of simultaneous events, in which a crash precedes the restart and a write precedes its commit."""
+
+
+@dataclass(frozen=True)
+class Story:
+    """A violation and the events that led to it."""
+
+    finding: Finding
+    events: tuple[Event, ...]
+    """In time order, ending with the violation."""
+
+    @property
+    def decisive_s(self) -> tuple[float, float]:
+        """The period of the final burst of events, after the last long pause."""
+        instants = sorted({event.at_s for event in self.events if event.kind not in (Kind.MEANWHILE, Kind.BREACH)})
+        instants = instants or [self.events[-1].at_s]
+        pauses_s = [after_s - before_s for before_s, after_s in itertools.pairwise(instants[:-1])]
+        long_s = max(pauses_s, default=0.0) / 2
+        first = max((place for place, pause_s in enumerate(pauses_s, 1) if pause_s >= long_s), default=0)
+        return instants[first], instants[-1]
+
+    def lines(self, width: int = WIDTH) -> list[str]:
+        """Return the events as wrapped text, with the seconds since the start of the run."""
+        wrapper = textwrap.TextWrapper(width, subsequent_indent=" " * 10, max_lines=MOST_LINES, placeholder=" ...")
+        return [line for event in self.events for line in wrapper.wrap(f"{event.at_s:8.4f}  {event}")]
+
+
+def story_of(finding: Finding, evidence: Evidence, events: Iterable[Event], at_s: float) -> Story:
+    """Explain a violation at `at_s` by the faults in the evidence and the nodes' `events`."""
+    events = [*of_faults(evidence.timeline), *events]
+    # Diverged states explain a liveness violation by themselves.
+    if finding.since_s is not None and all(event.kind is not Kind.APART for event in events):
+        events = _with_summary(events, evidence, finding.since_s, at_s)
+    violation = Event(at_s + 10**-DECIMALS, finding.nodes, finding.reason, Kind.BREACH)
+    before = [event for event in events if event.at_s <= violation.at_s]
+    before.sort(key=lambda event: (round(event.at_s, DECIMALS), ORDER.get(event.kind, 0)))
+    selected = _with_faults(before, [*_relevant(finding, before), violation])
+    return Story(finding, (*_merged(selected), violation))
+
+
+def _relevant(finding: Finding, events: Sequence[Event]) -> Iterator[Event]:
+    """Yield the events that concern the finding's terms and indexes."""
+    indexes, terms = set(finding.indexes), set(finding.terms)
+    for event in reversed(events):
+        # A snapshot has no term, and does not make all of its entries relevant.
+        if event.kind in (Kind.SAVE, Kind.MEMBERS) and event.terms and not indexes.isdisjoint(event.entries):
+            indexes.update(event.entries)
+            terms.update(event.terms)
+    latest = {node: max(event.terms) for event in events if event.terms for node in event.who}
+    terms.update(latest[node] for node in finding.nodes if node in latest)
+    if not terms or not (finding.nodes or finding.terms):
+        terms.add(max(latest.values(), default=0))
+    led = (max(event.terms) for event in events if event.kind is Kind.LEADS)
+    terms.add(max((term for term in led if term < min(terms)), default=0))
+    for event in events:
+        in_term = event.kind in ELECTIONS and not terms.isdisjoint(event.terms)
+        if in_term or event.kind in ALWAYS_SHOWN or any(index in event.entries for index in indexes):
+            yield event
+
+
+def _with_faults(events: Sequence[Event], kept: Sequence[Event]) -> Iterator[Event]:
+    """Yield the kept events, and the faults that were active on each node between its first and last of them.
+
+    A leader stays involved until its successor is elected.
+    """
+    since_s, until_s, faulty_since_s = dict[str, float](), dict[str, float](), dict[str, float]()
+    chosen, leader = set(map(id, kept)), ""
+    for event in (*events, kept[-1]):
+        for node in (*event.who, *event.unreached):
+            if id(event) in chosen:
+                since_s.setdefault(node, faulty_since_s.get(node, event.at_s))
+                until_s[node] = event.at_s
+            elif event.kind in BEGINS:
+                faulty_since_s.setdefault(node, event.at_s)
+            elif event.kind in ENDS:
+                faulty_since_s.pop(node, None)
+        if event.kind is Kind.LEADS and id(event) in chosen:
+            until_s[leader], (leader,) = event.at_s, event.who
+    until_s[leader] = kept[-1].at_s
+    for event in events:
+        involved = any(since_s[node] <= event.at_s <= until_s[node] for node in event.who if node in since_s)
+        if id(event) in chosen or (involved and event.kind in (*BEGINS, *ENDS)):
+            yield event
+
+
+def _merged(events: Iterable[Event]) -> Iterator[Event]:
+    """Merge consecutive events that differ only in their node and time."""
+    for _, group in itertools.groupby(events, key=lambda event: event._replace(at_s=0.0, who=())):
+        alike = list(group)
+        yield alike[0]._replace(who=tuple(dict.fromkeys(node for event in alike for node in event.who)))
+
+
+# Liveness violations
+
+
+def _with_summary(events: Iterable[Event], evidence: Evidence, due_s: float, now_s: float) -> Iterator[Event]:
+    """Summarise the longest period without new faults, and keep only each node's first election in it."""
+    faults_s = sorted(event.at_s for event in of_faults(evidence.timeline) if due_s < event.at_s < now_s)
+    since_s, until_s = max(itertools.pairwise([due_s, *faults_s, now_s]), key=lambda span: span[1] - span[0])
+    first_terms: dict[str, int] = {}
+    leaders: dict[int, str] = {}
+    for event in sorted(events, key=lambda event: event.at_s):
+        node, term = event.who[0], min(event.terms, default=0)
+        if event.kind is Kind.LEADS:
+            leaders[term] = node
+        summarised = event.kind in ELECTIONS and since_s < event.at_s <= until_s
+        if not summarised or term <= first_terms.setdefault(node, term):
+            yield event
+    traced = {node: trace for node, trace in evidence.traces.items() if any(one["event"] != LAUNCHED for one in trace)}
+    summaries = {node: _activity(trace, since_s, until_s, leaders) for node, trace in traced.items()}
+    for kind, state in (("pause", "paused"), (DOWN, "down")):
+        for start, end_s in intervals(evidence, until_s):
+            if start.kind == kind and start.at_s < until_s <= end_s:
+                summaries[start.whom] = f"had been {state} for {until_s - max(since_s, start.at_s):.1f} s"
+    yield from (Event(until_s, (node,), summaries[node], Kind.MEANWHILE) for node in sorted(summaries))
+    yield from _unserved([one for one in evidence.history if since_s <= one.invoked_s <= now_s])
+
+
+def _activity(trace: Iterable[Record], since_s: float, until_s: float, leaders: Mapping[int, str]) -> str:
+    """Describe the role that a node held for most of the period, or else its repeated elections."""
+    role, term, stable_s = "Follower", 0, since_s
+    counts: dict[str, int] = defaultdict(int)
+    for record in itertools.takewhile(lambda record: record["at_s"] <= until_s, trace):
+        event, term = record["event"], record["term"]
+        if event in ("start", "term", "role"):
+            stable_s = max(stable_s, record["at_s"])
+            role = "Follower" if event == "start" else record.get("role", role)
+        counts[role if event == "role" else event] += record["at_s"] > since_s
+    if stable_s > (since_s + until_s) / 2:
+        elections = f"stood in {counts['Candidate']} and led {counts['Leader']}"
+        return f"had seen {counted(counts['term'], 'term')} in {until_s - since_s:.1f} s, {elections}"
+    if role == "Follower":
+        role = f"Follower of {leaders.get(term, 'nobody')}"
+    stalled = " and committed nothing" if role == "Leader" and not counts["commit"] else ""
+    return f"had been {role} in term {term} for {until_s - stable_s:.1f} s{stalled}"
+
+
+def _unserved(history: Sequence[Operation]) -> Iterator[Event]:
+    """Yield an event for the last request if every try of it failed."""
+    if not history:
+        return
+    last = max(history, key=lambda operation: operation.invoked_s)
+    tries = [one for one in history if (one.client, one.asked) == (last.client, last.asked)]
+    if all(one.outcome is not Outcome.OK for one in tries):
+        did = f"failed to serve client {last.client}'s {question(last.asked)} {times(len(tries))}: {tries[0].reason}"
+        yield Event(tries[0].invoked_s, tuple(dict.fromkeys(one.node for one in tries)), did, Kind.MEANWHILE)

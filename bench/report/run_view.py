@@ -1,0 +1,91 @@
+"""All that is known of a run, for whoever draws it or writes a page of it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+import msgspec
+
+from bench.core.case import Case
+from bench.core.events import raw
+from bench.core.evidence import Evidence, Record
+from bench.core.timeouts import LimitReachedError, time_limit
+from bench.core.verdict import Finding, first_broken
+from bench.report.axis import axis_of
+from bench.report.causes import Story
+from bench.report.explain import Account, account, story_left_by
+from bench.report.shapes import Axis, Message
+from bench.runs.manifest import Manifest, code_digest
+from bench.runs.store import StoredRun
+
+MOST_AGAIN = 10_000
+"""A run with more operations is not played once more: that takes a second for each thousand or two."""
+AGAIN_S = 30.0
+"""No other run goes on for longer: the first one may have been ended because it would never have."""
+
+Traces = Mapping[str, Sequence[Record]]
+
+
+@dataclass(frozen=True)
+class Seen:
+    run: StoredRun
+    evidence: Evidence
+    findings: tuple[Finding, ...]
+    """None if the run did not end."""
+    case: Case | None
+    story: Story | None
+    """How the first broken promise came to be broken."""
+    axis: Axis
+
+
+def seen(run: StoredRun) -> Seen:
+    """Raises UserError if the manifest, the case or the findings cannot be read."""
+    evidence = run.evidence()
+    findings = said.all if (said := run.findings()) is not None else ()
+    case, broken = run.case(), first_broken(findings)
+    again = _again(case, run.manifest, len(evidence.history))
+    story = again.story
+    if broken is None or story is None or story.finding.fingerprint != broken.fingerprint:
+        story = story_left_by(evidence, run.manifest, broken) if broken is not None else None
+    axis = axis_of(
+        replace(evidence, traces={**evidence.traces, **dict(_to_the_end(evidence.traces, again.traces))}),
+        run.manifest.plan.nodes,
+        findings,
+        messages=tuple(_messages(again)),
+        decisive_s=story.decisive_s if story is not None else None,
+    )
+    return Seen(run, evidence, findings, case, story, axis)
+
+
+def _again(case: Case | None, manifest: Manifest, operations: int) -> Account:
+    """A case is the same run each time in virtual time, as long as the program is the same."""
+    if case is None or manifest.world == "live" or manifest.machine.code != code_digest() or operations > MOST_AGAIN:
+        return Account(None)
+    try:
+        with time_limit(AGAIN_S):
+            return account(case, manifest.sight)
+    except LimitReachedError:
+        return Account(None)
+
+
+def _to_the_end(left: Traces, again: Traces) -> Iterator[tuple[str, tuple[Record, ...]]]:
+    """What nodes did in the round that broke the promise stands only in the traces of the other run."""
+    for node, trace in again.items():
+        own = left.get(node, ())
+        last_s = own[-1]["at_s"] if own else -1.0
+        yield node, (*own, *(record for record in trace if record["at_s"] > last_s))
+
+
+def _messages(again: Account) -> Iterator[Message]:
+    """Yield the messages to draw, which exclude heartbeats and plain acknowledgements."""
+    for message, sent_s, arrived_s in again.messages:
+        name, fields = type(message).__name__, msgspec.structs.asdict(message)
+        if name in ("Heartbeat", "HeartbeatResponse") or fields.get("success") or fields.get("entries") == ():
+            continue
+        shown = {key: value for key, value in fields.items() if isinstance(value, int)}
+        if "entries" in fields:
+            shown["entries"] = len(fields["entries"])
+        fate = f"arrived at {arrived_s:.6f}" if arrived_s is not None else "and never arrived"
+        text = f"{message.sender} -> {message.recipient} {raw({'event': name, **shown})}, sent at {sent_s:.6f}, {fate}"
+        yield Message(message.sender, sent_s, message.recipient, arrived_s, text)

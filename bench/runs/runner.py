@@ -1,0 +1,335 @@
+"""The pipeline of one run, the same for scenarios and cases, live and simulated:
+
+    start the cluster -> play the scenario -> stop the cluster -> collect evidence -> check -> store -> report
+
+`_run` is these steps. A case goes through them as a scenario whose body is `bench.core.nemesis`. A run that cannot be
+played, for example because a node does not start, is UNKNOWN, so that later runs go on. Only an interruption and a full
+disk are raised.
+"""
+
+from __future__ import annotations
+
+import math
+import traceback
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from bench.checkers import interference
+from bench.core import phrases, timeline
+from bench.core.case import Case
+from bench.core.cluster import CannotError, Cluster, PromiseBrokenError, WaitTimeoutError
+from bench.core.evidence import STORY_OVER
+from bench.core.nemesis import Player
+from bench.core.operations import Outcome
+from bench.core.timeouts import LimitReachedError, time_limit
+from bench.core.verdict import Finding, Fingerprint, Sight, Verdict, cite, combined, first_broken
+from bench.core.workload import needs_of
+from bench.live.cluster import LiveCluster
+from bench.report import terminal
+from bench.report.writer import leave
+from bench.runs import checking, store
+from bench.runs.checking import OUTCOME
+from bench.runs.manifest import Manifest, RunKind
+from bench.runs.store import Findings, Recording
+from bench.runs.tracebacks import as_python_tells, headline, line_of, shown
+from bench.scenarios.registry import LIMIT_S, Scenario
+from bench.simulated.cluster import SimulatedCluster, watcher
+from bench.systems import OURS, find_system
+from faults.errors import FULL, UserError
+from faults.install import find_server
+from faults.signals import heeded
+
+AROUND_S = 120.0
+"""The time limit for starting a cluster, and again for stopping it."""
+MAX_PENDING_SHOWN = 5
+
+OnFailure = Callable[[Cluster, Finding], None]
+
+
+@dataclass(frozen=True)
+class Run:
+    """What came of a run; the rest is in its folder."""
+
+    name: str
+    folder: Path
+    findings: tuple[Finding, ...]
+    seconds: float
+    digest: str | None
+    """A digest of everything that happened, if the run can be repeated to the byte."""
+    unreported: str = ""
+    """Why it has no report, in a sentence; empty if it has one."""
+
+    @property
+    def verdict(self) -> Verdict:
+        return combined(self.findings)
+
+    @property
+    def decisive(self) -> Finding:
+        """The finding that best explains the verdict. A failure of the bench is the cause of other UNKNOWN findings."""
+        candidates = [finding for finding in self.findings if finding.verdict is self.verdict]
+        return next((finding for finding in candidates if finding.check == interference.CHECK), candidates[0])
+
+    @property
+    def fingerprint(self) -> Fingerprint | None:
+        """That of the first promise that was found broken, if one was."""
+        broken = first_broken(self.findings)
+        return None if broken is None else broken.fingerprint
+
+    @property
+    def case_file(self) -> Path:
+        """The case that the run played, if it played one."""
+        return self.folder / store.CASE
+
+    @property
+    def again(self) -> str:
+        """The command that repeats it; empty if none does."""
+        return next(terminal.again(store.read(self.folder)), "") if self.folder.exists() else ""
+
+    def explain(self) -> str:
+        """The findings, what happened when, and the end of the log: what a reader needs before opening the folder."""
+        return terminal.explain(store.read(self.folder))
+
+
+def run_scenario(
+    scenario: Scenario,
+    *,
+    runs: Path,
+    world: str,
+    nodes: int | None = None,
+    profile: str = "low-latency",
+    seed: int = 0,
+    system: str = OURS,
+    flaw: str | None = None,
+    limit_s: float | None = None,
+    on_failure: OnFailure | None = None,
+) -> Run:
+    """Run the scenario on a new cluster in the "live" or the "simulated" world, and store the run under `runs`.
+
+    If the scenario fails, `on_failure` is called while the cluster is still up and its faults are still active.
+    """
+    why_no_traces = find_system(system).can("traces")
+    sight = Sight.OUTSIDE if why_no_traces else Sight.CORE
+    checks = checking.of_a_scenario(scenario.checks, sight)
+    manifest = Manifest(
+        kind=RunKind.SCENARIO,
+        name=scenario.name,
+        file=str(scenario.file.absolute()) if scenario.file else None,
+        world=world,
+        plan=scenario.plan(nodes, profile=profile, seed=seed, system=system, flaw=flaw),
+        profile=profile,
+        nodes=nodes,
+        limit_s=limit_s,
+        checks=tuple(map(checking.name_of, checks)),
+        sight=sight,
+    )
+    dropped = (check for check in scenario.checks if check not in checks)
+    skipped = [Finding(checking.name_of(check), Verdict.SKIPPED, str(why_no_traces)) for check in dropped]
+    scenario = replace(scenario, checks=checks, limit_s=limit_s or scenario.limit_s)
+    with Recording(runs, manifest) as recording:
+        return _run(scenario, _new_cluster(recording), recording, skipped, on_failure)
+
+
+def run_case(case: Case, *, runs: Path, world: str, name: str = "case", sight: Sight = Sight.CORE) -> Run:
+    """Run the case on a new cluster in the "live" or the "simulated" world, and store the run under `runs`.
+
+    Faults that the cluster cannot inject are left out, and SKIPPED findings list them.
+    """
+    if find_system(case.system).can("traces") is not None:
+        sight = Sight.OUTSIDE
+    elif world == "live" and sight is Sight.CORE:
+        sight = Sight.TRACES
+    manifest = Manifest(
+        kind=RunKind.CASE,
+        name=name,
+        world=world,
+        plan=case.plan,
+        checks=tuple(map(checking.name_of, checking.of_a_case(sight))),
+        sight=sight,
+    )
+    with Recording(runs, manifest) as recording:
+        cluster = _new_cluster(recording)
+        unmet = _unmet(cluster, case.needs)
+        skipped = [_left_out(case, need, reason) for need, reason in unmet.items()]
+        case = case.without(frozenset(unmet))
+        recording.plays(case)
+        return _run(_as_scenario(case, name, sight), cluster, recording, skipped)
+
+
+def _run(
+    scenario: Scenario,
+    cluster: Cluster,
+    recording: Recording,
+    skipped: Sequence[Finding],
+    on_failure: OnFailure | None = None,
+) -> Run:
+    """The pipeline. `skipped` lists the checks and faults that this run goes without."""
+    if unmet := _unmet(cluster, [*scenario.needs, *(["flaws"] if cluster.plan.flaw else [])]):
+        reasons = tuple(Finding(need, Verdict.SKIPPED, reason) for need, reason in unmet.items())
+        return _store(recording, Findings(told=reasons))
+
+    interruption = None
+    try:
+        with heeded():
+            outcome = _start_play_stop(scenario, cluster, on_failure)
+    except KeyboardInterrupt as error:
+        outcome, interruption = Finding(OUTCOME, Verdict.UNKNOWN, "interrupted"), error
+
+    digest = _collect(cluster, recording)
+    evidence = recording.evidence()
+
+    checks = () if outcome.verdict is Verdict.SKIPPED else scenario.checks
+    checked = tuple(checking.judge(check, evidence) for check in checks)
+    findings = Findings(told=(*skipped, checking.excused(outcome, evidence)), judged=checked)
+
+    run = _store(recording, findings, digest)
+    if interruption is not None:
+        raise interruption
+    return replace(run, unreported=leave(run.folder))
+
+
+def _new_cluster(recording: Recording) -> Cluster:
+    plan = recording.manifest.plan
+    if recording.manifest.world == "live":
+        return LiveCluster(plan, recording, system=find_system(plan.system), server=find_server(lambda _: None))
+    return SimulatedCluster(plan, recording, observer=watcher(recording.manifest.sight))
+
+
+def _start_play_stop(scenario: Scenario, cluster: Cluster, on_failure: OnFailure | None) -> Finding:
+    """Return the scenario's outcome. Each phase has a time limit, and no process is left running."""
+    outcome: Finding | None = None
+    cluster.still.wanted = on_failure is not None
+    try:
+        with ExitStack() as stop_limit, ExitStack() as running:
+            with time_limit(AROUND_S):
+                running.enter_context(cluster if scenario.starts_nodes else cluster.opened())
+            # The limit for stopping begins when `running` unwinds, and ends after it.
+            running.callback(lambda: stop_limit.enter_context(time_limit(AROUND_S)))
+            outcome = play(scenario, cluster)
+            cluster.note(STORY_OVER)
+            if on_failure and outcome.verdict in (Verdict.INVALID, Verdict.UNKNOWN):
+                on_failure(cluster, outcome)
+            return outcome
+    except PromiseBrokenError as error:
+        return _violation(cluster, error)
+    except LimitReachedError as error:
+        late = f"the cluster did not {'start' if outcome is None else 'end'} within {AROUND_S:g} s"
+        failure = _timed_out(cluster, error, late)
+    except BaseException as error:
+        if _ends_all_runs(error):
+            raise
+        failure = _crashed(cluster, error)
+    return outcome if outcome is not None and outcome.verdict is Verdict.INVALID else failure
+
+
+def play(scenario: Scenario, cluster: Cluster) -> Finding:
+    """Play the scenario on a running cluster, and turn its result or exception into a finding.
+
+    A violated invariant, a failed assertion and an expired wait are INVALID. Any other exception, and a scenario that
+    does not end, says nothing about the nodes and is UNKNOWN.
+    """
+    try:
+        with time_limit(scenario.limit_s):
+            scenario.play(cluster)
+    except PromiseBrokenError as error:
+        return _violation(cluster, error)
+    except (AssertionError, WaitTimeoutError) as error:
+        # Time passes while the `with` blocks around the failure heal their faults.
+        failed_s = cluster.failed_s if cluster.still.last is error else None
+        at_s = cluster.now_s if failed_s is None else failed_s
+        return Finding(OUTCOME, Verdict.INVALID, headline(error), at_s, shown(error))
+    except CannotError as error:
+        return Finding(OUTCOME, Verdict.SKIPPED, str(error))
+    except LimitReachedError as error:
+        return _timed_out(cluster, error, f"it did not end within {scenario.limit_s:g} s")
+    except BaseException as error:
+        if _ends_all_runs(error):
+            raise
+        return _crashed(cluster, error)
+    if cluster.broken is not None:  # The scenario caught the violation.
+        return _violation(cluster, cluster.broken)
+    return Finding(OUTCOME, Verdict.VALID, scenario.promise)
+
+
+def _collect(cluster: Cluster, recording: Recording) -> str | None:
+    """Complete the evidence on disk, and return the digest of a simulated run. Live nodes write their own files."""
+    recording.over()
+    if not isinstance(cluster, SimulatedCluster):
+        return None
+    for node, trace in cluster.evidence().traces.items():
+        recording.trace(node, trace)
+    recording.log.write_text("".join(f"{line}\n" for line in timeline.log(cluster.evidence(), cluster.world.log)))
+    return cluster.world.chronicle.digest()
+
+
+def _store(recording: Recording, findings: Findings, digest: str | None = None) -> Run:
+    recording.finish(findings, digest)
+    return Run(recording.manifest.name, recording.folder, findings.all, recording.manifest.seconds or 0.0, digest)
+
+
+def _as_scenario(case: Case, name: str, sight: Sight) -> Scenario:
+    def play_case(cluster: Cluster) -> None:
+        # The player raises a violation for everything that it requires of the nodes. So these two are not INVALID.
+        try:
+            Player(cluster, case).play()
+        except WaitTimeoutError as error:
+            raise UserError(str(error)) from error
+        except AssertionError as error:
+            raise RuntimeError("an assertion of the bench failed; please report this bug") from error
+
+    return Scenario(
+        name=name,
+        family=name,
+        promise="with every fault over all nodes agree, and clients are served",
+        play=play_case,
+        nodes=len(case.plan.members),
+        checks=checking.of_a_case(sight),
+        needs=tuple(needs_of(case.workload, retries=case.retries)),
+        starts_nodes=False,
+        limit_s=LIMIT_S + 3 * case.schedule.length_s,  # Real processes can fall behind the schedule.
+    )
+
+
+def _unmet(cluster: Cluster, needs: Iterable[str]) -> dict[str, str]:
+    """Return the needs that the cluster cannot meet, each with the reason."""
+    return {need: reason for need in needs if (reason := cluster.can(need)) is not None}
+
+
+def _left_out(case: Case, need: str, reason: str) -> Finding:
+    faults = [f"left out: {phrases.planned(fault)}" for fault in case.schedule.faults if need in fault.needs]
+    return Finding(f"without {need}", Verdict.SKIPPED, reason, details=tuple(faults))
+
+
+# From exceptions to findings
+
+
+def _ends_all_runs(error: BaseException) -> bool:
+    return isinstance(error, KeyboardInterrupt) or (isinstance(error, OSError) and error.errno in FULL)
+
+
+def _timed_out(cluster: Cluster, error: LimitReachedError, reason: str) -> Finding:
+    return Finding(OUTCOME, Verdict.UNKNOWN, f"{line_of(error)} {reason}".strip(), cluster.now_s, shown(error))
+
+
+def _crashed(cluster: Cluster, error: BaseException) -> Finding:
+    if type(error).__module__.startswith(("bench.", "faults.")):
+        return Finding(OUTCOME, Verdict.UNKNOWN, headline(error), cluster.now_s, shown(error))
+    where = line_of(error)
+    # A bug in the bench keeps its whole traceback.
+    *frames, last = (as_python_tells(error) if where else "".join(traceback.format_exception(error))).splitlines()
+    return Finding(OUTCOME, Verdict.UNKNOWN, f"{where} {last}".strip(), cluster.now_s, tuple(frames))
+
+
+def _violation(cluster: Cluster, error: PromiseBrokenError) -> Finding:
+    """Return the run's first violation, since later ones are its consequences, with the operations that it concerns."""
+    first = cluster.broken or error
+    finding = checking.broken(first, cluster.now_s)
+    acknowledged = [op for op in cluster.history if op.outcome is Outcome.OK and op.modify_index in finding.indexes]
+    pending = [op for op in cluster.history if math.isinf(op.completed_s)][-MAX_PENDING_SHOWN:]
+    details = (
+        *finding.details,
+        *(f"acknowledged: {timeline.line(op).strip()}" for op in acknowledged),
+        *(f"under way: {timeline.line(op).strip()}" for op in pending),
+    )
+    return replace(finding, details=details, operations=cite([*acknowledged, *pending]))

@@ -1,0 +1,385 @@
+"""Stored runs. Only this module knows the layout of a run's folder:
+
+    runs/<scenario or case>/<UTC time>[-seed-N][-k]/
+        manifest.json        what was run, on which machine, and the verdict (`bench.runs.manifest`)
+        case.json            the case, if the run played one
+        smallest.json        the smallest case with the same violation, from `explore` or `shrink`
+        history.jsonl        the clients' operations
+        timeline.jsonl       the bench's actions
+        nodes/<node>/        trace.jsonl and the node's data
+        verdict.json         the findings
+        report.html          all of the above as a page
+        cluster.log, toxiproxy.log, prometheus.log, prometheus/
+        up.log               the output of `up --detach` after it has returned
+        kept.log             the nodes' log while `run --keep` kept the cluster
+
+`Recording` writes a run, one unbuffered write per line, so a killed bench loses at most one line. It holds a file lock
+meanwhile, which distinguishes a running bench from a killed one. `StoredRun` reads a run. The manifest of a finished
+run has a checksum for each file of evidence, because a truncated file could make a correct system look wrong.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import fcntl
+import itertools
+import os
+import re
+import shutil
+import threading
+import time
+import zlib
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from enum import StrEnum
+from pathlib import Path
+from typing import Any, BinaryIO, NamedTuple, TypeVar
+
+import msgspec
+
+from bench.core import history
+from bench.core.case import Case
+from bench.core.evidence import Evidence, Record
+from bench.core.schedule import Name
+from bench.core.verdict import Finding, combined
+from bench.runs.manifest import FORMAT, Manifest
+from bench.systems import find_system
+from faults.errors import UserError, error_at_line
+
+T = TypeVar("T")
+
+MANIFEST, CASE, VERDICT, REPORT = "manifest.json", "case.json", "verdict.json", "report.html"
+HISTORY, TIMELINE, TRACE = "history.jsonl", "timeline.jsonl", "nodes/{}/trace.jsonl"
+LOG, OUTPUT, KEPT_LOG = "cluster.log", "up.log", "kept.log"
+SMALLEST = "smallest.json"
+MIB = 1024 * 1024
+TAIL_BYTES = 64 * 1024
+UNSAFE_IN_NAME = re.compile(r"[^A-Za-z0-9_.,+=\[\]-]|^\.+")
+DECODE_ERRORS = (msgspec.MsgspecError, ValueError, RecursionError)
+
+
+class RunOverError(Exception):
+    """The run has finished, so nothing more can be recorded."""
+
+
+class Findings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The findings of a run."""
+
+    told: tuple[Finding, ...] = ()
+    """Reported while the cluster ran. They cannot be checked again."""
+    judged: tuple[Finding, ...] = ()
+    """Derived from the evidence, one for each check in the manifest."""
+
+    @property
+    def all(self) -> tuple[Finding, ...]:
+        return (*self.told, *self.judged)
+
+
+class Recording:
+    """A run being written to a new folder under `runs`. Thread-safe. Its methods raise OSError if a write fails."""
+
+    def __init__(self, runs: Path, manifest: Manifest) -> None:
+        self._began_s = time.monotonic()
+        self.zero_s = round(self._began_s, 6) if manifest.world == "live" else 0.0
+        """The monotonic clock's reading at the start of the run; 0 in virtual time."""
+        self.manifest = manifest
+        self.folder = _new_folder(runs.absolute(), manifest)
+        self.log = self.folder / LOG
+        self.output = self.folder / OUTPUT
+        self.toxiproxy_log = self.folder / "toxiproxy.log"
+        self.prometheus_log = self.folder / "prometheus.log"
+        self.prometheus_folder = self.folder / "prometheus"
+        self._lock = threading.Lock()
+        self._over = False
+        self._ended_s: float | None = None
+        self._final_sizes: dict[Path, int] = {}
+        self._history = (self.folder / HISTORY).open("ab", buffering=0)
+        self._timeline = (self.folder / TIMELINE).open("ab", buffering=0)
+        # Lock first: other processes see the run as soon as it has a manifest.
+        fcntl.flock(self._history, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        self._update_manifest(zero_s=self.zero_s or None)
+
+    def __enter__(self) -> Recording:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._history.close()
+        self._timeline.close()
+
+    def plays(self, case: Case) -> None:
+        """Store the case."""
+        (self.folder / CASE).write_bytes(case.to_json())
+
+    def event(self, event: history.Event) -> None:
+        """Append to the history. Raises RunOverError after `over`."""
+        self._append(self._history, event)
+
+    def note(self, record: Record) -> None:
+        """Append to the timeline. Raises RunOverError after `over`."""
+        self._append(self._timeline, record)
+
+    def node_folder(self, node: str) -> Path:
+        """Create and return the node's folder. Raises ValueError for an invalid name."""
+        folder = self.folder / "nodes" / str(msgspec.convert(node, Name))
+        folder.mkdir(parents=True, exist_ok=True)
+        return folder
+
+    def trace_file(self, node: str) -> Path:
+        """Return the file to which a live node writes its trace."""
+        self.node_folder(node)
+        return self.folder / TRACE.format(node)
+
+    def trace(self, node: str, records: Iterable[Record]) -> None:
+        """Write the trace of a simulated node."""
+        self.trace_file(node).write_bytes(msgspec.json.Encoder().encode_lines(records))
+
+    def set_aside(self) -> None:
+        """Exclude all later events from the run, although the cluster keeps running (`run --keep`)."""
+        traces = (self.folder / TRACE.format(node) for node in self.manifest.plan.nodes)
+        with self._lock:
+            self._final_sizes = {file: file.stat().st_size for file in (*traces, self.log) if file.exists()}
+            self._ended_s = time.monotonic()
+
+    def over(self) -> None:
+        """Refuse further records, for example from a thread that a scenario left running."""
+        with self._lock:
+            self._over = True
+        while self._final_sizes:
+            file, size = self._final_sizes.popitem()
+            if file == self.log:
+                (self.folder / KEPT_LOG).write_bytes(file.read_bytes()[size:])
+            os.truncate(file, size)
+
+    def evidence(self) -> Evidence:
+        """Read the evidence back from disk, exactly as `check` will later. Raises UserError."""
+        return StoredRun(self.folder, self.manifest).evidence()
+
+    def finish(self, findings: Findings, digest: str | None = None) -> None:
+        """Store the findings and mark the run as finished."""
+        self.over()
+        _write_json(self.folder / VERDICT, findings)
+        names = (HISTORY, TIMELINE, *map(TRACE.format, self.manifest.plan.nodes))
+        files = {name: self.folder / name for name in names}
+        self._update_manifest(
+            ended=datetime.now(UTC),
+            seconds=round((self._ended_s or time.monotonic()) - self._began_s, 3),
+            verdict=combined(findings.all) if findings.all else None,
+            digest=digest,
+            checksums={name: zlib.crc32(file.read_bytes()) for name, file in files.items() if file.exists()},
+        )
+        self._history.close()  # Releases the lock.
+
+    def _append(self, file: BinaryIO, value: object) -> None:
+        line = msgspec.json.encode(value) + b"\n"
+        with self._lock:
+            if self._over:
+                raise RunOverError("cannot record an event: the run is over")
+            if self._ended_s is None and file.write(line) != len(line):
+                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), file.name)
+
+    def _update_manifest(self, **changes: object) -> None:
+        self.manifest = msgspec.structs.replace(self.manifest, **changes)
+        _write_json(self.folder / MANIFEST, self.manifest)
+
+
+def _new_folder(runs: Path, manifest: Manifest) -> Path:
+    """Create a folder whose name is unique among the runs of all scenarios, so that it can serve as the run's ID."""
+    seed = f"-seed-{manifest.plan.seed}" if manifest.world != "live" or manifest.plan.seed else ""
+    stamp = f"{manifest.began:%Y%m%dT%H%M%SZ}{seed}"
+    parent = runs / (UNSAFE_IN_NAME.sub("_", manifest.name)[:100] or "_")
+    for attempt in itertools.count():
+        name = f"{stamp}-{attempt}" if attempt else stamp
+        parent.mkdir(parents=True, exist_ok=True)
+        if any(os.path.lexists(other / name) for other in runs.iterdir()):
+            continue
+        # Another process may take the name in between, or remove the empty parent.
+        with contextlib.suppress(FileExistsError, FileNotFoundError):
+            (parent / name).mkdir()
+            break
+    return parent / name
+
+
+def _write_json(file: Path, value: object) -> None:
+    write_whole(file, msgspec.json.format(msgspec.json.encode(value), indent=2) + b"\n")
+
+
+def write_whole(file: Path, content: bytes) -> None:
+    """Replace the file atomically. Raises OSError."""
+    temporary = file.with_name(f"{file.name}.{os.getpid()}.new")
+    try:
+        temporary.write_bytes(content)
+        temporary.replace(file)
+    finally:
+        temporary.unlink(missing_ok=True)
+
+
+class RunState(StrEnum):
+    GOING_ON = "going on"
+    ENDED = "ended"
+    CUT_OFF = "cut off"
+    """The bench died before it finished the run."""
+
+
+@dataclass(frozen=True)
+class StoredRun:
+    """A run on disk. Its methods raise UserError for a missing or damaged file."""
+
+    folder: Path
+    manifest: Manifest
+
+    @property
+    def id(self) -> str:
+        return self.folder.name
+
+    @property
+    def report(self) -> Path:
+        return self.folder / REPORT
+
+    @property
+    def state(self) -> RunState:
+        with contextlib.suppress(FileNotFoundError), (self.folder / HISTORY).open("rb") as file:
+            try:
+                fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            except BlockingIOError:
+                return RunState.GOING_ON
+        return RunState.CUT_OFF if self.manifest.ended is None else RunState.ENDED
+
+    @property
+    def size_bytes(self) -> int:
+        total = 0
+        for folder, _, files in os.walk(self.folder):
+            for file in files:
+                with contextlib.suppress(FileNotFoundError):  # A running node deletes files.
+                    stat = Path(folder, file).lstat()
+                    # Large files may be sparse. For small ones, some file systems report no blocks at all.
+                    total += min(stat.st_size, max(stat.st_blocks * 512, MIB))
+        return total
+
+    def case(self) -> Case | None:
+        """Return the case, or None if the run played none."""
+        return _load(self.folder / CASE, Case.from_json) if (self.folder / CASE).exists() else None
+
+    def findings(self) -> Findings | None:
+        """Return the findings, or None if the run did not finish."""
+        return _load(self.folder / VERDICT, msgspec.json.Decoder(Findings).decode) if self.manifest.ended else None
+
+    def evidence(self) -> Evidence:
+        """Return the history, the traces and the timeline."""
+        plan = self.manifest.plan
+        traces = {
+            node: self._parse_lines(name, _records)
+            for node in plan.nodes
+            if (name := TRACE.format(node)) in self.manifest.checksums or (self.folder / name).exists()
+        }
+        operations = self._parse_lines(HISTORY, history.of_lines)
+        leases = find_system(plan.system).can("lease") is None
+        return Evidence(operations, traces, self._parse_lines(TIMELINE, _records), plan.settings, leases)
+
+    def log_tail(self, lines: int) -> list[str]:
+        """Return the last lines of the nodes' log."""
+        if not (self.folder / LOG).exists():
+            return []
+        with (self.folder / LOG).open("rb") as log:
+            log.seek(max(0, log.seek(0, os.SEEK_END) - TAIL_BYTES))
+            return log.read().decode(errors="replace").splitlines()[-lines:]
+
+    def _parse_lines(self, name: str, parse: Callable[[list[bytes]], T]) -> T:
+        def verify_and_parse(content: bytes) -> T:
+            if self.manifest.checksums.get(name) not in (None, zlib.crc32(content)):
+                raise UserError("changed after the run ended; restore the file, or repeat the run")
+            # A last line without a newline is torn: its writer was killed, or the disk was full.
+            return parse(content.split(b"\n")[:-1])
+
+        return _load(self.folder / name, verify_and_parse)
+
+
+def _load(file: Path, parse: Callable[[bytes], T]) -> T:
+    try:
+        return parse(file.read_bytes())
+    except OSError as error:
+        raise UserError(f"{file}: {error.strerror}") from error
+    except DECODE_ERRORS as error:
+        raise UserError(f"{file}: {error}") from error
+
+
+def _records(lines: list[bytes]) -> tuple[Record, ...]:
+    """Decode a trace or the timeline. A crash can tear a line, so bad lines are skipped unless the node ran on."""
+    decode = msgspec.json.Decoder(dict[str, Any]).decode
+    records: list[Record] = []
+    torn: UserError | None = None
+    for number, line in enumerate(lines, 1):
+        try:
+            record = decode(line)
+            if not isinstance(record.get("event"), str) or not isinstance(record.get("at_s"), int | float):
+                raise ValueError("the record lacks `event` or `at_s`")
+        except DECODE_ERRORS as error:
+            torn = torn or error_at_line(number, str(error))
+            continue
+        if torn and record["event"] != "start":
+            raise torn
+        torn = None
+        records.append(record)
+    return tuple(records)
+
+
+def _manifest(content: bytes) -> Manifest:
+    version = msgspec.json.decode(content, type=dict[str, Any]).get("format")
+    if version != FORMAT:
+        raise UserError(f"a run of format {version}; this program reads format {FORMAT}")
+    return msgspec.json.decode(content, type=Manifest)
+
+
+def read(folder: Path) -> StoredRun:
+    """Return the run in this folder. Raises UserError."""
+    return StoredRun(folder, _load(folder / MANIFEST, _manifest))
+
+
+class Listing(NamedTuple):
+    runs: tuple[StoredRun, ...]
+    unreadable: tuple[UserError, ...]
+
+
+def runs_in(folder: Path) -> Listing:
+    """Return the runs under `folder`, newest first. Skips symbolic links, so that pruning stays inside the folder."""
+    runs: list[StoredRun] = []
+    unreadable: list[UserError] = []
+    for manifest in folder.glob(f"*/*/{MANIFEST}"):
+        if manifest.parent.is_symlink() or manifest.parent.parent.is_symlink():
+            continue
+        try:
+            runs.append(read(manifest.parent))
+        except UserError as error:
+            unreadable.append(error)
+    return Listing(tuple(sorted(runs, key=lambda run: run.manifest.began, reverse=True)), tuple(unreadable))
+
+
+def find(folder: Path, name: str) -> StoredRun:
+    """Return the run with this ID or path; `last` is the newest run under `folder`. Raises UserError."""
+    runs = runs_in(folder).runs
+    match runs[:1] if name == "last" else [run for run in runs if run.id == name]:
+        case [run]:
+            return run
+        case [] if os.path.isdir(name):  # noqa: PTH112  Path.is_dir raises for a name that is too long.
+            return read(Path(name))
+        case []:
+            raise UserError(f"there is no run {name!r} in {folder.absolute()}; see: python -m bench runs")
+        case several:
+            raise UserError(f"{name} may be {' or '.join(str(run.folder) for run in several)}; name one of them")
+
+
+def prune(folder: Path, keep: int) -> Iterator[tuple[StoredRun, int]]:
+    """Remove all but the `keep` newest runs and those still running. Yields each removed run with its size in bytes."""
+    for run in runs_in(folder).runs[keep:]:
+        if run.state is not RunState.GOING_ON:
+            size_bytes = run.size_bytes
+            remove(run.folder)
+            yield run, size_bytes
+
+
+def remove(run: Path) -> None:
+    """Remove the folder of a finished run. Raises OSError."""
+    shutil.rmtree(run)
+    with contextlib.suppress(OSError):  # The parent has other runs.
+        run.parent.rmdir()

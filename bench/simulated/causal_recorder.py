@@ -1,0 +1,345 @@
+"""The events that only the simulator sees: log writes, lost and late messages, and diverging states.
+
+A case is replayed with this observer to explain it, so exploring does not pay for it.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, NamedTuple
+
+import msgspec
+
+from bench.core.events import Event, Kind, event_of, of_traces
+from bench.core.evidence import Record
+from bench.core.operations import Outcome, Writing
+from bench.core.phrases import listed, question, short
+from bench.simulated.clock import DriftingClock
+from bench.simulated.digest import Happening
+from bench.simulated.invariants.ledger import Disk
+from bench.simulated.observer import Observer, PeerItem
+from bench.simulated.requests import Replied
+from node.machine.kv import Batch, Command, Decision, DeleteKey, KeyValueStore, Result, SetKey
+from node.machine.state_machine import Frozen
+from node.raft import (
+    AppendEntries,
+    AppendEntriesResponse,
+    Configuration,
+    Effects,
+    Entry,
+    EntryKind,
+    HardState,
+    Message,
+    Raft,
+    RequestVote,
+    RequestVoteResponse,
+    Role,
+    Snapshot,
+    TimeoutNow,
+)
+from node.raft.transitions import RoleChanged
+from node.server import Refusal
+
+LATE_S = 0.1
+"""A message that takes longer is shown with its send time."""
+NOT_TAKEN = ("not leader", "no leader")
+"""The error codes of a write that was never appended."""
+
+
+class Sent(NamedTuple):
+    """A message between nodes."""
+
+    message: Message
+    at_s: float
+    arrived_s: float | None = None
+    """None if it is in flight or lost."""
+
+
+class _Round(NamedTuple):
+    """One step of a node."""
+
+    at_s: float
+    effects: Effects = Effects()
+    inbox: Sequence[PeerItem] = ()
+    followed: bool = False
+    """True if the node was not the leader at any point of the step."""
+
+
+class Both(Observer):
+    """An observer that forwards every call to several others, in order."""
+
+    def __init__(self, *observers: Observer) -> None:
+        def forward(name: str, /, *arguments: Any, **named: Any) -> None:
+            for observer in observers:
+                getattr(observer, name)(*arguments, **named)
+
+        for name in vars(Observer):
+            if not name.startswith("_"):
+                setattr(self, name, functools.partial(forward, name))
+
+
+class Scribe(Observer):
+    """Collects the events of one run for its explanation."""
+
+    def __init__(self) -> None:
+        self.traces: dict[str, list[Record]] = defaultdict(list)
+        """Unlike the nodes' own traces, these include the step that violated an invariant."""
+        self.messages: dict[int, Sent] = {}
+        """By the identity of the message object, which the simulated network does not copy."""
+        self._events: list[Event] = []
+        self._added: set[Event] = set()
+        self._crashes: list[tuple[float, str]] = []
+        self._unsaved: dict[str, _Round] = {}
+        self._disks: dict[str, Disk] = defaultdict(Disk)
+        self._ever_saved: set[tuple[str, int, int]] = set()
+        """Node, index and term."""
+        self._processed: Counter[int] = Counter()
+        """By message; a link can deliver one twice."""
+        self._match_indexes: Counter[tuple[str, str, int]] = Counter()
+        """By leader, follower and term."""
+        self._write_indexes: dict[tuple[str, int], int] = {}
+        """By client and sequence number."""
+        self._states: dict[int, dict[str, tuple[int, bytes]]] = defaultdict(dict)
+        """By index and node, the term of the applied entry and the digest after it."""
+        self._divergence: Event | None = None
+        self._applied: dict[str, list[tuple[float, int]]] = defaultdict(list)
+        """Each node's applied index over time."""
+        self._commands: dict[str, list[tuple[float, Entry]]] = defaultdict(list)
+        """The commands that took effect on each node since it restored its state."""
+        self._restored: dict[str, int] = {}
+
+    def events(self, timeline: Iterable[Record] = ()) -> Iterator[Event]:
+        """Yield the nodes' events, unordered, except for the kills that the timeline already has."""
+        kills = {(record["at_s"], record["node"]) for record in timeline if record["event"] == "kill"}
+        for at_s, node in self._crashes:
+            if (at_s, node) not in kills:
+                yield event_of({"event": "stop", "at_s": at_s, "node": node})
+        yield from of_traces(self.traces)
+        yield from self._events
+        yield from self._lost_entries()
+
+    def parted(self) -> tuple[int, ...]:
+        """Return the first index at which the nodes' states differ, or else their logs; empty if they all agree."""
+        if self._divergence is not None:
+            return tuple(self._divergence.entries)
+        disks = [disk for disk in self._disks.values() if disk.last_index]
+        for index in range(1, max((disk.last_index for disk in disks), default=0) + 1):
+            if len({disk.terms.get(index) for disk in disks if index > disk.base_index}) > 1:
+                return (index,)
+        return ()
+
+    def add_state(self, node: str, keys: Iterable[str], at_s: float) -> None:
+        """Add events for the entry that last changed each key on the node by then, and for its applied index."""
+        writers = {part.key: one for done_s, one in self._commands[node] if done_s <= at_s for part in _parts(one)}
+        facts = [f"had {key} from entry {one.index}: {_content(one)}" for key in keys if (one := writers.get(key))]
+        index = next((index for done_s, index in reversed(self._applied[node]) if done_s <= at_s), 0)
+        self._events += [Event(at_s, (node,), did, Kind.MEANWHILE) for did in facts]
+        did = f"had applied entries up to {index}" if index else "had applied nothing"
+        self._events.append(Event(at_s, (node,), did, Kind.MEANWHILE, entries=(index,)))
+
+    def add_unprocessed(self, delivered: Iterable[Happening]) -> None:
+        """Add events for the delivered requests that no completed step processed, as when a node crashed on one."""
+        deliveries = Counter[int]()
+        for at_s, node, message in delivered:
+            deliveries[id(message)] += 1
+            if deliveries[id(message)] <= self._processed[id(message)]:
+                continue
+            if isinstance(message, RequestVote):
+                did = f"received a vote request for term {message.term} from {message.sender}"
+                self._add_once(Event(at_s, (node,), did, Kind.VOTE, (message.term,)), message)
+            elif isinstance(message, AppendEntries) and message.entries:
+                indexes = tuple(entry.index for entry in message.entries)
+                did = f"received entry {listed([*map(str, indexes)])} from {message.sender} in term {message.term}"
+                self._add_once(Event(at_s, (node,), did, Kind.CLAIM, entries=indexes), message)
+                self._arrives(message, at_s)
+
+    # Observer methods
+
+    def started(self, name: str, raft: Raft, clock: DriftingClock, at_s: float) -> None:
+        state = {"term": raft.current_term, "voted_for": raft.voted_for, "last_index": raft.log.last_index}
+        self.traces[name].append({"event": "start", "at_s": at_s, "snapshot_index": raft.last_applied, **state})
+        self.traces[name].append({**msgspec.to_builtins(raft.membership()), "at_s": at_s})
+        self.held(name, raft.last_applied, None, at_s)
+
+    def crashed(self, name: str, at_s: float) -> None:
+        self._unsaved.pop(name, None)
+        self._crashes.append((at_s, name))
+
+    def stepped(self, name: str, raft: Raft, effects: Effects, at_s: float, inbox: Sequence[PeerItem] = ()) -> None:
+        for message in inbox:
+            self._processed[id(message)] += 1
+            if isinstance(message, Message) and self._arrives(message, at_s):
+                self._received(message, raft, at_s)
+        self.messages.update({id(message): Sent(message, at_s) for message in effects.at_once})
+        stepped_down = any(isinstance(change, RoleChanged) and change.cause for change in effects.transitions)
+        step = _Round(at_s, effects, inbox, followed=raft.role is not Role.LEADER and not stepped_down)
+        if effects.must_save:
+            self._unsaved[name] = step
+        else:
+            self._complete(name, step, at_s)
+
+    def saved(
+        self, name: str, hard_state: HardState | None, entries: Sequence[Entry], snapshot: Snapshot | None, at_s: float
+    ) -> None:
+        step = self._unsaved.pop(name, _Round(at_s))
+        if snapshot is not None:
+            self._events.append(self._installed(name, snapshot, step))
+        for entry in entries:
+            # Installing a snapshot rewrites the whole log.
+            if snapshot is None or (name, entry.index, entry.term) not in self._ever_saved:
+                self._events.append(self._appended(name, entry, step))
+                self._ever_saved.add((name, entry.index, entry.term))
+            if entry.kind is EntryKind.COMMAND:
+                command = Command.decode(entry.data)
+                self._write_indexes[command.client_id, command.sequence] = entry.index
+        self._disks[name].save(hard_state, entries, snapshot)
+        self._complete(name, step, at_s)
+
+    def said(self, name: str, words: str, at_s: float) -> None:
+        if isinstance(words, Refusal):
+            self._add_once(Event(at_s, (name,), words, Kind.REFUSED))
+
+    def held(self, name: str, index: int, content: Frozen | None, at_s: float) -> None:
+        self._restored[name] = index
+        self._applied[name].append((at_s, index))
+        self._commands[name].clear()
+
+    def applied(self, name: str, entry: Entry, digest: bytes, at_s: float) -> None:
+        again = " again" if self._applied[name] and entry.index <= self._applied[name][-1][1] else ""
+        self._applied[name].append((at_s, entry.index))
+        self._states[entry.index][name] = entry.term, digest
+        others = {node: term for node, (term, other) in self._states[entry.index].items() if other != digest}
+        if not others or self._divergence is not None:
+            return
+        nodes, terms = listed(sorted(others)), set(others.values()) - {entry.term}
+        how = f"where {nodes} had applied that of term {min(terms)}" if terms else f"and diverged from {nodes}"
+        first = ", the first after its snapshot" if self._restored.get(name) == entry.index - 1 > 0 else ""
+        did = f"applied entry {entry.index} of term {entry.term}{again}{first}, {how}"
+        self._divergence = Event(at_s, (name,), did, Kind.APART, entries=(entry.index,))
+        self._events.append(self._divergence)
+
+    def performed(self, name: str, entry: Entry, result: Result, store: KeyValueStore, at_s: float) -> None:
+        if result.status is Decision.DONE:
+            self._commands[name].append((at_s, entry))
+
+    def replied(self, name: str, replied: Replied) -> None:
+        response, write = replied.told, replied.request.asked
+        if not isinstance(write, Writing) or response.outcome is Outcome.UNKNOWN or response.reason in NOT_TAKEN:
+            return
+        ok = response.outcome is Outcome.OK
+        index = response.modify_index if ok else self._write_indexes.get((write.client_id, write.sequence))
+        if index is not None:
+            did = f"{'acknowledged' if ok else 'rejected'} client {replied.request.client}'s {question(write)}"
+            self._events.append(Event(replied.at_s, (name,), did, Kind.ANSWER, entries=(index,)))
+
+    # Disk writes
+
+    def _complete(self, name: str, step: _Round, durable_s: float) -> None:
+        """Record the transitions and messages of a step that is now durable."""
+        self.traces[name] += [{**msgspec.to_builtins(change), "at_s": step.at_s} for change in step.effects.transitions]
+        self.messages.update({id(message): Sent(message, durable_s) for message in step.effects.afterwards})
+
+    def _appended(self, name: str, entry: Entry, step: _Round) -> Event:
+        terms, index = self._disks[name].terms, entry.index
+        verb = "rewrote" if (name, index, entry.term) in self._ever_saved else "appended"
+        did, kind, indexes = f"{verb} entry {index} of term {entry.term}", Kind.SAVE, [index]
+        if terms.get(index) not in (None, entry.term):
+            did += f" in place of that of term {terms[index]}"
+        message = next((one for one in step.inbox if isinstance(one, AppendEntries) and entry in one.entries), None)
+        if message is None:
+            did += f"{', although it was not the leader' if index > 1 and step.followed else ''}: {_content(entry)}"
+            kind = Kind.MEMBERS if entry.kind is EntryKind.CONFIGURATION and index > 1 else kind
+        else:
+            did += f" from {message.sender}"
+            if message.prev_log_index == index - 1 and terms.get(index - 1) not in (None, message.prev_log_term):
+                did += f", although its entry {index - 1} has term {terms[index - 1]}, not {message.prev_log_term}"
+                indexes.append(index - 1)
+        return Event(step.at_s, (name,), did, kind, (entry.term,), indexes)
+
+    def _installed(self, name: str, snapshot: Snapshot, step: _Round) -> Event:
+        index, last_index = snapshot.meta.index, self._disks[name].last_index
+        record = {"event": "snapshot_installed", "at_s": step.at_s, "node": name, "index": index}
+        event = event_of(record, electorate=snapshot.meta.configuration.voters, replaced=last_index)
+        return event._replace(entries=range(1, max(index, last_index) + 1))
+
+    # Messages
+
+    def _arrives(self, message: Message, at_s: float) -> bool:
+        """Record the arrival of a message. Return False for a duplicate."""
+        sent = self.messages.get(id(message))
+        if sent is None or sent.arrived_s is not None:
+            return False
+        self.messages[id(message)] = sent._replace(arrived_s=at_s)
+        return True
+
+    def _add_once(self, event: Event, cause: Message | None = None) -> None:
+        """Add an event unless it is a repetition, with the send time of its cause if that arrived late."""
+        if (timeless := event._replace(at_s=0.0)) in self._added:
+            return
+        self._added.add(timeless)
+        sent = self.messages.get(id(cause))
+        late = f" (sent at {sent.at_s:.4f})" if sent is not None and event.at_s - sent.at_s > LATE_S else ""
+        self._events.append(event._replace(did=event.did + late))
+
+    def _received(self, message: Message, raft: Raft, at_s: float) -> None:
+        term, campaigns = raft.current_term, raft.role in (Role.CANDIDATE, Role.LEADER)
+        match message:
+            case RequestVoteResponse(granted=True) if campaigns and message.term < term:
+                did = f"received {message.sender}'s vote for term {message.term} in term {term}"
+                self._add_once(Event(at_s, (raft.id,), did, Kind.VOTE, (term,)), message)
+            case TimeoutNow() if campaigns:
+                did = f"received TimeoutNow from {message.sender}, the leader of term {message.term}"
+                self._add_once(Event(at_s, (raft.id,), did, Kind.VOTE, (term,)), message)
+            case AppendEntriesResponse():
+                if (found := self._mismatch(message)) is not None:
+                    index, claim = found
+                    did = f"heard that {message.sender} {claim}"
+                    self._add_once(Event(at_s, (raft.id,), did, Kind.CLAIM, entries=(index,)), message)
+
+    def _mismatch(self, response: AppendEntriesResponse) -> tuple[int, str] | None:
+        """Return the index and claim of a response that is outdated or concerns an entry on which the logs differ."""
+        leader, follower = self._disks[response.recipient], self._disks[response.sender]
+        key = response.recipient, response.sender, response.term
+        matched = self._match_indexes[key]
+        self._match_indexes[key] = max(matched, response.match_index)
+        index = response.match_index if response.success else response.prev_log_index
+        if response.success and index < matched:
+            return index, f"has entry {index}, after it had confirmed entry {matched}"
+        if index not in leader.terms or index <= follower.base_index:
+            return None
+        claim = "has" if response.success else "rejects the entries after"
+        if not response.success and index not in follower.terms:
+            index, claim = response.conflict_index - 1, "ends with"
+        here, there = leader.terms.get(index, "none"), follower.terms.get(index, "none")
+        return None if here == there else (index, f"{claim} entry {index}, whose term is {here} here and {there} there")
+
+    def _lost_entries(self) -> Iterator[Event]:
+        """Yield an event for each entry that was sent to nodes that never stored it."""
+        missed: dict[tuple[str, int, int], dict[str, float]] = defaultdict(dict)
+        for message, at_s, arrived_s in self.messages.values():
+            for entry in message.entries if isinstance(message, AppendEntries) and arrived_s is None else ():
+                if (message.recipient, entry.index, entry.term) not in self._ever_saved:
+                    missed[message.sender, entry.index, entry.term].setdefault(message.recipient, at_s)
+        for (sender, index, term), targets in missed.items():
+            did = f"sent entry {index} of term {term} to {listed(sorted(targets))}, where it did not arrive"
+            yield Event(min(targets.values()), (sender,), did, Kind.LOST, entries=(index,), unreached=tuple(targets))
+
+
+def _content(entry: Entry) -> str:
+    if entry.kind is EntryKind.NOOP:
+        return "no-op"
+    if entry.kind is EntryKind.CONFIGURATION:
+        members = Configuration.from_entry(entry)
+        return f"voters {listed(members.voters)}{f', learners {listed(members.others)}' if members.others else ''}"
+    return "; ".join(
+        f"put {part.key} = {short(part.value)}" if isinstance(part, SetKey) else f"delete {part.key}"
+        for part in _parts(entry)
+    )
+
+
+def _parts(entry: Entry) -> tuple[SetKey | DeleteKey, ...]:
+    """Return a command's changes, key by key."""
+    operation = Command.decode(entry.data).operation
+    return operation.operations if isinstance(operation, Batch) else (operation,)

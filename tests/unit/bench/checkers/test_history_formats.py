@@ -1,0 +1,401 @@
+"""Histories of other tools: read, written, and refused with the line where they are no history."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import math
+import random
+import re
+from typing import Any
+
+import pytest
+
+from bench.checkers import check_linearizable
+from bench.checkers.history_formats import jepsen, parse_edn, porcupine, read
+from bench.checkers.models import ILLEGAL, MODELS, Call, Model, Refused, kv, register
+from bench.checkers.values import Boolean, Double, Symbol
+from bench.checkers.values import text as edn_text
+from bench.core.operations import Item
+from bench.core.verdict import Verdict
+from faults.errors import UserError
+from tests.unit.bench.checkers.brute_force import ASKING, MODEL_OF, history, mutated
+
+LOG = """\
+INFO  jepsen.core - Running test
+INFO  jepsen.util - 0	:invoke	:read	nil
+INFO  jepsen.util - 1	:invoke	:write	4
+INFO  jepsen.util - 0	:ok	:read	nil
+INFO  jepsen.util - :nemesis	:info	:start	nil
+INFO  jepsen.util - 1	:info	:write	:timed-out
+INFO  jepsen.util - 2	:invoke	:cas	[4 1]
+INFO  jepsen.util - 0	:invoke	:cas	[3 1]
+INFO  jepsen.util - 2	:ok	:cas	[4 1]
+INFO  jepsen.util - 0	:fail	:cas	[3 1]
+INFO  jepsen.util - 2	:invoke	:read	nil
+INFO  jepsen.util - 2	:fail	:read	:timed-out
+"""
+EDN = """\
+; a remark
+[#jepsen.history.Op{:index 0, :time 10, :type :invoke, :process 0, :f :write, :value 1}
+ {:index 1, :time 20, :type :info, :process :nemesis, :f :start, :value {:n1 #{"n2" "n3"}}}
+ {:index 2, :time 30, :type :ok, :process 0, :f :write, :value 1}
+ {:index 3, :time 40, :type :invoke, :process 1, :f :read, :value nil} {:index 4, :time 50, :type :ok,
+  :process 1, :f :read, :value 1}]
+"""
+KEY_VALUE = """\
+{:process 0, :type :invoke, :f :append, :key "0", :value "x"}
+{:process 1, :type :invoke, :f :get, :key "1", :value nil}
+{:process 0, :type :ok, :f :append, :key "0", :value "x"}
+{:process 1, :type :ok, :f :get, :key "1", :value ""}
+{:process 0, :type :invoke, :f :get, :key "0", :value nil}
+{:process 0, :type :ok, :f :get, :key "0", :value "x"}
+"""
+
+
+def of(text: str) -> list[Call]:
+    return read(text.splitlines(keepends=True))
+
+
+def test_the_log_of_jepsen_is_read() -> None:
+    assert [(call.client, call.does, call.value, call.told, call.known) for call in of(LOG)] == [
+        (0, "read", None, None, True),
+        (1, "write", 4, None, False),
+        (2, "cas", (4, 1), True, True),
+    ]
+    assert check_linearizable(of(LOG), register).verdict is Verdict.VALID
+
+
+def test_a_cas_that_failed_may_have_found_what_it_expected() -> None:
+    """As it does where the store compares an index, and the same value was written again meanwhile."""
+    written = "INFO  jepsen.util - 0	:invoke	:write	3\nINFO  jepsen.util - 0	:ok	:write	3\n"
+    failed = written.replace(":write	3", ":cas	[3 1]").replace(":ok", ":fail")
+    assert check_linearizable(of(written + failed), register).verdict is Verdict.VALID
+
+
+LOG_OF_2026 = """\
+2026-01-02 10:11:12,100{GMT}	INFO	[main] jepsen.cli: Test options:
+ {:concurrency 2}
+2026-01-02 10:11:12,345{GMT}	INFO	[jepsen worker 0] jepsen.util: 0	:invoke	:write	[7 1]
+2026-01-02 10:11:12,345{GMT}	INFO	[jepsen worker nemesis] jepsen.util: :nemesis	:info	:kill	{"n1" :killed}
+2026-01-02 10:11:12,346{GMT}	INFO	[jepsen worker 0] jepsen.util: 3 nodes are up
+2026-01-02 10:11:12,346{GMT}	WARN	[jepsen worker 0] jepsen.core: Process 0 crashed
+java.net.SocketTimeoutException: Read timed out
+	at jepsen.client$invoke.invoke(client.clj:12) ~[na:na]
+2026-01-02 10:11:12,347{GMT}	INFO	[jepsen worker 1] jepsen.util: 1	:invoke	:read	[7 nil]
+2026-01-02 10:11:12,348{GMT}	INFO	[jepsen worker 1] jepsen.util: 1	:ok	:read	[7 1]
+2026-01-02 10:11:12,349{GMT}	INFO	[jepsen worker 1] jepsen.util: 1	:invoke	:cas	[7 [1 2]]
+2026-01-02 10:11:12,350{GMT}	INFO	[jepsen worker 1] jepsen.util: 1	:fail	:cas	[7 [1 2]]	lost "n1
+"""
+
+
+LOGGERS = (
+    "10:11{GMT}	INFO	[w 0] jepsen.util: ",
+    "INFO	[w 0] jepsen.print: ",
+    "INFO [10:11] w 0 - jepsen.util ",
+    "",
+)
+
+
+@pytest.mark.parametrize("logger", LOGGERS)
+def test_the_logs_of_other_years_are_read(logger: str) -> None:
+    text = re.sub(r"(?m)^.*jepsen\.util: (?=\d\t)", logger, LOG_OF_2026)
+    assert [(call.client, call.does, call.value, call.told, call.known, call.key) for call in of(text)] == [
+        (0, "write", 1, None, False, Symbol("7")),
+        (1, "read", None, 1, True, Symbol("7")),
+    ]
+
+
+def test_the_order_in_the_file_counts_where_times_contradict_it_a_little() -> None:
+    lines = STORED.format(1, 1).splitlines()
+    late = [line.replace("}", f" :time {time_ns}}}") for line, time_ns in zip(lines, (500, 900, 300, 400), strict=True)]
+    assert check_linearizable(of("\n".join(late)), register).verdict is Verdict.VALID
+    late[3] = late[3].replace(":value 1", ":value nil")
+    assert check_linearizable(of("\n".join(late)), register).verdict is Verdict.INVALID
+
+
+JAVA = """{:process 0 :type :invoke :f :write :value 1}
+^{:a 1} {:process 0 :type :info :f :write :value 1 :error [:lost #object[java.net.Socket 0x3f1a "gone"]]
+ :exception #error {
+ :cause "no \\"route\\""
+ :via [{:type java.net.SocketTimeoutException :at [java.net.Socket$fn__12 <init> "Socket.java" -2]}]}}
+#_ {:process 1} {:process :nemesis :type :info :f :kill :value #object[clojure.core$fn 0x1 "fn"]}
+{:process 1 :type :invoke :f :read :value nil}
+#jepsen.history.Op{:process 1 :type :ok :f :read :value 1
+ :more [#"a\\d" #'user/x ##NaN \\( \\newline #uuid "f8" #<Old [x>]}"""
+
+
+def test_what_jepsen_writes_besides_is_no_matter() -> None:
+    assert [(call.value, call.told, call.known) for call in of(JAVA)] == [(1, None, False), (None, 1, True)]
+
+
+@pytest.mark.parametrize("text", [LOG, JAVA, KEY_VALUE])
+def test_a_byte_order_mark_is_no_part_of_a_history(text: str) -> None:
+    assert of(f"\ufeff{text}") == of(text)
+
+
+def test_a_vector_of_edn_is_read_with_its_times() -> None:
+    assert of(EDN) == [
+        Call(0, "write", 1, None, 10e-9, 30e-9),
+        Call(1, "read", None, 1, 40e-9, 50e-9),
+    ]
+
+
+def test_the_key_value_text_of_porcupine_is_read() -> None:
+    calls = of(KEY_VALUE)
+    assert [(call.key, call.does, call.value, call.told) for call in calls] == [
+        ("0", "append", "x", None),
+        ("1", "get", None, None),
+        ("0", "get", None, "x"),
+    ]
+    assert check_linearizable(calls, kv).verdict is Verdict.VALID
+
+
+@pytest.mark.parametrize("kind", ASKING)
+def test_what_was_written_is_read_again_and_judged_the_same(kind: str) -> None:
+    rng = random.Random(kind)
+    for _ in range(100):
+        calls = mutated(kind, rng, history(kind, rng, 6))
+        again = of("\n".join(jepsen(calls)))
+        verdicts = [check_linearizable(each, MODELS[MODEL_OF[kind]]).verdict for each in (calls, again)]
+        assert verdicts[0] is verdicts[1], calls
+
+
+EQUAL_IN_PYTHON = {0: Boolean(True), 1: 1, 2: Double(1.0)}
+
+
+def renamed(value: Any) -> Any:
+    if isinstance(value, tuple | list):
+        return tuple(map(renamed, value))
+    return EQUAL_IN_PYTHON[value] if type(value) is int else value
+
+
+@pytest.mark.parametrize("kind", ["register", "append", "set"])
+def test_values_that_python_takes_for_equal_are_judged_like_any_others(kind: str) -> None:
+    rng = random.Random(kind)
+    for _ in range(200):
+        calls = mutated(kind, rng, history(kind, rng, 6))
+        again = of(
+            "\n".join(jepsen(call._replace(value=renamed(call.value), told=renamed(call.told)) for call in calls))
+        )
+        verdicts = [check_linearizable(each, MODELS[kind]).verdict for each in (calls, again)]
+        assert verdicts[0] is verdicts[1], calls
+
+
+OTHERS = """1 1.0 1M true "1" 1/2 0.5 :a a \\a "a" nil [1] [true] #{1} #{true}
+{1 2} {true 2} #{[1 2]} [[1 2]] #inst "2026" "2026" #:a{:b 1} {:b 1}"""
+SAME = (
+    "1 1N",
+    "0.5 5e-1",
+    "1.0M 1.00M",
+    "[1 2] (1 2)",
+    "#{1 2} #{2 1}",
+    "{:a 1, :b 2} {:b 2 :a 1}",
+    "#:a{:b 1} {:a/b 1}",
+)
+STORED = """{{:process 0 :type :invoke :f :write :value {0}}}
+{{:process 0 :type :ok :f :write :value {0}}}
+{{:process 0 :type :invoke :f :read :value nil}}
+{{:process 0 :type :ok :f :read :value {1}}}"""
+
+
+def test_values_are_equal_where_clojure_says_so() -> None:
+    values = [edn_text(value) for _, value in parse_edn(enumerate(OTHERS.splitlines()))]
+    for written, told in itertools.product(values, values):
+        for model in (register, kv):
+            verdict = check_linearizable(of(STORED.format(written, told)), model).verdict
+            assert (verdict is Verdict.VALID) == (written == told), (written, told)
+    for pair in SAME:
+        ((_, one), (_, other)) = parse_edn([(1, pair)])
+        assert (one == other, hash(one) == hash(other)) == (True, True), pair
+
+
+def test_keys_of_different_kinds_are_different_keys() -> None:
+    keys = ("1", '"1"', "1.0", ":1", "true")
+    calls = "\n".join(STORED.format(number, number).replace(":f", f":key {key} :f") for number, key in enumerate(keys))
+    for model in (register, kv):
+        checked = check_linearizable(of(calls), model)
+        assert (checked.verdict, len(checked.parts)) == (Verdict.VALID, len(keys))
+
+
+def test_every_kind_of_call_comes_back() -> None:
+    items = (Item("a", 'quo"ted\n'), Item("b", None, 3))
+    calls = [
+        Call(0, "set_all", items, 3, 1, 2),
+        Call(0, "set_all", items, Refused(), 3, 4),
+        Call(0, "cas_index", ("v", 3), Refused(4), 5, 6, "k"),
+        Call(0, "delete", None, 7, 7, 8, "k"),
+        Call(0, "get", None, None, 9, 10, "k"),
+        Call(0, "get", None, "v", 10.25, 10.5, "k", at=7),
+        Call(0, "cas", (1, None), False, 11, 12, "k"),
+        Call(0, "put", "", None, 13, 14, "k", known=False),
+        Call(1, "put", "", None, 15, math.inf, "k", known=False),
+    ]
+    assert of("\n".join(jepsen(calls))) == calls
+
+
+def test_who_finds_no_value_may_be_told_any_index() -> None:
+    """As Consul does, which answers with that of the whole store."""
+    asked = '{:process 0, :type :invoke, :f :get, :key "k"}\n'
+    (call,) = of(asked + '{:process 0, :type :ok, :f :get, :key "k", :value nil, :modify-index 9}\n')
+    assert check_linearizable([call], kv).verdict is Verdict.VALID
+
+
+def test_porcupine_is_told_what_it_knows() -> None:
+    calls = of(KEY_VALUE)
+    written = list(porcupine(calls))
+    assert written[0] == KEY_VALUE.splitlines()[0]
+    assert [call[1:] for call in of("\n".join(written))] == [call[1:] for call in calls]
+    with pytest.raises(UserError, match="cannot write delete"):
+        list(porcupine([Call(0, "delete", None, 7, 7, 8, "k")]))
+
+
+def test_a_client_that_was_not_told_goes_on_as_another() -> None:
+    calls = [Call("a", "put", 1, None, 1, 2, "k", known=False), Call("a", "put", 2, None, 3, 4, "k")]
+    assert [call.client for call in of("\n".join(jepsen(calls)))] == [0, 1]
+
+
+ASKS = "{:process 0, :type :invoke, :f :read, :value nil}"
+TOLD = "{:process 0, :type :ok, :f :read, :value 1}"
+WRONG: dict[str, tuple[str, str]] = {
+    "nothing": ("", "the history is empty"),
+    "a tale": ("Once upon a time\n", "line 1: this is neither EDN nor a line of Jepsen's log"),
+    "told before it asked": (f"{TOLD}\n{ASKS}", "line 1: process 0 has no call"),
+    "told twice": (f"{ASKS}\n{TOLD}\n{TOLD}", "line 3: process 0 has no call"),
+    "asked twice": (f"{ASKS}\n{ASKS}", "line 2: process 0 must complete its call of line 1"),
+    "a client that nobody is": (f"{ASKS}\n{TOLD.replace('0', '9', 1)}", "line 2: process 9 has no call"),
+    "another call": (
+        f"{ASKS}\n{TOLD.replace(':read', ':write')}",
+        "line 2: process 0 must complete its call of line 1",
+    ),
+    "another value": (
+        "{:process 0, :type :invoke, :f :write, :value 1}\n{:process 0, :type :ok, :f :write, :value 2}",
+        "line 2: process 0 must complete its call of line 1",
+    ),
+    "cut off": (f"[{ASKS}\n{TOLD[:-1]}", "line 2: { is not closed"),
+    "cut off in a text": ('{:process 0, :value "abc', "line 1: invalid string"),
+    "closed too often": (f"{ASKS}}}", "line 1: unexpected }"),
+    "closed by another": ("[{:process 0]", "line 1: unexpected ]"),
+    "no map": ("[1 2 3]", "line 1: expected a map with a :process, got 1"),
+    "no event": ("{:a 1}", "line 1: expected a map with a :process"),
+    "a key alone": ("{:process}", "line 1: a map has .* a key without a value"),
+    "a key twice": ("{:process 0 :process 1}", "line 1: a map has a duplicate key"),
+    "no type": ("{:process 0 :f :read}", "line 1: invalid :type nil"),
+    "an odd type": (f"{ASKS}\n{TOLD.replace(':ok', ':okay')}", "line 2: invalid :type :okay"),
+    "an odd time": ('{:process 0 :type :ok :f :read :time "now"}', 'line 1: invalid :time "now"'),
+    "no value": ("{:process 0 :type @@}", "line 1: unexpected @@"),
+    "a bad text": (r'{:process 0 :type "\q"}', "line 1: invalid string"),
+    "time going back": (
+        "{:process 0, :type :invoke, :f :read, :time 9000000000}\n{:process 1, :type :invoke, :f :read, :time 8}",
+        "line 2: events are out of order: time goes back by 9.0 s",
+    ),
+    "shuffled": (
+        "{:process 0, :type :invoke, :f :read, :index 9}\n{:process 1, :type :invoke, :f :read, :index 8}",
+        "line 2: events are out of order: index 8 comes after 9",
+    ),
+    "a value that was not written": (
+        STORED.format(1, '#object["[B" 0x2f "[B@2f"]'),
+        "line 4: cannot compare a Java object",
+    ),
+    "a tag alone": ("{:process 0 :value #inst", "line 1: the history ends after #inst"),
+    "an odd batch": ("{:process 0, :type :invoke, :f :set_all, :value 7}", "line 1: a batch must be a vector"),
+    "nested for ever": ("[" * 100_000, "line 1: more than 32 brackets are open"),
+    "an edited log": (f"{LOG}INFO  jepsen.util - 3	:invoke\n", "line 13: not an event: 3"),
+    "a log that tells of nobody": (
+        f"{LOG}INFO  jepsen.util - 3	:ok	:read	1\n",
+        "line 13: process 3 has no call",
+    ),
+}
+
+
+@pytest.mark.parametrize("what", WRONG)
+def test_what_is_no_history_is_refused_with_its_line(what: str) -> None:
+    text, why = WRONG[what]
+    with pytest.raises(UserError, match=why):
+        of(text)
+
+
+OURS_ASKED = '{"event":"invoked","at_s":%s,"number":%d,"client":0,"node":"n1","asked":%s}\n'
+OURS_TOLD = '{"event":"completed","at_s":%s,"number":%d,"outcome":"ok","result":%s,"modify_index":%s}\n'
+PUT, GET = '{"ask":"put","key":"k","value":"a"}', '{"ask":"get","key":"k","freshness":"linearizable"}'
+WROTE = OURS_ASKED % (1, 0, PUT) + OURS_TOLD % (2, 0, "null", 5)
+OURS = WROTE + OURS_ASKED % (3, 1, GET) + OURS_TOLD % (4, 1, '"a"', "null")
+
+
+def test_our_own_history_is_read() -> None:
+    assert [(call.does, call.value, call.told, call.invoked_s) for call in of(OURS)] == [
+        ("put", "a", 5, 1.0),
+        ("get", None, "a", 3.0),
+    ]
+    for model in (kv, register):
+        assert check_linearizable(of(OURS), model).verdict is Verdict.VALID
+        assert check_linearizable(of(OURS.replace('"a","m', '"b","m')), model).verdict is Verdict.INVALID
+
+
+OURS_WRONG: dict[str, tuple[str, str]] = {
+    "cut off": (OURS[:-9], "line 4: "),
+    "answered before it was asked": (OURS_TOLD % (2, 0, "null", 5) + WROTE, "line 1: question 0 is answered"),
+    "answered earlier than it was asked": (WROTE.replace('s":2', 's":0.5'), "line 2: question 0 is answered at 0.5,"),
+    "answered twice": (WROTE + OURS_TOLD % (2, 0, "null", 5), "line 3: question 0 is answered, and nobody"),
+    "asked twice": (WROTE[: WROTE.index("\n") + 1] * 2, "line 2: question 0 is asked twice"),
+    "a question that nobody asked": (WROTE + OURS_TOLD % (2, 9, "null", 5), "line 3: question 9 is answered"),
+    "an event of EDN": (WROTE + "{:process 0}\n", "line 3: JSON is malformed"),
+    "an empty line": (f"{WROTE}\n{WROTE}", "line 3: "),
+    "nested for ever": ('{"a":' * 100_000, "line 1: "),
+    "a field with the end of a line in it": ('{"event":"invoked","a\\n\\u001b[31m":1}', r"line 1: .*`a\?\?\[31m`"),
+    "binary": ("\0\1\2\ufffd", "line 1: this is neither EDN"),
+}
+
+
+@pytest.mark.parametrize("what", OURS_WRONG)
+def test_what_is_no_history_of_ours_is_refused_with_its_line(what: str) -> None:
+    text, why = OURS_WRONG[what]
+    with pytest.raises(UserError, match=why):
+        of(text)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_history_that_was_cut_or_edited_anywhere_is_read_or_refused(seed: int) -> None:
+    rng = random.Random(seed)
+    for text in (LOG, EDN, KEY_VALUE, OURS):
+        for _ in range(300):
+            at, length = rng.randrange(len(text)), rng.randrange(4)
+            edited = text[:at] + rng.choice(["", "}", '"', "9", ":", "[", " "]) + text[at + length :]
+            with contextlib.suppress(UserError):
+                read(edited.splitlines(keepends=True))
+
+
+def test_a_call_that_only_a_model_of_one_s_own_knows_is_told_what_its_completion_says() -> None:
+    def step(state: tuple[int, ...], call: Call) -> Any:
+        if call.does == "push":
+            return (*state, call.value)
+        return state[:-1] if state and call.told == state[-1] else ILLEGAL
+
+    stack = Model("stack", (), step)
+    pushed = ["{:type :invoke :f :push :value 1 :process 0}", "{:type :ok :f :push :value 1 :process 0}"]
+    for told, verdict in ((1, Verdict.VALID), (2, Verdict.INVALID)):
+        popped = ["{:type :invoke :f :pop :value nil :process 1}", f"{{:type :ok :f :pop :value {told} :process 1}}"]
+        assert check_linearizable(read([*pushed, *popped]), stack).verdict is verdict
+
+
+INDEPENDENT = """{:type :invoke :f :write :value [3 1] :process 0}
+{:type :ok :f :write :value [3 1] :process 0}
+{:type :invoke :f :write :value [4 7] :process 0}
+{:type :ok :f :write :value [4 7] :process 0}
+{:type :invoke :f :read :value [3 nil] :process 1}
+{:type :ok :f :read :value [3 1] :process 1}"""
+
+
+def test_in_jepsen_s_independent_tests_each_key_is_an_object_of_its_own() -> None:
+    calls = read(INDEPENDENT.splitlines())
+    assert {(call.key, call.does, call.value, call.told) for call in calls} == {
+        (Symbol("3"), "write", 1, None),
+        (Symbol("4"), "write", 7, None),
+        (Symbol("3"), "read", None, 1),
+    }
+    assert check_linearizable(calls, register).verdict is Verdict.VALID
+
+
+def test_a_value_without_its_key_in_an_independent_test_is_no_history() -> None:
+    with pytest.raises(UserError, match=r"line 3: expected \[key value\]"):
+        read(INDEPENDENT.replace("[4 7]", "7").splitlines())

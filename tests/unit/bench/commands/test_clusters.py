@@ -1,0 +1,127 @@
+"""Which clusters are listed, and what is said where there is none; the clusters are entries of this process's own."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+
+from bench.cli import cli
+from bench.core.case import plan
+from bench.live import registry
+from bench.runs import store
+from bench.runs.manifest import Manifest, RunKind
+from bench.runs.store import Recording
+
+LONGEST = "a" * 32
+ROOT = Path(__file__).parents[4]
+
+
+@pytest.fixture(autouse=True)
+def runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setenv("BENCH_STATE_DIR", str(tmp_path / "state"))
+    return tmp_path / "runs"
+
+
+def said(*arguments: str) -> Result:
+    return CliRunner().invoke(cli, arguments, terminal_width=80)
+
+
+@pytest.fixture
+def clusters(runs: Path) -> Iterator[dict[str, Recording]]:
+    """One of `up`, and one that is kept."""
+    with (
+        store.Recording(
+            runs, Manifest(kind=RunKind.UP, name=f"up-{LONGEST}", world="live", plan=plan(3), profile="tight")
+        ) as up,
+        store.Recording(
+            runs, Manifest(kind=RunKind.SCENARIO, name="doomed[leader]", world="live", plan=plan(2, spare=1))
+        ) as kept,
+    ):
+        found = {LONGEST: up, "doomed": kept}
+        with registry.taken(LONGEST), registry.taken("doomed"):
+            for name, recording in found.items():
+                entry = registry.Registered("http://127.0.0.1:9", "x", os.getpid(), str(recording.folder))
+                registry.register(name, entry)
+            yield found
+
+
+def test_where_no_cluster_runs_a_sentence_says_so() -> None:
+    listed, ended = said("clusters"), said("down", "--all")
+    assert (listed.exit_code, listed.output) == (
+        0,
+        "no cluster is running; start one with: python -m bench up 3\n",
+    )
+    assert (ended.exit_code, ended.output) == (0, "no cluster is running\n")
+
+
+def test_who_ends_all_clusters_names_none() -> None:
+    done = said("down", "--all", "--name", "default")
+    assert (done.exit_code, "write either" in done.output, len(done.output.splitlines())) == (2, True, 1)
+
+
+def test_a_cluster_that_does_not_obey_keeps_nobody_from_the_others(clusters: dict[str, Recording]) -> None:
+    done = said("down", "--all")
+    *each, summary = done.output.splitlines()
+    assert (done.exit_code, summary) == (2, f"bench: still running: {LONGEST}, doomed")
+    assert [line.partition(" (")[0] for line in each] == [f"bench: the bench of {name}" for name in clusters]
+
+
+HOLDER = """
+import sys
+from bench.live import registry
+with registry.taken("default"):
+    registry.register("default", registry.Registered("http://127.0.0.1:9", "x", int(sys.argv[1]), "folder"))
+    print("registered", flush=True)
+    sys.stdin.read()
+"""
+
+
+def test_a_killed_bench_does_not_run_though_another_process_has_its_id_now() -> None:
+    with subprocess.Popen(
+        [sys.executable, "-c", HOLDER, str(os.getpid())], stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=ROOT
+    ) as bench:
+        assert bench.stdout is not None
+        bench.stdout.readline()
+        assert registry.running() == ["default"]
+        bench.kill()
+    assert registry.running() == []
+    with registry.taken("default"):
+        pass
+
+
+def _is_a_folder(file: Path) -> None:
+    (file / "with" / "more").mkdir(parents=True)
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [
+        lambda file: file.write_bytes(b""),
+        lambda file: file.write_bytes(b"\377\376\000"),
+        lambda file: file.write_text("[1, 2]"),
+        lambda file: file.write_text('{"url": 1, "token": 2, "pid": "3", "folder": null}'),
+        lambda file: file.write_text("[" * 100_000),
+        lambda file: file.symlink_to(file),
+        _is_a_folder,
+    ],
+)
+def test_a_damaged_state_file_hides_no_other_cluster_and_its_name_can_be_used_again(
+    damage: Callable[[Path], object], clusters: dict[str, Recording], runs: Path
+) -> None:
+    damage(runs.parent / "state" / "clusters" / "default.json")
+    assert registry.running() == sorted(clusters)
+    entry = registry.Registered("http://127.0.0.1:9", "x", 1, "folder")
+    with registry.taken("default"):
+        registry.register("default", entry)
+        assert registry.look_up("default") == entry
+
+
+def test_each_cluster_is_listed_with_its_folder(clusters: dict[str, Recording]) -> None:
+    rows = map(str.split, said("clusters").output.splitlines())
+    assert {name: folder for name, _, folder in rows} == {name: str(run.folder) for name, run in clusters.items()}

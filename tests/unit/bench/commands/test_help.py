@@ -1,0 +1,74 @@
+"""What `--help` says, and how it looks in 80 columns."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+
+import click
+import pytest
+from click.testing import CliRunner
+
+from bench import cli as commands
+from bench.cli import COMMANDS, cli
+
+WIDTH = 80
+ALL = ["", *COMMANDS]
+
+
+def helped(command: str, option: str = "--help") -> str:
+    done = CliRunner(env={"COLUMNS": str(WIDTH)}).invoke(cli, [*filter(None, [command]), option])
+    assert done.exit_code == 0
+    return done.output
+
+
+def options_of(command: str) -> list[click.Option]:
+    found = cli.get_command(click.Context(cli), command)
+    assert found is not None
+    return [param for param in found.params if isinstance(param, click.Option)]
+
+
+@pytest.mark.parametrize("command", ALL)
+def test_help_is_had_by_two_options_and_fits_80_columns_without_being_cut(command: str) -> None:
+    said = helped(command)
+    assert helped(command, "-h") == said
+    assert [line for line in said.splitlines() if len(line) > WIDTH] == []
+    _usage, _, rest = said.partition("\n\n")
+    assert [line for line in rest.splitlines() if line.endswith("...")] == []
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_each_option_is_explained_in_a_sentence(command: str) -> None:
+    unsaid = [option.name for option in options_of(command) if not re.fullmatch(r"(?s)[A-Z].*\.", option.help or "")]
+    assert unsaid == []
+
+
+@pytest.mark.parametrize("command", ALL)
+def test_help_ends_with_an_example_that_can_be_copied(command: str) -> None:
+    assert re.search(rf"Examples?:\s.*python -m bench {command}", helped(command), re.DOTALL)
+
+
+@pytest.mark.parametrize("argv", ["run -h", "run kill_leader --help", "measure -h", "up -h", "list"])
+def test_who_asks_for_words_starts_no_process(argv: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    preloaded: list[str] = []
+    monkeypatch.setattr("bench.systems.forkserver.preload", lambda: preloaded.append(argv))
+    monkeypatch.setattr("sys.argv", ["bench", *argv.split()])
+    with pytest.raises(SystemExit):
+        commands.main()
+    assert preloaded == []
+
+
+def test_every_command_is_listed_in_a_group() -> None:
+    listed = helped("").partition("Cluster:")[2].partition("Exit status")[0]
+    assert re.findall(r"(?m)^  (\S+)", listed) == list(COMMANDS)
+
+
+@pytest.mark.parametrize(
+    ("command", "heavy"), [("--help", {"rich", "msgspec"}), ("status --name none", {"node", "flask", "requests"})]
+)
+def test_small_commands_import_nothing_heavy(command: str, heavy: set[str]) -> None:
+    argv = [sys.executable, "-X", "importtime", "-m", "bench", *command.split()]
+    imported = set(subprocess.run(argv, capture_output=True, text=True, check=False).stderr.split())
+    assert "click" in imported
+    assert not heavy & imported

@@ -1,0 +1,46 @@
+"""What a command says while toxiproxy-server is being got, by a `go` that is a script."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from bench.commands.prerequisites import get_toxiproxy
+
+BUILDS = """#!/bin/sh
+/bin/mkdir -p "$GOBIN"
+echo example.com/a >&2
+echo built > "$GOBIN/server"
+"""
+
+
+@pytest.fixture
+def go(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The only program on PATH, with an empty cache."""
+    monkeypatch.delenv("TOXIPROXY_SERVER", raising=False)
+    monkeypatch.setenv("PATH", str(tmp_path / "path"))
+    for home in ("HOME", "XDG_CACHE_HOME"):
+        monkeypatch.setenv(home, str(tmp_path / "home"))
+    script = tmp_path / "path" / "go"
+    script.parent.mkdir()
+    script.touch(0o755)
+    script.write_text(BUILDS)
+    return script
+
+
+def test_elsewhere_than_on_a_terminal_a_way_is_told_where_it_begins_and_where_it_ends(
+    go: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert get_toxiproxy("konsul").read_text() == "built\n"
+    out, err = capsys.readouterr()
+    began, ended = err.splitlines()
+    assert (out, began) == ("", "go install: getting toxiproxy-server 2.12.0")
+    assert ended.startswith("go install: toxiproxy-server 2.12.0 is in the cache after ")
+
+
+def test_what_is_there_is_not_worth_a_word(go: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    get_toxiproxy("konsul")
+    capsys.readouterr()
+    get_toxiproxy("konsul")
+    assert capsys.readouterr() == ("", "")

@@ -1,0 +1,90 @@
+"""`replay` and `shrink` in virtual time."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import msgspec
+import pytest
+from click.testing import CliRunner, Result
+
+from bench.cli import cli
+from bench.core.case import Case, Settings
+from bench.core.schedule import Clients, Crash, Schedule
+from bench.core.verdict import Sight
+from bench.runs import case_file, store
+
+NODES = ("n1", "n2", "n3")
+CASE = Case(
+    schedule=Schedule(
+        nodes=NODES,
+        members=NODES,
+        length_s=4.0,
+        faults=(Clients(at_s=0.0, for_s=3.0, number=2), Crash(at_s=2.0, for_s=0.5, node="leader")),
+    ),
+    settings=Settings(start_s=0.0),
+    seed=4,
+    flaw="forget_term",
+)
+CORRECT = msgspec.structs.replace(CASE, flaw=None)
+
+
+@pytest.fixture(autouse=True)
+def runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setenv("BENCH_RUNS", str(tmp_path / "runs"))
+    return tmp_path / "runs"
+
+
+def bench(*arguments: str | Path) -> Result:
+    return CliRunner().invoke(cli, list(map(str, arguments)))
+
+
+def written(case: Case, folder: Path) -> Path:
+    file = folder / "mine.json"
+    file.write_bytes(case.to_json())
+    return file
+
+
+def test_a_failure_is_explained_and_recurs_with_the_same_digest(tmp_path: Path, runs: Path) -> None:
+    for source in (written(CASE, tmp_path), "last"):
+        done = bench("replay", source)
+        assert (done.exit_code, "BROKEN" in done.output) == (1, True)
+    first, second = store.runs_in(runs).runs
+    assert first.manifest.digest == second.manifest.digest
+    assert f"digest {first.manifest.digest}" in done.output
+
+
+def test_a_run_is_replayed_with_the_checks_that_it_had(tmp_path: Path, runs: Path) -> None:
+    bench("replay", written(CASE, tmp_path), "--as-live")
+    assert json.loads(bench("replay", "last", "--json").stdout)["verdict"] == "INVALID"
+    assert {(run.manifest.name, run.manifest.sight) for run in store.runs_in(runs).runs} == {("mine", Sight.TRACES)}
+
+
+def test_rounds_repeat_the_schedule(tmp_path: Path) -> None:
+    done = bench("replay", written(CORRECT, tmp_path), "--rounds", "2")
+    assert (done.exit_code, "4 faults in 8 s" in done.output) == (0, True)
+
+
+def test_shrink_writes_the_smallest_case_into_a_run_that_runs_marks(tmp_path: Path, runs: Path) -> None:
+    done = bench("shrink", written(CASE, tmp_path), "--jobs", "1")
+    (file,) = runs.glob("*/*/smallest.json")
+    assert (done.exit_code, str(file) in done.output) == (0, True)
+    assert len(case_file.load(file).schedule.faults) < len(CASE.schedule.faults)
+    assert bench("replay", file).exit_code == 1
+    assert [line.split()[0] for line in bench("runs").output.splitlines() if "(found)" in line] == [file.parent.name]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ("shrink CASE", "nothing to shrink: the case is VALID"),
+        ("replay CASE --tries 2", "--tries is for --world live"),
+        ("replay CASE --system etcd", "add --world live"),
+        ("replay gone.json", "gone.json: No such file"),
+        ("replay last", "there is no run 'last'"),
+    ],
+)
+def test_bad_input_is_refused_in_one_line(arguments: str, message: str, tmp_path: Path) -> None:
+    done = bench(*arguments.replace("CASE", str(written(CORRECT, tmp_path))).split())
+    assert (done.exit_code, len(done.output.splitlines()), message in done.output) == (2, 1, True)

@@ -1,0 +1,87 @@
+"""Scenarios require of a system what Raft and a store guarantee, and no habit of our node."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import msgspec
+import pytest
+
+from bench.core.cluster import NodeStatus
+from bench.core.operations import Freshness, Get, Operation, Outcome, Question, Told
+from bench.scenarios import SCENARIOS
+from bench.simulated.cluster import SimulatedCluster
+
+
+def names(*families: str) -> list[str]:
+    return [name for name, scenario in SCENARIOS.items() if scenario.family in families]
+
+
+class RefusingReads(SimulatedCluster):
+    """A node that is cut off answers no read at all, not even one that may be old."""
+
+    def ask(self, client: int, node: str, asked: Question) -> Operation:
+        done = super().ask(client, node, asked)
+        cut = sum(link.source == self.resolve(node) for link in self.hindered().cut)
+        if isinstance(asked, Get) and cut == len(self.nodes) - 1:
+            return msgspec.structs.replace(done, told=Told(Outcome.FAILED, "no leader"))
+        return done
+
+
+class LosingReads(SimulatedCluster):
+    """Each fourth plain read gets no answer."""
+
+    reads = 0
+
+    def ask(self, client: int, node: str, asked: Question) -> Operation:
+        done = super().ask(client, node, asked)
+        if isinstance(asked, Get) and asked.freshness is Freshness.STALE:
+            self.reads += 1
+            if self.reads % 4 == 0:
+                return msgspec.structs.replace(done, told=Told(Outcome.UNKNOWN, "ReadTimeout"))
+        return done
+
+
+class WithoutLeases(SimulatedCluster):
+    """A leader reports itself leader until it hears of a later term."""
+
+    def __init__(self, *arguments: Any, **more: Any) -> None:
+        super().__init__(*arguments, **more)
+        self._led: dict[str, int] = {}
+
+    def can(self, need: str) -> str | None:
+        return "its leaders have no leases" if need == "lease" else super().can(need)
+
+    def status(self, node: str) -> NodeStatus | None:
+        status = super().status(node)
+        if status is not None and status.role == "Leader":
+            self._led[node] = status.term
+        if status is None or self._led.get(node) != status.term:
+            return status
+        return replace(status, role="Leader", leader=node)
+
+
+@pytest.mark.parametrize(
+    ("kind", "name"),
+    [
+        *((RefusingReads, name) for name in names("stale_and_linearizable_reads", "reads_of_a_leader_that_wakes")),
+        *((LosingReads, name) for name in names("stale_and_linearizable_reads", "reads_never_go_back")),
+        *((WithoutLeases, name) for name in names("split_brain", "restart_at_once", "conflicting_tails")),
+    ],
+)
+def test_a_system_that_refuses_or_reports_more_than_our_node_passes(kind: type[SimulatedCluster], name: str) -> None:
+    scenario = SCENARIOS[name]
+    with kind(scenario.plan(seed=1)) as cluster:
+        scenario.play(cluster)
+
+
+def test_a_node_that_goes_on_with_a_full_disk_is_killed_in_the_end() -> None:
+    """Nothing is written here, so our node does not notice either."""
+    with SimulatedCluster(SCENARIOS["kill_leader"].plan(seed=1)) as cluster:
+        cluster.wait_until_agreed()
+        victim = cluster.fill_disk("follower")
+        assert not cluster.is_running(victim)
+        assert f"{victim} goes on although its disk is full, and is killed" in [
+            record.get("words") for record in cluster.timeline
+        ]

@@ -1,0 +1,93 @@
+"""What a scribe makes of the rounds and messages that it sees."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from bench.core.events import EVENTS
+from bench.core.operations import Outcome, Put, Told
+from bench.core.verdict import Sight
+from bench.corpus import BUGS
+from bench.report.explain import story
+from bench.runs import case_file
+from bench.search.trial import convicted, try_out
+from bench.simulated.causal_recorder import Scribe
+from bench.simulated.requests import Replied, Request
+from node.raft import Entry, EntryKind
+
+
+def log(*terms: int) -> Iterator[Entry]:
+    return (Entry(index, term, EntryKind.NOOP, b"") for index, term in enumerate(terms, 1))
+
+
+def parted(*logs: tuple[int, ...]) -> tuple[int, ...]:
+    scribe = Scribe()
+    for number, terms in enumerate(logs):
+        scribe.saved(f"n{number}", None, tuple(log(*terms)), None, 1.0)
+    return scribe.parted()
+
+
+def test_logs_part_at_the_first_entry_that_differs_or_that_one_lacks() -> None:
+    assert parted((1, 2, 2, 2), (1, 2, 3, 3), (1, 2, 3, 3)) == (3,)
+    assert parted((1, 2, 2), (1, 2)) == (3,)
+    assert parted((1, 2), (1, 2), ()) == ()
+
+
+def test_states_part_where_an_entry_was_first_applied_otherwise_whatever_follows() -> None:
+    scribe = Scribe()
+    for name, terms in (("n1", (1, 2, 2, 2)), ("n2", (1, 3, 3, 3))):
+        for entry in log(*terms):
+            scribe.applied(name, entry, repr((name, entry)).encode() if entry.term > 1 else b"alike", 1.0)
+    assert scribe.parted() == (2,)
+    (apart,) = [str(event) for event in scribe.events() if "had applied that" in str(event)]
+    assert apart == "n2 applied entry 2 of term 3, where n1 had applied that of term 2"
+
+
+def test_a_client_that_was_told_of_its_write_is_told_of_with_what_it_was_told() -> None:
+    scribe = Scribe()
+    request = Request(7, "n1", Put("k", "v"), 0, lambda *_: None)
+    for told in (Told(Outcome.OK, modify_index=3), Told(Outcome.UNKNOWN, "timeout")):
+        scribe.replied("n1", Replied(request, told, 1.0))
+    (event,) = scribe.events()
+    assert (str(event), event.entries) == ("n1 acknowledged client 7's put k = v", (3,))
+
+
+@pytest.mark.parametrize(
+    ("bug", "line"),
+    [
+        ("two_changes_at_once", "n1 appended entry 3 of term 2: voters n2"),
+        ("vote_by_length", "refused a message: n1 would replace committed entry 3"),
+        ("late_votes", "n2 received n5's vote for term 2 in term 3"),
+        ("late_order", "n1 received TimeoutNow from n2, the leader of term 3 (sent at 4.1440)"),
+        ("match_regress", "n1 heard that n2 has entry 1, after it had confirmed entry 2"),
+        ("commit_regress", "n1 applied entry 3 of term 2 again, and diverged from n2"),
+        ("stamp_new_term", "n1 appended entry 4 of term 3, although it was not the leader"),
+        (
+            "stale_snapshot",
+            "n4 installed a snapshot of entries up to 8 (voters: n1, n3 and n4) in place of its log up to 11",
+        ),
+        ("erase_on_stale_append", "n3 received entry 3 from n2 in term 3 (sent at 1.0041)"),
+    ],
+)
+def test_the_story_of_a_bug_names_what_did_it(bug: str, line: str) -> None:
+    case = case_file.load(BUGS[bug].case_file)
+    seen = convicted(case)
+    assert seen is not None
+    told = story(case, seen[0])
+    assert told is not None
+    assert any(line in str(event) for event in told.events), "\n".join(told.lines())
+
+
+def test_rewording_the_event_table_changes_neither_explanation_nor_digest(monkeypatch: pytest.MonkeyPatch) -> None:
+    def replay() -> object:
+        case = case_file.load(BUGS["ack_last_index"].case_file)
+        explanation = story(case, Sight.OUTSIDE)
+        assert explanation is not None
+        return [event._replace(did="") for event in explanation.events], try_out(case).digest
+
+    before = replay()
+    for name, row in EVENTS.items():
+        monkeypatch.setitem(EVENTS, name, row._replace(phrase=f"then {row.phrase.replace('{', '#{')}"))
+    assert replay() == before

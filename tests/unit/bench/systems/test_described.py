@@ -1,0 +1,191 @@
+"""A system that a file describes: what may stand there, what clients ask by it, and what an answer tells them."""
+
+from __future__ import annotations
+
+import socket
+import threading
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from bench.core.cluster import CannotError
+from bench.core.operations import Cas, Delete, Get, Outcome, Put, Question, Told
+from bench.runs.case_file import load
+from bench.systems import find_system
+from bench.systems.command import CommandConnection
+from bench.systems.described_http import as_bytes, request_of, told
+from bench.systems.description import Description, read
+from bench.systems.templates import filled, filled_table
+from faults.errors import UserError
+from faults.links import Address
+
+CONSUL_LIKE = """
+command = "./mydb --id {node} --peers {peers}"
+each = "{node}=http://{peer}"
+
+[put]
+path = "/kv/{key}"
+body = { value = "{value}", note = ["for {key}"] }
+index = "index"
+never = [503]
+
+[get]
+path = "/kv/{key}?fresh"
+value = "found.0.value"
+index = "found.0.index"
+
+[cas]
+path = "/kv/{key}"
+body = { value = "{value}", cas = "{expected}" }
+succeeded = "done"
+"""
+
+
+def described(tmp_path: Path, text: str = CONSUL_LIKE) -> Description:
+    file = tmp_path / "mydb.toml"
+    file.write_text(text)
+    return read(file)
+
+
+# What may stand there
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        ("", "Object missing required field `command`"),
+        ("command = ", "this is no TOML"),
+        ("command = 7", "at command: Expected `str`, got `int`"),
+        ("command = ''", "at command: there is none"),
+        ("command = 'mydb \"'", "at command: No closing quotation"),
+        ("command = 'mydb {dta}'", r"at command: there is no field \{dta\}; there are \{node\}, .*\{data\}"),
+        ("command = 'mydb'\nport = 1", "unknown field `port`"),
+        ("command = 'mydb'\n[put]\npath = '/{kee}'", r"at put.path: there is no field \{kee\}; there are \{key\}"),
+        ("command = 'mydb'\n[put]\npath = '/{key}'", r"at put: there is no \[get\]"),
+        ("command = 'mydb'\n[get]\npath = '/'\nabsent = [4]", "at get.absent.*Expected `int` >= 100"),
+        ("command = 'mydb'\n[leader]\nname = 'x'", "at leader: say either the path or the command"),
+        ("command = 'mydb'\n[leader]\npath = '/'\ncommand = 'x'", "at leader: say either the path or the command"),
+    ],
+)
+def test_a_mistake_in_the_file_is_told_with_its_place(tmp_path: Path, text: str, reason: str) -> None:
+    with pytest.raises(UserError, match=rf"mydb\.toml: .*{reason}"):
+        described(tmp_path, text)
+
+
+def test_what_is_no_text_is_no_system(tmp_path: Path) -> None:
+    file = tmp_path / "mydb.toml"
+    file.write_bytes(b"\xff\x00" * 100)
+    with pytest.raises(UserError, match="this is no TOML"):
+        read(file)
+
+
+def test_a_field_stands_for_something_and_any_other_brace_for_itself() -> None:
+    fields = {"node": "n1", "peer:n2": "127.0.0.1:7002", "expected": 5}
+    assert filled('{"id": "{node}", "to": "{peer:n2}"}', fields) == '{"id": "n1", "to": "127.0.0.1:7002"}'
+    assert filled_table({"cas": "{expected}", "all": ["{node}!"]}, fields) == {"cas": 5, "all": ["n1!"]}
+    with pytest.raises(UserError, match=r"nothing that \{peer:n9\} could stand for"):
+        filled("{peer:n9}", fields)
+
+
+# What clients ask, and are told
+
+
+def test_a_question_is_asked_as_its_template_has_it(tmp_path: Path) -> None:
+    put = request_of(described(tmp_path), Put("a/b", 'say "hi"'))
+    assert put[:2] == ("PUT", "/kv/a%2Fb")
+    assert put.body == b'{"value":"say \\"hi\\"","note":["for a/b"]}'
+    assert request_of(described(tmp_path), Cas("k", "v", 7)).body == b'{"value":"v","cas":7}'
+    assert as_bytes(request_of(described(tmp_path), Get("k"))).startswith(b"GET /kv/k?fresh HTTP/1.1\r\n")
+    with pytest.raises(CannotError, match="nobody has said"):
+        request_of(described(tmp_path), Delete("k"))
+
+
+@pytest.mark.parametrize(
+    ("asked", "status", "body", "said"),
+    [
+        (Put("k", "v"), 200, b'{"index": 7}', Told(Outcome.OK, modify_index=7)),
+        (Put("k", "v"), 500, b"", Told(Outcome.UNKNOWN, "status 500")),
+        (Put("k", "v"), 503, b"", Told(Outcome.FAILED, "status 503")),
+        (Put("k", "v"), 307, b"", Told(Outcome.FAILED, "status 307")),
+        (Get("k"), 200, b'{"found": [{"value": "v", "index": "7"}]}', Told(Outcome.OK, result="v", modify_index=7)),
+        (Get("k"), 200, b'{"found": []}', Told(Outcome.OK)),
+        (Get("k"), 404, b"", Told(Outcome.OK)),
+        (Cas("k", "v", 3), 200, b'{"done": true}', Told(Outcome.OK)),
+        (Cas("k", "v", 3), 200, b'{"done": false}', Told(Outcome.FAILED, "cas mismatch")),
+        (Cas("k", "v", 3), 409, b"", Told(Outcome.FAILED, "cas mismatch")),
+    ],
+)
+def test_an_answer_tells_what_the_file_says_and_nothing_more(
+    tmp_path: Path, asked: Question, status: int, body: bytes, said: Told
+) -> None:
+    assert told(described(tmp_path), asked, status, body) == said
+
+
+def test_an_answer_that_cannot_be_read_leaves_everything_open(tmp_path: Path) -> None:
+    assert told(described(tmp_path), Put("k", "v"), 200, b"<html>").outcome is Outcome.UNKNOWN
+
+
+# By which name it is found
+
+
+def test_what_the_file_does_not_say_nobody_can(tmp_path: Path) -> None:
+    file = tmp_path / "mydb.toml"
+    file.write_text("command = 'mydb'")
+    system = find_system(str(file))
+    assert system.name == str(file)
+    for need, part in {"keys": "[put] and [get]", "cas": "[cas]", "leader": "[leader]"}.items():
+        assert f"add {part}" in str(system.can(need))
+    assert system.can("slow_disk") is None
+
+
+def test_a_case_whose_file_has_moved_can_still_be_read(tmp_path: Path) -> None:
+    """So that it can be played by another file; who plays it as it is, is told what is missing."""
+    case = tmp_path / "case.json"
+    case.write_text(
+        '{"system": "/gone/mydb.toml", "schedule": {"nodes": ["n1"], "members": ["n1"], "length_s": 1, "faults": []}}'
+    )
+    with pytest.raises(UserError, match=r"/gone/mydb\.toml is not there; --system names another file"):
+        find_system(load(case).system)
+    case.write_text(case.read_text().replace("/gone/mydb.toml", "mydb"))
+    with pytest.raises(UserError, match="there is no system 'mydb'"):
+        load(case)
+
+
+# A class of a user's own
+
+
+@pytest.mark.parametrize(
+    ("source", "reason"),
+    [
+        ("x = 1", "has 0 classes of a System"),
+        (
+            "from bench.systems.protocol import System\nclass A(System): pass",
+            "A does not say can, connect, start, status",
+        ),
+    ],
+)
+def test_a_file_without_a_whole_system_is_told_so(tmp_path: Path, source: str, reason: str) -> None:
+    file = tmp_path / "mine.py"
+    file.write_text(source)
+    with pytest.raises(UserError, match=reason):
+        find_system(str(file))
+
+
+def test_a_value_may_stand_in_a_header_whatever_its_letters(tmp_path: Path) -> None:
+    text = "command = 'x'\n[put]\npath = '/{key}'\nheaders = {X-Value = '{value}'}\n[get]\npath = '/{key}'"
+    arrived: list[bytes] = []
+
+    def serve(listener: socket.socket) -> None:
+        accepted, _ = listener.accept()
+        with accepted:
+            arrived.append(accepted.recv(4096))
+            accepted.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        thread = threading.Thread(target=serve, args=(listener,), daemon=True)
+        thread.start()
+        with closing(CommandConnection(described(tmp_path, text), Address(*listener.getsockname()), 10)) as connection:
+            assert connection.ask(Put("k", "ключ")).outcome is Outcome.OK
+        thread.join()
+    assert "X-Value: ключ\r\n".encode() in arrived[0]

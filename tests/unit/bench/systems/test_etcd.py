@@ -1,0 +1,146 @@
+"""What etcd is asked, what its answers mean to a client, and what it is started with; without an etcd."""
+
+from __future__ import annotations
+
+import json
+import logging
+from pathlib import Path
+
+import pytest
+
+from bench.core.case import Settings
+from bench.core.operations import (
+    Cas,
+    Delete,
+    DeleteAll,
+    Freshness,
+    Get,
+    GetAll,
+    Item,
+    Outcome,
+    Put,
+    Reading,
+    SetAll,
+    Told,
+    Writing,
+)
+from bench.systems import find_system
+from bench.systems.etcd import options_of
+from bench.systems.etcd_http import line_of, request_of, told
+from bench.systems.protocol import NodePlan
+from faults.errors import UserError
+from faults.links import Address
+
+HEADER = {"member_id": "1", "revision": "7", "raft_term": "2"}
+V = {"key": "aw==", "mod_revision": "5", "value": "dg=="}
+FOUND = {"response_range": {"kvs": [V]}}
+PUT: dict[str, object] = {"response_put": {}}
+
+
+@pytest.mark.parametrize(
+    ("asked", "answer", "means"),
+    [
+        (Put("k", "v"), {}, Told(Outcome.OK, modify_index=7)),
+        (Get("k"), {"kvs": [V]}, Told(Outcome.OK, result="v", modify_index=5)),
+        (Get("k"), {}, Told(Outcome.OK)),
+        (Cas("k", "w", 5), {"succeeded": True, "responses": [PUT]}, Told(Outcome.OK, modify_index=7)),
+        (Cas("k", "w", 4), {"responses": [FOUND]}, Told(Outcome.FAILED, "cas mismatch", modify_index=5)),
+        (
+            Cas("k", "w", 4),
+            {"responses": [{"response_range": {}}]},
+            Told(Outcome.FAILED, "cas mismatch", modify_index=0),
+        ),
+        (
+            Delete("k"),
+            {"succeeded": True, "responses": [{"response_delete_range": {}}]},
+            Told(Outcome.FAILED, "key not found"),
+        ),
+        (
+            Delete("k"),
+            {"succeeded": True, "responses": [{"response_delete_range": {"deleted": "1"}}]},
+            Told(Outcome.OK, modify_index=7),
+        ),
+        (
+            DeleteAll((Item("k"),)),
+            {"succeeded": True, "responses": [{"response_delete_range": {}}]},
+            Told(Outcome.FAILED, "nothing to delete"),
+        ),
+        (
+            GetAll(("k", "l")),
+            {"succeeded": True, "responses": [FOUND, {"response_range": {}}]},
+            Told(Outcome.OK, result={"k": "v"}),
+        ),
+        (
+            SetAll((Item("k", "v", 1), Item("l", "w", 2))),
+            {"responses": [FOUND, {"response_range": {}}]},
+            Told(Outcome.FAILED, "cas mismatch"),
+        ),
+    ],
+)
+def test_an_answer_tells_what_the_store_did(asked: Writing | Reading, answer: dict[str, object], means: Told) -> None:
+    assert told(asked, 200, json.dumps({"header": HEADER, **answer}).encode()) == means
+
+
+@pytest.mark.parametrize(
+    ("status", "content", "outcome"),
+    [
+        (400, b'{"code": 3, "message": "etcdserver: key is not provided"}', Outcome.FAILED),
+        (503, b'{"code": 14, "message": "etcdserver: request timed out"}', Outcome.UNKNOWN),
+        # A member says so of a write that it has carried out.
+        (429, b'{"code": 8, "message": "etcdserver: mvcc: database space exceeded"}', Outcome.UNKNOWN),
+        (503, b"<html>", Outcome.UNKNOWN),
+        (200, b'{"header": ', Outcome.UNKNOWN),
+    ],
+)
+def test_only_what_certainly_never_happens_has_failed(status: int, content: bytes, outcome: Outcome) -> None:
+    assert told(Put("k", "v"), status, content).outcome is outcome
+
+
+def test_only_a_stale_read_is_answered_by_whoever_is_asked() -> None:
+    asked = {freshness: request_of(Get("k", freshness)).body.get("serializable", False) for freshness in Freshness}
+    assert asked == {Freshness.STALE: True, Freshness.LEASE: False, Freshness.LINEARIZABLE: False}
+
+
+def test_a_line_of_its_log_is_told_in_short_and_a_panic_is_an_error() -> None:
+    line = line_of('{"level":"warn","ts":"2026-12-18T15:49:03.385Z","caller":"x.go:1","msg":"lost","peer":"n2"}')
+    assert (line.words, line.level, line.at_s is not None) == ("lost peer=n2", logging.WARNING, True)
+    assert line_of("panic: index out of range").level == logging.ERROR
+
+
+def test_a_follower_is_as_patient_as_the_profile_says(tmp_path: Path) -> None:
+    here = Address("127.0.0.1", 7001)
+    node = NodePlan("n1", http=here, client=here, raft=here, folder=tmp_path, trace=tmp_path / "t", zero_s=0, dial={})
+    options = options_of(
+        node, {"n1": str(here)}, Settings(heartbeat_timeout_s=0.5, leader_lease_timeout_s=0.2), is_new=True
+    )
+    assert {"--election-timeout=500", "--heartbeat-interval=50", "--initial-cluster=n1=http://127.0.0.1:7001"} <= set(
+        options
+    )
+    assert "--pre-vote=true" in options
+    usual = options_of(node, {"n1": str(here)}, Settings(), is_new=True)
+    assert [option for option in usual if "pre-vote" in option] == [], "what etcd does by itself is its default"
+
+
+@pytest.mark.parametrize(
+    ("name", "words"), [("etcd@3", "no release of etcd"), ("etcd@/nowhere/etcd", "there is no program /nowhere")]
+)
+def test_what_is_no_etcd_is_told_in_a_sentence(name: str, words: str) -> None:
+    with pytest.raises(UserError, match=words):
+        find_system(name).fetch(lambda _: None)
+
+
+@pytest.mark.parametrize(
+    ("says", "words"),
+    [
+        ("etcd Version: 3.3.25", "is etcd 3.3.25, and 3.4 or newer is needed; name a release"),
+        ("no", "does not say which etcd it is"),
+    ],
+)
+def test_an_etcd_that_cannot_be_asked_is_told_in_a_sentence_with_the_way_out(
+    tmp_path: Path, says: str, words: str
+) -> None:
+    old = tmp_path / "etcd"
+    old.write_text(f"#!/bin/sh\necho '{says}'\n")
+    old.chmod(0o755)
+    with pytest.raises(UserError, match=words):
+        find_system(f"etcd@{old}").fetch(lambda _: None)

@@ -1,0 +1,22 @@
+"""What a file has reserved and not used is given back, and it reads as before."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+import pytest
+
+from faults.sparse_files import ZEROS, give_back
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux frees parts of a file")
+def test_a_file_says_what_it_did_and_takes_less_room(tmp_path: Path) -> None:
+    content = b"written" + ZEROS * 3 + b"the end"
+    file = tmp_path / "member" / "log"
+    file.parent.mkdir()
+    file.write_bytes(content)
+    before = file.stat().st_blocks
+    give_back(tmp_path)
+    assert file.read_bytes() == content
+    assert file.stat().st_blocks < before
