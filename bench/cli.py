@@ -13,7 +13,7 @@ from typing import Any
 
 import click
 
-from bench.commands.errors import in_one_line
+from bench.commands.errors import reporting_errors
 
 GROUPS = {
     "Cluster": {
@@ -54,7 +54,7 @@ GROUPS = {
         "explore": ("explore", "Play random fault schedules until one fails."),
         "shrink": ("shrink", "Reduce a failing case."),
         "replay": ("replay", "Play a case again and explain it."),
-        "museum": ("bugs", "List or play the seeded bugs."),
+        "bugs": ("bugs", "List or play the seeded bugs."),
     },
     "Runs": {
         "runs": ("runs", "List or prune stored runs."),
@@ -84,7 +84,7 @@ class _LazyGroup(click.Group):
                 formatter.write_dl([(f"{name:9}", summary) for name, (_, summary) in group.items()])
 
     def invoke(self, ctx: click.Context) -> Any:
-        with in_one_line():
+        with reporting_errors():
             return super().invoke(ctx)
 
 
@@ -114,6 +114,6 @@ def main() -> None:
     if _starts_nodes(sys.argv[1:]):
         from bench.systems.forkserver import preload
 
-        with in_one_line():
+        with reporting_errors():
             preload()  # The forkserver imports the node on another core while this process imports the bench.
     cli(prog_name="python -m bench")

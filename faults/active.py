@@ -16,7 +16,7 @@ from typing import Generic, Protocol, TypeVar
 SLOW_DISK = "saves {:g} ms late"
 FULL_DISK = "has no room on its disk"
 NO_MEMORY = "gets no more memory"
-FAILED_SAVE = "fails in one save"
+FAILED_FSYNC = "fails in one save"
 
 
 class Summable(Protocol):
@@ -29,7 +29,7 @@ S = TypeVar("S", bound=Summable)
 
 
 @dataclass(frozen=True, eq=False)
-class Lasting(Generic[S]):
+class ActiveFault(Generic[S]):
     """A fault that has begun. Two faults that do the same are still two."""
 
     kind: str
@@ -38,26 +38,26 @@ class Lasting(Generic[S]):
     """Whether it lasts until a command ends it or replaces it with another of its kind."""
 
 
-Change = Callable[[tuple[Lasting[S], ...]], tuple[Lasting[S], ...]]
+Change = Callable[[tuple[ActiveFault[S], ...]], tuple[ActiveFault[S], ...]]
 """From the faults that lasted on a link or node to those that last there now."""
 
 
-def total(faults: Iterable[Lasting[S]], nothing: S) -> S:
+def total(faults: Iterable[ActiveFault[S]], nothing: S) -> S:
     """What all of these do together; `nothing` is what no fault does."""
     return sum((fault.does for fault in faults), nothing)
 
 
-def with_also(fault: Lasting[S]) -> Change[S]:
+def with_also(fault: ActiveFault[S]) -> Change[S]:
     """Add a fault. A command's fault replaces that of the former command of its kind."""
 
-    def change(faults: tuple[Lasting[S], ...]) -> tuple[Lasting[S], ...]:
+    def change(faults: tuple[ActiveFault[S], ...]) -> tuple[ActiveFault[S], ...]:
         kept = (other for other in faults if not (fault.by_command and other.by_command and other.kind == fault.kind))
         return (*kept, fault)
 
     return change
 
 
-def without(over: Lasting[S]) -> Change[S]:
+def without(over: ActiveFault[S]) -> Change[S]:
     return lambda faults: tuple(fault for fault in faults if fault is not over)
 
 

@@ -21,11 +21,11 @@ from toxiproxy.api import validate_response
 from faults.links import Address
 
 CONNECT_TIMEOUT_S = 2.5
-ANSWER_TIMEOUT_S = 11.0
+RESPONSE_TIMEOUT_S = 11.0
 """A server that lives may take so long: to take a toxic away from a connection that is broken, it waits five seconds
 for each piece that the toxic still has, and meanwhile keeps others waiting."""
 
-NO_ANSWER = (OSError, HTTPException, HttpParserError)
+NO_RESPONSE = (OSError, HTTPException, HttpParserError)
 """What is raised where a server does not answer, or not as it should."""
 
 
@@ -46,7 +46,7 @@ NOT_YET = Answer(200, b"{}")
 
 
 class Requests:
-    """To be used by one thread at a time. Each method raises one of `NO_ANSWER`."""
+    """To be used by one thread at a time. Each method raises one of `NO_RESPONSE`."""
 
     def __init__(self) -> None:
         self._waiting: list[bytes] | None = None
@@ -109,7 +109,7 @@ class _Reader:
 def _exchange(server: Address, requests: Sequence[bytes]) -> Sequence[Answer]:
     reader = _Reader()
     with socket.create_connection(server, CONNECT_TIMEOUT_S) as connection:
-        connection.settimeout(ANSWER_TIMEOUT_S)
+        connection.settimeout(RESPONSE_TIMEOUT_S)
         connection.sendall(b"".join(requests))
         while len(reader.answers) < len(requests):
             data = connection.recv(65536)

@@ -34,7 +34,7 @@ def require_known(kind: str, name: str, known: Collection[str]) -> str:
     return name
 
 
-def refusal(error: OSError) -> str | None:
+def describe_os_error(error: OSError) -> str | None:
     """Say in one line what the machine refused, and what to do. None if the error names no file: it may be a bug."""
     if error.errno == errno.EMFILE:
         return "too many open files; raise the limit with ulimit -n, or use fewer nodes and clients"

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 Act = Callable[[], None]
 
 
-class Stillness:
+class KeepOnFailure:
     """Usually blocks just end; while it is `wanted`, those that end by an error stay in force. `on_error` is called
     before the first block ends by an error: what is in force is still as the error found it."""
 

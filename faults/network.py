@@ -31,8 +31,8 @@ from typing import Protocol, TypeVar
 from toxiproxy.proxy import Proxy
 
 from faults import cuts
-from faults.active import Change, Lasting, total, with_also, without, without_kinds
-from faults.keep_on_failure import Stillness
+from faults.active import ActiveFault, Change, total, with_also, without, without_kinds
+from faults.keep_on_failure import KeepOnFailure
 from faults.links import CLIENT, KEPT, ONE_OVER, RESTARTED, UP, Kind, Link, LinkState, Mode, Route
 from faults.listening import listens
 from faults.toxics import (
@@ -115,15 +115,15 @@ class LinkFaults(abc.ABC):
     """`NetworkFaults` over the faults that last on each link; a subclass brings their sum into force. Safe to use from
     several threads."""
 
-    def __init__(self, links: Collection[Link], meter: Meter, still: Stillness | None = None) -> None:
-        self._lasting: dict[Link, tuple[Lasting[LinkState], ...]] = dict.fromkeys(links, ())
+    def __init__(self, links: Collection[Link], meter: Meter, still: KeepOnFailure | None = None) -> None:
+        self._lasting: dict[Link, tuple[ActiveFault[LinkState], ...]] = dict.fromkeys(links, ())
         self._wanted = dict.fromkeys(links, UP)
         """The sum of the faults that last, and nothing else."""
         self._meter = meter
         self._before: dict[Link, int] = {}
-        self.still = still or Stillness()
+        self.keep_on_failure = still or KeepOnFailure()
         """What becomes of a block that an error ends."""
-        self._kept: set[Lasting[LinkState]] = set()
+        self._kept: set[ActiveFault[LinkState]] = set()
         self._lock = threading.RLock()
 
     @abc.abstractmethod
@@ -179,19 +179,19 @@ class LinkFaults(abc.ABC):
         return self._while(Kind.NOISE, tuple(self._wanted), does)
 
     def _command(self, kind: Kind, links: Collection[Link], does: LinkState) -> None:
-        self._begin(Lasting(kind, does, by_command=True), links)
+        self._begin(ActiveFault(kind, does, by_command=True), links)
 
     @contextlib.contextmanager
     def _while(self, kind: Kind, links: Collection[Link], does: LinkState) -> Iterator[None]:
-        fault = Lasting(kind, does)
-        with self.still.until_over(partial(self._over, fault), partial(self._keep, fault)):
+        fault = ActiveFault(kind, does)
+        with self.keep_on_failure.until_over(partial(self._over, fault), partial(self._keep, fault)):
             self._begin(fault, links)
             yield
 
-    def _over(self, fault: Lasting[LinkState]) -> None:
+    def _over(self, fault: ActiveFault[LinkState]) -> None:
         self._end(self._under(fault), without(fault), fault.kind)
 
-    def _keep(self, fault: Lasting[LinkState]) -> None:
+    def _keep(self, fault: ActiveFault[LinkState]) -> None:
         """The block of this fault is over, and the fault stays. What it has met is told as if it was healed."""
         with self._lock:
             self._kept.add(fault)
@@ -199,19 +199,19 @@ class LinkFaults(abc.ABC):
             if links:
                 self._changed(KEPT, links, fault.kind, self._attempted(links))
 
-    def _under(self, fault: Lasting[LinkState]) -> list[Link]:
+    def _under(self, fault: ActiveFault[LinkState]) -> list[Link]:
         """The links on which the fault lasts; none once they are healed."""
         return [link for link, faults in self._lasting.items() if fault in faults]
 
-    def _begin(self, fault: Lasting[LinkState], links: Collection[Link]) -> None:
-        self.still.goes_on()
+    def _begin(self, fault: ActiveFault[LinkState], links: Collection[Link]) -> None:
+        self.keep_on_failure.goes_on()
         with self._lock:
             ordered = self._known(links)
             attempted = self._change(ordered, with_also(fault))
             self._changed(fault.kind, ordered, str(fault.does.cut or fault.does), attempted)
 
     def _end(self, links: Collection[Link], change: Change[LinkState], kinds: str) -> None:
-        self.still.goes_on()
+        self.keep_on_failure.goes_on()
         with self._lock:
             ordered, former, was = self._known(links), self._lasting, self._wanted
             attempted = self._change(ordered, change)
@@ -254,7 +254,7 @@ class LinkFaults(abc.ABC):
         return sum(now - self._before.pop(link, now) for link, now in self._meter(healed).items())
 
 
-def _kinds(faults: Iterable[Lasting[LinkState]]) -> set[str]:
+def _kinds(faults: Iterable[ActiveFault[LinkState]]) -> set[str]:
     return {fault.kind for fault in faults}
 
 
@@ -271,7 +271,7 @@ class ToxiproxyNetwork(LinkFaults):
         routes: Collection[Route],
         on_change: Callable[[FaultEvent], None],
         meter: Meter = lambda _: {},
-        still: Stillness | None = None,
+        still: KeepOnFailure | None = None,
         down: Callable[[], Iterable[str]] = tuple,
         both_ways: bool = False,
     ) -> None:

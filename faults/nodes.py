@@ -14,18 +14,18 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from faults.active import (
-    FAILED_SAVE,
+    FAILED_FSYNC,
     FULL_DISK,
     NO_MEMORY,
     SLOW_DISK,
+    ActiveFault,
     Change,
-    Lasting,
     total,
     with_also,
     without,
     without_kinds,
 )
-from faults.keep_on_failure import Stillness
+from faults.keep_on_failure import KeepOnFailure
 
 
 class NodeKind(StrEnum):
@@ -34,7 +34,7 @@ class NodeKind(StrEnum):
     DOWN = "down"
     PAUSE = "pause"
     FULL_DISK = "full disk"
-    FAILED_SAVE = "failed save"
+    FAILED_FSYNC = "failed fsync"
     SLOW_DISK = "slow disk"
     NO_MEMORY = "no memory"
     CLOCK = "clock"
@@ -48,7 +48,7 @@ class NodeState:
     down: bool = False
     paused: bool = False
     disk_full: bool = False
-    save_fails: bool = False
+    fsync_fails: bool = False
     """The next save fails, and the disk is well again after it."""
     disk_latency_ms: float = 0.0
     """Every save takes this much longer."""
@@ -70,7 +70,7 @@ class NodeState:
             down=self.down or other.down,
             paused=self.paused or other.paused,
             disk_full=self.disk_full or other.disk_full,
-            save_fails=self.save_fails or other.save_fails,
+            fsync_fails=self.fsync_fails or other.fsync_fails,
             disk_latency_ms=self.disk_latency_ms + other.disk_latency_ms,
             memory_full=self.memory_full or other.memory_full,
             clock_rate=self.clock_rate if other.clock_rate is None else other.clock_rate,
@@ -82,9 +82,9 @@ class NodeState:
         return not (self.down or self.paused or self.disk_full or self.memory_full)
 
     @property
-    def may_end_it(self) -> bool:
+    def may_stop_node(self) -> bool:
         """Whether a node may stop by itself because of this."""
-        return self.disk_full or self.save_fails or self.memory_full
+        return self.disk_full or self.fsync_fails or self.memory_full
 
     @property
     def troubles(self) -> list[str]:
@@ -99,11 +99,11 @@ class NodeState:
     @property
     def awaits(self) -> list[str]:
         """What its next save brings, in such words."""
-        said = {FAILED_SAVE: self.save_fails, "dies in its next save": bool(self.strikes)}
+        said = {FAILED_FSYNC: self.fsync_fails, "dies in its next save": bool(self.strikes)}
         return [words for words, so in said.items() if so]
 
     @property
-    def in_next_save(self) -> Callable[[], None] | None:
+    def at_next_fsync(self) -> Callable[[], None] | None:
         """What happens then, as one; None if nothing does."""
 
         def strike() -> None:
@@ -113,7 +113,7 @@ class NodeState:
         return strike if self.strikes else None
 
 
-WELL = NodeState()
+HEALTHY = NodeState()
 """A node without faults."""
 
 
@@ -125,29 +125,29 @@ class NodeFaults:
         self,
         nodes: Collection[str],
         enforce: Callable[[str, NodeState, NodeState], None],
-        still: Stillness | None = None,
+        still: KeepOnFailure | None = None,
     ) -> None:
         self._enforce = enforce
-        self._still = still or Stillness()
-        self._lasting: dict[str, tuple[Lasting[NodeState], ...]] = dict.fromkeys(nodes, ())
+        self._still = still or KeepOnFailure()
+        self._lasting: dict[str, tuple[ActiveFault[NodeState], ...]] = dict.fromkeys(nodes, ())
         self.lock = threading.RLock()
         """Held while something is being brought into force."""
 
     def state(self, node: str) -> NodeState:
         """The sum of the faults that last on the node."""
-        return total(self._lasting[node], WELL)
+        return total(self._lasting[node], HEALTHY)
 
     @contextlib.contextmanager
     def lasting(self, node: str, kind: NodeKind, does: NodeState) -> Iterator[None]:
         """The fault lasts until the block ends."""
-        fault = Lasting(kind, does)
+        fault = ActiveFault(kind, does)
         with self._still.until_over(lambda: self._change(node, without(fault)), lambda: None):
             self._change(node, with_also(fault))
             yield
 
     def command(self, node: str, kind: NodeKind, does: NodeState) -> None:
         """The fault lasts from now on, in place of the former command's of this kind."""
-        self._change(node, with_also(Lasting(kind, does, by_command=True)))
+        self._change(node, with_also(ActiveFault(kind, does, by_command=True)))
 
     def heal(self, node: str, kinds: Collection[NodeKind]) -> None:
         """End every fault of these kinds on the node, whoever began it."""

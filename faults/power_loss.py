@@ -57,7 +57,7 @@ class Lost(NamedTuple):
     """Files that were left as they were: written in place, or durable without a sync."""
 
 
-class Synced:
+class SyncTracker:
     """What is known of the files that one process has synced."""
 
     def __init__(self) -> None:
@@ -67,7 +67,7 @@ class Synced:
         self.others = False
         """Whether other files are durable, and nobody knows which. Then none is cut."""
 
-    def outlived(self, newer: Synced) -> None:
+    def outlived(self, newer: SyncTracker) -> None:
         """The process has ended, and another has gone on with its files."""
         self.files |= newer.files
         self.written_durably |= newer.written_durably
@@ -98,7 +98,7 @@ class Synced:
         followed = former.checksum is not None and length - former.length <= FASTEST_BYTES
         self.files[key] = Known(length, _checksum(file, former, length) if followed else None)
 
-    def lose_the_rest(self, folder: Path) -> Lost:
+    def discard_unsynced(self, folder: Path) -> Lost:
         """Take from the files in this folder what was not synced. Nobody may be writing there."""
         lost = Lost({}, [])
         for path in _files(folder):

@@ -33,7 +33,7 @@ from faults.lifeline import Announcement, Lifeline, ParentDeathSignal
 from faults.signals import ENDING, postponed
 
 if TYPE_CHECKING:
-    from faults.syscalls import Door, Entrance
+    from faults.syscalls import InterceptorInstaller, SyscallInterceptor
 
 CONTEXT = multiprocessing.get_context("forkserver")
 SPAWN_LOCK = threading.RLock()
@@ -69,7 +69,7 @@ def preload(modules: Sequence[str]) -> None:
 
 
 def launch(
-    target: Callable[..., None], args: tuple[Any, ...], *, name: str, door: Door | None = None
+    target: Callable[..., None], args: tuple[Any, ...], *, name: str, door: SyscallInterceptor | None = None
 ) -> ManagedProcess:
     """Run `target(*args)`, an importable function, in a child of its own that dies with this process. With a `door`, a
     new one for each child, all that the child does goes through it (`faults.syscalls`)."""
@@ -87,7 +87,7 @@ def launch_program(
     env: Mapping[str, str],
     output: Path,
     name: str,
-    door: Door | None = None,
+    door: SyscallInterceptor | None = None,
     folder: Path | None = None,
 ) -> ManagedProcess:
     """Run a program with this environment and the bench's mark (`faults.lifeline`), its output appended to `output`, in
@@ -99,7 +99,7 @@ def launch_program(
 class ManagedProcess:
     """One incarnation of a child."""
 
-    def __init__(self, process: Any, announced: Connection, door: Door | None = None) -> None:
+    def __init__(self, process: Any, announced: Connection, door: SyscallInterceptor | None = None) -> None:
         self.door = door
         """What its system calls go through, if they do."""
         self._process = process
@@ -206,7 +206,7 @@ def copy(folder: Path, to: Path, root: Path) -> None:
 
 
 def _child(
-    held: Sequence[Lifeline], entrance: Entrance | None, target: Callable[..., None], args: tuple[Any, ...]
+    held: Sequence[Lifeline], entrance: InterceptorInstaller | None, target: Callable[..., None], args: tuple[Any, ...]
 ) -> None:
     for each in held:
         each.hold()

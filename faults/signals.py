@@ -49,7 +49,7 @@ def interrupting() -> AbstractContextManager[None]:
 
 
 @contextlib.contextmanager
-def heeded() -> Iterator[None]:
+def preserving_interrupt() -> Iterator[None]:
     """If `interrupting` raises KeyboardInterrupt in the block, the block ends with it, whatever its code makes of it: a
     story may swallow it, and what is undone on the way out may fail in turn."""
     before = len(_raised)

@@ -15,7 +15,7 @@ KEEP_SIZE, PUNCH_HOLE = 1, 2
 ZEROS = bytes(1024 * 1024)
 
 
-def give_back(folder: Path) -> None:
+def punch_holes(folder: Path) -> None:
     """Free what has nothing but zeros in the files below `folder`, where the file system can. They read as before."""
     if sys.platform != "linux":
         return

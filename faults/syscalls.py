@@ -50,7 +50,7 @@ from pathlib import Path
 from faults import lifeline, seccomp, syscall_files
 from faults.errors import UserError
 from faults.links import Address
-from faults.power_loss import Synced
+from faults.power_loss import SyncTracker
 from faults.processes import launch
 from faults.seccomp import Call
 
@@ -63,7 +63,7 @@ HOST_AT: Mapping[int, slice] = {socket.AF_INET: slice(4, 8), socket.AF_INET6: sl
 """Where the host is in an address of each family; the port is always at 2."""
 
 
-class Entrance:
+class InterceptorInstaller:
     """Handed to a child, which calls `enter` before it does anything that the door is for."""
 
     def __init__(self, bench: socket.socket) -> None:
@@ -81,7 +81,7 @@ class Entrance:
             os.close(listener)
 
 
-class Door:
+class SyscallInterceptor:
     """The door of one incarnation of a process. `dial` has, for each peer's address, the listener of the link to it.
     `data` is the folder of which a loss of power may take something.
 
@@ -94,7 +94,7 @@ class Door:
         """Every save takes this much longer."""
         self.fails_next = False
         """The next save fails with EIO, and those after it succeed."""
-        self.synced = Synced()
+        self.synced = SyncTracker()
         self.barred: str | None = None
         """Why the process could not enter, and ended."""
         self.led: Counter[int] = Counter()
@@ -111,11 +111,11 @@ class Door:
         """For each thread, the name that it opens with O_SYNC, until a file is found there."""
 
     @contextlib.contextmanager
-    def entrance(self) -> Iterator[Entrance]:
+    def entrance(self) -> Iterator[InterceptorInstaller]:
         """For the start of the process, in the block."""
         self._thread.start()
         try:
-            yield Entrance(self._theirs)
+            yield InterceptorInstaller(self._theirs)
         except BaseException:
             self.close()
             raise
@@ -201,7 +201,7 @@ class Door:
 
     # Saves
 
-    def strike_in_next_save(self, strike: Callable[[], None] | None) -> None:
+    def kill_during_next_fsync(self, strike: Callable[[], None] | None) -> None:
         """Have this done when the next save begins, in place of any former strike: all is written that was to be saved,
         and none of it is certain. Once this returns, the former strike is done or never will be."""
         with self._striking:
@@ -334,7 +334,7 @@ def available() -> str | None:
     with socket.socket() as nobody, socket.create_server((HERE, 0)) as link:
         nobody.bind((HERE, 0))
         peer = Address(*nobody.getsockname())
-        door = Door({peer: Address(*link.getsockname())})
+        door = SyscallInterceptor({peer: Address(*link.getsockname())})
         process = launch(_knock, (peer,), name="knock", door=door)
         process.join(TRIAL_DEADLINE_S)
         code = process.exit_code

@@ -20,7 +20,7 @@ import toxiproxy.api
 from toxiproxy import Toxiproxy
 from toxiproxy.api import APIConsumer
 
-from faults.batched_http import NO_ANSWER, Requests
+from faults.batched_http import NO_RESPONSE, Requests
 from faults.errors import UserError
 from faults.install import describe_sources, find_server
 from faults.links import Address, Route
@@ -135,7 +135,7 @@ class ToxiproxyServer:
         with self._addressed():
             try:
                 return request()
-            except NO_ANSWER as error:
+            except NO_RESPONSE as error:
                 why = str(error).partition("\n")[0]
                 raise ToxiproxyError(f"Toxiproxy at {self._api} does not answer as it should: {why}") from error
 

@@ -25,7 +25,7 @@ from node.raft import LogPosition, MembershipChangeError, NotLeaderError, Transf
 
 CHANGE_TIMEOUT_S = 10.0
 """How long a change of membership is tried."""
-ANSWER_TIMEOUT_S = 5.0
+RESPONSE_TIMEOUT_S = 5.0
 """How long a client waits for an answer; for a change, how much longer than the change is tried."""
 SNAPSHOT_TIMEOUT_S = 60.0
 
@@ -85,20 +85,20 @@ class MakeSnapshot:
     """Answered with the index of a snapshot of at least what is applied now, once that snapshot is durable."""
 
 
-Question = Write | Read | AddServer | RemoveServer | TransferLeadership | MakeSnapshot
+ClientRequest = Write | Read | AddServer | RemoveServer | TransferLeadership | MakeSnapshot
 
 PATIENCE_S: dict[type, float] = {
-    Write: ANSWER_TIMEOUT_S,
-    Read: ANSWER_TIMEOUT_S,
-    AddServer: CHANGE_TIMEOUT_S + ANSWER_TIMEOUT_S,
-    RemoveServer: CHANGE_TIMEOUT_S + ANSWER_TIMEOUT_S,
-    TransferLeadership: CHANGE_TIMEOUT_S + ANSWER_TIMEOUT_S,
+    Write: RESPONSE_TIMEOUT_S,
+    Read: RESPONSE_TIMEOUT_S,
+    AddServer: CHANGE_TIMEOUT_S + RESPONSE_TIMEOUT_S,
+    RemoveServer: CHANGE_TIMEOUT_S + RESPONSE_TIMEOUT_S,
+    TransferLeadership: CHANGE_TIMEOUT_S + RESPONSE_TIMEOUT_S,
     MakeSnapshot: SNAPSHOT_TIMEOUT_S,
 }
 """How long a client waits before it is told that there is no answer: TimeoutError in `MEANINGS`."""
 
 
-class Answer(NamedTuple):
+class ClientResponse(NamedTuple):
     """What came of a question."""
 
     to: Any
@@ -112,9 +112,9 @@ class Answer(NamedTuple):
     """What the value rests on. For a write, where its entry is; for a read, the last entry applied when the value was
     read, but with the server's term."""
 
-    def at(self, now: float) -> Answer:
+    def at(self, now: float) -> ClientResponse:
         """What may be told at this instant."""
-        return self if now < self.until_s else Answer(self.to, error=LeadershipLostError("the lease was over"))
+        return self if now < self.until_s else ClientResponse(self.to, error=LeadershipLostError("the lease was over"))
 
 
 class Meaning(NamedTuple):

@@ -21,12 +21,13 @@ Resolve = Callable[[str], frozenset[str]]
 """From a host to what it leads to: addresses in their shortest form, and HERE besides if one is the machine's own."""
 
 
-class NoWayError(OSError):
+class UnavailableError(OSError):
     """KONSUL_RAFT_DIAL has no place for an address, which is then not dialled."""
 
 
 def target_of(address: str, dial: Mapping[str, Address], resolve: Resolve) -> Address:
-    """Where to dial to reach `address`; raises NoWayError if `dial` has something, and nothing for where that leads."""
+    """Where to dial to reach `address`; raises UnavailableError if `dial` has something, and nothing for where that
+    leads."""
     host, port = _split(address)
     if not dial or address in dial:
         return dial.get(address) or Address(host, port)
@@ -41,7 +42,7 @@ def target_of(address: str, dial: Mapping[str, Address], resolve: Resolve) -> Ad
             return found.pop()
         if found:
             break
-    raise NoWayError(f"KONSUL_RAFT_DIAL has no way to {address}")
+    raise UnavailableError(f"KONSUL_RAFT_DIAL has no way to {address}")
 
 
 def places_of(found: Iterable[str], own: Collection[str]) -> frozenset[str]:

@@ -29,14 +29,14 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from node import wire
-from node.client_requests import Answer, Question
+from node.client_requests import ClientRequest, ClientResponse
 from node.disk.storage import Storage
 from node.errors import LeadershipLostError, StoppingError
 from node.meters import Meters
 from node.raft import Configuration, Effects, Snapshot, Transition
 from node.raft.messages import AnyMessage
 from node.raft.transitions import RoleChanged, SnapshotInstalled
-from node.server import Asked, Done, Found, Hint, Item, Lost, Server, SnapshotDraft, SnapshotWritten, Status, Stop
+from node.server import Done, Found, Hint, Item, Lost, Requested, Server, SnapshotDraft, SnapshotWritten, Status, Stop
 from node.trace import Trace
 from node.transport import Transport
 
@@ -93,7 +93,7 @@ class Driver:
         self._postponed: list[Item | _Drafted] = []
         """What came during a slow save, to be taken in when that is over."""
         self._saver = ThreadPoolExecutor(1, thread_name_prefix="saver")
-        self._owed: Sequence[Answer] = ()
+        self._owed: Sequence[ClientResponse] = ()
         """The answers of the round under way that nobody has been told yet."""
         self._writer: threading.Thread | None = None
         self._first_kept = 0
@@ -122,10 +122,10 @@ class Driver:
     def deliver(self, envelope: wire.Envelope) -> None:
         self._inbox.put(envelope)
 
-    def ask(self, question: Question) -> Future[Answer]:
+    def ask(self, question: ClientRequest) -> Future[ClientResponse]:
         """A future of the answer, which has a value; the future raises one of `node.client_requests.MEANINGS`."""
-        future: Future[Answer] = Future()
-        self._inbox.put(Asked(question, future))
+        future: Future[ClientResponse] = Future()
+        self._inbox.put(Requested(question, future))
         if not self._running:
             # The driver may have looked into its inbox for the last time before this was put there.
             self._turn_away()
@@ -248,7 +248,7 @@ class Driver:
     def _tell_who_was_taken(self) -> None:
         """Tell the clients of a round that failed half way; nobody knows how much of it took effect."""
         for item in self._taken:
-            if isinstance(item, Asked) and not item.to.done():
+            if isinstance(item, Requested) and not item.to.done():
                 item.to.set_exception(LeadershipLostError("the node failed before this was decided"))
 
     def _turn_away(self) -> None:
@@ -258,7 +258,7 @@ class Driver:
                 item = self._inbox.get_nowait()
             except queue.Empty:
                 return
-            if isinstance(item, Asked):
+            if isinstance(item, Requested):
                 item.to.set_exception(StoppingError("the node is going down"))
 
     # Snapshots
@@ -313,7 +313,7 @@ class Driver:
         )
 
 
-def _hand_out(answers: Iterable[Answer]) -> None:
+def _hand_out(answers: Iterable[ClientResponse]) -> None:
     for answer in answers:
         if answer.error is None:
             answer.to.set_result(answer)

@@ -13,7 +13,7 @@ import msgspec
 
 from node import wire
 from node.config import Address
-from node.dialling import NoWayError, resolved, target_of
+from node.dialling import UnavailableError, resolved, target_of
 from node.raft.messages import Name
 
 TIMEOUT_S = 1.0
@@ -38,7 +38,7 @@ def ask(address: str, dial: Mapping[str, Address]) -> Identity:
     """Who answers at `address`, dialled as its peers dial it. Raises UnidentifiedError."""
     try:
         target = target_of(address, dial, resolved)
-    except NoWayError as error:
+    except UnavailableError as error:
         raise UnidentifiedError(str(error)) from error
     connection = http.client.HTTPConnection(target.host, target.port, timeout=TIMEOUT_S)
     try:

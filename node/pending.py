@@ -10,7 +10,7 @@ import math
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
-from node.client_requests import Answer, Consistency, Read
+from node.client_requests import ClientResponse, Consistency, Read
 from node.errors import LeadershipLostError, OverwrittenError
 from node.raft import Entry, LogPosition, ReadReady
 
@@ -29,18 +29,18 @@ class Pending:
         self._confirmations: dict[int, tuple[Read, Any]] = {}
         self.reads: list[tuple[int, Read, Any]] = []
         """Each read waits for the entry at this index to be applied."""
-        self.answers: list[Answer] = []
+        self.answers: list[ClientResponse] = []
         """The answers that nobody has been told yet."""
         self.waited_s: list[float] = []
         """How long each write decided meanwhile had waited, in seconds."""
 
     def answer(self, to: Any, value: Any, position: LogPosition | None = None, until_s: float = math.inf) -> None:
-        self.answers.append(Answer(to, value, None, until_s, position))
+        self.answers.append(ClientResponse(to, value, None, until_s, position))
 
     def refuse(self, to: Any, error: Exception) -> None:
-        self.answers.append(Answer(to, None, error))
+        self.answers.append(ClientResponse(to, None, error))
 
-    def take_answers(self) -> list[Answer]:
+    def take_answers(self) -> list[ClientResponse]:
         answers, self.answers = self.answers, []
         return answers
 

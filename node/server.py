@@ -30,14 +30,14 @@ import msgspec
 
 from node.changes import CHANGES, REFUSED, Change, Transferring
 from node.client_requests import (
-    ANSWER_TIMEOUT_S,
     MEANINGS,
     PATIENCE_S,
+    RESPONSE_TIMEOUT_S,
     AddServer,
-    Answer,
+    ClientRequest,
+    ClientResponse,
     Consistency,
     MakeSnapshot,
-    Question,
     Read,
     RemoveServer,
     TransferLeadership,
@@ -66,13 +66,13 @@ from node.snapshots import SnapshotDraft, SnapshotPolicy, Snapshots, SnapshotWri
 from node.status import NOBODY, Status, lets_in
 
 __all__ = [
-    "ANSWER_TIMEOUT_S",
     "MEANINGS",
     "PATIENCE_S",
+    "RESPONSE_TIMEOUT_S",
     "AddServer",
-    "Answer",
     "Applied",
-    "Asked",
+    "ClientRequest",
+    "ClientResponse",
     "Consistency",
     "Done",
     "Found",
@@ -82,9 +82,9 @@ __all__ = [
     "Lost",
     "MakeSnapshot",
     "Origin",
-    "Question",
     "Read",
     "RemoveServer",
+    "Requested",
     "Server",
     "SnapshotDraft",
     "SnapshotPolicy",
@@ -131,10 +131,10 @@ class Delivery(Protocol):
     def messages(self) -> Sequence[AnyMessage]: ...
 
 
-class Asked(NamedTuple):
+class Requested(NamedTuple):
     """A client's question; `to` comes back in the answer, and means nothing to the server."""
 
-    question: Question
+    question: ClientRequest
     to: Any
 
 
@@ -166,7 +166,7 @@ class Stop(NamedTuple):
     """Hand over, if another server could lead, and end."""
 
 
-Item = Delivery | Asked | Hint | Lost | Found | SnapshotWritten | Stop
+Item = Delivery | Requested | Hint | Lost | Found | SnapshotWritten | Stop
 
 
 class Done(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -179,7 +179,7 @@ class Done(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     then on nobody may be told that this node leads."""
     messages: Sequence[AnyMessage]
     """Send them. They may be lost; they must not be sent before what they promise is saved."""
-    answers: Sequence[Answer] = ()
+    answers: Sequence[ClientResponse] = ()
     """Hand these out, each before its `until_s`."""
     draft: SnapshotDraft | None = None
     """Write it, beside further rounds, and put `SnapshotWritten` among the items once it is durable."""
@@ -401,7 +401,7 @@ class Server:
         if effects.transitions:
             self._note_reign(effects.transitions, now)
 
-    def give_up(self) -> list[Answer]:
+    def give_up(self) -> list[ClientResponse]:
         """There will be no further round, because the server has ended or its owner could not save. The status says so
         from now on, and everybody who waits is answered."""
         self._ended = True
@@ -507,7 +507,7 @@ class Server:
 
     # What is asked
 
-    def _on_asked(self, asked: Asked, now: float) -> None:
+    def _on_asked(self, asked: Requested, now: float) -> None:
         question, to = asked
         try:
             ASKED[type(question)](self, question, to, now)
@@ -654,7 +654,7 @@ class Server:
 
 _ON_ENVELOPE = Server._on_envelope
 HANDLERS: dict[type, Callable[[Server, Any, float], None]] = {
-    Asked: Server._on_asked,
+    Requested: Server._on_asked,
     Hint: Server._on_hint,
     Lost: Server._on_lost,
     Found: Server._on_found,

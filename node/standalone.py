@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from concurrent.futures import Future
 
-from node.client_requests import Answer, Question, Read, Write
+from node.client_requests import ClientRequest, ClientResponse, Read, Write
 from node.machine.kv import Command, KeyValueStore
 
 
@@ -17,14 +17,14 @@ class Standalone:
         self._index = 0
         self._lock = threading.Lock()
 
-    def ask(self, question: Question) -> Future[Answer]:
+    def ask(self, question: ClientRequest) -> Future[ClientResponse]:
         """The answer to a write or a read, at once."""
-        future: Future[Answer] = Future()
+        future: Future[ClientResponse] = Future()
         with self._lock:
-            future.set_result(Answer(None, self._answer(question)))
+            future.set_result(ClientResponse(None, self._answer(question)))
         return future
 
-    def _answer(self, question: Question) -> object:
+    def _answer(self, question: ClientRequest) -> object:
         if isinstance(question, Write):
             self._index += 1
             return self._store.apply(self._index, Command.decode(question.command))

@@ -11,7 +11,7 @@ than the bound could never leave. A batch is bounded too (`BATCH_BYTES`), so tha
 become one huge request. The longer nothing is answered, the rarer requests become (`KEPT_DISTANCE`) and the more
 messages each one takes: what a cut held back arrives when the cut heals, and each request costs the peer half a
 millisecond. When a connection breaks, the messages that wait are out of date and are dropped with it. A connection that
-has not answered for `ANSWER_TIMEOUT_S` is closed, and so is one whose end is seen; the next batch opens a new one at
+has not answered for `RESPONSE_TIMEOUT_S` is closed, and so is one whose end is seen; the next batch opens a new one at
 once. There is no back-off: a peer that is not there is tried again every `RETRY_S` while there is something to say.
 
 A message counts as sent to the address that was dialled for it, once it is written there or refused there: whoever
@@ -41,7 +41,7 @@ from typing import BinaryIO, Protocol
 
 from node import wire
 from node.config import Address, TransportLimits
-from node.dialling import NoWayError, resolved, target_of
+from node.dialling import UnavailableError, resolved, target_of
 from node.raft.messages import AnyMessage, AppendEntries, InstallSnapshot
 
 BATCH_BYTES = 256 * 1024
@@ -52,7 +52,7 @@ KEPT_DISTANCE = 1 / 8
 """Between two requests passes this part of the age of the oldest unanswered one. So the number of unanswered requests
 grows with the logarithm of the time, and a slow link is felt to be slower by no more than this part."""
 CONNECT_TIMEOUT_S = 1.0
-ANSWER_TIMEOUT_S = 5.0
+RESPONSE_TIMEOUT_S = 5.0
 RETRY_S = 0.015
 AT_ONCE_S = 0.1
 """A connection that ends so soon without an answer was ended by nobody who lives. One that lasted longer may have been
@@ -227,7 +227,7 @@ class PeerSender:
             self._note_sent(1)
             self._await_peer()
             return None
-        except NoWayError as error:
+        except UnavailableError as error:
             self._tell_no_way(error)
             self._drop_waiting()
             return None
@@ -265,7 +265,7 @@ class PeerSender:
         assert self._target is not None
         self._count(self._target, messages)
 
-    def _tell_no_way(self, error: NoWayError) -> None:
+    def _tell_no_way(self, error: UnavailableError) -> None:
         """Once, however much there is to say to this peer."""
         if not self._told_no_way:
             self._told_no_way = True
@@ -392,7 +392,7 @@ class _Connection:
 
     def is_stuck(self) -> bool:
         oldest = next(iter(tuple(self._unanswered)), None)
-        return oldest is not None and time.monotonic() - oldest[0] > ANSWER_TIMEOUT_S
+        return oldest is not None and time.monotonic() - oldest[0] > RESPONSE_TIMEOUT_S
 
     def close(self) -> None:
         """Close from any thread; a thread that is blocked sending or reading wakes with an error."""

@@ -26,59 +26,59 @@ contradict each other.
 from bench.checkers.availability import availability
 from bench.checkers.durability import acknowledged_writes_survive
 from bench.checkers.elections import (
-    leadership_is_handed_over,
-    nobody_disturbs_a_leader,
+    leadership_transfer_is_prompt,
+    no_disruptive_elections,
     one_leader_at_a_time,
 )
 from bench.checkers.fault_coverage import faults_touched_traffic, some_fault_touched_traffic
-from bench.checkers.interference import the_bench_did_not_interfere
-from bench.checkers.linearizability import Budget, check_linearizable, linearizable, stale_reads_are_true
-from bench.checkers.liveness import served_while_a_majority_is_well
+from bench.checkers.interference import no_bench_failure
+from bench.checkers.linearizability import Budget, check_linearizable, linearizable, stale_reads_were_written
+from bench.checkers.liveness import healthy_majority_is_available
 from bench.checkers.sessions import (
+    batch_reads_are_atomic,
     reads_never_go_back,
     retried_writes_take_effect_once,
-    several_keys_are_read_at_once,
 )
-from bench.checkers.statuses import nodes_say_one_thing
+from bench.checkers.statuses import statuses_are_consistent
 from bench.checkers.totals import totals_add_up
 from bench.checkers.traces import traces_follow_raft
 
 SAFETY = (one_leader_at_a_time, traces_follow_raft)
 """What Raft promises of the nodes, whatever a scenario is about."""
-ONE_STORY = (
+CONSISTENCY = (
     linearizable,
-    stale_reads_are_true,
+    stale_reads_were_written,
     reads_never_go_back,
-    several_keys_are_read_at_once,
+    batch_reads_are_atomic,
     retried_writes_take_effect_once,
     totals_add_up,
 )
 """What clients of a store are promised of what they are told: that all of it together is one story."""
-CLIENTS = (acknowledged_writes_survive, *ONE_STORY)
+CLIENTS = (acknowledged_writes_survive, *CONSISTENCY)
 """The same, and that what was acknowledged is kept, for which it has to be read back. This is judged by what clients
 were told alone, so of any system."""
 
 __all__ = [
     "CLIENTS",
-    "ONE_STORY",
+    "CONSISTENCY",
     "SAFETY",
     "Budget",
     "acknowledged_writes_survive",
     "availability",
+    "batch_reads_are_atomic",
     "check_linearizable",
     "faults_touched_traffic",
-    "leadership_is_handed_over",
+    "healthy_majority_is_available",
+    "leadership_transfer_is_prompt",
     "linearizable",
-    "nobody_disturbs_a_leader",
-    "nodes_say_one_thing",
+    "no_bench_failure",
+    "no_disruptive_elections",
     "one_leader_at_a_time",
     "reads_never_go_back",
     "retried_writes_take_effect_once",
-    "served_while_a_majority_is_well",
-    "several_keys_are_read_at_once",
     "some_fault_touched_traffic",
-    "stale_reads_are_true",
-    "the_bench_did_not_interfere",
+    "stale_reads_were_written",
+    "statuses_are_consistent",
     "totals_add_up",
     "traces_follow_raft",
 ]

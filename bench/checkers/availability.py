@@ -10,9 +10,9 @@ from typing import NamedTuple
 
 from bench.checkers.majorities import end_of
 from bench.core.evidence import Evidence
-from bench.core.operations import Operation, Writing
+from bench.core.operations import Operation, WriteRequest
 from bench.core.phrases import SLOW_S, counted
-from bench.core.timeline import in_force_within
+from bench.core.timeline import active_faults_between
 from bench.core.verdict import Finding, Verdict
 
 CHECK = "availability"
@@ -43,7 +43,7 @@ def availability(evidence: Evidence) -> Finding:
         return Finding(CHECK, Verdict.VALID, "nobody asked for a write")
     others = [gap for gap in gaps[1 : SHOWN + 1] if gap.lasted_s >= SLOW_S]
     details = tuple(f"then {_told(gap, evidence)}" for gap in others)
-    served = any(isinstance(one.asked, Writing) and one.decided for one in evidence.history)
+    served = any(isinstance(one.request, WriteRequest) and one.decided for one in evidence.history)
     head = "" if served else "no write was ever acknowledged; "
     return Finding(CHECK, Verdict.VALID, f"{head}longest {_told(gaps[0], evidence)}", details=details)
 
@@ -51,12 +51,12 @@ def availability(evidence: Evidence) -> Finding:
 def gaps_of(evidence: Evidence) -> list[Gap]:
     """Every gap between acknowledgements, the longest first."""
     end_s = end_of(evidence)
-    writes = [one for one in evidence.history if isinstance(one.asked, Writing) and one.invoked_s <= end_s]
+    writes = [one for one in evidence.history if isinstance(one.request, WriteRequest) and one.invoked_s <= end_s]
     return sorted(_gaps(writes, end_s), key=lambda gap: (-gap.lasted_s, gap.since_s))
 
 
 def _told(gap: Gap, evidence: Evidence) -> str:
-    faults = in_force_within(evidence, gap.since_s, gap.until_s)
+    faults = active_faults_between(evidence, gap.since_s, gap.until_s)
     more = [f"and {counted(len(faults) - MOST_FAULTS, 'more fault')}"] if len(faults) > MOST_FAULTS else []
     excuse = ", ".join([*faults[:MOST_FAULTS], *more]) or "with no fault in force"
     return f"{gap.lasted_s:.2f} s without an acknowledgement, from {gap.since_s:.3f}, {excuse}"

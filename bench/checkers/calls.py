@@ -26,14 +26,14 @@ from bench.core.operations import (
     Operation,
     Outcome,
     Put,
-    Question,
+    Request,
     SetAll,
 )
 
 FRESH = (Freshness.LINEARIZABLE, Freshness.LEASE)
 """Reads that are linearizable while clocks run alike."""
 
-WRITES: dict[type[Question], tuple[str, Callable[[Any], tuple[str | None, Any]]]] = {
+WRITES: dict[type[Request], tuple[str, Callable[[Any], tuple[str | None, Any]]]] = {
     Put: ("put", lambda asked: (asked.key, asked.value)),
     Cas: ("cas_index", lambda asked: (asked.key, (asked.value, asked.expected_index))),
     Delete: ("delete", lambda asked: (asked.key, asked.expected_index)),
@@ -45,13 +45,13 @@ WRITES: dict[type[Question], tuple[str, Callable[[Any], tuple[str | None, Any]]]
 
 def calls_of(
     operations: Iterable[Operation],
-    fresh: Callable[[Operation], bool] = lambda read: isinstance(read.asked, Get) and read.asked.freshness in FRESH,
+    fresh: Callable[[Operation], bool] = lambda read: isinstance(read.request, Get) and read.request.freshness in FRESH,
     besides: Callable[[Operation], bool] = lambda _: False,
 ) -> Iterator[Call]:
     """The operations that a linearizable store is answerable for. `fresh` says which reads are, and `besides` which
     writes may take effect besides what their client was told of."""
     for operation in operations:
-        asked, told = operation.asked, operation.told
+        asked, told = operation.request, operation.response
         if isinstance(asked, Get) and told.outcome is Outcome.OK and fresh(operation):
             at = None if told.result is None else told.modify_index
             yield _made(operation, "get", asked.key, None, told.result)._replace(at=at)
@@ -60,18 +60,18 @@ def calls_of(
 
 
 def _calls_of_write(write: Operation, besides: bool) -> Iterator[Call]:
-    does, what = WRITES[type(write.asked)]
-    call = _made(write, does, *what(write.asked), write.modify_index)
+    does, what = WRITES[type(write.request)]
+    call = _made(write, does, *what(write.request), write.modify_index)
     if write.outcome is not Outcome.FAILED:
         yield call
     elif write.reason in DECISIONS:
-        yield call._replace(told=_refusal(write))
+        yield call._replace(response=_refusal(write))
     if besides:
-        yield call._replace(client=("again", call.client, call.invoked_s), told=None, known=False)
+        yield call._replace(client=("again", call.client, call.invoked_s), response=None, known=False)
 
 
 def _refusal(operation: Operation) -> Refused:
-    if isinstance(operation.asked, SetAll | DeleteAll):
+    if isinstance(operation.request, SetAll | DeleteAll):
         return Refused()
     return Refused(0 if operation.reason == "key not found" else operation.modify_index)
 

@@ -61,8 +61,8 @@ def fresh_reads(evidence: Evidence) -> Callable[[Operation], bool]:
     until_s = alike_until_s(evidence)
 
     def is_fresh(read: Operation) -> bool:
-        assert isinstance(read.asked, Get)
-        freshness = read.asked.freshness
+        assert isinstance(read.request, Get)
+        freshness = read.request.freshness
         return freshness is Freshness.LINEARIZABLE or (freshness in FRESH and read.completed_s < until_s)
 
     return is_fresh

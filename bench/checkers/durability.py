@@ -24,7 +24,7 @@ from bench.checkers.clocks import fresh_reads
 from bench.checkers.fault_coverage import done_besides
 from bench.checkers.stable_storage import rests_on_stable_storage
 from bench.core.evidence import Evidence, Record
-from bench.core.operations import Cas, Delete, Freshness, Get, Operation, Outcome, Put, Told
+from bench.core.operations import Cas, Delete, Freshness, Get, Operation, Outcome, Put, Response
 from bench.core.phrases import counted, short
 from bench.core.timeline import line
 from bench.core.verdict import Finding, Verdict
@@ -97,7 +97,7 @@ def _by_key(evidence: Evidence) -> tuple[dict[str, list[Effect]], dict[str, list
     effects: dict[str, list[Effect]] = defaultdict(list)
     reads: dict[str, list[FreshRead]] = defaultdict(list)
     for part in evidence.parts:
-        match part.asked:
+        match part.request:
             case Get(key=key, freshness=freshness) if part.outcome is Outcome.OK:
                 since_s = fresh.since(part, freshness)
                 if since_s is not None:
@@ -114,7 +114,7 @@ def _effects(write: Operation, value: str | None, besides: bool) -> Iterator[Eff
     if write.outcome is not Outcome.FAILED:
         yield Effect(write, value, -1 if write.modify_index is None else write.modify_index)
     if besides:
-        again = msgspec.structs.replace(write, told=Told(Outcome.UNKNOWN, "it may have come twice"))
+        again = msgspec.structs.replace(write, response=Response(Outcome.UNKNOWN, "it may have come twice"))
         yield Effect(again, value, -1)
 
 

@@ -11,13 +11,13 @@ from dataclasses import dataclass
 from bench.checkers.clocks import rests_on_clocks
 from bench.checkers.interference import rests_on_the_bench
 from bench.checkers.stable_storage import rests_on_stable_storage
-from bench.core.evidence import SAID, Evidence, Record
+from bench.core.evidence import STATUS, Evidence, Record
 from bench.core.phrases import times
 from bench.core.verdict import Finding, Verdict
 
 
 @dataclass(frozen=True, order=True)
-class Reign:
+class Leadership:
     """A span in which a node called itself leader; `until_s` is open to the right."""
 
     since_s: float
@@ -34,7 +34,7 @@ class Reign:
 def one_leader_at_a_time(evidence: Evidence) -> Finding:
     """At no instant do two nodes report themselves leader: `sum(konsul_raft_is_leader) <= 1`."""
     # A lease is counted from a candidate's requests. A starved one may win when its lease is over: it never led.
-    found = sorted(reign for reign in reigns(evidence) if reign.since_s < reign.until_s)
+    found = sorted(reign for reign in leaderships(evidence) if reign.since_s < reign.until_s)
     for earlier, later in itertools.pairwise(found):
         # Sorted by start, so a reign that overlaps any later one overlaps the next, unless it is one node's own.
         if later.since_s < earlier.until_s and later.node != earlier.node:
@@ -48,10 +48,10 @@ def one_leader_at_a_time(evidence: Evidence) -> Finding:
 
 
 @rests_on_the_bench
-def leadership_is_handed_over(evidence: Evidence) -> Finding:
+def leadership_transfer_is_prompt(evidence: Evidence) -> Finding:
     """The node that a leader handed over to led next, in the very next term, and asked for no pre-votes before: no
     time-out was waited for (thesis 3.10)."""
-    found = sorted(reigns(evidence))
+    found = sorted(leaderships(evidence))
     handed = [(node, record) for node, trace in evidence.traces.items() for record in trace if _hands_over(record)]
     for node, record in handed:
         next_up = next((reign for reign in found if reign.term > record["term"]), None)
@@ -63,21 +63,25 @@ def leadership_is_handed_over(evidence: Evidence) -> Finding:
         else:
             continue
         nodes, terms = (node, record["to"]), (record["term"], record["term"] + 1)
-        return Finding("leadership_is_handed_over", Verdict.INVALID, what, nodes=nodes, terms=terms)
+        return Finding("leadership_transfer_is_prompt", Verdict.INVALID, what, nodes=nodes, terms=terms)
     if not handed:
-        return Finding("leadership_is_handed_over", Verdict.UNKNOWN, "no leader handed over, so nothing was checked")
-    return Finding("leadership_is_handed_over", Verdict.VALID, f"{len(handed)} times, and the successor led at once")
+        return Finding(
+            "leadership_transfer_is_prompt", Verdict.UNKNOWN, "no leader handed over, so nothing was checked"
+        )
+    return Finding(
+        "leadership_transfer_is_prompt", Verdict.VALID, f"{len(handed)} times, and the successor led at once"
+    )
 
 
 @rests_on_clocks
-def nobody_disturbs_a_leader(evidence: Evidence) -> Finding:
+def no_disruptive_elections(evidence: Evidence) -> Finding:
     """No leader was deposed by a higher term while its lease held (thesis 4.2.3, 9.6).
 
     A lease that holds says that a majority follows the leader. Then nobody's term is heeded, whoever was cut off or
     let go. A leader whose lease ran out was starved, by a cut, a pause or a busy machine: whoever led after it did it
     no wrong.
     """
-    check = "nobody_disturbs_a_leader"
+    check = "no_disruptive_elections"
     causes = Counter[str]()
     for node, trace in evidence.traces.items():
         for end in _ends_of_reigns(trace):
@@ -115,7 +119,7 @@ def _asked_for_pre_votes(trace: Iterable[Record], since_s: float, until_s: float
     return any(record["role"] == "PreCandidate" for record in roles)
 
 
-def reigns(evidence: Evidence) -> Iterator[Reign]:
+def leaderships(evidence: Evidence) -> Iterator[Leadership]:
     """Every reign of every node, as far as there is evidence of it.
 
     Whoever is elected may have to wait for the lease of a former leader. So a reign begins with the first lease of its
@@ -130,18 +134,18 @@ def reigns(evidence: Evidence) -> Iterator[Reign]:
             ends = [record["at_s"] for record in written if record["event"] != "lease"]
             ends += [_leased_until(since, written), *(at_s for at_s in kills if at_s >= since["at_s"])]
             began_s = next((record["at_s"] for record in written if record["event"] == "lease"), since["at_s"])
-            yield Reign(began_s, min(ends), node, since["term"])
+            yield Leadership(began_s, min(ends), node, since["term"])
 
 
-def said_reigns(timeline: Iterable[Record]) -> Iterator[Reign]:
+def said_reigns(timeline: Iterable[Record]) -> Iterator[Leadership]:
     """The same by what nodes said when they were asked: from the first time that one said that it led in a term to the
     last."""
-    found: dict[tuple[str, int], Reign] = {}
+    found: dict[tuple[str, int], Leadership] = {}
     for record in timeline:
-        if record["event"] == SAID and record["role"] == "Leader":
+        if record["event"] == STATUS and record["role"] == "Leader":
             named = record["node"], record["term"]
             since_s = found[named].since_s if named in found else record["at_s"]
-            found[named] = Reign(since_s, max(since_s, record["since_s"]), *named)
+            found[named] = Leadership(since_s, max(since_s, record["since_s"]), *named)
     yield from found.values()
 
 

@@ -107,7 +107,7 @@ def _asked_s(evidence: Evidence) -> Mapping[str, Sequence[float]]:
     """When clients sent operations, and tries of them, over each of their links, in order."""
     found: dict[str, list[float]] = defaultdict(list)
     for operation in evidence.history:
-        for node, invoked_s in operation.questions:
+        for node, invoked_s in operation.attempts:
             found[f"{CLIENT}->{node}"].append(invoked_s)
     return {link: sorted(times_s) for link, times_s in found.items()}
 
@@ -127,7 +127,7 @@ def done_besides(evidence: Evidence) -> Callable[[Operation], bool]:
 
     def may_be_done(write: Operation) -> bool:
         was_refused = write.outcome is Outcome.FAILED and not write.decided
-        return (was_refused or not getattr(write.asked, "sequence", 0)) and came_twice(write)
+        return (was_refused or not getattr(write.request, "sequence", 0)) and came_twice(write)
 
     return may_be_done
 
@@ -150,7 +150,7 @@ def _requests_that_may_come_twice(evidence: Evidence) -> Callable[[Operation], b
         ended_s = math.inf if operation.outcome is Outcome.UNKNOWN or operation.tries else operation.completed_s
         return bool(spans) and any(
             at_s <= until_s and since_s <= ended_s
-            for node, at_s in operation.questions
+            for node, at_s in operation.attempts
             for since_s, until_s in spans[node]
         )
 

@@ -304,13 +304,19 @@ def jepsen(calls: Iterable[Call]) -> Iterator[str]:
     """Yield the calls as Jepsen's EDN, one map per line."""
     for index, (time_s, kind, process, call) in enumerate(_events_in_order(calls)):
         fields: dict[str, Any] = {"index": index, "time": round(time_s * 1e9), "process": process}
-        fields |= {"type": Symbol(f":{kind}"), "f": Symbol(f":{call.does}")}
+        fields |= {"type": Symbol(f":{kind}"), "f": Symbol(f":{call.function}")}
         fields |= {} if call.key is None else {"key": call.key}
-        fields["value"] = call.told if kind == "ok" and call.does not in WRITES else call.value
+        fields["value"] = call.response if kind == "ok" and call.function not in WRITES else call.value
         if kind == "fail":
             fields["error"] = REFUSED
-        at = call.at if call.does not in WRITES else call.told.at if isinstance(call.told, Refused) else call.told
-        if kind in ("ok", "fail") and call.does != "cas" and at is not None:
+        at = (
+            call.at
+            if call.function not in WRITES
+            else call.response.at
+            if isinstance(call.response, Refused)
+            else call.response
+        )
+        if kind in ("ok", "fail") and call.function != "cas" and at is not None:
             fields["modify-index"] = at
         yield _line(fields)
 
@@ -318,12 +324,17 @@ def jepsen(calls: Iterable[Call]) -> Iterator[str]:
 def porcupine(calls: Iterable[Call]) -> Iterator[str]:
     """Yield the calls as Porcupine's key-value text. Raises UserError for an operation that the format lacks."""
     for _, kind, process, call in _events_in_order(calls):
-        if call.does not in ("get", "put", "append"):
-            raise UserError(f"cannot write {call.does}: Porcupine has only get, put and append; use --to jepsen")
+        if call.function not in ("get", "put", "append"):
+            raise UserError(f"cannot write {call.function}: Porcupine has only get, put and append; use --to jepsen")
         if kind == "info":
             continue
-        value = (call.told or "") if kind == "ok" and call.does == "get" else call.value
-        fields = {"process": process, "type": Symbol(f":{kind}"), "f": Symbol(f":{call.does}"), "key": call.key or ""}
+        value = (call.response or "") if kind == "ok" and call.function == "get" else call.value
+        fields = {
+            "process": process,
+            "type": Symbol(f":{kind}"),
+            "f": Symbol(f":{call.function}"),
+            "key": call.key or "",
+        }
         yield _line(fields | {"value": value})
 
 
@@ -348,7 +359,7 @@ def _events_in_order(calls: Iterable[Call]) -> Iterator[tuple[float, str, int, C
             kind = "invoke"
         elif call.known:
             idle.setdefault(call.client, process_of[number])
-            kind = "fail" if call.told is False or isinstance(call.told, Refused) else "ok"
+            kind = "fail" if call.response is False or isinstance(call.response, Refused) else "ok"
         else:
             kind = "info"
         yield time_s, kind, process_of[number], call

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 
-from bench.core.evidence import STORY_OVER, Evidence
+from bench.core.evidence import SCENARIO_END, Evidence
 
 MARGIN_S = 2.0
 """How late a client may return after its timeout, on a busy machine."""
@@ -12,7 +12,7 @@ MARGIN_S = 2.0
 
 def hanging(evidence: Evidence) -> str | None:
     """Why nodes are not to blame for requests without an answer, if a client hung."""
-    over_s = next((record["at_s"] for record in evidence.timeline if record["event"] == STORY_OVER), 0.0)
+    over_s = next((record["at_s"] for record in evidence.timeline if record["event"] == SCENARIO_END), 0.0)
     timeout_s = evidence.settings.client_timeout_s
     for operation in evidence.history:
         waited_s = over_s - operation.invoked_s

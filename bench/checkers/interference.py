@@ -11,10 +11,10 @@ from bench.core.evidence import FAILURE, PORT_TAKEN, Evidence
 from bench.core.verdict import Finding, Verdict
 from faults.links import RESTARTED
 
-CHECK = "the_bench_did_not_interfere"
+CHECK = "no_bench_failure"
 
 
-def the_bench_did_not_interfere(evidence: Evidence) -> Finding:
+def no_bench_failure(evidence: Evidence) -> Finding:
     """UNKNOWN where it did: whatever the cluster did not do in time after that, the bench may have been the cause."""
     for record in evidence.timeline:
         if record["event"] == RESTARTED:
@@ -41,10 +41,10 @@ def _port_taken(evidence: Evidence) -> Finding | None:
     return Finding(CHECK, Verdict.UNKNOWN, reason, details=tuple(printed.splitlines()))
 
 
-def in_the_way(evidence: Evidence) -> str | None:
+def interference_reason(evidence: Evidence) -> str | None:
     """Why what did not come about in time is not held against the nodes, if so: the bench itself got in their way, or
     their links were faulty and gone past."""
-    interference = the_bench_did_not_interfere(evidence)
+    interference = no_bench_failure(evidence)
     return interference.reason if interference.verdict is not Verdict.VALID else gone_past(evidence)
 
 
@@ -53,7 +53,7 @@ def excused(finding: Finding, evidence: Evidence) -> Finding:
 
     This is for findings that a broken link or a full disk can explain. No such failure lets two nodes lead in one term
     or loses an acknowledged write, so findings of safety stay as they are."""
-    interference = the_bench_did_not_interfere(evidence)
+    interference = no_bench_failure(evidence)
     if finding.verdict is not Verdict.INVALID or interference.verdict is Verdict.VALID:
         return finding
     return replace(finding, verdict=Verdict.UNKNOWN, reason=f"{finding.reason}; but {interference.reason}")

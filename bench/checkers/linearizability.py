@@ -8,7 +8,7 @@ neither search's weakness decides. What it may spend is a `Budget`. When that is
 guess, and so it is where the calls are no history that a verdict can rest on.
 
 `linearizable` asks it of a run. A write that was acknowledged says where it stands in the log, which leaves the search
-little to try. `stale_reads_are_true` asks of the reads that may be old what is left of their promise.
+little to try. `stale_reads_were_written` asks of the reads that may be old what is left of their promise.
 """
 
 from __future__ import annotations
@@ -133,20 +133,20 @@ def told(call: Call) -> str:
     if call.source is not None:
         return line(call.source)
     of = f" {call.key}" if call.key is not None else ""
-    value = f"{of and ' ='} {_shown(call.value)}" if call.value is not None or call.does in ("write", "put") else ""
-    return f"{call.invoked_s:9.4f}  client {call.client} {call.does}{of}{value}: {_outcome(call)}"
+    value = f"{of and ' ='} {_shown(call.value)}" if call.value is not None or call.function in ("write", "put") else ""
+    return f"{call.invoked_s:9.4f}  client {call.client} {call.function}{of}{value}: {_outcome(call)}"
 
 
 def _outcome(call: Call) -> str:
     if not call.known:
         return "unknown"
-    came, index = "ok", call.told
-    if isinstance(call.told, Refused):
-        came, index = "refused", call.told.at
-    elif call.does == "cas":
-        came, index = "refused" if call.told is False else "ok", None
-    elif call.does in READS or (call.told is not None and call.does not in ITEMS):
-        came, index = f"told {_shown(call.told)}", call.at
+    came, index = "ok", call.response
+    if isinstance(call.response, Refused):
+        came, index = "refused", call.response.at
+    elif call.function == "cas":
+        came, index = "refused" if call.response is False else "ok", None
+    elif call.function in READS or (call.response is not None and call.function not in ITEMS):
+        came, index = f"told {_shown(call.response)}", call.at
     return f"{came}{'' if index is None else f' at index {index}'}, completed at {call.completed_s:.4f}"
 
 
@@ -182,19 +182,19 @@ def why_no_history(calls: Sequence[Call], model: Model) -> str:
     if strange is not None:
         fitting = " or ".join(name for name, other in MODELS.items() if unknown_to(other, calls) is None)
         way_out = f"use the model {fitting}" if fitting else "no model here has all operations of this history"
-        return f"the model {model.name} has no operation {strange.does}: {way_out}"
+        return f"the model {model.name} has no operation {strange.function}: {way_out}"
     busy: dict[object, Call] = {}
     for call in sorted(calls, key=lambda call: (call.invoked_s, call.completed_s)):
         former = busy.get(call.client)
         if former is not None and former.completed_s > call.invoked_s:
-            at = f"{_named(former)} at {former.invoked_s:g} and {call.does} at {call.invoked_s:g}"
+            at = f"{_named(former)} at {former.invoked_s:g} and {call.function} at {call.invoked_s:g}"
             return f"one client has two calls under way: {at}"
         busy[call.client] = call
     return ""
 
 
 def _named(call: Call) -> str:
-    return f"{call.does} of client {call.client}"
+    return f"{call.function} of client {call.client}"
 
 
 class _OverBudgetError(Exception):
@@ -233,7 +233,7 @@ class _Check:
             return Checked(Verdict.VALID, f"{calls} an order{keys}", self._sizes, None, self._steps)
         key = found.call.key or found.part
         of = f" of {phrases.short(key)}" if key else ""
-        reason = f"{found.call.does}{of} by client {found.call.client}, completed at {found.call.completed_s:.4f}, "
+        reason = f"{found.call.function}{of} by client {found.call.client}, completed at {found.call.completed_s:.4f}, "
         return Checked(Verdict.INVALID, f"{reason}fits into no order", self._sizes, found, self._steps)
 
     def _search(self) -> Counterexample | None:
@@ -338,7 +338,7 @@ def linearizable(evidence: Evidence) -> Finding:
         return Finding(CHECK, Verdict.UNKNOWN, "nothing was asked that has to be linearizable")
     if astray := _out_of_log_order(kv.settled(calls)):
         earlier, later = astray
-        reason = f"index {later.told} was told of at {later.completed_s:.4f}, and index {earlier.told} "
+        reason = f"index {later.response} was told of at {later.completed_s:.4f}, and index {earlier.response} "
         reason += f"is that of a write that was asked for at {earlier.invoked_s:.4f}"
         return _violation(reason, (later, earlier), (told(later), told(earlier)))
     checked = check_linearizable(calls, kv, replace(BUDGET, steps=BUDGET.steps + STEPS_A_CALL * len(calls)))
@@ -358,27 +358,27 @@ def _violation(reason: str, calls: Sequence[Call], details: tuple[str, ...]) -> 
 def _out_of_log_order(calls: Sequence[Call]) -> tuple[Call, Call] | None:
     """Two writes, at whatever keys, of which the one that was asked for when the other had been acknowledged does not
     stand behind it in the log; the one asked for later first."""
-    writes = [call for call in calls if call.known and isinstance(call.told, int) and call.does != "get"]
+    writes = [call for call in calls if call.known and isinstance(call.response, int) and call.function != "get"]
     done = sorted(writes, key=lambda call: call.completed_s)
     last, number = None, 0
     for call in sorted(writes, key=lambda call: call.invoked_s):
         while number < len(done) and done[number].completed_s < call.invoked_s:
-            last = done[number] if last is None or done[number].told > last.told else last
+            last = done[number] if last is None or done[number].response > last.response else last
             number += 1
-        if last is not None and call.told <= last.told:
+        if last is not None and call.response <= last.response:
             return call, last
     return None
 
 
-def stale_reads_are_true(evidence: Evidence) -> Finding:
+def stale_reads_were_written(evidence: Evidence) -> Finding:
     """A read that may be old shows a value that somebody wrote, and had asked for before the read was completed: none
     from the future, and none out of nothing."""
-    check = "stale_reads_are_true"
+    check = "stale_reads_were_written"
     besides = done_besides(evidence)
     written: dict[tuple[str, str], float] = {}
     reads: list[tuple[str, Operation]] = []
     for part in evidence.parts:
-        match part.asked:
+        match part.request:
             case Get(key=key, freshness=Freshness.STALE) if part.outcome is Outcome.OK:
                 reads.append((key, part))
             case Put(key=key, value=value) | Cas(key=key, value=value):

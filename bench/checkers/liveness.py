@@ -13,19 +13,19 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from bench.checkers.elections import Reign, reigns, said_reigns
+from bench.checkers.elections import Leadership, leaderships, said_reigns
 from bench.checkers.hung_clients import hanging
-from bench.checkers.interference import in_the_way
+from bench.checkers.interference import interference_reason
 from bench.checkers.majorities import Majority, majorities
 from bench.checkers.stable_storage import rests_on_stable_storage
 from bench.core.case import Settings
 from bench.core.evidence import Evidence
-from bench.core.operations import Freshness, Get, Operation, Outcome, Writing
+from bench.core.operations import Freshness, Get, Operation, Outcome, WriteRequest
 from bench.core.phrases import counted
 from bench.core.timeline import line
 from bench.core.verdict import Finding, Verdict, cite
 
-CHECK = "served_while_a_majority_is_well"
+CHECK = "healthy_majority_is_available"
 PATIENCE = 10
 """Election timeouts within which a majority that is well has a leader, and a client that asks it an answer."""
 LEAST_S = 5.0
@@ -37,23 +37,23 @@ SHOWN = 5
 
 
 @rests_on_stable_storage
-def served_while_a_majority_is_well(evidence: Evidence) -> Finding:
+def healthy_majority_is_available(evidence: Evidence) -> Finding:
     """While a majority of the members was well for so long that it was owed, there was a leader, and whoever asked the
     leader for writes, or for reads that have to be fresh, had an answer to one of them."""
     patience_s = patience_of(evidence.settings)
     owed = [majority for majority in majorities(evidence) if majority.lasted_s > patience_s]
     if not owed:
         return Finding(CHECK, Verdict.VALID, f"nothing was owed: no majority was well for more than {patience_s:g} s")
-    traced = sorted(part for reign in reigns(evidence) for part in _with_a_lease(reign, evidence))
+    traced = sorted(part for reign in leaderships(evidence) for part in _with_a_lease(reign, evidence))
     led = traced or sorted(said_reigns(evidence.timeline))
     asked = [_asked(kind, evidence.history, led) for kind in KINDS]
     # A node that is busy may not come to say that it leads. Whoever is served has a leader all the same.
-    served = [] if traced else [Reign(at_s, at_s, "", 0) for each in asked for at_s in each.answered_s]
+    served = [] if traced else [Leadership(at_s, at_s, "", 0) for each in asked for at_s in each.answered_s]
     for majority in owed:
         if found := _without_leader(majority, sorted([*led, *served]), patience_s):
-            return _excused(found, in_the_way(evidence))
+            return _excused(found, interference_reason(evidence))
         if found := _unserved(majority, asked, patience_s):
-            excuse = in_the_way(evidence) or hanging(evidence) or _impatience(evidence.settings)
+            excuse = interference_reason(evidence) or hanging(evidence) or _impatience(evidence.settings)
             return _excused(found, excuse)
     lasted_s = sum(majority.lasted_s for majority in owed)
     questions = [one for one in evidence.history if any(kind.is_one(one) for kind in KINDS)]
@@ -68,7 +68,7 @@ def patience_of(settings: Settings) -> float:
     return max(PATIENCE * settings.election_timeout_s, LEAST_S)
 
 
-def _with_a_lease(reign: Reign, evidence: Evidence) -> Iterator[Reign]:
+def _with_a_lease(reign: Leadership, evidence: Evidence) -> Iterator[Leadership]:
     """Split a leadership where its lease had expired: a leader that fails to step down may get a new one much later."""
     leases = [one for one in evidence.traces[reign.node] if one["event"] == "lease" and one["term"] == reign.term]
     for earlier, later in itertools.pairwise(leases):
@@ -92,7 +92,7 @@ def _impatience(settings: Settings) -> str | None:
     return f"clients waited no longer than {settings.client_timeout_s:g} s for an answer"
 
 
-def _without_leader(majority: Majority, led: Iterable[Reign], patience_s: float) -> Finding | None:
+def _without_leader(majority: Majority, led: Iterable[Leadership], patience_s: float) -> Finding | None:
     """Any leader will do: a leader that is none of them has its lease from a majority too."""
     since_s = majority.since_s
     for reign in (*led, None):
@@ -119,10 +119,10 @@ class Kind(NamedTuple):
 
 
 KINDS = (
-    Kind("write", lambda operation: isinstance(operation.asked, Writing)),
+    Kind("write", lambda operation: isinstance(operation.request, WriteRequest)),
     Kind(
         "fresh read",
-        lambda operation: isinstance(operation.asked, Get) and operation.asked.freshness is not Freshness.STALE,
+        lambda operation: isinstance(operation.request, Get) and operation.request.freshness is not Freshness.STALE,
     ),
 )
 
@@ -145,18 +145,18 @@ class Asked(NamedTuple):
     """In order too."""
 
 
-def _asked(kind: Kind, history: Iterable[Operation], led: Sequence[Reign]) -> Asked:
+def _asked(kind: Kind, history: Iterable[Operation], led: Sequence[Leadership]) -> Asked:
     operations = [operation for operation in history if kind.is_one(operation)]
     answered_s = sorted(operation.completed_s for operation in operations if operation.decided)
     vain = itertools.chain.from_iterable(_in_vain(operation, led) for operation in operations)
     return Asked(kind, answered_s, sorted(vain, key=lambda question: question.at_s))
 
 
-def _in_vain(operation: Operation, led: Sequence[Reign]) -> Iterator[Vain]:
+def _in_vain(operation: Operation, led: Sequence[Leadership]) -> Iterator[Vain]:
     """A plain refusal may be the question's own fault; it is not in vain unless it is tried again."""
     if operation.decided or (operation.outcome is Outcome.FAILED and not operation.tries):
         return
-    for node, at_s in operation.questions:
+    for node, at_s in operation.attempts:
         if any(reign.node == node and reign.since_s <= at_s < reign.until_s for reign in led):
             yield Vain(at_s, node, operation)
 

@@ -26,7 +26,7 @@ def has_order_of_ranks(part: Part, model: Model) -> bool:
     """Whether an order was found in which the known calls that have a rank are in the order of their ranks. Raises
     ModelFailedError."""
     writes = _writes(part, model)
-    if not any(write.told for write in writes.values()) or not _come_in_time(tuple(writes.values())):
+    if not any(write.response for write in writes.values()) or not _come_in_time(tuple(writes.values())):
         return False
     return _Guess(part, writes, model).succeeds()
 
@@ -35,7 +35,7 @@ class _Write(NamedTuple):
     """One of which is known where it stands."""
 
     number: int
-    told: bool
+    response: bool
     """Whether it is this call; if not, nobody was told of it, and this call is the first that has seen it."""
     invoked_s: float
     completed_s: float
@@ -104,7 +104,7 @@ class _Guess:
         self._wanted = model.wanted
         self._soon = True
         place = _Places(self._writes)
-        ranked = {write.number for write in self._writes if write.told}
+        ranked = {write.number for write in self._writes if write.response}
         looks = (number for number in range(part.end) if number not in ranked)
         self._looks = _looks(part, model, tuple(writes), looks, place)
         self._unknown: dict[Hashable, list[_Between]] = defaultdict(list)
@@ -150,7 +150,7 @@ class _Guess:
         if done == len(self._writes):
             return True
         write = self._writes[done]
-        return (self._put_in if write.told else self._put_in_help)(write.number, done)
+        return (self._put_in if write.response else self._put_in_help)(write.number, done)
 
     def _put_in_some(self, done: int) -> bool:
         """Put in those of the calls that look which fit here; whether there were any."""

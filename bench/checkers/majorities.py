@@ -15,7 +15,7 @@ import math
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from bench.core.evidence import SAID, STORY_OVER, Evidence
+from bench.core.evidence import SCENARIO_END, STATUS, Evidence
 from bench.core.timeline import ALL, DOWN, Change, changes
 from faults.links import CLIENT
 
@@ -71,7 +71,7 @@ def majorities(evidence: Evidence) -> Iterator[Majority]:
 
 def end_of(evidence: Evidence) -> float:
     """The end of the story; without a record of that, of what is known."""
-    over = (record["at_s"] for record in evidence.timeline if record["event"] == STORY_OVER)
+    over = (record["at_s"] for record in evidence.timeline if record["event"] == SCENARIO_END)
     last = (records[-1]["at_s"] for records in (evidence.timeline, *evidence.traces.values()) if records)
     asked = (operation.completed_s for operation in evidence.history if math.isfinite(operation.completed_s))
     return next(over, max(itertools.chain(last, asked), default=0.0))
@@ -99,7 +99,7 @@ def _told(evidence: Evidence) -> Iterator[Change | Members]:
 def _said(evidence: Evidence) -> Iterator[Members]:
     """What nodes said when they were asked, where no trace tells it."""
     for record in evidence.timeline:
-        if record["event"] == SAID:
+        if record["event"] == STATUS:
             yield Members(record["at_s"], record["node"], Nodes(record["voters"]), Nodes(record["others"]))
 
 

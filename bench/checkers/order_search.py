@@ -94,7 +94,7 @@ class Part:
         twins = [0] * len(self.calls)
         for number in range(self.end, len(self.calls)):
             call = self.calls[number]
-            does = (call.does, call.key, call.value if _is_hashable(call.value) else number)
+            does = (call.function, call.key, call.value if _is_hashable(call.value) else number)
             twins[number] = former.get(does, 0)
             former[does] = self.bits[number]
         return twins
@@ -137,7 +137,7 @@ class Part:
             call = self.calls[number]
             what = f"{type(error).__name__}: {error}" if str(error) else type(error).__name__
             raise ModelFailedError(
-                f"the model {self._model.name} failed at {call.does} of client {call.client}: {what}"
+                f"the model {self._model.name} failed at {call.function} of client {call.client}: {what}"
             ) from error
         return new
 

@@ -84,10 +84,10 @@ def reads_never_go_back(evidence: Evidence) -> Finding:
 
 
 @rests_on_stable_storage
-def several_keys_are_read_at_once(evidence: Evidence) -> Finding:
+def batch_reads_are_atomic(evidence: Evidence) -> Finding:
     """What a read shows of several keys was there at one instant: a batch is seen as a whole or not at all."""
-    check = "several_keys_are_read_at_once"
-    reads = [read for read in _reads(evidence) if isinstance(read.operation.asked, GetAll)]
+    check = "batch_reads_are_atomic"
+    reads = [read for read in _reads(evidence) if isinstance(read.operation.request, GetAll)]
     for read in reads:
         if read.first > read.last:
             newer = max(read.spans, key=lambda key: read.spans[key].first)
@@ -105,7 +105,7 @@ def retried_writes_take_effect_once(evidence: Evidence) -> Finding:
     """A write that was asked for again, and says whose it is, took effect once (thesis 6.3): what it left is not seen
     again once it was overwritten, and not at all if it was refused."""
     check = "retried_writes_take_effect_once"
-    writers = Counter((_key(part), _left(part)) for part in evidence.parts if not isinstance(part.asked, Get))
+    writers = Counter((_key(part), _left(part)) for part in evidence.parts if not isinstance(part.request, Get))
     retried = {
         (_key(part), _left(part)): part
         for part in evidence.parts
@@ -114,12 +114,12 @@ def retried_writes_take_effect_once(evidence: Evidence) -> Finding:
     fresh = fresh_reads(evidence)
     overwritten = _Overwritten(evidence.parts)
     for read in evidence.parts:
-        if not isinstance(read.asked, Get) or read.outcome is not Outcome.OK or read.value is None:
+        if not isinstance(read.request, Get) or read.outcome is not Outcome.OK or read.value is None:
             continue
-        write = retried.get((read.asked.key, read.value))
+        write = retried.get((read.request.key, read.value))
         if write is not None and (why := overwritten.why_not(write, read, fresh(read))):
             reason = (
-                f"{read.asked.key} = {read.value!r} was asked for {len(write.tries)} times, {why}, and was there at "
+                f"{read.request.key} = {read.value!r} was asked for {len(write.tries)} times, {why}, and was there at "
             )
             reason += f"{read.completed_s:.4f}"
             return Finding(check, Verdict.INVALID, reason, read.completed_s, (line(write), line(read))).about(
@@ -134,7 +134,7 @@ class _Overwritten:
     def __init__(self, parts: Iterable[Operation]) -> None:
         self._done: dict[str, list[Operation]] = defaultdict(list)
         for part in parts:
-            if not isinstance(part.asked, Get) and part.outcome is Outcome.OK and part.modify_index is not None:
+            if not isinstance(part.request, Get) and part.outcome is Outcome.OK and part.modify_index is not None:
                 self._done[_key(part)].append(part)
 
     def why_not(self, write: Operation, read: Operation, is_fresh: bool) -> str:
@@ -188,10 +188,10 @@ def _reads(evidence: Evidence) -> list[Read]:
     besides = done_besides(evidence)
     versions: dict[str, _Versions] = defaultdict(_Versions)
     for part in evidence.parts:
-        if not isinstance(part.asked, Get):
+        if not isinstance(part.request, Get):
             for index in _indexes(part, besides(part)):
                 versions[_key(part)].add(_left(part), index)
-    reads = [operation for operation in evidence.history if isinstance(operation.asked, Get | GetAll)]
+    reads = [operation for operation in evidence.history if isinstance(operation.request, Get | GetAll)]
     return [
         Read(read, {key: versions[key].span(value) for key, value in _found(read)})
         for read in reads
@@ -200,10 +200,10 @@ def _reads(evidence: Evidence) -> list[Read]:
 
 
 def _found(read: Operation) -> Iterator[tuple[str, str | None]]:
-    if isinstance(read.asked, Get):
-        yield read.asked.key, read.value
-    elif isinstance(read.asked, GetAll):
-        yield from ((key, read.values.get(key)) for key in read.asked.keys)
+    if isinstance(read.request, Get):
+        yield read.request.key, read.value
+    elif isinstance(read.request, GetAll):
+        yield from ((key, read.values.get(key)) for key in read.request.keys)
 
 
 def _indexes(write: Operation, besides: bool) -> Iterator[int | None]:
@@ -215,12 +215,12 @@ def _indexes(write: Operation, besides: bool) -> Iterator[int | None]:
 
 
 def _key(part: Operation) -> str:
-    assert isinstance(part.asked, Put | Cas | Delete)
-    return part.asked.key
+    assert isinstance(part.request, Put | Cas | Delete)
+    return part.request.key
 
 
 def _left(write: Operation) -> str | None:
-    return write.asked.value if isinstance(write.asked, Put | Cas) else None
+    return write.request.value if isinstance(write.request, Put | Cas) else None
 
 
 class _Lives:

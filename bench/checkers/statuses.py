@@ -1,4 +1,4 @@
-"""What nodes said of themselves when the bench asked them, now and again (`SAID` in the timeline).
+"""What nodes said of themselves when the bench asked them, now and again (`STATUS` in the timeline).
 
 Any system says as much, and no trace is needed for it. A look is no photograph: a node was asked at one instant and had
 answered at another. So two nodes led at once only if one of them led before and after the other said so, all in one
@@ -16,22 +16,22 @@ from collections.abc import Iterable, Iterator, Sequence
 from bench.checkers.clocks import alike_until_s
 from bench.checkers.elections import said_reigns
 from bench.checkers.stable_storage import rests_on_stable_storage
-from bench.core.evidence import HELD, SAID, Evidence, Record
+from bench.core.evidence import STATE_DIGEST, STATUS, Evidence, Record
 from bench.core.phrases import counted, in_term
 from bench.core.verdict import Finding, Verdict
 
-CHECK = "nodes_say_one_thing"
+CHECK = "statuses_are_consistent"
 
 
 @rests_on_stable_storage
-def nodes_say_one_thing(evidence: Evidence) -> Finding:
+def statuses_are_consistent(evidence: Evidence) -> Finding:
     """Nodes that say that they have applied the same part of the log say so with the same digest; one node leads in a
     term, and at an instant; and no node's term goes back."""
-    said = [record for record in evidence.timeline if record["event"] == SAID]
+    said = [record for record in evidence.timeline if record["event"] == STATUS]
     until_s = alike_until_s(evidence)
     alike = [record for record in said if evidence.leases and record["at_s"] < until_s]
     held = [(record["applied_index"], record) for record in said if record["digest"]]
-    held += [(record["index"], record) for record in evidence.timeline if record["event"] == HELD]
+    held += [(record["index"], record) for record in evidence.timeline if record["event"] == STATE_DIGEST]
     found = _digests_agree(held), _one_leads_in_a_term(said), _terms_never_go_back(said), _one_leads_at_a_time(alike)
     for violation in itertools.chain(*found):
         return violation

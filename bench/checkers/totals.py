@@ -87,27 +87,27 @@ def _totals(evidence: Evidence) -> Iterator[Total]:
     besides = done_besides(evidence)
     found: dict[str, list[Operation]] = defaultdict(list)
     for part in evidence.parts:
-        assert isinstance(part.asked, Put | Cas | Delete | Get)
-        if _kind_of(part.asked.key) in RULES:
-            found[part.asked.key].append(part)
+        assert isinstance(part.request, Put | Cas | Delete | Get)
+        if _kind_of(part.request.key) in RULES:
+            found[part.request.key].append(part)
     for key, parts in found.items():
-        changes = [_change(part, besides(part)) for part in parts if isinstance(part.asked, Cas)]
-        reads = [part for part in parts if isinstance(part.asked, Get)]
+        changes = [_change(part, besides(part)) for part in parts if isinstance(part.request, Cas)]
+        reads = [part for part in parts if isinstance(part.request, Get)]
         if changes and len(changes) + len(reads) == len(parts):
             yield Total(key, changes, [*_read(reads, fresh), *_left(changes)])
 
 
 def _change(operation: Operation, besides: bool) -> Change:
-    assert isinstance(operation.asked, Cas)
+    assert isinstance(operation.request, Cas)
     refused = operation.outcome is Outcome.FAILED and not besides
-    element = operation.asked.value.split()[-1]
+    element = operation.request.value.split()[-1]
     return Change(operation, element, not refused, operation.outcome is Outcome.OK)
 
 
 def _read(reads: Iterable[Operation], fresh: Callable[[Operation], bool]) -> Iterator[Seen]:
     for read in reads:
         if read.outcome is Outcome.OK:
-            assert isinstance(read.asked, Get)
+            assert isinstance(read.request, Get)
             yield Seen(read, (read.value or "").split(), fresh(read))
 
 
@@ -115,8 +115,8 @@ def _left(changes: Iterable[Change]) -> Iterator[Seen]:
     """What was there after a change, which must have what was acknowledged before it was asked for."""
     for change in changes:
         if change.is_done:
-            assert isinstance(change.operation.asked, Cas)
-            yield Seen(change.operation, change.operation.asked.value.split(), True)
+            assert isinstance(change.operation.request, Cas)
+            yield Seen(change.operation, change.operation.request.value.split(), True)
 
 
 # Rules
@@ -163,7 +163,7 @@ def _the_number_is_right(total: Total) -> Iterator[Wrong]:
     """At least as many as were acknowledged before, at most as many as were asked for."""
     for seen in total.seen:
         number, read = int(seen.elements[0]) if seen.elements else 0, seen.operation
-        if isinstance(read.asked, Cas):
+        if isinstance(read.request, Cas):
             continue
         done = sum(change.is_done and change.operation.completed_s < read.invoked_s for change in total.changes)
         asked = sum(change.may_be_done and change.operation.invoked_s < read.completed_s for change in total.changes)

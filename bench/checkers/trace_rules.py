@@ -93,7 +93,7 @@ class Seen:
     votes: dict[tuple[int, str], set[str]] = field(default_factory=dict)
     """Who voted in this term for this candidate."""
     leaders: dict[int, str] = field(default_factory=dict)
-    told: dict[int, int] = field(default_factory=dict)
+    response: dict[int, int] = field(default_factory=dict)
     """How far the leader of each term had committed, at most."""
     spans: dict[int, tuple[int, int]] = field(default_factory=dict)
     """The first and the last committed entry of each term."""
@@ -282,7 +282,7 @@ def leaders_count_their_own(state: NodeState, record: Record, seen: Seen) -> str
 def leaders_commit_first(state: NodeState, record: Record, seen: Seen) -> str:
     """Whoever does not lead commits no more than its leader has."""
     term, index = record["term"], record["commit_index"]
-    leader, told = seen.leaders.get(term), seen.told.get(term, 0)
+    leader, told = seen.leaders.get(term), seen.response.get(term, 0)
     if state.leads or leader is None or index <= told or not seen.was_heard(leader, record["at_s"]):
         return ""
     return f"{leader}, which leads in this term, had committed only up to {told}"
@@ -463,7 +463,7 @@ def _takes_role(state: NodeState, record: Record, seen: Seen) -> None:
     elif state.role == LEADER:
         state.reign = state.term
         seen.leaders[state.term] = state.node
-        seen.told[state.term] = state.commit_index
+        seen.response[state.term] = state.commit_index
 
 
 def _commits(state: NodeState, record: Record, seen: Seen) -> None:
@@ -472,7 +472,7 @@ def _commits(state: NodeState, record: Record, seen: Seen) -> None:
     first, last = seen.spans.get(term, (index, index))
     seen.spans[term] = min(first, index), max(last, index)
     if state.leads:
-        seen.told[state.term] = index
+        seen.response[state.term] = index
     _notes_configuration(state, seen)
 
 

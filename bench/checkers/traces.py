@@ -119,7 +119,7 @@ def finding_of(breach: Breach, details: tuple[str, ...]) -> Finding:
     if rule in COMPARED_INDEXES:
         indexes += COMPARED_INDEXES[rule](breach.state, record)
     terms = tuple(record[field] for field in ("term", "entry_term") if field in record)
-    found = Finding(CHECK, Verdict.INVALID, str(breach), record["at_s"], details, breach=rule)
+    found = Finding(CHECK, Verdict.INVALID, str(breach), record["at_s"], details, rule=rule)
     members = breach.state.configuration
     electors = sorted(members.voters - {node}) if members and rule == "majorities_elect" else []
     return replace(found, nodes=(node, *electors), terms=terms, indexes=indexes)

@@ -1,4 +1,4 @@
-"""The `museum` command: lists and plays the seeded bugs."""
+"""The `bugs` command: lists and plays the seeded bugs."""
 
 from __future__ import annotations
 
@@ -8,18 +8,18 @@ import click
 import msgspec
 from rich.table import Table
 
-from bench.commands.output import console, tell
+from bench.commands.output import console, print_lines
 from bench.corpus import BUGS
 from bench.report import terminal
-from bench.report.explain import story
+from bench.report.explain import explain_case
 from bench.runs import case_file
-from bench.search.trial import convicted, try_out
+from bench.search.trial import detect, run_trial
 from faults.errors import require_known
 
 
-@click.command("museum", epilog="Example: python -m bench museum forget_vote")
+@click.command("bugs", epilog="Example: python -m bench bugs forget_vote")
 @click.argument("name", required=False)
-def museum_command(name: str | None) -> None:
+def bugs_command(name: str | None) -> None:
     """List the seeded bugs, or play and explain one.
 
     With a NAME, the bug's case runs on nodes that have the bug, and then on correct nodes. The exit status is 1 unless
@@ -36,15 +36,15 @@ def museum_command(name: str | None) -> None:
 def _play(name: str) -> bool:
     out, bug = console(), BUGS[name]
     case = case_file.load(bug.case_file)
-    tell(out, f"{name}, seen in {bug.source}\n  Raft, {bug.rule}\n{terminal.faults(case.schedule)}")
-    if (detected := convicted(case)) is None:
-        tell(out, "VALID   the case no longer shows the bug")
+    print_lines(out, f"{name}, seen in {bug.source}\n  Raft, {bug.rule}\n{terminal.faults(case.schedule)}")
+    if (detected := detect(case)) is None:
+        print_lines(out, "VALID   the case no longer shows the bug")
         return False
-    sight, violation = detected
-    tell(out, "\n".join(terminal.finding(violation.finding)))
-    if explanation := story(case, sight):
-        tell(out, terminal.explanation(explanation))
-    passes = try_out(msgspec.structs.replace(case, flaw=None)).violation is None
-    tell(out, f"{'VALID' if passes else 'INVALID':8}the correct node, under the same case")
-    tell(out, f"with a report for the browser\n  {terminal.playing(bug.case_file, sight)}")
+    visibility, violation = detected
+    print_lines(out, "\n".join(terminal.finding(violation.finding)))
+    if explanation := explain_case(case, visibility):
+        print_lines(out, terminal.explanation(explanation))
+    passes = run_trial(msgspec.structs.replace(case, flaw=None)).violation is None
+    print_lines(out, f"{'VALID' if passes else 'INVALID':8}the correct node, under the same case")
+    print_lines(out, f"with a report for the browser\n  {terminal.replay_command(bug.case_file, visibility)}")
     return passes

@@ -14,16 +14,16 @@ from bench.checkers import Budget, check_linearizable, history_formats
 from bench.checkers.calls import calls_of
 from bench.checkers.linearizability import Checked
 from bench.checkers.models import MODELS, Call, Model
-from bench.commands.options import kept_runs
-from bench.commands.output import VERDICT_COLOURS, console, tell
-from bench.core.timeouts import LimitReachedError, time_limit
+from bench.commands.options import runs_path
+from bench.commands.output import VERDICT_COLOURS, console, print_lines
+from bench.core.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Check, Verdict
 from bench.report import terminal
 from bench.runs import store
-from bench.runs.checking import judge_again
+from bench.runs.checking import recheck
 from bench.runs.manifest import code_digest
 from bench.runs.store import RunState, StoredRun
-from bench.scenarios.files import executed, load
+from bench.scenarios.files import execute_file, load
 from faults.errors import UserError
 
 MAX_CONFIGURATIONS = 2_000_000
@@ -46,7 +46,7 @@ def check_command(run: str, scenarios: Path | None, model: str | None, seconds: 
     """
     is_file = os.path.exists(run) and not Path(run).is_dir()  # noqa: PTH110  Path.exists raises for a long name.
     if to is not None:
-        calls = _read_history(run) if is_file else calls_of(store.find(kept_runs(), run).evidence().history)
+        calls = _read_history(run) if is_file else calls_of(store.find(runs_path(), run).evidence().history)
         for line in history_formats.WRITERS[to](calls):
             click.echo(line)
     elif is_file:
@@ -54,25 +54,25 @@ def check_command(run: str, scenarios: Path | None, model: str | None, seconds: 
     elif model is not None:
         raise UserError(f"--model is for a file with a history, and {run} is not a file")
     else:
-        sys.exit(_check_run(store.find(kept_runs(), run), scenarios).exit_status)
+        sys.exit(_check_run(store.find(runs_path(), run), scenarios).exit_status)
 
 
 def _check_run(run: StoredRun, scenarios: Path | None) -> Verdict:
-    if run.state is RunState.GOING_ON:
+    if run.state is RunState.RUNNING:
         raise UserError(f"{run.id} is {terminal.outcome(run)}; check it when it has ended")
     own_checks = _checks_of(scenarios, run.manifest.name) if scenarios else ()
     out = console()
     with out.status("checking"):
-        result = judge_again(run, own_checks)
+        result = recheck(run, own_checks)
     for now, before in itertools.zip_longest(result.findings.all, result.said.all if result.said else ()):
         for line in terminal.finding(now):
-            tell(out, f"  {line}")
+            print_lines(out, f"  {line}")
         if before not in (None, now):
-            tell(out, f"          the run said {before.verdict}: {before.reason}")
+            print_lines(out, f"          the run said {before.verdict}: {before.reason}")
     if run.manifest.machine.code != code_digest():
-        tell(out, "the run was recorded by another version of the bench")
+        print_lines(out, "the run was recorded by another version of the bench")
     comparison = ", as the run said" if result.agrees else f", the run: {terminal.outcome(run)}"
-    tell(out, comparison, beside=f"[{VERDICT_COLOURS[result.verdict]}]{result.verdict}[/]")
+    print_lines(out, comparison, beside=f"[{VERDICT_COLOURS[result.verdict]}]{result.verdict}[/]")
     return result.verdict
 
 
@@ -88,8 +88,8 @@ def _check_history(file: str, model: Model, seconds: float) -> Verdict:
     with out.status("checking"):
         checked = _linearize(_read_history(file), model, seconds)
     for line in checked.counterexample.lines() if checked.counterexample else ():
-        tell(out, f"  {line}")
-    tell(out, f" {checked.reason}", beside=f"[{VERDICT_COLOURS[checked.verdict]}]{checked.verdict}[/]")
+        print_lines(out, f"  {line}")
+    print_lines(out, f" {checked.reason}", beside=f"[{VERDICT_COLOURS[checked.verdict]}]{checked.verdict}[/]")
     return checked.verdict
 
 
@@ -99,7 +99,7 @@ def _linearize(calls: list[Call], model: Model, seconds: float) -> Checked:
     try:
         with time_limit(seconds + 1):
             return check_linearizable(calls, model, budget)
-    except LimitReachedError:
+    except TimeLimitError:
         return Checked(Verdict.UNKNOWN, f"the model {model.name} does not return: it was stopped after {seconds:g} s")
     except KeyboardInterrupt:
         raise
@@ -117,7 +117,7 @@ def _read_history(file: str) -> list[Call]:
 
 def _find_model(argument: str) -> Model:
     file, _, name = argument.rpartition("::")
-    model = getattr(executed(Path(file).absolute()), name, None) if file else MODELS.get(name)
+    model = getattr(execute_file(Path(file).absolute()), name, None) if file else MODELS.get(name)
     if not isinstance(model, Model):
         what = f"{file} has no Model called {name}" if file else f"there is no model {name}"
         raise UserError(f"{what}; there are {', '.join(MODELS)}, and FILE.py::NAME for your own")

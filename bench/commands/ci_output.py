@@ -21,7 +21,7 @@ from bench.core.phrases import writable
 from bench.core.timeouts import last_resort
 from bench.core.verdict import Verdict, worst
 from bench.runs.runner import Run
-from bench.runs.store import write_whole
+from bench.runs.store import write_atomically
 from bench.scenarios import Scenario
 
 ELEMENTS = {
@@ -153,7 +153,7 @@ def as_json(run: Run) -> dict[str, Any]:
                 "verdict": one.verdict,
                 "reason": one.reason,
                 "details": one.details,
-                "witness": one.witness,
+                "detected_by": one.detected_by,
             }
             for one in run.findings
         ],
@@ -224,7 +224,7 @@ def _write(file: Path, content: bytes) -> None:
             file.write_bytes(content)
             return
         try:
-            write_whole(file.resolve(), content)
+            write_atomically(file.resolve(), content)
         except OSError as error:
             if error.errno not in WRITABLE_ALONE:
                 raise

@@ -8,7 +8,7 @@ from bench.commands.options import name_option
 from bench.core.operations import Freshness, Put, check, check_key
 from bench.core.phrases import counted, short
 from bench.core.workload import WORKLOADS
-from bench.live.control_client import ask
+from bench.live.control_client import send_command
 
 CONSISTENCIES = {"default": Freshness.STALE, "leader": Freshness.LEASE, "consistent": Freshness.LINEARIZABLE}
 """As the nodes' own API calls them."""
@@ -37,7 +37,7 @@ def get_command(key: str, node: str | None, consistency: str, name: str) -> None
 
     The question goes through the client links and their faults, and is in the history of the run.
     """
-    click.echo(ask(name, "get", key=check_key(key), node=node, freshness=CONSISTENCIES[consistency])["value"])
+    click.echo(send_command(name, "get", key=check_key(key), node=node, freshness=CONSISTENCIES[consistency])["value"])
 
 
 # Unknown options are ignored, so that -5 is a value.
@@ -54,7 +54,7 @@ def put_command(key: str, value: str, node: str | None, name: str) -> None:
     It returns once a node has acknowledged the write. A node that does not say leaves open whether it happened.
     """
     check(Put(key, value))
-    written = ask(name, "put", key=key, value=value, node=node)
+    written = send_command(name, "put", key=key, value=value, node=node)
     shown = short(value) if value.isprintable() else repr(short(value))
     click.echo(f"{key} = {shown}, {_acknowledged(written)}")
 
@@ -68,7 +68,7 @@ def delete_command(key: str, node: str | None, name: str) -> None:
 
     It returns once a node has acknowledged that.
     """
-    click.echo(f"{key} is deleted, {_acknowledged(ask(name, 'delete', key=check_key(key), node=node))}")
+    click.echo(f"{key} is deleted, {_acknowledged(send_command(name, 'delete', key=check_key(key), node=node))}")
 
 
 @click.command("workload", epilog="Example: python -m bench workload register --clients 5")
@@ -78,7 +78,7 @@ def delete_command(key: str, node: str | None, name: str) -> None:
 @name_option
 def workload_command(workload: str, clients: int, rate: float, name: str) -> None:
     """Start background clients in place of the present ones, or stop them."""
-    ask(name, "workload", workload=None if workload == "stop" else workload, clients=clients, rate_per_s=rate)
+    send_command(name, "workload", workload=None if workload == "stop" else workload, clients=clients, rate_per_s=rate)
     click.echo("no client is at work" if workload == "stop" else f"{counted(clients, 'client')} at work: {workload}")
 
 
@@ -99,7 +99,7 @@ def member_command(action: str, node: str, name: str) -> None:
 
     `up --spare` starts nodes that can join. The command returns when the change is done.
     """
-    click.echo(f"{ask(name, 'member', action=action, node=node)['node']} {MEMBER_RESULTS[action]}")
+    click.echo(f"{send_command(name, 'member', action=action, node=node)['node']} {MEMBER_RESULTS[action]}")
 
 
 def _acknowledged(written: dict[str, object]) -> str:

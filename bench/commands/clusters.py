@@ -10,9 +10,9 @@ from click.core import ParameterSource
 
 from bench.commands.options import name_as_typed, name_option
 from bench.live import registry
-from bench.live.control_client import ask
+from bench.live.control_client import send_command
 from bench.live.waiting import wait_until
-from bench.report.terminal import where_kept
+from bench.report.terminal import storage_summary
 from bench.runs import store
 from bench.runs.manifest import RunKind
 from bench.runs.store import RunState
@@ -24,7 +24,7 @@ DOWN_DEADLINE_S = 30
 @click.command("clusters", epilog="Example: python -m bench clusters")
 def clusters_command() -> None:
     """List the running clusters, each with its process ID and the folder of its run."""
-    lines = [f"{name}  {entry.pid}  {entry.folder}" for name, entry in registry.running_ones()]
+    lines = [f"{name}  {entry.pid}  {entry.folder}" for name, entry in registry.running_entries()]
     click.echo("\n".join(lines) or "no cluster is running; start one with: python -m bench up 3")
 
 
@@ -54,18 +54,18 @@ def down_command(ctx: click.Context, every: bool, name: str) -> None:
 def _take_down(name: str, typed: str) -> None:
     """Raises UserError, WaitTimeoutError, UserError."""
     entry = registry.look_up(name)
-    ending = ask(name, "down", by=f"python -m bench down{typed} (pid {os.getpid()})")
+    ending = send_command(name, "down", by=f"python -m bench down{typed} (pid {os.getpid()})")
     run = store.read(Path(ending["folder"]))
 
     def is_over() -> bool:
         if run.manifest.kind is not RunKind.UP:
             # A process that keeps the cluster of a scenario goes on when the cluster has ended.
-            return run.state is not RunState.GOING_ON
+            return run.state is not RunState.RUNNING
         return not registry.is_taken(name) or registry.look_up(name) not in (entry, None)
 
     wait_until(is_over, f"{name} has ended; kill -9 of its process is safe too", DOWN_DEADLINE_S)
     click.echo(f"{name} is down; ended: {', '.join([*ending['nodes'], 'Toxiproxy'])}")
-    click.echo(where_kept(run))
+    click.echo(storage_summary(run))
 
 
 def _has_been_taken_down(name: str) -> bool:

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import click
 
-from faults.errors import UserCodeError, UserError, refusal
+from faults.errors import UserCodeError, UserError, describe_os_error
 from faults.signals import interrupting
 
 KILLED = 128
@@ -17,7 +17,7 @@ KILLED = 128
 
 
 @contextlib.contextmanager
-def in_one_line() -> Iterator[None]:
+def reporting_errors() -> Iterator[None]:
     """Turn the errors a user can mend into a line on stderr. A bug of ours keeps its traceback; a mistake in a user's
     own file is shown as Python shows it. SIGTERM and SIGHUP end a command as Ctrl-C does."""
     try:
@@ -41,7 +41,7 @@ def in_one_line() -> Iterator[None]:
         _say(str(error))
         sys.exit(2)
     except OSError as error:
-        if (message := refusal(error)) is None:
+        if (message := describe_os_error(error)) is None:
             raise
         _say(message)
         sys.exit(2)

@@ -18,23 +18,23 @@ from bench.commands.options import (
     Milliseconds,
     flaw_option,
     jobs_option,
-    refuse_others,
+    require_simulatable,
     runs_folder,
-    sight_options,
     system_option,
+    visibility_options,
     world_option,
 )
-from bench.commands.output import console, tell
-from bench.commands.prerequisites import get_toxiproxy
+from bench.commands.output import console, print_lines
+from bench.commands.prerequisites import fetch_programs
 from bench.commands.replay import follow
 from bench.commands.shrink import DEFAULT_LIMIT_S, shrink_and_print
 from bench.core.phrases import counted
 from bench.core.seeds import parse_seeds
-from bench.core.verdict import Sight, Verdict
-from bench.live.capabilities import cannot_here, cannot_live
+from bench.core.verdict import Verdict, Visibility
+from bench.live.capabilities import unsupported_here, unsupported_live
 from bench.runs import case_file
 from bench.runs.runner import Run, run_case
-from bench.search.explore import Search, Walk, explore, plus
+from bench.search.explore import Exploration, SearchSpace, explore, plus
 from bench.search.live import live_pool
 from bench.systems import OURS, find_system
 from faults.errors import UserError
@@ -49,7 +49,7 @@ Summary = dict[str, object]
 @click.option("--seeds", default="1000", show_default=True, help="How many seeds (1000), or which (0-999 or 0,5,7-9).")
 @system_option
 @flaw_option
-@sight_options
+@visibility_options
 @click.option("--length", type=click.FloatRange(1), metavar="SECONDS", help="Of each schedule; by default 9 or 24.")
 @click.option("--for", "limit_ms", type=Milliseconds(), help="Stop exploring after this time, such as 10m.")
 @jobs_option
@@ -61,7 +61,7 @@ def explore_command(
     seeds: str,
     system: str | None,
     flaw: str | None,
-    sight: Sight | None,
+    visibility: Visibility | None,
     length: float | None,
     limit_ms: int | None,
     jobs: int | None,
@@ -73,13 +73,19 @@ def explore_command(
     Each seed gives one schedule of crashes, pauses, cuts, slow links, slow disks and membership changes under client
     load. The first failing case is shrunk, explained, and written to its run's folder.
     """
-    refuse_others(world, system)
-    system, sight = system or OURS, sight or Sight.CORE
+    require_simulatable(world, system)
+    system, visibility = system or OURS, visibility or Visibility.WHITE_BOX
     chosen = range(parse_seeds(seeds)[0]) if seeds.isdigit() else parse_seeds(seeds)
     if not chosen:
         raise UserError("0 is no number of seeds; write 1000, or which as 0-999 or 0,5,7-9")
-    without = cannot_here(system) if world == "live" else cannot_live(system) if sight is Sight.TRACES else frozenset()
-    search = Search(nodes or (5 if system == OURS else 3), flaw, length, sight, without, system)
+    without = (
+        unsupported_here(system)
+        if world == "live"
+        else unsupported_live(system)
+        if visibility is Visibility.TRACES
+        else frozenset()
+    )
+    search = SearchSpace(nodes or (5 if system == OURS else 3), flaw, length, visibility, without, system)
     deadline_s = math.inf if limit_ms is None else time.monotonic() + limit_ms / 1000
     out = console(stderr=wants_json)
     summary: Summary = {"schedules": 0, "violation": None}
@@ -97,9 +103,9 @@ def explore_command(
 
 
 def _simulated(
-    out: Console, search: Search, seeds: Sequence[int], deadline_s: float, jobs: int | None, summary: Summary
+    out: Console, search: SearchSpace, seeds: Sequence[int], deadline_s: float, jobs: int | None, summary: Summary
 ) -> Run | None:
-    total = Walk()
+    total = Exploration()
     try:
         with out.status("exploring") as progress:
             for walk in explore(seeds, search, jobs or os.cpu_count() or 1):
@@ -112,20 +118,22 @@ def _simulated(
             speed = round(total.virtual_s / total.cpu_s)
             summary.update(schedules=total.seeds, virtual_s=round(total.virtual_s, 3), times_real_time=speed)
             verdict = f"INVALID at seed {total.violation.case.seed}," if total.violation else "VALID  "
-            tell(out, f"{verdict} {counted(total.seeds, 'schedule')} of {search.nodes} nodes")
-            tell(out, f"        {total.virtual_s:.0f} s of virtual time, {speed} times real time on each core")
+            print_lines(out, f"{verdict} {counted(total.seeds, 'schedule')} of {search.nodes} nodes")
+            print_lines(out, f"        {total.virtual_s:.0f} s of virtual time, {speed} times real time on each core")
     if total.violation is None:
         return None
     name = total.violation.finding.check
-    return run_case(total.violation.case, runs=runs_folder(), world="simulated", name=name, sight=search.sight)
+    return run_case(
+        total.violation.case, runs=runs_folder(), world="simulated", name=name, visibility=search.visibility
+    )
 
 
 def _live(
-    out: Console, search: Search, seeds: Sequence[int], deadline_s: float, jobs: int | None, summary: Summary
+    out: Console, search: SearchSpace, seeds: Sequence[int], deadline_s: float, jobs: int | None, summary: Summary
 ) -> Run | None:
-    if (reason := find_system(search.system).can("keys")) is not None:
+    if (reason := find_system(search.system).why_unsupported("keys")) is not None:
         raise UserError(f"there is nothing to check: {reason}")
-    get_toxiproxy(system=search.system)
+    fetch_programs(system=search.system)
 
     def counting(runs: Iterable[Run]) -> Iterable[Run]:
         checked = 0
@@ -135,6 +143,6 @@ def _live(
             yield run
 
     in_time = takewhile(lambda _: time.monotonic() < deadline_s, seeds)
-    with live_pool(runs_folder().absolute(), "explore", search.sight, jobs) as run_cases:
+    with live_pool(runs_folder().absolute(), "explore", search.visibility, jobs) as run_cases:
         done = follow(out, counting(run_cases(map(search.case_of, in_time))), until_invalid=True)
     return next((run for run in done if run.verdict is Verdict.INVALID), None)

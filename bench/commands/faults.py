@@ -6,20 +6,22 @@ import click
 
 from bench.commands.options import Milliseconds, mode_option, name_option
 from bench.core.phrases import counted
-from bench.live.control_client import ask
+from bench.live.control_client import send_command
 from faults.links import Kind
 
 HEALED_ALONE = [Kind.CUT.value, Kind.DELAY.value, Kind.LIMIT.value]
 
 
-@click.command("kill", epilog="Example: python -m bench kill leader --in-save")
+@click.command("kill", epilog="Example: python -m bench kill leader --during-fsync")
 @click.argument("node")
-@click.option("--in-save", is_flag=True, help="When it next makes sure that something is on its disk, and has not yet.")
+@click.option(
+    "--during-fsync", is_flag=True, help="When it next makes sure that something is on its disk, and has not yet."
+)
 @name_option
-def kill_command(node: str, in_save: bool, name: str) -> None:
+def kill_command(node: str, during_fsync: bool, name: str) -> None:
     """kill -9 NODE (a name, leader or follower)."""
-    found = ask(name, "kill", node=node, in_save=in_save)["node"]
-    click.echo(f"{found} dies in its next save" if in_save else f"{found} is dead")
+    found = send_command(name, "kill", node=node, during_fsync=during_fsync)["node"]
+    click.echo(f"{found} dies in its next save" if during_fsync else f"{found} is dead")
 
 
 @click.command("power-off", epilog="Example: python -m bench power-off n1 n2 n3")
@@ -33,7 +35,7 @@ def power_off_command(nodes: tuple[str, ...], name: str) -> None:
     a node again.
     """
     named = [node for group in nodes for node in group.split(",")]
-    for node, found in ask(name, "power-off", nodes=named)["nodes"].items():
+    for node, found in send_command(name, "power-off", nodes=named)["nodes"].items():
         click.echo(f"{node} has lost power, and {counted(sum(found['lost'].values()), 'byte')} that were not synced")
         for path, size in found["lost"].items():
             click.echo(f"  {size} of {path}")
@@ -46,7 +48,7 @@ def power_off_command(nodes: tuple[str, ...], name: str) -> None:
 @name_option
 def pause_command(node: str, name: str) -> None:
     """Freeze NODE with SIGSTOP."""
-    click.echo(f"{ask(name, 'pause', node=node)['node']} is paused")
+    click.echo(f"{send_command(name, 'pause', node=node)['node']} is paused")
 
 
 @click.command("resume", epilog="Example: python -m bench resume")
@@ -54,7 +56,7 @@ def pause_command(node: str, name: str) -> None:
 @name_option
 def resume_command(node: str | None, name: str) -> None:
     """Let a paused NODE go on (SIGCONT), or whoever is paused."""
-    for resumed in ask(name, "resume", node=node)["nodes"]:
+    for resumed in send_command(name, "resume", node=node)["nodes"]:
         click.echo(f"{resumed} goes on")
 
 
@@ -73,7 +75,7 @@ def restart_command(node: str, wipe: bool, older: bool, without: str, name: str)
     elect a second leader in its term, or one without an acknowledged write. After the loss of a disk it is safe to
     remove the node (leave) and to join it under a new id.
     """
-    done = ask(name, "restart", node=node, wipe=wipe, older=older, without=without)
+    done = send_command(name, "restart", node=node, wipe=wipe, older=older, without=without)
     click.echo(f"{done['node']} is started again")
 
 
@@ -93,7 +95,7 @@ def disk_command(node: str, action: str, latency: int | None, name: str) -> None
     """
     if (action == "slow") != (latency is not None):
         raise click.UsageError("slow takes a latency such as 100ms, and the other actions take none")
-    node = ask(name, "disk", node=node, action=action, latency_ms=latency or 0)["node"]
+    node = send_command(name, "disk", node=node, action=action, latency_ms=latency or 0)["node"]
     messages = {
         "slow": f"each save of {node} takes {latency} ms longer" if latency else f"{node} saves as fast as it can",
         "fail": f"{node} fails in its next save",
@@ -109,7 +111,7 @@ def disk_command(node: str, action: str, latency: int | None, name: str) -> None
 @name_option
 def isolate_command(node: str, mode: str, name: str) -> None:
     """Cut NODE off from all other nodes; clients still reach it."""
-    _tell_cut(ask(name, "isolate", node=node, mode=mode), mode)
+    _tell_cut(send_command(name, "isolate", node=node, mode=mode), mode)
 
 
 @click.command("split", epilog="Example: python -m bench split n1,n2 n3")
@@ -124,7 +126,7 @@ def split_command(groups: tuple[str, ...], mode: str, name: str) -> None:
     for group, names in zip(groups, named, strict=True):
         if not all(names):
             raise click.UsageError(f"{group!r} has a comma without a node beside it; write a group as n1,n2")
-    _tell_cut(ask(name, "split", groups=named, mode=mode), mode)
+    _tell_cut(send_command(name, "split", groups=named, mode=mode), mode)
 
 
 @click.command("cut", epilog="Example: python -m bench cut n1 n2 --one-way --mode refuse")
@@ -139,7 +141,7 @@ def cut_command(a: str, b: str, one_way: bool, mode: str, name: str) -> None:
     `client` means everyone who uses the addresses shown. The same cut in another mode replaces the first. A delay
     remains beside a cut, and each can be healed alone.
     """
-    _tell_cut(ask(name, "cut", a=a, b=b, one_way=one_way, mode=mode), mode)
+    _tell_cut(send_command(name, "cut", a=a, b=b, one_way=one_way, mode=mode), mode)
 
 
 # Unknown options are ignored, so that -5ms is refused as a negative duration and not as an unknown option.
@@ -160,7 +162,7 @@ def delay_command(a: str, b: str, latency: int, jitter: int, name: str) -> None:
     """
     if jitter > latency:
         raise click.UsageError(f"a jitter of {jitter} ms is more than the latency of {latency} ms")
-    links = ask(name, "delay", a=a, b=b, latency_ms=latency, jitter_ms=jitter)["links"]
+    links = send_command(name, "delay", a=a, b=b, latency_ms=latency, jitter_ms=jitter)["links"]
     click.echo(f"delayed by {latency} ms{f' ± {jitter} ms' if jitter else ''}: {', '.join(links)}")
 
 
@@ -174,7 +176,7 @@ def limit_command(a: str, b: str, rate: int, name: str) -> None:
 
     This replaces a former limit between them.
     """
-    links = ask(name, "limit", a=a, b=b, rate_kib_s=rate)["links"]
+    links = send_command(name, "limit", a=a, b=b, rate_kib_s=rate)["links"]
     click.echo(f"limited to {rate} KiB/s: {', '.join(links)}")
 
 
@@ -191,7 +193,7 @@ def heal_command(a: str | None, b: str | None, only: str | None, name: str) -> N
 
     That is both ways; `client` is as for cut.
     """
-    answer = ask(name, "heal", a=a, b=b, only=only)
+    answer = send_command(name, "heal", a=a, b=b, only=only)
     healed = [f"{link}{' (bypassed)' * (link in answer['bypassed'])}" for link in answer["links"]]
     click.echo(f"healed: {', '.join(healed)}" if healed else UNHURT)
     if answer["met"]:

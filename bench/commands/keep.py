@@ -15,7 +15,7 @@ from rich.status import Status
 
 from bench.commands.errors import KILLED
 from bench.commands.options import state_folder
-from bench.commands.output import cluster_table, console, tell
+from bench.commands.output import cluster_table, console, print_lines
 from bench.core.cluster import Cluster
 from bench.core.verdict import Finding
 from bench.live import registry
@@ -64,7 +64,7 @@ def _look(progress: Status, obeyed: list[int], cluster: Cluster, finding: Findin
 def _tell(words: str) -> None:
     """After SIGHUP there is perhaps nobody to hear it."""
     with contextlib.suppress(OSError):
-        tell(console(), words)
+        print_lines(console(), words)
 
 
 @contextlib.contextmanager
@@ -92,14 +92,14 @@ def _signals(ended: Ended, obeyed: list[int]) -> Iterator[None]:
 
 def _explain(name: str, control: Control, finding: Finding, cluster: LiveCluster) -> None:
     out = console()
-    tell(out, f"{cluster.recording.manifest.name} went wrong; its cluster is kept as it was:")
+    print_lines(out, f"{cluster.recording.manifest.name} went wrong; its cluster is kept as it was:")
     for line in terminal.finding(finding):
-        tell(out, f"  {line}")
+        print_lines(out, f"  {line}")
     out.print(cluster_table(control.commands.status()), soft_wrap=not out.is_terminal)
-    tell(out, "from another terminal:")
+    print_lines(out, "from another terminal:")
     for command in COMMANDS:
-        tell(out, f"  python -m bench {command} --name {name}")
-    tell(out, "logs and data:")
-    tell(out, f"  {cluster.recording.folder}")
-    tell(out, "it ends by Ctrl-C or down; what happens to it is no part of the run")
+        print_lines(out, f"  python -m bench {command} --name {name}")
+    print_lines(out, "logs and data:")
+    print_lines(out, f"  {cluster.recording.folder}")
+    print_lines(out, "it ends by Ctrl-C or down; what happens to it is no part of the run")
     sys.stdout.flush()

@@ -14,7 +14,7 @@ from rich.table import Column, Table
 
 from bench.commands.options import profile_option, runs_folder
 from bench.commands.output import console
-from bench.commands.prerequisites import get_toxiproxy
+from bench.commands.prerequisites import fetch_programs
 from bench.core.case import plan
 from bench.measure.experiments import FAULTS, MEASUREMENTS, by_turns
 from bench.measure.results import Series, svg
@@ -40,7 +40,7 @@ def measure_command(
     plans = [plan(3, profile=profile, system=find_system(system).name) for system in dict.fromkeys(systems)]
     picture = runs_folder().absolute() / f"measured-{datetime.now(UTC):%Y%m%dT%H%M%SZ}.svg"
     for system in systems:
-        server = get_toxiproxy(system=system)
+        server = fetch_programs(system=system)
     results: list[Series] = []
     try:
         for name in names or MEASUREMENTS:

@@ -12,7 +12,7 @@ import click
 import durationpy
 
 from bench.core.case import PROFILES
-from bench.core.verdict import Sight
+from bench.core.verdict import Visibility
 from bench.corpus import BUGS
 from bench.live import registry
 from bench.systems import ONLY_OURS, OURS, SYSTEMS, find_system
@@ -67,12 +67,14 @@ def profile_option(default: str) -> Callable[[F], F]:
     )
 
 
-def sight_options(command: F) -> F:
+def visibility_options(command: F) -> F:
     """Add the options that restrict what the checks may read."""
     outside = "Check only what clients and status requests can see, as for a third-party system."
     as_live = "Use only the checks of a live run, and explore only faults that real processes can have."
-    command = click.option("--outside", "sight", type=Sight, flag_value=Sight.OUTSIDE, help=outside)(command)
-    return click.option("--as-live", "sight", type=Sight, flag_value=Sight.TRACES, help=as_live)(command)
+    command = click.option("--black-box", "visibility", type=Visibility, flag_value=Visibility.BLACK_BOX, help=outside)(
+        command
+    )
+    return click.option("--as-live", "visibility", type=Visibility, flag_value=Visibility.TRACES, help=as_live)(command)
 
 
 system_option = click.option(
@@ -84,14 +86,14 @@ system_option = click.option(
 flaw_option = click.option(
     "--flaw",
     callback=lambda _context, _option, name: None if name is None else require_known("flaw", name, BUGS),
-    help="Seed this bug into the nodes; `museum` lists the names.",
+    help="Seed this bug into the nodes; `bugs` lists the names.",
 )
 jobs_option = click.option(
     "--jobs", type=click.IntRange(1, 256), help="Parallel runs; by default one per core, or per two cores if live."
 )
 
 
-def refuse_others(world: str, system: str | None) -> None:
+def require_simulatable(world: str, system: str | None) -> None:
     """Raises UserError if virtual time is to play another system than ours."""
     if world == "simulated" and system not in (None, OURS):
         raise UserError(ONLY_OURS.format(system))
@@ -116,10 +118,10 @@ class Milliseconds(click.ParamType[int]):
 
 def runs_folder() -> Path:
     """Where runs are kept: BENCH_RUNS, or ./runs. Raises UserError."""
-    return usable(kept_runs(), RUNS)
+    return usable(runs_path(), RUNS)
 
 
-def kept_runs() -> Path:
+def runs_path() -> Path:
     """The same folder, to be read from, whether it is there or not."""
     return Path(os.environ.get(RUNS) or "runs")
 

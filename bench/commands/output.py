@@ -37,7 +37,7 @@ def console(*, stderr: bool = False) -> Console:
     return found if found.is_terminal else Console(highlight=False, emoji=False, stderr=stderr, width=PIPE_WIDTH)
 
 
-def tell(out: Console, words: str, *, beside: str = "") -> None:
+def print_lines(out: Console, words: str, *, beside: str = "") -> None:
     """Print the lines of `words`, the first of them `beside` something, which is markup. On a terminal a line that is
     too wide goes on below its beginning. Paths and commands stay whole, because people copy them."""
     for line in words.splitlines():

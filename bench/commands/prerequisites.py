@@ -6,13 +6,13 @@ from pathlib import Path
 
 from rich.markup import escape
 
-from bench.commands.output import console, tell
+from bench.commands.output import console, print_lines
 from bench.systems import find_system
 from faults import lifeline
 from faults.install import Stage, Step, find_server
 
 
-def get_toxiproxy(system: str) -> Path:
+def fetch_programs(system: str) -> Path:
     """Download or build toxiproxy-server and the system's program if needed; return the former. Raises UserError."""
     lifeline.wanted()  # Refuse an invalid BENCH_LIFELINE before anything starts.
     out = console(stderr=True)
@@ -20,7 +20,7 @@ def get_toxiproxy(system: str) -> Path:
     def show(step: Step) -> None:
         progress.update(escape(str(step)))
         if step.stage in (Stage.BEGINS, Stage.DONE, Stage.FAILED):
-            tell(out, str(step))
+            print_lines(out, str(step))
 
     with out.status("looking for toxiproxy-server") as progress:
         find_system(system).fetch(show)

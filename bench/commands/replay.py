@@ -15,19 +15,19 @@ from rich.console import Console
 from bench.commands.ci_output import as_json
 from bench.commands.options import (
     jobs_option,
-    kept_runs,
-    refuse_others,
+    require_simulatable,
     runs_folder,
-    sight_options,
+    runs_path,
     system_option,
+    visibility_options,
     world_option,
 )
-from bench.commands.output import console, tell
-from bench.commands.prerequisites import get_toxiproxy
+from bench.commands.output import console, print_lines
+from bench.commands.prerequisites import fetch_programs
 from bench.core.case import Case
-from bench.core.verdict import Sight, Verdict, worst
+from bench.core.verdict import Verdict, Visibility, worst
 from bench.report import terminal
-from bench.report.run_view import seen
+from bench.report.run_view import view_of
 from bench.runs import case_file, store
 from bench.runs.runner import Run, run_case
 from bench.search.live import live_pool, repeated
@@ -38,7 +38,7 @@ from faults.errors import UserError
 @click.argument("source", metavar="CASE|RUN")
 @world_option("simulated")
 @system_option
-@sight_options
+@visibility_options
 @click.option("--tries", type=click.IntRange(1), default=1, help="Live only: play it this often, and count failures.")
 @click.option("--rounds", type=click.IntRange(1, 100), default=1, help="Repeat the schedule this often in each run.")
 @jobs_option
@@ -47,7 +47,7 @@ def replay_command(
     source: str,
     world: str,
     system: str | None,
-    sight: Sight | None,
+    visibility: Visibility | None,
     tries: int,
     rounds: int,
     jobs: int | None,
@@ -58,17 +58,17 @@ def replay_command(
     CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`. In virtual time a case always gives the same
     run. Live, faults that real processes cannot have are left out and listed.
     """
-    case, name, stored_sight = find_case(source)
-    case, sight = repeated(case.on(system), rounds), sight or stored_sight
-    refuse_others(world, case.system)
+    case, name, stored_visibility = find_case(source)
+    case, visibility = repeated(case.on(system), rounds), visibility or stored_visibility
+    require_simulatable(world, case.system)
     out, runs = console(stderr=wants_json), runs_folder().absolute()
     if world == "live":
-        get_toxiproxy(system=case.system)
+        fetch_programs(system=case.system)
     if tries == 1:
         with out.status("playing"):
-            done = [run_case(case, runs=runs, world=world, name=name, sight=sight)]
+            done = [run_case(case, runs=runs, world=world, name=name, visibility=visibility)]
     elif world == "live":
-        with live_pool(runs, name, sight, jobs) as run_cases:
+        with live_pool(runs, name, visibility, jobs) as run_cases:
             done = follow(out, run_cases([case] * tries))
     else:
         raise UserError("--tries is for --world live: in virtual time every try is the same")
@@ -81,18 +81,18 @@ def replay_command(
     sys.exit(verdict.exit_status)
 
 
-def find_case(source: str) -> tuple[Case, str, Sight]:
+def find_case(source: str) -> tuple[Case, str, Visibility]:
     """Return the case in a file or a stored run, a name for its runs, and how it was checked. Raises UserError."""
     if source.endswith(".json") or Path(source).is_file():
         file = Path(source)
     else:
-        file = store.find(kept_runs(), source).folder / store.CASE
+        file = store.find(runs_path(), source).folder / store.CASE
         if not file.exists():
             raise UserError(f"{source} played no case; `show {source}` prints the command that repeats it")
     if not (file.parent / store.MANIFEST).exists():
-        return case_file.load(file), file.stem, Sight.CORE
+        return case_file.load(file), file.stem, Visibility.WHITE_BOX
     manifest = store.read(file.parent).manifest
-    return case_file.load(file), manifest.name, manifest.sight
+    return case_file.load(file), manifest.name, manifest.visibility
 
 
 def follow(out: Console, runs: Iterable[Run], *, until_invalid: bool = False) -> list[Run]:
@@ -103,26 +103,29 @@ def follow(out: Console, runs: Iterable[Run], *, until_invalid: bool = False) ->
             for run in runs:
                 done.append(run)
                 why = "" if run.verdict is Verdict.VALID else f"  {run.fingerprint or run.decisive.reason}"
-                tell(out, f"{run.verdict:8}{run.seconds:5.1f} s  {run.folder.name}{why}")
+                print_lines(out, f"{run.verdict:8}{run.seconds:5.1f} s  {run.folder.name}{why}")
                 if until_invalid and run.verdict is Verdict.INVALID:
                     break
     finally:
         for verdict, count in Counter(run.verdict for run in done).items():
-            tell(out, f"{count} of {len(done)} {verdict}")
+            print_lines(out, f"{count} of {len(done)} {verdict}")
     return done
 
 
 def print_run(out: Console, folder: Path, case: Case) -> None:
     """Print the findings of a case's run, its faults, the explanation of a violation, and where the evidence is."""
     run = store.read(folder)
-    report = seen(run)
+    report = view_of(run)
     notable = [finding for finding in report.findings if finding.verdict in (run.manifest.verdict, Verdict.SKIPPED)]
-    if report.story is not None:
+    if report.explanation is not None:
         # The explanation replaces the details, and later violations are usually consequences of the first.
-        notable = [replace(report.story.finding, details=()), *(f for f in notable if f.verdict is Verdict.SKIPPED)]
-    tell(out, "\n".join([*terminal.findings(notable), terminal.faults(case.schedule)]))
-    if report.story is not None:
-        tell(out, terminal.explanation(report.story))
-    tell(out, f"evidence and report.html\n  {folder}")
+        notable = [
+            replace(report.explanation.finding, details=()),
+            *(f for f in notable if f.verdict is Verdict.SKIPPED),
+        ]
+    print_lines(out, "\n".join([*terminal.findings(notable), terminal.faults(case.schedule)]))
+    if report.explanation is not None:
+        print_lines(out, terminal.explanation(report.explanation))
+    print_lines(out, f"evidence and report.html\n  {folder}")
     if run.manifest.digest:
-        tell(out, f"  digest {run.manifest.digest}")
+        print_lines(out, f"  digest {run.manifest.digest}")

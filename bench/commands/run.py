@@ -25,18 +25,18 @@ from bench.commands.options import (
     Milliseconds,
     flaw_option,
     profile_option,
-    refuse_others,
+    require_simulatable,
     runs_folder,
     system_option,
     world_option,
 )
-from bench.commands.output import VERDICT_COLOURS, console, tell
-from bench.commands.prerequisites import get_toxiproxy
+from bench.commands.output import VERDICT_COLOURS, console, print_lines
+from bench.commands.prerequisites import fetch_programs
 from bench.core.seeds import format_seeds, parse_seeds
 from bench.core.verdict import Verdict, worst
 from bench.runs.runner import Run, run_scenario
 from bench.scenarios import SCENARIOS, Scenario
-from bench.scenarios.files import named
+from bench.scenarios.files import select_scenarios
 from bench.systems import OURS
 
 MOST_NAMED = 20
@@ -60,12 +60,12 @@ def list_command(names: tuple[str, ...], every: bool) -> None:
     for heading in ("scenario", "nodes", "promise"):
         table.add_column(heading)
     families: dict[tuple[Path | None, str], list[Scenario]] = {}
-    for scenario in named(names) if names else SCENARIOS.values():
+    for scenario in select_scenarios(names) if names else SCENARIOS.values():
         families.setdefault((scenario.file, scenario.name if every else scenario.family), []).append(scenario)
     for (_, name), members in families.items():
         sizes = ", ".join(map(str, sorted({member.nodes for member in members})))
         title = name if len(members) == 1 else f"{name} ({len(members)})"
-        table.add_row(escape(title), sizes, escape(members[0].promise))
+        table.add_row(escape(title), sizes, escape(members[0].description))
     console().print(table)
 
 
@@ -107,10 +107,10 @@ def run_command(
     it was not possible as asked.
     """
     _refuse_contradictions(world, seeds, limit, keep, as_json)
-    refuse_others(world, system)
+    require_simulatable(world, system)
     chosen_seeds = parse_seeds("0" if seeds is None else seeds)
     with stdout_for_json(as_json) as stdout:
-        chosen = [_large_enough(scenario, nodes) for scenario in named(scenarios)]
+        chosen = [_large_enough(scenario, nodes) for scenario in select_scenarios(scenarios)]
         folder = runs_folder().absolute()
         out, tally = console(stderr=as_json), _Tally()
         kept = as_json or junit is not None
@@ -127,16 +127,16 @@ def run_command(
                     _play_each(scenario, each, play, report, tally, out)
             finally:
                 for line in tally.summary(folder):
-                    tell(out, line)
+                    print_lines(out, line)
                 if tally.count and report.waiting:
-                    tell(out, f"not run: {_some(scenario.name for scenario in report.waiting)}")
+                    print_lines(out, f"not run: {_some(scenario.name for scenario in report.waiting)}")
     _end(out, tally.verdict.exit_status)
 
 
 def _some(names: Iterable[str]) -> str:
     """The first MOST_NAMED, and how many more there are."""
-    named, more = (every := list(names))[:MOST_NAMED], len(every) - MOST_NAMED
-    return ", ".join(named) + (f" and {more} more" if more > 0 else "")
+    select_scenarios, more = (every := list(names))[:MOST_NAMED], len(every) - MOST_NAMED
+    return ", ".join(select_scenarios) + (f" and {more} more" if more > 0 else "")
 
 
 def _counted_aloud(seeds: Iterable[int], title: str, say: Callable[[str], None]) -> Iterator[int]:
@@ -154,14 +154,14 @@ def _play_each(
     for seed in seeds:
         done = report.of(scenario, seed, partial(play, scenario, seed=seed))
         if own.add(seed, done) and len(own.wrong) == 1:
-            tell(out, done.explain())
+            print_lines(out, done.explain())
         tally.add(seed, done)
         if done.verdict is Verdict.SKIPPED:
             break
     colour = VERDICT_COLOURS[own.verdict]
-    tell(out, own.words(scenario.name), beside=f"[{colour}]{own.verdict:8}[/] {own.seconds:5.1f} s  ")
-    if own.last is not None and own.last.unreported:
-        tell(out, own.last.unreported)
+    print_lines(out, own.words(scenario.name), beside=f"[{colour}]{own.verdict:8}[/] {own.seconds:5.1f} s  ")
+    if own.last is not None and own.last.report_error:
+        print_lines(out, own.last.report_error)
 
 
 def _refuse_contradictions(world: str, seeds: str | None, limit: int | None, keep: bool, as_json: bool) -> None:
@@ -187,7 +187,7 @@ def _in_world(world: str, progress: Status, keep: bool, system: str) -> Callable
     if world == "simulated":
         return partial(run_scenario, world="simulated")
     progress.stop()
-    get_toxiproxy(system)
+    fetch_programs(system)
     progress.start()
     return keeping(progress) if keep else partial(run_scenario, world="live")
 
@@ -263,7 +263,7 @@ def _end(out: Console, status: int) -> None:
     left = [one.name for one in threading.enumerate() if not one.daemon and one is not threading.main_thread()]
     if not left:
         sys.exit(status)
-    tell(out, f"a scenario has left behind, still at work: {', '.join(left)}")
+    print_lines(out, f"a scenario has left behind, still at work: {', '.join(left)}")
     sys.stdout.flush()
     # `os._exit` releases nothing, so what only garbage holds is released first.
     gc.collect()

@@ -13,8 +13,8 @@ from rich.filesize import decimal
 from rich.markup import escape
 from rich.table import Table
 
-from bench.commands.options import kept_runs
-from bench.commands.output import VERDICT_COLOURS, console, tell
+from bench.commands.options import runs_path
+from bench.commands.output import VERDICT_COLOURS, console, print_lines
 from bench.report import drawing, page, terminal, writer
 from bench.runs import store
 from bench.runs.store import RunState, StoredRun
@@ -31,7 +31,7 @@ def runs_command(as_json: bool, keep: int | None) -> None:
     "(found)" marks a run whose folder has the smallest.json of `explore` or `shrink`.
     --prune removes no run that is still going on, and no folder that the bench did not make.
     """
-    folder = kept_runs()
+    folder = runs_path()
     if keep is not None:
         _prune(folder, keep)
         return
@@ -58,19 +58,19 @@ def show_command(name: str, in_browser: bool, svg: Path | None) -> None:
 
     RUN is an ID from `runs`, a run's folder, or `last`.
     """
-    out, run = console(), store.find(kept_runs(), name)
+    out, run = console(), store.find(runs_path(), name)
     if not in_browser and svg is None:
         with out.status("reading"):
             lines = [*terminal.header(run.manifest), terminal.explain(run, whole=True)]
-        tell(out, "\n".join(lines))
+        print_lines(out, "\n".join(lines))
         return
     with out.status("drawing"):
         report = writer.write(run)
     if svg is not None:
         svg.write_text(drawing.svg(report.axis, page.styles()), encoding="utf-8")
-    tell(out, f"written to\n  {(svg or run.report).absolute()}")
+    print_lines(out, f"written to\n  {(svg or run.report).absolute()}")
     if in_browser and not webbrowser.open(run.report.absolute().as_uri()):
-        tell(out, "no browser was found; open that file in one")
+        print_lines(out, "no browser was found; open that file in one")
 
 
 def _prune(folder: Path, keep: int) -> None:

@@ -14,27 +14,27 @@ from rich.console import Console
 from bench.commands.options import (
     Milliseconds,
     jobs_option,
-    refuse_others,
+    require_simulatable,
     runs_folder,
-    sight_options,
     system_option,
+    visibility_options,
     world_option,
 )
-from bench.commands.output import console, tell
-from bench.commands.prerequisites import get_toxiproxy
+from bench.commands.output import console, print_lines
+from bench.commands.prerequisites import fetch_programs
 from bench.commands.replay import find_case, follow, print_run
 from bench.core.case import Case
 from bench.core.phrases import counted
-from bench.core.verdict import Sight, first_broken
+from bench.core.verdict import Visibility, first_violation
 from bench.report import terminal
 from bench.runs import store
 from bench.runs.manifest import Manifest
 from bench.runs.runner import Run, run_case
 from bench.search.live import live_pool, repeated, rounds_of, shrink_live
-from bench.search.pool import in_virtual_time
+from bench.search.pool import simulated_pool
 from bench.search.reductions import size
 from bench.search.shrink import Shrunk, shrink
-from bench.search.trial import Violation, is_steady
+from bench.search.trial import Violation, fails_with_most_seeds
 from faults.errors import UserError
 
 DEFAULT_LIMIT_S = {"simulated": 60.0, "live": 300.0}
@@ -45,11 +45,11 @@ FIRST_LIVE_TRIES = 10
 @click.argument("source", metavar="CASE|RUN")
 @world_option("simulated")
 @system_option
-@sight_options
+@visibility_options
 @click.option("--for", "limit_ms", type=Milliseconds(), help="The time limit; by default 1m simulated, 5m live.")
 @jobs_option
 def shrink_command(
-    source: str, world: str, system: str | None, sight: Sight | None, limit_ms: int | None, jobs: int | None
+    source: str, world: str, system: str | None, visibility: Visibility | None, limit_ms: int | None, jobs: int | None
 ) -> None:
     """Reduce a failing case to the faults that it needs.
 
@@ -58,59 +58,61 @@ def shrink_command(
 
     CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`.
     """
-    case, name, stored_sight = find_case(source)
-    case, sight = case.on(system), sight or stored_sight
-    refuse_others(world, case.system)
+    case, name, stored_visibility = find_case(source)
+    case, visibility = case.on(system), visibility or stored_visibility
+    require_simulatable(world, case.system)
     out, runs = console(), runs_folder().absolute()
     if world == "live":
-        get_toxiproxy(system=case.system)
-        with live_pool(runs, name, sight, jobs) as run_cases:
+        fetch_programs(system=case.system)
+        with live_pool(runs, name, visibility, jobs) as run_cases:
             tries = run_cases([repeated(case, rounds_of(case))] * FIRST_LIVE_TRIES)
             run = follow(out, tries, until_invalid=True)[-1]
     else:
-        run = run_case(case, runs=runs, world=world, name=name, sight=sight)
+        run = run_case(case, runs=runs, world=world, name=name, visibility=visibility)
     shrink_and_print(out, run, case, DEFAULT_LIMIT_S[world] if limit_ms is None else limit_ms / 1000, jobs)
 
 
 def shrink_and_print(out: Console, run: Run, case: Case, limit_s: float, jobs: int | None) -> Path:
     """Shrink the case of a failed run for about `limit_s`, print the result, and return the smallest case's file."""
-    finding = first_broken(run.findings)
+    finding = first_violation(run.findings)
     if finding is None:
         raise UserError(f"nothing to shrink: the case is {run.verdict}; see: python -m bench replay")
     manifest, file = store.read(run.folder).manifest, run.folder / store.SMALLEST
     best = Shrunk(Violation(case, finding, run_folder=run.folder))
-    store.write_whole(file, case.to_json())
+    store.write_atomically(file, case.to_json())
     if limit_s:
         deadline_s = time.monotonic() + limit_s
-        tell(out, f"shrinking {_extent(case)} for up to {limit_s:g} s; Ctrl-C keeps the smallest case so far")
+        print_lines(out, f"shrinking {_extent(case)} for up to {limit_s:g} s; Ctrl-C keeps the smallest case so far")
         steps = _steps(best.violation, manifest, jobs)
         with suppress(KeyboardInterrupt), closing(steps), out.status("shrinking") as progress:
             for step in steps:
                 if step.case is not best.case:
-                    store.write_whole(file, step.case.to_json())
+                    store.write_atomically(file, step.case.to_json())
                 best = step
                 progress.update(f"shrinking: {_extent(best.case)} after {best.tries} tries")
                 if time.monotonic() > deadline_s:
                     break
         end = "nothing more can be removed" if best.minimal else "`shrink` may reduce it further"
-        tell(out, f"shrunk to {_extent(best.case)} in {counted(best.tries, 'try', 'tries')}; {end}")
+        print_lines(out, f"shrunk to {_extent(best.case)} in {counted(best.tries, 'try', 'tries')}; {end}")
     folder = best.violation.run_folder
     if folder is None:
-        folder = run_case(best.case, runs=runs_folder(), world="simulated", name=run.name, sight=manifest.sight).folder
+        folder = run_case(
+            best.case, runs=runs_folder(), world="simulated", name=run.name, visibility=manifest.visibility
+        ).folder
     print_run(out, folder, best.case)
     live = ["--world", "live", "--rounds", str(rounds_of(best.case))] if manifest.world == "live" else []
-    tell(out, f"the smallest case, once more\n  {terminal.playing(file, manifest.sight, *live)}")
+    print_lines(out, f"the smallest case, once more\n  {terminal.replay_command(file, manifest.visibility, *live)}")
     return file
 
 
 def _steps(found: Violation, manifest: Manifest, jobs: int | None) -> Generator[Shrunk, None, None]:
     if manifest.world == "live":
-        with live_pool(runs_folder().absolute(), manifest.name, manifest.sight, jobs) as run_cases:
+        with live_pool(runs_folder().absolute(), manifest.name, manifest.visibility, jobs) as run_cases:
             yield from shrink_live(found, run_cases)
     else:
         # A case that is meant for real processes must not depend on a lucky seed.
-        steady = manifest.sight is Sight.TRACES and is_steady(found, manifest.sight)
-        with in_virtual_time(manifest.sight, jobs or os.cpu_count() or 1, steady=steady) as tries:
+        steady = manifest.visibility is Visibility.TRACES and fails_with_most_seeds(found, manifest.visibility)
+        with simulated_pool(manifest.visibility, jobs or os.cpu_count() or 1, steady=steady) as tries:
             yield from shrink(found, tries)
 
 

@@ -14,7 +14,7 @@ import click
 from bench.commands.options import name_option
 from bench.commands.output import cluster_table, console, watch
 from bench.live import registry
-from bench.live.control_client import ask, find
+from bench.live.control_client import find, send_command
 from faults.errors import UserError
 
 POLL_S = 0.2
@@ -36,19 +36,19 @@ def status_command(view: str | None, name: str) -> None:
         case "page":
             click.echo(entry.page())
             # Other users can read a browser's command line, so it gets a single-use key instead of the token.
-            webbrowser.open(entry.page(ask(name, "key")["key"]))
+            webbrowser.open(entry.page(send_command(name, "key")["key"]))
         case "leader":
-            click.echo(ask(name, "resolve", node="leader")["node"])
+            click.echo(send_command(name, "resolve", node="leader")["node"])
         case "json":
-            click.echo(json.dumps(ask(name, "status"), indent=2))
+            click.echo(json.dumps(send_command(name, "status"), indent=2))
         case _:
-            console().print(cluster_table(ask(name, "status")), soft_wrap=True)
+            console().print(cluster_table(send_command(name, "status")), soft_wrap=True)
 
 
 def _statuses(name: str, entry: registry.Registered) -> Iterator[dict[str, Any]]:
     while registry.look_up(name) == entry:
         try:
-            yield ask(name, "status")
+            yield send_command(name, "status")
         except UserError:
             if registry.look_up(name) == entry:  # Otherwise the cluster ended during the request.
                 raise
@@ -61,8 +61,8 @@ def _statuses(name: str, entry: registry.Registered) -> Iterator[dict[str, Any]]
 @name_option
 def logs_command(follow: bool, node: str | None, name: str) -> None:
     """Print the logs of all nodes in one stream, or those of NODE."""
-    prefix = f"{ask(name, 'resolve', node=node)['node']} " if node else ""
-    with Path(ask(name, "status")["log"]).open() as log:
+    prefix = f"{send_command(name, 'resolve', node=node)['node']} " if node else ""
+    with Path(send_command(name, "status")["log"]).open() as log:
         while (line := log.readline()) or (follow and registry.look_up(name)):
             if not line:
                 time.sleep(POLL_S)

@@ -18,7 +18,7 @@ import click
 import psutil
 from rich.console import Console
 
-from bench.checkers import ONE_STORY, SAFETY, the_bench_did_not_interfere
+from bench.checkers import CONSISTENCY, SAFETY, no_bench_failure
 from bench.commands.options import (
     name_as_typed,
     name_option,
@@ -27,24 +27,24 @@ from bench.commands.options import (
     state_folder,
     system_option,
 )
-from bench.commands.output import cluster_table, console, tell, watch
-from bench.commands.prerequisites import get_toxiproxy
+from bench.commands.output import cluster_table, console, print_lines, watch
+from bench.commands.prerequisites import fetch_programs
 from bench.core.case import Plan, plan
 from bench.core.operations import Outcome
 from bench.live import registry
-from bench.live.capabilities import no_prometheus
+from bench.live.capabilities import why_no_prometheus
 from bench.live.cluster import LiveCluster
 from bench.live.control import Control
-from bench.live.control_client import ask
+from bench.live.control_client import send_command
 from bench.live.serving import Ended, controlled, registered, wait_for_end
 from bench.monitoring.files import FASTEST
-from bench.report.terminal import PROGRAM, where_kept
+from bench.report.terminal import PROGRAM, storage_summary
 from bench.runs import store
 from bench.runs.checking import name_of
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import StoredRun
 from bench.systems import OURS, find_system
-from bench.systems.command import name_typed
+from bench.systems.command import command_system_name
 from faults.errors import UserError
 from faults.processes import redirect_output
 
@@ -97,17 +97,17 @@ def up_command(
     if command is not None:
         if system is not None:
             raise click.UsageError("--command and --system both choose the system; use one of them")
-        system = find_system(name_typed(command, {}, "")).name
+        system = find_system(command_system_name(command, {}, "")).name
     registry.check_free(name)
     runs = runs_folder()
     state_folder()
     if alerts_faster != 1 and not prometheus:
         raise click.UsageError("--alerts-faster is for the alerts of a Prometheus; add --prometheus")
-    if prometheus and (missing := no_prometheus()) is not None:
+    if prometheus and (missing := why_no_prometheus()) is not None:
         # Said here, where somebody reads it, also with --detach.
-        tell(console(stderr=True), f"bench: nothing will watch the nodes: {missing}")
+        print_lines(console(stderr=True), f"bench: nothing will watch the nodes: {missing}")
         prometheus = False
-    if spare and (reason := find_system(system or OURS).can("join")) is not None:
+    if spare and (reason := find_system(system or OURS).why_unsupported("join")) is not None:
         raise click.UsageError(f"--spare is for nodes that may join: {reason}")
     planned = plan(nodes, spare=spare, profile=profile, system=system or OURS)
     if detach:
@@ -121,7 +121,7 @@ def _run(planned: Plan, profile: str, runs: Path, wanted: Wanted) -> None:
     ended: Ended = queue.SimpleQueue()
     out = console()
     before_s = time.monotonic()
-    server = get_toxiproxy(system=planned.system)
+    server = fetch_programs(system=planned.system)
     got_s = time.monotonic() - before_s
     # Only now: getting Toxiproxy can take a minute, and Ctrl-C must end that at once.
     for number, words in SIGNALS.items():
@@ -137,7 +137,7 @@ def _run(planned: Plan, profile: str, runs: Path, wanted: Wanted) -> None:
             plan=planned,
             profile=profile,
             # The run is not judged when it ends, since that must be quick; `check` judges it later.
-            checks=tuple(map(name_of, (*SAFETY, *ONE_STORY, the_bench_did_not_interfere))),
+            checks=tuple(map(name_of, (*SAFETY, *CONSISTENCY, no_bench_failure))),
         ),
     )
     with begun as recording:
@@ -149,15 +149,19 @@ def _run(planned: Plan, profile: str, runs: Path, wanted: Wanted) -> None:
         recording.finish(store.Findings())
     run = store.read(recording.folder)
     _report(run, out)
-    _say(out, where_kept(run))
+    _say(out, storage_summary(run))
 
 
 def _report(run: StoredRun, out: Console) -> None:
     """Leave it a page, unless whoever ended the cluster would have to wait for that."""
     # Only now: a cluster is up sooner without these imports.
-    from bench.report.writer import leave
+    from bench.report.writer import try_write_report
 
-    why = leave(run.folder) if run.size_bytes <= AT_ONCE_BYTES else f"to see it: {PROGRAM} show {run.id} --open"
+    why = (
+        try_write_report(run.folder)
+        if run.size_bytes <= AT_ONCE_BYTES
+        else f"to see it: {PROGRAM} show {run.id} --open"
+    )
     if why:
         _say(out, why)
 
@@ -191,7 +195,7 @@ def _watch(cluster: LiveCluster, alerts_faster: int, out: Console) -> None:
     try:
         cluster.monitor(alerts_faster)
     except UserError as error:
-        tell(out, f"nothing watches the nodes: {error}")
+        print_lines(out, f"nothing watches the nodes: {error}")
 
 
 def _say(out: Console, words: str) -> None:
@@ -203,20 +207,20 @@ def _say(out: Console, words: str) -> None:
 def _first_write(cluster: LiveCluster) -> str | None:
     """The node that acknowledged it. This is not always the first leader, which on a busy machine may have lost its
     lease. Where nobody knows who leads, any node may; where nobody knows how to write, they need not."""
-    if cluster.can("keys") is not None:
+    if cluster.why_unsupported("keys") is not None:
         return cluster.nodes[0]
-    asked = cluster.nodes if cluster.can("leader") is not None else [cluster.wait_for_leader()]
+    asked = cluster.nodes if cluster.why_unsupported("leader") is not None else [cluster.wait_for_leader()]
     return next((node for node in asked if cluster.client(node).put(FIRST, "write").outcome is Outcome.OK), None)
 
 
 def _explain(cluster: LiveCluster, name: str, leader: str, seconds: float, out: Console) -> None:
-    what = "first write acknowledged" if cluster.can("keys") is None else "all of them ready"
+    what = "first write acknowledged" if cluster.why_unsupported("keys") is None else "all of them ready"
     out.print(f"[bold]{len(cluster.nodes)} nodes, {what} after {seconds:.2f} s[/]")
     for example in cluster.system.examples(cluster.node_plan(leader)):
         out.print(f"  {example}", soft_wrap=True)
-    whom = "leader" if cluster.can("leader") is None else leader
-    tell(out, "from another terminal, beside kill: split, cut, delay, limit, heal, member, status --open, down")
-    tell(out, f"  python -m bench kill {whom}{name_as_typed(name)}")
+    whom = "leader" if cluster.why_unsupported("leader") is None else leader
+    print_lines(out, "from another terminal, beside kill: split, cut, delay, limit, heal, member, status --open, down")
+    print_lines(out, f"  python -m bench kill {whom}{name_as_typed(name)}")
     out.print(f"logs and data: {cluster.recording.folder}", soft_wrap=True)
 
 
@@ -229,7 +233,7 @@ def _statuses_until(ended: Ended, control: Control) -> Iterator[dict[str, Any]]:
 def _detach(name: str, system: str) -> None:
     """Run the same command in a session of its own; returns once that is registered, which is after its first write."""
     # Here, where somebody sees how far that is.
-    get_toxiproxy(system=system)
+    fetch_programs(system=system)
     argv = [sys.executable, "-m", "bench", *("--detached" if word == "--detach" else word for word in sys.argv[1:])]
     # A file without a name: it is gone when the last has closed it, however that one ends.
     with tempfile.TemporaryFile() as said:
@@ -249,7 +253,7 @@ def _detach(name: str, system: str) -> None:
             sys.exit(2)
 
     out = console()
-    out.print(cluster_table(ask(name, "status")), soft_wrap=True)
+    out.print(cluster_table(send_command(name, "status")), soft_wrap=True)
     out.print(f"running in the background (pid {child.pid}); end it with: python -m bench down{name_as_typed(name)}")
     out.print(f"what it says goes to {folder / store.OUTPUT}", soft_wrap=True)
 

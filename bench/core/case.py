@@ -13,7 +13,7 @@ from typing import Annotated, NamedTuple, get_args
 
 import msgspec
 
-from bench.core.operations import Operating
+from bench.core.operations import AdminRequest
 from bench.core.schedule import AnyFault, Name, Schedule
 from faults.errors import UserError
 from faults.links import Mode
@@ -22,7 +22,7 @@ VERSION = 1
 
 KNOWN = {
     "fault": [kind.__name__ for kind in get_args(AnyFault)],
-    "ask": [kind.__name__.lower() for kind in get_args(Operating)],
+    "ask": [kind.__name__.lower() for kind in get_args(AdminRequest)],
     "mode": list(Mode),
 }
 """What may stand in the fields of these names."""

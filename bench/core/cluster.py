@@ -14,7 +14,7 @@ rules:
   `Cluster.network`, those on nodes of `Cluster.node_faults`. `kill` and its like are commands, undone by `restart` and
   `resume`.
 * Not every world or system can do everything. `can` takes a name from `NEEDS` and says why not; asking for it all the
-  same raises `CannotError`.
+  same raises `UnsupportedError`.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol, Self, TypeVar
 
 from bench.core.case import Plan
-from bench.core.evidence import ERROR, SAID, UNTOLD, Record, Said
+from bench.core.evidence import ERROR, STATUS, UNKNOWN_ROLE, Record, ReportedStatus
 from bench.core.history import Event, History
 from bench.core.operations import (
     Cas,
@@ -44,17 +44,17 @@ from bench.core.operations import (
     Leave,
     Operation,
     Put,
-    Question,
+    Request,
     SetAll,
     TakeSnapshot,
     Transfer,
 )
-from bench.core.phrases import Hindered, hindrances, in_term, nobody
+from bench.core.phrases import Blockers, describe_blockers, in_term, nobody
 from bench.core.schedule import AnyFault
 from bench.core.verdict import Finding, Verdict
-from bench.core.workload import BRISK, Pace, Script, distinct_writes, needs_of, script_of
+from bench.core.workload import FULL_SPEED, OpGenerator, Rate, distinct_writes, needs_of, script_of
 from faults.errors import UserError
-from faults.keep_on_failure import Stillness
+from faults.keep_on_failure import KeepOnFailure
 from faults.links import CLIENT, Link
 from faults.network import NetworkFaults
 from faults.nodes import NodeFaults, NodeKind, NodeState
@@ -67,10 +67,10 @@ ROLES = {"leader": "Leader", "follower": "Follower"}
 NEEDS = {
     "slow_disk": "a node's saves take longer",
     "full_disk": "a node can save nothing more",
-    "failed_save": "one save of a node fails, and those after it succeed",
+    "failed_fsync": "one save of a node fails, and those after it succeed",
     "older_disk": "a node comes back with an older copy of its disk",
     "lost_files": "a node comes back without some of its files",
-    "torn_saves": "a node dies in the middle of a save, and part of it stays",
+    "torn_writes": "a node dies in the middle of a save, and part of it stays",
     "power_loss": "a node dies and has lost what it had written and not made sure of",
     "memory_limit": "a node gets no more memory",
     "clocks": "a node's clock runs fast or slow",
@@ -96,9 +96,9 @@ NEEDS = {
     "candidates": "a node says that it stands for election",
     "lease": "a leader ceases to lead before another one may",
 }
-"""What some world or system cannot do, by the name that `Cluster.can` is asked."""
+"""What some world or system cannot do, by the name that `Cluster.why_unsupported` is asked."""
 
-BY_DOOR = ("slow_disk", "failed_save", "torn_saves", "power_loss")
+NEEDS_INTERCEPTOR = ("slow_disk", "failed_fsync", "torn_writes", "power_loss")
 """Which of these a real process needs a door for (`faults.syscalls`)."""
 
 UP_DEADLINE_S = 60.0
@@ -110,7 +110,7 @@ OVER_BY_RESTART = (
     NodeKind.DOWN,
     NodeKind.PAUSE,
     NodeKind.FULL_DISK,
-    NodeKind.FAILED_SAVE,
+    NodeKind.FAILED_FSYNC,
     NodeKind.NO_MEMORY,
     NodeKind.STRIKE,
 )
@@ -125,7 +125,7 @@ class DidNotStartError(WaitTimeoutError):
     """A node ended instead of answering; the text has the end of its output."""
 
 
-class PromiseBrokenError(Exception):
+class ViolationError(Exception):
     """A violation detected during a run. `fields` are further fields of its `Finding`."""
 
     def __init__(self, check: str, reason: str, **fields: Any) -> None:
@@ -140,7 +140,7 @@ class NoSuchNodeError(UserError):
     """A name that is neither a node of this cluster nor a role that some node has now."""
 
 
-class CannotError(UserError):
+class UnsupportedError(UserError):
     """This cluster cannot do what was asked of it; the text says why."""
 
 
@@ -149,8 +149,8 @@ class NodeStatus:
     """What a node says of itself, asked on a path that faults do not touch. Some only answer, and say nothing of it."""
 
     name: str
-    role: str = UNTOLD
-    """``Follower``, ``Candidate``, ``Leader``, or any other word of the system's; `UNTOLD` where nobody knows."""
+    role: str = UNKNOWN_ROLE
+    """``Follower``, ``Candidate``, ``Leader``, or any other word of the system's; `UNKNOWN_ROLE` where nobody knows."""
     term: int = 0
     """0 if it is unknown: nobody leads in term 0."""
     leader: str | None = None
@@ -161,14 +161,14 @@ class NodeStatus:
     """Hash chain over every applied entry: equal at an equal ``applied_index`` on nodes that agree."""
     addresses: Mapping[str, str] = field(default_factory=dict)
     """Each member's address."""
-    staged: tuple[str, ...] = ()
+    learners: tuple[str, ...] = ()
     """Members that do not vote yet."""
     snapshot_index: int = 0
     """The last entry that its newest snapshot includes, taken or installed; 0 if it has none."""
 
     def __post_init__(self) -> None:
         """A user's class may pass on a null or an empty text that its system returned."""
-        object.__setattr__(self, "role", self.role or UNTOLD)
+        object.__setattr__(self, "role", self.role or UNKNOWN_ROLE)
         object.__setattr__(self, "term", max(self.term or 0, 0))
 
     @property
@@ -177,25 +177,25 @@ class NodeStatus:
 
     @property
     def voters(self) -> tuple[str, ...]:
-        return tuple(node for node in self.addresses if node not in self.staged)
+        return tuple(node for node in self.addresses if node not in self.learners)
 
     def __repr__(self) -> str:
         """In a line, as a failed assertion shows it."""
         return f"<{self.name}: {self}>"
 
     def __str__(self) -> str:
-        if self.role == UNTOLD:
+        if self.role == UNKNOWN_ROLE:
             return "answers, and nobody knows who leads"
         led = "" if self.role == "Leader" else f", led by {self.leader or 'nobody'}"
         indices = f"committed {self.commit_index} and applied {self.applied_index} of {self.last_index}"
         return f"{self.role}{in_term(self.term)}{led}, has {indices}"
 
 
-def as_said(status: NodeStatus, *, always_has_term: bool) -> Said:
+def as_said(status: NodeStatus, *, always_has_term: bool) -> ReportedStatus:
     """Return what is noted of a status. Its term is unknown if it is 0, unless the node always reports one: then it has
     lost a former one."""
     term = status.term if status.term or always_has_term else None
-    return Said(status.role, term, status.applied_index, status.log_digest, status.voters, status.staged)
+    return ReportedStatus(status.role, term, status.applied_index, status.log_digest, status.voters, status.learners)
 
 
 def leader_among(statuses: Iterable[NodeStatus | None]) -> NodeStatus | None:
@@ -211,7 +211,7 @@ def leader_among(statuses: Iterable[NodeStatus | None]) -> NodeStatus | None:
     return max(leaders, key=lambda leader: (leader.term, sum(status.leader == leader.name for status in said)))
 
 
-def of_one_mind(statuses: Mapping[str, NodeStatus | None]) -> bool:
+def have_converged(statuses: Mapping[str, NodeStatus | None]) -> bool:
     """Whether one of these running nodes leads, and all the members among them follow it and have applied its whole
     log.
 
@@ -226,7 +226,7 @@ def of_one_mind(statuses: Mapping[str, NodeStatus | None]) -> bool:
     return None not in told and len(told) == 1
 
 
-def why_apart(statuses: Iterable[NodeStatus | None]) -> str:
+def divergence(statuses: Iterable[NodeStatus | None]) -> str:
     """Why these nodes do not agree, in a sentence."""
     said = [status for status in statuses if status is not None]
     digests: dict[int, set[str]] = defaultdict(set)
@@ -248,58 +248,58 @@ def members_of(statuses: Iterable[NodeStatus | None]) -> dict[str, str]:
     if not knowing:
         return {}
     newest = leader_among(knowing) or max(knowing, key=lambda status: (status.term, status.last_index))
-    return {node: "staged" if node in newest.staged else "voter" for node in newest.members}
+    return {node: "staged" if node in newest.learners else "voter" for node in newest.members}
 
 
 class Client:
     """One client of one node. Each call is one recorded operation, and none follows a redirect."""
 
-    def __init__(self, ask: Callable[[Question], Operation]) -> None:
-        self.ask = ask
+    def __init__(self, ask: Callable[[Request], Operation]) -> None:
+        self.call = ask
         """Asks any question, and returns what came of it."""
 
     def put(self, key: str, value: str) -> Operation:
-        return self.ask(Put(key, value))
+        return self.call(Put(key, value))
 
     def get(self, key: str, *, consistent: bool = False) -> Operation:
-        return self.ask(Get(key, Freshness.LINEARIZABLE if consistent else Freshness.STALE))
+        return self.call(Get(key, Freshness.LINEARIZABLE if consistent else Freshness.STALE))
 
     def delete(self, key: str) -> Operation:
-        return self.ask(Delete(key))
+        return self.call(Delete(key))
 
     def cas(self, key: str, value: str, expected_index: int) -> Operation:
-        return self.ask(Cas(key, value, expected_index))
+        return self.call(Cas(key, value, expected_index))
 
     # Batches: all or nothing
 
     def set_all(self, values: Mapping[str, str], expected: Mapping[str, int] | None = None) -> Operation:
         """With `expected`, only if each key has that modify_index; 0 means that the key is absent."""
-        return self.ask(SetAll(tuple(Item(key, value, (expected or {}).get(key)) for key, value in values.items())))
+        return self.call(SetAll(tuple(Item(key, value, (expected or {}).get(key)) for key, value in values.items())))
 
     def delete_all(self, keys: Sequence[str], expected: Mapping[str, int] | None = None) -> Operation:
-        return self.ask(DeleteAll(tuple(Item(key, None, (expected or {}).get(key)) for key in keys)))
+        return self.call(DeleteAll(tuple(Item(key, None, (expected or {}).get(key)) for key in keys)))
 
     def get_all(self, keys: Sequence[str]) -> Operation:
         """A stale read of all keys at one instant; its `values` are those that exist."""
-        return self.ask(GetAll(tuple(keys)))
+        return self.call(GetAll(tuple(keys)))
 
     # What an operator asks
 
     def join(self, node: str) -> Operation:
         """Done when the node votes."""
-        return self.ask(Join(node))
+        return self.call(Join(node))
 
     def leave(self, node: str) -> Operation:
         """Done when the node is no member any more."""
-        return self.ask(Leave(node))
+        return self.call(Leave(node))
 
     def transfer(self, to: str = "") -> Operation:
         """Done when another node leads; `to` says which, if it matters."""
-        return self.ask(Transfer(to))
+        return self.call(Transfer(to))
 
     def snapshot(self) -> Operation:
         """Have this node take one."""
-        return self.ask(TakeSnapshot())
+        return self.call(TakeSnapshot())
 
 
 class Workers(Protocol):
@@ -352,7 +352,7 @@ class Cluster(abc.ABC):
     """
 
     network: NetworkFaults
-    broken: PromiseBrokenError | None = None
+    violation: ViolationError | None = None
     """The first broken promise that was raised, in case a story swallows it."""
 
     def __init__(self, plan: Plan, recorder: Recorder | None) -> None:
@@ -362,12 +362,12 @@ class Cluster(abc.ABC):
         """When an error last ended a fault's block."""
         self.timeline: list[Record] = []
         """What was done to the cluster, in order."""
-        self.still = Stillness(self._note_error)
+        self.keep_on_failure = KeepOnFailure(self._note_error)
         """Whether faults outlast the blocks that an error ends."""
-        self.node_faults = NodeFaults(plan.nodes, self._enforce, self.still)
+        self.node_faults = NodeFaults(plan.nodes, self._enforce, self.keep_on_failure)
         self._recorder = recorder
         self._exits = contextlib.ExitStack()
-        self._said: dict[str, Said] = {}
+        self._said: dict[str, ReportedStatus] = {}
         """What each node said of itself when it was looked at last."""
         self._wiped: set[str] = set()
         self._without_port: set[str] = set()
@@ -420,16 +420,16 @@ class Cluster(abc.ABC):
         WaitTimeoutError."""
         return 0.0
 
-    def at_rest(self) -> None:
+    def check_final_state(self) -> None:
         """Called at the end of a case, once all nodes agree: checks what can only be checked then. Raises
-        PromiseBrokenError."""
+        ViolationError."""
         self.all_must_run()
 
     def all_must_run(self) -> None:
-        """To be called when every fault is over. Raises PromiseBrokenError for a node that has stopped by itself."""
+        """To be called when every fault is over. Raises ViolationError for a node that has stopped by itself."""
         for node in self.nodes:
             if not self.is_running(node) and node not in self._without_port:
-                raise PromiseBrokenError("nothing_fails", f"{node} has stopped by itself", nodes=(node,))
+                raise ViolationError("no_node_crashes", f"{node} has stopped by itself", nodes=(node,))
 
     def _is_up(self, node: str) -> bool:
         if not self._answers(node):
@@ -437,7 +437,7 @@ class Cluster(abc.ABC):
         status = self.status(node)
         if status is None:
             return False
-        return bool(status.members) or status.role == UNTOLD or node not in self.plan.members
+        return bool(status.members) or status.role == UNKNOWN_ROLE or node not in self.plan.members
 
     def _answers(self, node: str) -> bool:
         """Whether the node answers by now. Raises DidNotStartError if it never will."""
@@ -455,7 +455,7 @@ class Cluster(abc.ABC):
         """Let things happen until then. For players of cases; a scenario waits for conditions."""
 
     @abc.abstractmethod
-    def can(self, need: str) -> str | None:
+    def why_unsupported(self, need: str) -> str | None:
         """None if the cluster can do what `need`, one of `NEEDS`, stands for; otherwise the reason why not."""
 
     @abc.abstractmethod
@@ -471,11 +471,11 @@ class Cluster(abc.ABC):
         """Where its peers reach it, as the node itself says."""
 
     @abc.abstractmethod
-    def ask(self, client: int, node: str, asked: Question) -> Operation:
+    def call(self, client: int, node: str, asked: Request) -> Operation:
         """Have this client ask, and wait for the outcome."""
 
     @abc.abstractmethod
-    def workers(self, scripts: Sequence[Script], nodes: Sequence[str], pace: Pace = BRISK) -> Workers:
+    def workers(self, scripts: Sequence[OpGenerator], nodes: Sequence[str], pace: Rate = FULL_SPEED) -> Workers:
         """One client for each script. Each asks its script's questions in turn, at this pace, until it is stopped or
         its script ends.
 
@@ -501,19 +501,19 @@ class Cluster(abc.ABC):
 
     def _copy_disk(self, node: str) -> None:
         """Keep a copy of the data of a node that is down."""
-        raise CannotError(self.can("older_disk"))
+        raise UnsupportedError(self.why_unsupported("older_disk"))
 
     def _bring_back_disk(self, node: str) -> None:
         """Put that copy in the place of its data."""
-        raise CannotError(self.can("older_disk"))
+        raise UnsupportedError(self.why_unsupported("older_disk"))
 
     def _kinds_of_files(self, node: str) -> Collection[str]:
         """Which kinds of files its data have."""
-        raise CannotError(self.can("lost_files"))
+        raise UnsupportedError(self.why_unsupported("lost_files"))
 
     def _lose_files(self, node: str, kind: str) -> None:
         """Delete the files of this kind of a node that is down."""
-        raise CannotError(self.can("lost_files"))
+        raise UnsupportedError(self.why_unsupported("lost_files"))
 
     @abc.abstractmethod
     def _ask_to_stop(self, node: str) -> None:
@@ -566,7 +566,7 @@ class Cluster(abc.ABC):
         return node
 
     def _check_disk(self, node: str, *, wipe: bool, older: bool, without: str) -> None:
-        """Before anything is done to the node. Raises ValueError and CannotError."""
+        """Before anything is done to the node. Raises ValueError and UnsupportedError."""
         if wipe + older + bool(without) > 1:
             raise ValueError("wipe, older and without exclude one another; nothing was done")
         if older:
@@ -588,10 +588,10 @@ class Cluster(abc.ABC):
         elif without:
             self._lose_files(node, without)
 
-    def fail_save(self, node: str) -> str:
+    def fail_fsync(self, node: str) -> str:
         """The node's next save fails, and those after it succeed. Returns as `fill_disk` does."""
-        self._must_can("failed_save")
-        return self._starve(node, NodeKind.FAILED_SAVE, NodeState(save_fails=True), "a save has failed")
+        self._must_can("failed_fsync")
+        return self._starve(node, NodeKind.FAILED_FSYNC, NodeState(fsync_fails=True), "a save has failed")
 
     def shut_down(self, node: str) -> str:
         """Have the node stop by itself, as an operator would; a leader hands over first. Returns once it has ended."""
@@ -646,28 +646,28 @@ class Cluster(abc.ABC):
     def torn(self, node: str) -> AbstractContextManager[None]:
         """Kills the node in the middle of its next save, part of which stays, and keeps it down until the block ends.
         If it saves nothing by then, nothing happens."""
-        raise CannotError(self.can("torn_saves"))
+        raise UnsupportedError(self.why_unsupported("torn_writes"))
 
     def moved(self, node: str) -> AbstractContextManager[None]:
         """Stops the node and brings it back at another address. The former one leads nowhere until the block ends."""
-        raise CannotError(self.can("moves"))
+        raise UnsupportedError(self.why_unsupported("moves"))
 
-    def astray(self, node: str) -> AbstractContextManager[str]:
+    def wrong_address(self, node: str) -> AbstractContextManager[str]:
         """An address that leads nowhere until the block ends, and then to the node."""
-        raise CannotError(self.can("moves"))
+        raise UnsupportedError(self.why_unsupported("moves"))
 
     def snapshots(self, node: str) -> int:
         """How many snapshots its data folder holds that are not known to be damaged."""
-        raise CannotError(self.can("snapshot_files"))
+        raise UnsupportedError(self.why_unsupported("snapshot_files"))
 
     def damage_snapshot(self, node: str) -> str:
         """Flip a bit in the newest snapshot of a node that is down."""
-        raise CannotError(self.can("snapshot_files"))
+        raise UnsupportedError(self.why_unsupported("snapshot_files"))
 
     def monitor(self, times_faster: int = 1) -> Monitor:
         """Have a Prometheus watch the nodes until the cluster ends. All times of its rules are divided by
         `times_faster`, so that nobody has to wait for minutes."""
-        raise CannotError(self.can("prometheus"))
+        raise UnsupportedError(self.why_unsupported("prometheus"))
 
     def _starve(self, node: str, kind: NodeKind, does: NodeState, reason: str) -> str:
         node = self._running(node)
@@ -681,9 +681,9 @@ class Cluster(abc.ABC):
         return self.kill(node)
 
     def _must_can(self, need: str) -> None:
-        reason = self.can(need)
+        reason = self.why_unsupported(need)
         if reason is not None:
-            raise CannotError(reason)
+            raise UnsupportedError(reason)
 
     def _running(self, node: str) -> str:
         """Its name. Raises NoSuchNodeError if it is down."""
@@ -703,7 +703,7 @@ class Cluster(abc.ABC):
         """The node a name or role means now. Raises `NoSuchNodeError`."""
         if name in self.nodes:
             return name
-        if name in ROLES and (reason := self.can("leader")) is not None:
+        if name in ROLES and (reason := self.why_unsupported("leader")) is not None:
             raise NoSuchNodeError(f"{reason}; or name one of {', '.join(self.nodes)}")
         if name not in ROLES:
             raise NoSuchNodeError(f"there is no node {name}; there are {', '.join(self.nodes)}, leader and follower")
@@ -714,12 +714,12 @@ class Cluster(abc.ABC):
             found = next((node for node in self.nodes if self.role(node) == ROLES[name]), None)
         if found is not None:
             return found
-        raise NoSuchNodeError(nobody(name, self.nodes, self.hindered()))
+        raise NoSuchNodeError(nobody(name, self.nodes, self.blockers()))
 
-    def hindered(self) -> Hindered:
+    def blockers(self) -> Blockers:
         """What keeps nodes from leading and from following: who does not run, and between whom a link is cut."""
         wanted = self.network.wanted()
-        return Hindered(
+        return Blockers(
             paused=tuple(node for node in self.nodes if self.node_faults.state(node).paused),
             down=tuple(node for node in self.nodes if not self._has_process(node)),
             cut=tuple(link for link, state in wanted.items() if state.cut and CLIENT not in (link.source, link.target)),
@@ -756,19 +756,19 @@ class Cluster(abc.ABC):
     def client(self, node: str) -> Client:
         """A client that talks to this node alone, through its client link."""
         number, name = self.new_client(), self.resolve(node)
-        return Client(lambda asked: self.ask(number, name, asked))
+        return Client(lambda asked: self.call(number, name, asked))
 
-    def follower_of_redirects(self, node: str) -> Client:
+    def redirecting_client(self, node: str) -> Client:
         """A client that asks this node first, and then follows redirects. Each question on the way is an operation of
         its own in the history, with the node that the client was sent to."""
         number, first = self.new_client(), self.resolve(node)
 
-        def ask(asked: Question) -> Operation:
-            told = self.ask(number, first, asked)
+        def ask(asked: Request) -> Operation:
+            told = self.call(number, first, asked)
             for _ in range(MOST_REDIRECTS):
-                if told.told.elsewhere not in self.nodes:
+                if told.response.redirect_to not in self.nodes:
                     break
-                told = self.ask(number, told.told.elsewhere, asked)
+                told = self.call(number, told.response.redirect_to, asked)
             return told
 
         return Client(ask)
@@ -779,7 +779,7 @@ class Cluster(abc.ABC):
 
     @contextlib.contextmanager
     def working(
-        self, scripts: Sequence[Script], nodes: Collection[str] | None = None, pace: Pace = BRISK
+        self, scripts: Sequence[OpGenerator], nodes: Collection[str] | None = None, pace: Rate = FULL_SPEED
     ) -> Iterator[Workers]:
         """`workers` at work until the block ends, and then until each has its last answer."""
         workers = self.workers(scripts, list(nodes or self.nodes), pace)
@@ -802,17 +802,17 @@ class Cluster(abc.ABC):
         nodes: Collection[str] | None = None,
         *,
         retries: bool = True,
-        pace: Pace = BRISK,
+        pace: Rate = FULL_SPEED,
     ) -> AbstractContextManager[Workers]:
         """Clients at work as a workload says (`bench.core.workload.WORKLOADS`), until the block ends. With `retries`
         each question is asked until it is decided, and each write takes effect once. Raises LookupError for a name that
         there is none of."""
         return self.working(self.scripts(name, clients, retries=retries), nodes, pace)
 
-    def scripts(self, workload: str, clients: int, *, retries: bool = True) -> list[Script]:
+    def scripts(self, workload: str, clients: int, *, retries: bool = True) -> list[OpGenerator]:
         """What each client of such a workload does; no two ask alike. Where a write that is asked for again may take
-        effect twice, nobody retries. Raises CannotError for what clients cannot ask here."""
-        retries = retries and self.can("identity") is None
+        effect twice, nobody retries. Raises UnsupportedError for what clients cannot ask here."""
+        retries = retries and self.why_unsupported("identity") is None
         for need in needs_of(workload, retries=retries):
             self._must_can(need)
         numbers = [next(self._series) for _ in range(clients)]
@@ -825,7 +825,7 @@ class Cluster(abc.ABC):
         self, *, other_than: str | None = None, among: Sequence[str] | None = None, timeout_s: float = 20.0
     ) -> str:
         """The node that reports itself leader and that a majority of the members follow, each of them knowing the
-        members. Raises CannotError where nobody knows who leads."""
+        members. Raises UnsupportedError where nobody knows who leads."""
         self._must_can("leader")
 
         def elected() -> str | None:
@@ -842,15 +842,15 @@ class Cluster(abc.ABC):
         try:
             return self.wait_until(elected, "a leader that a majority follows", timeout_s)
         except WaitTimeoutError as error:
-            why = hindrances(self.hindered())
+            why = describe_blockers(self.blockers())
             raise WaitTimeoutError(f"{error}\n  {why}" if why else str(error)) from None
 
-    def wait_until_agreed(self, timeout_s: float = 20.0) -> None:
+    def wait_until_converged(self, timeout_s: float = 20.0) -> None:
         """Until every running member has applied the same log to the same index, and all name one leader; as far as
         they say so."""
-        self.wait_until(self.agreed, "all running members have applied one log and follow one leader", timeout_s)
+        self.wait_until(self.converged, "all running members have applied one log and follow one leader", timeout_s)
 
-    def wait_until_met(self, links: Collection[Link] | None = None, timeout_s: float = 20.0) -> None:
+    def wait_until_faults_hit(self, links: Collection[Link] | None = None, timeout_s: float = 20.0) -> None:
         """Until a message has gone the way of one of these links between nodes, or of all, since it became faulty: a
         fault that meets nothing proves nothing, and a cut of half a second may fall between two elections. Raises
         ValueError if none of them is faulty."""
@@ -860,33 +860,33 @@ class Cluster(abc.ABC):
         what = f"a message goes the way of a faulty link: {', '.join(map(str, faulty))}"
         self.wait_until(lambda: any(self.network.met(links).values()), what, timeout_s)
 
-    def agreed(self) -> bool:
+    def converged(self) -> bool:
         """Whether that is so now. If so, all of them have everything that was acknowledged before the call, and the
         timeline says so for the check of later reads. Where nodes do not say how much they have applied, it is enough
         that all answer, and name one leader if they name any; then nothing is known of what they have."""
         since_s = self.now_s
         statuses = {node: self.status(node) for node in self.nodes if self.is_running(node)}
-        if self.can("leader") is not None:
+        if self.why_unsupported("leader") is not None:
             return None not in statuses.values()
-        found, leader = of_one_mind(statuses), leader_among(statuses.values())
-        if found and leader is not None and self.can("progress") is None:
+        found, leader = have_converged(statuses), leader_among(statuses.values())
+        if found and leader is not None and self.why_unsupported("progress") is None:
             self.note("agreed", since_s=since_s, nodes=[node for node in leader.members if node in statuses])
         return found
 
     def look(self) -> None:
         """Ask each node what it says of itself, and note in the timeline what is new, and who says that it leads. Where
         nodes do not tell their terms, that would contradict itself, and nothing is noted."""
-        for node in self.nodes if self.can("terms") is None else ():
+        for node in self.nodes if self.why_unsupported("terms") is None else ():
             since_s, said = self.now_s, self._says(node)
             if said is not None and (said.role == "Leader" or self._said.get(node) != said):
                 self._said[node] = said
-                self.note(SAID, node=node, since_s=since_s, **said._asdict())
+                self.note(STATUS, node=node, since_s=since_s, **said._asdict())
 
-    def _says(self, node: str) -> Said | None:
+    def _says(self, node: str) -> ReportedStatus | None:
         """What the node says of itself; None if it does not answer."""
         status = self.status(node)
         # A node that traces its steps always reports its term.
-        return None if status is None else as_said(status, always_has_term=self.can("traces") is None)
+        return None if status is None else as_said(status, always_has_term=self.why_unsupported("traces") is None)
 
     # What was done
 
@@ -901,7 +901,7 @@ class Cluster(abc.ABC):
         if self._recorder is not None:
             self._recorder.note(record)
 
-    def tell(self, fault: AnyFault, *, over: bool = False) -> None:
+    def note_fault(self, fault: AnyFault, *, over: bool = False) -> None:
         """A fault of a case begins, or is over."""
         self.note("over" if over else "begins", fault=fault)
 

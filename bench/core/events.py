@@ -15,7 +15,7 @@ from typing import NamedTuple, cast
 import msgspec
 
 from bench.core import phrases
-from bench.core.evidence import ERROR, FAILURE, HELD, LAUNCHED, PORT_TAKEN, SAID, STORY_OVER, Record
+from bench.core.evidence import ERROR, FAILURE, LAUNCHED, PORT_TAKEN, SCENARIO_END, STATE_DIGEST, STATUS, Record
 from bench.core.schedule import AnyFault, Clients, Fault, FullDisk, Move, SlowDisk
 from faults.links import BYPASS, CLIENT, KEPT, ONE_OVER, RESTARTED
 
@@ -101,15 +101,15 @@ EVENTS: Mapping[str, Row] = {
     "resume": Row("was resumed", Kind.UP),
     "power_off": Row("lost {lost_bytes} unsynced bytes"),
     "full_disk": Row("ran out of disk space"),
-    "failed_save": Row("was set to fail its next fsync"),
+    "failed_fsync": Row("was set to fail its next fsync"),
     "no_memory": Row("ran out of memory"),
     "slow_disk": Row("had its fsync delay set to {latency_ms:g} ms"),
     "clock_rate": Row("had its clock rate set to {rate:g}", Kind.FAULT),
     "damage_snapshot": Row("had its newest snapshot damaged"),
     "move": Row("moved to {address}"),
     PORT_TAKEN: Row("lost its port {address} to {detail}"),
-    SAID: Row("reported the role {role}"),
-    HELD: Row("reported the digest {digest} at index {index}"),
+    STATUS: Row("reported the role {role}"),
+    STATE_DIGEST: Row("reported the digest {digest} at index {index}"),
     # Timeline: links and the bench itself
     "cut": Row("cut {links} ({detail})"),
     "delay": Row("delayed {links} by {detail}"),
@@ -209,7 +209,7 @@ def actions(timeline: Iterable[Record]) -> Iterator[Event]:
     for record in timeline:
         fault = fault_of(record["fault"]) if "fault" in record else None
         repeated = fault is not None and not isinstance(fault, Clients | FullDisk | Move | SlowDisk)
-        if not repeated and record["event"] not in (SAID, STORY_OVER):
+        if not repeated and record["event"] not in (STATUS, SCENARIO_END):
             yield event_of(record)
 
 
@@ -277,7 +277,7 @@ def _restart(record: Record, term: int, vote: str | None, committed: int) -> Eve
 def of_states(traces: Mapping[str, Iterable[Record]], timeline: Iterable[Record] = ()) -> Iterator[Event]:
     """Yield the first divergence between the nodes' digests, if there is one."""
     applied = [{**one, "node": node} for node, trace in traces.items() for one in trace if one["event"] == "applied"]
-    reported = [record for record in timeline if record["event"] == HELD]
+    reported = [record for record in timeline if record["event"] == STATE_DIGEST]
     digests: dict[int, dict[str, str]] = defaultdict(dict)
     for record in sorted([*applied, *reported], key=lambda record: (record["at_s"], record["node"])):
         known = digests[record["index"]]
@@ -290,7 +290,7 @@ def of_states(traces: Mapping[str, Iterable[Record]], timeline: Iterable[Record]
 def of_faults(timeline: Iterable[Record]) -> Iterator[Event]:
     """Yield the faults on nodes, and the net changes of links, until the scenario ends or fails."""
     active: dict[Link, frozenset[str]] = defaultdict(frozenset)
-    until_over = itertools.takewhile(lambda record: record["event"] not in (STORY_OVER, ERROR), timeline)
+    until_over = itertools.takewhile(lambda record: record["event"] not in (SCENARIO_END, ERROR), timeline)
     for at_s, group in itertools.groupby(until_over, key=lambda record: float(record["at_s"])):
         records = list(group)
         yield from (event for event in actions(records) if event.kind is not Kind.OTHER)

@@ -12,17 +12,18 @@ from bench.core.operations import Operation, key_by_key
 
 ERROR = "error"
 """The event of the timeline that an error in the story ends the blocks of faults, which are in force until then."""
-STORY_OVER = "story_over"
+SCENARIO_END = "scenario_end"
 """The event of the timeline that ends the story; what the bench does later is no part of it."""
 FAILURE = "bench_failure"
 """The event of the timeline that something has failed which the bench provides: the `detail` says what."""
-SAID = "said"
-"""The event of the timeline that has what a `node` said of itself (`Said`), having been asked at `since_s`."""
+STATUS = "said"
+"""The event of the timeline that has what a `node` said of itself (`ReportedStatus`), having been asked at
+`since_s`."""
 
-UNTOLD = "Unknown"
+UNKNOWN_ROLE = "Unknown"
 """The role of a node that does not report any."""
 
-HELD = "held"
+STATE_DIGEST = "held"
 """The event of the timeline that has the `digest` of what a `node` held when it had applied all up to `index`; noted
 where nodes can tell it of a state that is past."""
 
@@ -35,7 +36,7 @@ STARTS = ("start", LAUNCHED)
 """The events of a trace with which a life of the node begins."""
 
 
-class Said(NamedTuple):
+class ReportedStatus(NamedTuple):
     """What a node says of itself, as far as it is noted."""
 
     role: str

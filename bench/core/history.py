@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 
 import msgspec
 
-from bench.core.operations import NO_ANSWER, Operation, Outcome, Question, Told, check
+from bench.core.operations import NO_RESPONSE, Operation, Outcome, Request, Response, check
 from faults.errors import error_at_line
 
 
@@ -32,7 +32,7 @@ class Invoked(
     """The question's number, counted from 0 in each history."""
     client: int
     node: str
-    asked: Question
+    request: Request
 
 
 class Completed(
@@ -51,11 +51,11 @@ class Completed(
     result: str | dict[str, str] | None = None
     modify_index: int | None = None
     message: str = ""
-    elsewhere: str = ""
+    redirect_to: str = ""
 
     @property
-    def told(self) -> Told:
-        return Told(self.outcome, self.reason, self.result, self.modify_index, self.message, self.elsewhere)
+    def response(self) -> Response:
+        return Response(self.outcome, self.reason, self.result, self.modify_index, self.message, self.redirect_to)
 
 
 Event = Invoked | Completed
@@ -75,7 +75,7 @@ class History:
         self._open: dict[int, Invoked] = {}
         self._finished: list[Operation] = []
 
-    def invoked(self, client: int, node: str, asked: Question, at_s: float) -> int:
+    def invoked(self, client: int, node: str, asked: Request, at_s: float) -> int:
         """Call this before anything is sent; returns the question's number. Raises ValueError for a question that not
         every system could be asked (`bench.core.operations.check`)."""
         check(asked)
@@ -85,7 +85,7 @@ class History:
             self._write(event)
         return number
 
-    def completed(self, number: int, told: Told, at_s: float) -> Operation:
+    def completed(self, number: int, told: Response, at_s: float) -> Operation:
         """Call this once, when the client knows all that it will ever know of the outcome."""
         if self._write is not None:
             result = dict(told.result) if isinstance(told.result, Mapping) else told.result
@@ -103,7 +103,7 @@ class History:
 
     def under_way(self) -> list[Operation]:
         """What was asked and is not answered yet."""
-        return [_operation(event, NO_ANSWER, math.inf) for event in tuple(self._open.values())]
+        return [_operation(event, NO_RESPONSE, math.inf) for event in tuple(self._open.values())]
 
     def __iter__(self) -> Iterator[Operation]:
         """The operations so far: completed ones in the order of their completion, then those under way."""
@@ -125,8 +125,8 @@ def operations(events: Iterable[Event]) -> tuple[Operation, ...]:
         elif event.at_s < (asked := open_.pop(event.number)).at_s:
             raise ValueError(f"question {event.number} is answered at {event.at_s:g}, and asked at {asked.at_s:g}")
         else:
-            finished.append(_operation(asked, event.told, event.at_s))
-    return tuple(joined([*finished, *(_operation(event, NO_ANSWER, math.inf) for event in open_.values())]))
+            finished.append(_operation(asked, event.response, event.at_s))
+    return tuple(joined([*finished, *(_operation(event, NO_RESPONSE, math.inf) for event in open_.values())]))
 
 
 def of_lines(lines: Iterable[bytes]) -> tuple[Operation, ...]:
@@ -145,8 +145,8 @@ def of_lines(lines: Iterable[bytes]) -> tuple[Operation, ...]:
         raise error_at_line(number, str(error)) from error
 
 
-def _operation(event: Invoked, told: Told, at_s: float) -> Operation:
-    return Operation(event.client, event.node, event.asked, told, event.at_s, at_s)
+def _operation(event: Invoked, told: Response, at_s: float) -> Operation:
+    return Operation(event.client, event.node, event.request, told, event.at_s, at_s)
 
 
 def as_one(first: Operation, second: Operation) -> Operation:
@@ -157,19 +157,19 @@ def as_one(first: Operation, second: Operation) -> Operation:
     that is told "overwritten" may yet see an earlier try committed, whose answer was lost.
     """
     decisive = first if first.decided else second
-    told = decisive.told
+    told = decisive.response
     if not told.decided and Outcome.UNKNOWN in (first.outcome, second.outcome):
         told = told._replace(outcome=Outcome.UNKNOWN)
-    tries = first.questions + second.questions
-    return msgspec.structs.replace(decisive, told=told, invoked_s=first.invoked_s, tries=tries)
+    tries = first.attempts + second.attempts
+    return msgspec.structs.replace(decisive, response=told, invoked_s=first.invoked_s, tries=tries)
 
 
 def joined(tries: Iterable[Operation]) -> Iterator[Operation]:
     """The tries of each write as one operation, in the place of the last try."""
     found: dict[object, Operation] = {}
     for number, one in enumerate(tries):
-        sequence = getattr(one.asked, "sequence", 0)
-        write = one.asked if sequence else number
+        sequence = getattr(one.request, "sequence", 0)
+        write = one.request if sequence else number
         former = found.pop(write, None)
         found[write] = one if former is None else as_one(former, one)
     return iter(found.values())

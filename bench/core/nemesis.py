@@ -17,7 +17,7 @@ from functools import partial
 from typing import Any
 
 from bench.core.case import Case
-from bench.core.cluster import Cluster, PromiseBrokenError, Workers, leader_among, why_apart
+from bench.core.cluster import Cluster, ViolationError, Workers, divergence, leader_among
 from bench.core.operations import (
     Freshness,
     Get,
@@ -27,13 +27,13 @@ from bench.core.operations import (
     Operation,
     Outcome,
     Put,
-    Question,
+    Request,
     Transfer,
-    Writing,
+    WriteRequest,
     acknowledged_keys,
     with_changes,
 )
-from bench.core.phrases import question, whom
+from bench.core.phrases import describe_request, whom
 from bench.core.schedule import (
     ROLES,
     AnyFault,
@@ -45,14 +45,14 @@ from bench.core.schedule import (
     Drift,
     Fault,
     FullDisk,
-    JoinAstray,
+    JoinAtWrongAddress,
     Limit,
     Move,
     Noise,
     Pause,
     SlowDisk,
 )
-from bench.core.workload import BRISK, Pace, Script, script_of, until_done
+from bench.core.workload import FULL_SPEED, OpGenerator, Rate, script_of, until_done
 from faults.nodes import NodeKind, NodeState
 
 PAUSE_S = 0.25
@@ -72,7 +72,7 @@ PATIENCE = 20
 """How many election timeouts after the last fault all nodes must agree and clients be served."""
 AT_ONCE = 500
 """How many keys are read in one request."""
-OWED_IN_THE_END = ("all_agree_in_the_end", "clients_are_served_in_the_end")
+RECOVERY_CHECKS = ("nodes_converge", "service_recovers")
 """The promises that take time, and that interference by the bench may break."""
 LAST_WISHES = (
     Put("end", "1", client_id="last wishes", sequence=1),
@@ -80,13 +80,13 @@ LAST_WISHES = (
     Get("end", Freshness.LEASE),
 )
 """What clients are owed when every fault is over."""
-FIRM = Pace(RETRY_S)
+FIRM = Rate(RETRY_S)
 """Of who asks again until there is an answer."""
 READERS = 8
 """So many clients read back keys one by one."""
 
 
-class Player:
+class Nemesis:
     """Plays `case` on `cluster`, which is open and has no running node yet. `play` raises any promise that the world
     sees broken meanwhile."""
 
@@ -107,7 +107,7 @@ class Player:
 
     def play(self) -> None:
         """Found the cluster, let every fault begin and end, and wait until all nodes agree and clients are served.
-        Raises PromiseBrokenError."""
+        Raises ViolationError."""
         cluster, schedule = self.cluster, self.case.schedule
         self._began_s = cluster.now_s
         with ExitStack() as lasting:
@@ -150,12 +150,12 @@ class Player:
     # Faults
 
     def _begin(self, fault: AnyFault, lasting: ExitStack) -> None:
-        self.cluster.tell(fault)
+        self.cluster.note_fault(fault)
         block = lasting.enter_context(ExitStack())
         block.enter_context(BEGIN[type(fault)](self, fault))
 
         def end() -> None:
-            self.cluster.tell(fault, over=True)
+            self.cluster.note_fault(fault, over=True)
             block.close()
 
         self._at(fault.at_s + fault.for_s, end)
@@ -199,7 +199,7 @@ class Player:
 
     # What is asked
 
-    def _workers(self, scripts: Sequence[Script], nodes: Sequence[str], pace: Pace) -> Workers:
+    def _workers(self, scripts: Sequence[OpGenerator], nodes: Sequence[str], pace: Rate) -> Workers:
         workers = self.cluster.workers(scripts, nodes, pace)
         self._at_work.append(workers)
         return workers
@@ -219,7 +219,7 @@ class Player:
             script_of(case.workload, number, self._random(f"client/{number}"), retries=case.retries)
             for number in numbers
         ]
-        workers = self._workers(scripts, self.cluster.nodes, Pace(PAUSE_S, case.rate_per_s))
+        workers = self._workers(scripts, self.cluster.nodes, Rate(PAUSE_S, case.rate_per_s))
         # After all else that is due now: those of the beginning find nodes that have started.
         self._at(fault.at_s, workers.start)
         try:
@@ -227,15 +227,18 @@ class Player:
         finally:
             workers.stop()
 
-    def ask(self, fault: Ask) -> AbstractContextManager[None]:
+    def call(self, fault: Ask) -> AbstractContextManager[None]:
         # Another node may lead at the next try.
         whom = fault.node if fault.node == "leader" else self._meant(fault.node)
         return self._asking(whom, self._resolved(fault.what), self._end_of(fault))
 
     @contextmanager
-    def join_astray(self, fault: JoinAstray) -> Iterator[None]:
+    def join_at_wrong_address(self, fault: JoinAtWrongAddress) -> Iterator[None]:
         node = self._meant(fault.node)
-        with self.cluster.astray(node) as address, self._asking("leader", Join(node, address), self._end_of(fault)):
+        with (
+            self.cluster.wrong_address(node) as address,
+            self._asking("leader", Join(node, address), self._end_of(fault)),
+        ):
             yield
 
     @contextmanager
@@ -248,7 +251,7 @@ class Player:
         return self._began_s + fault.at_s + fault.for_s
 
     @contextmanager
-    def _asking(self, whom: str, asked: Question, until_s: float) -> Iterator[None]:
+    def _asking(self, whom: str, asked: Request, until_s: float) -> Iterator[None]:
         """Ask at once, and again until it is done, the block ends, or the time comes near `until_s`."""
         script = until_done(asked, lambda: self.cluster.now_s + RETRY_S < until_s)
         workers = self._workers([script], [whom], FIRM)
@@ -258,7 +261,7 @@ class Player:
         finally:
             workers.stop()
 
-    def _resolved(self, asked: Question) -> Question:
+    def _resolved(self, asked: Request) -> Request:
         """The question with nodes in the place of roles."""
         match asked:
             case Join(node=node) | Leave(node=node):
@@ -280,7 +283,7 @@ class Player:
             deadline_s = self._read_back(deadline_s)
         for wish in LAST_WISHES:
             deadline_s = self._wait_until_served([wish], deadline_s)
-        self.cluster.at_rest()
+        self.cluster.check_final_state()
 
     def _soon_s(self) -> float:
         """By when something must have come about that is owed now."""
@@ -299,7 +302,7 @@ class Player:
         cluster = self.cluster
         with ExitStack() as asking:
             corrected_s: dict[str, float] = {}
-            while self._elsewhere() or not cluster.agreed():
+            while self._elsewhere() or not cluster.converged():
                 if cluster.now_s >= deadline_s:
                     # Why they do not agree, where no majority is left.
                     cluster.all_must_run()
@@ -307,8 +310,8 @@ class Player:
                     told = tuple(f"{node}: {status or 'silent'}" for node, status in statuses.items())
                     leader = leader_among(statuses.values())
                     nodes = tuple(statuses) if leader is None else (leader.name,)
-                    reason = why_apart(statuses.values())
-                    raise PromiseBrokenError("all_agree_in_the_end", reason, details=told, nodes=nodes, since_s=0.0)
+                    reason = divergence(statuses.values())
+                    raise ViolationError("nodes_converge", reason, details=told, nodes=nodes, since_s=0.0)
                 for node in self._elsewhere():
                     # Again after a while: an earlier request may have arrived only after this one.
                     if cluster.now_s - corrected_s.get(node, -math.inf) >= CORRECT_AGAIN_S:
@@ -319,14 +322,16 @@ class Player:
     def _acknowledged(self) -> int:
         """How many writes are acknowledged."""
         history = self.cluster.history
-        return sum(one.outcome is Outcome.OK and isinstance(one.asked, Writing) for one in history)
+        return sum(one.outcome is Outcome.OK and isinstance(one.request, WriteRequest) for one in history)
 
     def _read_back(self, deadline_s: float) -> float:
         """Have every member read all acknowledged keys, for the check that they are there. Where nobody knows what a
         member has, the newest value of each key has to do, from whoever serves it. Returns the next deadline."""
         keys = acknowledged_keys(self.cluster.history)
-        if self.cluster.can("progress") is not None:
-            return self._wait_until_served([Get(key, Freshness.LINEARIZABLE) for key in keys], deadline_s, pace=BRISK)
+        if self.cluster.why_unsupported("progress") is not None:
+            return self._wait_until_served(
+                [Get(key, Freshness.LINEARIZABLE) for key in keys], deadline_s, pace=FULL_SPEED
+            )
         status = self.cluster.leader()
         for node in status.members if status else ():
             for start in range(0, len(keys), AT_ONCE):
@@ -339,13 +344,13 @@ class Player:
         return [node for node, said in status.addresses.items() if said != self.cluster.address(node)] if status else []
 
     def _wait_until_served(
-        self, asked: Sequence[Question], deadline_s: float, by: str = "leader", pace: Pace = FIRM
+        self, asked: Sequence[Request], deadline_s: float, by: str = "leader", pace: Rate = FIRM
     ) -> float:
         """Liveness as clients see it: with every fault over, the leader takes writes and answers reads; or somebody
         does, where nobody knows who leads. Returns the next deadline: who is served is not kept waiting, however much
         there is to ask."""
         cluster, heard, served = self.cluster, list[Operation](), 0
-        nodes = list(cluster.nodes) if by == "leader" and cluster.can("leader") is not None else [by]
+        nodes = list(cluster.nodes) if by == "leader" and cluster.why_unsupported("leader") is not None else [by]
         questions = iter(asked)
         workers = self._workers([_until_heard(questions, heard) for _ in asked[:READERS]], nodes, pace)
         workers.start(at_once=True)
@@ -353,8 +358,8 @@ class Player:
             if done > served:
                 served, deadline_s = done, max(deadline_s, self._soon_s())
             if cluster.now_s >= deadline_s:
-                last, reason = (heard[-1].asked, heard[-1].reason) if heard else (asked[0], "no answer")
-                raise PromiseBrokenError("clients_are_served_in_the_end", f"{question(last)}: {reason}", since_s=0.0)
+                last, reason = (heard[-1].request, heard[-1].reason) if heard else (asked[0], "no answer")
+                raise ViolationError("service_recovers", f"{describe_request(last)}: {reason}", since_s=0.0)
             self._look()
         workers.stop()
         return max(deadline_s, self._soon_s()) if asked else deadline_s
@@ -364,7 +369,7 @@ class Player:
         return random.Random(f"{self.case.seed}/{name}")
 
 
-def _until_heard(asked: Iterator[Question], heard: list[Operation]) -> Script:
+def _until_heard(asked: Iterator[Request], heard: list[Operation]) -> OpGenerator:
     """Asks each until the answer is OK; `heard` gets what came of each try."""
     for each in asked:
         told = yield each
@@ -374,22 +379,22 @@ def _until_heard(asked: Iterator[Question], heard: list[Operation]) -> Script:
             heard.append(told)
 
 
-Begin = Callable[[Player, Any], AbstractContextManager[None]]
+Begin = Callable[[Nemesis, Any], AbstractContextManager[None]]
 
 BEGIN: dict[type[Fault], Begin] = {
-    Crash: Player.crash,
-    Pause: Player.on_node,
-    Drift: Player.on_node,
-    SlowDisk: Player.on_node,
-    FullDisk: Player.on_node,
-    Cut: Player.on_links,
-    Delay: Player.on_links,
-    Limit: Player.on_links,
-    Noise: Player.noise,
-    Clients: Player.clients,
-    Ask: Player.ask,
-    JoinAstray: Player.join_astray,
-    Move: Player.move,
+    Crash: Nemesis.crash,
+    Pause: Nemesis.on_node,
+    Drift: Nemesis.on_node,
+    SlowDisk: Nemesis.on_node,
+    FullDisk: Nemesis.on_node,
+    Cut: Nemesis.on_links,
+    Delay: Nemesis.on_links,
+    Limit: Nemesis.on_links,
+    Noise: Nemesis.noise,
+    Clients: Nemesis.clients,
+    Ask: Nemesis.call,
+    JoinAtWrongAddress: Nemesis.join_at_wrong_address,
+    Move: Nemesis.move,
 }
 """Each fault as a block; the fault is over when the block ends."""
 

@@ -1,10 +1,10 @@
 """What clients and operators ask, and what they are told, as tagged values.
 
 A question is one value with all that its answer depends on: how fresh a read has to be, which index a compare-and-set
-expects, which client's write it is and which of that client's writes. A `Told` is what came of it; its outcome is OK
-(acknowledged), FAILED (it has not happened, and never will) or UNKNOWN (it may have happened, or may yet). A timeout is
-UNKNOWN, never FAILED: the request may still be waiting in a socket. An `Operation` is both together, with which client
-asked which node and when.
+expects, which client's write it is and which of that client's writes. A `Response` is what came of it; its outcome is
+OK (acknowledged), FAILED (it has not happened, and never will) or UNKNOWN (it may have happened, or may yet). A timeout
+is UNKNOWN, never FAILED: the request may still be waiting in a socket. An `Operation` is both together, with which
+client asked which node and when.
 
 How a system is asked, and what its answers mean, is known to that system alone (`bench.systems`).
 """
@@ -146,14 +146,14 @@ class TakeSnapshot(_Question, frozen=True, gc=False):
     NEED: ClassVar[str] = "snapshot"
 
 
-Writing = Put | Cas | Delete | SetAll | DeleteAll
-Reading = Get | GetAll
-Operating = Join | Leave | Transfer | TakeSnapshot
-Question = Writing | Reading | Operating
+WriteRequest = Put | Cas | Delete | SetAll | DeleteAll
+ReadRequest = Get | GetAll
+AdminRequest = Join | Leave | Transfer | TakeSnapshot
+Request = WriteRequest | ReadRequest | AdminRequest
 """What one client or operator asks of one node."""
 
 
-class Told(NamedTuple):
+class Response(NamedTuple):
     """What a client is told in answer to its question."""
 
     outcome: Outcome
@@ -167,7 +167,7 @@ class Told(NamedTuple):
     key's own modify_index. None if nobody said."""
     message: str = ""
     """What else the node said about why it is not OK, for people."""
-    elsewhere: str = ""
+    redirect_to: str = ""
     """The node that the client was sent to instead."""
 
     @property
@@ -176,7 +176,7 @@ class Told(NamedTuple):
         return self.outcome is Outcome.OK or self.reason in DECISIONS
 
 
-NO_ANSWER = Told(Outcome.UNKNOWN, "no answer yet")
+NO_RESPONSE = Response(Outcome.UNKNOWN, "no answer yet")
 """For a question still under way."""
 
 
@@ -194,8 +194,8 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
     client: int
     node: str
     """The node that the client asked last."""
-    asked: Question
-    told: Told
+    request: Request
+    response: Response
     invoked_s: float
     completed_s: float
     """Infinity while no answer has come."""
@@ -205,37 +205,37 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
     def __repr__(self) -> str:
         """In a line, as a failed assertion shows it."""
         because = f" ({self.reason})" if self.reason else ""
-        return f"<client {self.client} asked {self.node}: {self.asked}: {self.outcome.value}{because}>"
+        return f"<client {self.client} asked {self.node}: {self.request}: {self.outcome.value}{because}>"
 
     @property
     def outcome(self) -> Outcome:
-        return self.told.outcome
+        return self.response.outcome
 
     @property
     def reason(self) -> str:
-        return self.told.reason
+        return self.response.reason
 
     @property
     def value(self) -> str | None:
         """What a read of one key found."""
-        assert not isinstance(self.told.result, Mapping), "several values were found"
-        return self.told.result
+        assert not isinstance(self.response.result, Mapping), "several values were found"
+        return self.response.result
 
     @property
     def values(self) -> Mapping[str, str]:
         """What a read of several keys found."""
-        return self.told.result if isinstance(self.told.result, Mapping) else {}
+        return self.response.result if isinstance(self.response.result, Mapping) else {}
 
     @property
     def modify_index(self) -> int | None:
-        return self.told.modify_index
+        return self.response.modify_index
 
     @property
     def decided(self) -> bool:
-        return self.told.decided
+        return self.response.decided
 
     @property
-    def questions(self) -> tuple[Try, ...]:
+    def attempts(self) -> tuple[Try, ...]:
         """When this was sent, and to which node: each try, or the only one."""
         return self.tries or (Try(self.node, self.invoked_s),)
 
@@ -246,17 +246,17 @@ def key_by_key(operation: Operation) -> Iterator[Operation]:
     A batch takes effect at one instant, so its parts are operations of their keys like any other, and a check of one
     key need not know of batches.
     """
-    match operation.asked:
+    match operation.request:
         case Put() | Cas() | Delete() | Get():
             yield operation
         case SetAll(items=items) | DeleteAll(items=items):
-            told = operation.told
+            told = operation.response
             for item in items:
-                yield msgspec.structs.replace(operation, asked=_written(item), told=told)
+                yield msgspec.structs.replace(operation, request=_written(item), response=told)
         case GetAll(keys=keys):
             for key in keys:
-                told = operation.told._replace(result=operation.values.get(key))
-                yield msgspec.structs.replace(operation, asked=Get(key), told=told)
+                told = operation.response._replace(result=operation.values.get(key))
+                yield msgspec.structs.replace(operation, request=Get(key), response=told)
 
 
 def _written(item: Item) -> Put | Cas | Delete:
@@ -270,7 +270,7 @@ def _written(item: Item) -> Put | Cas | Delete:
 def acknowledged_keys(operations: Iterable[Operation]) -> list[str]:
     """Every key of an acknowledged write, each once."""
     parts = (part for operation in operations if operation.outcome is Outcome.OK for part in key_by_key(operation))
-    return list(dict.fromkeys(part.asked.key for part in parts if isinstance(part.asked, Put | Cas | Delete)))
+    return list(dict.fromkeys(part.request.key for part in parts if isinstance(part.request, Put | Cas | Delete)))
 
 
 NO_KEYS = (".", "..")
@@ -297,7 +297,7 @@ def _is_text(letter: str) -> bool:
     return unicodedata.category(letter) not in NO_TEXT
 
 
-def check(asked: Question) -> None:
+def check(asked: Request) -> None:
     """Raise UserError for a request whose keys or values some systems would take, and others refuse or misread."""
     match asked:
         case Put(key=key) | Cas(key=key) | Delete(key=key) | Get(key=key):

@@ -20,10 +20,10 @@ from bench.core.operations import (
     Operation,
     Outcome,
     Put,
-    Question,
+    Request,
+    Response,
     SetAll,
     TakeSnapshot,
-    Told,
     Transfer,
 )
 from bench.core.schedule import (
@@ -36,7 +36,7 @@ from bench.core.schedule import (
     Delay,
     Drift,
     FullDisk,
-    JoinAstray,
+    JoinAtWrongAddress,
     Limit,
     Move,
     Noise,
@@ -69,13 +69,13 @@ def in_term(term: int | None) -> str:
     return f" in term {term}" if term else ""
 
 
-def question(asked: Question) -> str:
+def describe_request(asked: Request) -> str:
     """What is asked, and which of its client's writes that is."""
     sequence = getattr(asked, "sequence", 0)
     return f"{_question(asked)}{f' (write {sequence})' if sequence else ''}"
 
 
-def _question(asked: Question) -> str:
+def _question(asked: Request) -> str:
     match asked:
         case Get(key=key, freshness=freshness):
             return f"get {key}" if freshness is Freshness.STALE else f"{freshness.value} get {key}"
@@ -112,12 +112,12 @@ def operation(done: Operation) -> str:
     tries = f", in {len(done.tries)} tries" if done.tries else ""
     took_s = done.completed_s - done.invoked_s
     took = f" after {took_s:.4f} s" if math.isfinite(took_s) and took_s >= SLOW_S else ""
-    missing = isinstance(done.asked, Get) and done.outcome is Outcome.OK and done.told.result is None
-    came = "ok, no such key" if missing else outcome(done.told, found=True)
-    return f"asks {done.node}: {question(done.asked)}: {came}{took}{tries}"
+    missing = isinstance(done.request, Get) and done.outcome is Outcome.OK and done.response.result is None
+    came = "ok, no such key" if missing else outcome(done.response, found=True)
+    return f"asks {done.node}: {describe_request(done.request)}: {came}{took}{tries}"
 
 
-def outcome(told: Told, *, found: bool = False) -> str:
+def outcome(told: Response, *, found: bool = False) -> str:
     """Whether it was done, and why not; with `found`, what was read, or where a write stands in the log."""
     if told.outcome is not Outcome.OK:
         return f"{told.outcome.value}{f' ({told.reason})' if told.reason else ''}"
@@ -140,9 +140,9 @@ def no_key(key: str) -> str:
 def not_served(told: Operation, why: str) -> str:
     """What a person is to know of a get, put or delete that is not OK, and what to do; `why` is what hinders the
     nodes."""
-    assert isinstance(told.asked, Get | Put | Delete)
-    key, reads = told.asked.key, isinstance(told.asked, Get)
-    said = f"{(told.told.message or told.reason).rstrip('.')}{why and f' ({why})'}"
+    assert isinstance(told.request, Get | Put | Delete)
+    key, reads = told.request.key, isinstance(told.request, Get)
+    said = f"{(told.response.message or told.reason).rstrip('.')}{why and f' ({why})'}"
     if told.reason == NO_KEY:
         return no_key(key)
     if told.outcome is Outcome.FAILED:
@@ -151,7 +151,7 @@ def not_served(told: Operation, why: str) -> str:
     if reads:
         return f"{told.node} gave no answer: {said}; nothing was read, ask another with --node"
     way_out = f"look with: python -m bench get {key} --consistency consistent"
-    return f"{told.node} did not say: {said}; {_question(told.asked)} may or may not have happened, {way_out}"
+    return f"{told.node} did not say: {said}; {_question(told.request)} may or may not have happened, {way_out}"
 
 
 def links(names: Iterable[str]) -> str:
@@ -223,8 +223,8 @@ def _fault(done: AnyFault) -> str:
         case Clients(number=number):
             return f"{number} client{'s write and read' if number > 1 else ' writes and reads'}"
         case Ask(node=node, what=what):
-            return f"{whom(node)} is asked: {question(what)}"
-        case JoinAstray(node=node):
+            return f"{whom(node)} is asked: {describe_request(what)}"
+        case JoinAtWrongAddress(node=node):
             return f"the leader is asked: join {whom(node)} under a wrong address"
         case Move(node=node):
             return f"{whom(node)} moves to another address, under which it is to join,"
@@ -235,7 +235,7 @@ def _links(on: Cut | Delay | Limit) -> str:
     return f"between {sources} and {targets}" if on.both_ways else f"from {sources} to {targets}"
 
 
-class Hindered(NamedTuple):
+class Blockers(NamedTuple):
     """What keeps nodes from electing a leader."""
 
     paused: Sequence[str] = ()
@@ -248,15 +248,15 @@ MENDS = {"paused": "resume", "down": "restart", "cut": "heal"}
 HAS_ROLE = {"leader": "leads", "follower": "follows"}
 
 
-def nobody(role: str, nodes: Sequence[str], why: Hindered) -> str:
+def nobody(role: str, nodes: Sequence[str], why: Blockers) -> str:
     """Why no node has the role, as far as that is known, and what to do."""
-    because = hindrances(why)
+    because = describe_blockers(why)
     mends = [command for field, command in MENDS.items() if getattr(why, field)] or ["try again"]
     way_out = f"{listed(mends, 'or')}, or name one of {', '.join(nodes)}"
     return f"nobody {HAS_ROLE[role]} right now{because and f': {because}'}; {way_out}"
 
 
-def hindrances(why: Hindered) -> str:
+def describe_blockers(why: Blockers) -> str:
     """A clause for the nodes that are paused or down or cut off alike; each pair of nodes is named once."""
     said: dict[str, list[str]] = {}
     for word, nodes in (("paused", why.paused), ("down", why.down)):

@@ -21,7 +21,7 @@ from bench.core.schedule import (
     Delay,
     Drift,
     FullDisk,
-    JoinAstray,
+    JoinAtWrongAddress,
     Limit,
     Move,
     Noise,
@@ -354,7 +354,7 @@ def _astray(tell: _Teller, at_s: float) -> list[AnyFault]:
     """A node joins under a wrong address, and then, before or after that is given up, under its own."""
     node, wrong = tell.victim(), tell.span(at_s, 0.2, 3)
     right = tell.span(at_s + tell.rng.uniform(0.1, 2), 1, 4)
-    return [JoinAstray(**wrong, node=node), Ask(**right, node="leader", what=Join(node))]
+    return [JoinAtWrongAddress(**wrong, node=node), Ask(**right, node="leader", what=Join(node))]
 
 
 def _transfer(tell: _Teller, at_s: float) -> list[AnyFault]:

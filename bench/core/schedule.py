@@ -24,7 +24,7 @@ from typing import Annotated, ClassVar
 
 import msgspec
 
-from bench.core.operations import Join, Leave, Operating, Transfer
+from bench.core.operations import AdminRequest, Join, Leave, Transfer
 from faults import cuts
 from faults.errors import UserError
 from faults.links import CLIENT, Link, Mode
@@ -32,7 +32,7 @@ from faults.links import CLIENT, Link, Mode
 VERSION = 1
 ROLES = ("leader", "follower")
 MOST_FAULTS = 10_000
-MOST_NODES = 9
+MAX_NODES = 9
 
 Name = Annotated[str, msgspec.Meta(pattern="^[A-Za-z0-9][A-Za-z0-9_-]{0,31}\\Z")]
 """Also names folders."""
@@ -75,7 +75,7 @@ class Crash(Fault, frozen=True, kw_only=True):
 
     @property
     def needs(self) -> tuple[str, ...]:
-        return ("torn_saves",) if self.torn else ()
+        return ("torn_writes",) if self.torn else ()
 
 
 class Pause(Fault, frozen=True, kw_only=True):
@@ -164,7 +164,7 @@ class Ask(Fault, frozen=True, kw_only=True):
     """An operator asks `node` for this at once, and again until it is done or `for_s` is over."""
 
     node: Name
-    what: Operating
+    what: AdminRequest
 
     def named(self) -> Iterator[str]:
         yield self.node
@@ -177,7 +177,7 @@ class Ask(Fault, frozen=True, kw_only=True):
         return (self.what.NEED,)
 
 
-class JoinAstray(Fault, frozen=True, kw_only=True):
+class JoinAtWrongAddress(Fault, frozen=True, kw_only=True):
     """The leader is asked to let the node join at an address where no node lives, until that is done or `for_s` is
     over. After `for_s` that address leads to the node."""
 
@@ -194,13 +194,27 @@ class Move(Fault, frozen=True, kw_only=True):
     NEEDS: ClassVar[tuple[str, ...]] = ("join", "moves")
 
 
-AnyFault = Crash | Pause | SlowDisk | FullDisk | Drift | Cut | Delay | Limit | Noise | Clients | Ask | JoinAstray | Move
+AnyFault = (
+    Crash
+    | Pause
+    | SlowDisk
+    | FullDisk
+    | Drift
+    | Cut
+    | Delay
+    | Limit
+    | Noise
+    | Clients
+    | Ask
+    | JoinAtWrongAddress
+    | Move
+)
 
 
 class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Faults in the order of their beginnings. Raises UserError for what makes no sense."""
 
-    nodes: Annotated[tuple[Name, ...], msgspec.Meta(min_length=1, max_length=MOST_NODES)]
+    nodes: Annotated[tuple[Name, ...], msgspec.Meta(min_length=1, max_length=MAX_NODES)]
     members: tuple[Name, ...]
     """The members of the cluster that the first of them founds; the other nodes run, and may be asked to join."""
     length_s: Seconds
@@ -226,7 +240,9 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         if fault.at_s + fault.for_s > self.length_s + 1e-6:
             raise UserError(f"{where} lasts until {fault.at_s + fault.for_s:g} s, the schedule {self.length_s:g} s")
         if isinstance(fault, Ask) and isinstance(fault.what, Join) and fault.what.address:
-            raise UserError(f"{where} says where {fault.what.node} lives; write JoinAstray for where it does not")
+            raise UserError(
+                f"{where} says where {fault.what.node} lives; write JoinAtWrongAddress for where it does not"
+            )
         if isinstance(fault, _OnLinks):
             if not fault.sources and not fault.targets:
                 raise UserError(f"{where} needs sources or targets")

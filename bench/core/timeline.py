@@ -10,10 +10,10 @@ from typing import NamedTuple
 
 from bench.core import phrases
 from bench.core.events import Event, actions, event_of, fault_of
-from bench.core.evidence import ERROR, STARTS, STORY_OVER, Evidence, Record
+from bench.core.evidence import ERROR, SCENARIO_END, STARTS, Evidence, Record
 from bench.core.operations import Operation
-from bench.core.schedule import FullDisk, JoinAstray, Move, SlowDisk
-from faults.active import FAILED_SAVE, FULL_DISK, NO_MEMORY, SLOW_DISK
+from bench.core.schedule import FullDisk, JoinAtWrongAddress, Move, SlowDisk
+from faults.active import FAILED_FSYNC, FULL_DISK, NO_MEMORY, SLOW_DISK
 from faults.links import Kind, LinkState
 
 FEW = 4
@@ -25,7 +25,7 @@ DECIMALS = 6
 
 def lines(evidence: Evidence) -> list[str]:
     """Return faults, role changes and operations until the scenario ends. Operations of busy clients are summed up."""
-    end_s = next((record["at_s"] for record in evidence.timeline if record["event"] == STORY_OVER), math.inf)
+    end_s = next((record["at_s"] for record in evidence.timeline if record["event"] == SCENARIO_END), math.inf)
     traced = (event_of(record) for record in _traced(evidence) if record["event"] in (*STARTS, "stop", "role"))
     rows: list[tuple[Event, Operation | None]] = [(event, None) for event in (*actions(evidence.timeline), *traced)]
     counts = Counter(operation.client for operation in evidence.history)
@@ -63,7 +63,7 @@ def _request(operation: Operation) -> Event:
 
 
 def _sum(operations: Sequence[Operation]) -> Event:
-    outcomes = Counter(phrases.outcome(operation.told) for operation in operations)
+    outcomes = Counter(phrases.outcome(operation.response) for operation in operations)
     counts = ", ".join(f"{count} {outcome}" for outcome, count in outcomes.most_common())
     did = f"sent {len(operations)} requests until {operations[-1].invoked_s:.4f}: {counts}"
     return Event(operations[0].invoked_s, ("clients",), did)
@@ -78,7 +78,7 @@ STATES: Mapping[str, str] = {
     DOWN: "is down",
     "pause": "is paused",
     "full_disk": FULL_DISK,
-    "failed_save": FAILED_SAVE,
+    "failed_fsync": FAILED_FSYNC,
     "no_memory": NO_MEMORY,
     Kind.CUT: "cut ({})",
     Kind.DELAY: "delayed by {}",
@@ -86,7 +86,7 @@ STATES: Mapping[str, str] = {
     Kind.NOISE: "disturbed: {}",
 }
 """By kind of fault, the state of a node or link while the fault is active."""
-ENDED_BY_RESTART = ("pause", "full_disk", "failed_save", "no_memory")
+ENDED_BY_RESTART = ("pause", "full_disk", "failed_fsync", "no_memory")
 
 
 class Change(NamedTuple):
@@ -119,12 +119,12 @@ def intervals(evidence: Evidence, until_s: float) -> Iterator[tuple[Change, floa
     yield from ((start, math.inf) for faults in active.values() for start in faults.values())
 
 
-def in_force(evidence: Evidence, at_s: float) -> list[str]:
+def active_faults(evidence: Evidence, at_s: float) -> list[str]:
     """Return a line for each fault that was active at that instant."""
-    return in_force_within(evidence, at_s, at_s)
+    return active_faults_between(evidence, at_s, at_s)
 
 
-def in_force_within(evidence: Evidence, since_s: float, until_s: float) -> list[str]:
+def active_faults_between(evidence: Evidence, since_s: float, until_s: float) -> list[str]:
     """Return a line for each fault that was active during that period. Links that failed together share a line."""
     alike: dict[tuple[float, str], list[str]] = defaultdict(list)
     for start, end_s in intervals(evidence, until_s):
@@ -193,7 +193,7 @@ def _of_a_case(record: Record) -> Iterator[Change]:
             what = FULL_DISK
         case SlowDisk():
             what, late_s = SLOW_DISK.format(fault.latency_ms), fault.latency_ms / 1000
-        case Move() | JoinAstray():
+        case Move() | JoinAtWrongAddress():
             what = "is not at its configured address"
         case _:
             return

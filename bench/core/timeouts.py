@@ -30,7 +30,7 @@ _heard_s: list[float] = [0.0]
 _last_resort: list[Callable[[], None]] = []
 
 
-class LimitReachedError(BaseException):
+class TimeLimitError(BaseException):
     """The block ran for longer than it may. Like KeyboardInterrupt, this is not an `Exception`, so that code that
     handles errors of nodes or the network does not catch it."""
 
@@ -48,7 +48,7 @@ def last_resort(end: Callable[[], None]) -> Iterator[None]:
 
 @contextlib.contextmanager
 def time_limit(seconds: float) -> Iterator[None]:
-    """Raise LimitReachedError in the block once it has run for this long, and after the block too if it swallowed the
+    """Raise TimeLimitError in the block once it has run for this long, and after the block too if it swallowed the
     error. A block that swallows it and goes on is interrupted again every second.
 
     Does nothing outside the main thread, since signals are handled only there.
@@ -73,9 +73,9 @@ def time_limit(seconds: float) -> Iterator[None]:
 
     def struck(*_: object) -> None:
         _heard_s[0] = time.monotonic()
-        disturbs = not is_handling(LimitReachedError) or time.monotonic() > patience_ends_s
+        disturbs = not is_handling(TimeLimitError) or time.monotonic() > patience_ends_s
         if reached.is_set() and not ended.is_set() and disturbs:
-            raise LimitReachedError(words)
+            raise TimeLimitError(words)
 
     words = f"still running after {seconds:g} s"
     watch = threading.Thread(target=strike, name="time limit", daemon=True)
@@ -89,14 +89,14 @@ def time_limit(seconds: float) -> Iterator[None]:
             ended.set()
     except (Exception, SystemExit) as other:
         if reached.is_set():
-            raise LimitReachedError(words).with_traceback(other.__traceback__) from other
+            raise TimeLimitError(words).with_traceback(other.__traceback__) from other
         raise
     finally:
         ended.set()
         watch.join()
         signal.signal(SIGNAL, former)
     if reached.is_set():
-        raise LimitReachedError(words)
+        raise TimeLimitError(words)
 
 
 def is_handling(*kinds: type[BaseException]) -> bool:

@@ -25,23 +25,23 @@ class Verdict(StrEnum):
         return {Verdict.INVALID: 1, Verdict.UNKNOWN: 2}.get(self, 0)
 
 
-class Sight(StrEnum):
+class Visibility(StrEnum):
     """How far into the nodes the judges of a case see. Who sees further sees all that the next one does."""
 
-    CORE = "core"
+    WHITE_BOX = "white-box"
     """Each node's core, after every event, as can be done in virtual time."""
     TRACES = "traces"
     """What nodes trace, which is all that real processes leave behind."""
-    OUTSIDE = "outside"
+    BLACK_BOX = "black-box"
     """What clients were told, what nodes say of themselves when asked, and when each was started and stopped: what
     anybody has who tests a system in the wild."""
 
     @property
     def description(self) -> str:
         return {
-            Sight.CORE: "inside, by an invariant of the core",
-            Sight.TRACES: "inside, by the nodes' traces",
-            Sight.OUTSIDE: "outside, by responses to clients and status requests",
+            Visibility.WHITE_BOX: "inside, by an invariant of the core",
+            Visibility.TRACES: "inside, by the nodes' traces",
+            Visibility.BLACK_BOX: "outside, by responses to clients and status requests",
         }[self]
 
 
@@ -49,11 +49,11 @@ class Fingerprint(NamedTuple):
     """By what one broken promise is told from another, whoever broke it and when."""
 
     check: str
-    breach: str = ""
+    rule: str = ""
     """Which kind of breach, where the check knows several."""
 
     def __str__(self) -> str:
-        return f"{self.check} ({self.breach})" if self.breach else self.check
+        return f"{self.check} ({self.rule})" if self.rule else self.check
 
 
 class Cited(NamedTuple):
@@ -82,9 +82,9 @@ class Finding:
     details: tuple[str, ...] = ()
     """What shows it, a line each: the author's code with its values, what each node said, or the operations and records
     that contradict one another."""
-    witness: Sight | None = field(default=None, compare=False)
+    detected_by: Visibility | None = field(default=None, compare=False)
     """None for what an author's own story or check says."""
-    breach: str = field(default="", compare=False)
+    rule: str = field(default="", compare=False)
     """Which kind of breach it is, where the check knows several."""
 
     # What the violation is about. An explanation selects its events by these fields, never by the text above.
@@ -102,7 +102,7 @@ class Finding:
 
     def about(self, *operations: Operation) -> Finding:
         """Return a copy with the nodes, indexes and keys of these operations; the last one got the wrong response."""
-        parts = (part.asked for last in operations[-1:] for part in key_by_key(last))
+        parts = (part.request for last in operations[-1:] for part in key_by_key(last))
         return replace(
             self,
             operations=cite(operations),
@@ -113,10 +113,10 @@ class Finding:
 
     @property
     def fingerprint(self) -> Fingerprint:
-        return Fingerprint(self.check, self.breach)
+        return Fingerprint(self.check, self.rule)
 
 
-def first_broken(findings: Iterable[Finding], promise: Fingerprint | None = None) -> Finding | None:
+def first_violation(findings: Iterable[Finding], promise: Fingerprint | None = None) -> Finding | None:
     """The first of these by which a promise is broken; this one, if it is named."""
     broken = (finding for finding in findings if finding.verdict is Verdict.INVALID)
     return next((finding for finding in broken if promise in (None, finding.fingerprint)), None)

@@ -1,8 +1,9 @@
 """What clients do, from a seed: one generator, driven by threads on real nodes and by events in virtual time.
 
 A *script* is a generator that yields its client's next question and is sent what came of it; `retrying` makes one that
-asks each question until it is decided. A `Talker` is one client at work: its script, and the node it talks to, which
-it changes when it is not served, at the `Pace` that it is given. `WORKLOADS` are the scripts that a case may name.
+asks each question until it is decided. A `ClientState` is one client at work: its script, and the node it talks to,
+which it changes when it is not served, at the `Rate` that it is given. `WORKLOADS` are the scripts that a case may
+name.
 """
 
 from __future__ import annotations
@@ -24,31 +25,31 @@ from bench.core.operations import (
     Operation,
     Outcome,
     Put,
-    Question,
-    Reading,
+    ReadRequest,
+    Request,
     SetAll,
-    Writing,
+    WriteRequest,
     with_changes,
 )
 
 MISMATCH = "cas mismatch"
 
-Script = Generator[Question, Operation, None]
+OpGenerator = Generator[Request, Operation, None]
 
 
-def distinct_writes(series: int, client: int) -> Script:
+def distinct_writes(series: int, client: int) -> OpGenerator:
     """Keys that are never written twice, so that each can be looked for afterwards."""
     for count in itertools.count():
         yield Put(f"w{series}-{client}-{count}", f"{client}-{count}")
 
 
-def retrying(script: Script, client_id: str) -> Script:
+def retrying(script: OpGenerator, client_id: str) -> OpGenerator:
     """`script` with each question asked until it is decided. Its writes are numbered, so that each takes effect once
     even if answers are lost (thesis 6.3), and `script` is told of all tries as one operation; each try of a read is an
     operation of its own. No other client of the cluster may be called `client_id`."""
     sequence, asked = 0, next(script)
     while True:
-        is_write = isinstance(asked, Writing)
+        is_write = isinstance(asked, WriteRequest)
         if is_write:
             sequence += 1
             asked = with_changes(asked, client_id=client_id, sequence=sequence)
@@ -59,14 +60,14 @@ def retrying(script: Script, client_id: str) -> Script:
         asked = script.send(told)
 
 
-def until_done(asked: Question, may_go_on: Callable[[], bool]) -> Script:
+def until_done(asked: Request, may_go_on: Callable[[], bool]) -> OpGenerator:
     """Ask until it is done, as long as `may_go_on` allows it."""
     told = yield asked
     while told.outcome is not Outcome.OK and may_go_on():
         told = yield asked
 
 
-class Pace(NamedTuple):
+class Rate(NamedTuple):
     """How often a client asks. A client never has two questions under way."""
 
     pause_s: float = 0.005
@@ -81,27 +82,27 @@ class Pace(NamedTuple):
         return max(0.0, 2 * chance / self.rate_per_s - asking_s)
 
 
-BRISK = Pace()
+FULL_SPEED = Rate()
 """Some hundred questions a second, if they are answered at once."""
 
 
-class Talker:
+class ClientState:
     """One client at work. It goes to the next node when its node did not serve it."""
 
-    def __init__(self, script: Script, nodes: Sequence[str], first: int = 0) -> None:
+    def __init__(self, script: OpGenerator, nodes: Sequence[str], first: int = 0) -> None:
         self._script = script
         turn = first % len(nodes)
         self._nodes = itertools.cycle([*nodes[turn:], *nodes[:turn]])
         self.node = next(self._nodes)
-        self.asks: Question | None = next(script, None)
+        self.asks: Request | None = next(script, None)
         """What it asks next, None when its script has ended."""
         self.acknowledged = 0
         """How many writes and operators' requests."""
 
-    def told(self, operation: Operation) -> None:
+    def on_response(self, operation: Operation) -> None:
         """Take what came of `asks` into account; after that `asks` and `node` say what comes next."""
         if operation.outcome is Outcome.OK:
-            self.acknowledged += not isinstance(operation.asked, Reading)
+            self.acknowledged += not isinstance(operation.request, ReadRequest)
         elif not operation.decided:
             self.move_on()
         try:
@@ -136,7 +137,7 @@ class Work(NamedTuple):
         return f"{self.client}.{count}{'.' * self.rng.choice(SIZES)}"
 
 
-def register(work: Work) -> Script:
+def register(work: Work) -> OpGenerator:
     """Reads, writes and compare-and-sets of two keys, so that most of them overlap."""
     rng = work.rng
     seen: dict[str, int] = {}
@@ -150,34 +151,34 @@ def register(work: Work) -> Script:
             yield Get(key, _fresh(rng))
 
 
-def plain(work: Work) -> Script:
+def plain(work: Work) -> OpGenerator:
     """Reads and writes of four keys, with nothing expected: what any store can be asked."""
     for count in itertools.count(1):
         key = f"p{work.rng.randrange(4)}"
         yield Put(key, work.value(count)) if work.rng.random() < 0.5 else Get(key, _fresh(work.rng))
 
 
-def keys(work: Work) -> Script:
+def keys(work: Work) -> OpGenerator:
     """Keys that are never written twice."""
     return distinct_writes(work.client, 0)
 
 
-def lists(work: Work) -> Script:
+def lists(work: Work) -> OpGenerator:
     """A text is put behind those that are there."""
     return _changing(work, LIST, lambda former, new: f"{former} {new}".strip())
 
 
-def counters(work: Work) -> Script:
+def counters(work: Work) -> OpGenerator:
     """Numbers grow by one."""
     return _changing(work, COUNTER, lambda former, _: str(int(former or "0") + 1))
 
 
-def sets(work: Work) -> Script:
+def sets(work: Work) -> OpGenerator:
     """A text is added to those that are there, whose order means nothing."""
     return _changing(work, SET, lambda former, new: " ".join([*sorted(former.split()), new]))
 
 
-def _changing(work: Work, kind: str, change: Callable[[str, str], str]) -> Script:
+def _changing(work: Work, kind: str, change: Callable[[str, str], str]) -> OpGenerator:
     """What is there is read, and replaced if nobody else has replaced it meanwhile. A mismatch names the index of what
     is there, or the read after it does. If that is still the index when the client writes, its read in between has
     shown what stands there."""
@@ -191,8 +192,8 @@ def _changing(work: Work, kind: str, change: Callable[[str, str], str]) -> Scrip
         value, index = known.pop(key, ("", 0))
         written = yield Cas(key, change(value, f"{work.client}.{count}"), index)
         if written.outcome is Outcome.OK and written.modify_index is not None:
-            assert isinstance(written.asked, Cas)
-            known[key] = written.asked.value, written.modify_index
+            assert isinstance(written.request, Cas)
+            known[key] = written.request.value, written.modify_index
         elif written.reason == MISMATCH and written.modify_index != 0:
             read = yield Get(key, Freshness.LINEARIZABLE)
             stands_at = written.modify_index or read.modify_index
@@ -200,7 +201,7 @@ def _changing(work: Work, kind: str, change: Callable[[str, str], str]) -> Scrip
                 known[key] = read.value or "", stands_at
 
 
-def batches(work: Work) -> Script:
+def batches(work: Work) -> OpGenerator:
     """Two of three keys are set together, and all are read together."""
     rng = work.rng
     seen: dict[str, int] = {}
@@ -217,7 +218,7 @@ def batches(work: Work) -> Script:
             yield Get(pair[0], _fresh(rng))
 
 
-def bulk(work: Work) -> Script:
+def bulk(work: Work) -> OpGenerator:
     """Many keys of its own are written together, again and again, if nobody else has written them: so that disks have
     much to do. Now and then one of them is read."""
     at: dict[int, int] = {}
@@ -233,7 +234,7 @@ def bulk(work: Work) -> Script:
             yield Get(work.rng.choice(keys), _fresh(work.rng))
 
 
-def mixed(work: Work) -> Script:
+def mixed(work: Work) -> OpGenerator:
     """Every kind of write and read, over few keys. Batches share a key."""
     rng = work.rng
     seen: dict[str, int] = {}
@@ -263,7 +264,7 @@ def mixed(work: Work) -> Script:
             yield Get(key)
 
 
-def _set_together(together: Sequence[str], value: str, seen: dict[str, int], *, expects: bool) -> Script:
+def _set_together(together: Sequence[str], value: str, seen: dict[str, int], *, expects: bool) -> OpGenerator:
     items = tuple(Item(key, value, seen.get(key, 0) if expects else None) for key in together)
     told = yield SetAll(items)
     seen.update(dict.fromkeys(together, told.modify_index or 0))
@@ -273,7 +274,7 @@ def _fresh(rng: random.Random) -> Freshness:
     return rng.choice((Freshness.LINEARIZABLE, Freshness.LEASE))
 
 
-WORKLOADS: Mapping[str, Callable[[Work], Script]] = {
+WORKLOADS: Mapping[str, Callable[[Work], OpGenerator]] = {
     "keys": keys,
     "plain": plain,
     "register": register,
@@ -307,7 +308,7 @@ def workloads(without: Collection[str]) -> list[str]:
     return [name for name in WORKLOADS if not {*without}.intersection(needs_of(name, retries=False))]
 
 
-def script_of(workload: str, client: int, rng: random.Random, *, retries: bool = True) -> Script:
+def script_of(workload: str, client: int, rng: random.Random, *, retries: bool = True) -> OpGenerator:
     """What a client does; with `retries` it asks each question until it is decided. Raises LookupError for a workload
     that there is none of."""
     if workload not in WORKLOADS:

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any
 
 from bench.core.cluster import Cluster, Workers, members_of
 from bench.core.evidence import Evidence
-from bench.core.operations import Outcome, Reading
-from bench.core.phrases import counted, hindrances, listed
+from bench.core.operations import Outcome, ReadRequest
+from bench.core.phrases import counted, describe_blockers, listed
 from bench.core.verdict import Finding, Verdict
-from bench.core.workload import Pace
+from bench.core.workload import Rate
 from bench.runs.store import RunOverError
 from faults.links import UP
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 SECOND_S = 1.0
 
 
-class Load:
+class BackgroundWorkload:
     """Clients at work as one workload says, until they are stopped or others take their place."""
 
     def __init__(self, cluster: Cluster) -> None:
@@ -37,7 +37,7 @@ class Load:
         scripts = self._cluster.scripts(workload, clients)
         with self._lock:
             self._stop()
-            self._workers = self._cluster.workers(scripts, self._cluster.nodes, Pace(rate_per_s=rate_per_s))
+            self._workers = self._cluster.workers(scripts, self._cluster.nodes, Rate(rate_per_s=rate_per_s))
             self._workers.start()
             self._says = {"workload": workload, "clients": clients}
         self._cluster.remark(f"has {counted(clients, 'client')} at work: {workload}")
@@ -57,11 +57,11 @@ class Load:
     def state(self) -> dict[str, Any]:
         """What is at work, and how many writes of all clients of the bench were acknowledged in the last second."""
         newest = self._cluster.history.completed_since(self._cluster.now_s - SECOND_S)
-        written = [one for one in newest if one.outcome is Outcome.OK and not isinstance(one.asked, Reading)]
+        written = [one for one in newest if one.outcome is Outcome.OK and not isinstance(one.request, ReadRequest)]
         return {**self._says, "acknowledged_per_s": len(written)}
 
 
-class Stage:
+class BackgroundScenario:
     """Plays scenarios on a cluster that is there already, one at a time. A story is told to its end: whoever ends the
     cluster ends it too."""
 
@@ -81,7 +81,7 @@ class Stage:
 
     def promises(self) -> dict[str, str]:
         """What each of them promises."""
-        return {name: scenario.promise for name, scenario in self.scenarios().items()}
+        return {name: scenario.description for name, scenario in self.scenarios().items()}
 
     def play(self, name: str) -> None:
         """Begin it, and return at once. Raises ValueError if it cannot be played here and now."""
@@ -93,7 +93,7 @@ class Stage:
                 raise ValueError(f"{self._says['scenario']} is still being played")
             if ill := listed(list(self._ills()) or [""]):
                 raise ValueError(f"a scenario begins with a cluster that is well, but {ill}")
-            self._says, self._meddling = {"scenario": name, "verdict": None, "reason": scenario.promise}, ""
+            self._says, self._meddling = {"scenario": name, "verdict": None, "reason": scenario.description}, ""
             self._cluster.remark(f"begins to play {name}")
             threading.Thread(target=self._play, args=(scenario,), name="scenario", daemon=True).start()
 
@@ -114,13 +114,13 @@ class Stage:
             and scenario.starts_nodes
             and not scenario.fresh
             and scenario.settings.of_profile("default") == plan.settings.of_profile("default")
-            and not any(map(self._cluster.can, scenario.needs))
+            and not any(map(self._cluster.why_unsupported, scenario.needs))
         )
 
     def _ills(self) -> Iterator[str]:
         """What a story would be blamed for that it has not done."""
         cluster = self._cluster
-        if nodes := hindrances(cluster.hindered()._replace(cut=())):
+        if nodes := describe_blockers(cluster.blockers()._replace(cut=())):
             yield nodes
         faulty = [str(link) for link, state in cluster.network.wanted().items() if state != UP]
         if faulty:
@@ -144,7 +144,7 @@ class Stage:
         from bench.runs.checking import excused
 
         cluster = self._cluster
-        cluster.broken = None
+        cluster.violation = None
         found = excused(runner.play(scenario, cluster), Evidence((), {}, tuple(cluster.timeline)))
         if found.verdict is Verdict.INVALID and self._meddling:
             reason = f"{found.reason}; but meanwhile somebody asked for: {self._meddling}"

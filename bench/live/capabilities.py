@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bench.core.cluster import BY_DOOR, NEEDS
+from bench.core.cluster import NEEDS, NEEDS_INTERCEPTOR
 from bench.live import rlimits
 from bench.monitoring.prometheus import find_prometheus
 from bench.systems import find_system
@@ -21,27 +21,27 @@ if not rlimits.AVAILABLE:
 
 def cannot(need: str) -> str | None:
     """Why nobody can do here what this one of `bench.core.cluster.NEEDS` stands for; None if it can be done."""
-    return CANNOT.get(need) or no_door(need) or (no_prometheus() if need == "prometheus" else None)
+    return CANNOT.get(need) or why_no_interceptor(need) or (why_no_prometheus() if need == "prometheus" else None)
 
 
-def cannot_live(system: str) -> frozenset[str]:
+def unsupported_live(system: str) -> frozenset[str]:
     """What real processes of the system of this name cannot do on any machine. Raises UserError."""
     found = find_system(system)
-    return frozenset(CANNOT) | {need for need in NEEDS if found.can(need) is not None}
+    return frozenset(CANNOT) | {need for need in NEEDS if found.why_unsupported(need) is not None}
 
 
-def cannot_here(system: str) -> frozenset[str]:
+def unsupported_here(system: str) -> frozenset[str]:
     """The same, and what they cannot do on this machine."""
-    return cannot_live(system) | {need for need in BY_DOOR if no_door(need) is not None}
+    return unsupported_live(system) | {need for need in NEEDS_INTERCEPTOR if why_no_interceptor(need) is not None}
 
 
-def no_door(need: str) -> str | None:
+def why_no_interceptor(need: str) -> str | None:
     """Why what is `need`ed cannot be done to a process here; None if it can, or needs no door."""
-    why = syscalls.available() if need in BY_DOOR else None
+    why = syscalls.available() if need in NEEDS_INTERCEPTOR else None
     return None if why is None else f"the disk of one process cannot be broken alone: {why}"
 
 
-def no_prometheus() -> str | None:
+def why_no_prometheus() -> str | None:
     """Why there is none to watch the nodes; None if there is one."""
     try:
         find_prometheus()

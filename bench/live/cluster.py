@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Any, Self, TypeVar
 
 from bench.core.case import Plan
-from bench.core.cluster import UP_DEADLINE_S, Cluster, DidNotStartError, NodeStatus, PromiseBrokenError, members_of
-from bench.core.evidence import FAILURE, HELD, PORT_TAKEN
-from bench.core.operations import Operation, Question
-from bench.core.workload import BRISK, Pace, Script
+from bench.core.cluster import UP_DEADLINE_S, Cluster, DidNotStartError, NodeStatus, ViolationError, members_of
+from bench.core.evidence import FAILURE, PORT_TAKEN, STATE_DIGEST
+from bench.core.operations import Operation, Request
+from bench.core.workload import FULL_SPEED, OpGenerator, Rate
 from bench.live import rlimits
 from bench.live.bypasses import Bypasses
 from bench.live.capabilities import cannot
@@ -24,17 +24,17 @@ from bench.live.disks import Disk, spoil
 from bench.live.log import end_of, new_stream, say
 from bench.live.message_counts import Traffic
 from bench.live.ports import Ports, listener
-from bench.live.state_digests import Holdings
+from bench.live.state_digests import StateDigests
 from bench.live.waiting import wait_until
 from bench.live.watchdog import Watchdog
 from bench.live.workers import LiveWorkers
 from bench.monitoring.prometheus import Prometheus, find_prometheus
 from bench.runs.store import Recording
-from bench.systems.protocol import Connection, NodePlan, Running, System
+from bench.systems.protocol import Connection, NodePlan, RunningNode, System
 from faults import lifeline, sparse_files
 from faults.links import BYPASS, CLIENT, KEPT, RESTARTED, Address, Link, Route, peer_links
 from faults.network import FaultEvent, ToxiproxyNetwork
-from faults.nodes import WELL, NodeKind, NodeState
+from faults.nodes import HEALTHY, NodeKind, NodeState
 from faults.power_loss import Lost
 from faults.processes import allow_open_files
 from faults.toxiproxy import ToxiproxyServer
@@ -62,17 +62,17 @@ class LiveCluster(Cluster):
         self.recording = recording
         self.system = system
         self._binary = server
-        self._processes: dict[str, Running] = {}
+        self._processes: dict[str, RunningNode] = {}
         self._connections = Connections(self._connect)
         self._workers: list[LiveWorkers] = []
         self._last_look: Future[frozenset[Link]] | None = None
-        self.unasked: list[str] = []
+        self.warnings: list[str] = []
         """What the bench has done to the cluster without being asked, in words."""
-        self._damaged: dict[str, Running] = {}
+        self._damaged: dict[str, RunningNode] = {}
         """Nodes whose disk and memory are well again, but that may yet end because of what went wrong before."""
         self._struck: set[str] = set()
         """Nodes that were killed in a save, and stay down until that fault is over."""
-        self._holdings = Holdings(lambda node, index: self.system.digest(self._plans[node], index))
+        self._holdings = StateDigests(lambda node, index: self.system.digest(self._plans[node], index))
         self.prometheus: Prometheus | None = None
         """What watches the nodes, if anything does."""
 
@@ -96,7 +96,7 @@ class LiveCluster(Cluster):
                 routes,
                 self._note_fault,
                 self._traffic.on,
-                self.still,
+                self.keep_on_failure,
                 self._down,
                 both_ways=self.system.both_ways,
             )
@@ -144,9 +144,9 @@ class LiveCluster(Cluster):
     def now_s(self) -> float:
         return time.monotonic() - self.recording.zero_s
 
-    def can(self, need: str) -> str | None:
+    def why_unsupported(self, need: str) -> str | None:
         here = cannot(need)
-        return here or self.system.can(need)
+        return here or self.system.why_unsupported(need)
 
     def node_plan(self, node: str) -> NodePlan:
         """Where the node lives."""
@@ -203,7 +203,7 @@ class LiveCluster(Cluster):
         return len(self.system.snapshot_files(self._plans[self.resolve(node)]))
 
     def monitor(self, times_faster: int = 1) -> Prometheus:
-        """Raises UserError, CannotError where there is none, and ValueError for a second one."""
+        """Raises UserError, UnsupportedError where there is none, and ValueError for a second one."""
         self._must_can("prometheus")
         if self.prometheus is not None:
             raise ValueError(f"the nodes are watched already, by {self.prometheus}")
@@ -239,30 +239,30 @@ class LiveCluster(Cluster):
         }
 
     def _lost_prometheus(self, why: str) -> None:
-        self.unasked.append(f"nothing watches the nodes any more: {why}")
-        say(self._stream, self.unasked[-1])
+        self.warnings.append(f"nothing watches the nodes any more: {why}")
+        say(self._stream, self.warnings[-1])
 
     def look(self) -> None:
         """Besides, note what nodes held at one index, if they tell that."""
         super().look()
         reached = {node: said.applied_index for node, said in self._said.items() if self.is_running(node)}
-        for node, index, digest in self._holdings.told(reached):
-            self.note(HELD, node=node, index=index, digest=digest)
+        for node, index, digest in self._holdings.response(reached):
+            self.note(STATE_DIGEST, node=node, index=index, digest=digest)
 
     # Clients
 
-    def ask(self, client: int, node: str, asked: Question) -> Operation:
-        self.still.goes_on()
+    def call(self, client: int, node: str, asked: Request) -> Operation:
+        self.keep_on_failure.goes_on()
         self._connections.check_open()
         node = self.resolve(node)
         number = self.history.invoked(client, node, asked, self.now_s)
-        told = self._connections.ask(client, node, asked)
+        told = self._connections.call(client, node, asked)
         return self.history.completed(number, told, self.now_s)
 
-    def workers(self, scripts: Sequence[Script], nodes: Sequence[str], pace: Pace = BRISK) -> LiveWorkers:
+    def workers(self, scripts: Sequence[OpGenerator], nodes: Sequence[str], pace: Rate = FULL_SPEED) -> LiveWorkers:
         clients = [(self.new_client(), script) for script in scripts]
         rng = random.Random(f"{self.plan.seed}/workers/{len(self._workers)}")
-        workers = LiveWorkers(clients, nodes, self.ask, pace=pace, rng=rng)
+        workers = LiveWorkers(clients, nodes, self.call, pace=pace, rng=rng)
         self._workers.append(workers)
         return workers
 
@@ -288,7 +288,7 @@ class LiveCluster(Cluster):
             self._start_anew()
             return condition()
 
-        self.still.goes_on()
+        self.keep_on_failure.goes_on()
         return wait_until(found, what, timeout_s, seen=self._seen)
 
     def _seen(self) -> str:
@@ -296,7 +296,7 @@ class LiveCluster(Cluster):
         folder."""
         for node, found in list(self._processes.items()):
             if self.is_running(node) and self.status(node) is None:
-                found.tell_stacks()
+                found.dump_stacks()
         return "".join(f"\n  {node}: {self.status(node) or self._silence(node)}" for node in self.nodes)
 
     def _silence(self, node: str) -> str:
@@ -327,11 +327,11 @@ class LiveCluster(Cluster):
             spoil(found.process.door, former, state)
         strike_is_over = node in self._struck and (state.down or not state.strikes)
         if found is not None and (state.down or strike_is_over or not found.process.alive):
-            self._end(node, found, may_stop=former.may_end_it)
+            self._end(node, found, may_stop=former.may_stop_node)
         elif found is not None:
             # A node that dies by itself at this instant is found dead when the fault is over.
             rlimits.change(found.process.pid, former, state)
-            if former.may_end_it and not state.may_end_it:
+            if former.may_stop_node and not state.may_stop_node:
                 self._damaged[node] = found
             self._hold(node, found, former, state)
         if strike_is_over:
@@ -349,13 +349,13 @@ class LiveCluster(Cluster):
                     self.start(node)
 
     def torn(self, node: str) -> contextlib.AbstractContextManager[None]:
-        self._must_can("torn_saves")
+        self._must_can("torn_writes")
         node = self.resolve(node)
         return self.node_faults.lasting(node, NodeKind.STRIKE, self._dies_in_next_save(node))
 
-    def kill_in_next_save(self, node: str) -> str:
+    def kill_during_next_fsync(self, node: str) -> str:
         """Have it die in the middle of its next save, and stay down until it is restarted."""
-        self._must_can("torn_saves")
+        self._must_can("torn_writes")
         node = self._running(node)
         self.node_faults.command(node, NodeKind.STRIKE, self._dies_in_next_save(node))
         return node
@@ -388,7 +388,7 @@ class LiveCluster(Cluster):
             self.note("power_off", node=node, lost_bytes=sum(found.bytes_of.values()))
         return lost
 
-    def _has_ended(self, node: str, found: Running) -> None:
+    def _has_ended(self, node: str, found: RunningNode) -> None:
         found.ended()
         self._disks[node].outlives(found.process.door)
 
@@ -396,7 +396,7 @@ class LiveCluster(Cluster):
         if node not in self._struck:
             super().start(node)
 
-    def _hold(self, node: str, found: Running, former: NodeState, state: NodeState) -> None:
+    def _hold(self, node: str, found: RunningNode, former: NodeState, state: NodeState) -> None:
         """Pause the node, or let it go on."""
         if state.paused and not former.paused:
             self._traffic.read(node)
@@ -419,7 +419,7 @@ class LiveCluster(Cluster):
         self._disks[node].copy()
 
     def _bring_back_disk(self, node: str) -> None:
-        self._disks[node].bring_back()
+        self._disks[node].restore()
 
     def _kinds_of_files(self, node: str) -> Collection[str]:
         return self.system.data_files(self._plans[node])
@@ -442,7 +442,7 @@ class LiveCluster(Cluster):
             del self._processes[node]
             self.note("shut_down", node=node)
 
-    def _end(self, node: str, found: Running, *, may_stop: bool = False) -> None:
+    def _end(self, node: str, found: RunningNode, *, may_stop: bool = False) -> None:
         """Kill it, or take note that it has died by itself, which nobody may whose disk and memory are sound.
         Who went past a link of its own is seen before."""
         may_stop = may_stop or self._damaged.get(node) is found
@@ -459,7 +459,9 @@ class LiveCluster(Cluster):
             may_stop = may_stop or node in self._without_port
             if not may_stop and not self._disks[node].incomplete and code != -signal.SIGKILL:
                 words = f"{node} has stopped by itself, with exit status {code}"
-                self.broken = self.broken or PromiseBrokenError("nothing_fails", words, at_s=self.now_s, nodes=(node,))
+                self.violation = self.violation or ViolationError(
+                    "no_node_crashes", words, at_s=self.now_s, nodes=(node,)
+                )
         else:
             self.note("kill", node=node)
 
@@ -473,7 +475,7 @@ class LiveCluster(Cluster):
                 for found in self._processes.values():
                     found.process.kill()
         for plan in self._plans.values():
-            sparse_files.give_back(plan.data)
+            sparse_files.punch_holes(plan.data)
 
     def _look_after(self, proxies: ToxiproxyServer) -> Iterator[str]:
         """Have links follow what became of nodes, and return what Toxiproxy has failed in."""
@@ -484,15 +486,15 @@ class LiveCluster(Cluster):
             yield "Toxiproxy ran out of file descriptors, and links are dead; raise the limit with ulimit -n"
 
     def _note_failure(self, failure: str) -> None:
-        self.unasked.append(failure)
+        self.warnings.append(failure)
         say(self._stream, failure)
         self.note(FAILURE, detail=failure)
 
     def _note_fault(self, fault: FaultEvent) -> None:
         attempted = {} if fault.attempted is None else {"attempted": fault.attempted, "counted": self.system.counts}
         if fault.action == RESTARTED:
-            self.unasked.append(f"Toxiproxy had to be started again ({fault.detail}): every connection broke")
-            say(self._stream, self.unasked[-1])
+            self.warnings.append(f"Toxiproxy had to be started again ({fault.detail}): every connection broke")
+            say(self._stream, self.warnings[-1])
         links = ",".join(map(str, fault.links))
         self.note(fault.action, at_s=fault.at_s - self.recording.zero_s, links=links, detail=fault.detail, **attempted)
         if fault.action in ("heal", KEPT):
@@ -502,9 +504,9 @@ class LiveCluster(Cluster):
 
     def stay(self) -> None:
         """The story is over, and the cluster goes on as it is. What happens from here on is no part of the run."""
-        self.still.stay()
+        self.keep_on_failure.stay()
         self._have_looked()
-        self.recording.set_aside()
+        self.recording.stop_recording()
         say(self._stream, "the story is over; its cluster is kept as it is")
 
     def _have_looked(self) -> None:
@@ -519,8 +521,8 @@ class LiveCluster(Cluster):
         faults of a few seconds would be over, and all clients be with whoever answered first. Where links are cut from
         the beginning nobody waits, because who is cut off may answer only later."""
         began_s = self.now_s
-        well = [node for node in self.nodes if self.node_faults.state(node) == WELL]
-        if not self.hindered().cut:
+        well = [node for node in self.nodes if self.node_faults.state(node) == HEALTHY]
+        if not self.blockers().cut:
             self.wait_until(lambda: all(map(self._answers, well)), "every node answers", UP_DEADLINE_S)
         return self.now_s - began_s
 
@@ -537,7 +539,7 @@ class LiveCluster(Cluster):
         self._processes[node] = self.system.start(
             self._plans[node], self.plan, peers=self._plans, founds=founds, stream=self._stream
         )
-        spoil(self._processes[node].process.door, WELL, self.node_faults.state(node))
+        spoil(self._processes[node].process.door, HEALTHY, self.node_faults.state(node))
 
     def _look_at_ports(self, node: str) -> None:
         """Note the programs that listen on the node's ports, which they could take while it was down."""

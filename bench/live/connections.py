@@ -5,8 +5,8 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 
-from bench.core.cluster import CannotError
-from bench.core.operations import Question, Told
+from bench.core.cluster import UnsupportedError
+from bench.core.operations import Request, Response
 from bench.systems.protocol import Connection
 
 MOST_KEPT = 128
@@ -24,19 +24,19 @@ class Connections:
         self._closed = False
         self._lock = threading.Lock()
 
-    def ask(self, client: int, node: str, asked: Question) -> Told:
+    def call(self, client: int, node: str, asked: Request) -> Response:
         with self._lock:
             connection = self._idle.pop((client, node), None)
         connection = connection or self._connect(node)
         try:
-            return connection.ask(asked)
+            return connection.call(asked)
         finally:
             self._keep(client, node, connection)
 
     def check_open(self) -> None:
-        """Raises CannotError once they are closed."""
+        """Raises UnsupportedError once they are closed."""
         if self._closed:
-            raise CannotError("the cluster has been stopped, and can be asked nothing any more")
+            raise UnsupportedError("the cluster has been stopped, and can be asked nothing any more")
 
     def close(self) -> None:
         """Close all connections: those in use once their answer is there."""

@@ -28,7 +28,7 @@ from bench.dashboard.pages import MOST_STREAMS, PAGE, page, watching
 from bench.dashboard.recent import Recent
 from bench.live.cluster import LiveCluster
 from bench.live.control_commands import Command, Commands
-from faults.errors import refusal
+from faults.errors import describe_os_error
 
 LOOK_S, PICTURE_S = 0.4, 1.0
 """How long what a page shows lasts, unless somebody changes the cluster."""
@@ -136,7 +136,7 @@ def control_app(token: str, commands: Mapping[str, Command], *watched: Blueprint
         except (ValueError, msgspec.MsgspecError, ProcessLookupError) as error:
             return _answer({"error": str(error)}, 400)
         except OSError as error:
-            words = refusal(error)
+            words = describe_os_error(error)
             if words is None:
                 raise
             return _answer({"error": f"the bench of this cluster failed: {words}"}, 500)

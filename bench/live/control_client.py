@@ -22,7 +22,7 @@ def find(cluster: str) -> Registered:
     return entry
 
 
-def ask(cluster: str, command: str, **arguments: object) -> dict[str, Any]:
+def send_command(cluster: str, command: str, **arguments: object) -> dict[str, Any]:
     """Have the running cluster of this name perform a command. Raises UserError.
 
     What the bench did to the cluster without being asked is printed on stderr.
@@ -40,6 +40,6 @@ def ask(cluster: str, command: str, **arguments: object) -> dict[str, Any]:
             raise UserError(f"the bench of {cluster} (pid {entry.pid}) does not answer: {error}") from error
     if response.status_code != 200:
         raise UserError(str(body.get("error")))
-    for words in body.pop("unasked", ()):
+    for words in body.pop("warnings", ()):
         print(f"bench: {words}", file=sys.stderr)
     return dict(body)

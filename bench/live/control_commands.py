@@ -10,24 +10,24 @@ import msgspec
 
 from bench.core.cluster import leader_among, members_of
 from bench.core.operations import (
+    AdminRequest,
     Delete,
     Freshness,
     Get,
     Join,
     Leave,
-    Operating,
     Operation,
     Outcome,
     Put,
     TakeSnapshot,
     Transfer,
 )
-from bench.core.phrases import hindrances, no_key, not_served
+from bench.core.phrases import describe_blockers, no_key, not_served
 from bench.core.workload import WORKLOADS
-from bench.live.background import Load, Stage
+from bench.live.background import BackgroundScenario, BackgroundWorkload
 from bench.live.cluster import LiveCluster
-from bench.live.event_feed import Happenings
-from bench.report.link_matrix import groups_of, words_of
+from bench.live.event_feed import EventFeed
+from bench.report.link_matrix import groups_of, link_label
 from faults import cuts
 from faults.errors import require_known
 from faults.links import CLIENT, UP, Kind, Link, Mode
@@ -45,7 +45,7 @@ NAMES = (
     *("put", "delete", "member", "down"),
 )
 DISK_FAULTS = {
-    "fail": ("failed_save", NodeKind.FAILED_SAVE, NodeState(save_fails=True)),
+    "fail": ("failed_fsync", NodeKind.FAILED_FSYNC, NodeState(fsync_fails=True)),
     "full": ("full_disk", NodeKind.FULL_DISK, NodeState(disk_full=True)),
 }
 LATELY = 50
@@ -64,9 +64,9 @@ class Commands:
         self._cluster = cluster
         self._on_down = on_down
         self._on_change = on_change
-        self._load = Load(cluster)
-        self._stage = Stage(cluster)
-        self.happenings = Happenings(cluster.recording.log, cluster.timeline)
+        self._load = BackgroundWorkload(cluster)
+        self._stage = BackgroundScenario(cluster)
+        self.happenings = EventFeed(cluster.recording.log, cluster.timeline)
         self.table = {name: self._command(name) for name in NAMES}
 
     def _command(self, name: str) -> Command:
@@ -76,11 +76,11 @@ class Commands:
         fields = [(p.name, p.annotation, msgspec.NODEFAULT if p.default is p.empty else p.default) for p in parameters]
 
         def perform(request: msgspec.Struct) -> dict[str, Any]:
-            warnings, records = len(self._cluster.unasked), len(self._cluster.timeline)
+            warnings, records = len(self._cluster.warnings), len(self._cluster.timeline)
             if name not in HARMLESS:
                 self._stage.meddled(name)
             try:
-                return {**method(**msgspec.structs.asdict(request)), "unasked": self._cluster.unasked[warnings:]}
+                return {**method(**msgspec.structs.asdict(request)), "warnings": self._cluster.warnings[warnings:]}
             finally:
                 if len(self._cluster.timeline) > records:
                     self._on_change()
@@ -96,8 +96,8 @@ class Commands:
         members, leader = members_of(statuses.values()), leader_among(statuses.values())
         state, bypassed = cluster.network.state(), cluster.bypassed() if looks_past else cluster.known_bypassed
         said = {link: f"{state[link]}{', bypassed' * (link in bypassed)}" for link in state}
-        wrong = {str(link): words_of(state[link], bypassed=link in bypassed) for link in state}
-        rows, tells = [], cluster.can("progress") is None
+        wrong = {str(link): link_label(state[link], bypassed=link in bypassed) for link in state}
+        rows, tells = [], cluster.why_unsupported("progress") is None
         for node in cluster.nodes:
             status, life, fault = statuses[node], cluster.state(node), cluster.node_faults.state(node)
             rows.append(
@@ -109,7 +109,7 @@ class Commands:
                     "troubles": fault.troubles + (fault.awaits if life != "down" else []),
                     "member": members.get(node),
                     "role": status.role if status else None,
-                    "term": (status.term or None) if status and cluster.can("terms") is None else None,
+                    "term": (status.term or None) if status and cluster.why_unsupported("terms") is None else None,
                     "leader": status.leader if status else None,
                     "commit_index": status.commit_index if status and tells else None,
                     "applied_index": status.applied_index if status and tells else None,
@@ -165,10 +165,10 @@ class Commands:
             raise ValueError(f"cannot {command} {node}: it is {state}{way_out}")
         return perform(node)
 
-    def kill(self, node: str, in_save: bool = False) -> dict[str, Any]:
-        if in_save:
-            self._must_can("torn_saves")
-        perform = self._cluster.kill_in_next_save if in_save else self._cluster.kill
+    def kill(self, node: str, during_fsync: bool = False) -> dict[str, Any]:
+        if during_fsync:
+            self._must_can("torn_writes")
+        perform = self._cluster.kill_during_next_fsync if during_fsync else self._cluster.kill
         return {"node": self._act("kill", perform, node)}
 
     def power_off(self, nodes: list[str]) -> dict[str, Any]:
@@ -239,7 +239,7 @@ class Commands:
         return {"node": node}
 
     def _must_can(self, need: str) -> None:
-        if (reason := self._cluster.can(need)) is not None:
+        if (reason := self._cluster.why_unsupported(need)) is not None:
             raise ValueError(reason)
 
     def get(self, key: str, node: str | None = None, freshness: Freshness = Freshness.STALE) -> dict[str, Any]:
@@ -258,20 +258,20 @@ class Commands:
 
     def member(self, action: Literal["join", "leave", "transfer", "snapshot"], node: str) -> dict[str, Any]:
         node = self._cluster.resolve(node)
-        requests: dict[str, Operating] = {"join": Join(node), "leave": Leave(node), "transfer": Transfer(node)}
+        requests: dict[str, AdminRequest] = {"join": Join(node), "leave": Leave(node), "transfer": Transfer(node)}
         target, request = (node, TakeSnapshot()) if action == "snapshot" else ("leader", requests[action])
         self._must_can(request.NEED)
-        done = self._cluster.client(target).ask(request)
+        done = self._cluster.client(target).call(request)
         if done.outcome is not Outcome.OK:
             what = "refused" if done.outcome is Outcome.FAILED else "has not said whether it was done"
-            raise ValueError(f"{done.node} {what}: {done.told.message or done.reason}")
+            raise ValueError(f"{done.node} {what}: {done.response.message or done.reason}")
         return {"node": node}
 
     def _as_client(self, node: str | None, question: Get | Put | Delete) -> Operation:
         """What a client that follows redirects was told. Raises ValueError if it was not served."""
-        told = self._cluster.follower_of_redirects(self._asked_first(node)).ask(question)
+        told = self._cluster.redirecting_client(self._asked_first(node)).call(question)
         if told.outcome is not Outcome.OK:
-            raise ValueError(not_served(told, hindrances(self._cluster.hindered())))
+            raise ValueError(not_served(told, describe_blockers(self._cluster.blockers())))
         return told
 
     def _asked_first(self, name: str | None) -> str:

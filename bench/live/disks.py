@@ -7,20 +7,20 @@ from pathlib import Path
 
 from faults import processes
 from faults.nodes import NodeState
-from faults.power_loss import Lost, Synced
-from faults.syscalls import Door
+from faults.power_loss import Lost, SyncTracker
+from faults.syscalls import SyscallInterceptor
 
 
-def spoil(door: Door | None, former: NodeState, state: NodeState) -> None:
+def spoil(door: SyscallInterceptor | None, former: NodeState, state: NodeState) -> None:
     """Have the saves of who is behind this door be as `state` has them: they take longer, fail, or are its end. Nothing
     happens to who has no door."""
     if door is None:
         return
     door.extra_s = state.disk_latency_ms / 1000
-    if state.save_fails != former.save_fails:
-        door.fails_next = state.save_fails
+    if state.fsync_fails != former.fsync_fails:
+        door.fails_next = state.fsync_fails
     if state.strikes != former.strikes:
-        door.strike_in_next_save(state.in_next_save)
+        door.kill_during_next_fsync(state.at_next_fsync)
 
 
 class Disk:
@@ -30,23 +30,23 @@ class Disk:
         self._data = data
         self._copy = data.with_name("data-copy")
         self._root = root
-        self._synced = Synced()
+        self._synced = SyncTracker()
         """What the node's processes have made sure of."""
         self.incomplete = False
         """Whether files were taken from it; the node may refuse to start."""
 
     def wipe(self) -> None:
         processes.wipe(self._data, self._root)
-        self._synced, self.incomplete = Synced(), False
+        self._synced, self.incomplete = SyncTracker(), False
 
     def copy(self) -> None:
         """Keep a copy, in place of any former one."""
         processes.copy(self._data, self._copy, self._root)
 
-    def bring_back(self) -> None:
+    def restore(self) -> None:
         """Have it be as it was when it was copied."""
         processes.copy(self._copy, self._data, self._root)
-        self._synced, self.incomplete = Synced(), False
+        self._synced, self.incomplete = SyncTracker(), False
         self._synced.settle(self._data)
 
     def lose(self, files: Iterable[Path]) -> None:
@@ -54,11 +54,11 @@ class Disk:
             file.unlink(missing_ok=True)
         self.incomplete = True
 
-    def outlives(self, door: Door | None) -> None:
+    def outlives(self, door: SyscallInterceptor | None) -> None:
         """The process behind this door has ended."""
         if door is not None:
             self._synced.outlived(door.synced)
 
     def lose_power(self) -> Lost:
         """Lose what was written and not synced, as far as that can be had."""
-        return self._synced.lose_the_rest(self._data)
+        return self._synced.discard_unsynced(self._data)

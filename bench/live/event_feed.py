@@ -31,7 +31,7 @@ class Numbered(NamedTuple):
     what: str
 
 
-class Happenings:
+class EventFeed:
     """The last of them. `done` is the bench's own timeline, to which it appends. Any thread may ask; nothing is read
     until somebody does, and then only what is new."""
 

@@ -109,10 +109,10 @@ def is_taken(name: str) -> bool:
 
 
 def running() -> list[str]:
-    return [name for name, _ in running_ones()]
+    return [name for name, _ in running_entries()]
 
 
-def running_ones() -> list[tuple[str, Registered]]:
+def running_entries() -> list[tuple[str, Registered]]:
     """The clusters that run, by name."""
     names = sorted(file.stem for file in (state_folder() / "clusters").glob("*.json"))
     entries = ((name, look_up(name)) for name in names if NAME.fullmatch(name))

@@ -9,7 +9,7 @@ REST = 10
 """So many times as long as nodes took for their digests, they are left in peace after it."""
 
 
-class Holdings:
+class StateDigests:
     """`digest` asks a node for that of what it held when it had applied all up to an index; None if it does not say."""
 
     def __init__(self, digest: Callable[[str, int], str | None]) -> None:
@@ -17,7 +17,7 @@ class Holdings:
         self._compared = 0
         self._again_s = 0.0
 
-    def told(self, reached: Mapping[str, int]) -> Iterator[tuple[str, int, str]]:
+    def response(self, reached: Mapping[str, int]) -> Iterator[tuple[str, int, str]]:
         """The node, the index and the digest of each, at the last index that all have reached. Nothing if that is the
         same as before, or too soon: to take a digest of much is work for a node, which has other things to do."""
         index, began_s = min(reached.values(), default=0), time.monotonic()

@@ -7,30 +7,30 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 
-from bench.core.cluster import CannotError, NoSuchNodeError
-from bench.core.operations import Operation, Question
-from bench.core.workload import Pace, Script, Talker
+from bench.core.cluster import NoSuchNodeError, UnsupportedError
+from bench.core.operations import Operation, Request
+from bench.core.workload import ClientState, OpGenerator, Rate
 
-Ask = Callable[[int, str, Question], Operation]
+Ask = Callable[[int, str, Request], Operation]
 
 
 class LiveWorkers:
     """One thread for each client, which is a number and its script. `ask` resolves roles; it raises NoSuchNodeError for
-    a role that no node has, and CannotError once the cluster is stopped."""
+    a role that no node has, and UnsupportedError once the cluster is stopped."""
 
     def __init__(
         self,
-        clients: Sequence[tuple[int, Script]],
+        clients: Sequence[tuple[int, OpGenerator]],
         nodes: Sequence[str],
         ask: Ask,
         *,
-        pace: Pace,
+        pace: Rate,
         rng: random.Random,
     ) -> None:
         self._ask = ask
         self._pace = pace
         self._random = rng.random
-        self._talkers = [(number, Talker(script, nodes, turn)) for turn, (number, script) in enumerate(clients)]
+        self._talkers = [(number, ClientState(script, nodes, turn)) for turn, (number, script) in enumerate(clients)]
         self._stopping = threading.Event()
         self._threads: list[threading.Thread] = []
         self._failure: BaseException | None = None
@@ -67,24 +67,24 @@ class LiveWorkers:
         for thread in self._threads:
             thread.join(max(0.0, deadline_s - time.monotonic()))
 
-    def _run(self, number: int, talker: Talker, at_once: bool) -> None:
+    def _run(self, number: int, talker: ClientState, at_once: bool) -> None:
         try:
             self._work(number, talker, at_once)
-        except CannotError:
+        except UnsupportedError:
             # A scenario left this client behind, and the cluster is gone.
             return
         except BaseException as error:  # noqa: BLE001
             # Raised to the caller that waits for these clients, instead of being printed on a stderr that nobody reads.
             self._failure = error
 
-    def _work(self, number: int, talker: Talker, at_once: bool) -> None:
+    def _work(self, number: int, talker: ClientState, at_once: bool) -> None:
         if not at_once:
             self._rest(0.0)
         # A client that starts `at_once` asks once, however soon it is stopped: many an operator gets no time at all.
         while talker.asks is not None and (at_once or not self._stopping.is_set()):
             at_once, asked_s = False, time.monotonic()
             try:
-                talker.told(self._ask(number, talker.node, talker.asks))
+                talker.on_response(self._ask(number, talker.node, talker.asks))
             except NoSuchNodeError:
                 talker.move_on()
             self._rest(time.monotonic() - asked_s)

@@ -45,11 +45,11 @@ def failover(cluster: LiveCluster, fault: Fault) -> Samples:
 
 def election(cluster: LiveCluster, fault: Fault) -> Samples:
     """Yield the time from the first pre-vote to the new leader's first commit. Yields nothing without traces."""
-    if cluster.can("traces") is not None:
+    if cluster.why_unsupported("traces") is not None:
         return
     with cluster:
         while True:
-            cluster.wait_until_agreed()
+            cluster.wait_until_converged()
             old = cluster.wait_for_leader()
             since_s = _lose_leader(cluster, fault)[0] - cluster.recording.zero_s
             traces = cluster.recording.evidence().traces
@@ -118,7 +118,7 @@ def _new_cluster(plan: Plan, server: Path) -> Iterator[LiveCluster]:
 
 def _lose_leader(cluster: LiveCluster, fault: Fault) -> list[float]:
     """Return the monotonic times of the acknowledgements from just before the fault until another node serves."""
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     with _writer(cluster) as writer:
         acks = writer.acknowledged
         cluster.wait_until(lambda: len(acks) >= WARM_UP_WRITES, "a client is served")

@@ -21,7 +21,7 @@ from typing import NamedTuple, Self
 
 from faults.links import Address
 
-ANSWER_TIMEOUT_S = 10.0
+RESPONSE_TIMEOUT_S = 10.0
 END_OF_HEAD = b"\r\n\r\n"
 
 PACE_S = 0.002
@@ -54,7 +54,7 @@ def drive(address: Address, requests: Iterable[bytes], *, connections: int = 1) 
     """Send `requests` over so many connections, each of which sends its next one as soon as its answer is in; yields
     the answers.
 
-    Raises OSError where a connection breaks or is not answered in `ANSWER_TIMEOUT_S`.
+    Raises OSError where a connection breaks or is not answered in `RESPONSE_TIMEOUT_S`.
     """
     waiting = iter(requests)
     with selectors.DefaultSelector() as selector:
@@ -72,9 +72,9 @@ def drive(address: Address, requests: Iterable[bytes], *, connections: int = 1) 
 
 def _answers(selector: selectors.BaseSelector, waiting: Iterator[bytes]) -> Iterator[Timed]:
     """The answers that are in. Each of their connections sends its next request, or is closed if there is none."""
-    ready = selector.select(ANSWER_TIMEOUT_S)
+    ready = selector.select(RESPONSE_TIMEOUT_S)
     if not ready:
-        raise TimeoutError(f"no answer for {ANSWER_TIMEOUT_S:g} s")
+        raise TimeoutError(f"no answer for {RESPONSE_TIMEOUT_S:g} s")
     for key, _ in ready:
         connection: Connection = key.data
         answer = connection.receive()
@@ -201,7 +201,7 @@ class Writer:
 
 class Connection:
     def __init__(self, address: Address) -> None:
-        self.socket = socket.create_connection(address, timeout=ANSWER_TIMEOUT_S)
+        self.socket = socket.create_connection(address, timeout=RESPONSE_TIMEOUT_S)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._received = b""
         self.sent_s = 0.0

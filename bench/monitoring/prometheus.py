@@ -23,7 +23,7 @@ VARIABLE = "PROMETHEUS"
 WAY_OUT = f"install it (Debian: apt install prometheus) so that it is on PATH, or set {VARIABLE} to it"
 
 START_DEADLINE_S = 30.0
-ANSWER_TIMEOUT_S = 10.0
+RESPONSE_TIMEOUT_S = 10.0
 GLANCE_TIMEOUT_S = 1.0
 """For who asks twice a second, and can do without."""
 LOOK_S = 1.0
@@ -144,7 +144,7 @@ class Prometheus:
 
     # What it is asked
 
-    def alerts(self, timeout_s: float = ANSWER_TIMEOUT_S) -> list[Alert]:
+    def alerts(self, timeout_s: float = RESPONSE_TIMEOUT_S) -> list[Alert]:
         """Those that are firing. Raises UserError."""
         alerts = self._get("/api/v1/alerts", timeout_s).json()["data"]["alerts"]
         return [

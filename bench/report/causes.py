@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from bench.core.events import Event, Kind, of_faults
 from bench.core.evidence import LAUNCHED, Evidence, Record
 from bench.core.operations import Operation, Outcome
-from bench.core.phrases import counted, question, times
+from bench.core.phrases import counted, describe_request, times
 from bench.core.timeline import DECIMALS, DOWN, intervals
 from bench.core.verdict import Finding
 
@@ -34,7 +34,7 @@ ORDER = {Kind.DOWN: -1, **{kind: place for place, kind in enumerate((*LATER, Kin
 
 
 @dataclass(frozen=True)
-class Story:
+class Explanation:
     """A violation and the events that led to it."""
 
     finding: Finding
@@ -57,7 +57,7 @@ class Story:
         return [line for event in self.events for line in wrapper.wrap(f"{event.at_s:8.4f}  {event}")]
 
 
-def story_of(finding: Finding, evidence: Evidence, events: Iterable[Event], at_s: float) -> Story:
+def select_causes(finding: Finding, evidence: Evidence, events: Iterable[Event], at_s: float) -> Explanation:
     """Explain a violation at `at_s` by the faults in the evidence and the nodes' `events`."""
     events = [*of_faults(evidence.timeline), *events]
     # Diverged states explain a liveness violation by themselves.
@@ -67,7 +67,7 @@ def story_of(finding: Finding, evidence: Evidence, events: Iterable[Event], at_s
     before = [event for event in events if event.at_s <= violation.at_s]
     before.sort(key=lambda event: (round(event.at_s, DECIMALS), ORDER.get(event.kind, 0)))
     selected = _with_faults(before, [*_relevant(finding, before), violation])
-    return Story(finding, (*_merged(selected), violation))
+    return Explanation(finding, (*_merged(selected), violation))
 
 
 def _relevant(finding: Finding, events: Sequence[Event]) -> Iterator[Event]:
@@ -172,7 +172,8 @@ def _unserved(history: Sequence[Operation]) -> Iterator[Event]:
     if not history:
         return
     last = max(history, key=lambda operation: operation.invoked_s)
-    tries = [one for one in history if (one.client, one.asked) == (last.client, last.asked)]
+    tries = [one for one in history if (one.client, one.request) == (last.client, last.request)]
     if all(one.outcome is not Outcome.OK for one in tries):
-        did = f"failed to serve client {last.client}'s {question(last.asked)} {times(len(tries))}: {tries[0].reason}"
+        request = describe_request(last.request)
+        did = f"failed to serve client {last.client}'s {request} {times(len(tries))}: {tries[0].reason}"
         yield Event(tries[0].invoked_s, tuple(dict.fromkeys(one.node for one in tries)), did, Kind.MEANWHILE)

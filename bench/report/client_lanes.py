@@ -19,7 +19,7 @@ import msgspec
 from bench.checkers.availability import gaps_of
 from bench.core import phrases
 from bench.core.evidence import Evidence
-from bench.core.operations import Operation, Outcome, Told
+from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import FEW
 from bench.core.verdict import Cited, Finding
 from bench.report.shapes import Column, Group, Lane, Level, Span
@@ -46,9 +46,9 @@ class Clients:
         self.shown = [(done, could_see[_key(done)]) for done in asked if _key(done) in could_see] if could_see else []
         """Those that show what is broken, each with what it could have been told."""
         rest = [done for done in asked if _key(done) not in could_see] if could_see else asked
-        self.story = _of_the_story(rest)
+        self.explanation = _of_the_story(rest)
         """Those that a scenario has its clients do one by one."""
-        few = {done.client for done in self.story}
+        few = {done.client for done in self.explanation}
         self.others = [done for done in rest if done.client not in few]
         """In the order in which they were asked."""
 
@@ -56,7 +56,7 @@ class Clients:
         """Of the others, those at these places are drawn one by one."""
         for done, could_see in self.shown:
             yield from self._drawn_out(done, Group.EVIDENCE, could_see)
-        for done in self.story:
+        for done in self.explanation:
             yield from self._drawn_out(done, Group.STORY)
         chosen = {id(self.others[turn]) for turn in single}
         for row in _rows(self.others):
@@ -81,14 +81,14 @@ class Clients:
 
     def _bar(self, done: Operation) -> Span:
         text = f"client {done.client} {phrases.operation(done)}, {done.invoked_s:.4f} to {done.completed_s:.4f}"
-        return Span(done.invoked_s, min(done.completed_s, self._to_s), _look(done.told), text)
+        return Span(done.invoked_s, min(done.completed_s, self._to_s), _look(done.response), text)
 
     def _sum(self, together: Sequence[Operation]) -> Span:
-        came = Counter(phrases.outcome(done.told) for done in together)
+        came = Counter(phrases.outcome(done.response) for done in together)
         told = ", ".join(f"{count} {outcome}" for outcome, count in came.most_common())
         until_s = min(max(done.completed_s for done in together), self._to_s)
         text = f"{phrases.counted(len(together), 'operation')}: {told}"
-        ((look, _),) = Counter(_look(done.told) for done in together).most_common(1)
+        ((look, _),) = Counter(_look(done.response) for done in together).most_common(1)
         return Span(together[0].invoked_s, until_s, f"{look} many", text)
 
     def _figures(self) -> Iterator[Lane]:
@@ -162,7 +162,7 @@ def _key(done: Operation | Cited) -> tuple[int, float]:
     return done.client, round(done.invoked_s, 4)
 
 
-def _look(told: Told) -> str:
+def _look(told: Response) -> str:
     """A state machine's own refusal is an answer like any other."""
     return "refused" if told.outcome is Outcome.FAILED and told.decided else told.outcome.value
 

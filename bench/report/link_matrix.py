@@ -28,7 +28,7 @@ def groups_of(nodes: Sequence[str], cut: Collection[Link]) -> tuple[tuple[str, .
     return tuple(groups) if between and split(*groups) == between else ()
 
 
-def words_of(state: LinkState, *, bypassed: bool = False) -> list[str]:
+def link_label(state: LinkState, *, bypassed: bool = False) -> list[str]:
     """What is wrong with a link, a short word for each, the cut first."""
     words = [CUTS[state.cut]] if state.cut else []
     if state.latency_ms or state.jitter_ms:
@@ -39,7 +39,7 @@ def words_of(state: LinkState, *, bypassed: bool = False) -> list[str]:
 
 
 def picture(nodes: Sequence[str], wrong: Mapping[Link, Sequence[str]], width: int) -> Iterator[str]:
-    """The partition, if the cuts are one, and a matrix of the rest. `wrong` has the `words_of` each link that is not
+    """The partition, if the cuts are one, and a matrix of the rest. `wrong` has the `link_label` each link that is not
     simply up."""
     cuts = {link: words[0] for link, words in wrong.items() if words[0] in CUTS.values()}
     groups = groups_of(nodes, cuts)

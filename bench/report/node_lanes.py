@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from bench.checkers import elections
 from bench.core.events import phrase
-from bench.core.evidence import LAUNCHED, SAID, UNTOLD, Evidence, Record
+from bench.core.evidence import LAUNCHED, STATUS, UNKNOWN_ROLE, Evidence, Record
 from bench.core.phrases import links
 from bench.core.timeline import DOWN, Change, intervals
 from bench.report.shapes import Group, Lane, Mark, Message, Span, Step
@@ -71,9 +71,9 @@ def lane(node: str, evidence: Evidence, faults: Sequence[Span], from_s: float, t
     """Its roles as its trace has them, or as it said when it was asked, with its faults."""
     trace = [record for record in evidence.traces.get(node, ()) if record["at_s"] <= to_s]
     traced = [record for record in trace if record["event"] != LAUNCHED]
-    told = traced or [record for record in evidence.timeline if record["event"] == SAID and record["node"] == node]
+    told = traced or [record for record in evidence.timeline if record["event"] == STATUS and record["node"] == node]
     # A leader that hangs, or was stopped, cannot write down that it leads no more; its last lease says when.
-    reigns = elections.reigns(replace(evidence, traces={node: tuple(trace)}))
+    reigns = elections.leaderships(replace(evidence, traces={node: tuple(trace)}))
     over = [
         _Reign(reign.until_s, "Former", reign.term, LEASE_OVER) for reign in reigns if reign.until_s > reign.since_s
     ]
@@ -93,7 +93,7 @@ ROLES = {
     "Candidate": ("candidate", "candidate"),
     "PreCandidate": ("candidate", "pre-candidate"),
     "Former": ("follower", "leads no more"),
-    UNTOLD: ("role", "no known leader"),
+    UNKNOWN_ROLE: ("role", "no known leader"),
 }
 """How they look, and what they are called. A third-party system may have other roles, called by its own words."""
 LEASE_OVER = "leads no more, as its lease is over, and does not know it yet"
@@ -126,7 +126,7 @@ def _reigns(node: str, changes: Iterable[_Reign], to_s: float) -> Iterator[Span]
 def _changes(told: Iterable[Record]) -> Iterator[_Reign]:
     role = ""
     for record in told:
-        if record["event"] in ("start", "stop", "term", "role", SAID):
+        if record["event"] in ("start", "stop", "term", "role", STATUS):
             role = {"start": "Follower", "stop": ""}.get(record["event"], str(record.get("role", role)))
             yield _Reign(record["at_s"], role, record["term"] if role else 0, phrase(record))
 

@@ -25,7 +25,7 @@ from bench.core.verdict import Finding, Verdict
 from bench.corpus import BUGS
 from bench.report import terminal
 from bench.report.drawing import svg
-from bench.report.run_view import Seen
+from bench.report.run_view import RunView
 from bench.runs import checking
 from bench.runs.store import RunState
 from bench.simulated import invariants
@@ -41,21 +41,21 @@ SENTENCES = {
     Verdict.SKIPPED: "It was not played.",
 }
 OWED = {
-    "nothing_fails": "A node runs until it is told to stop, or until its disk fails.",
-    "all_agree_in_the_end": "Once every fault is over, all nodes have the same log.",
-    "clients_are_served_in_the_end": "Once every fault is over, clients are served.",
+    "no_node_crashes": "A node runs until it is told to stop, or until its disk fails.",
+    "nodes_converge": "Once every fault is over, all nodes have the same log.",
+    "service_recovers": "Once every fault is over, clients are served.",
 }
 """The promises that have no function of their own."""
 
 
-class Told(NamedTuple):
+class FindingView(NamedTuple):
     """A finding, and what helps to understand it."""
 
     finding: Finding
     promise: str
     risk: str
     """What may follow, where that is known."""
-    in_force: list[str]
+    active_faults: list[str]
     """The faults when the promise was seen to be broken."""
 
 
@@ -68,7 +68,7 @@ class Attached(NamedTuple):
     """All of it, as a link."""
 
 
-def page(seen: Seen) -> str:
+def page(seen: RunView) -> str:
     """The whole document."""
     manifest = seen.run.manifest
     decisive = manifest.verdict if manifest.verdict in (Verdict.INVALID, Verdict.UNKNOWN) else None
@@ -86,7 +86,7 @@ def page(seen: Seen) -> str:
         flaw=about(manifest.plan.flaw) if manifest.plan.flaw is not None else "",
         exhibit=BUGS.get(manifest.plan.flaw or ""),
         picture=Markup(svg(seen.axis)),
-        story=seen.story.events if seen.story is not None else (),
+        explanation=seen.explanation.events if seen.explanation is not None else (),
         faults=terminal.faults(seen.case.schedule).splitlines() if seen.case is not None else [],
         attached=attached,
         again=dict(_again(seen, attached)),
@@ -94,18 +94,20 @@ def page(seen: Seen) -> str:
     )
 
 
-def _attached(seen: Seen) -> Attached | None:
+def _attached(seen: RunView) -> Attached | None:
     if seen.case is None:
         return None
     file = Path(f"{seen.run.manifest.name}.json")
     return Attached(file, f"data:application/json;base64,{base64.b64encode(seen.case.to_json()).decode()}")
 
 
-def _again(seen: Seen, attached: Attached | None) -> Iterator[tuple[str, str]]:
+def _again(seen: RunView, attached: Attached | None) -> Iterator[tuple[str, str]]:
     """Commands, by what one wants to know."""
     run, manifest = seen.run, seen.run.manifest
     live = ["--world", "live"] if manifest.world == "live" else []
-    once_more = terminal.again(run) if attached is None else [terminal.again_from(attached.file, manifest)]
+    once_more = (
+        terminal.repeat_commands(run) if attached is None else [terminal.replay_command_for(attached.file, manifest)]
+    )
     yield from (("once more", command) for command in once_more)
     if run.state is RunState.ENDED and manifest.verdict is None:
         yield "whether it kept its promises", terminal.command("check", run.folder)
@@ -113,11 +115,11 @@ def _again(seen: Seen, attached: Attached | None) -> Iterator[tuple[str, str]]:
         yield "a smaller case that fails alike", terminal.command("shrink", attached.file, *live)
 
 
-def _told(finding: Finding, seen: Seen) -> Told:
+def _told(finding: Finding, seen: RunView) -> FindingView:
     broken_s = finding.at_s if finding.verdict is Verdict.INVALID else None
-    in_force = timeline.in_force(seen.evidence, broken_s) if broken_s is not None else []
-    rule = BY_NAME.get(finding.breach) if finding.check == traces.CHECK else None
-    return Told(finding, promise(finding.check), rule.risk if rule is not None else "", in_force)
+    active_faults = timeline.active_faults(seen.evidence, broken_s) if broken_s is not None else []
+    rule = BY_NAME.get(finding.rule) if finding.check == traces.CHECK else None
+    return FindingView(finding, promise(finding.check), rule.risk if rule is not None else "", active_faults)
 
 
 def promise(check: str) -> str:

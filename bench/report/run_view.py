@@ -10,11 +10,11 @@ import msgspec
 from bench.core.case import Case
 from bench.core.events import raw
 from bench.core.evidence import Evidence, Record
-from bench.core.timeouts import LimitReachedError, time_limit
-from bench.core.verdict import Finding, first_broken
+from bench.core.timeouts import TimeLimitError, time_limit
+from bench.core.verdict import Finding, first_violation
 from bench.report.axis import axis_of
-from bench.report.causes import Story
-from bench.report.explain import Account, account, story_left_by
+from bench.report.causes import Explanation
+from bench.report.explain import Replay, explain_stored_run, replay_with_causes
 from bench.report.shapes import Axis, Message
 from bench.runs.manifest import Manifest, code_digest
 from bench.runs.store import StoredRun
@@ -28,26 +28,26 @@ Traces = Mapping[str, Sequence[Record]]
 
 
 @dataclass(frozen=True)
-class Seen:
+class RunView:
     run: StoredRun
     evidence: Evidence
     findings: tuple[Finding, ...]
     """None if the run did not end."""
     case: Case | None
-    story: Story | None
+    explanation: Explanation | None
     """How the first broken promise came to be broken."""
     axis: Axis
 
 
-def seen(run: StoredRun) -> Seen:
+def view_of(run: StoredRun) -> RunView:
     """Raises UserError if the manifest, the case or the findings cannot be read."""
     evidence = run.evidence()
     findings = said.all if (said := run.findings()) is not None else ()
-    case, broken = run.case(), first_broken(findings)
+    case, broken = run.case(), first_violation(findings)
     again = _again(case, run.manifest, len(evidence.history))
-    story = again.story
+    story = again.explanation
     if broken is None or story is None or story.finding.fingerprint != broken.fingerprint:
-        story = story_left_by(evidence, run.manifest, broken) if broken is not None else None
+        story = explain_stored_run(evidence, run.manifest, broken) if broken is not None else None
     axis = axis_of(
         replace(evidence, traces={**evidence.traces, **dict(_to_the_end(evidence.traces, again.traces))}),
         run.manifest.plan.nodes,
@@ -55,18 +55,18 @@ def seen(run: StoredRun) -> Seen:
         messages=tuple(_messages(again)),
         decisive_s=story.decisive_s if story is not None else None,
     )
-    return Seen(run, evidence, findings, case, story, axis)
+    return RunView(run, evidence, findings, case, story, axis)
 
 
-def _again(case: Case | None, manifest: Manifest, operations: int) -> Account:
+def _again(case: Case | None, manifest: Manifest, operations: int) -> Replay:
     """A case is the same run each time in virtual time, as long as the program is the same."""
     if case is None or manifest.world == "live" or manifest.machine.code != code_digest() or operations > MOST_AGAIN:
-        return Account(None)
+        return Replay(None)
     try:
         with time_limit(AGAIN_S):
-            return account(case, manifest.sight)
-    except LimitReachedError:
-        return Account(None)
+            return replay_with_causes(case, manifest.visibility)
+    except TimeLimitError:
+        return Replay(None)
 
 
 def _to_the_end(left: Traces, again: Traces) -> Iterator[tuple[str, tuple[Record, ...]]]:
@@ -77,7 +77,7 @@ def _to_the_end(left: Traces, again: Traces) -> Iterator[tuple[str, tuple[Record
         yield node, (*own, *(record for record in trace if record["at_s"] > last_s))
 
 
-def _messages(again: Account) -> Iterator[Message]:
+def _messages(again: Replay) -> Iterator[Message]:
     """Yield the messages to draw, which exclude heartbeats and plain acknowledgements."""
     for message, sent_s, arrived_s in again.messages:
         name, fields = type(message).__name__, msgspec.structs.asdict(message)

@@ -12,8 +12,8 @@ from bench.core import timeline
 from bench.core.evidence import Evidence
 from bench.core.phrases import counted, listed, planned
 from bench.core.schedule import Schedule
-from bench.core.verdict import Finding, Sight, Verdict
-from bench.report.causes import Story
+from bench.core.verdict import Finding, Verdict, Visibility
+from bench.report.causes import Explanation
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import CASE, RunState, StoredRun
 from bench.systems import OURS
@@ -21,7 +21,11 @@ from bench.systems import OURS
 PROGRAM = "python -m bench"
 USUAL_PROFILE = "low-latency"
 """Of `run`, which need not be named to repeat one."""
-SIGHTS = {Sight.CORE: (), Sight.TRACES: ("--as-live",), Sight.OUTSIDE: ("--outside",)}
+VISIBILITY_OPTIONS = {
+    Visibility.WHITE_BOX: (),
+    Visibility.TRACES: ("--as-live",),
+    Visibility.BLACK_BOX: ("--black-box",),
+}
 """The options by which commands are told how far judges see."""
 LOG_TAIL = 20
 LONGEST = 60
@@ -40,7 +44,7 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
         "the end of the log": run.log_tail(LOG_TAIL),
         "evidence": [str(run.folder), *([f"digest {run.manifest.digest}"] if run.manifest.digest else [])],
         "in a browser": [str(run.report)] if run.report.exists() else [],
-        "once more": list(again(run)),
+        "once more": list(repeat_commands(run)),
     }
     told = (_section(about, lines) for about, lines in sections.items() if lines or about == title)
     return "\n".join(told)
@@ -52,7 +56,7 @@ def header(manifest: Manifest) -> list[str]:
     spare = [node for node in plan.nodes if node not in plan.members]
     members = ", ".join(plan.members) + (f" (and {', '.join(spare)} to join)" if spare else "")
     what = "cluster" if manifest.kind is RunKind.UP else str(manifest.kind)
-    of = f"{what} {manifest.name}{f' of {near(Path(manifest.file))}' if manifest.file else ''}"
+    of = f"{what} {manifest.name}{f' of {relative_path(Path(manifest.file))}' if manifest.file else ''}"
     took = f", {manifest.seconds:.1f} s" if manifest.seconds is not None else ""
     seed = f"seed {plan.seed}" if manifest.world != "live" or plan.seed else ""
     details = [seed, f"profile {manifest.profile}" if manifest.profile else "", plan.system]
@@ -81,9 +85,9 @@ def _section(about: str, lines: Iterable[str]) -> str:
 def outcome(run: StoredRun) -> str:
     """The verdict, or why there is none."""
     match run.state:
-        case RunState.GOING_ON:
+        case RunState.RUNNING:
             return f"still going on, in process {run.manifest.pid}"
-        case RunState.CUT_OFF:
+        case RunState.ABORTED:
             return "it did not end"
         case RunState.ENDED:
             return str(run.manifest.verdict or "ended, without a verdict")
@@ -99,21 +103,23 @@ def finding(finding: Finding, evidence: Evidence | None = None) -> Iterator[str]
     promise was seen to be broken."""
     yield f"{finding.verdict:8}{finding.check}: {finding.reason}"
     below = " " * 8
-    if finding.verdict is Verdict.INVALID and finding.witness is not None:
-        yield f"{below}seen from {finding.witness.description}"
+    if finding.verdict is Verdict.INVALID and finding.detected_by is not None:
+        yield f"{below}seen from {finding.detected_by.description}"
     yield from (f"{below}{line}" for line in finding.details)
     if evidence is None or finding.at_s is None or finding.verdict is not Verdict.INVALID:
         return
-    yield from (f"{below}in force then: {line}" for line in timeline.in_force(evidence, finding.at_s))
+    yield from (f"{below}in force then: {line}" for line in timeline.active_faults(evidence, finding.at_s))
 
 
-def again(run: StoredRun) -> Iterator[str]:
+def repeat_commands(run: StoredRun) -> Iterator[str]:
     """The command that repeats it, if one does."""
     manifest = run.manifest
     world = [] if manifest.world == "live" else ["--world", manifest.world]
     match manifest.kind:
         case RunKind.SCENARIO:
-            name = f"{near(Path(manifest.file))}::{manifest.name}" if manifest.file is not None else manifest.name
+            name = (
+                f"{relative_path(Path(manifest.file))}::{manifest.name}" if manifest.file is not None else manifest.name
+            )
             options = [*world, *([] if manifest.world == "live" else ["--seed", str(manifest.plan.seed)])]
             options += ["--nodes", str(manifest.nodes)] if manifest.nodes is not None else []
             options += ["--profile", manifest.profile] if manifest.profile not in (None, USUAL_PROFILE) else []
@@ -122,26 +128,26 @@ def again(run: StoredRun) -> Iterator[str]:
             options += ["--flaw", manifest.plan.flaw] if manifest.plan.flaw is not None else []
             yield shlex.join([*PROGRAM.split(), "run", name, *options])
         case RunKind.CASE:
-            yield again_from(run.folder / CASE, manifest)
+            yield replay_command_for(run.folder / CASE, manifest)
 
 
-def again_from(file: Path, manifest: Manifest) -> str:
+def replay_command_for(file: Path, manifest: Manifest) -> str:
     """The command that plays this case as it was played in that run."""
     live = ["--world", "live"] if manifest.world == "live" else []
-    return playing(file, manifest.sight, *live)
+    return replay_command(file, manifest.visibility, *live)
 
 
-def playing(file: Path, sight: Sight, *options: str) -> str:
+def replay_command(file: Path, visibility: Visibility, *options: str) -> str:
     """The command that plays this case, judged as far as that."""
-    return command("replay", file, *options, *SIGHTS[sight])
+    return command("replay", file, *options, *VISIBILITY_OPTIONS[visibility])
 
 
 def command(name: str, file: Path, *options: str) -> str:
     """As it is typed."""
-    return shlex.join([*PROGRAM.split(), name, str(near(file)), *options])
+    return shlex.join([*PROGRAM.split(), name, str(relative_path(file)), *options])
 
 
-def near(path: Path) -> Path:
+def relative_path(path: Path) -> Path:
     """As seen from here, if it lies below."""
     here = Path.cwd()
     return path.relative_to(here) if path.is_relative_to(here) else path
@@ -155,11 +161,11 @@ def _shortened(lines: list[str], run: StoredRun) -> list[str]:
     return [*lines[:FIRST], f"      ...  {more}", *lines[-(LONGEST - FIRST) :]]
 
 
-def explanation(story: Story) -> str:
+def explanation(story: Explanation) -> str:
     """Return the events that led to a violation."""
     return "\n".join(["how it came to that, in seconds from the beginning", *story.lines()])
 
 
-def where_kept(run: StoredRun) -> str:
+def storage_summary(run: StoredRun) -> str:
     """Return the last line of `up` and `down`."""
     return f"its run is kept in {run.folder} ({decimal(run.size_bytes)})"

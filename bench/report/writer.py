@@ -5,19 +5,19 @@ from __future__ import annotations
 from pathlib import Path
 
 from bench.report.page import page
-from bench.report.run_view import Seen, seen
+from bench.report.run_view import RunView, view_of
 from bench.runs import store
-from bench.runs.store import StoredRun, write_whole
+from bench.runs.store import StoredRun, write_atomically
 
 
-def write(run: StoredRun) -> Seen:
+def write(run: StoredRun) -> RunView:
     """Write the page, and return what is known of the run. Raises UserError and OSError."""
-    known = seen(run)
-    write_whole(run.report, page(known).encode())
+    known = view_of(run)
+    write_atomically(run.report, page(known).encode())
     return known
 
 
-def leave(folder: Path) -> str:
+def try_write_report(folder: Path) -> str:
     """The same for a run that has just ended. Returns why it has no page, in a sentence; empty if it has one."""
     try:
         write(store.read(folder))

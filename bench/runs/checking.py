@@ -13,48 +13,48 @@ from dataclasses import dataclass, replace
 from bench import checkers
 from bench.checkers import (
     CLIENTS,
-    ONE_STORY,
+    CONSISTENCY,
     SAFETY,
     availability,
     faults_touched_traffic,
+    healthy_majority_is_available,
     interference,
-    leadership_is_handed_over,
-    nobody_disturbs_a_leader,
-    nodes_say_one_thing,
-    served_while_a_majority_is_well,
+    leadership_transfer_is_prompt,
+    no_bench_failure,
+    no_disruptive_elections,
     some_fault_touched_traffic,
     stable_storage,
-    the_bench_did_not_interfere,
+    statuses_are_consistent,
 )
 from bench.checkers.hung_clients import hanging
-from bench.core.cluster import PromiseBrokenError
+from bench.core.cluster import ViolationError
 from bench.core.evidence import Evidence
-from bench.core.nemesis import OWED_IN_THE_END
-from bench.core.timeouts import LimitReachedError, time_limit
-from bench.core.verdict import Check, Finding, Sight, Verdict, combined
+from bench.core.nemesis import RECOVERY_CHECKS
+from bench.core.timeouts import TimeLimitError, time_limit
+from bench.core.verdict import Check, Finding, Verdict, Visibility, combined
 from bench.runs.store import Findings, StoredRun
-from bench.runs.tracebacks import as_python_tells
+from bench.runs.tracebacks import user_traceback
 
 OURS: dict[str, Check] = {
     name: function
     for name, function in inspect.getmembers(checkers, inspect.isfunction)
     if inspect.get_annotations(function).get("return") == Finding.__name__
 }
-OF_A_CASE: tuple[Check, ...] = (
+CASE_CHECKS: tuple[Check, ...] = (
     *SAFETY,
     *CLIENTS,
-    nodes_say_one_thing,
-    served_while_a_majority_is_well,
+    statuses_are_consistent,
+    healthy_majority_is_available,
     some_fault_touched_traffic,
-    the_bench_did_not_interfere,
+    no_bench_failure,
     availability,
 )
 """A case has no checks of its own."""
-BY_NODES: tuple[Check, ...] = (*SAFETY, leadership_is_handed_over, nobody_disturbs_a_leader)
+BY_NODES: tuple[Check, ...] = (*SAFETY, leadership_transfer_is_prompt, no_disruptive_elections)
 """The checks of ours that rest on the nodes' traces."""
-WITNESSES: Mapping[Check, Sight] = {
-    **dict.fromkeys(BY_NODES, Sight.TRACES),
-    **dict.fromkeys((*CLIENTS, served_while_a_majority_is_well, nodes_say_one_thing), Sight.OUTSIDE),
+CHECK_VISIBILITY: Mapping[Check, Visibility] = {
+    **dict.fromkeys(BY_NODES, Visibility.TRACES),
+    **dict.fromkeys((*CLIENTS, healthy_majority_is_available, statuses_are_consistent), Visibility.BLACK_BOX),
 }
 """What the checks of ours rest on that can find a promise broken."""
 LIMIT_S = 120.0
@@ -66,19 +66,19 @@ OUTCOME = "outcome"
 DID_NOT_END = Finding(OUTCOME, Verdict.UNKNOWN, "the run did not end")
 
 
-def of_a_case(sight: Sight) -> tuple[Check, ...]:
+def checks_for_case(visibility: Visibility) -> tuple[Check, ...]:
     """From outside, those that read no trace, except for when each node started and stopped."""
-    return tuple(check for check in OF_A_CASE if sight is not Sight.OUTSIDE or check not in BY_NODES)
+    return tuple(check for check in CASE_CHECKS if visibility is not Visibility.BLACK_BOX or check not in BY_NODES)
 
 
-def of_a_scenario(own: Iterable[Check], sight: Sight = Sight.CORE) -> tuple[Check, ...]:
+def checks_for_scenario(own: Iterable[Check], visibility: Visibility = Visibility.WHITE_BOX) -> tuple[Check, ...]:
     """A scenario's own checks, and those of every scenario. Where faults fall where they may, not each is asked to have
     met something. From outside, what clients were told has to stand in for the nodes' traces."""
     own = tuple(own)
-    if sight is Sight.OUTSIDE:
-        own = tuple(dict.fromkeys((*(check for check in own if check not in BY_NODES), *ONE_STORY)))
+    if visibility is Visibility.BLACK_BOX:
+        own = tuple(dict.fromkeys((*(check for check in own if check not in BY_NODES), *CONSISTENCY)))
     met = () if some_fault_touched_traffic in own else (faults_touched_traffic,)
-    return (*own, served_while_a_majority_is_well, *met, the_bench_did_not_interfere, availability)
+    return (*own, healthy_majority_is_available, *met, no_bench_failure, availability)
 
 
 def name_of(check: Check) -> str:
@@ -94,11 +94,11 @@ def find(name: str, own: Iterable[Check] = ()) -> Check | None:
     return OURS.get(name) or next((check for check in own if name_of(check) == name), None)
 
 
-def broken(error: PromiseBrokenError, now_s: float) -> Finding:
+def finding_of(error: ViolationError, now_s: float) -> Finding:
     """The finding of a promise that was seen to be broken while a run was played."""
     found = error.finding
-    witness = Sight.OUTSIDE if found.check in ("nothing_fails", *OWED_IN_THE_END) else Sight.CORE
-    return replace(found, at_s=now_s if found.at_s is None else found.at_s, witness=witness)
+    detected_by = Visibility.BLACK_BOX if found.check in ("no_node_crashes", *RECOVERY_CHECKS) else Visibility.WHITE_BOX
+    return replace(found, at_s=now_s if found.at_s is None else found.at_s, detected_by=detected_by)
 
 
 def excused(finding: Finding, evidence: Evidence) -> Finding:
@@ -106,39 +106,39 @@ def excused(finding: Finding, evidence: Evidence) -> Finding:
     were faulty and bypassed, a client that hung, or a disk that forgot what it had saved."""
     if finding.check != OUTCOME:
         finding = stable_storage.excused(finding, evidence)
-    if finding.check == "nothing_fails":
+    if finding.check == "no_node_crashes":
         return interference.excused(finding, evidence)
-    excuse = interference.in_the_way(evidence) or hanging(evidence)
+    excuse = interference.interference_reason(evidence) or hanging(evidence)
     if finding.verdict is not Verdict.INVALID or excuse is None:
         return finding
-    if finding.check not in (OUTCOME, *OWED_IN_THE_END):
+    if finding.check not in (OUTCOME, *RECOVERY_CHECKS):
         return finding
     return replace(finding, verdict=Verdict.UNKNOWN, reason=f"{finding.reason}; but {excuse}")
 
 
-def judge(check: Check, evidence: Evidence) -> Finding:
+def run_check(check: Check, evidence: Evidence) -> Finding:
     """What the check finds; UNKNOWN if it fails or does not end."""
     name = name_of(check).removeprefix(OWN)
     try:
         with time_limit(LIMIT_S):
             found: object = check(evidence)
-    except LimitReachedError:
+    except TimeLimitError:
         return Finding(name, Verdict.UNKNOWN, f"the check did not end within {LIMIT_S:g} s")
     except KeyboardInterrupt:
         raise
     except BaseException as error:  # noqa: BLE001
-        *traceback, last = as_python_tells(error).splitlines()
+        *traceback, last = user_traceback(error).splitlines()
         return Finding(name, Verdict.UNKNOWN, f"the check failed: {last}", details=tuple(traceback))
     if not isinstance(found, Finding):
         return Finding(name, Verdict.UNKNOWN, f"the check returned {found!r}, which is no Finding")
     if name_of(check).startswith(OWN):
         # Nobody knows what it rests on.
         found = interference.excused(found, evidence)
-    return replace(found, witness=WITNESSES.get(check))
+    return replace(found, detected_by=CHECK_VISIBILITY.get(check))
 
 
 @dataclass(frozen=True)
-class Judgement:
+class Recheck:
     """A stored run judged again, beside its stored findings."""
 
     findings: Findings
@@ -155,16 +155,16 @@ class Judgement:
         return self.findings == self.said
 
 
-def judge_again(run: StoredRun, own: Iterable[Check] = ()) -> Judgement:
+def recheck(run: StoredRun, own: Iterable[Check] = ()) -> Recheck:
     """Judge a run from its evidence, by the checks it was judged by, some of which may be in `own`. What was told while
     it was played stays as it is. Raises UserError."""
     said = run.findings()
-    told = (DID_NOT_END,) if said is None else said.told
+    told = (DID_NOT_END,) if said is None else said.online
     played = said is None or not said.all or combined(said.all) is not Verdict.SKIPPED
     names = run.manifest.checks if played else ()
     evidence = run.evidence()
     left = list(own)
-    return Judgement(Findings(told=told, judged=tuple(_by_name(name, left, evidence) for name in names)), said)
+    return Recheck(Findings(online=told, offline=tuple(_by_name(name, left, evidence) for name in names)), said)
 
 
 def _by_name(name: str, left: list[Check], evidence: Evidence) -> Finding:
@@ -176,4 +176,4 @@ def _by_name(name: str, left: list[Check], evidence: Evidence) -> Finding:
         known = name.removeprefix(OWN)
         where = "say with --scenarios in which file it is" if known != name else "this bench has none of this name"
         return Finding(known, Verdict.UNKNOWN, f"there is no such check; {where}")
-    return judge(check, evidence)
+    return run_check(check, evidence)

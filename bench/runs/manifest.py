@@ -14,7 +14,7 @@ from typing import Annotated
 import msgspec
 
 from bench.core.case import Plan
-from bench.core.verdict import Sight, Verdict
+from bench.core.verdict import Verdict, Visibility
 
 FORMAT = 2
 """The format of a run's folder; raise it when the contents change."""
@@ -70,7 +70,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     """How long it might take, if another limit than the scenario's own was asked for."""
     checks: tuple[str, ...] = ()
     """The checks that judge its evidence (`bench.runs.checking`)."""
-    sight: Sight = Sight.CORE
+    visibility: Visibility = Visibility.WHITE_BOX
     """How far into the nodes its judges see."""
     machine: Machine = msgspec.field(default_factory=this_machine)
     pid: int = msgspec.field(default_factory=os.getpid)

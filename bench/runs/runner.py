@@ -19,29 +19,29 @@ from pathlib import Path
 from bench.checkers import interference
 from bench.core import phrases, timeline
 from bench.core.case import Case
-from bench.core.cluster import CannotError, Cluster, PromiseBrokenError, WaitTimeoutError
-from bench.core.evidence import STORY_OVER
-from bench.core.nemesis import Player
+from bench.core.cluster import Cluster, UnsupportedError, ViolationError, WaitTimeoutError
+from bench.core.evidence import SCENARIO_END
+from bench.core.nemesis import Nemesis
 from bench.core.operations import Outcome
-from bench.core.timeouts import LimitReachedError, time_limit
-from bench.core.verdict import Finding, Fingerprint, Sight, Verdict, cite, combined, first_broken
+from bench.core.timeouts import TimeLimitError, time_limit
+from bench.core.verdict import Finding, Fingerprint, Verdict, Visibility, cite, combined, first_violation
 from bench.core.workload import needs_of
 from bench.live.cluster import LiveCluster
 from bench.report import terminal
-from bench.report.writer import leave
+from bench.report.writer import try_write_report
 from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import Findings, Recording
-from bench.runs.tracebacks import as_python_tells, headline, line_of, shown
+from bench.runs.tracebacks import headline, line_of, shown, user_traceback
 from bench.scenarios.registry import LIMIT_S, Scenario
-from bench.simulated.cluster import SimulatedCluster, watcher
+from bench.simulated.cluster import SimulatedCluster, observer_for
 from bench.systems import OURS, find_system
 from faults.errors import FULL, UserError
 from faults.install import find_server
-from faults.signals import heeded
+from faults.signals import preserving_interrupt
 
-AROUND_S = 120.0
+START_STOP_LIMIT_S = 120.0
 """The time limit for starting a cluster, and again for stopping it."""
 MAX_PENDING_SHOWN = 5
 
@@ -58,7 +58,7 @@ class Run:
     seconds: float
     digest: str | None
     """A digest of everything that happened, if the run can be repeated to the byte."""
-    unreported: str = ""
+    report_error: str = ""
     """Why it has no report, in a sentence; empty if it has one."""
 
     @property
@@ -74,7 +74,7 @@ class Run:
     @property
     def fingerprint(self) -> Fingerprint | None:
         """That of the first promise that was found broken, if one was."""
-        broken = first_broken(self.findings)
+        broken = first_violation(self.findings)
         return None if broken is None else broken.fingerprint
 
     @property
@@ -85,7 +85,7 @@ class Run:
     @property
     def again(self) -> str:
         """The command that repeats it; empty if none does."""
-        return next(terminal.again(store.read(self.folder)), "") if self.folder.exists() else ""
+        return next(terminal.repeat_commands(store.read(self.folder)), "") if self.folder.exists() else ""
 
     def explain(self) -> str:
         """The findings, what happened when, and the end of the log: what a reader needs before opening the folder."""
@@ -109,9 +109,9 @@ def run_scenario(
 
     If the scenario fails, `on_failure` is called while the cluster is still up and its faults are still active.
     """
-    why_no_traces = find_system(system).can("traces")
-    sight = Sight.OUTSIDE if why_no_traces else Sight.CORE
-    checks = checking.of_a_scenario(scenario.checks, sight)
+    why_no_traces = find_system(system).why_unsupported("traces")
+    visibility = Visibility.BLACK_BOX if why_no_traces else Visibility.WHITE_BOX
+    checks = checking.checks_for_scenario(scenario.checks, visibility)
     manifest = Manifest(
         kind=RunKind.SCENARIO,
         name=scenario.name,
@@ -122,7 +122,7 @@ def run_scenario(
         nodes=nodes,
         limit_s=limit_s,
         checks=tuple(map(checking.name_of, checks)),
-        sight=sight,
+        visibility=visibility,
     )
     dropped = (check for check in scenario.checks if check not in checks)
     skipped = [Finding(checking.name_of(check), Verdict.SKIPPED, str(why_no_traces)) for check in dropped]
@@ -131,22 +131,24 @@ def run_scenario(
         return _run(scenario, _new_cluster(recording), recording, skipped, on_failure)
 
 
-def run_case(case: Case, *, runs: Path, world: str, name: str = "case", sight: Sight = Sight.CORE) -> Run:
+def run_case(
+    case: Case, *, runs: Path, world: str, name: str = "case", visibility: Visibility = Visibility.WHITE_BOX
+) -> Run:
     """Run the case on a new cluster in the "live" or the "simulated" world, and store the run under `runs`.
 
     Faults that the cluster cannot inject are left out, and SKIPPED findings list them.
     """
-    if find_system(case.system).can("traces") is not None:
-        sight = Sight.OUTSIDE
-    elif world == "live" and sight is Sight.CORE:
-        sight = Sight.TRACES
+    if find_system(case.system).why_unsupported("traces") is not None:
+        visibility = Visibility.BLACK_BOX
+    elif world == "live" and visibility is Visibility.WHITE_BOX:
+        visibility = Visibility.TRACES
     manifest = Manifest(
         kind=RunKind.CASE,
         name=name,
         world=world,
         plan=case.plan,
-        checks=tuple(map(checking.name_of, checking.of_a_case(sight))),
-        sight=sight,
+        checks=tuple(map(checking.name_of, checking.checks_for_case(visibility))),
+        visibility=visibility,
     )
     with Recording(runs, manifest) as recording:
         cluster = _new_cluster(recording)
@@ -154,7 +156,7 @@ def run_case(case: Case, *, runs: Path, world: str, name: str = "case", sight: S
         skipped = [_left_out(case, need, reason) for need, reason in unmet.items()]
         case = case.without(frozenset(unmet))
         recording.plays(case)
-        return _run(_as_scenario(case, name, sight), cluster, recording, skipped)
+        return _run(_as_scenario(case, name, visibility), cluster, recording, skipped)
 
 
 def _run(
@@ -167,11 +169,11 @@ def _run(
     """The pipeline. `skipped` lists the checks and faults that this run goes without."""
     if unmet := _unmet(cluster, [*scenario.needs, *(["flaws"] if cluster.plan.flaw else [])]):
         reasons = tuple(Finding(need, Verdict.SKIPPED, reason) for need, reason in unmet.items())
-        return _store(recording, Findings(told=reasons))
+        return _store(recording, Findings(online=reasons))
 
     interruption = None
     try:
-        with heeded():
+        with preserving_interrupt():
             outcome = _start_play_stop(scenario, cluster, on_failure)
     except KeyboardInterrupt as error:
         outcome, interruption = Finding(OUTCOME, Verdict.UNKNOWN, "interrupted"), error
@@ -180,41 +182,41 @@ def _run(
     evidence = recording.evidence()
 
     checks = () if outcome.verdict is Verdict.SKIPPED else scenario.checks
-    checked = tuple(checking.judge(check, evidence) for check in checks)
-    findings = Findings(told=(*skipped, checking.excused(outcome, evidence)), judged=checked)
+    checked = tuple(checking.run_check(check, evidence) for check in checks)
+    findings = Findings(online=(*skipped, checking.excused(outcome, evidence)), offline=checked)
 
     run = _store(recording, findings, digest)
     if interruption is not None:
         raise interruption
-    return replace(run, unreported=leave(run.folder))
+    return replace(run, report_error=try_write_report(run.folder))
 
 
 def _new_cluster(recording: Recording) -> Cluster:
     plan = recording.manifest.plan
     if recording.manifest.world == "live":
         return LiveCluster(plan, recording, system=find_system(plan.system), server=find_server(lambda _: None))
-    return SimulatedCluster(plan, recording, observer=watcher(recording.manifest.sight))
+    return SimulatedCluster(plan, recording, observer=observer_for(recording.manifest.visibility))
 
 
 def _start_play_stop(scenario: Scenario, cluster: Cluster, on_failure: OnFailure | None) -> Finding:
     """Return the scenario's outcome. Each phase has a time limit, and no process is left running."""
     outcome: Finding | None = None
-    cluster.still.wanted = on_failure is not None
+    cluster.keep_on_failure.wanted = on_failure is not None
     try:
         with ExitStack() as stop_limit, ExitStack() as running:
-            with time_limit(AROUND_S):
+            with time_limit(START_STOP_LIMIT_S):
                 running.enter_context(cluster if scenario.starts_nodes else cluster.opened())
             # The limit for stopping begins when `running` unwinds, and ends after it.
-            running.callback(lambda: stop_limit.enter_context(time_limit(AROUND_S)))
+            running.callback(lambda: stop_limit.enter_context(time_limit(START_STOP_LIMIT_S)))
             outcome = play(scenario, cluster)
-            cluster.note(STORY_OVER)
+            cluster.note(SCENARIO_END)
             if on_failure and outcome.verdict in (Verdict.INVALID, Verdict.UNKNOWN):
                 on_failure(cluster, outcome)
             return outcome
-    except PromiseBrokenError as error:
+    except ViolationError as error:
         return _violation(cluster, error)
-    except LimitReachedError as error:
-        late = f"the cluster did not {'start' if outcome is None else 'end'} within {AROUND_S:g} s"
+    except TimeLimitError as error:
+        late = f"the cluster did not {'start' if outcome is None else 'end'} within {START_STOP_LIMIT_S:g} s"
         failure = _timed_out(cluster, error, late)
     except BaseException as error:
         if _ends_all_runs(error):
@@ -232,24 +234,24 @@ def play(scenario: Scenario, cluster: Cluster) -> Finding:
     try:
         with time_limit(scenario.limit_s):
             scenario.play(cluster)
-    except PromiseBrokenError as error:
+    except ViolationError as error:
         return _violation(cluster, error)
     except (AssertionError, WaitTimeoutError) as error:
         # Time passes while the `with` blocks around the failure heal their faults.
-        failed_s = cluster.failed_s if cluster.still.last is error else None
+        failed_s = cluster.failed_s if cluster.keep_on_failure.last is error else None
         at_s = cluster.now_s if failed_s is None else failed_s
         return Finding(OUTCOME, Verdict.INVALID, headline(error), at_s, shown(error))
-    except CannotError as error:
+    except UnsupportedError as error:
         return Finding(OUTCOME, Verdict.SKIPPED, str(error))
-    except LimitReachedError as error:
+    except TimeLimitError as error:
         return _timed_out(cluster, error, f"it did not end within {scenario.limit_s:g} s")
     except BaseException as error:
         if _ends_all_runs(error):
             raise
         return _crashed(cluster, error)
-    if cluster.broken is not None:  # The scenario caught the violation.
-        return _violation(cluster, cluster.broken)
-    return Finding(OUTCOME, Verdict.VALID, scenario.promise)
+    if cluster.violation is not None:  # The scenario caught the violation.
+        return _violation(cluster, cluster.violation)
+    return Finding(OUTCOME, Verdict.VALID, scenario.description)
 
 
 def _collect(cluster: Cluster, recording: Recording) -> str | None:
@@ -260,7 +262,7 @@ def _collect(cluster: Cluster, recording: Recording) -> str | None:
     for node, trace in cluster.evidence().traces.items():
         recording.trace(node, trace)
     recording.log.write_text("".join(f"{line}\n" for line in timeline.log(cluster.evidence(), cluster.world.log)))
-    return cluster.world.chronicle.digest()
+    return cluster.world.run_digest.digest()
 
 
 def _store(recording: Recording, findings: Findings, digest: str | None = None) -> Run:
@@ -268,11 +270,11 @@ def _store(recording: Recording, findings: Findings, digest: str | None = None) 
     return Run(recording.manifest.name, recording.folder, findings.all, recording.manifest.seconds or 0.0, digest)
 
 
-def _as_scenario(case: Case, name: str, sight: Sight) -> Scenario:
+def _as_scenario(case: Case, name: str, visibility: Visibility) -> Scenario:
     def play_case(cluster: Cluster) -> None:
         # The player raises a violation for everything that it requires of the nodes. So these two are not INVALID.
         try:
-            Player(cluster, case).play()
+            Nemesis(cluster, case).play()
         except WaitTimeoutError as error:
             raise UserError(str(error)) from error
         except AssertionError as error:
@@ -281,10 +283,10 @@ def _as_scenario(case: Case, name: str, sight: Sight) -> Scenario:
     return Scenario(
         name=name,
         family=name,
-        promise="with every fault over all nodes agree, and clients are served",
+        description="with every fault over all nodes agree, and clients are served",
         play=play_case,
         nodes=len(case.plan.members),
-        checks=checking.of_a_case(sight),
+        checks=checking.checks_for_case(visibility),
         needs=tuple(needs_of(case.workload, retries=case.retries)),
         starts_nodes=False,
         limit_s=LIMIT_S + 3 * case.schedule.length_s,  # Real processes can fall behind the schedule.
@@ -293,7 +295,7 @@ def _as_scenario(case: Case, name: str, sight: Sight) -> Scenario:
 
 def _unmet(cluster: Cluster, needs: Iterable[str]) -> dict[str, str]:
     """Return the needs that the cluster cannot meet, each with the reason."""
-    return {need: reason for need in needs if (reason := cluster.can(need)) is not None}
+    return {need: reason for need in needs if (reason := cluster.why_unsupported(need)) is not None}
 
 
 def _left_out(case: Case, need: str, reason: str) -> Finding:
@@ -308,7 +310,7 @@ def _ends_all_runs(error: BaseException) -> bool:
     return isinstance(error, KeyboardInterrupt) or (isinstance(error, OSError) and error.errno in FULL)
 
 
-def _timed_out(cluster: Cluster, error: LimitReachedError, reason: str) -> Finding:
+def _timed_out(cluster: Cluster, error: TimeLimitError, reason: str) -> Finding:
     return Finding(OUTCOME, Verdict.UNKNOWN, f"{line_of(error)} {reason}".strip(), cluster.now_s, shown(error))
 
 
@@ -317,14 +319,14 @@ def _crashed(cluster: Cluster, error: BaseException) -> Finding:
         return Finding(OUTCOME, Verdict.UNKNOWN, headline(error), cluster.now_s, shown(error))
     where = line_of(error)
     # A bug in the bench keeps its whole traceback.
-    *frames, last = (as_python_tells(error) if where else "".join(traceback.format_exception(error))).splitlines()
+    *frames, last = (user_traceback(error) if where else "".join(traceback.format_exception(error))).splitlines()
     return Finding(OUTCOME, Verdict.UNKNOWN, f"{where} {last}".strip(), cluster.now_s, tuple(frames))
 
 
-def _violation(cluster: Cluster, error: PromiseBrokenError) -> Finding:
+def _violation(cluster: Cluster, error: ViolationError) -> Finding:
     """Return the run's first violation, since later ones are its consequences, with the operations that it concerns."""
-    first = cluster.broken or error
-    finding = checking.broken(first, cluster.now_s)
+    first = cluster.violation or error
+    finding = checking.finding_of(first, cluster.now_s)
     acknowledged = [op for op in cluster.history if op.outcome is Outcome.OK and op.modify_index in finding.indexes]
     pending = [op for op in cluster.history if math.isinf(op.completed_s)][-MAX_PENDING_SHOWN:]
     details = (

@@ -67,14 +67,14 @@ class RunOverError(Exception):
 class Findings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The findings of a run."""
 
-    told: tuple[Finding, ...] = ()
+    online: tuple[Finding, ...] = ()
     """Reported while the cluster ran. They cannot be checked again."""
-    judged: tuple[Finding, ...] = ()
+    offline: tuple[Finding, ...] = ()
     """Derived from the evidence, one for each check in the manifest."""
 
     @property
     def all(self) -> tuple[Finding, ...]:
-        return (*self.told, *self.judged)
+        return (*self.online, *self.offline)
 
 
 class Recording:
@@ -135,7 +135,7 @@ class Recording:
         """Write the trace of a simulated node."""
         self.trace_file(node).write_bytes(msgspec.json.Encoder().encode_lines(records))
 
-    def set_aside(self) -> None:
+    def stop_recording(self) -> None:
         """Exclude all later events from the run, although the cluster keeps running (`run --keep`)."""
         traces = (self.folder / TRACE.format(node) for node in self.manifest.plan.nodes)
         with self._lock:
@@ -202,10 +202,10 @@ def _new_folder(runs: Path, manifest: Manifest) -> Path:
 
 
 def _write_json(file: Path, value: object) -> None:
-    write_whole(file, msgspec.json.format(msgspec.json.encode(value), indent=2) + b"\n")
+    write_atomically(file, msgspec.json.format(msgspec.json.encode(value), indent=2) + b"\n")
 
 
-def write_whole(file: Path, content: bytes) -> None:
+def write_atomically(file: Path, content: bytes) -> None:
     """Replace the file atomically. Raises OSError."""
     temporary = file.with_name(f"{file.name}.{os.getpid()}.new")
     try:
@@ -216,9 +216,9 @@ def write_whole(file: Path, content: bytes) -> None:
 
 
 class RunState(StrEnum):
-    GOING_ON = "going on"
+    RUNNING = "going on"
     ENDED = "ended"
-    CUT_OFF = "cut off"
+    ABORTED = "cut off"
     """The bench died before it finished the run."""
 
 
@@ -243,8 +243,8 @@ class StoredRun:
             try:
                 fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
             except BlockingIOError:
-                return RunState.GOING_ON
-        return RunState.CUT_OFF if self.manifest.ended is None else RunState.ENDED
+                return RunState.RUNNING
+        return RunState.ABORTED if self.manifest.ended is None else RunState.ENDED
 
     @property
     def size_bytes(self) -> int:
@@ -274,7 +274,7 @@ class StoredRun:
             if (name := TRACE.format(node)) in self.manifest.checksums or (self.folder / name).exists()
         }
         operations = self._parse_lines(HISTORY, history.of_lines)
-        leases = find_system(plan.system).can("lease") is None
+        leases = find_system(plan.system).why_unsupported("lease") is None
         return Evidence(operations, traces, self._parse_lines(TIMELINE, _records), plan.settings, leases)
 
     def log_tail(self, lines: int) -> list[str]:
@@ -372,7 +372,7 @@ def find(folder: Path, name: str) -> StoredRun:
 def prune(folder: Path, keep: int) -> Iterator[tuple[StoredRun, int]]:
     """Remove all but the `keep` newest runs and those still running. Yields each removed run with its size in bytes."""
     for run in runs_in(folder).runs[keep:]:
-        if run.state is not RunState.GOING_ON:
+        if run.state is not RunState.RUNNING:
             size_bytes = run.size_bytes
             remove(run.folder)
             yield run, size_bytes

@@ -66,7 +66,7 @@ def _authors_frames(error: BaseException) -> list[traceback.FrameSummary]:
     return [frame for frame in told if LIBRARIES.isdisjoint(Path(frame.filename).resolve().parents)]
 
 
-def as_python_tells(error: BaseException) -> str:
+def user_traceback(error: BaseException) -> str:
     """The author's part of the traceback, with the errors that led to this one; its last line says what is wrong."""
     told = traceback.TracebackException.from_exception(error)
     chain: list[traceback.TracebackException | None] = [told]

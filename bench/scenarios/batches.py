@@ -6,10 +6,10 @@ import itertools
 from collections import Counter
 from collections.abc import Sequence
 
-from bench.checkers import CLIENTS, ONE_STORY, SAFETY
+from bench.checkers import CLIENTS, CONSISTENCY, SAFETY
 from bench.core.cluster import Client, Cluster
 from bench.core.operations import Item, Operation, Outcome, SetAll
-from bench.core.workload import Script
+from bench.core.workload import OpGenerator
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import read_back, undisturbed, write_more
 
@@ -20,7 +20,7 @@ TOGETHER = 100 * WIDTH
 """How many keys are read in one request: whole batches."""
 
 
-@scenario(nodes=3, checks=[*SAFETY, *ONE_STORY], needs=["batches"])
+@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], needs=["batches"])
 def batches(cluster: Cluster) -> None:
     """A batch is set, replaced and deleted as a whole, and not at all when one of its keys is not as expected."""
 
@@ -54,9 +54,9 @@ def batches_across_leaders(cluster: Cluster) -> None:
             cluster.wait_for_leader(other_than=old)
             write_more(cluster, load)
             cluster.restart(old)
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     read_back(cluster)
-    made = [operation.asked for operation in cluster.history if isinstance(operation.asked, SetAll)]
+    made = [operation.request for operation in cluster.history if isinstance(operation.request, SetAll)]
     asked = [item.key for batch in made for item in batch.items]
     for node in cluster.nodes:
         client = cluster.client(node)
@@ -66,12 +66,12 @@ def batches_across_leaders(cluster: Cluster) -> None:
             assert set(parts.values()) <= {WIDTH}, f"{node} has parts of batches: {parts}"
 
 
-def _always_new(client: int) -> Script:
+def _always_new(client: int) -> OpGenerator:
     for count in itertools.count():
         yield _batch(f"{client}-{count}", str(count))
 
 
-@scenario(nodes=3, checks=[*SAFETY, *ONE_STORY], needs=["batches"])
+@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], needs=["batches"])
 def batches_are_read_whole(cluster: Cluster) -> None:
     """While the same keys are set again and again, whoever reads them together reads the values of one batch."""
     clients = {node: cluster.client(node) for node in cluster.nodes}
@@ -81,10 +81,10 @@ def batches_are_read_whole(cluster: Cluster) -> None:
             for node, client in clients.items():
                 values = client.get_all(_keys("x")).values.values()
                 assert len(set(values)) <= 1, f"{node} read {sorted(values)} together"
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
 
 
-def _over_and_over() -> Script:
+def _over_and_over() -> OpGenerator:
     for count in itertools.count():
         yield _batch("x", str(count))
 

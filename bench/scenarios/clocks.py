@@ -34,7 +34,7 @@ def clock_skew(cluster: Cluster, leader_rate: float) -> None:
         cluster.wait_for_leader(other_than=new)
         write_more(cluster, load)
         cluster.resume(new)
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     read_back(cluster)
 
 
@@ -49,6 +49,6 @@ def clock_stands_still(cluster: Cluster) -> None:
         assert cluster.client(old).put("x", "lost").outcome is not Outcome.OK, "it acknowledged a write"
         assert cluster.client(old).get("x", consistent=True).outcome is not Outcome.OK, "it answered a stale read"
     cluster.set_clock_rate(old, 1)
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     assert read_newest(cluster, "x") == "new"
     read_back(cluster)

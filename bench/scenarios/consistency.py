@@ -6,19 +6,28 @@ import itertools
 from collections.abc import Sequence
 from functools import partial
 
-from bench.checkers import ONE_STORY, SAFETY
+from bench.checkers import CONSISTENCY, SAFETY
 from bench.core.cluster import Client, Cluster, Workers
 from bench.core.operations import Cas, Operation, Outcome, Put
-from bench.core.workload import Script, retrying
+from bench.core.workload import OpGenerator, retrying
 from bench.scenarios.registry import scenario
 from bench.scenarios.snapshots import OFTEN, snapshot_index
-from bench.scenarios.steps import come_back, decide, followers, hand_over, put, read_newest, undisturbed, write_more
+from bench.scenarios.steps import (
+    decide,
+    followers,
+    put,
+    read_newest,
+    restart_and_catch_up,
+    transfer_leadership,
+    undisturbed,
+    write_more,
+)
 from faults.links import CLIENT, Link, Mode
 
 LOOKS = 10
 
 
-@scenario(nodes=3, checks=[*SAFETY, *ONE_STORY])
+@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY])
 def stale_and_linearizable_reads(cluster: Cluster) -> None:
     """A leader that was cut off may answer a plain read with an old value, and never a linearizable read."""
     old = put(cluster, "x", "old")
@@ -29,9 +38,9 @@ def stale_and_linearizable_reads(cluster: Cluster) -> None:
         cluster.client(old).get("x")
         _assert_not_old(cluster.client(old).get("x", consistent=True))
         assert read_newest(cluster, "x", among=others) == "new"
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     assert read_newest(cluster, "x") == "new"
-    if cluster.can("progress") is None:
+    if cluster.why_unsupported("progress") is None:
         for node in cluster.nodes:
             _assert_not_old(cluster.client(node).get("x"))
 
@@ -41,7 +50,7 @@ def _assert_not_old(read: Operation) -> None:
     assert read.outcome is not Outcome.OK or read.value == "new", f"{read.node} answered a read with an old value"
 
 
-@scenario(nodes=3, checks=[*SAFETY, *ONE_STORY])
+@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY])
 def reads_of_a_leader_that_wakes(cluster: Cluster) -> None:
     """A leader that was stopped while another took over answers no linearizable read with an old value (thesis 6.4)."""
     old = put(cluster, "x", "old")
@@ -50,17 +59,17 @@ def reads_of_a_leader_that_wakes(cluster: Cluster) -> None:
     put(cluster, "x", "new", among=others)
     cluster.resume(old)
     _assert_not_old(cluster.client(old).get("x", consistent=True))
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     assert read_newest(cluster, "x") == "new"
 
 
-@scenario(nodes=3, checks=[*SAFETY, *ONE_STORY])
+@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY])
 def reads_never_go_back(cluster: Cluster) -> None:
     """While a number grows, no node ever reads a smaller one than before, and a linearizable read finds the newest.
 
     So every node applies the writes in the order of the log, whoever leads and whoever is cut off meanwhile.
     """
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     seen = dict.fromkeys(cluster.nodes, 0)
     with cluster.working([_growing("x")]) as load:
         write_more(cluster, load)
@@ -74,11 +83,11 @@ def reads_never_go_back(cluster: Cluster) -> None:
             write_more(cluster, load)
             _look(cluster, load, seen)
         _look(cluster, load, seen)
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     _look(cluster, load, seen)
 
 
-def _growing(key: str) -> Script:
+def _growing(key: str) -> OpGenerator:
     for count in itertools.count(1):
         yield Put(key, str(count))
 
@@ -98,7 +107,7 @@ def _look(cluster: Cluster, load: Workers, seen: dict[str, int]) -> None:
         assert newest >= acknowledged, f"the newest is {newest}, but {acknowledged} writes had been acknowledged"
 
 
-@scenario(nodes=3, checks=[*SAFETY, *ONE_STORY], fresh=True)
+@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], fresh=True)
 def compare_and_set(cluster: Cluster) -> None:
     """A write that names the version it replaces takes effect if that version is there, and changes nothing if not."""
 
@@ -116,7 +125,7 @@ def compare_and_set(cluster: Cluster) -> None:
     assert read.value == "c"
 
 
-@scenario(nodes=3, checks=[*SAFETY, *ONE_STORY], fresh=True)
+@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], fresh=True)
 def cas_race(cluster: Cluster) -> None:
     """Of several clients that replace the same value one succeeds, also while one leader follows another."""
     with cluster.working([_chain("x") for _ in range(3)]) as load:
@@ -125,8 +134,8 @@ def cas_race(cluster: Cluster) -> None:
         cluster.wait_for_leader(other_than=old)
         write_more(cluster, load)
         cluster.restart(old)
-    cluster.wait_until_agreed()
-    tried = [(one, int(one.asked.value)) for one in cluster.history if isinstance(one.asked, Cas)]
+    cluster.wait_until_converged()
+    tried = [(one, int(one.request.value)) for one in cluster.history if isinstance(one.request, Cas)]
     if not any(one.reason == "cas mismatch" for one, _ in tried):
         raise RuntimeError("no two clients raced, so nothing was tested")
     won = sorted((one.modify_index or 0, replaced) for one, replaced in tried if one.outcome is Outcome.OK)
@@ -134,7 +143,7 @@ def cas_race(cluster: Cluster) -> None:
         assert replaced >= former, f"the write at {later} replaced that at {replaced}, after the one at {former}"
 
 
-def _chain(key: str) -> Script:
+def _chain(key: str) -> OpGenerator:
     """Each write replaces the write that was seen last, and has the index of that one for its value."""
     seen = 0
     while True:
@@ -145,7 +154,7 @@ def _chain(key: str) -> Script:
 
 @scenario(
     nodes=3,
-    checks=[*SAFETY, *ONE_STORY],
+    checks=[*SAFETY, *CONSISTENCY],
     each={"mode": list(Mode)},
     needs=["identity", "transfer"],
     settings=OFTEN,
@@ -168,19 +177,19 @@ def retries_take_effect_once(cluster: Cluster, mode: Mode) -> None:
         for node in cluster.nodes:
             write_more(cluster, load)
             cluster.wait_until(partial(snapshot_index, cluster, node), f"{node} takes a snapshot")
-            come_back(cluster, node)
-    cluster.wait_until_agreed()
+            restart_and_catch_up(cluster, node)
+    cluster.wait_until_converged()
     if not any(one.tries and one.outcome is Outcome.OK for one in cluster.history):
         raise RuntimeError("no client had to retry a write, so nothing was tested")
     for key in keys:
         _assert_once(cluster, key)
     for node in cluster.nodes:
-        hand_over(cluster, node)
+        transfer_leadership(cluster, node)
         assert decide(cluster, early).modify_index == made.modify_index, "it took effect again"
     assert read_newest(cluster, "x") == "newer", "a write was undone by an older one that was asked for again"
 
 
-def _replacing(key: str) -> Script:
+def _replacing(key: str) -> OpGenerator:
     """Nobody else writes this key, so each write finds what the one before it left."""
     left = 0
     for count in itertools.count(1):
@@ -188,7 +197,7 @@ def _replacing(key: str) -> Script:
 
 
 def _assert_once(cluster: Cluster, key: str) -> None:
-    writes = [(one, one.asked) for one in cluster.history if isinstance(one.asked, Cas) and one.asked.key == key]
+    writes = [(one, one.request) for one in cluster.history if isinstance(one.request, Cas) and one.request.key == key]
     refused = [asked.value for one, asked in writes if one.reason == "cas mismatch"]
     assert not refused, f"{key} = {refused[0]} took effect, and was told that another did"
     acknowledged = sum(one.outcome is Outcome.OK for one, _ in writes)

@@ -6,12 +6,19 @@ import itertools
 from collections.abc import Callable
 from functools import partial
 
-from bench.checkers import CLIENTS, ONE_STORY, SAFETY
+from bench.checkers import CLIENTS, CONSISTENCY, SAFETY
 from bench.core.cluster import Cluster, DidNotStartError
 from bench.core.operations import Outcome, Put
-from bench.core.workload import Script
+from bench.core.workload import OpGenerator
 from bench.scenarios.registry import scenario
-from bench.scenarios.steps import carry_on_without, come_back, followers, read_back, write, write_more
+from bench.scenarios.steps import (
+    followers,
+    read_back,
+    restart_and_catch_up,
+    write,
+    write_more,
+    write_without_then_restart,
+)
 from faults.links import peer_links
 
 LARGE = "x" * 10_000
@@ -28,7 +35,7 @@ def kill_leader(cluster: Cluster) -> None:
         write_more(cluster, load)
         cluster.restart(old)
         cluster.wait_until(lambda: cluster.status(old) is not None, f"{old} answers again")
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     read_back(cluster)
 
 
@@ -42,7 +49,7 @@ def rolling_restart(cluster: Cluster) -> None:
             cluster.restart(node)
             cluster.wait_for_leader()
             cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     read_back(cluster)
 
 
@@ -63,14 +70,14 @@ def restart_at_once(cluster: Cluster, victims_of: Callable[[Cluster], list[str]]
         victims = victims_of(cluster)
         for node in victims:
             cluster.kill(node)
-        if cluster.can("lease") is None:
+        if cluster.why_unsupported("lease") is None:
             cluster.wait_until(lambda: cluster.leader() is None, "nobody leads without a majority")
         refused = [cluster.client(node).put(f"alone-{node}", "lost") for node in cluster.nodes if node not in victims]
         assert not [put for put in refused if put.outcome is Outcome.OK], "a minority acknowledged a write"
         for node in victims:
             cluster.restart(node)
         write_more(cluster, load)
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     read_back(cluster)
 
 
@@ -83,7 +90,7 @@ def power_loss(cluster: Cluster) -> None:
         for node in cluster.nodes:
             cluster.restart(node)
         write_more(cluster, load)
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     read_back(cluster)
 
 
@@ -103,8 +110,8 @@ def cascading_failures(cluster: Cluster) -> None:
         cluster.restart(last)
         write_more(cluster, load)
         for node in fallen:
-            come_back(cluster, node)
-    cluster.wait_until_agreed()
+            restart_and_catch_up(cluster, node)
+    cluster.wait_until_converged()
     read_back(cluster)
 
 
@@ -124,7 +131,7 @@ def several_faults_at_once(cluster: Cluster) -> None:
         cluster.wait_for_leader(other_than=leader)
         write_more(cluster, load)
         cluster.restart(leader)
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     read_back(cluster)
 
 
@@ -140,8 +147,8 @@ def goes_on_without(cluster: Cluster, strike: Callable[[], str]) -> None:
     """Amid writes a node is struck and stops; the others go on, it comes back, and nothing is lost."""
     with cluster.writing() as load:
         write_more(cluster, load)
-        carry_on_without(cluster, load, strike())
-    cluster.wait_until_agreed()
+        write_without_then_restart(cluster, load, strike())
+    cluster.wait_until_converged()
     read_back(cluster)
 
 
@@ -160,11 +167,11 @@ def full_disk(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
     nodes=3,
     checks=[*SAFETY, *CLIENTS],
     each={"victim_of": [leader_of, follower_of]},
-    needs=["failed_save"],
+    needs=["failed_fsync"],
 )
-def failed_save(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
+def failed_fsync(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
     """A node one of whose saves fails loses nothing that it acknowledges; when it stops, the others go on."""
-    goes_on_without(cluster, lambda: cluster.fail_save(victim_of(cluster)))
+    goes_on_without(cluster, lambda: cluster.fail_fsync(victim_of(cluster)))
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["older_disk"])
@@ -174,12 +181,12 @@ def older_disk(cluster: Cluster) -> None:
         write_more(cluster, load)
         victim = cluster.kill(follower_of(cluster))
         cluster.copy_disk(victim)
-        carry_on_without(cluster, load, victim)
+        write_without_then_restart(cluster, load, victim)
         write_more(cluster, load)
         cluster.kill(victim)
         cluster.restart(victim, older=True)
         cluster.wait_until(partial(cluster.caught_up, victim), f"{victim} has caught up")
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     read_back(cluster)
 
 
@@ -198,7 +205,7 @@ def lost_log(cluster: Cluster) -> None:
             raise AssertionError(f"{victim} has started without its log")
         write_more(cluster, load)
     cluster.restart(victim, wipe=True)
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     read_back(cluster)
 
 
@@ -213,12 +220,12 @@ def memory_pressure(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> No
     with cluster.writing() as load, cluster.working([large_values(client) for client in range(2)]):
         write_more(cluster, load)
         victim = cluster.exhaust_memory(victim_of(cluster))
-        carry_on_without(cluster, load, victim)
-    cluster.wait_until_agreed()
+        write_without_then_restart(cluster, load, victim)
+    cluster.wait_until_converged()
     read_back(cluster)
 
 
-def large_values(client: int) -> Script:
+def large_values(client: int) -> OpGenerator:
     """What fills a memory within seconds, and is not too much to be read back."""
     for count in itertools.count():
         yield Put(f"large-{client}-{count}", LARGE)
@@ -238,7 +245,7 @@ def slow_disk(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
         write_more(cluster, load)
         cluster.slow_disk(victim, latency_ms=0)
         cluster.wait_until(partial(cluster.caught_up, victim), f"{victim} has caught up")
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     read_back(cluster)
 
 
@@ -252,7 +259,7 @@ def slow_disks(cluster: Cluster) -> None:
         write_more(cluster, load)
         for node in cluster.nodes:
             cluster.slow_disk(node, latency_ms=0)
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     read_back(cluster)
 
 
@@ -266,7 +273,7 @@ def is_killed(cluster: Cluster, node: str) -> None:
 
 @scenario(
     nodes=3,
-    checks=[*SAFETY, *ONE_STORY],
+    checks=[*SAFETY, *CONSISTENCY],
     each={"then": [hangs_on, is_killed]},
     needs=["slow_disk", "lease"],
     fresh=True,

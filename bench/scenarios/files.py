@@ -13,8 +13,8 @@ from dataclasses import replace
 from pathlib import Path
 from types import ModuleType
 
-from bench.core.timeouts import LimitReachedError, time_limit
-from bench.runs.tracebacks import as_python_tells
+from bench.core.timeouts import TimeLimitError, time_limit
+from bench.runs.tracebacks import user_traceback
 from bench.scenarios import SCENARIOS
 from bench.scenarios.asserts import compiled
 from bench.scenarios.registry import Scenario, find, gather
@@ -24,7 +24,7 @@ LOADING_S = 60.0
 """So long a file may take to say what scenarios it has."""
 
 
-def named(arguments: Iterable[str]) -> list[Scenario]:
+def select_scenarios(arguments: Iterable[str]) -> list[Scenario]:
     """What is meant by these, in their order, each scenario once: whatever `find` understands, of the bench's own
     scenarios; files, which stand for all their scenarios; and ``file.py::name``, of which `find` understands the name.
     Each file is loaded once.
@@ -47,11 +47,11 @@ def named(arguments: Iterable[str]) -> list[Scenario]:
 
 def load(path: Path) -> dict[str, Scenario]:
     """The scenarios that the file defines, by name, in their order. Raises UserError and UserCodeError."""
-    module = executed(path)
+    module = execute_file(path)
     return {name: replace(scenario, file=path) for name, scenario in _gathered(module, path).items()}
 
 
-def executed(path: Path) -> ModuleType:
+def execute_file(path: Path) -> ModuleType:
     """The file as a module. Raises UserError and UserCodeError."""
     if not path.is_file():
         raise UserError(f"{path} is {'no file' if path.exists() else 'not there'}")
@@ -64,8 +64,8 @@ def executed(path: Path) -> ModuleType:
     try:
         with time_limit(LOADING_S), _as_a_script_is(module, path.parent):
             exec(compiled(source, str(path)), vars(module))
-    except (Exception, SystemExit, LimitReachedError) as error:
-        raise UserCodeError(as_python_tells(error)) from error
+    except (Exception, SystemExit, TimeLimitError) as error:
+        raise UserCodeError(user_traceback(error)) from error
     return module
 
 

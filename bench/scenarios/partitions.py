@@ -13,9 +13,9 @@ from bench.scenarios.registry import scenario
 from bench.scenarios.steps import (
     WRITES,
     asking,
-    come_back,
     followers,
     read_back,
+    restart_and_catch_up,
     wait_until_deposed,
     write,
     write_more,
@@ -72,7 +72,7 @@ def split_brain(
     with cluster.network.cutting(direction(near, far), mode=mode):
         with asking(cluster, {old: Put("early", "lost")}) as early:
             goes_on = len(far) * 2 > len(cluster.nodes)
-            if goes_on or cluster.can("lease") is None:
+            if goes_on or cluster.why_unsupported("lease") is None:
                 wait_until_deposed(cluster, old)
             if goes_on:
                 write(cluster, "meanwhile", among=list(far))
@@ -80,12 +80,12 @@ def split_brain(
             with asking(cluster, {node: Put(f"late-{node}", "lost") for node in without}) as late:
                 # A leader on a starved machine may have lost its majority just before: then nobody sends until an
                 # election.
-                cluster.wait_until_met()
+                cluster.wait_until_faults_hit()
         acknowledged = [put for put in (*early, *late) if put.outcome is Outcome.OK]
         assert not acknowledged, "a write was acknowledged without a majority"
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     write(cluster, "after")
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     read_back(cluster)
 
 
@@ -102,7 +102,7 @@ def majorities_ring(cluster: Cluster) -> None:
         old = cluster.kill(cluster.wait_for_leader())
         cluster.restart(old)
         write_more(cluster, load)
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     read_back(cluster)
 
 
@@ -114,7 +114,7 @@ def flapping_network(cluster: Cluster) -> None:
             with cluster.network.isolated(node):
                 write_more(cluster, load, 10)
             write_more(cluster, load, 10)
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     read_back(cluster)
 
 
@@ -126,9 +126,9 @@ def noisy_network(cluster: Cluster) -> None:
         old = cluster.kill(cluster.wait_for_leader())
         cluster.wait_for_leader(other_than=old)
         write_more(cluster, load)
-        come_back(cluster, old)
+        restart_and_catch_up(cluster, old)
         write_more(cluster, load)
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     read_back(cluster)
 
 
@@ -161,7 +161,7 @@ def lagging_follower(
         with how(cluster, links):
             write_more(cluster, load, 5 * WRITES)
         cluster.wait_until(partial(cluster.caught_up, follower), f"{follower} has caught up")
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     read_back(cluster)
 
 
@@ -184,5 +184,5 @@ def conflicting_tails(cluster: Cluster) -> None:
         cluster.kill(new)
     cluster.wait_for_leader(other_than=new)
     cluster.restart(new)
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     read_back(cluster)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from bench.checkers import CLIENTS, SAFETY, nodes_say_one_thing, some_fault_touched_traffic
+from bench.checkers import CLIENTS, SAFETY, some_fault_touched_traffic, statuses_are_consistent
 from bench.core.cluster import Cluster
 from bench.core.random_schedules import generate
 from bench.core.workload import WORKLOADS
@@ -18,7 +18,7 @@ RATE_PER_S = 20.0
 @scenario(
     nodes=5,
     minimum=3,
-    checks=[*SAFETY, *CLIENTS, nodes_say_one_thing, some_fault_touched_traffic],
+    checks=[*SAFETY, *CLIENTS, statuses_are_consistent, some_fault_touched_traffic],
     each={"workload": list(WORKLOADS)},
 )
 def faults_at_random(cluster: Cluster, workload: str) -> None:

@@ -16,11 +16,11 @@ from typing import Any, TypeVar
 from bench.core import case
 from bench.core.case import Plan, Settings
 from bench.core.cluster import NEEDS
-from bench.core.schedule import MOST_NODES
+from bench.core.schedule import MAX_NODES
 from bench.core.verdict import Check
 from faults.errors import UserError
 
-Story = TypeVar("Story", bound=Callable[..., None])
+ScenarioBody = TypeVar("ScenarioBody", bound=Callable[..., None])
 
 MARK = "scenarios"
 """The attribute of a function that has what was made of it."""
@@ -36,7 +36,7 @@ class Scenario:
 
     name: str
     family: str
-    promise: str
+    description: str
     play: Callable[..., None]
     """Of one `Cluster`."""
     nodes: int
@@ -92,14 +92,14 @@ def scenario(
     starts_nodes: bool = True,
     fresh: bool = False,
     each: Mapping[str, Sequence[Any]] | None = None,
-) -> Callable[[Story], Story]:
+) -> Callable[[ScenarioBody], ScenarioBody]:
     """Mark a function, whose docstring begins with its promise, as a scenario, or as a family of one for every
     combination of `each`'s parameters; `nodes` may depend on these. The fields of `Scenario` say what the rest means.
 
     Raises UserError.
     """
 
-    def mark(function: Story) -> Story:
+    def mark(function: ScenarioBody) -> ScenarioBody:
         title = function.__name__
         promise = inspect.cleandoc(function.__doc__ or "").strip().partition("\n")[0]
         if not promise:
@@ -113,7 +113,7 @@ def scenario(
             member = Scenario(
                 name=f"{title}[{'-'.join(map(_label, values))}]" if values else title,
                 family=title,
-                promise=promise,
+                description=promise,
                 play=partial(function, **arguments),
                 nodes=size,
                 minimum=size if minimum is None else minimum,
@@ -140,8 +140,8 @@ def scenarios_of(function: object) -> tuple[Scenario, ...]:
 
 def _check(made: Scenario) -> None:
     """Raises UserError for what nobody can play."""
-    if not 1 <= made.minimum <= made.nodes <= MOST_NODES:
-        raise UserError(f"{made.name}: 1 <= minimum <= nodes <= {MOST_NODES} must hold")
+    if not 1 <= made.minimum <= made.nodes <= MAX_NODES:
+        raise UserError(f"{made.name}: 1 <= minimum <= nodes <= {MAX_NODES} must hold")
     if made.spare < 0:
         raise UserError(f"{made.name}: no cluster has {made.spare} nodes to spare")
     if not made.limit_s > 0:

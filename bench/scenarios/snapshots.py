@@ -11,9 +11,9 @@ from bench.checkers import CLIENTS, SAFETY
 from bench.core.case import Settings
 from bench.core.cluster import Cluster
 from bench.core.operations import Item, SetAll
-from bench.core.workload import Script
+from bench.core.workload import OpGenerator
 from bench.scenarios.registry import scenario
-from bench.scenarios.steps import bring_in, come_back, followers, members, read_back, write, write_more
+from bench.scenarios.steps import add_member, followers, members, read_back, restart_and_catch_up, write, write_more
 
 OFTEN = Settings(snapshot_threshold=60, trailing_logs=10)
 BY_HAND = Settings(trailing_logs=1)
@@ -29,8 +29,8 @@ def snapshots_under_writes(cluster: Cluster) -> None:
         for node in cluster.nodes:
             cluster.wait_until(partial(snapshot_index, cluster, node), f"{node} takes a snapshot")
             write_more(cluster, load)
-            come_back(cluster, node)
-    cluster.wait_until_agreed()
+            restart_and_catch_up(cluster, node)
+    cluster.wait_until_converged()
     read_back(cluster)
 
 
@@ -47,7 +47,7 @@ def snapshot_by_hand(cluster: Cluster) -> None:
         for node in cluster.nodes:
             cluster.restart(node)
         write_more(cluster, load)
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     assert all(snapshot_index(cluster, node) for node in cluster.nodes)
     read_back(cluster)
 
@@ -57,7 +57,7 @@ def joined(cluster: Cluster) -> Iterator[str]:
     """A node that was never there before."""
     newcomer = next(node for node in cluster.nodes if node not in members(cluster))
     yield newcomer
-    bring_in(cluster, newcomer)
+    add_member(cluster, newcomer)
 
 
 @contextmanager
@@ -87,7 +87,7 @@ def away(cluster: Cluster) -> Iterator[str]:
 def snapshot_is_installed(cluster: Cluster, behind: Callable[[Cluster], AbstractContextManager[str]]) -> None:
     """A node that lacks entries which no log has any more is given a snapshot, and then what followed (Raft §7)."""
     write(cluster, "before")
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     with behind(cluster) as node:
         others = [other for other in members(cluster) if other != node]
         for series in range(RETAINED):
@@ -99,7 +99,7 @@ def snapshot_is_installed(cluster: Cluster, behind: Callable[[Cluster], Abstract
         cluster.wait_until(lambda: snapshot_index(cluster, node) > 0, f"{node} is given a snapshot")
         cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
         write_more(cluster, load)
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     read_back(cluster)
 
 
@@ -119,9 +119,9 @@ def damaged_snapshot(cluster: Cluster) -> None:
     assert cluster.snapshots(victim) == RETAINED
     cluster.kill(victim)
     cluster.damage_snapshot(victim)
-    come_back(cluster, victim)
+    restart_and_catch_up(cluster, victim)
     assert cluster.snapshots(victim) == RETAINED - 1
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     read_back(cluster)
 
 
@@ -136,11 +136,11 @@ def ten_thousand_keys(cluster: Cluster) -> None:
     for node in cluster.nodes:
         cluster.restart(node)
     write(cluster, "after")
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     read_back(cluster)
 
 
-def batches(series: int, client: int) -> Script:
+def batches(series: int, client: int) -> OpGenerator:
     """Keys that are never written twice, a hundred at a time."""
     for count in itertools.count():
         yield SetAll(tuple(Item(f"b{series}-{client}-{count}-{number}", "kept") for number in range(BATCH)))

@@ -8,11 +8,11 @@ from contextlib import contextmanager
 from functools import partial
 
 from bench.core.case import Case
-from bench.core.cluster import CannotError, Client, Cluster, Workers
-from bench.core.nemesis import Player
-from bench.core.operations import Operation, Outcome, Question, Writing, acknowledged_keys
+from bench.core.cluster import Client, Cluster, UnsupportedError, Workers
+from bench.core.nemesis import Nemesis
+from bench.core.operations import Operation, Outcome, Request, WriteRequest, acknowledged_keys
 from bench.core.schedule import AnyFault, Schedule
-from bench.core.workload import Script, needs_of
+from bench.core.workload import OpGenerator, needs_of
 
 WRITES = 30
 """Enough to have several under way whenever something happens."""
@@ -45,23 +45,23 @@ def put(cluster: Cluster, key: str, value: str, among: Sequence[str] | None = No
     return cluster.wait_until(acknowledged, f"a leader acknowledges {key} = {value}") or ""
 
 
-def decide(cluster: Cluster, write: Writing) -> Operation:
+def decide(cluster: Cluster, write: WriteRequest) -> Operation:
     """What became of a write that names its client: it may be asked for until somebody knows."""
 
     def decided() -> Operation | None:
-        told = cluster.client(cluster.wait_for_leader()).ask(write)
+        told = cluster.client(cluster.wait_for_leader()).call(write)
         return told if told.decided else None
 
     return cluster.wait_until(decided, f"a leader decides {write}")
 
 
 @contextmanager
-def asking(cluster: Cluster, questions: Mapping[str, Question]) -> Iterator[list[Operation]]:
+def asking(cluster: Cluster, questions: Mapping[str, Request]) -> Iterator[list[Operation]]:
     """Ask each of these nodes its question at once, and go on. What came of them is in the list when the block has
     ended: a node without a majority may let its client wait for many seconds."""
     told: list[Operation] = []
 
-    def once(asked: Question) -> Script:
+    def once(asked: Request) -> OpGenerator:
         told.append((yield asked))
 
     workers = cluster.workers([once(asked) for asked in questions.values()], list(questions))
@@ -76,7 +76,7 @@ def read_newest(cluster: Cluster, key: str, among: Sequence[str] | None = None) 
     turns = itertools.cycle(among or cluster.nodes)
 
     def answered() -> bool:
-        node = cluster.wait_for_leader(among=among) if cluster.can("leader") is None else next(turns)
+        node = cluster.wait_for_leader(among=among) if cluster.why_unsupported("leader") is None else next(turns)
         reads.append(cluster.client(node).get(key, consistent=True))
         return reads[-1].outcome is Outcome.OK
 
@@ -88,7 +88,7 @@ def read_back(cluster: Cluster) -> None:
     """Read every acknowledged key from every member; to be called when all agree. The checker judges what came back.
     Where nobody knows what a member has, the newest value of each key is read."""
     keys = acknowledged_keys(cluster.history)
-    if cluster.can("progress") is not None:
+    if cluster.why_unsupported("progress") is not None:
         for key in keys:
             read_newest(cluster, key)
         return
@@ -118,17 +118,17 @@ def write_more(cluster: Cluster, load: Workers, count: int = WRITES) -> None:
     cluster.wait_until(lambda: load.acknowledged() >= goal, f"{count} more writes")
 
 
-def come_back(cluster: Cluster, node: str) -> None:
+def restart_and_catch_up(cluster: Cluster, node: str) -> None:
     """Start a node again, and wait until it has what the others have."""
     cluster.restart(node)
     cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
 
 
-def carry_on_without(cluster: Cluster, load: Workers, gone: str) -> None:
+def write_without_then_restart(cluster: Cluster, load: Workers, gone: str) -> None:
     """The others write on without a node that has gone down, and then it comes back."""
     cluster.wait_for_leader(other_than=gone)
     write_more(cluster, load)
-    come_back(cluster, gone)
+    restart_and_catch_up(cluster, gone)
 
 
 def undisturbed(cluster: Cluster, story: Callable[[Client, str], Sequence[Operation]]) -> list[Operation]:
@@ -155,12 +155,12 @@ def play_faults(
     retries: bool = True,
 ) -> None:
     """Let each of these faults begin and end at its time, `Clients` among them, and then wait until all nodes agree and
-    clients are served. What this cluster cannot do is left out, and the timeline says so. Raises CannotError for what
-    clients cannot ask here."""
-    plan, retries = cluster.plan, retries and cluster.can("identity") is None
+    clients are served. What this cluster cannot do is left out, and the timeline says so. Raises UnsupportedError for
+    what clients cannot ask here."""
+    plan, retries = cluster.plan, retries and cluster.why_unsupported("identity") is None
     for need in needs_of(workload, retries=retries):
-        if (reason := cluster.can(need)) is not None:
-            raise CannotError(reason)
+        if (reason := cluster.why_unsupported(need)) is not None:
+            raise UnsupportedError(reason)
     length_s = max((fault.at_s + fault.for_s for fault in faults), default=0.0) if length_s is None else length_s
     whole = Case(
         schedule=Schedule(nodes=plan.nodes, members=plan.members, length_s=length_s, faults=tuple(faults)),
@@ -170,10 +170,10 @@ def play_faults(
         rate_per_s=rate_per_s,
         retries=retries,
     )
-    cannot = {need: reason for need in whole.needs if (reason := cluster.can(need)) is not None}
+    cannot = {need: reason for need in whole.needs if (reason := cluster.why_unsupported(need)) is not None}
     for need, reason in cannot.items():
         cluster.remark(f"leaves out what needs {need}: {reason}")
-    Player(cluster, whole.without(frozenset(cannot))).play()
+    Nemesis(cluster, whole.without(frozenset(cannot))).play()
 
 
 # Members
@@ -189,7 +189,7 @@ def followers(cluster: Cluster, leader: str) -> list[str]:
     return [node for node in members(cluster) if node != leader]
 
 
-def bring_in(cluster: Cluster, node: str) -> None:
+def add_member(cluster: Cluster, node: str) -> None:
     """Join the node, asking again where a leader could not see to it; who votes already is told that all is well."""
 
     def votes() -> bool:
@@ -198,7 +198,7 @@ def bring_in(cluster: Cluster, node: str) -> None:
     cluster.wait_until(votes, f"{node} has joined")
 
 
-def let_go(cluster: Cluster, node: str) -> None:
+def remove_member(cluster: Cluster, node: str) -> None:
     """Have the node leave, asking again until it is no member any more."""
 
     def gone() -> bool:
@@ -208,7 +208,7 @@ def let_go(cluster: Cluster, node: str) -> None:
     cluster.wait_until(gone, f"{node} has left")
 
 
-def hand_over(cluster: Cluster, to: str) -> None:
+def transfer_leadership(cluster: Cluster, to: str) -> None:
     """Have this node lead."""
 
     def leads() -> bool:

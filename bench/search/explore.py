@@ -13,11 +13,11 @@ import msgspec
 from bench.core.case import PROFILES, Case, Settings
 from bench.core.random_schedules import generate
 from bench.core.schedule import Schedule
-from bench.core.verdict import Sight
+from bench.core.verdict import Visibility
 from bench.core.workload import workloads
 from bench.search.kill_loops import storm_of
 from bench.search.pool import freeze, processes
-from bench.search.trial import Violation, try_out
+from bench.search.trial import Violation, run_trial
 from bench.systems import OURS
 
 CHUNK = 8
@@ -35,14 +35,14 @@ RETRYING = 0.75
 """How often clients ask until each question is decided."""
 
 
-class Search(NamedTuple):
+class SearchSpace(NamedTuple):
     """Which cases are made of seeds, and who judges them."""
 
     nodes: int = 5
     flaw: str | None = None
     length_s: float | None = None
     """How long each schedule is; of a usual length if that is not said."""
-    sight: Sight = Sight.CORE
+    visibility: Visibility = Visibility.WHITE_BOX
     without: frozenset[str] = frozenset()
     """Faults that need one of these are left out (`bench.core.cluster.NEEDS`)."""
     system: str = OURS
@@ -68,7 +68,7 @@ def _for_others(made: Case, without: frozenset[str]) -> Case:
 
 
 @dataclass(frozen=True)
-class Walk:
+class Exploration:
     """What came of some seeds, in order, up to the first violation."""
 
     seeds: int = 0
@@ -77,9 +77,9 @@ class Walk:
     violation: Violation | None = None
 
 
-def plus(walk: Walk, more: Walk) -> Walk:
+def plus(walk: Exploration, more: Exploration) -> Exploration:
     """Both walks, one after the other."""
-    return Walk(
+    return Exploration(
         walk.seeds + more.seeds,
         walk.virtual_s + more.virtual_s,
         walk.cpu_s + more.cpu_s,
@@ -137,19 +137,19 @@ def case_of(seed: int, nodes: int, flaw: str | None = None, length_s: float | No
     )
 
 
-def walk(seeds: Iterable[int], search: Search) -> Walk:
+def walk(seeds: Iterable[int], search: SearchSpace) -> Exploration:
     """These seeds one after the other, up to the first violation. Raises LookupError for an unknown flaw."""
     freeze()
-    total = Walk()
+    total = Exploration()
     for seed in seeds:
-        trial = try_out(search.case_of(seed), search.sight)
-        total = plus(total, Walk(1, trial.virtual_s, trial.cpu_s, trial.violation))
+        trial = run_trial(search.case_of(seed), search.visibility)
+        total = plus(total, Exploration(1, trial.virtual_s, trial.cpu_s, trial.violation))
         if total.violation is not None:
             break
     return total
 
 
-def explore(seeds: Sequence[int], search: Search, jobs: int = 1) -> Iterator[Walk]:
+def explore(seeds: Sequence[int], search: SearchSpace, jobs: int = 1) -> Iterator[Exploration]:
     """Walk the seeds, which ascend, with `jobs` processes. The walks come in order, so that the first
     violation is that of the lowest seed, and end with it."""
     chunks = (seeds[first : first + CHUNK] for first in range(0, len(seeds), CHUNK))
@@ -161,7 +161,7 @@ def explore(seeds: Sequence[int], search: Search, jobs: int = 1) -> Iterator[Wal
         yield from _until_violation(pool.imap(walking, chunks))
 
 
-def _until_violation(walks: Iterator[Walk]) -> Iterator[Walk]:
+def _until_violation(walks: Iterator[Exploration]) -> Iterator[Exploration]:
     for done in walks:
         yield done
         if done.violation is not None:

@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 
 from bench.core.case import Case
-from bench.core.verdict import Sight, Verdict, first_broken
+from bench.core.verdict import Verdict, Visibility, first_violation
 from bench.runs import store
 from bench.runs.runner import Run, run_case
 from bench.search.reductions import LIVE_PASSES
@@ -36,7 +36,7 @@ RunCases = Callable[[Iterable[Case]], Generator[Run, None, None]]
 
 
 @contextmanager
-def live_pool(runs: Path, name: str, sight: Sight, jobs: int | None) -> Iterator[RunCases]:
+def live_pool(runs: Path, name: str, visibility: Visibility, jobs: int | None) -> Iterator[RunCases]:
     """Start workers for `jobs` clusters at once, by default one per two cores. Leaving the block interrupts them.
 
     Each cluster needs a process of its own, because a time limit can only interrupt a main thread.
@@ -44,7 +44,7 @@ def live_pool(runs: Path, name: str, sight: Sight, jobs: int | None) -> Iterator
     jobs = jobs or max(1, (os.cpu_count() or 1) // 2)
 
     def run_cases(cases: Iterable[Case]) -> Generator[Run, None, None]:
-        submitted = (pool.submit(_run, case, runs, name, sight) for case in cases)
+        submitted = (pool.submit(_run, case, runs, name, visibility) for case in cases)
         running: set[Future[Run]] = set()
         while running := running | set(itertools.islice(submitted, jobs - len(running))):
             ended, running = wait(running, return_when=FIRST_COMPLETED)
@@ -75,7 +75,7 @@ def shrink_live(found: Violation, run_cases: RunCases) -> Iterator[Shrunk]:
     def fails(case: Case) -> Violation | None:
         with closing(run_cases([repeated(case, rounds_of(case))] * TRIES_PER_CASE)) as tries:
             for run in tries:
-                if finding := first_broken(run.findings, found.fingerprint):
+                if finding := first_violation(run.findings, found.fingerprint):
                     return Violation(case, finding, run_folder=run.folder)
         return None
 
@@ -94,11 +94,11 @@ def _start_worker() -> None:
     launch(time.sleep, (0,), name="first").join()
 
 
-def _run(case: Case, runs: Path, name: str, sight: Sight) -> Run:
+def _run(case: Case, runs: Path, name: str, visibility: Visibility) -> Run:
     with interrupting():
         if _terminated.is_set():
             raise KeyboardInterrupt
-        run = run_case(case, runs=runs, world="live", name=name, sight=sight)
+        run = run_case(case, runs=runs, world="live", name=name, visibility=visibility)
     if run.verdict is Verdict.VALID:
         store.remove(run.folder)
     return run

@@ -11,8 +11,8 @@ from functools import partial
 from multiprocessing.pool import AsyncResult, Pool
 
 from bench.core.case import Case
-from bench.core.verdict import Sight
-from bench.search.trial import Violation, is_steady, try_out
+from bench.core.verdict import Visibility
+from bench.search.trial import Violation, fails_with_most_seeds, run_trial
 from faults.lifeline import join_parent
 
 Tries = Callable[[Iterable[Case]], Iterator[Violation | None]]
@@ -44,10 +44,10 @@ def freeze() -> None:
 
 
 @contextmanager
-def in_virtual_time(sight: Sight, jobs: int, *, steady: bool = False) -> Iterator[Tries]:
+def simulated_pool(visibility: Visibility, jobs: int, *, steady: bool = False) -> Iterator[Tries]:
     """Tries cases with so many processes. If they are to be `steady`, one that fails by luck counts as one that does
-    not (`bench.search.trial.is_steady`)."""
-    trying = partial(_tried, sight=sight, steady=steady)
+    not (`bench.search.trial.fails_with_most_seeds`)."""
+    trying = partial(_tried, visibility=visibility, steady=steady)
     if jobs == 1:
         freeze()
         yield partial(map, trying)
@@ -66,6 +66,6 @@ def in_virtual_time(sight: Sight, jobs: int, *, steady: bool = False) -> Iterato
         yield tries
 
 
-def _tried(case: Case, sight: Sight, steady: bool) -> Violation | None:
-    found = try_out(case, sight).violation
-    return None if found is not None and steady and not is_steady(found, sight) else found
+def _tried(case: Case, visibility: Visibility, steady: bool) -> Violation | None:
+    found = run_trial(case, visibility).violation
+    return None if found is not None and steady and not fails_with_most_seeds(found, visibility) else found

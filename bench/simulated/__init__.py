@@ -12,7 +12,7 @@ The promise
 The same seed and version give the same events, on any machine and any interpreter from 3.11 on. So nothing here reads
 the machine's clock, and no order comes from a set or a hash. Every part draws from a random generator of its own,
 derived from the seed and a name, so a part that draws more does not shift the others. Random numbers become times by
-sums and products alone, never by a logarithm, whose last bit depends on the machine's library. `Chronicle.digest`
+sums and products alone, never by a logarithm, whose last bit depends on the machine's library. `RunDigest.digest`
 covers every message delivered, every transition and every answer; the tests compare it.
 
 What is real, and what is a model

@@ -14,8 +14,8 @@ import msgspec
 
 from bench.core.events import Event, Kind, event_of, of_traces
 from bench.core.evidence import Record
-from bench.core.operations import Outcome, Writing
-from bench.core.phrases import listed, question, short
+from bench.core.operations import Outcome, WriteRequest
+from bench.core.phrases import describe_request, listed, short
 from bench.simulated.clock import DriftingClock
 from bench.simulated.digest import Happening
 from bench.simulated.invariants.ledger import Disk
@@ -80,7 +80,7 @@ class Both(Observer):
                 setattr(self, name, functools.partial(forward, name))
 
 
-class Scribe(Observer):
+class CausalRecorder(Observer):
     """Collects the events of one run for its explanation."""
 
     def __init__(self) -> None:
@@ -225,13 +225,13 @@ class Scribe(Observer):
             self._commands[name].append((at_s, entry))
 
     def replied(self, name: str, replied: Replied) -> None:
-        response, write = replied.told, replied.request.asked
-        if not isinstance(write, Writing) or response.outcome is Outcome.UNKNOWN or response.reason in NOT_TAKEN:
+        response, write = replied.response, replied.request.request
+        if not isinstance(write, WriteRequest) or response.outcome is Outcome.UNKNOWN or response.reason in NOT_TAKEN:
             return
         ok = response.outcome is Outcome.OK
         index = response.modify_index if ok else self._write_indexes.get((write.client_id, write.sequence))
         if index is not None:
-            did = f"{'acknowledged' if ok else 'rejected'} client {replied.request.client}'s {question(write)}"
+            did = f"{'acknowledged' if ok else 'rejected'} client {replied.request.client}'s {describe_request(write)}"
             self._events.append(Event(replied.at_s, (name,), did, Kind.ANSWER, entries=(index,)))
 
     # Disk writes

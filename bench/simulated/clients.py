@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 
 from bench.core.cluster import NoSuchNodeError
 from bench.core.operations import Operation
-from bench.core.workload import Pace, Script, Talker
+from bench.core.workload import ClientState, OpGenerator, Rate
 from bench.simulated.world import VirtualWorld
 
 
@@ -17,15 +17,15 @@ class SimulatedWorkers:
     def __init__(
         self,
         world: VirtualWorld,
-        scripts: Sequence[tuple[int, Script]],
+        scripts: Sequence[tuple[int, OpGenerator]],
         nodes: Sequence[str],
         *,
-        pace: Pace,
+        pace: Rate,
         resolve: Callable[[str], str],
     ) -> None:
         self._world = world
         self._random = world.engine.random(f"workers/{scripts[0][0] if scripts else ''}").random
-        self._clients = [(number, Talker(script, nodes, turn)) for turn, (number, script) in enumerate(scripts)]
+        self._clients = [(number, ClientState(script, nodes, turn)) for turn, (number, script) in enumerate(scripts)]
         self._pace = pace
         self._resolve = resolve
         self._working = False
@@ -49,10 +49,10 @@ class SimulatedWorkers:
     def stop(self) -> None:
         self._working = False
 
-    def _rest(self, client: tuple[int, Talker], asking_s: float) -> None:
+    def _rest(self, client: tuple[int, ClientState], asking_s: float) -> None:
         self._world.engine.after(self._pace.wait_s(asking_s, self._random()), self._ask, client)
 
-    def _ask(self, client: tuple[int, Talker]) -> None:
+    def _ask(self, client: tuple[int, ClientState]) -> None:
         number, talker = client
         if not self._working or talker.asks is None:
             return
@@ -65,9 +65,9 @@ class SimulatedWorkers:
 
         def told(operation: Operation) -> None:
             self._under_way -= 1
-            talker.told(operation)
+            talker.on_response(operation)
             self._rest(client, operation.completed_s - operation.invoked_s)
 
         # It raises ValueError for what cannot be sent, and then no answer will come.
-        self._world.ask(number, node, talker.asks, told)
+        self._world.call(number, node, talker.asks, told)
         self._under_way += 1

@@ -14,12 +14,12 @@ from typing import Self, TypeVar
 
 from bench.checkers.clocks import alike
 from bench.core.case import Plan
-from bench.core.cluster import Cluster, NodeStatus, PromiseBrokenError, Recorder, WaitTimeoutError
-from bench.core.evidence import Evidence, Said
-from bench.core.operations import Operation, Question
-from bench.core.phrases import question
-from bench.core.verdict import Sight
-from bench.core.workload import BRISK, Pace, Script
+from bench.core.cluster import Cluster, NodeStatus, Recorder, ViolationError, WaitTimeoutError
+from bench.core.evidence import Evidence, ReportedStatus
+from bench.core.operations import Operation, Request
+from bench.core.phrases import describe_request
+from bench.core.verdict import Visibility
+from bench.core.workload import FULL_SPEED, OpGenerator, Rate
 from bench.simulated.clients import SimulatedWorkers
 from bench.simulated.invariants import Invariants
 from bench.simulated.network import LATE_MS, SimulatedNetwork
@@ -49,9 +49,9 @@ CANNOT = {
 """What cannot be done in virtual time, and why."""
 
 
-def watcher(sight: Sight) -> Observer:
+def observer_for(visibility: Visibility) -> Observer:
     """Return the observer for a run: the invariants, if its checks may read the nodes' core."""
-    return Invariants() if sight is Sight.CORE else Observer()
+    return Invariants() if visibility is Visibility.WHITE_BOX else Observer()
 
 
 class SimulatedCluster(Cluster):
@@ -81,7 +81,7 @@ class SimulatedCluster(Cluster):
             on_event=lambda event, fields: self.note(event, **fields),
         )
         self.network = self.world.network
-        self.network.still = self.still
+        self.network.keep_on_failure = self.keep_on_failure
         self._own_rates = {name: node.clock.rate for name, node in self.world.nodes.items()}
         self._look_at_clocks()
         self._boot_random = self.world.engine.random("boots")
@@ -101,7 +101,7 @@ class SimulatedCluster(Cluster):
     def now_s(self) -> float:
         return self.world.engine.now
 
-    def can(self, need: str) -> str | None:
+    def why_unsupported(self, need: str) -> str | None:
         return CANNOT.get(need)
 
     def is_running(self, node: str) -> bool:
@@ -116,7 +116,7 @@ class SimulatedCluster(Cluster):
         if not isinstance(self.world.observer, Invariants):
             super().look()
 
-    def _says(self, node: str) -> Said | None:
+    def _says(self, node: str) -> ReportedStatus | None:
         """A status would take five times as long, and nodes are asked often."""
         found = self._node(node)
         if not found.running:
@@ -124,7 +124,9 @@ class SimulatedCluster(Cluster):
         assert found.process is not None
         status = found.process.status
         role, members = status.state_at(found.clock.at(self.now_s)), status.configuration
-        return Said(role, status.term, status.applied_index, status.digest.hex(), members.voters, members.others)
+        return ReportedStatus(
+            role, status.term, status.applied_index, status.digest.hex(), members.voters, members.others
+        )
 
     def address(self, node: str) -> str:
         return self._node(node).address
@@ -134,7 +136,7 @@ class SimulatedCluster(Cluster):
         traces = {name: tuple(node.records) for name, node in self.world.nodes.items()}
         return Evidence(tuple(self.history), traces, tuple(self.timeline), self.plan.settings)
 
-    def seen_from_outside(self) -> Evidence:
+    def black_box_evidence(self) -> Evidence:
         """The same without what nodes trace, except when each started and stopped."""
         lives = {
             name: tuple(record for record in node.records if record["event"] in ("start", "stop"))
@@ -142,26 +144,30 @@ class SimulatedCluster(Cluster):
         }
         return Evidence(tuple(self.history), lives, tuple(self.timeline), self.plan.settings)
 
-    def at_rest(self) -> None:
-        super().at_rest()
+    def check_final_state(self) -> None:
+        super().check_final_state()
         settled_s = self.network.settled_s()
         if settled_s > self.now_s + LATE_MS / 1000:
             # All agreed, but a node whose messages wait behind delayed ones may lose sight of its leader again.
             self.pass_time(settled_s)
-            self.wait_until_agreed()
+            self.wait_until_converged()
         with self._telling():
             self.world.drain_requests()
 
     # Clients
 
-    def ask(self, client: int, node: str, asked: Question) -> Operation:
+    def call(self, client: int, node: str, asked: Request) -> Operation:
         came: list[Operation] = []
-        self.world.ask(client, node, asked, came.append)
+        self.world.call(client, node, asked, came.append)
         # This wait always succeeds: a client without an answer by then gives up, which is an outcome too.
         given_up_s = self.plan.settings.client_timeout_s + LOOK_AGAIN_S
-        return self.wait_until(lambda: came[0] if came else None, f"an answer to: {question(asked)}", given_up_s)
+        return self.wait_until(
+            lambda: came[0] if came else None, f"an answer to: {describe_request(asked)}", given_up_s
+        )
 
-    def workers(self, scripts: Sequence[Script], nodes: Sequence[str], pace: Pace = BRISK) -> SimulatedWorkers:
+    def workers(
+        self, scripts: Sequence[OpGenerator], nodes: Sequence[str], pace: Rate = FULL_SPEED
+    ) -> SimulatedWorkers:
         numbered = [(self.new_client(), script) for script in scripts]
         return SimulatedWorkers(self.world, numbered, nodes, pace=pace, resolve=self.resolve)
 
@@ -227,7 +233,7 @@ class SimulatedCluster(Cluster):
             yield
 
     @contextlib.contextmanager
-    def astray(self, node: str) -> Iterator[str]:
+    def wrong_address(self, node: str) -> Iterator[str]:
         address = self._another_address(node)
         with self._unreached(node, frozenset((address,))):
             yield address
@@ -247,10 +253,10 @@ class SimulatedCluster(Cluster):
     def _enforce(self, node: str, former: NodeState, state: NodeState) -> None:
         found = self._node(node)
         found.disk.full, found.disk.extra_s = state.disk_full, state.disk_latency_ms / 1000
-        if state.save_fails != former.save_fails:
-            found.disk.fails_next = state.save_fails
+        if state.fsync_fails != former.fsync_fails:
+            found.disk.fails_next = state.fsync_fails
         if state.strikes != former.strikes:
-            found.in_next_save = state.in_next_save
+            found.at_next_fsync = state.at_next_fsync
         if state.clock_rate != former.clock_rate:
             self._set_clock_rate(node, self._own_rates[node] if state.clock_rate is None else state.clock_rate)
         if state.down:
@@ -329,20 +335,20 @@ class SimulatedCluster(Cluster):
         are."""
         try:
             yield
-        except PromiseBrokenError as error:
+        except ViolationError as error:
             error.finding = replace(error.finding, at_s=self.now_s)
-            self.broken = self.broken or error
+            self.violation = self.violation or error
             raise
         except Exception as error:
             where = traceback.extract_tb(error.__traceback__)[-1]
             if NODE not in Path(where.filename).parents:
                 raise
             found = _crash(error, where, self.now_s)
-            self.broken = self.broken or found
+            self.violation = self.violation or found
             raise found from error
 
 
-def _crash(error: Exception, where: traceback.FrameSummary, at_s: float) -> PromiseBrokenError:
+def _crash(error: Exception, where: traceback.FrameSummary, at_s: float) -> ViolationError:
     """Return the violation for an exception in a node, with the log entry that the failing function was handling."""
     scopes = [frame.f_locals for frame, _ in traceback.walk_tb(error.__traceback__)]
     nodes = tuple(scope["self"].raft.id for scope in scopes if isinstance(scope.get("self"), Process))[:1]
@@ -351,7 +357,7 @@ def _crash(error: Exception, where: traceback.FrameSummary, at_s: float) -> Prom
     indexes = (index,) if isinstance(index, int) else ()
     what = f"{type(error).__name__} in {where.name}"
     reason = f"{nodes[0] if nodes else 'a node'}: {what}, line {where.lineno}: {error}".removesuffix(": ")
-    return PromiseBrokenError("nothing_fails", reason, at_s=at_s, breach=what, nodes=nodes, indexes=indexes)
+    return ViolationError("no_node_crashes", reason, at_s=at_s, rule=what, nodes=nodes, indexes=indexes)
 
 
 def _status_of(node: SimulatedNode, now_s: float) -> NodeStatus:
@@ -368,6 +374,6 @@ def _status_of(node: SimulatedNode, now_s: float) -> NodeStatus:
         applied_index=status.applied_index,
         log_digest=status.digest.hex(),
         addresses={server.id: server.address for server in status.configuration.servers},
-        staged=status.configuration.others,
+        learners=status.configuration.others,
         snapshot_index=status.snapshot_index,
     )

@@ -14,7 +14,7 @@ Happening = tuple[float, str, object]
 """The time, the node, and a message, transition, request or response. Never prose, so rewording changes no digest."""
 
 
-class Chronicle:
+class RunDigest:
     """A running hash over the events of a run. Two runs with the same digest behaved identically."""
 
     __slots__ = ("_buffer", "_encode", "_hash", "last")

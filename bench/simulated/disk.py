@@ -129,7 +129,7 @@ class SimulatedDisk:
         """What is on it now, to be brought back later."""
         return replace(self._synced, entries=list(self._synced.entries))
 
-    def bring_back(self, former: Content) -> None:
+    def restore(self, former: Content) -> None:
         """Be as it was then."""
         self._synced = replace(former, entries=list(former.entries))
 

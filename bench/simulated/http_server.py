@@ -16,13 +16,13 @@ import math
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from bench.core.operations import Freshness, Get, GetAll, Told
+from bench.core.operations import Freshness, Get, GetAll, Response
 from bench.simulated import requests
 from bench.simulated.clock import DriftingClock
 from bench.simulated.process import Process
-from bench.simulated.requests import Replied, Request, arriving
+from bench.simulated.requests import ClientCall, Replied, arriving
 from node.raft import LogPosition
-from node.server import PATIENCE_S, Answer, Asked, Read
+from node.server import PATIENCE_S, ClientResponse, Read, Requested
 from node.web.endpoints import asks_nobody, reply_to
 from node.web.replies import Reply, turned_away
 
@@ -36,7 +36,7 @@ SQUARINGS = 4
 """How rare it is that a thread is late: a chance is squared so often."""
 
 
-class Surface:
+class SimulatedHttpServer:
     """Those of one `process`, until it ends; `send` takes the client's request and what it is told."""
 
     __slots__ = ("_chance", "_clock", "_in_hand", "_name", "_process", "_send", "_stopped", "_waiting", "_world")
@@ -49,7 +49,7 @@ class Surface:
         world: VirtualWorld,
         clock: DriftingClock,
         chance: Callable[[], float],
-        send: Callable[[tuple[Request, Told]], None],
+        send: Callable[[tuple[ClientCall, Response]], None],
     ) -> None:
         self._name = name
         self._process = process
@@ -57,25 +57,25 @@ class Surface:
         self._clock = clock
         self._chance = chance
         self._send = send
-        self._waiting: dict[int, Request] = {}
+        self._waiting: dict[int, ClientCall] = {}
         """Requests without an answer."""
-        self._in_hand: dict[int, Answer] = {}
+        self._in_hand: dict[int, ClientResponse] = {}
         """Answers that no client has been told yet."""
         self._stopped: list[tuple[Callable[[Any], None], Any]] = []
         """What goes on when the process is resumed."""
 
     @property
-    def unanswered(self) -> Request | None:
+    def unanswered(self) -> ClientCall | None:
         """A request that still waits for an answer, if there is one."""
         return next((request for request in self._waiting.values() if not request.answered), None)
 
-    def receive(self, request: Request) -> None:
+    def receive(self, request: ClientCall) -> None:
         """Take a request, even if its client has given up: it waited in a socket, and the node cannot know. It may
         still take effect."""
         world = self._world
         self._waiting[id(request)] = request
         request.applied_index = min(request.applied_index, self._process.raft.last_applied)
-        world.observer.asked(self._name, request, world.engine.now)
+        world.observer.request(self._name, request, world.engine.now)
         self._unless_paused(self._read, request)
 
     def resume(self) -> None:
@@ -84,10 +84,10 @@ class Surface:
         for go_on, what in stopped:
             go_on(what)
 
-    def answer(self, answer: Answer) -> None:
+    def answer(self, answer: ClientResponse) -> None:
         """The thread that waits for this goes on: a little later, if the answer is not good for ever. To all others it
         makes no difference, and an event for each would be a hundredth of an exploration."""
-        request: Request = answer.to
+        request: ClientCall = answer.to
         if self._waiting.pop(id(request), None) is None or request.answered:
             return
         world = self._world
@@ -117,9 +117,9 @@ class Surface:
         else:
             go_on(what)
 
-    def _read(self, request: Request) -> None:
+    def _read(self, request: ClientCall) -> None:
         process, engine = self._process, self._world.engine
-        _, _, read, question = arriving(request.asked)
+        _, _, read, question = arriving(request.request)
         if isinstance(question, Reply):
             self._turn_away(request, question)
             return
@@ -131,22 +131,22 @@ class Surface:
         if asks_nobody(question):
             self.answer(self._from_store(request, question))
         else:
-            process.deliver(Asked(question, request))
+            process.deliver(Requested(question, request))
 
-    def _turn_away(self, request: Request, reply: Reply) -> None:
+    def _turn_away(self, request: ClientCall, reply: Reply) -> None:
         self._waiting.pop(id(request), None)
         self._reply(request, reply)
 
-    def _from_store(self, request: Request, read: Read) -> Answer:
+    def _from_store(self, request: ClientCall, read: Read) -> ClientResponse:
         status = self._process.status
         values = self._process.machine.store.get_all(read.keys)
-        return Answer(request, values, position=LogPosition(status.applied_index, status.term))
+        return ClientResponse(request, values, position=LogPosition(status.applied_index, status.term))
 
-    def _on_woken(self, answer: Answer) -> None:
+    def _on_woken(self, answer: ClientResponse) -> None:
         if not self._process.dead:
             self._unless_paused(self._tell, answer)
 
-    def _on_late(self, request: Request) -> None:
+    def _on_late(self, request: ClientCall) -> None:
         world, process = self._world, self._process
         if process.dead or request.answered or id(request) not in self._waiting:
             return
@@ -154,28 +154,28 @@ class Surface:
             world.observer.unanswered(self._name, request, process.busy, world.engine.now)
         self._unless_paused(self._give_up, request)
 
-    def _give_up(self, request: Request) -> None:
+    def _give_up(self, request: ClientCall) -> None:
         if self._waiting.pop(id(request), None) is not None:
-            self._tell(Answer(request, error=TimeoutError()))
+            self._tell(ClientResponse(request, error=TimeoutError()))
 
-    def _tell(self, answer: Answer) -> None:
-        request: Request = answer.to
+    def _tell(self, answer: ClientResponse) -> None:
+        request: ClientCall = answer.to
         self._in_hand.pop(id(request), None)
-        _, endpoint, read, _ = arriving(request.asked)
+        _, endpoint, read, _ = arriving(request.request)
         now = self._clock.at(self._world.engine.now)
         self._reply(request, reply_to(endpoint, read, answer, self._process.status, now))
 
-    def _reply(self, request: Request, reply: Reply) -> None:
+    def _reply(self, request: ClientCall, reply: Reply) -> None:
         if request.answered:
             return
         request.answered = True
         world = self._world
-        told = requests.told_by(reply, request.asked, world.served_at)
+        told = requests.told_by(reply, request.request, world.served_at)
         replied = Replied(request, told, world.engine.now)
         world.observer.replied(self._name, replied)
         self._send((request, told))
 
-    def _note_position(self, request: Request, position: LogPosition) -> None:
+    def _note_position(self, request: ClientCall, position: LogPosition) -> None:
         """Remember the highest index that a client was told of, except by a read that may be stale."""
-        if not isinstance(request.asked, Get | GetAll) or request.freshness is not Freshness.STALE:
+        if not isinstance(request.request, Get | GetAll) or request.freshness is not Freshness.STALE:
             self._world.told_index = max(self._world.told_index, position.index)

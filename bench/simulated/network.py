@@ -32,7 +32,7 @@ OVERTAKEN_S = 0.3
 KIB = 1024
 MESSAGE_BYTES = 256
 """The size of a message on a limited link, without its entries' data."""
-ANSWER_TIMEOUT_S = 5.0
+RESPONSE_TIMEOUT_S = 5.0
 """A connection on which something has been under way for this long is given up when the next message is to be sent."""
 
 MISTAKEN = 0.1
@@ -116,7 +116,7 @@ class Stream:
 
     def is_stuck(self, now: float) -> bool:
         oldest = next(iter(self.unanswered.values()), None)
-        return oldest is not None and now - oldest.at_s > ANSWER_TIMEOUT_S
+        return oldest is not None and now - oldest.at_s > RESPONSE_TIMEOUT_S
 
 
 class SimulatedLink:

@@ -12,16 +12,16 @@ from bench.core.evidence import Record
 from bench.simulated import requests
 from bench.simulated.clock import DriftingClock
 from bench.simulated.disk import Content, Save, SimulatedDisk
-from bench.simulated.http_server import Surface
+from bench.simulated.http_server import SimulatedHttpServer
 from bench.simulated.network import Parcel, client_address, first_address
 from bench.simulated.observer import Observer
 from bench.simulated.process import Process
-from bench.simulated.requests import Request
+from bench.simulated.requests import ClientCall
 from node.machine.kv import Result
 from node.machine.state_machine import Frozen, StateMachine
 from node.raft import Configuration, Entry, Log, Snapshot, Transition
 from node.raft.messages import AnyMessage
-from node.server import Answer, Applied, Found, Hint, Leased, Lost, Origin, Server, Status, Stop
+from node.server import Applied, ClientResponse, Found, Hint, Leased, Lost, Origin, Server, Status, Stop
 
 if TYPE_CHECKING:
     from bench.simulated.world import VirtualWorld
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 OFFSET_S = 1000.0
 """Two nodes' clocks may be this far apart: nothing may compare them."""
 UNTOLD = (Applied, Leased)
-"""Records of the trace that the chronicle leaves out: they follow from what it has, and there are many of them."""
+"""Records of the trace that the run_digest leaves out: they follow from what it has, and there are many of them."""
 
 
 class WatchedMachine(StateMachine):
@@ -74,10 +74,10 @@ class SimulatedNode:
         "_world",
         "address",
         "addresses",
+        "at_next_fsync",
         "chance",
         "clock",
         "disk",
-        "in_next_save",
         "name",
         "process",
         "records",
@@ -103,12 +103,12 @@ class SimulatedNode:
         self.process: Process | None = None
         self.started = False
         """Whether it was ever started."""
-        self.in_next_save: Callable[[], None] | None = None
+        self.at_next_fsync: Callable[[], None] | None = None
         """Done in the middle of the node's next save, unless withdrawn before."""
         self.records: list[Record] = []
         """The node's trace."""
         self._late_answers = world.engine.random(f"http/{name}").random
-        self._surface: Surface | None = None
+        self._surface: SimulatedHttpServer | None = None
         """Of the running process."""
         self._incarnations = 0
         self._said_last = Origin(name, "", self.address, client_address(self.address))
@@ -120,7 +120,7 @@ class SimulatedNode:
         return self.process is not None and not self.process.paused
 
     @property
-    def unanswered(self) -> Request | None:
+    def unanswered(self) -> ClientCall | None:
         """A request that still waits for an answer of this process, if there is one."""
         return self._surface.unanswered if self._surface is not None else None
 
@@ -142,7 +142,7 @@ class SimulatedNode:
             watch=partial(world.observer.stepped, self.name),
             around=self,
         )
-        self._surface = Surface(
+        self._surface = SimulatedHttpServer(
             self.name,
             self.process,
             world=world,
@@ -219,7 +219,7 @@ class SimulatedNode:
         """Be as it was when its disk was copied."""
         assert self.process is None, f"{self.name} runs"
         assert self._copy is not None, "nothing was copied"
-        self.disk.bring_back(self._copy)
+        self.disk.restore(self._copy)
         self._world.observer.came_back_older(self.name)
 
     def move(self, address: str) -> None:
@@ -259,17 +259,17 @@ class SimulatedNode:
         process, world = self.process, self._world
         if type(item) is Parcel:
             if process is not None:
-                world.chronicle.note((world.engine.now, self.name, item.messages[0]))
+                world.run_digest.note((world.engine.now, self.name, item.messages[0]))
                 process.deliver(item)
-        elif type(item) is Request:
+        elif type(item) is ClientCall:
             self._receive_request(item)
         elif process is not None:
             world.say(self.name, NOTICED[type(item)].format(item.peer))
             process.deliver(item)
 
-    def _receive_request(self, request: Request) -> None:
+    def _receive_request(self, request: ClientCall) -> None:
         world = self._world
-        world.chronicle.note((world.engine.now, self.name, request.asked))
+        world.run_digest.note((world.engine.now, self.name, request.request))
         if self._surface is None:
             self._answers.send((request, requests.CONNECTION_LOST))
         else:
@@ -278,12 +278,12 @@ class SimulatedNode:
     # What its process does
 
     def saving(self, took_s: float) -> None:
-        if self.in_next_save is not None:
-            self._world.engine.after(took_s * self.chance(), self._on_saving, (self.process, self.in_next_save))
+        if self.at_next_fsync is not None:
+            self._world.engine.after(took_s * self.chance(), self._on_saving, (self.process, self.at_next_fsync))
 
     def _on_saving(self, planned: tuple[Process, Callable[[], None]]) -> None:
         process, action = planned
-        if self.in_next_save is action and process is self.process:
+        if self.at_next_fsync is action and process is self.process:
             action()
 
     def durable(self, write: Save) -> None:
@@ -297,7 +297,7 @@ class SimulatedNode:
             line = msgspec.to_builtins(record)
             line["at_s"] = when(record.at_s)
             if type(record) not in UNTOLD:
-                world.chronicle.note((line["at_s"], self.name, record))
+                world.run_digest.note((line["at_s"], self.name, record))
             elif type(record) is Leased:
                 world.observer.leased(self.name, record, world.engine.now)
                 if record.until_s is not None:
@@ -319,7 +319,7 @@ class SimulatedNode:
             if link is not None and addresses.get(to) in nodes[to].addresses:
                 link.send(Parcel(origin, (message,)))
 
-    def answer(self, answer: Answer) -> None:
+    def answer(self, answer: ClientResponse) -> None:
         assert self._surface is not None
         self._surface.answer(answer)
 

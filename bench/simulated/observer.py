@@ -10,11 +10,11 @@ from collections.abc import Sequence
 
 from bench.core.evidence import Record
 from bench.simulated.clock import DriftingClock
-from bench.simulated.requests import Replied, Request
+from bench.simulated.requests import ClientCall, Replied
 from node.machine.kv import KeyValueStore, Result
 from node.machine.state_machine import Frozen
 from node.raft import Effects, Entry, HardState, Message, Raft, Snapshot
-from node.server import Answer, Leased, Lost, Status
+from node.server import ClientResponse, Leased, Lost, Status
 
 PeerItem = Message | Lost
 """What a node takes in that is of its peers."""
@@ -86,18 +86,18 @@ class Observer:
     def held(self, name: str, index: int, content: Frozen, at_s: float) -> None:
         """The node restored its state machine from a snapshot; this is the content after `index`."""
 
-    def asked(self, name: str, request: Request, at_s: float) -> None:
+    def request(self, name: str, request: ClientCall, at_s: float) -> None:
         """A request reached the node, which is up. It may come again, and its client may have given up."""
 
-    def answered(self, name: str, request: Request, answer: Answer, at_s: float) -> None:
+    def answered(self, name: str, request: ClientCall, answer: ClientResponse, at_s: float) -> None:
         """The node has an answer to a request, with a value. What the client is told, if anything, comes later."""
 
-    def unanswered(self, name: str, request: Request, busy: bool, at_s: float) -> None:
+    def unanswered(self, name: str, request: ClientCall, busy: bool, at_s: float) -> None:
         """A request's time ran out without an answer from the node, which is not paused. If the node is `busy`, it may
         not have taken the request in yet."""
 
     def replied(self, name: str, replied: Replied) -> None:
         """The node sends a reply to a request. It may be lost, and its client may have given up."""
 
-    def never_answered(self, name: str, request: Request) -> None:
+    def never_answered(self, name: str, request: ClientCall) -> None:
         """A request has no answer although all faults are over and the nodes have converged."""

@@ -22,7 +22,7 @@ from bench.simulated.observer import PeerItem
 from node.machine.state_machine import StateMachine
 from node.raft import Effects, Raft, Snapshot, Transition
 from node.raft.messages import AnyMessage
-from node.server import Answer, Done, Lost, Server, SnapshotDraft, SnapshotWritten, Status
+from node.server import ClientResponse, Done, Lost, Server, SnapshotDraft, SnapshotWritten, Status
 
 INBOX = 10_000
 """Beyond this many waiting items, further messages are lost, as from a full socket."""
@@ -50,7 +50,7 @@ class Surroundings(Protocol):
     def send(self, messages: Sequence[AnyMessage], addresses: Mapping[str, str]) -> None:
         """`addresses` has the address to dial for each recipient."""
 
-    def answer(self, answer: Answer) -> None: ...
+    def answer(self, answer: ClientResponse) -> None: ...
 
     def installed(self) -> None:
         """The state machine was restored from the leader's snapshot."""

@@ -15,14 +15,14 @@ from urllib.parse import parse_qsl, unquote
 
 import msgspec
 
-from bench.core.operations import Freshness, Get, Outcome, Question, Told
+from bench.core.operations import Freshness, Get, Outcome, Request, Response
 from bench.systems import konsul_http
-from node.server import Question as ServerQuestion
+from node.server import ClientRequest as ServerQuestion
 from node.web.endpoints import ENDPOINTS, Endpoint
 from node.web.replies import ApiError, HttpRequest, Reply, not_taken
 
-CONNECTION_LOST = Told(Outcome.UNKNOWN, "ConnectionError")
-NO_ANSWER = Told(Outcome.UNKNOWN, "ReadTimeout")
+CONNECTION_LOST = Response(Outcome.UNKNOWN, "ConnectionError")
+NO_RESPONSE = Response(Outcome.UNKNOWN, "ReadTimeout")
 
 
 WHOLE = {(endpoint.method, endpoint.path): endpoint for endpoint in ENDPOINTS}
@@ -43,7 +43,7 @@ class Arriving(NamedTuple):
 
 
 @lru_cache(maxsize=128)
-def arriving(asked: Question) -> Arriving:
+def arriving(asked: Request) -> Arriving:
     """What arrives when this is asked. It depends on nothing else, and clients ask again and again. Raises LookupError
     if there is no such endpoint."""
     sent = konsul_http.request_of(asked, {})
@@ -76,26 +76,26 @@ def _endpoint_at(method: str, path: str) -> tuple[Endpoint, str]:
     raise LookupError(f"there is no {method} {path}")
 
 
-class Request:
+class ClientCall:
     """One call, from its invocation until it is settled: answered, broken off, or given up."""
 
     __slots__ = (
         "answered",
         "applied_index",
-        "asked",
         "client",
         "done",
         "node",
+        "request",
         "required_index",
         "settled",
     )
 
     def __init__(
-        self, client: int, node: str, asked: Question, required_index: int, done: Callable[[Request, Told], None]
+        self, client: int, node: str, asked: Request, required_index: int, done: Callable[[ClientCall, Response], None]
     ) -> None:
         self.client = client
         self.node = node
-        self.asked = asked
+        self.request = asked
         self.required_index = required_index
         """The highest index that any client had been told of when this was asked."""
         self.applied_index = sys.maxsize
@@ -108,26 +108,26 @@ class Request:
     @property
     def question(self) -> ServerQuestion:
         """What the node takes it for, which must not refuse it."""
-        question = arriving(self.asked).question
+        question = arriving(self.request).question
         assert not isinstance(question, Reply)
         return question
 
     @property
     def freshness(self) -> Freshness:
         """How fresh its client wants a read to be, whatever the node takes it for."""
-        return self.asked.freshness if isinstance(self.asked, Get) else Freshness.STALE
+        return self.request.freshness if isinstance(self.request, Get) else Freshness.STALE
 
 
 class Replied(msgspec.Struct, frozen=True):
     """A node has replied to a request."""
 
-    request: Request
-    told: Told
+    request: ClientCall
+    response: Response
     """What the client makes of it."""
     at_s: float
 
 
-def told_by(reply: Reply, asked: Question, served_at: Mapping[str, str]) -> Told:
+def told_by(reply: Reply, asked: Request, served_at: Mapping[str, str]) -> Response:
     """What the client makes of a reply; `served_at` has the node at each address that serves clients."""
     elsewhere = konsul_http.sent_to(reply.location, served_at) if reply.location else ""
-    return konsul_http.told(asked, reply.status, reply.body, elsewhere)
+    return konsul_http.parse_response(asked, reply.status, reply.body, elsewhere)

@@ -7,18 +7,18 @@ from typing import Any
 
 from bench.core.evidence import Record
 from bench.core.history import History
-from bench.core.operations import Join, Operation, Question, Told, with_changes
+from bench.core.operations import Join, Operation, Request, Response, with_changes
 from bench.simulated import requests
-from bench.simulated.digest import Chronicle
+from bench.simulated.digest import RunDigest
 from bench.simulated.engine import Engine
 from bench.simulated.network import SimulatedNetwork, first_address, named
 from bench.simulated.node import SimulatedNode
 from bench.simulated.observer import Observer
-from bench.simulated.requests import Request
+from bench.simulated.requests import ClientCall
 from bench.simulated.settings import WorldSettings
 from faults.links import CLIENT, Link
 from node.raft import Configuration
-from node.server import ANSWER_TIMEOUT_S
+from node.server import RESPONSE_TIMEOUT_S
 
 OnEvent = Callable[[str, dict[str, Any]], None]
 POLL_S = 0.05
@@ -42,7 +42,7 @@ class VirtualWorld:
         self.engine = Engine(seed)
         self.settings = settings or WorldSettings()
         self.observer = observer or Observer()
-        self.chronicle = Chronicle()
+        self.run_digest = RunDigest()
         self.log: list[Record] = []
         self.changed = False
         """Whether anything may have become true since this was last set to False."""
@@ -53,7 +53,7 @@ class VirtualWorld:
         self.network = SimulatedNetwork(self.engine, names, self._on_fault, self.settings.bounds)
         self._on_event = on_event or (lambda event, fields: None)
         self.history = history or History()
-        self._outstanding: dict[int, Request] = {}
+        self._outstanding: dict[int, ClientCall] = {}
         self.nodes = {name: SimulatedNode(name, self) for name in names}
         receivers = {name: node.receive for name, node in self.nodes.items()}
         self.network.deliver_to({CLIENT: self._receive_answer} | receivers)
@@ -79,7 +79,7 @@ class VirtualWorld:
     def drain_requests(self) -> None:
         """Wait for the open requests, and report to the observer those that get no answer."""
         engine = self.engine
-        deadline_s = engine.now + ANSWER_TIMEOUT_S
+        deadline_s = engine.now + RESPONSE_TIMEOUT_S
         while engine.now < deadline_s and any(node.unanswered for node in self.nodes.values()):
             engine.run(engine.now + POLL_S)
         for name, node in self.nodes.items():
@@ -88,17 +88,17 @@ class VirtualWorld:
 
     # Clients
 
-    def ask(self, client: int, node: str, asked: Question, done: Callable[[Operation], None]) -> None:
+    def call(self, client: int, node: str, asked: Request, done: Callable[[Operation], None]) -> None:
         """Let a client ask this of a node; `done` is called with what came of it, whether the answer came in time or
         not."""
         number = self.history.invoked(client, node, asked, self.engine.now)
 
-        def settled(request: Request, told: Told) -> None:
+        def settled(request: ClientCall, told: Response) -> None:
             done(self._record(number, request, told))
 
         if isinstance(asked, Join) and not asked.address:
             asked = with_changes(asked, address=self.nodes[asked.node].address)
-        request = Request(client, node, asked, self.told_index, settled)
+        request = ClientCall(client, node, asked, self.told_index, settled)
         self._outstanding[id(request)] = request
         self.network.from_node[CLIENT][node].send(request)
         self.engine.after(self.settings.client_timeout_s, self._give_up, request)
@@ -109,20 +109,20 @@ class VirtualWorld:
             request.answered = True
             self._settle(request, requests.CONNECTION_LOST)
 
-    def _receive_answer(self, item: tuple[Request, Told]) -> None:
+    def _receive_answer(self, item: tuple[ClientCall, Response]) -> None:
         self._settle(*item)
 
-    def _give_up(self, request: Request) -> None:
-        self._settle(request, requests.NO_ANSWER)
+    def _give_up(self, request: ClientCall) -> None:
+        self._settle(request, requests.NO_RESPONSE)
 
-    def _settle(self, request: Request, told: Told) -> None:
+    def _settle(self, request: ClientCall, told: Response) -> None:
         if not request.settled:
             request.settled = True
             del self._outstanding[id(request)]
             self.changed = True
             request.done(request, told)
 
-    def _record(self, number: int, request: Request, told: Told) -> Operation:
+    def _record(self, number: int, request: ClientCall, told: Response) -> Operation:
         now_s = self.engine.now
-        self.chronicle.note((now_s, "client", (request.client, told.outcome, told.result, told.modify_index)))
+        self.run_digest.note((now_s, "client", (request.client, told.outcome, told.result, told.modify_index)))
         return self.history.completed(number, told, now_s)

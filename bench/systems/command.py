@@ -30,10 +30,10 @@ import requests
 
 from bench.core.case import Plan
 from bench.core.cluster import NodeStatus
-from bench.core.evidence import UNTOLD
-from bench.core.operations import Get, Outcome, Put, Question, Told
+from bench.core.evidence import UNKNOWN_ROLE
+from bench.core.operations import Get, Outcome, Put, Request, Response
 from bench.systems import COMMAND, WHICH
-from bench.systems.described_http import as_bytes, found_in, request_of, told
+from bench.systems.described_http import as_bytes, found_in, parse_response, request_of
 from bench.systems.description import Description, LeaderRequest, Typed
 from bench.systems.program import Line, ProgramProcess
 from bench.systems.protocol import NodePlan, System
@@ -93,7 +93,7 @@ class CommandSystem(System):
         self._known_as: dict[str, str] = {}
         """Which node names itself so."""
 
-    def can(self, need: str) -> str | None:
+    def why_unsupported(self, need: str) -> str | None:
         described = self._described
         told = {
             "keys": described.put,
@@ -157,7 +157,7 @@ class CommandSystem(System):
             return (f"clients reach {node.name} at {node.client}",)
         return tuple(self._curl(node, asked) for asked in (Put("greeting", "hello"), Get("greeting")))
 
-    def _curl(self, node: NodePlan, asked: Question) -> str:
+    def _curl(self, node: NodePlan, asked: Request) -> str:
         request = request_of(self._described, asked)
         method = ["-X", request.method] if request.method != "GET" else []
         headers = [word for name, value in request.headers.items() for word in ("-H", f"{name}: {value}")]
@@ -178,7 +178,7 @@ class CommandSystem(System):
             return None
         return NodeStatus(
             name=node.name,
-            role=UNTOLD if leader.name is None else "Leader" if leader.name == node.name else "Follower",
+            role=UNKNOWN_ROLE if leader.name is None else "Leader" if leader.name == node.name else "Follower",
             term=leader.term,
             leader=leader.name,
             addresses={name: str(peer.raft) for name, peer in self._peers.items()},
@@ -302,8 +302,8 @@ class CommandConnection:
         self._described, self._client, self._timeout_s = described, client, timeout_s
         self._session = new_session()
 
-    def ask(self, asked: Question) -> Told:
-        """Raises CannotError for what nobody has said how to ask."""
+    def call(self, asked: Request) -> Response:
+        """Raises UnsupportedError for what nobody has said how to ask."""
         request = request_of(self._described, asked)
         try:
             answer = self._session.request(
@@ -317,8 +317,8 @@ class CommandConnection:
             )
         except requests.RequestException as error:
             # Through a proxy a dead node looks like one that took the request and fell silent: nothing is certain.
-            return Told(Outcome.UNKNOWN, type(error).__name__)
-        return told(self._described, asked, answer.status_code, answer.content)
+            return Response(Outcome.UNKNOWN, type(error).__name__)
+        return parse_response(self._described, asked, answer.status_code, answer.content)
 
     def close(self) -> None:
         self._session.close()
@@ -349,7 +349,7 @@ def _own(node: NodePlan, peers: Mapping[str, NodePlan]) -> dict[str, str]:
     return fields
 
 
-def name_typed(command: str, env: Mapping[str, str], ready: str) -> str:
+def command_system_name(command: str, env: Mapping[str, str], ready: str) -> str:
     """The name of a system that was described on the command line, from here."""
     told = Typed(command=command, env=dict(env), ready=ready, folder=str(Path.cwd()))
     return f"{COMMAND}{WHICH}{msgspec.json.encode(told).decode()}"

@@ -13,9 +13,9 @@ from urllib.parse import quote
 
 import msgspec
 
-from bench.core.cluster import CannotError
-from bench.core.operations import Cas, Get, Outcome, Put, Question, Told
-from bench.systems.description import CasRequest, Description, GetRequest, Request
+from bench.core.cluster import UnsupportedError
+from bench.core.operations import Cas, Get, Outcome, Put, Request, Response
+from bench.systems.description import CasRequest, Description, GetRequest, RequestSpec
 from bench.systems.templates import filled, filled_table
 
 MISMATCH = "cas mismatch"
@@ -31,16 +31,16 @@ class HttpRequest(NamedTuple):
     body: bytes
 
 
-def template_of(described: Description, asked: Question) -> Request:
-    """Raises CannotError for a question that the description has no words for."""
+def template_of(described: Description, asked: Request) -> RequestSpec:
+    """Raises UnsupportedError for a question that the description has no words for."""
     found = {Get: described.get, Put: described.put, Cas: described.cas}.get(type(asked))
     if found is None:
-        raise CannotError(f"nobody has said by which request it is asked: {asked}")
+        raise UnsupportedError(f"nobody has said by which request it is asked: {asked}")
     return found
 
 
-def request_of(described: Description, asked: Question) -> HttpRequest:
-    """Raises CannotError."""
+def request_of(described: Description, asked: Request) -> HttpRequest:
+    """Raises UnsupportedError."""
     template = template_of(described, asked)
     texts: dict[str, object] = {"key": getattr(asked, "key", ""), "value": getattr(asked, "value", "")}
     fields = texts | {f"{name}:base64": b64encode(str(text).encode()).decode() for name, text in texts.items()}
@@ -60,32 +60,32 @@ def as_bytes(request: HttpRequest) -> bytes:
     return "\r\n".join((*lines, "", "")).encode() + request.body
 
 
-def told(described: Description, asked: Question, status: int, content: bytes) -> Told:
+def parse_response(described: Description, asked: Request, status: int, content: bytes) -> Response:
     """What an answer tells the client about its question."""
     template = template_of(described, asked)
     if isinstance(template, GetRequest) and status in template.absent:
-        return Told(Outcome.OK)
+        return Response(Outcome.OK)
     if isinstance(template, CasRequest) and status in template.mismatch:
-        return Told(Outcome.FAILED, MISMATCH)
+        return Response(Outcome.FAILED, MISMATCH)
     if status not in (template.done or SUCCESSFUL):
         surely_not = status in template.never or status in REDIRECTIONS
-        return Told(Outcome.FAILED if surely_not else Outcome.UNKNOWN, f"status {status}")
+        return Response(Outcome.FAILED if surely_not else Outcome.UNKNOWN, f"status {status}")
     try:
         return _done(template, content)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
-        return Told(Outcome.UNKNOWN, f"status {status}, and an answer that cannot be read: {error}")
+        return Response(Outcome.UNKNOWN, f"status {status}, and an answer that cannot be read: {error}")
 
 
-def _done(template: Request, content: bytes) -> Told:
+def _done(template: RequestSpec, content: bytes) -> Response:
     """Raises ValueError and its like."""
     if isinstance(template, CasRequest) and template.succeeded and not found_in(content, template.succeeded):
-        return Told(Outcome.FAILED, MISMATCH)
+        return Response(Outcome.FAILED, MISMATCH)
     index = found_in(content, template.index) if template.index else None
     value = None
     if isinstance(template, GetRequest):
         value = found_in(content, template.value)
         value = b64decode(str(value)).decode() if template.base64 and value is not None else value
-    return Told(
+    return Response(
         Outcome.OK, result=None if value is None else str(value), modify_index=None if index is None else int(index)
     )
 

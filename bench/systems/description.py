@@ -42,7 +42,7 @@ class _Table(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     pass
 
 
-class Request(_Table, frozen=True, kw_only=True):
+class RequestSpec(_Table, frozen=True, kw_only=True):
     """One HTTP request, sent to {public}, and what its answer means."""
 
     path: str
@@ -58,7 +58,7 @@ class Request(_Table, frozen=True, kw_only=True):
     """Where in the answer the number stands that grows with each write, of whatever key: an index or a revision."""
 
 
-class PutRequest(Request, frozen=True, kw_only=True):
+class PutRequest(RequestSpec, frozen=True, kw_only=True):
     """Writes {value} under {key}."""
 
     method: str = "PUT"
@@ -73,7 +73,7 @@ class CasRequest(PutRequest, frozen=True, kw_only=True):
     """Or where in the answer it stands whether it was."""
 
 
-class GetRequest(Request, frozen=True, kw_only=True):
+class GetRequest(RequestSpec, frozen=True, kw_only=True):
     """Reads {key}, and promises to see every write that was acknowledged before."""
 
     value: str = ""

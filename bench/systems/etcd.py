@@ -83,7 +83,7 @@ class EtcdSystem(System):
         self._serves: set[Path] = set()
         """Who has answered since it was started."""
 
-    def can(self, need: str) -> str | None:
+    def why_unsupported(self, need: str) -> str | None:
         return CANNOT.get(need)
 
     # Processes
@@ -156,7 +156,7 @@ class EtcdSystem(System):
             applied_index=revision,
             log_digest="",
             addresses={member.name: member.address for member in members if member.name},
-            staged=tuple(member.name for member in members if member.learns and member.name),
+            learners=tuple(member.name for member in members if member.learns and member.name),
         )
 
     def _patience_s(self, node: NodePlan) -> float:

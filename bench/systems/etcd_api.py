@@ -13,8 +13,19 @@ from typing import Any, TypeVar
 import msgspec
 import requests
 
-from bench.core.operations import Freshness, Get, Outcome, Question, Reading, Told, Transfer, Writing
-from bench.systems.etcd_http import HASH, LISTED, MEMBERS, STATUS, UNREADABLE, Member, Status, refused, request_of, told
+from bench.core.operations import Freshness, Get, Outcome, ReadRequest, Request, Response, Transfer, WriteRequest
+from bench.systems.etcd_http import (
+    HASH,
+    LISTED,
+    MEMBERS,
+    STATUS,
+    UNREADABLE,
+    Member,
+    Status,
+    parse_response,
+    refused,
+    request_of,
+)
 from bench.systems.protocol import NodePlan
 from bench.systems.sessions import OwnSession
 from faults.links import Address
@@ -108,22 +119,22 @@ class EtcdConnection:
         self._node = node
         self._connection = HTTPConnection(node.client.host, node.client.port, timeout=timeout_s)
 
-    def ask(self, asked: Question) -> Told:
+    def call(self, asked: Request) -> Response:
         try:
             if isinstance(asked, Transfer):
                 return self._transfer(asked.to)
-            assert isinstance(asked, Writing | Reading), "nothing else can be asked of etcd"
-            return told(asked, *self._post(*request_of(asked)))
+            assert isinstance(asked, WriteRequest | ReadRequest), "nothing else can be asked of etcd"
+            return parse_response(asked, *self._post(*request_of(asked)))
         except (OSError, HTTPException) as error:
             # The next question has a new connection.
             self._connection.close()
             # Through a proxy a dead node looks like one that took the request and fell silent: nothing is certain.
-            return Told(Outcome.UNKNOWN, type(error).__name__)
+            return Response(Outcome.UNKNOWN, type(error).__name__)
 
     def close(self) -> None:
         self._connection.close()
 
-    def _transfer(self, to: str) -> Told:
+    def _transfer(self, to: str) -> Response:
         """To whoever is asked for, or to any other."""
         status, content = self._post("/v3/cluster/member/list", {})
         try:
@@ -132,11 +143,11 @@ class EtcdConnection:
             names = {member.name: member.id for member in LISTED.decode(content).members}
             to = to or next((name for name in names if name != self._node.name), "")
             if to not in names:
-                return Told(Outcome.FAILED, f"there is no member {to}")
+                return Response(Outcome.FAILED, f"there is no member {to}")
             status, content = self._post("/v3/maintenance/transfer-leadership", {"targetID": str(names[to])})
-            return Told(Outcome.OK, result=to) if status == HTTPStatus.OK else refused(content)
+            return Response(Outcome.OK, result=to) if status == HTTPStatus.OK else refused(content)
         except UNREADABLE as error:
-            return Told(Outcome.UNKNOWN, f"a body that cannot be read: {error}")
+            return Response(Outcome.UNKNOWN, f"a body that cannot be read: {error}")
 
     def _post(self, path: str, body: Mapping[str, Any]) -> tuple[int, bytes]:
         """The status of the answer, and its body."""

@@ -25,10 +25,10 @@ from bench.core.operations import (
     Item,
     Outcome,
     Put,
-    Reading,
+    ReadRequest,
+    Response,
     SetAll,
-    Told,
-    Writing,
+    WriteRequest,
 )
 from bench.systems.program import Line
 
@@ -52,7 +52,7 @@ class HttpRequest(NamedTuple):
     body: Mapping[str, Any]
 
 
-def request_of(asked: Writing | Reading) -> HttpRequest:
+def request_of(asked: WriteRequest | ReadRequest) -> HttpRequest:
     match asked:
         case Put(key=key, value=value):
             return HttpRequest("/v3/kv/put", {"key": _coded(key), "value": _coded(value)})
@@ -206,48 +206,48 @@ UNREADABLE = (msgspec.MsgspecError, ValueError, RecursionError)
 """What is raised for a body that cannot be read."""
 
 
-def told(asked: Writing | Reading, status: int, content: bytes) -> Told:
+def parse_response(asked: WriteRequest | ReadRequest, status: int, content: bytes) -> Response:
     """What an answer tells the client about its question."""
     try:
         return _done(asked, DONE.decode(content)) if status == HTTPStatus.OK else refused(content)
     except UNREADABLE as error:
-        return Told(Outcome.UNKNOWN, f"status {status}, and a body that cannot be read: {error}")
+        return Response(Outcome.UNKNOWN, f"status {status}, and a body that cannot be read: {error}")
 
 
-def refused(content: bytes) -> Told:
+def refused(content: bytes) -> Response:
     """Raises what `UNREADABLE` has."""
     body = REFUSED.decode(content)
     outcome = Outcome.FAILED if body.code in NEVER_DONE else Outcome.UNKNOWN
-    return Told(outcome, body.message.removeprefix("etcdserver: "))
+    return Response(outcome, body.message.removeprefix("etcdserver: "))
 
 
-def _done(asked: Writing | Reading, body: Body) -> Told:
+def _done(asked: WriteRequest | ReadRequest, body: Body) -> Response:
     match asked:
         case Get():
             return _found(body.kvs)
         case GetAll(keys=keys):
             found = {key: _found(each.response_range.kvs) for key, each in zip(keys, body.responses, strict=True)}
-            return Told(
+            return Response(
                 Outcome.OK, result={key: str(one.result) for key, one in found.items() if one.result is not None}
             )
         case Put():
-            return Told(Outcome.OK, modify_index=body.header.revision)
+            return Response(Outcome.OK, modify_index=body.header.revision)
         case _ if body.succeeded and not any(each.wrote for each in body.responses):
             # Where nothing is deleted there is no new revision: the one in the header is another write's.
-            return Told(Outcome.FAILED, NO_KEY if isinstance(asked, Delete) else "nothing to delete")
+            return Response(Outcome.FAILED, NO_KEY if isinstance(asked, Delete) else "nothing to delete")
         case _ if body.succeeded:
-            return Told(Outcome.OK, modify_index=body.header.revision)
+            return Response(Outcome.OK, modify_index=body.header.revision)
         case _:
             # Of several keys nobody says which was not as expected.
             (index, *others) = [_found(each.response_range.kvs).modify_index or 0 for each in body.responses]
-            return Told(Outcome.FAILED, MISMATCH, modify_index=None if others else index)
+            return Response(Outcome.FAILED, MISMATCH, modify_index=None if others else index)
 
 
-def _found(kvs: Sequence[KeyValue]) -> Told:
+def _found(kvs: Sequence[KeyValue]) -> Response:
     """Of one key."""
     if not kvs:
-        return Told(Outcome.OK)
-    return Told(Outcome.OK, result=b64decode(kvs[0].value).decode(), modify_index=kvs[0].mod_revision)
+        return Response(Outcome.OK)
+    return Response(Outcome.OK, result=b64decode(kvs[0].value).decode(), modify_index=kvs[0].mod_revision)
 
 
 # What it logs

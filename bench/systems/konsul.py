@@ -11,8 +11,8 @@ import msgspec
 import requests
 
 from bench.core.case import Plan, Settings
-from bench.core.cluster import BY_DOOR, NodeStatus
-from bench.core.operations import Outcome, Put, Question, Told
+from bench.core.cluster import NEEDS_INTERCEPTOR, NodeStatus
+from bench.core.operations import Outcome, Put, Request, Response
 from bench.systems import OURS, WHICH, forkserver
 from bench.systems.konsul_http import (
     STATUS,
@@ -20,9 +20,9 @@ from bench.systems.konsul_http import (
     HttpRequest,
     StatusBody,
     as_bytes,
+    parse_response,
     request_of,
     sent_to,
-    told,
 )
 from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan, System
@@ -30,7 +30,7 @@ from bench.systems.sessions import OwnSession, new_session
 from faults import syscalls
 from faults.errors import UserError
 from faults.links import Address
-from faults.syscalls import Door
+from faults.syscalls import SyscallInterceptor
 
 MODULE = "node"
 """Run as ``python -m node``."""
@@ -39,7 +39,7 @@ LED, BARE = "led", "bare"
 STATUS_TIMEOUT_S = 1.0
 
 
-class SpeaksKonsul(System):
+class KonsulApiSystem(System):
     """What Konsul and our node have in common: how they are asked, and how their data lie on the disk."""
 
     def __init__(self) -> None:
@@ -58,7 +58,7 @@ class SpeaksKonsul(System):
         return {kind: [path for path in paths if path.is_file()] for kind, paths in found.items()}
 
 
-class KonsulSystem(SpeaksKonsul):
+class KonsulSystem(KonsulApiSystem):
     """`which` is empty, or LED: nodes are told nothing of links, as a stranger's would be, and led over them; or BARE:
     nodes have no door. Raises UserError for anything else."""
 
@@ -73,11 +73,13 @@ class KonsulSystem(SpeaksKonsul):
         self.name = f"{OURS}{WHICH}{which}" if which else OURS
         self._led, self._bare = which == LED, which == BARE
 
-    def can(self, need: str) -> str | None:
+    def why_unsupported(self, need: str) -> str | None:
         """Everything that can be done to a process and its links, and everything that can be asked."""
-        no_door = self._bare and need in BY_DOOR
+        why_no_interceptor = self._bare and need in NEEDS_INTERCEPTOR
         return (
-            f"the saves of {self.name} are not watched, so its disk cannot be broken; take {OURS}" if no_door else None
+            f"the saves of {self.name} are not watched, so its disk cannot be broken; take {OURS}"
+            if why_no_interceptor
+            else None
         )
 
     # Processes
@@ -96,7 +98,9 @@ class KonsulSystem(SpeaksKonsul):
         env = environment(node, cluster, [peers[member] for member in cluster.members] if founds else [])
         if self._led:
             del env["KONSUL_RAFT_DIAL"]
-        door = None if self._bare or barred is not None else Door(node.dial if self._led else {}, node.data)
+        door = (
+            None if self._bare or barred is not None else SyscallInterceptor(node.dial if self._led else {}, node.data)
+        )
         return NodeProcess(MODULE, node.name, env=env, folder=node.folder, stream=stream, zero_s=node.zero_s, door=door)
 
     # What clients ask
@@ -156,7 +160,7 @@ def status_of(name: str, body: StatusBody) -> NodeStatus:
         applied_index=body.applied_index,
         log_digest=stats.log_digest,
         addresses={peer.id: peer.address for peer in body.peers},
-        staged=tuple(peer.id for peer in body.peers if peer.state != "Voter"),
+        learners=tuple(peer.id for peer in body.peers if peer.state != "Voter"),
         snapshot_index=stats.last_snapshot_index,
     )
 
@@ -175,20 +179,20 @@ class KonsulConnection:
         self._timeout_s = timeout_s
         self._session = new_session()
 
-    def ask(self, asked: Question) -> Told:
+    def call(self, asked: Request) -> Response:
         try:
             answer = self._send(request_of(asked, self._addresses))
         except requests.RequestException as error:
             # Through a proxy a dead node looks like one that took the request and fell silent: nothing is certain.
-            return Told(Outcome.UNKNOWN, type(error).__name__)
+            return Response(Outcome.UNKNOWN, type(error).__name__)
         return self._told(asked, answer)
 
     def close(self) -> None:
         self._session.close()
 
-    def _told(self, asked: Question, answer: requests.Response) -> Told:
+    def _told(self, asked: Request, answer: requests.Response) -> Response:
         elsewhere = sent_to(answer.headers.get("Location", ""), self._served_at)
-        return told(asked, answer.status_code, answer.content, elsewhere)
+        return parse_response(asked, answer.status_code, answer.content, elsewhere)
 
     def _send(self, request: HttpRequest) -> requests.Response:
         return self._session.request(

@@ -36,13 +36,13 @@ from bench.core.operations import (
     Join,
     Leave,
     Outcome,
-    Question,
+    Request,
+    Response,
     SetAll,
-    Told,
     with_changes,
 )
 from bench.systems import WHICH, konsul_http
-from bench.systems.konsul import KonsulConnection, SpeaksKonsul, environment
+from bench.systems.konsul import KonsulApiSystem, KonsulConnection, environment
 from bench.systems.konsul_http import request_of
 from bench.systems.program import Line, ProgramProcess
 from bench.systems.protocol import NodePlan
@@ -75,7 +75,7 @@ CANNOT = {
 }
 
 
-class KonsulGoSystem(SpeaksKonsul):
+class KonsulGoSystem(KonsulApiSystem):
     """`which` is the path of a binary, or empty for the konsul on PATH. Raises UserError."""
 
     counts = "byte"
@@ -88,7 +88,7 @@ class KonsulGoSystem(SpeaksKonsul):
         super().__init__()
         self._running: dict[str, ProgramProcess] = {}
 
-    def can(self, need: str) -> str | None:
+    def why_unsupported(self, need: str) -> str | None:
         return CANNOT.get(need)
 
     # Processes
@@ -170,39 +170,39 @@ class KonsulGoSystem(SpeaksKonsul):
 class KonsulGoConnection(KonsulConnection):
     """A `bench.systems.protocol.Connection`. It follows no redirect."""
 
-    def ask(self, asked: Question) -> Told:
+    def call(self, asked: Request) -> Response:
         match asked:
             case Get(freshness=Freshness.LEASE):
-                return super().ask(with_changes(asked, freshness=Freshness.LINEARIZABLE))
+                return super().call(with_changes(asked, freshness=Freshness.LINEARIZABLE))
             case Delete(expected_index=None):
                 return self._delete_what_is_there(asked)
-        return super().ask(asked)
+        return super().call(asked)
 
-    def _delete_what_is_there(self, asked: Delete) -> Told:
+    def _delete_what_is_there(self, asked: Delete) -> Response:
         while True:
-            read = super().ask(Get(asked.key, Freshness.LINEARIZABLE))
+            read = super().call(Get(asked.key, Freshness.LINEARIZABLE))
             if read.outcome is not Outcome.OK:
                 return read._replace(outcome=Outcome.FAILED)
             if read.result is None:
-                return Told(Outcome.FAILED, NO_KEY)
-            deleted = super().ask(with_changes(asked, expected_index=read.modify_index))
+                return Response(Outcome.FAILED, NO_KEY)
+            deleted = super().call(with_changes(asked, expected_index=read.modify_index))
             if deleted.reason != MISMATCH:
                 return deleted
 
-    def _told(self, asked: Question, answer: requests.Response) -> Told:
-        return told(asked, answer.status_code, answer.content)
+    def _told(self, asked: Request, answer: requests.Response) -> Response:
+        return parse_response(asked, answer.status_code, answer.content)
 
 
-def told(asked: Question, status: int, content: bytes) -> Told:
+def parse_response(asked: Request, status: int, content: bytes) -> Response:
     """What an answer tells the client about its question."""
     if isinstance(asked, Delete | SetAll | DeleteAll) and status == HTTPStatus.OK:
-        return Told(Outcome.OK)  # It does not say where that stands.
-    said = konsul_http.told(asked, status, content)
+        return Response(Outcome.OK)  # It does not say where that stands.
+    said = konsul_http.parse_response(asked, status, content)
     match said.reason:
         case "Not Found" if isinstance(asked, Get):
-            return Told(Outcome.OK)
+            return Response(Outcome.OK)
         case "Not Found":
-            return Told(Outcome.FAILED, MISMATCH, modify_index=0, message=said.message)
+            return Response(Outcome.FAILED, MISMATCH, modify_index=0, message=said.message)
         case "CAS conflict":
             return said._replace(reason=MISMATCH)
     return said if status < HTTPStatus.INTERNAL_SERVER_ERROR else said._replace(outcome=Outcome.UNKNOWN)

@@ -24,12 +24,12 @@ from bench.core.operations import (
     Leave,
     Outcome,
     Put,
-    Question,
+    Request,
+    Response,
     SetAll,
     TakeSnapshot,
-    Told,
     Transfer,
-    Writing,
+    WriteRequest,
 )
 from faults.links import Address
 
@@ -63,7 +63,7 @@ READS = {
 """With its metadata a value tells where in the log it was written."""
 
 
-def request_of(asked: Question, addresses: Mapping[str, Address]) -> HttpRequest:
+def request_of(asked: Request, addresses: Mapping[str, Address]) -> HttpRequest:
     """`addresses` says where each node lives, for a node that is to join."""
     match asked:
         case Put(key=key, value=value):
@@ -104,7 +104,7 @@ def _batch(what: str, asked: SetAll | DeleteAll, body: Mapping[str, Any]) -> Htt
     return HttpRequest("POST", f"/batch/kv/{what}-cas", {**body, "expected_indices": expected})
 
 
-def _identity(asked: Writing) -> dict[str, Any]:
+def _identity(asked: WriteRequest) -> dict[str, Any]:
     """What makes the node take all tries of a write as one write."""
     return {"client_id": asked.client_id, "sequence": asked.sequence} if asked.sequence else {}
 
@@ -181,13 +181,13 @@ LED = msgspec.json.Decoder(LedBody)
 DONE = msgspec.json.Decoder(DoneBody)
 REFUSED = msgspec.json.Decoder(RefusedBody)
 STATUS = msgspec.json.Decoder(StatusBody)
-Answers = tuple[msgspec.json.Decoder[Any], Callable[[Any], Told]]
-WRITTEN: Answers = STORED, lambda body: Told(Outcome.OK, modify_index=body.modify_index)
-CHANGED: Answers = DONE, lambda body: Told(Outcome.OK)
+Answers = tuple[msgspec.json.Decoder[Any], Callable[[Any], Response]]
+WRITTEN: Answers = STORED, lambda body: Response(Outcome.OK, modify_index=body.modify_index)
+CHANGED: Answers = DONE, lambda body: Response(Outcome.OK)
 ANSWERS: Mapping[type, Answers] = {
-    Get: (FOUND, lambda body: Told(Outcome.OK, result=body.value, modify_index=body.modify_index)),
-    GetAll: (ALL_FOUND, lambda body: Told(Outcome.OK, result=body.found)),
-    Transfer: (LED, lambda body: Told(Outcome.OK, result=body.leader_id)),
+    Get: (FOUND, lambda body: Response(Outcome.OK, result=body.value, modify_index=body.modify_index)),
+    GetAll: (ALL_FOUND, lambda body: Response(Outcome.OK, result=body.found)),
+    Transfer: (LED, lambda body: Response(Outcome.OK, result=body.leader_id)),
     **dict.fromkeys((Join, Leave, TakeSnapshot), CHANGED),
     **dict.fromkeys((Put, Cas, Delete, SetAll, DeleteAll), WRITTEN),
 }
@@ -200,26 +200,26 @@ Body = bytes | Mapping[str, object]
 """As it came, or as what JSON would make of it."""
 
 
-def told(asked: Question, status: int, body: Body, elsewhere: str = "") -> Told:
+def parse_response(asked: Request, status: int, body: Body, elsewhere: str = "") -> Response:
     """What an answer tells the client about its question; `elsewhere` is where it sends the client."""
     try:
         return _done(asked, body) if status < HTTPStatus.MULTIPLE_CHOICES else _refused(asked, status, body, elsewhere)
     except UNREADABLE as error:
-        return Told(Outcome.UNKNOWN, f"status {status}, and a body that cannot be read: {error}")
+        return Response(Outcome.UNKNOWN, f"status {status}, and a body that cannot be read: {error}")
 
 
-def _done(asked: Question, body: Body) -> Told:
+def _done(asked: Request, body: Body) -> Response:
     decoder, what_it_tells = ANSWERS[type(asked)]
     return what_it_tells(_read(decoder, body))
 
 
-def _refused(asked: Question, status: int, body: Body, elsewhere: str) -> Told:
+def _refused(asked: Request, status: int, body: Body, elsewhere: str) -> Response:
     refused = _read(REFUSED, body)
     if isinstance(asked, Get) and refused.error == "key not found":
-        return Told(Outcome.OK)
+        return Response(Outcome.OK)
     of_the_question = status < HTTPStatus.INTERNAL_SERVER_ERROR and refused.error != "superseded"
     outcome = Outcome.FAILED if of_the_question or refused.error in DEFINITELY_NOT else Outcome.UNKNOWN
-    return Told(outcome, refused.error, None, refused.modify_index, refused.message, elsewhere)
+    return Response(outcome, refused.error, None, refused.modify_index, refused.message, elsewhere)
 
 
 def _read(decoder: msgspec.json.Decoder[T], body: Body) -> T:

@@ -29,7 +29,7 @@ import multiprocessing_logging
 from bench.live.log import formatter
 from faults.private_api import replace, written_for
 from faults.processes import CONTEXT, SPAWN_LOCK, ManagedProcess, launch, redirect_output
-from faults.syscalls import Door
+from faults.syscalls import SyscallInterceptor
 
 GATHER_DEADLINE_S = 2.0
 
@@ -52,8 +52,8 @@ class _Into(logging.Handler):
 
 
 class NodeProcess:
-    """One incarnation of a node (`bench.systems.protocol.Running`), whose output and log are in `folder`. The times in
-    its log are counted from `zero_s`, a reading of the monotonic clock."""
+    """One incarnation of a node (`bench.systems.protocol.RunningNode`), whose output and log are in `folder`. The times
+    in its log are counted from `zero_s`, a reading of the monotonic clock."""
 
     def __init__(
         self,
@@ -64,7 +64,7 @@ class NodeProcess:
         folder: Path,
         stream: logging.Handler,
         zero_s: float,
-        door: Door | None = None,
+        door: SyscallInterceptor | None = None,
     ) -> None:
         self._output = folder / "stdout.log"
         self._printed_before = self._output.stat().st_size if self._output.exists() else 0
@@ -76,7 +76,7 @@ class NodeProcess:
             self.process: ManagedProcess = launch(run_module, arguments, name=name, door=door)
             close_write_end(self._handler.queue)
 
-    def tell_stacks(self) -> None:
+    def dump_stacks(self) -> None:
         """Have it write every thread's stack to its output, to show why it says nothing."""
         with contextlib.suppress(ProcessLookupError):
             os.kill(self.process.pid, signal.SIGUSR1)

@@ -22,7 +22,7 @@ from bench.systems.protocol import NodePlan
 from faults.links import Address
 from faults.processes import ManagedProcess, launch_program
 from faults.sockets import Sent
-from faults.syscalls import Door
+from faults.syscalls import SyscallInterceptor
 
 LOOK_S = 0.05
 """Between two looks for new lines."""
@@ -43,7 +43,7 @@ class Line(NamedTuple):
 
 
 class ProgramProcess:
-    """A `bench.systems.protocol.Running`; `read` makes of a line what it says."""
+    """A `bench.systems.protocol.RunningNode`; `read` makes of a line what it says."""
 
     def __init__(
         self,
@@ -65,7 +65,12 @@ class ProgramProcess:
         self._trace, self._zero_s = node.trace, node.zero_s
         self._tell(Line(f"runs as: {shlex.join(argv)}"))
         self.process: ManagedProcess = launch_program(
-            argv, env=env or {}, output=self._output, name=node.name, door=Door(node.dial, node.data), folder=folder
+            argv,
+            env=env or {},
+            output=self._output,
+            name=node.name,
+            door=SyscallInterceptor(node.dial, node.data),
+            folder=folder,
         )
         self._note_start()
         self._over = threading.Event()
@@ -79,7 +84,7 @@ class ProgramProcess:
             record = {"event": LAUNCHED, "at_s": now_s - self._zero_s, "node": self._node, "monotonic_s": now_s}
             trace.write(msgspec.json.encode(record) + b"\n")
 
-    def tell_stacks(self) -> None:
+    def dump_stacks(self) -> None:
         """Nobody knows how to ask a program for them without ending it."""
 
     def sent(self) -> Mapping[Address, int]:

@@ -13,19 +13,19 @@ by ``python -m bench up 3 --system my_system.py``::
     import requests
 
     from bench.core.cluster import NodeStatus
-    from bench.core.operations import Get, Outcome, Put, Told
+    from bench.core.operations import Get, Outcome, Put, Response
     from bench.systems.program import ProgramProcess
     from bench.systems.protocol import System
 
     PROGRAM = Path(__file__).with_name("mydb.py")
-    CAN = ("keys", "slow_disk", "full_disk", "failed_save", "older_disk")
+    CAN = ("keys", "slow_disk", "full_disk", "failed_fsync", "older_disk")
 
 
     class MyDb(System):
         def __init__(self):
             self.running = {}
 
-        def can(self, need):
+        def why_unsupported(self, need):
             return None if need in CAN else "nobody has said how to do that to mydb"
 
         def start(self, node, cluster, *, peers, founds, stream):
@@ -53,15 +53,15 @@ by ``python -m bench up 3 --system my_system.py``::
         def __init__(self, url, timeout_s):
             self.url, self.timeout_s = url, timeout_s
 
-        def ask(self, asked):
+        def call(self, asked):
             method, value = ("PUT", asked.value) if isinstance(asked, Put) else ("GET", None)
             try:
                 answer = requests.request(method, f"{self.url}/{asked.key}", data=value, timeout=self.timeout_s)
             except requests.RequestException as error:
-                return Told(Outcome.UNKNOWN, type(error).__name__)
+                return Response(Outcome.UNKNOWN, type(error).__name__)
             if answer.status_code == 404 and isinstance(asked, Get):
-                return Told(Outcome.OK)
-            return Told(Outcome.OK if answer.ok else Outcome.UNKNOWN, result=answer.text)
+                return Response(Outcome.OK)
+            return Response(Outcome.OK if answer.ok else Outcome.UNKNOWN, result=answer.text)
 
         def close(self):
             pass
@@ -78,8 +78,8 @@ from pathlib import Path
 from typing import Protocol
 
 from bench.core.case import Plan
-from bench.core.cluster import CannotError, NodeStatus
-from bench.core.operations import Question, Told
+from bench.core.cluster import NodeStatus, UnsupportedError
+from bench.core.operations import Request, Response
 from faults import processes
 from faults.go_build import Progress
 from faults.links import Address
@@ -110,12 +110,12 @@ class NodePlan:
         return self.folder / "data"
 
 
-class Running(Protocol):
+class RunningNode(Protocol):
     """One incarnation of a node, with its log."""
 
     process: ManagedProcess
 
-    def tell_stacks(self) -> None:
+    def dump_stacks(self) -> None:
         """Have it write down what it is doing, to show why it says nothing."""
         ...
 
@@ -131,7 +131,7 @@ class Running(Protocol):
 class Connection(Protocol):
     """One client's connection to one node, for one thread at a time."""
 
-    def ask(self, asked: Question) -> Told:
+    def call(self, asked: Request) -> Response:
         """The node's answer. Whatever is not certain is UNKNOWN, and so is a broken connection. Never raises for what
         the node or the network does."""
         ...
@@ -149,7 +149,7 @@ class System(abc.ABC):
     """Whether a node sends to a peer on connections that the peer has opened, too, as far as anybody knows."""
 
     @abc.abstractmethod
-    def can(self, need: str) -> str | None:
+    def why_unsupported(self, need: str) -> str | None:
         """None if its real nodes can do what `need`, one of `bench.core.cluster.NEEDS`, stands for; otherwise the
         reason why not."""
 
@@ -167,7 +167,7 @@ class System(abc.ABC):
     @abc.abstractmethod
     def start(
         self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], founds: bool, stream: logging.Handler
-    ) -> Running:
+    ) -> RunningNode:
         """Start the node on its data, if it has any. Without data it founds the cluster with the other first members if
         it `founds`; otherwise it has lost what it had, or is yet to join. Its log goes to `stream` too."""
 
@@ -218,10 +218,10 @@ class System(abc.ABC):
         """The files of its data by kind, such as ``log`` and ``snapshots``."""
         return {}
 
-    # For the load generator: whole HTTP/1.1 requests, answered with a Content-Length. Raises CannotError
+    # For the load generator: whole HTTP/1.1 requests, answered with a Content-Length. Raises UnsupportedError
 
     def put_request(self, key: str, value: str) -> bytes:
-        raise CannotError(f"nobody has said by which request a key of {self.name} is written")
+        raise UnsupportedError(f"nobody has said by which request a key of {self.name} is written")
 
     def is_acknowledged(self, status: int) -> bool:
         """Whether an answer with this HTTP status says that the request was done."""

@@ -13,10 +13,10 @@ from faults.errors import UserError
 def system_of(file: Path) -> System:
     """The one system whose class the file has. Raises UserError, and UserCodeError for a mistake in it."""
     # Only now: it takes a moment to import, and few have a system of their own.
-    from bench.scenarios.files import executed
+    from bench.scenarios.files import execute_file
 
     try:
-        module = executed(file)
+        module = execute_file(file)
     except UserError as error:
         raise UserError(f"{error}; --system names another file, also for a case") from error
     defined = [one for one in vars(module).values() if inspect.isclass(one) and one.__module__ == module.__name__]

@@ -34,7 +34,7 @@ class Cause(StrEnum):
     """Too few servers answered in time, or the leader was stopped. What it heard afterwards made no difference."""
     HIGHER_TERM = "higher term"
     """The lease still held when a message of a later term came."""
-    CUT_OFF = "cut off"
+    ABORTED = "cut off"
     """Its connections to a majority had ended, and no new ones were answered."""
     HANDED_OVER = "handed over"
 

@@ -12,7 +12,7 @@ from functools import partial
 
 from flask import Flask, Response, request
 
-from node.client_requests import MEANINGS, PATIENCE_S, AddServer, Answer, Question
+from node.client_requests import MEANINGS, PATIENCE_S, AddServer, ClientRequest, ClientResponse
 from node.driver import Driver
 from node.identity import Identity, UnidentifiedError
 from node.machine.kv import KeyValueStore
@@ -83,7 +83,7 @@ def _serve(
         return response_of(away)
     if isinstance(question, AddServer) and identify is not None and driver is not None:
         _check_who_joins(question, driver.status, identify)
-    answer = Answer(None, store.get_all(question.keys)) if asks_nobody(question) else _ask(backend, question)
+    answer = ClientResponse(None, store.get_all(question.keys)) if asks_nobody(question) else _ask(backend, question)
     # Both are read after the answer has come.
     status, now = _status(driver), time.monotonic()
     return response_of(reply_to(endpoint, asked, answer, status, now))
@@ -97,12 +97,12 @@ def _read(endpoint: Endpoint, name: str) -> HttpRequest:
     return HttpRequest(request.path, request.args, request.query_string.decode(), name, body)
 
 
-def _ask(backend: Driver | Standalone, question: Question) -> Answer:
+def _ask(backend: Driver | Standalone, question: ClientRequest) -> ClientResponse:
     """Ask, and wait as long as a client may."""
     try:
         return backend.ask(question).result(PATIENCE_S[type(question)])
     except tuple(MEANINGS) as error:
-        return Answer(None, error=error)
+        return ClientResponse(None, error=error)
 
 
 def _check_who_joins(join: AddServer, status: Status, identify: Identify) -> None:

@@ -23,10 +23,10 @@ import msgspec
 from node.client_requests import (
     REFUSALS,
     AddServer,
-    Answer,
+    ClientRequest,
+    ClientResponse,
     Consistency,
     MakeSnapshot,
-    Question,
     Read,
     RemoveServer,
     TransferLeadership,
@@ -50,7 +50,7 @@ class Endpoint(NamedTuple):
     method: str
     path: str
     """As Flask writes it: <name> is a node, <key:name> a key, which may have slashes anywhere."""
-    question_of: Callable[[HttpRequest], Question]
+    question_of: Callable[[HttpRequest], ClientRequest]
     """What is asked of the server. Raises ApiError for a request that makes no sense."""
     told: Callable[[HttpRequest, Any], Body]
     """The body for an answer's value. Raises ApiError where the value is a refusal."""
@@ -59,7 +59,9 @@ class Endpoint(NamedTuple):
     needs_body: bool = True
 
 
-def reply_to(endpoint: Endpoint, request: HttpRequest, answer: Answer, status: Status | None, now: float) -> Reply:
+def reply_to(
+    endpoint: Endpoint, request: HttpRequest, answer: ClientResponse, status: Status | None, now: float
+) -> Reply:
     """What a client is told at `now`, by the node's clock, if this is what came of its question. `status` is what the
     node says of itself by then; None without a cluster."""
     answer = answer.at(now)
@@ -71,7 +73,7 @@ def reply_to(endpoint: Endpoint, request: HttpRequest, answer: Answer, status: S
         return error.reply
 
 
-def asks_nobody(question: Question) -> TypeGuard[Read]:
+def asks_nobody(question: ClientRequest) -> TypeGuard[Read]:
     """Whether it is answered from what this node has applied, past the server: such a read may be stale anyway."""
     return isinstance(question, Read) and question.consistency is Consistency.DEFAULT
 

@@ -19,8 +19,8 @@ from node.client_requests import (
     MEANINGS,
     NOT_LEADER,
     AddServer,
+    ClientRequest,
     Meaning,
-    Question,
     Read,
     RemoveServer,
     TransferLeadership,
@@ -85,7 +85,7 @@ def not_taken(error: Exception) -> ApiError:
     return ApiError(400, "bad request", f"the body is not what this endpoint takes: {error}")
 
 
-def turned_away(request: HttpRequest, question: Question, status: Status | None, now: float) -> Reply | None:
+def turned_away(request: HttpRequest, question: ClientRequest, status: Status | None, now: float) -> Reply | None:
     """What a client is told before its question is asked, if the server is not to be asked at all; `status` is None
     without a cluster."""
     if isinstance(question, OF_ANY_NODE):

@@ -41,7 +41,7 @@ def promtool() -> str:
 
 
 @pytest.fixture
-def a_door() -> None:
+def interceptor() -> None:
     """Skips what cannot be done here without one."""
     reason = syscalls.available()
     if reason is not None:

@@ -117,12 +117,12 @@ class Cluster:
         self.processes[name].kill()
         self.processes[name].wait()
 
-    def ask(self, name: str, method: str, path: str, body: Any = None) -> requests.Response:
+    def call(self, name: str, method: str, path: str, body: Any = None) -> requests.Response:
         return requests.request(method, self.urls[name] + path, json=body, timeout=30)
 
     def join(self, name: str, **changes: str) -> requests.Response:
         body = {"node_id": name, "address": f"127.0.0.1:{self.ports.get(name, 1)}", **changes}
-        return self.ask(self.leader(), "POST", "/cluster/join", body)
+        return self.call(self.leader(), "POST", "/cluster/join", body)
 
     def leader(self) -> str:
         """Who leads, once somebody does and says so."""
@@ -132,14 +132,14 @@ class Cluster:
         running = [name for name, process in self.processes.items() if process.poll() is None]
         for name in running:
             try:
-                if self.ask(name, "GET", "/cluster/leader").json().get("is_self"):
+                if self.call(name, "GET", "/cluster/leader").json().get("is_self"):
                     return name
             except requests.RequestException:
                 continue
         return None
 
     def status(self, name: str) -> dict[str, Any]:
-        found = self.ask(name, "GET", "/cluster/status").json()
+        found = self.call(name, "GET", "/cluster/status").json()
         assert isinstance(found, dict)
         return found
 
@@ -148,10 +148,10 @@ class Cluster:
 
     def metric(self, name: str, sample: str) -> float:
         """Of the first sample that begins so, its value; 0 when there is none."""
-        text = self.ask(name, "GET", "/metrics").text
+        text = self.call(name, "GET", "/metrics").text
         return next((float(line.rpartition(" ")[2]) for line in text.splitlines() if line.startswith(sample)), 0.0)
 
-    def wait_until_agreed(self, *names: str) -> None:
+    def wait_until_converged(self, *names: str) -> None:
         def agreed() -> bool:
             found = [self.status(name) for name in names]
             return len({(each["applied_index"], each["stats"]["log_digest"]) for each in found}) == 1

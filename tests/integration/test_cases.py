@@ -11,7 +11,7 @@ from bench.core.operations import Join
 from bench.core.schedule import AnyFault, Ask, Clients, Crash, Cut, Delay, FullDisk, Noise, Pause, Schedule
 from bench.core.verdict import Verdict
 from bench.runs import case_file
-from bench.runs.checking import OF_A_CASE, judge
+from bench.runs.checking import CASE_CHECKS, run_check
 from bench.runs.runner import Run, run_case
 from bench.runs.store import read
 from tests.marks import long_except
@@ -54,7 +54,7 @@ def test_what_processes_can_do_is_played_in_its_time_and_over_in_the_end(world: 
     started_s = next(record["at_s"] for record in evidence.traces["n3"] if record["event"] == "start")
     assert started_s >= over_s, "n3 started before the fault was over that it was to start late by"
     assert any("n4" in record.get("voters", ()) for record in evidence.traces["n1"]), "n4 was to join"
-    again = tuple(judge(check, evidence) for check in OF_A_CASE)
+    again = tuple(run_check(check, evidence) for check in CASE_CHECKS)
     assert again == done.findings[1:], "what is stored is judged as what was played"
 
 
@@ -63,8 +63,8 @@ def test_a_flaw_is_convicted_from_its_file(world: str, tmp_path: Path) -> None:
     """A server that takes no later term from anybody waits for ever for a leader that it would follow."""
     done = played(case_of(length_s=0.5, flaw="stuck_terms"), world, tmp_path)
     convicted = [finding.check for finding in done.findings if finding.verdict is Verdict.INVALID]
-    assert convicted[:1] == ["all_agree_in_the_end"], done.explain()
-    assert set(convicted) <= {"all_agree_in_the_end", "served_while_a_majority_is_well"}, done.explain()
+    assert convicted[:1] == ["nodes_converge"], done.explain()
+    assert set(convicted) <= {"nodes_converge", "healthy_majority_is_available"}, done.explain()
 
 
 def test_a_case_that_needs_what_processes_cannot_do_is_played_without_that_and_says_so(

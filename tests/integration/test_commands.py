@@ -170,7 +170,7 @@ def test_what_clients_ask_is_asked_through_their_links_and_is_in_the_history_of_
     assert up.run("kill", other).returncode == 0
     assert f"{other} is down, and was asked nothing" in up.run("get", "k", "--node", other).stderr
     assert up.run("down").returncode == 0
-    history = [(done.asked, done.node, done.outcome) for done in up.kept().evidence().history]
+    history = [(done.request, done.node, done.outcome) for done in up.kept().evidence().history]
     assert (Put("k", "-1"), other, Outcome.FAILED) in history, "who was asked first sent the client on"
     assert (Put("k", "-1"), leader, Outcome.OK) in history
     assert (Put("k", "v"), leader, Outcome.UNKNOWN) in history
@@ -194,7 +194,7 @@ def test_a_node_that_can_write_nothing_more_stops_at_the_next_write_and_has_room
     assert state() == "running"
 
 
-@pytest.mark.usefixtures("a_door")
+@pytest.mark.usefixtures("interceptor")
 def test_the_disk_of_one_node_is_slow_fails_and_is_its_end(up: Terminal) -> None:
     victim = up.run("disk", "follower", "slow", "20ms").stdout.split()[3]
     assert up.run("status").stdout.endswith(f"\n{victim} saves 20 ms late\n")
@@ -207,7 +207,7 @@ def test_the_disk_of_one_node_is_slow_fails_and_is_its_end(up: Terminal) -> None
         up.run("put", "k", "v")
         return bool(row()["state"] == "down")
 
-    for command in (["disk", victim, "fail"], ["kill", victim, "--in-save"]):
+    for command in (["disk", victim, "fail"], ["kill", victim, "--during-fsync"]):
         assert up.run(*command).returncode == 0
         assert row()["troubles"]
         wait_until(stopped, f"{victim} has stopped")
@@ -277,7 +277,7 @@ def test_who_watches_through_a_pipe_reads_each_change_as_it_happens_until_the_cl
         lines = watching.stdout
         assert any(line.startswith("n3") for line in lines), "the table"
         assert up.run("pause", "n3").returncode == 0
-        assert any("bench" in line and "pause" in line for line in lines)
+        assert any("was paused" in line for line in lines)
         assert up.run("down").returncode == 0
         assert any("has ended" in line for line in lines)
     assert watching.returncode == 0
@@ -294,7 +294,6 @@ def test_who_is_paused_need_not_be_named_to_go_on_and_is_named_where_a_leader_is
     assert {row["state"] for row in up.status()["nodes"]} == {"running"}
 
 
-@pytest.mark.xdist_group("what changes nothing")
 def test_a_cut_of_the_client_is_felt_by_the_persons_own_curl(unchanged: Terminal) -> None:
     url = unchanged.status()["nodes"][0]["http"]
     assert requests.get(f"{url}/health", timeout=5).status_code == 200
@@ -332,8 +331,8 @@ def test_a_bench_killed_with_9_leaves_nothing(terminal: Terminal, lifeline: str)
     bench.kill()
     wait_until(lambda: not left(processes), f"{left(processes)} are gone")
     kept = terminal.kept()
-    assert kept.state is RunState.CUT_OFF
-    assert [(done.asked, done.outcome) for done in kept.evidence().history] == [(FIRST, Outcome.OK)]
+    assert kept.state is RunState.ABORTED
+    assert [(done.request, done.outcome) for done in kept.evidence().history] == [(FIRST, Outcome.OK)]
 
 
 SCRIPT = """
@@ -343,7 +342,7 @@ python3 -m http.server $1 --bind 127.0.0.1
 
 
 @pytest.mark.parametrize("lifeline", ["pdeathsig", "pipe"])
-def test_nor_does_it_leave_what_a_script_has_started(terminal: Terminal, lifeline: str, a_door: None) -> None:
+def test_nor_does_it_leave_what_a_script_has_started(terminal: Terminal, lifeline: str, interceptor: None) -> None:
     """The death of a parent reaches the script, and nobody below."""
     terminal.environment["BENCH_LIFELINE"] = lifeline
     script = terminal.folder / "run.sh"
@@ -420,7 +419,6 @@ def test_a_cluster_whose_output_nobody_reads_any_more_ends_in_good_order(termina
     assert not terminal.control_file().exists()
 
 
-@pytest.mark.xdist_group("what changes nothing")
 def test_only_the_owner_may_read_the_token_and_only_it_opens_the_api(unchanged: Terminal) -> None:
     assert stat.S_IMODE(unchanged.control_file().stat().st_mode) == 0o600
     url = json.loads(unchanged.control_file().read_text())["url"]
@@ -456,7 +454,6 @@ def test_of_two_that_start_under_one_name_at_once_one_runs_and_the_other_says_so
     assert terminal.run("down", "--name", "twice").returncode == 0
 
 
-@pytest.mark.xdist_group("what changes nothing")
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [

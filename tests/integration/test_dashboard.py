@@ -13,12 +13,10 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
 from selenium.webdriver.support.select import Select
 
-from bench.live.control_client import ask, find
+from bench.live.control_client import find, send_command
 from bench.live.waiting import wait_until
 from tests.integration.browser import errors
 from tests.integration.test_commands import Terminal, terminal_in, with_cluster
-
-pytestmark = pytest.mark.xdist_group("browser")
 
 NONE: dict[str, str] = {}
 
@@ -33,7 +31,7 @@ def up(chrome: Chrome, tmp_path_factory: pytest.TempPathFactory, toxiproxy: Path
 
 def status() -> dict[str, Any]:
     """What `python -m bench status` is told, without the time it takes to start that."""
-    return ask("default", "status")
+    return send_command("default", "status")
 
 
 class Page:
@@ -67,7 +65,7 @@ class Page:
 def page(up: Terminal, browser: Chrome) -> Iterator[Page]:
     yield Page(browser, find("default").page())
     assert errors(browser) == []
-    ask("default", "heal")
+    send_command("default", "heal")
 
 
 def link(source: str, target: str) -> str:
@@ -124,8 +122,8 @@ def test_the_newest_line_of_the_log_stays_in_sight_until_somebody_scrolls_up(pag
 
     def goes_on() -> None:
         before = of_log("log.children.length")
-        ask("default", "cut", a="n1", b="n3")
-        ask("default", "heal")
+        send_command("default", "cut", a="n1", b="n3")
+        send_command("default", "heal")
         page.until(lambda: of_log("log.children.length") > before + 1, "the log tells of both")
 
     below = "log.scrollHeight - log.scrollTop - log.clientHeight"
@@ -134,7 +132,7 @@ def test_the_newest_line_of_the_log_stays_in_sight_until_somebody_scrolls_up(pag
     page.find("#scenarios summary").click()
     page.until(lambda: page.browser.find_elements(By.CSS_SELECTOR, "#scenario option"), "the box of the log is smaller")
     goes_on()
-    page.until(lambda: of_log(below) < 2, "the newest line is in sight")
+    page.until(lambda: of_log(below) < 2, "the newest line is in visibility")
     page.browser.execute_script("document.querySelector('#log').scrollTop = 0")
     page.until(lambda: of_log(below) > 2, "somebody reads what was before")
     goes_on()
@@ -180,10 +178,10 @@ def test_an_alert_is_on_the_page_while_it_fires(up: Terminal, browser: Chrome, p
     assert up.run("up", "1", "--detach", "--prometheus", "--alerts-faster", "30", *named).returncode == 0
     try:
         page = Page(browser, find("watched").page())
-        assert page.find("#prometheus").get_attribute("href") == f"{ask('watched', 'status')['prometheus']}/"
-        ask("watched", "kill", node="n1")
+        assert page.find("#prometheus").get_attribute("href") == f"{send_command('watched', 'status')['prometheus']}/"
+        send_command("watched", "kill", node="n1")
         page.until(lambda: page.find("#alerts").text.startswith("KonsulNoLeader: "), "it fires")
-        ask("watched", "restart", node="n1")
+        send_command("watched", "restart", node="n1")
         page.until(lambda: page.find("#alerts").text == "", "it is over")
     finally:
         up.run("down", *named)
@@ -191,7 +189,7 @@ def test_an_alert_is_on_the_page_while_it_fires(up: Terminal, browser: Chrome, p
 
 def test_what_has_markup_in_it_is_shown_and_never_run(page: Page) -> None:
     markup = "<img src=x onerror=document.title=1>"
-    ask("default", "put", key=markup, value=markup)
+    send_command("default", "put", key=markup, value=markup)
     page.until(lambda: markup in (page.find("#picture").get_attribute("textContent") or ""), "the picture has the key")
     assert "leads" in page.browser.title
     assert page.browser.find_elements(By.CSS_SELECTOR, "#picture img") == []
@@ -207,7 +205,7 @@ def test_ten_pages_at_once_all_see_a_cut_and_the_command_line_is_served(page: Pa
         page.browser.switch_to.new_window("window")
         page.browser.get(address)
         windows.append(page.browser.current_window_handle)
-    ask("default", "cut", a="n1", b="n3")
+    send_command("default", "cut", a="n1", b="n3")
     for window in windows:
         page.browser.switch_to.window(window)
         page.until(lambda: page.cut("n1", "n3"), f"{window} shows the cut")

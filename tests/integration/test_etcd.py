@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from bench.core.case import Case, Settings, plan
-from bench.core.evidence import HELD
-from bench.core.operations import Freshness, Get, Outcome, Writing
+from bench.core.evidence import STATE_DIGEST
+from bench.core.operations import Freshness, Get, Outcome, WriteRequest
 from bench.core.schedule import AnyFault, Clients, Crash, Cut, FullDisk, Pause, Schedule, SlowDisk
 from bench.core.verdict import Verdict
 from bench.live.cluster import LiveCluster
@@ -68,18 +68,18 @@ def test_who_has_lost_his_disk_is_taken_on_again_and_may_lead(cluster: LiveClust
     cluster.client(old).put("k", "kept")
     new = next(node for node in cluster.nodes if node != old)
     cluster.restart(new, wipe=True)
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     assert cluster.client(old).transfer(new).value == new
     assert cluster.wait_for_leader(among=[new]) == new
-    assert cluster.client(new).ask(Get("k", Freshness.STALE)).value == "kept"
+    assert cluster.client(new).call(Get("k", Freshness.STALE)).value == "kept"
 
 
 def test_members_are_held_to_what_the_others_had_at_the_same_revision(cluster: LiveCluster) -> None:
     client = cluster.client(cluster.wait_for_leader())
     client.put("k", "v")
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     cluster.look()
-    held = [record for record in cluster.timeline if record["event"] == HELD]
+    held = [record for record in cluster.timeline if record["event"] == STATE_DIGEST]
     assert {record["node"] for record in held} == set(cluster.nodes)
     assert len({(record["index"], record["digest"]) for record in held}) == 1
 
@@ -92,7 +92,7 @@ def test_an_operator_who_asks_for_what_etcd_has_not_is_told_why(cluster: LiveClu
 def test_no_client_asks_again_for_what_might_be_done_twice(cluster: LiveCluster) -> None:
     with cluster.workload("register") as load:
         write_more(cluster, load)
-    assert {one.asked.sequence for one in cluster.history if isinstance(one.asked, Writing)} == {0}
+    assert {one.request.sequence for one in cluster.history if isinstance(one.request, WriteRequest)} == {0}
 
 
 @pytest.mark.parametrize("name", long_except([ONE_WAY_CUT], [ONE_WAY_CUT, "kill_leader"]))

@@ -259,7 +259,6 @@ FAULTS: dict[str, tuple[Begin, LinkState]] = {
 """How a fault begins, and what it alone does to the link."""
 
 
-@pytest.mark.xdist_group("pairs of faults")
 @pytest.mark.parametrize("over", ["the first", "the second"])
 @pytest.mark.parametrize("first", long_except([Mode.HOLD, "delay"], FAULTS))
 @pytest.mark.parametrize("second", FAULTS)

@@ -57,8 +57,8 @@ def test_who_has_lost_his_disk_joins_again_and_has_all(cluster: LiveCluster) -> 
     cluster.client(leader).put("k", "kept")
     new = next(node for node in cluster.nodes if node != leader)
     cluster.restart(new, wipe=True)
-    cluster.wait_until_agreed()
-    assert cluster.client(new).ask(Get("k", Freshness.STALE)).value == "kept"
+    cluster.wait_until_converged()
+    assert cluster.client(new).call(Get("k", Freshness.STALE)).value == "kept"
 
 
 @pytest.mark.parametrize("name", ["kill_leader", "split_brain[leader_alone-nothing_in-blackhole]"])
@@ -71,6 +71,6 @@ def test_the_scenarios_of_our_node_are_played_on_what_it_imitates(
     assert (verdicts["linearizable"], verdicts["traces_follow_raft"]) == (Verdict.VALID, Verdict.SKIPPED)
 
 
-def test_a_binary_that_is_not_there_is_named(a_door: None) -> None:
+def test_a_binary_that_is_not_there_is_named(interceptor: None) -> None:
     with pytest.raises(UserError, match="there is no program /nowhere/konsul"):
         find_system("konsul-go@/nowhere/konsul").fetch(lambda _: None)

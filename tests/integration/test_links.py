@@ -18,7 +18,7 @@ from bench.core.verdict import Finding, Verdict
 from bench.live.cluster import LiveCluster
 from bench.live.control_commands import Commands
 from bench.live.waiting import wait_until
-from bench.scenarios.steps import hand_over, write
+from bench.scenarios.steps import transfer_leadership, write
 from bench.systems.konsul import KonsulSystem
 from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan
@@ -33,7 +33,7 @@ PLAN = Plan(nodes=("ada", "bo", "cy"), members=("ada", "bo", "cy"))
 def cluster(request: pytest.FixtureRequest, tmp_path: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
     """Its nodes know their links, or are led over them without knowing."""
     if request.param == "konsul@led":
-        request.getfixturevalue("a_door")
+        request.getfixturevalue("interceptor")
     with unopened(msgspec.structs.replace(PLAN, system=request.param), tmp_path, toxiproxy) as found, found:
         yield found
 
@@ -59,14 +59,14 @@ def test_a_member_that_is_joined_again_by_another_name_is_cut_off_by_a_cut(
     victim = follower_of(cluster)
     again = Join(victim, f"{host}:{cluster.node_plan(victim).raft.port}")
     others = [node for node in cluster.nodes if node != victim]
-    assert cluster.client(cluster.wait_for_leader()).ask(again).outcome is Outcome.OK
-    cluster.wait_until_agreed()
+    assert cluster.client(cluster.wait_for_leader()).call(again).outcome is Outcome.OK
+    cluster.wait_until_converged()
     with cluster.network.isolated(victim, mode):
         before = applied(cluster, victim)
         for number in range(4):
             write(cluster, f"unheard-{number}", among=others)
         assert applied(cluster, victim) == before
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     assert applied(cluster, victim) > before
     assert judged(cluster).verdict is Verdict.VALID, cluster.timeline
     assert [record for record in cluster.timeline if record["event"] == BYPASS] == []
@@ -76,7 +76,7 @@ def test_a_member_is_not_joined_at_an_address_to_which_there_is_no_link(cluster:
     """Not even where it could be dialled: the port for clients answers, and has no link between nodes."""
     victim = follower_of(cluster)
     for port in (cluster.node_plan(victim).http.port, 9):
-        refused = cluster.client(cluster.wait_for_leader()).ask(Join(victim, f"localhost:{port}"))
+        refused = cluster.client(cluster.wait_for_leader()).call(Join(victim, f"localhost:{port}"))
         assert (refused.outcome, refused.reason) == (Outcome.FAILED, "unreachable")
 
 
@@ -103,8 +103,8 @@ def unled(tmp_path: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
 
 
 def lead(cluster: LiveCluster, node: str) -> None:
-    hand_over(cluster, node)
-    cluster.wait_until_agreed()
+    transfer_leadership(cluster, node)
+    cluster.wait_until_converged()
 
 
 def test_who_goes_past_a_cut_link_is_seen_when_it_heals_and_no_cut_is_believed(unled: LiveCluster) -> None:

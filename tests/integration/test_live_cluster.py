@@ -15,13 +15,13 @@ from pathlib import Path
 import psutil
 import pytest
 
-from bench.checkers import acknowledged_writes_survive, leadership_is_handed_over, the_bench_did_not_interfere
+from bench.checkers import acknowledged_writes_survive, leadership_transfer_is_prompt, no_bench_failure
 from bench.core.case import Plan, plan
-from bench.core.cluster import CannotError, DidNotStartError, NoSuchNodeError, WaitTimeoutError
+from bench.core.cluster import DidNotStartError, NoSuchNodeError, UnsupportedError, WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.operations import Freshness, Get, Operation, Outcome, Put
 from bench.core.verdict import Verdict
-from bench.core.workload import Script, distinct_writes
+from bench.core.workload import OpGenerator, distinct_writes
 from bench.live.cluster import LiveCluster
 from bench.scenarios.steps import read_back, write
 from bench.systems.protocol import NodePlan
@@ -99,8 +99,10 @@ def test_a_wiped_node_learns_everything_again(cluster: LiveCluster) -> None:
     leader = write(cluster, "k")
     follower = next(node for node in cluster.nodes if node != leader)
     cluster.restart(follower, wipe=True)
-    cluster.wait_until_agreed()
-    kept = [done.asked.key for done in cluster.history if isinstance(done.asked, Put) and done.outcome is Outcome.OK]
+    cluster.wait_until_converged()
+    kept = [
+        done.request.key for done in cluster.history if isinstance(done.request, Put) and done.outcome is Outcome.OK
+    ]
     assert [cluster.client(follower).get(key).value for key in kept] == ["kept"]
 
 
@@ -131,7 +133,7 @@ def test_a_link_that_is_delayed_both_ways_still_carries_a_cluster(cluster: LiveC
     cluster.wait_for_leader()
     with cluster.network.delayed(links, 40):
         write(cluster, "slow-but-sure")
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
 
 
 def test_nodes_are_called_what_their_plan_says_and_one_that_is_no_member_waits_to_be_let_in(
@@ -168,12 +170,12 @@ def test_a_node_that_breaks_a_rule_on_purpose_says_so(tmp_path: Path, toxiproxy:
 
 def test_what_cannot_be_done_to_processes_is_refused_with_the_reason(tmp_path: Path, toxiproxy: Path) -> None:
     with unopened(plan(1), tmp_path, toxiproxy) as cluster:
-        with pytest.raises(CannotError, match="have one clock"):
+        with pytest.raises(UnsupportedError, match="have one clock"):
             cluster.set_clock_rate("n1", 2)
         for need in ("clocks", "noise", "moves"):
-            assert cluster.can(need)
+            assert cluster.why_unsupported(need)
         for need in ("full_disk", "memory_limit", "snapshot_files", "flaws", "join", "batches", "identity"):
-            assert cluster.can(need) is None
+            assert cluster.why_unsupported(need) is None
 
 
 def test_where_no_door_can_be_had_our_nodes_run_and_what_needs_one_is_refused_with_the_reason(
@@ -182,7 +184,7 @@ def test_where_no_door_can_be_had_our_nodes_run_and_what_needs_one_is_refused_wi
     monkeypatch.setattr(syscalls, "available", lambda: "the kernel is too old")
     with unopened(plan(1), tmp_path / "konsul", toxiproxy) as cluster, cluster:
         write(cluster, "k")
-        with pytest.raises(CannotError, match="the kernel is too old"):
+        with pytest.raises(UnsupportedError, match="the kernel is too old"):
             cluster.slow_disk("n1", 10)
     with unopened(plan(1, system="konsul@led"), tmp_path / "led", toxiproxy) as cluster:
         with pytest.raises(UserError, match=r"the kernel is too old; take konsul"), cluster:
@@ -204,9 +206,9 @@ def test_a_node_whose_disk_was_full_is_back_when_there_is_room_again(cluster: Li
             with cluster.node_faults.lasting(node, NodeKind.PAUSE, NodeState(paused=True)):
                 assert cluster.state(node) == "down"
         cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     assert [(r["node"], r["exit_code"]) for r in cluster.timeline if r["event"] == "died"] == [(node, 1)]
-    assert cluster.broken is None
+    assert cluster.violation is None
 
 
 def test_a_node_that_is_still_on_its_way_to_its_end_when_there_is_room_again_is_started_then(
@@ -218,7 +220,7 @@ def test_a_node_that_is_still_on_its_way_to_its_end_when_there_is_room_again_is_
     back = "it has died because its disk was full, and runs again"
     cluster.wait_until(lambda: ("died", node) in ended(cluster) and cluster.is_running(node), back)
     cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
-    assert cluster.broken is None
+    assert cluster.violation is None
 
 
 def ended(cluster: LiveCluster) -> list[tuple[str, str]]:
@@ -232,23 +234,23 @@ def test_a_node_that_has_died_by_itself_has_broken_a_promise_though_it_was_start
     assert pid is not None
     os.kill(pid, signal.SIGABRT)
     cluster.wait_until(lambda: cluster.state(node) == "down", f"{node} is dead")
-    assert cluster.broken is None, "nobody has looked"
+    assert cluster.violation is None, "nobody has looked"
     cluster.restart(node)
-    assert str(cluster.broken) == f"nothing_fails: {node} has stopped by itself, with exit status -6"
+    assert str(cluster.violation) == f"no_node_crashes: {node} has stopped by itself, with exit status -6"
 
 
 def test_a_disk_that_was_full_while_nothing_was_written_takes_what_comes_later(cluster: LiveCluster) -> None:
     node = follower_of(cluster)
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     before = cluster.pid(node)
     with cluster.node_faults.lasting(node, NodeKind.FULL_DISK, FULL):
         pass
     write(cluster, "k")
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     assert cluster.pid(node) == before
 
 
-@pytest.mark.usefixtures("a_door")
+@pytest.mark.usefixtures("interceptor")
 def test_a_node_that_is_killed_in_a_save_stays_down_until_that_is_over(cluster: LiveCluster) -> None:
     node = follower_of(cluster)
     with cluster.writing():
@@ -258,35 +260,35 @@ def test_a_node_that_is_killed_in_a_save_stays_down_until_that_is_over(cluster: 
                 pass
             assert cluster.state(node) == "down"
         cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
-    cluster.wait_until_agreed()
-    assert cluster.broken is None
+    cluster.wait_until_converged()
+    assert cluster.violation is None
 
 
-@pytest.mark.usefixtures("a_door")
+@pytest.mark.usefixtures("interceptor")
 def test_a_node_that_saves_nothing_is_not_killed_once_that_is_over(cluster: LiveCluster) -> None:
     node = follower_of(cluster)
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     before = cluster.pid(node)
     with cluster.torn(node):
         pass
     write(cluster, "k")
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     assert cluster.pid(node) == before
 
 
-@pytest.mark.usefixtures("a_door")
+@pytest.mark.usefixtures("interceptor")
 def test_a_node_that_starts_on_a_disk_that_fails_stops_at_its_first_save(cluster: LiveCluster) -> None:
     node = follower_of(cluster)
     with ExitStack() as failing, cluster.writing():
         with cluster.node_faults.lasting(node, NodeKind.DOWN, NodeState(down=True)):
-            failing.enter_context(cluster.node_faults.lasting(node, NodeKind.FAILED_SAVE, NodeState(save_fails=True)))
+            failing.enter_context(cluster.node_faults.lasting(node, NodeKind.FAILED_FSYNC, NodeState(fsync_fails=True)))
         cluster.wait_until(lambda: cluster.state(node) == "down", f"{node} stops")
     cluster.restart(node)
-    cluster.wait_until_agreed()
-    assert cluster.broken is None
+    cluster.wait_until_converged()
+    assert cluster.violation is None
 
 
-@pytest.mark.usefixtures("a_door")
+@pytest.mark.usefixtures("interceptor")
 def test_what_was_acknowledged_is_there_when_all_nodes_have_lost_their_power_at_once(cluster: LiveCluster) -> None:
     with cluster.writing() as load:
         cluster.wait_until(lambda: load.acknowledged() > 20, "some writes")
@@ -295,7 +297,7 @@ def test_what_was_acknowledged_is_there_when_all_nodes_have_lost_their_power_at_
         for node in cluster.nodes:
             cluster.node_faults.heal(node, [NodeKind.DOWN])
         cluster.wait_for_leader()
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     read_back(cluster)
     assert acknowledged_writes_survive(cluster.recording.evidence()).verdict is Verdict.VALID
 
@@ -329,7 +331,7 @@ def test_a_node_that_dies_by_itself_as_it_is_paused_is_back_when_that_is_over(
         patch.setattr(cluster.system, "messages_sent", dies)
         with cluster.node_faults.lasting(node, NodeKind.PAUSE, NodeState(paused=True)):
             assert cluster.state(node) == "down"
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     assert cluster.is_running(node)
 
 
@@ -357,7 +359,7 @@ def test_a_question_is_in_the_history_before_it_is_answered(cluster: LiveCluster
         return [each for each in cluster.recording.evidence().history if each.node == leader]
 
     (asked,) = cluster.wait_until(written, "the question is written down")
-    assert (asked.asked, asked.outcome) == (Put("w0-0-0", "0-0"), Outcome.UNKNOWN)
+    assert (asked.request, asked.outcome) == (Put("w0-0-0", "0-0"), Outcome.UNKNOWN)
     assert asked.completed_s == float("inf")
     workers.stop()
     assert not workers.idle
@@ -371,7 +373,7 @@ def test_every_kind_of_read_tells_what_was_written(cluster: LiveCluster) -> None
     def read() -> list[str | None]:
         client = cluster.client(cluster.wait_for_leader())
         client.put("k", "v")
-        reads = [client.ask(Get("k", freshness)) for freshness in Freshness]
+        reads = [client.call(Get("k", freshness)) for freshness in Freshness]
         return [each.value for each in reads] if all(each.outcome is Outcome.OK for each in reads) else []
 
     assert cluster.wait_until(read, "a leader answers all") == ["v", "v", "v"]
@@ -384,7 +386,7 @@ def test_a_role_that_nobody_has_is_asked_for_again(cluster: LiveCluster) -> None
 
 
 def test_what_a_script_raises_is_told_to_who_waits_for_its_client(cluster: LiveCluster) -> None:
-    def broken() -> Script:
+    def broken() -> OpGenerator:
         yield Get("k")
         raise ValueError("a mistake in the script")
 
@@ -427,9 +429,9 @@ def test_clients_and_faults_that_a_scenario_has_left_behind_end_with_the_cluster
         connected = {tuple(c.raddr) for c in psutil.Process().net_connections("tcp") if c.raddr}
         assert connected & ours == set()
         for late in (lambda: client.put("late", "1"), lambda: cluster.start("n1")):
-            with pytest.raises(CannotError, match="has been stopped"):
+            with pytest.raises(UnsupportedError, match="has been stopped"):
                 late()
-        with pytest.raises(CannotError, match="has been stopped"):
+        with pytest.raises(UnsupportedError, match="has been stopped"):
             pause.close()
         with pytest.raises(ToxiproxyError, match="was stopped"):
             cut.close()
@@ -443,17 +445,17 @@ def test_a_suspended_toxiproxy_makes_the_run_unknown(cluster: LiveCluster) -> No
     (server,) = (one for one in psutil.Process().children(recursive=True) if "toxiproxy" in one.name())
     server.suspend()
     cluster.wait_until(lambda: "suspended Toxiproxy" in str(cluster.timeline), "the bench has noticed")
-    assert the_bench_did_not_interfere(Evidence((), {}, tuple(cluster.timeline))).verdict is Verdict.UNKNOWN
+    assert no_bench_failure(Evidence((), {}, tuple(cluster.timeline))).verdict is Verdict.UNKNOWN
 
 
 def test_a_toxiproxy_that_dies_is_started_again_and_noted_although_no_link_changes(cluster: LiveCluster) -> None:
     (server,) = (one for one in psutil.Process().children(recursive=True) if "toxiproxy" in one.name())
     server.kill()
-    cluster.wait_until(lambda: cluster.unasked, "the bench has noticed")
+    cluster.wait_until(lambda: cluster.warnings, "the bench has noticed")
     told = [record for record in cluster.timeline if record["event"] == RESTARTED]
-    assert len(told) == len(cluster.unasked) == 1
-    assert cluster.unasked[0] in cluster.recording.log.read_text()
-    assert the_bench_did_not_interfere(Evidence((), {}, tuple(cluster.timeline))).verdict is Verdict.UNKNOWN
+    assert len(told) == len(cluster.warnings) == 1
+    assert cluster.warnings[0] in cluster.recording.log.read_text()
+    assert no_bench_failure(Evidence((), {}, tuple(cluster.timeline))).verdict is Verdict.UNKNOWN
 
 
 @pytest.mark.parametrize("end", ["kill", "stop", "die"])
@@ -486,10 +488,10 @@ def test_links_to_a_node_refuse_connections_until_it_listens_again(cluster: Live
 def test_a_leader_keeps_its_links_until_it_has_handed_over(cluster: LiveCluster) -> None:
     leader = cluster.wait_for_leader()
     with cluster.network.delayed(peer_links(cluster.nodes), 30):
-        cluster.wait_until_agreed()
+        cluster.wait_until_converged()
         cluster.shut_down(leader)
         cluster.wait_for_leader()
-    assert leadership_is_handed_over(cluster.recording.evidence()).verdict is Verdict.VALID
+    assert leadership_transfer_is_prompt(cluster.recording.evidence()).verdict is Verdict.VALID
 
 
 def test_a_node_that_refuses_to_start_is_not_taken_for_started(cluster: LiveCluster) -> None:
@@ -502,7 +504,7 @@ def test_a_node_that_refuses_to_start_is_not_taken_for_started(cluster: LiveClus
     ):
         cluster.restart(victim)
     cluster.restart(victim, wipe=True)
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
 
 
 def test_a_node_whose_port_was_taken_while_it_was_down_has_not_failed_by_itself(cluster: LiveCluster) -> None:
@@ -514,8 +516,8 @@ def test_a_node_whose_port_was_taken_while_it_was_down_has_not_failed_by_itself(
     ):
         cluster.restart(victim)
     cluster.restart(victim)
-    cluster.wait_until_agreed()
-    assert cluster.broken is None
-    found = the_bench_did_not_interfere(Evidence((), {}, tuple(cluster.timeline)))
+    cluster.wait_until_converged()
+    assert cluster.violation is None
+    found = no_bench_failure(Evidence((), {}, tuple(cluster.timeline)))
     assert (found.verdict, f"(pid {os.getpid()})" in found.reason) == (Verdict.UNKNOWN, True)
     assert "cannot be listened on" in "".join(found.details)

@@ -23,7 +23,7 @@ from bench.live.ports import Ports
 from bench.live.waiting import wait_until
 from bench.monitoring.files import CONFIGURATION, FILES, contents, faster, write
 from bench.monitoring.prometheus import Prometheus, find_prometheus
-from bench.scenarios.steps import bring_in, followers, hand_over, let_go, write_more
+from bench.scenarios.steps import add_member, followers, remove_member, transfer_leadership, write_more
 from faults.errors import UserError
 from faults.links import CLIENT, Address, Link
 from tests.integration.live import unopened
@@ -129,8 +129,8 @@ def what_is_so(cluster: LiveCluster) -> dict[str, list[dict[str, float]]]:
 def test_every_panel_shows_what_is_so(cluster: LiveCluster) -> None:
     former = cluster.wait_for_leader()
     cluster.wait_until(lambda: seen(cluster, "konsul_raft_is_leader").get(former) == 1, f"{former} is seen to lead")
-    hand_over(cluster, followers(cluster, former)[0])
-    cluster.wait_until_agreed()
+    transfer_leadership(cluster, followers(cluster, former)[0])
+    cluster.wait_until_converged()
     assert list(panels()) == list(what_is_so(cluster))
 
     def shows_it(title: str) -> bool:
@@ -148,28 +148,28 @@ def test_no_cut_blinds_the_monitor(cluster: LiveCluster) -> None:
         cluster.wait_for_leader(other_than=leader)
         answered = f"timestamp(up == 1) > {cut_s}"
         cluster.wait_until(lambda: len(seen(cluster, answered)) == 3, "all three are seen on both sides of the cut")
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
 
 
 @pytest.mark.long
 def test_who_joins_is_watched_who_is_down_is_seen_to_be_and_who_leaves_is_not_missed(cluster: LiveCluster) -> None:
     spare = cluster.nodes[-1]
     assert spare not in seen(cluster, "up")
-    bring_in(cluster, spare)
+    add_member(cluster, spare)
     cluster.wait_until(lambda: seen(cluster, "up").get(spare) == 1, f"{spare} is watched")
     cluster.kill(spare)
     cluster.wait_until(lambda: seen(cluster, "up").get(spare) == 0, f"{spare} is seen to be down")
     cluster.restart(spare)
     cluster.wait_until(lambda: seen(cluster, "up").get(spare) == 1, f"{spare} is seen again")
-    let_go(cluster, spare)
+    remove_member(cluster, spare)
     cluster.wait_until(lambda: spare not in seen(cluster, "up"), f"{spare} is not watched any more")
 
 
 def test_a_prometheus_that_dies_is_told_of_and_the_cluster_goes_on(cluster: LiveCluster) -> None:
     (process,) = (one for one in psutil.Process().children(recursive=True) if one.name() == find_prometheus().name)
     process.kill()
-    cluster.wait_until(lambda: cluster.unasked, "the bench has noticed")
-    assert "nothing watches the nodes any more: Prometheus has ended" in cluster.unasked[-1]
+    cluster.wait_until(lambda: cluster.warnings, "the bench has noticed")
+    assert "nothing watches the nodes any more: Prometheus has ended" in cluster.warnings[-1]
     with pytest.raises(UserError, match="has ended"):
         watching(cluster).fires("KonsulNoLeader")
     with cluster.writing() as load:

@@ -17,14 +17,14 @@ from bench.core.case import Case, plan
 from bench.core.cluster import Cluster, DidNotStartError, WaitTimeoutError
 from bench.core.operations import Operation, Outcome
 from bench.core.schedule import Clients, Schedule
-from bench.core.verdict import Sight, Verdict, first_broken
+from bench.core.verdict import Verdict, Visibility, first_violation
 from bench.live.cluster import LiveCluster
 from bench.runs import case_file
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios import SCENARIOS
 from bench.scenarios.registry import Scenario
 from bench.systems import command
-from bench.systems.command import name_typed, started_by
+from bench.systems.command import command_system_name, started_by
 from faults.errors import UserError
 from faults.links import Mode
 from tests.integration.live import unopened
@@ -46,7 +46,9 @@ def _cut_off(found: Cluster) -> None:
 
 
 def played(system: str, toxiproxy: Path, runs: Path) -> Run:
-    story = Scenario(name="cut_off", family="cut_off", promise="what was acknowledged is read", play=_cut_off, nodes=3)
+    story = Scenario(
+        name="cut_off", family="cut_off", description="what was acknowledged is read", play=_cut_off, nodes=3
+    )
     return run_scenario(story, runs=runs, world="live", system=system)
 
 
@@ -54,9 +56,9 @@ def test_a_database_that_loses_acknowledged_writes_is_convicted_by_what_clients_
     tmp_path: Path, toxiproxy: Path
 ) -> None:
     done = played(str(TOYS / "forgetful.toml"), toxiproxy, tmp_path)
-    found = first_broken(done.findings)
+    found = first_violation(done.findings)
     assert found is not None, done.explain()
-    assert (found.check, found.witness) == ("linearizable", Sight.OUTSIDE)
+    assert (found.check, found.detected_by) == ("linearizable", Visibility.BLACK_BOX)
 
 
 def test_a_sound_one_is_valid_in_the_same_story(tmp_path: Path, toxiproxy: Path) -> None:
@@ -109,7 +111,7 @@ def test_a_file_that_says_who_leads_and_what_is_written_makes_scenarios_of_a_sto
 
 
 @pytest.fixture
-def nats_server(a_door: None) -> None:
+def nats_server(interceptor: None) -> None:
     if shutil.which("nats-server") is None:
         pytest.skip(f"there is no nats-server on PATH; {NATS.name} says how to build one")
 
@@ -124,9 +126,9 @@ def test_nats_server_keeps_what_it_acknowledged_when_it_is_killed_and_not_when_t
         for name in ("restart_at_once[everybody]", "power_loss")
     )
     assert killed.verdict is Verdict.VALID, killed.explain()
-    found = first_broken(dark.findings)
+    found = first_violation(dark.findings)
     assert found is not None, dark.explain()
-    assert (found.check, found.witness) == ("acknowledged_writes_survive", Sight.OUTSIDE)
+    assert (found.check, found.detected_by) == ("acknowledged_writes_survive", Visibility.BLACK_BOX)
 
 
 @pytest.mark.usefixtures("nats_server")
@@ -206,7 +208,7 @@ def test_what_does_not_start_says_why_and_leaves_nothing(
 ) -> None:
     monkeypatch.setattr(cluster, "UP_DEADLINE_S", 4.0)
     typed = typed.replace("mydb", "sh")
-    planned = plan(2, system=name_typed(typed, {}, ""))
+    planned = plan(2, system=command_system_name(typed, {}, ""))
     with unopened(planned, here, toxiproxy) as found, pytest.raises(error, match=f"(?s){words}"), found:
         pass
     assert left_behind(found) == []
@@ -216,7 +218,7 @@ def test_where_the_kernel_leads_nobody_elsewhere_nothing_is_started(
     here: Path, toxiproxy: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(command, "available", lambda: "a container forbids it")
-    planned = plan(2, system=name_typed("sh silent.sh", {}, ""))
+    planned = plan(2, system=command_system_name("sh silent.sh", {}, ""))
     with (
         unopened(planned, here, toxiproxy) as found,
         pytest.raises(UserError, match="cannot be led over links here: a container forbids it"),
@@ -226,14 +228,14 @@ def test_where_the_kernel_leads_nobody_elsewhere_nothing_is_started(
 
 
 def test_a_node_that_will_not_stop_is_ended(here: Path, toxiproxy: Path) -> None:
-    with unopened(plan(1, system=name_typed("sh stubborn.sh", {}, "up")), here, toxiproxy) as found, found:
+    with unopened(plan(1, system=command_system_name("sh stubborn.sh", {}, "up")), here, toxiproxy) as found, found:
         assert found.shut_down("n1") == "n1"
         assert found.state("n1") == "down"
     assert left_behind(found) == []
 
 
 def test_a_node_that_prints_without_end_holds_nobody_up(here: Path, toxiproxy: Path) -> None:
-    system = name_typed("python3 chatty.py {client}", {}, "")
+    system = command_system_name("python3 chatty.py {client}", {}, "")
     with unopened(plan(1, system=system), here, toxiproxy) as found, found:
         assert found.is_running("n1")
     assert found.recording.log.stat().st_size < 10_000_000

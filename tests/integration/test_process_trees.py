@@ -15,10 +15,10 @@ from bench.core.case import plan
 from bench.live import rlimits
 from bench.live.bypasses import connections_of
 from bench.live.waiting import wait_until
-from bench.systems.command import name_typed, started_by
+from bench.systems.command import command_system_name, started_by
 from faults.lifeline import tree
 from faults.links import Address
-from faults.nodes import WELL, NodeState
+from faults.nodes import HEALTHY, NodeState
 from faults.processes import ManagedProcess, launch_program
 from tests.integration.live import unopened
 
@@ -91,9 +91,9 @@ def test_a_killed_node_leaves_no_process(node: ManagedProcess) -> None:
 def test_a_full_disk_is_full_for_all_of_a_node(node: ManagedProcess, here: Path) -> None:
     wait_for_saves(here)
     full = NodeState(disk_full=True)
-    rlimits.change(node.pid, WELL, full)
+    rlimits.change(node.pid, HEALTHY, full)
     wait_until(lambda: {process.rlimit(psutil.RLIMIT_FSIZE)[0] for process in tree(node.pid)} == {0}, "no room")
-    rlimits.change(node.pid, full, WELL)
+    rlimits.change(node.pid, full, HEALTHY)
     wait_for_saves(here)
 
 
@@ -101,14 +101,14 @@ def test_the_connections_of_all_of_a_node_are_seen(node: ManagedProcess, peer: s
     assert Address(*peer.getsockname()) in [far for _, far in connections_of(node.pid)]
 
 
-@pytest.mark.usefixtures("a_door")
+@pytest.mark.usefixtures("interceptor")
 @pytest.mark.parametrize("how", ["a script", "a script in another session"])
 def test_a_node_dies_whole_in_its_next_fsync(here: Path, toxiproxy: Path, how: str) -> None:
     (here / "start.sh").write_text(STARTED_BY[how])
-    with unopened(plan(1, system=name_typed("sh start.sh", {}, "saved")), here, toxiproxy) as found, found:
+    with unopened(plan(1, system=command_system_name("sh start.sh", {}, "saved")), here, toxiproxy) as found, found:
         folder, log = found.node_plan("n1").folder, here / "log"
         assert started_by(folder)
-        found.kill_in_next_save("n1")
+        found.kill_during_next_fsync("n1")
         wait_until(lambda: found.state("n1") == "down", "n1 is down")
         wait_until(lambda: not started_by(folder), "no process of n1 is left")
         completed = (folder / "stdout.log").read_text().count("saved")

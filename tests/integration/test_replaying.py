@@ -91,7 +91,7 @@ def test_ctrl_c_ends_shrinking_with_the_smallest_case_so_far(toxiproxy: Path, tm
 @pytest.mark.long
 @pytest.mark.timeout(900)
 def test_a_tiny_database_that_loses_acknowledged_writes_is_convicted_made_small_and_convicted_again(
-    toxiproxy: Path, tmp_path: Path, a_door: None
+    toxiproxy: Path, tmp_path: Path, interceptor: None
 ) -> None:
     """By one command, which somebody ends when the case is small enough, and the line that it prints."""
     explore = bench(tmp_path, toxiproxy, "explore", "--world", "live", "--system", FORGETFUL, "--for", "3m")

@@ -13,7 +13,7 @@ from selenium.webdriver.remote.webelement import WebElement
 from selenium.webdriver.support.wait import WebDriverWait
 
 from bench.core.operations import Put
-from bench.core.verdict import Sight
+from bench.core.verdict import Visibility
 from bench.corpus import BUGS
 from bench.runs import case_file
 from bench.runs.runner import run_case, run_scenario
@@ -29,14 +29,12 @@ return words.filter((word) => beyond(word.getBoundingClientRect())).map((word) =
 """
 """The words of which one does not see all."""
 
-pytestmark = pytest.mark.xdist_group("browser")
-
 
 @pytest.fixture
 def report(browser: Chrome, tmp_path: Path) -> Chrome:
     """Of a read that does not see what was acknowledged before it."""
     case = case_file.load(BUGS["local_read"].case_file)
-    done = run_case(case, runs=tmp_path, world="simulated", name="local_read", sight=Sight.OUTSIDE)
+    done = run_case(case, runs=tmp_path, world="simulated", name="local_read", visibility=Visibility.BLACK_BOX)
     browser.get((done.folder / "report.html").as_uri())
     return browser
 
@@ -107,8 +105,8 @@ def test_what_clients_wrote_is_shown_and_never_run(browser: Chrome, tmp_path: Pa
     key, value = "<script>document.title='run'", "</script><img src=x onerror=document.title='run'>"
 
     def hostile(cluster: Cluster) -> None:
-        told = cluster.client(cluster.wait_for_leader()).ask(Put(key, value))
-        raise AssertionError(f"{told.asked}")
+        told = cluster.client(cluster.wait_for_leader()).call(Put(key, value))
+        raise AssertionError(f"{told.request}")
 
     scenario = replace(SCENARIOS["three_nodes"], name="hostile", play=hostile)
     done = run_scenario(scenario, runs=tmp_path, world="simulated")

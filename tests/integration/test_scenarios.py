@@ -11,7 +11,7 @@ import pytest
 
 from bench.core.verdict import Verdict
 from bench.runs import store
-from bench.runs.checking import judge_again
+from bench.runs.checking import recheck
 from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
 from tests.marks import long_except
@@ -41,4 +41,4 @@ def test_a_scenario_passes_live_and_when_checked_again(name: str, tmp_path: Path
     if run.verdict is Verdict.SKIPPED and SCENARIOS[name].needs:
         pytest.skip(run.findings[0].reason)
     assert run.verdict is Verdict.VALID, run.explain()
-    assert judge_again(store.read(run.folder)).agrees
+    assert recheck(store.read(run.folder)).agrees

@@ -21,11 +21,11 @@ from bench.live.waiting import wait_until
 from faults.links import Address, Link, Mode, Route
 from faults.network import ToxiproxyNetwork
 from faults.processes import ManagedProcess, launch_program
-from faults.syscalls import Door
+from faults.syscalls import SyscallInterceptor
 from faults.toxiproxy import ToxiproxyServer
 from tests.integration.live import open_things
 
-pytestmark = pytest.mark.usefixtures("a_door")
+pytestmark = pytest.mark.usefixtures("interceptor")
 
 LOCAL = "127.0.0.1"
 BASE = 22000
@@ -39,7 +39,7 @@ class Stock:
         self._output = folder / "said"
         self._started: list[ManagedProcess] = []
 
-    def start(self, door: Door, program: str, *arguments: object) -> ManagedProcess:
+    def start(self, door: SyscallInterceptor, program: str, *arguments: object) -> ManagedProcess:
         argv = [sys.executable, "-c", IMPORTS + program, *map(str, arguments)]
         self._started.append(launch_program(argv, env={}, output=self._output, name="stock", door=door))
         return self._started[-1]
@@ -50,7 +50,7 @@ class Stock:
     def says(self, word: str) -> None:
         wait_until(lambda: word in self.said(), f"{word} is said", seen=lambda: str(self.said()))
 
-    def run(self, door: Door, program: str, *arguments: object) -> list[str]:
+    def run(self, door: SyscallInterceptor, program: str, *arguments: object) -> list[str]:
         """What it says by its end, which is a good one."""
         process = self.start(door, program, *arguments)
         process.join(20)
@@ -125,12 +125,12 @@ def heard(server: socket.socket) -> bytes:
 def test_a_program_that_connects_to_a_peer_is_on_the_link(
     stock: Stock, link: socket.socket, peer: socket.socket, how: str
 ) -> None:
-    stock.run(Door({at(peer): at(link)}), TO + CONNECTS[how], *at(peer))
+    stock.run(SyscallInterceptor({at(peer): at(link)}), TO + CONNECTS[how], *at(peer))
     assert heard(link) == b"hello"
 
 
 def test_a_program_that_connects_elsewhere_gets_there(stock: Stock, link: socket.socket, peer: socket.socket) -> None:
-    stock.run(Door({Address(LOCAL, 1): at(link)}), TO + CONNECTS["blocking"], *at(peer))
+    stock.run(SyscallInterceptor({Address(LOCAL, 1): at(link)}), TO + CONNECTS["blocking"], *at(peer))
     assert heard(peer) == b"hello"
 
 
@@ -147,7 +147,7 @@ def test_a_caller_that_ends_meanwhile_takes_no_other_with_it(
         return opened(path, *arguments, **named)
 
     monkeypatch.setattr(os, "open", open_or_not)
-    stock.run(Door({at(peer): at(link)}), f"{TO}for _ in range(2): {CONNECTS['blocking']}", *at(peer))
+    stock.run(SyscallInterceptor({at(peer): at(link)}), f"{TO}for _ in range(2): {CONNECTS['blocking']}", *at(peer))
     assert not ending
     assert heard(link) == b"hello"
 
@@ -158,7 +158,7 @@ import ctypes
 libc, s = ctypes.CDLL(None, use_errno=True), socket.socket()
 assert libc.connect(s.fileno(), ctypes.c_void_p(8), 16) == -1
 print(errno.errorcode[ctypes.get_errno()])"""
-    assert stock.run(Door({Address(LOCAL, 1): at(link)}), program) == ["EFAULT"]
+    assert stock.run(SyscallInterceptor({Address(LOCAL, 1): at(link)}), program) == ["EFAULT"]
 
 
 # Cuts
@@ -234,7 +234,9 @@ def test_once_a_link_is_cut_one_way_no_byte_gets_through_and_the_other_way_is_op
         for source, route in routes.items():
             heard[source] = exits.enter_context(contextlib.closing(Heard(route.upstream)))
             sent[source] = exits.enter_context(contextlib.closing(Heard(Address(LOCAL, 0))))
-            stock.start(Door({route.upstream: route.listen}), SENDS, *route.upstream, sent[source].address.port)
+            stock.start(
+                SyscallInterceptor({route.upstream: route.listen}), SENDS, *route.upstream, sent[source].address.port
+            )
         for _ in range(ROUNDS):
             wait_until(heard["a"].more, "a is heard")
             network.cut([AB], mode)
@@ -267,7 +269,7 @@ for _ in range(2):
 
 @pytest.mark.parametrize("save", EACH_SAVE)
 def test_a_save_takes_as_much_longer_as_is_said(stock: Stock, tmp_path: Path, save: str) -> None:
-    door = Door({})
+    door = SyscallInterceptor({})
     door.extra_s = 0.2
     timed = f"began_s = time.monotonic()\n{EACH_SAVE[save]}\nprint(time.monotonic() - began_s)"
     (took_s,) = stock.run(door, SAVES + timed, tmp_path / "file")
@@ -275,14 +277,14 @@ def test_a_save_takes_as_much_longer_as_is_said(stock: Stock, tmp_path: Path, sa
 
 
 def test_a_save_fails_once(stock: Stock, tmp_path: Path) -> None:
-    door = Door({})
+    door = SyscallInterceptor({})
     door.fails_next = True
     assert stock.run(door, SAVES + TWICE, tmp_path / "file") == ["EIO", "saved"]
 
 
 def test_a_program_is_killed_in_a_save_with_all_written_and_nothing_said(stock: Stock, tmp_path: Path) -> None:
-    door = Door({})
-    door.strike_in_next_save(lambda: os.kill(process.pid, signal.SIGKILL))
+    door = SyscallInterceptor({})
+    door.kill_during_next_fsync(lambda: os.kill(process.pid, signal.SIGKILL))
     process = stock.start(door, SAVES + TWICE, tmp_path / "file")
     process.join(20)
     assert (process.exit_code, stock.said()) == (-signal.SIGKILL, [])
@@ -290,7 +292,7 @@ def test_a_program_is_killed_in_a_save_with_all_written_and_nothing_said(stock: 
 
 
 def test_a_save_that_hangs_keeps_only_its_own_thread(stock: Stock, link: socket.socket, tmp_path: Path) -> None:
-    door = Door({Address(LOCAL, 1): at(link)})
+    door = SyscallInterceptor({Address(LOCAL, 1): at(link)})
     door.extra_s = FOREVER_S
     program = "threading.Thread(target=os.fsync, args=[file]).start()\nsocket.create_connection(('127.0.0.1', 1))"
     stock.start(door, SAVES + program, tmp_path / "file")
@@ -298,7 +300,7 @@ def test_a_save_that_hangs_keeps_only_its_own_thread(stock: Stock, link: socket.
 
 
 def test_a_slow_save_comes_to_an_end_however_many_signals_its_program_gets(stock: Stock, tmp_path: Path) -> None:
-    door = Door({})
+    door = SyscallInterceptor({})
     door.extra_s = 0.3
     program = """
 signal.signal(signal.SIGALRM, lambda *_: None)
@@ -310,7 +312,7 @@ print("saved")"""
 
 
 def test_a_program_is_paused_in_a_save_and_goes_on(stock: Stock, tmp_path: Path) -> None:
-    door = Door({})
+    door = SyscallInterceptor({})
     door.extra_s = 0.3
     process = stock.start(door, SAVES + "print('begins', flush=True)\nos.fsync(file)", tmp_path / "file")
     stock.says("begins")
@@ -333,12 +335,12 @@ time.sleep(1000)"""
 def test_what_a_program_has_synced_outlasts_a_loss_of_power_and_what_it_has_only_written_does_not(
     stock: Stock, tmp_path: Path
 ) -> None:
-    data, door = tmp_path / "data", Door({})
+    data, door = tmp_path / "data", SyscallInterceptor({})
     data.mkdir()
     process = stock.start(door, APPENDS, data / "log")
     stock.says("all is written")
     process.kill()
-    assert door.synced.lose_the_rest(data).bytes_of == {data / "log": 12}
+    assert door.synced.discard_unsynced(data).bytes_of == {data / "log": 12}
     assert (data / "log").read_bytes() == b"synced" * 3
 
 
@@ -397,11 +399,11 @@ THEN_WAITS = "\nprint('written', flush=True)\ntime.sleep(1000)"
 def after_a_loss_of_power(stock: Stock, data: Path, program: str) -> bytes:
     """What is left of the file that this program writes as `path`."""
     data.mkdir()
-    door = Door({}, data)
+    door = SyscallInterceptor({}, data)
     process = stock.start(door, f"os.chdir(sys.argv[1]); path = 'log'\n{program}{THEN_WAITS}", data)
     stock.says("written")
     process.kill()
-    door.synced.lose_the_rest(data)
+    door.synced.discard_unsynced(data)
     return (data / "log").read_bytes()
 
 
@@ -421,7 +423,7 @@ import ctypes
 libc = ctypes.CDLL(None, use_errno=True)
 assert libc.syscall(425, 1, None) == -1
 print(errno.errorcode[ctypes.get_errno()])"""
-    assert stock.run(Door({}), program) == ["EPERM"]
+    assert stock.run(SyscallInterceptor({}), program) == ["EPERM"]
 
 
 # What is left
@@ -429,7 +431,7 @@ print(errno.errorcode[ctypes.get_errno()])"""
 
 def test_what_a_program_has_started_is_paused_and_killed_with_it(stock: Stock) -> None:
     program = "print(subprocess.Popen(['sleep', '1000']).pid, flush=True); time.sleep(1000)"
-    process = stock.start(Door({}), program)
+    process = stock.start(SyscallInterceptor({}), program)
     sleeps = psutil.Process(int(wait_until(stock.said, "it has started another")[0]))
     process.pause()
     wait_until(lambda: sleeps.status() == psutil.STATUS_STOPPED, "the other is paused")
@@ -438,7 +440,7 @@ def test_what_a_program_has_started_is_paused_and_killed_with_it(stock: Stock) -
 
 
 def test_what_a_program_has_left_behind_is_killed(stock: Stock) -> None:
-    process = stock.start(Door({}), "print(subprocess.Popen(['sleep', '1000']).pid, flush=True)")
+    process = stock.start(SyscallInterceptor({}), "print(subprocess.Popen(['sleep', '1000']).pid, flush=True)")
     process.join(20)
     assert process.exit_code == 0
     sleeps = int(stock.said()[0])
@@ -470,7 +472,7 @@ def test_whatever_is_done_to_a_program_at_whatever_time_nothing_is_left(
     rng, peer = random.Random(7), Address(LOCAL, 1)
     before = open_things()
     for turn in range(30):
-        door = Door({peer: at(link)})
+        door = SyscallInterceptor({peer: at(link)})
         process = stock.start(door, BUSY, *peer, tmp_path / "file")
         if turn % 3:
             link.accept()[0].close()

@@ -14,11 +14,11 @@ from typing import Any
 import psutil
 import pytest
 
-from bench.core.evidence import STORY_OVER
+from bench.core.evidence import SCENARIO_END
 from bench.core.verdict import Verdict
 from bench.live.waiting import wait_until
 from bench.runs import store
-from bench.runs.checking import judge_again
+from bench.runs.checking import recheck
 from bench.runs.store import RunState, StoredRun
 
 ROOT = Path(__file__).parents[2]
@@ -33,7 +33,7 @@ from bench.scenarios import SAFETY, distinct_writes, scenario, write, write_more
 def kept(cluster):
     "What is written stays."
     write(cluster, "x")
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
 
 @scenario(nodes=3, checks=SAFETY, limit_s=1)
 def hangs(cluster):
@@ -48,12 +48,12 @@ def leaves_clients(cluster):
     load.start()
     write_more(cluster, load)
     cluster.client("n1").put("k", "v")
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
 
 @scenario(nodes=3, checks=SAFETY)
 def leaves_a_thread(cluster):
     "It goes with the bench."
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     threading.Thread(target=threading.Event().wait, name="the_left_one").start()
 """
 
@@ -68,14 +68,14 @@ def Goes_Wrong(cluster: Cluster) -> None:
     old = put(cluster, "k", "1")
     first, second = followers(cluster, old)
     with cluster.network.partitioned([old], [first, second]), cluster.network.delayed([], 5):
-        cluster.wait_until_met()
+        cluster.wait_until_faults_hit()
         with cluster.node_faults.lasting(second, NodeKind.PAUSE, NodeState(paused=True)):
             assert old == second, f"cut off is {old}, and paused {second}"
 
 @scenario(nodes=3, checks=SAFETY)
 def comes_right(cluster: Cluster) -> None:
     "It goes on."
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
 """
 """The first keeps its cluster; the second shows that the program goes on."""
 
@@ -149,8 +149,8 @@ def test_the_cluster_of_a_story_that_went_wrong_is_kept_as_it_was_until_it_is_ta
     assert "1 of 2 VALID" in rest
     assert kept.program.returncode == 1
     events = [record["event"] for record in kept.run().evidence().timeline]
-    assert (events.count("heal"), events.count("kill"), events[-1]) == (0, 0, STORY_OVER)
-    assert judge_again(kept.run()).agrees
+    assert (events.count("heal"), events.count("kill"), events[-1]) == (0, 0, SCENARIO_END)
+    assert recheck(kept.run()).agrees
     assert not list((kept.folder / "state" / "clusters").glob("*.json"))
 
 

@@ -22,7 +22,7 @@ OFTEN = {"KONSUL_RAFT_SNAPSHOT_THRESHOLD": "60", "KONSUL_RAFT_TRAILING_LOGS": "2
 
 
 def put(cluster: Cluster, name: str, key: str, value: str, **more: Any) -> requests.Response:
-    return cluster.ask(name, "PUT", f"/kv/{key}", {"value": value, **more})
+    return cluster.call(name, "PUT", f"/kv/{key}", {"value": value, **more})
 
 
 def fill(cluster: Cluster, name: str, keys: int) -> None:
@@ -43,7 +43,7 @@ def test_a_node_restarts_from_its_snapshot_and_what_followed(shell: Shell) -> No
     fill(cluster, "n1", 200)
     wait_until(lambda: cluster.status("n1")["stats"]["last_snapshot_index"] > 100, "several snapshots")
     first = put(cluster, "n1", "once", "first", client_id="c", sequence=1).json()["modify_index"]
-    assert cluster.ask("n1", "POST", "/cluster/snapshot").json()["index"] >= first
+    assert cluster.call("n1", "POST", "/cluster/snapshot").json()["index"] >= first
     assert put(cluster, "n1", "once", "newer").status_code == 200
     before = cluster.status("n1")["stats"]["log_digest"]
     cluster.kill("n1")
@@ -53,12 +53,12 @@ def test_a_node_restarts_from_its_snapshot_and_what_followed(shell: Shell) -> No
     assert len(list((data_of(shell, "n1") / "snapshots").glob("*.snap"))) == 2
     cluster.start("n1")
     cluster.leader()
-    assert cluster.ask("n1", "GET", "/kv/k7?consistent=true").json()["value"] == "v7"
+    assert cluster.call("n1", "GET", "/kv/k7?consistent=true").json()["value"] == "v7"
     assert cluster.metric("n1", "konsul_raft_restore_total") == 1
     assert before != cluster.status("n1")["stats"]["log_digest"], "a leader's first entry follows"
     again = put(cluster, "n1", "once", "first", client_id="c", sequence=1).json()["modify_index"]
     assert again == first, "exactly once, over a snapshot and a crash"
-    assert cluster.ask("n1", "GET", "/kv/once").json()["value"] == "newer"
+    assert cluster.call("n1", "GET", "/kv/once").json()["value"] == "newer"
 
 
 # Membership
@@ -82,8 +82,8 @@ def test_who_is_not_there_or_is_somebody_else_is_not_let_in(shell: Shell) -> Non
     answer = other.join("n1", node_id="n1", address=f"127.0.0.1:{cluster.ports['n1']}")
     assert (answer.status_code, answer.json()["error"]) == (409, "another cluster")
     assert cluster.status("n1")["peers"] == before
-    assert cluster.ask("n1", "DELETE", "/cluster/leave/nobody").status_code == 400
-    assert cluster.ask("n1", "DELETE", "/cluster/leave/n1").status_code == 400, "the last voter stays"
+    assert cluster.call("n1", "DELETE", "/cluster/leave/nobody").status_code == 400
+    assert cluster.call("n1", "DELETE", "/cluster/leave/n1").status_code == 400, "the last voter stays"
     stranger.end()
 
 
@@ -100,12 +100,12 @@ def all_are_sent_to(cluster: Cluster, leader: str) -> bool:
 def test_no_client_is_sent_to_a_second_process_on_a_copy_of_a_leaders_data(shell: Shell) -> None:
     """It says that it is the leader, and says so at another address than the one that the cluster knows."""
     cluster = Cluster(shell, 3)
-    cluster.wait_until_agreed("n1", "n2", "n3")
+    cluster.wait_until_converged("n1", "n2", "n3")
     cluster.kill("n2")
     shutil.copytree(data_of(shell, "n2"), shell.folder / "copy")
     cluster.start("n2")
-    cluster.wait_until_agreed("n1", "n2", "n3")
-    assert cluster.ask(cluster.leader(), "POST", "/cluster/transfer-leadership", {"to": "n2"}).status_code == 200
+    cluster.wait_until_converged("n1", "n2", "n3")
+    assert cluster.call(cluster.leader(), "POST", "/cluster/transfer-leadership", {"to": "n2"}).status_code == 200
     wait_until(partial(all_are_sent_to, cluster, "n2"), "all know the leader")
     _, copy = shell.start("n2", shell.free_port(), KONSUL_RAFT_DATA_DIR="copy")
 
@@ -130,7 +130,7 @@ def test_clients_are_sent_to_a_leader_that_has_moved_and_to_one_that_was_joined_
     assert cluster.join("n2").status_code == 200
     assert cluster.join("n3", address=f"localhost:{cluster.ports['n3']}").status_code == 200
     for leader in ("n2", "n3"):
-        assert cluster.ask(cluster.leader(), "POST", "/cluster/transfer-leadership", {"to": leader}).status_code == 200
+        assert cluster.call(cluster.leader(), "POST", "/cluster/transfer-leadership", {"to": leader}).status_code == 200
         wait_until(partial(all_are_sent_to, cluster, leader), f"all know where {leader} serves")
 
 
@@ -141,14 +141,14 @@ def test_a_hundred_joins_and_leaves_at_once_leave_one_valid_configuration(shell:
     def change(number: int) -> int:
         if number % 2:
             return cluster.join("n3").status_code
-        return cluster.ask("n1", "DELETE", "/cluster/leave/n3").status_code
+        return cluster.call("n1", "DELETE", "/cluster/leave/n3").status_code
 
     with ThreadPoolExecutor(20) as pool:
         answers = list(pool.map(change, range(100)))
     assert set(answers) <= {200, 400, 504}
     assert cluster.join("n3").status_code == 200
     assert put(cluster, "n1", "a", "1").status_code == 200
-    cluster.wait_until_agreed("n1", "n2", "n3")
+    cluster.wait_until_converged("n1", "n2", "n3")
     found = {str(cluster.status(name)["peers"]) for name in ("n1", "n2", "n3")}
     assert len(found) == 1
     assert sorted(cluster.members("n1")) == ["n1", "n2", "n3"]
@@ -159,10 +159,10 @@ def test_a_hundred_joins_and_leaves_at_once_leave_one_valid_configuration(shell:
 
 def test_leadership_is_handed_to_whom_it_is_asked_for(shell: Shell) -> None:
     cluster = Cluster(shell, 3)
-    answer = cluster.ask("n1", "POST", "/cluster/transfer-leadership", {"to": "n3"})
+    answer = cluster.call("n1", "POST", "/cluster/transfer-leadership", {"to": "n3"})
     assert answer.json() == {"status": "ok", "leader_id": "n3"}
     assert cluster.leader() == "n3"
-    redirected = cluster.ask("n1", "POST", "/cluster/transfer-leadership", {"to": "n2"})
+    redirected = cluster.call("n1", "POST", "/cluster/transfer-leadership", {"to": "n2"})
     assert [hop.status_code for hop in redirected.history] == [307]
     assert cluster.leader() == "n2"
 
@@ -170,7 +170,7 @@ def test_leadership_is_handed_to_whom_it_is_asked_for(shell: Shell) -> None:
 def test_leadership_is_not_handed_to_nobody(shell: Shell) -> None:
     cluster = Cluster(shell, 1)
     for body in ({"to": "n9"}, {"to": "n1"}, {"to": 7}, None):
-        assert cluster.ask("n1", "POST", "/cluster/transfer-leadership", body).status_code == 400
+        assert cluster.call("n1", "POST", "/cluster/transfer-leadership", body).status_code == 400
     assert cluster.leader() == "n1"
 
 
@@ -207,11 +207,11 @@ def test_reads_are_as_fresh_as_they_are_asked_to_be(shell: Shell) -> None:
     cluster = Cluster(shell, 3)
     put(cluster, "n1", "a", "1")
     for consistency in ("default", "consistent", "leader"):
-        assert cluster.ask("n1", "GET", f"/kv/a?consistency={consistency}").json()["value"] == "1"
+        assert cluster.call("n1", "GET", f"/kv/a?consistency={consistency}").json()["value"] == "1"
     for consistency in ("consistent", "leader"):
-        followed = cluster.ask("n2", "GET", f"/kv/a?consistency={consistency}")
+        followed = cluster.call("n2", "GET", f"/kv/a?consistency={consistency}")
         assert [hop.status_code for hop in followed.history] == [307]
-    assert cluster.ask("n1", "GET", "/kv/a?consistency=perhaps").status_code == 400
+    assert cluster.call("n1", "GET", "/kv/a?consistency=perhaps").status_code == 400
 
 
 # Disks that fail
@@ -242,18 +242,18 @@ def test_a_node_whose_disk_is_full_stops_says_so_and_has_acknowledged_nothing_th
     cluster.start("n1")
     cluster.leader()
     for key in acknowledged:
-        assert cluster.ask("n1", "GET", f"/kv/{key}?consistent=true").status_code == 200
+        assert cluster.call("n1", "GET", f"/kv/{key}?consistent=true").status_code == 200
 
 
 def test_a_snapshot_that_finds_the_disk_full_stops_the_node_and_leaves_the_former_one(shell: Shell) -> None:
     cluster = Cluster(shell, 1)
-    cluster.ask("n1", "POST", "/cluster/snapshot")
+    cluster.call("n1", "POST", "/cluster/snapshot")
     for number in range(20):
         put(cluster, "n1", f"k{number}", "x" * 50_000)
     limit_files(cluster, "n1", 500_000)
     with suppress(requests.ConnectionError):
-        assert cluster.ask("n1", "POST", "/cluster/snapshot").status_code != 200
+        assert cluster.call("n1", "POST", "/cluster/snapshot").status_code != 200
     assert cluster.processes["n1"].wait(20) == 1
     cluster.start("n1")
     cluster.leader()
-    assert cluster.ask("n1", "GET", "/kv/k19?consistent=true").status_code == 200
+    assert cluster.call("n1", "GET", "/kv/k19?consistent=true").status_code == 200

@@ -74,7 +74,7 @@ def test_the_readmes_database_is_described_as_it_may_be(tmp_path: Path) -> None:
     file = tmp_path / "mydb.toml"
     file.write_text(block("mydb"))
     system = find_system(str(file))
-    assert [need for need in ("keys", "leader", "terms") if system.can(need) is not None] == []
+    assert [need for need in ("keys", "leader", "terms") if system.why_unsupported(need) is not None] == []
 
 
 def test_the_readmes_case_plays(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

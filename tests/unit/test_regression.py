@@ -16,11 +16,11 @@ import pytest
 from bench import corpus
 from bench.core.case import Case
 from bench.core.verdict import combined
-from bench.report.explain import story
+from bench.report.explain import explain_case
 from bench.runs import store
-from bench.runs.checking import judge_again
-from bench.search.explore import Search
-from bench.search.trial import convicted, try_out
+from bench.runs.checking import recheck
+from bench.search.explore import SearchSpace
+from bench.search.trial import detect, run_trial
 from tests.marks import long_except
 
 DATA = Path(__file__).parent / "testdata" / "regression"
@@ -46,7 +46,7 @@ def compare(request: pytest.FixtureRequest) -> Compare:
 @pytest.mark.parametrize("nodes", [3, 5])
 @pytest.mark.parametrize("seed", long_except(range(10), range(150)))
 def test_a_seed_has_its_recorded_digest(nodes: int, seed: int, compare: Compare) -> None:
-    trial = try_out(Search(nodes).case_of(seed))
+    trial = run_trial(SearchSpace(nodes).case_of(seed))
     assert trial.violation is None
     compare("digests.json", f"{nodes} nodes, seed {seed}", trial.digest)
 
@@ -54,10 +54,10 @@ def test_a_seed_has_its_recorded_digest(nodes: int, seed: int, compare: Compare)
 @pytest.mark.parametrize("file", CASES, ids=lambda file: file.stem)
 def test_a_seeded_bug_has_its_recorded_fingerprint_and_explanation(file: Path, compare: Compare) -> None:
     case = Case.from_json(file.read_bytes())
-    detected = convicted(case)
+    detected = detect(case)
     assert detected is not None
-    sight, violation = detected
-    explanation = story(case, sight)
+    visibility, violation = detected
+    explanation = explain_case(case, visibility)
     assert explanation is not None
     events = [
         f"{event.at_s:.4f} {event.kind} {','.join(sorted(event.who))} "
@@ -74,6 +74,6 @@ def test_the_evidence_of_200_stored_runs_gets_its_recorded_verdict(tmp_path: Pat
     runs = store.runs_in(tmp_path).runs
     assert len(runs) == 200
     for run in runs:
-        again = judge_again(run)
+        again = recheck(run)
         assert again.said is not None
-        assert combined(again.findings.judged) is combined(again.said.judged), run.folder
+        assert combined(again.findings.offline) is combined(again.said.offline), run.folder

@@ -5,10 +5,10 @@ A model says what one copy of the object would do if clients asked it one after 
 of one's own is a function and a line:
 
     def step(state, call):
-        match call.does:
+        match call.function:
             case "push":
                 return (*state, call.value)
-            case "pop" if state and call.told == state[-1]:
+            case "pop" if state and call.response == state[-1]:
                 return state[:-1]
         return ILLEGAL
 

@@ -149,21 +149,21 @@ def _or_illegal(log: Log | None) -> Any:
 
 def _store(log: Log, call: Call) -> Any:
     """All items, or none if one is not as expected."""
-    items = ITEMS[call.does](call)
-    if call.known and isinstance(call.told, Refused):
-        return _or_illegal(_refused(log, call, items, call.told.at))
+    items = ITEMS[call.function](call)
+    if call.known and isinstance(call.response, Refused):
+        return _or_illegal(_refused(log, call, items, call.response.at))
     before = log.as_expected(items)
-    if before is None or (call.does == "delete" and log.of(items[0].key) is None):
+    if before is None or (call.function == "delete" and log.of(items[0].key) is None):
         return ILLEGAL
     known = before.doubting(log.doubts)
-    return _or_illegal(known and known.written(items, call.told if call.known else None))
+    return _or_illegal(known and known.written(items, call.response if call.known else None))
 
 
 def _refused(log: Log, call: Call, items: Sequence[Item], found: int | None) -> Log | None:
     key, expected = (items[0].key, items[0].expected_index) if items else ("", None)
     # It is refused where there is no key, whatever it expects.
-    nothing_there = call.does == "delete" and log.of(key) is None
-    if found is None or call.does in BATCHES:
+    nothing_there = call.function == "delete" and log.of(key) is None
+    if found is None or call.function in BATCHES:
         return log if nothing_there else log.doubting_all(items)
     if expected in (None, found) and not (nothing_there and found == 0):
         return None
@@ -174,14 +174,14 @@ def _refused(log: Log, call: Call, items: Sequence[Item], found: int | None) -> 
 def _get(log: Log, call: Call) -> Any:
     if not call.known:
         return log
-    found = log.at(_key_of(call), call.at) if call.told == log.value(_key_of(call)) else None
+    found = log.at(_key_of(call), call.at) if call.response == log.value(_key_of(call)) else None
     return _or_illegal(found if found is None or found == log else found.doubting(log.doubts))
 
 
 def _get_all(log: Log, call: Call) -> Any:
     """Its value is the keys, and it is told those that are there, with their values."""
     found = {key: value for write in log.writes for key, value in write.kept if key in call.value}
-    return log if not call.known or dict(call.told) == found else ILLEGAL
+    return log if not call.known or dict(call.response) == found else ILLEGAL
 
 
 def _lengthen(log: Log, call: Call) -> Any:
@@ -189,29 +189,29 @@ def _lengthen(log: Log, call: Call) -> Any:
     found = log.value(_key_of(call))
     if type(call.value) is not str or type(found) not in (str, type(None)):
         raise ValueError(f"it appends text to text, not {text(call.value)} to {text(found)}; see the model append")
-    return _store(log, call._replace(does="put", value=(found or "") + call.value))
+    return _store(log, call._replace(function="put", value=(found or "") + call.value))
 
 
 def _swap(log: Log, call: Call) -> Any:
     """A cas by value, as a register has it."""
     expected, new = expected_and_new(call)
     matches = log.value(_key_of(call)) == expected
-    if call.known and call.told is False:
+    if call.known and call.response is False:
         return ILLEGAL if matches else log
-    return _store(log, call._replace(does="put", value=new, told=None)) if matches else ILLEGAL
+    return _store(log, call._replace(function="put", value=new, response=None)) if matches else ILLEGAL
 
 
 def _shows(call: Call) -> bool:
-    return call.does in READS or (
-        call.known and (isinstance(call.told, Refused) or (call.does == "cas" and call.told is False))
+    return call.function in READS or (
+        call.known and (isinstance(call.response, Refused) or (call.function == "cas" and call.response is False))
     )
 
 
 def _what_is_there(log: Log, call: Call) -> Any:
     keys = keys_of(call)
-    if call.does not in ITEMS:
+    if call.function not in ITEMS:
         found = {key: log.value(key) for key in keys}
-        return found[keys[0]] if call.does in ("get", "read") else found
+        return found[keys[0]] if call.function in ("get", "read") else found
     return Symbol(", ".join(_where(log, key) for key in keys))
 
 
@@ -221,18 +221,18 @@ def _where(log: Log, key: str) -> str:
 
 
 def _index_of(call: Call) -> int | None:
-    return call.told if call.does in ITEMS and isinstance(call.told, int) else None
+    return call.response if call.function in ITEMS and isinstance(call.response, int) else None
 
 
 def _indexes_seen(call: Call) -> Iterator[int]:
     if call.at is not None:
         yield call.at
-    if not call.known or call.does not in ITEMS:
+    if not call.known or call.function not in ITEMS:
         return
-    if not isinstance(call.told, Refused):
-        yield from (item.expected_index for item in ITEMS[call.does](call) if item.expected_index)
-    elif call.told.at and call.does not in BATCHES:
-        yield call.told.at
+    if not isinstance(call.response, Refused):
+        yield from (item.expected_index for item in ITEMS[call.function](call) if item.expected_index)
+    elif call.response.at and call.function not in BATCHES:
+        yield call.response.at
 
 
 ANY = type("Any", (), {"__repr__": lambda _: "ANY"})()
@@ -241,15 +241,15 @@ ANY = type("Any", (), {"__repr__": lambda _: "ANY"})()
 
 def _kinds(call: Call) -> Iterator[Hashable]:
     """A write may be wanted for what it leaves at a key, if it finds there what it expects."""
-    for item in ITEMS[call.does](call) if call.does in ITEMS else ():
-        yield call.does, item.key, item.expected_index, item.value
+    for item in ITEMS[call.function](call) if call.function in ITEMS else ():
+        yield call.function, item.key, item.expected_index, item.value
         if item.value is not None:
-            yield call.does, item.key, item.expected_index, ANY
+            yield call.function, item.key, item.expected_index, ANY
 
 
 def _wanted(log: Log, call: Call) -> Iterator[Hashable]:
     """Writes of the keys that the call names. Those of one key come first, which do nothing else."""
-    left = (call.told,) if call.does in ("get", "read") else (ANY, None)
+    left = (call.response,) if call.function in ("get", "read") else (ANY, None)
     for key, value, does in itertools.product(keys_of(call), left, ITEMS):
         write = log.of(key)
         yield does, key, None, value
@@ -264,26 +264,26 @@ def _as_reads_show(calls: Sequence[Call]) -> Sequence[Call]:
     there, and was completed when the read was, rules out no order and allows no new one. Of several that are alike in
     all but their client, as a request that may have come twice, it makes no difference which one it was.
     """
-    if all(call.known for call in calls) or any(call.does in ("append", "cas") for call in calls):
+    if all(call.known for call in calls) or any(call.function in ("append", "cas") for call in calls):
         return calls
     shown: dict[tuple[str, Any, int], float] = {}
     for call in calls:
         if call.known and call.at is not None:
-            what = _key_of(call), call.told, call.at
+            what = _key_of(call), call.response, call.at
             shown[what] = min(call.completed_s, shown.get(what, math.inf))
     writers: dict[tuple[str, Any], list[int]] = defaultdict(list)
     for number, call in enumerate(calls):
-        if call.does in ITEMS and not isinstance(call.told, Refused):
-            for item in ITEMS[call.does](call):
+        if call.function in ITEMS and not isinstance(call.response, Refused):
+            for item in ITEMS[call.function](call):
                 writers[item.key, item.value].append(number)
     found = list(calls)
     for (key, value, index), by_s in shown.items():
         able = [(number, found[number]) for number in writers.get((key, value), ())]
-        able = [(number, call) for number, call in able if call.told in (None, index) and call.invoked_s <= by_s]
+        able = [(number, call) for number, call in able if call.response in (None, index) and call.invoked_s <= by_s]
         if len({_but_its_client(call) for _, call in able}) == 1:
             number, call = able[0]
             ended_s = min(by_s, call.completed_s) if call.known else by_s
-            found[number] = call._replace(told=index, completed_s=ended_s, known=True)
+            found[number] = call._replace(response=index, completed_s=ended_s, known=True)
     return found
 
 
@@ -322,7 +322,7 @@ def _all_of(keys: Sequence[str]) -> str:
 
 def keys_of(call: Call) -> tuple[str, ...]:
     """The keys that a call of the model `kv` names."""
-    match call.does:
+    match call.function:
         case does if does in BATCHES:
             return tuple(item.key for item in call.value) or ("",)
         case "get_all":

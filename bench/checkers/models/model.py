@@ -19,11 +19,11 @@ class Call(NamedTuple):
     """One call of one client, and what came of it."""
 
     client: Hashable
-    does: str
+    function: str
     """What it asks for, by the name that the model knows."""
     value: Any = None
     """What it is asked with."""
-    told: Any = None
+    response: Any = None
     """What the client was told."""
     invoked_s: float = 0.0
     completed_s: float = math.inf
@@ -107,11 +107,11 @@ def of_rules(
     """A model that has a rule for each kind of call."""
 
     def step(state: Any, call: Call) -> Any:
-        return rules[call.does](state, call)
+        return rules[call.function](state, call)
 
     return Model(name, initial, step, partition, looks, frozenset(rules), **ranks)
 
 
 def unknown_to(model: Model, calls: Iterable[Call]) -> Call | None:
     """The first call that the model does not know."""
-    return next((call for call in calls if model.operations and call.does not in model.operations), None)
+    return next((call for call in calls if model.operations and call.function not in model.operations), None)

@@ -8,7 +8,7 @@ from bench.checkers.models.model import ILLEGAL, READS, Call, expected_and_new, 
 
 
 def _read(state: Any, call: Call) -> Any:
-    return state if not call.known or call.told == state else ILLEGAL
+    return state if not call.known or call.response == state else ILLEGAL
 
 
 def _write(state: Any, call: Call) -> Any:
@@ -18,13 +18,13 @@ def _write(state: Any, call: Call) -> Any:
 def _cas(state: Any, call: Call) -> Any:
     """Its value is what it expects and what it writes; it is told whether it did."""
     expected, new = expected_and_new(call)
-    if call.known and call.told is False:
+    if call.known and call.response is False:
         return state if state != expected else ILLEGAL
     return new if state == expected else ILLEGAL
 
 
 def _reads(call: Call) -> bool:
-    return call.does in READS or (call.does == "cas" and call.known and call.told is False)
+    return call.function in READS or (call.function == "cas" and call.known and call.response is False)
 
 
 register = of_rules(
@@ -45,7 +45,7 @@ def _grow(state: tuple[Any, ...], call: Call) -> Any:
 
 
 def _read_list(state: tuple[Any, ...], call: Call) -> Any:
-    shown = isinstance(call.told, tuple | list | None) and tuple(call.told or ())
+    shown = isinstance(call.response, tuple | list | None) and tuple(call.response or ())
     return state if not call.known or shown == state else ILLEGAL
 
 
@@ -58,7 +58,7 @@ append = of_rules(
 def _add(state: int, call: Call) -> Any:
     """One that is told what the counter is then is held to it."""
     new = state + (1 if call.value is None else call.value)
-    return new if not call.known or call.told is None or call.told == new else ILLEGAL
+    return new if not call.known or call.response is None or call.response == new else ILLEGAL
 
 
 def _subtract(state: int, call: Call) -> Any:
@@ -66,7 +66,7 @@ def _subtract(state: int, call: Call) -> Any:
 
 
 def _read_number(state: int, call: Call) -> Any:
-    return state if not call.known or (0 if call.told is None else call.told) == state else ILLEGAL
+    return state if not call.known or (0 if call.response is None else call.response) == state else ILLEGAL
 
 
 counter = of_rules(
@@ -89,7 +89,7 @@ def _take_out(state: frozenset[Any], call: Call) -> Any:
 
 def _read_set(state: frozenset[Any], call: Call) -> Any:
     """It may be told in any order."""
-    shown = isinstance(call.told, tuple | list | frozenset | set | None) and frozenset(call.told or ())
+    shown = isinstance(call.response, tuple | list | frozenset | set | None) and frozenset(call.response or ())
     return state if not call.known or shown == state else ILLEGAL
 
 

@@ -13,7 +13,7 @@ from bench.core.operations import (
 from bench.simulated.invariants.ledger import Ledger, Performed
 from bench.simulated.invariants.violation import violated
 from node.machine.kv import Decision, KeyValueStore, Result
-from node.server import Answer
+from node.server import ClientResponse
 
 # State machines
 
@@ -84,7 +84,7 @@ def acknowledged_is_committed(ledger: Ledger, name: str, index: int, term: int, 
         )
 
 
-def lease_reads_end_with_the_lease(ledger: Ledger, name: str, answer: Answer, at_s: float) -> None:
+def lease_reads_end_with_the_lease(ledger: Ledger, name: str, answer: ClientResponse, at_s: float) -> None:
     """Thesis 6.4.1: a lease read is answered while the lease holds, and expires with it."""
     server = ledger.servers[name]
     if not server.clock.at(at_s) < answer.until_s <= server.lease_until_s:
@@ -92,7 +92,7 @@ def lease_reads_end_with_the_lease(ledger: Ledger, name: str, answer: Answer, at
         violated(lease_reads_end_with_the_lease, words, [name])
 
 
-def linearizable_reads_rest_on_no_clock(ledger: Ledger, name: str, answer: Answer) -> None:
+def linearizable_reads_rest_on_no_clock(ledger: Ledger, name: str, answer: ClientResponse) -> None:
     """Thesis 6.4: who asks for a round of heartbeats is not answered by a lease, which clocks could make too long."""
     if answer.until_s != math.inf:
         violated(linearizable_reads_rest_on_no_clock, f"{name} answered by a lease, until {answer.until_s}", [name])

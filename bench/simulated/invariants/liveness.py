@@ -5,7 +5,7 @@ from __future__ import annotations
 from bench.simulated.invariants.ledger import Ledger
 from bench.simulated.invariants.violation import violated
 from node.raft import Role
-from node.server import Consistency, MakeSnapshot, Question, Read, TransferLeadership
+from node.server import ClientRequest, Consistency, MakeSnapshot, Read, TransferLeadership
 
 MOST_ROUNDS = 20_000
 """In which a server may send something in `ledger.COUNTED_S` although it has nothing to do. A correct one does so some
@@ -21,7 +21,7 @@ def nobody_talks_for_nothing(ledger: Ledger, name: str) -> None:
         violated(nobody_talks_for_nothing, f"{words}, and had nothing to write and no question to answer", [name])
 
 
-def nobody_waits_in_vain(ledger: Ledger, name: str, question: Question, busy: bool) -> None:
+def nobody_waits_in_vain(ledger: Ledger, name: str, question: ClientRequest, busy: bool) -> None:
     """A client that waits at a server that can do nothing for it is told so, and does not have to time out.
 
     Called when a question's time is over. A leader may wait for others, and one that hands over for its successor; a
@@ -37,6 +37,6 @@ def nobody_waits_in_vain(ledger: Ledger, name: str, question: Question, busy: bo
         )
 
 
-def questions_are_answered_in_the_end(name: str, question: Question) -> None:
+def questions_are_answered_in_the_end(name: str, question: ClientRequest) -> None:
     """With every fault over, each question that reached a live server has an answer."""
     violated(questions_are_answered_in_the_end, f"{name} has not answered {question}", [name], since_s=0.0)

@@ -43,8 +43,10 @@ def who_may_be_needed_stands(ledger: Ledger, step: Step) -> None:
     the entry that removes it, and nobody without that entry gets its vote."""
     if step.name in step.voters or step.configuration_index <= max(step.commit_index, ledger.commit_index):
         return
-    in_force = next((voters for index, voters in reversed(ledger.configurations) if index <= step.commit_index), ())
-    if step.name in in_force and step.before.raft.deadline == math.inf:
+    active_faults = next(
+        (voters for index, voters in reversed(ledger.configurations) if index <= step.commit_index), ()
+    )
+    if step.name in active_faults and step.before.raft.deadline == math.inf:
         words = f"{step.name} will not stand for election, although entry {step.configuration_index}"
         violated(
             who_may_be_needed_stands,

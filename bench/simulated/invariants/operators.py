@@ -8,13 +8,13 @@ from typing import Any
 from bench.core.operations import Join, Leave, TakeSnapshot
 from bench.simulated.invariants.ledger import Disk, Ledger, Step
 from bench.simulated.invariants.violation import violated
-from bench.simulated.requests import Request
+from bench.simulated.requests import ClientCall
 from node.raft import Suffrage, TimeoutNow
 
 
-def joined_is_a_voter(ledger: Ledger, name: str, request: Request, value: Any) -> None:
+def joined_is_a_voter(ledger: Ledger, name: str, request: ClientCall, value: Any) -> None:
     """A server that joined is a voter at the address that was asked for, in a committed configuration."""
-    join = request.asked
+    join = request.request
     assert isinstance(join, Join)
     for configuration in ledger.configurations_since(request.required_index):
         server = configuration.get(join.node)
@@ -25,9 +25,9 @@ def joined_is_a_voter(ledger: Ledger, name: str, request: Request, value: Any) -
     )
 
 
-def who_left_is_gone(ledger: Ledger, name: str, request: Request, value: Any) -> None:
+def who_left_is_gone(ledger: Ledger, name: str, request: ClientCall, value: Any) -> None:
     """A server that left is missing from a committed configuration that was in force since."""
-    leave = request.asked
+    leave = request.request
     assert isinstance(leave, Leave)
     since = ledger.configurations_since(request.required_index)
     if all(configuration.get(leave.node) is not None for configuration in since):
@@ -51,7 +51,7 @@ def who_takes_over_has_everything(ledger: Ledger, step: Step) -> None:
             )
 
 
-def snapshot_is_there(ledger: Ledger, name: str, request: Request, value: Any) -> None:
+def snapshot_is_there(ledger: Ledger, name: str, request: ClientCall, value: Any) -> None:
     """A snapshot that was asked for is durable, and includes all that the server had applied when it was asked."""
     index = ledger.disks[name].snapshot_index
     if not request.applied_index <= value <= index:
@@ -59,7 +59,7 @@ def snapshot_is_there(ledger: Ledger, name: str, request: Request, value: Any) -
         violated(snapshot_is_there, words, [name], index)
 
 
-ON_DONE: Mapping[type, Callable[[Ledger, str, Request, Any], None]] = {
+ON_DONE: Mapping[type, Callable[[Ledger, str, ClientCall, Any], None]] = {
     Join: joined_is_a_voter,
     Leave: who_left_is_gone,
     TakeSnapshot: snapshot_is_there,

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import NoReturn
 
-from bench.core.cluster import PromiseBrokenError
+from bench.core.cluster import ViolationError
 
 
 def violated(
     invariant: Callable[..., None], reason: str, nodes: Iterable[str], *indexes: int, **fields: object
 ) -> NoReturn:
     """Raise a violation named after the invariant, about these nodes (the offender first) and log indexes."""
-    raise PromiseBrokenError(invariant.__name__, reason, nodes=tuple(dict.fromkeys(nodes)), indexes=indexes, **fields)
+    raise ViolationError(invariant.__name__, reason, nodes=tuple(dict.fromkeys(nodes)), indexes=indexes, **fields)
 
 
 def listed(names: Iterable[str]) -> str:

@@ -6,7 +6,7 @@ import math
 from collections.abc import Sequence
 
 from bench.checkers.traces import finding_of
-from bench.core.cluster import PromiseBrokenError
+from bench.core.cluster import ViolationError
 from bench.core.evidence import Record
 from bench.core.operations import Freshness, Get, GetAll
 from bench.simulated.clock import DriftingClock
@@ -32,13 +32,13 @@ from bench.simulated.invariants.ledger import (
 )
 from bench.simulated.invariants.status import status_matches_trace
 from bench.simulated.observer import Observer, PeerItem
-from bench.simulated.requests import Request
+from bench.simulated.requests import ClientCall
 from node.machine.kv import KeyValueStore, Result
 from node.machine.state_machine import Frozen
 from node.raft import Effects, Entry, HardState, PreVoteResponse, Raft, RequestVoteResponse, Snapshot, TimeoutNow
 from node.raft.effects import NOTHING
 from node.raft.snapshot import Data
-from node.server import Answer, Leased, Status
+from node.server import ClientResponse, Leased, Status
 
 ELECTION_MESSAGES = frozenset((RequestVoteResponse, PreVoteResponse, TimeoutNow))
 
@@ -76,7 +76,7 @@ def check_round(ledger: Ledger, step: Step) -> None:
 
 
 class Invariants(Observer):
-    """An observer that raises PromiseBrokenError from the event that violates an invariant or a trace rule."""
+    """An observer that raises ViolationError from the event that violates an invariant or a trace rule."""
 
     def __init__(self) -> None:
         self.ledger = Ledger()
@@ -149,7 +149,7 @@ class Invariants(Observer):
 
     def traced(self, name: str, record: Record, at_s: float) -> None:
         if (breach := self.ledger.traces.check(name, record)) is not None:
-            raise PromiseBrokenError(**vars(finding_of(breach, ())))
+            raise ViolationError(**vars(finding_of(breach, ())))
 
     def leased(self, name: str, lease: Leased, at_s: float) -> None:
         self.ledger.servers[name].lease_until_s = math.inf if lease.until_s is None else lease.until_s
@@ -184,12 +184,12 @@ class Invariants(Observer):
 
     # Requests
 
-    def asked(self, name: str, request: Request, at_s: float) -> None:
+    def request(self, name: str, request: ClientCall, at_s: float) -> None:
         self.ledger.servers[name].rounds = 0
 
-    def answered(self, name: str, request: Request, answer: Answer, at_s: float) -> None:
+    def answered(self, name: str, request: ClientCall, answer: ClientResponse, at_s: float) -> None:
         ledger, position = self.ledger, answer.position
-        if isinstance(request.asked, Get | GetAll):
+        if isinstance(request.request, Get | GetAll):
             assert position is not None
             freshness = request.freshness
             if freshness is not Freshness.LEASE or ledger.clocks_alike:
@@ -200,11 +200,11 @@ class Invariants(Observer):
                 clients.linearizable_reads_rest_on_no_clock(ledger, name, answer)
         elif position is not None:
             clients.acknowledged_is_committed(ledger, name, position.index, position.term, request.required_index)
-        if (invariant := operators.ON_DONE.get(type(request.asked))) is not None:
+        if (invariant := operators.ON_DONE.get(type(request.request))) is not None:
             invariant(ledger, name, request, answer.value)
 
-    def unanswered(self, name: str, request: Request, busy: bool, at_s: float) -> None:
+    def unanswered(self, name: str, request: ClientCall, busy: bool, at_s: float) -> None:
         liveness.nobody_waits_in_vain(self.ledger, name, request.question, busy)
 
-    def never_answered(self, name: str, request: Request) -> None:
+    def never_answered(self, name: str, request: ClientCall) -> None:
         liveness.questions_are_answered_in_the_end(name, request.question)

@@ -6,23 +6,23 @@ import itertools
 
 import pytest
 
-from faults.active import Change, Lasting, total, with_also, without, without_kinds
+from faults.active import ActiveFault, Change, total, with_also, without, without_kinds
 from faults.links import UP, LinkState, Mode
 
 ONE = LinkState(cut=Mode.HOLD, latency_ms=40, jitter_ms=5, rate_kib_s=64, loss=0.5, duplication=0.1)
 OTHER = LinkState(cut=Mode.REFUSE, latency_ms=2, jitter_ms=1, rate_kib_s=16, loss=0.5, reordering=0.2)
 
 
-def lasting(*faults: Lasting[LinkState]) -> tuple[Lasting[LinkState], ...]:
+def lasting(*faults: ActiveFault[LinkState]) -> tuple[ActiveFault[LinkState], ...]:
     """These, begun one after the other."""
-    found: tuple[Lasting[LinkState], ...] = ()
+    found: tuple[ActiveFault[LinkState], ...] = ()
     for fault in faults:
         found = with_also(fault)(found)
     return found
 
 
-def late(latency_ms: int, *, by_command: bool = False) -> Lasting[LinkState]:
-    return Lasting("delay", LinkState(latency_ms=latency_ms), by_command)
+def late(latency_ms: int, *, by_command: bool = False) -> ActiveFault[LinkState]:
+    return ActiveFault("delay", LinkState(latency_ms=latency_ms), by_command)
 
 
 def test_latencies_and_jitters_add() -> None:
@@ -36,7 +36,7 @@ def test_the_narrowest_limit_is_in_force() -> None:
 
 
 @pytest.mark.parametrize(
-    ("one", "other", "in_force"),
+    ("one", "other", "active_faults"),
     [
         (None, Mode.HOLD, Mode.HOLD),
         (Mode.HOLD, Mode.BLACKHOLE, Mode.BLACKHOLE),
@@ -44,8 +44,8 @@ def test_the_narrowest_limit_is_in_force() -> None:
         (Mode.BLACKHOLE, Mode.REFUSE, Mode.REFUSE),
     ],
 )
-def test_the_strictest_cut_is_in_force(one: Mode | None, other: Mode, in_force: Mode) -> None:
-    assert (LinkState(cut=one) + LinkState(cut=other)).cut is in_force
+def test_the_strictest_cut_is_in_force(one: Mode | None, other: Mode, active_faults: Mode) -> None:
+    assert (LinkState(cut=one) + LinkState(cut=other)).cut is active_faults
 
 
 def test_a_message_meets_each_noise_by_itself() -> None:
@@ -76,13 +76,13 @@ def test_a_fault_that_is_over_ends_once() -> None:
 
 
 def test_a_command_takes_the_place_of_the_former_of_its_kind_and_of_nothing_else() -> None:
-    cut = Lasting("cut", LinkState(cut=Mode.HOLD), by_command=True)
+    cut = ActiveFault("cut", LinkState(cut=Mode.HOLD), by_command=True)
     block, former, newer = late(1), late(40, by_command=True), late(2, by_command=True)
     assert lasting(block, former, cut, newer) == (block, cut, newer)
 
 
 def test_a_kind_ends_whoever_began_it_and_the_others_stay() -> None:
-    cut = Lasting("cut", LinkState(cut=Mode.HOLD))
+    cut = ActiveFault("cut", LinkState(cut=Mode.HOLD))
     no_delay: Change[LinkState] = without_kinds(["delay"])
     assert no_delay(lasting(late(1), cut, late(2, by_command=True))) == (cut,)
 

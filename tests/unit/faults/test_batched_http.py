@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import pytest
 from toxiproxy.exceptions import NotFound
 
-from faults.batched_http import NO_ANSWER, Requests
+from faults.batched_http import NO_RESPONSE, Requests
 from faults.links import Address
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}"
@@ -65,7 +65,7 @@ def test_calls_of_one_block_wait_for_no_answer_and_leave_in_order(server: Server
 
 @pytest.mark.parametrize(
     ("answer", "error"),
-    [(MISSING, (NotFound,)), (BROKEN, NO_ANSWER), (b"", NO_ANSWER), (b"what?\r\n\r\n", NO_ANSWER)],
+    [(MISSING, (NotFound,)), (BROKEN, NO_RESPONSE), (b"", NO_RESPONSE), (b"what?\r\n\r\n", NO_RESPONSE)],
 )
 def test_a_call_that_failed_is_told_once_all_are_answered(
     server: Server, answer: bytes, error: tuple[type[Exception], ...]

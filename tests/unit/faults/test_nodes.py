@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from faults.nodes import WELL, NodeFaults, NodeKind, NodeState
+from faults.nodes import HEALTHY, NodeFaults, NodeKind, NodeState
 
 DOWN = NodeState(down=True)
 
@@ -20,11 +20,11 @@ def test_a_fault_that_cannot_be_brought_into_force_is_none() -> None:
     faults = NodeFaults(["n1"], enforce)
     with pytest.raises(OSError, match="no way"), faults.lasting("n1", NodeKind.DOWN, DOWN):
         pytest.fail("it never began")
-    assert faults.state("n1") == WELL
-    assert told == [(WELL, DOWN), (DOWN, WELL)]
+    assert faults.state("n1") == HEALTHY
+    assert told == [(HEALTHY, DOWN), (DOWN, HEALTHY)]
 
 
 def test_each_trouble_of_a_disk_is_told() -> None:
-    both = NodeState(disk_latency_ms=20) + NodeState(disk_latency_ms=30, save_fails=True)
+    both = NodeState(disk_latency_ms=20) + NodeState(disk_latency_ms=30, fsync_fails=True)
     assert (both.troubles, both.awaits) == (["saves 50 ms late"], ["fails in one save"])
-    assert WELL.troubles == DOWN.troubles == WELL.awaits == []
+    assert HEALTHY.troubles == DOWN.troubles == HEALTHY.awaits == []

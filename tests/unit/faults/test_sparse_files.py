@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from faults.sparse_files import ZEROS, give_back
+from faults.sparse_files import ZEROS, punch_holes
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux frees parts of a file")
@@ -17,6 +17,6 @@ def test_a_file_says_what_it_did_and_takes_less_room(tmp_path: Path) -> None:
     file.parent.mkdir()
     file.write_bytes(content)
     before = file.stat().st_blocks
-    give_back(tmp_path)
+    punch_holes(tmp_path)
     assert file.read_bytes() == content
     assert file.stat().st_blocks < before

@@ -13,13 +13,13 @@ class Proxy:
 
     def __init__(self, name: str, asked: list[str]) -> None:
         self.name = name
-        self.asked = asked
+        self.request = asked
 
     def add_toxic(self, name: str, **_: object) -> None:
-        self.asked.append(f"{self.name} + {name}")
+        self.request.append(f"{self.name} + {name}")
 
     def destroy_toxic(self, name: str) -> None:
-        self.asked.append(f"{self.name} - {name}")
+        self.request.append(f"{self.name} - {name}")
 
 
 def test_links_are_cut_by_turns_so_that_none_is_cut_long_before_the_last() -> None:

@@ -18,10 +18,10 @@ from node.client_requests import (
     MEANINGS,
     PATIENCE_S,
     AddServer,
-    Answer,
+    ClientRequest,
+    ClientResponse,
     Consistency,
     MakeSnapshot,
-    Question,
     Read,
     RemoveServer,
     TransferLeadership,
@@ -69,12 +69,12 @@ LOST = msgspec.structs.replace(FOLLOWER, leader=None)
 DONE = Result(Decision.DONE, 17)
 
 
-class Waited(Future[Answer]):
+class Waited(Future[ClientResponse]):
     """Knows how long somebody was ready to wait for it."""
 
     patience_s: float | None = None
 
-    def result(self, timeout: float | None = None) -> Answer:
+    def result(self, timeout: float | None = None) -> ClientResponse:
         self.patience_s = timeout
         return super().result(timeout)
 
@@ -86,15 +86,15 @@ class Answering(Driver):
         self.status = status
         self.outcomes = lambda: {("set", "done"): 3, ("set", "conflict"): 2, ("delete", "missing"): 1}
         self.meters = Meters("n1")
-        self.asked: list[Question] = []
+        self.asked: list[ClientRequest] = []
         self.delivered: list[wire.Envelope] = []
         self.answer = Waited()
         if isinstance(value, Exception):
             self.answer.set_exception(value)
         else:
-            self.answer.set_result(Answer(None, value, until_s=until_s))
+            self.answer.set_result(ClientResponse(None, value, until_s=until_s))
 
-    def ask(self, question: Question) -> Future[Answer]:
+    def ask(self, question: ClientRequest) -> Future[ClientResponse]:
         self.asked.append(question)
         return self.answer
 
@@ -132,7 +132,7 @@ THERE = {"k": None}
     ],
 )
 def test_a_read_is_answered_from_here_by_default_and_by_the_driver_where_more_is_asked(
-    query: str, asked: list[Question]
+    query: str, asked: list[ClientRequest]
 ) -> None:
     driver = Answering(FOLLOWER, THERE)
     client = client_of(driver)
@@ -255,7 +255,7 @@ class TestWhatAnOperatorAsks:
         return client_of(driver).open(f"/cluster/{path}", method=method, json=body)
 
     def test_it_is_asked_of_the_leader_and_its_answer_waited_for(
-        self, method: str, path: str, body: dict[str, Any], question: Question, value: object, told: dict[str, Any]
+        self, method: str, path: str, body: dict[str, Any], question: ClientRequest, value: object, told: dict[str, Any]
     ) -> None:
         driver = Answering(value=value)
         answer = self.ask(driver, method, path, body)
@@ -264,13 +264,13 @@ class TestWhatAnOperatorAsks:
         assert driver.answer.patience_s == PATIENCE_S[type(question)]
 
     def test_it_is_told_when_it_cannot_be(
-        self, method: str, path: str, body: dict[str, Any], question: Question, value: object, told: dict[str, Any]
+        self, method: str, path: str, body: dict[str, Any], question: ClientRequest, value: object, told: dict[str, Any]
     ) -> None:
         answer = self.ask(Answering(value=MembershipChangeError("why")), method, path, body)
         assert (answer.status_code, answer.get_json()) == (400, {"error": "bad request", "message": "why"})
 
     def test_who_does_not_lead_any_more_says_who_does_if_only_a_leader_may(
-        self, method: str, path: str, body: dict[str, Any], question: Question, value: object, told: dict[str, Any]
+        self, method: str, path: str, body: dict[str, Any], question: ClientRequest, value: object, told: dict[str, Any]
     ) -> None:
         """The role is not enough: a leader past its lease has not noticed yet that another leads."""
         local = isinstance(question, MakeSnapshot)

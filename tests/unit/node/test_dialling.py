@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from node.config import Address
-from node.dialling import HERE, NoWayError, places_of, resolved, target_of
+from node.dialling import HERE, UnavailableError, places_of, resolved, target_of
 
 TO_BO, TO_CY = Address("127.0.0.1", 17001), Address("127.0.0.1", 17002)
 DIAL = {"127.0.0.1:7301": TO_BO, "127.0.0.1:7302": TO_CY}
@@ -40,7 +40,7 @@ def named(host: str) -> frozenset[str]:
 def way(address: str, dial: dict[str, Address]) -> Address | None:
     try:
         return target_of(address, dial, named)
-    except NoWayError:
+    except UnavailableError:
         return None
 
 
@@ -87,7 +87,7 @@ def test_where_there_is_no_map_and_where_it_has_the_very_words_nobody_is_asked_f
 
 
 def test_a_refusal_names_the_address_and_the_variable() -> None:
-    with pytest.raises(NoWayError, match=r"KONSUL_RAFT_DIAL has no way to 127\.0\.0\.1:7303"):
+    with pytest.raises(UnavailableError, match=r"KONSUL_RAFT_DIAL has no way to 127\.0\.0\.1:7303"):
         target_of("127.0.0.1:7303", DIAL, named)
 
 

@@ -12,10 +12,10 @@ from node.client_requests import (
     MEANINGS,
     NOT_LEADER,
     AddServer,
-    Answer,
+    ClientRequest,
+    ClientResponse,
     Consistency,
     MakeSnapshot,
-    Question,
     Read,
     RemoveServer,
     TransferLeadership,
@@ -103,11 +103,11 @@ def test_a_write_is_its_clients_and_depends_on_what_its_client_says() -> None:
     assert DELETE.question_of(of_key(query)) == Write(Command(DeleteKey("k", 3), "me", 5).encode())
 
 
-OPERATORS: list[Question] = [AddServer("n3", "h:1"), RemoveServer("n2"), TransferLeadership()]
+OPERATORS: list[ClientRequest] = [AddServer("n3", "h:1"), RemoveServer("n2"), TransferLeadership()]
 
 
 @pytest.mark.parametrize("question", OPERATORS)
-def test_only_who_leads_by_its_own_clock_takes_what_only_leaders_take(question: Question) -> None:
+def test_only_who_leads_by_its_own_clock_takes_what_only_leaders_take(question: ClientRequest) -> None:
     request = HttpRequest("/cluster/join", {})
     assert turned_away(request, question, LEADER, LEASE_S - 0.1) is None
     assert turned_away(request, question, LEADER, LEASE_S) == NO_LEADER
@@ -117,7 +117,7 @@ def test_only_who_leads_by_its_own_clock_takes_what_only_leaders_take(question: 
 
 
 @pytest.mark.parametrize("question", [Write(b""), Read(("k",)), MakeSnapshot()])
-def test_the_server_itself_is_asked_everything_else(question: Question) -> None:
+def test_the_server_itself_is_asked_everything_else(question: ClientRequest) -> None:
     assert turned_away(of_key(), question, FOLLOWER, 0.0) is None
 
 
@@ -128,7 +128,7 @@ def test_without_a_cluster_only_keys_are_served() -> None:
 
 
 def refused(status: Status, request: HttpRequest, now: float = 0.0) -> Reply:
-    return reply_to(PUT, request, Answer(None, error=NotLeaderError(None)), status, now)
+    return reply_to(PUT, request, ClientResponse(None, error=NotLeaderError(None)), status, now)
 
 
 @pytest.mark.parametrize(
@@ -159,7 +159,7 @@ def test_nobody_is_sent_anywhere_by_who_knows_of_no_other_leader(status: Status,
 
 
 def test_a_value_is_told_only_as_long_as_it_is_good() -> None:
-    answer = Answer(None, {"k": Value("v", 0, 1, 1)}, until_s=LEASE_S)
+    answer = ClientResponse(None, {"k": Value("v", 0, 1, 1)}, until_s=LEASE_S)
     told = [reply_to(GET, of_key(), answer, LEADER, now) for now in (LEASE_S - 0.1, LEASE_S)]
     assert [reply.status for reply in told] == [200, 503]
     assert told[0].body == {"key": "k", "value": "v"}
@@ -168,7 +168,7 @@ def test_a_value_is_told_only_as_long_as_it_is_good() -> None:
 
 @pytest.mark.parametrize("kind", [kind for kind in MEANINGS if kind is not NotLeaderError])
 def test_an_error_is_told_as_it_is_meant(kind: type[Exception]) -> None:
-    reply = reply_to(PUT, of_key(), Answer(None, error=kind("why")), FOLLOWER, 0.0)
+    reply = reply_to(PUT, of_key(), ClientResponse(None, error=kind("why")), FOLLOWER, 0.0)
     meaning = MEANINGS[kind]
     assert (reply.status, reply.body["error"], reply.location) == (meaning.status, meaning.name, None)
     assert reply.status >= 400
@@ -185,14 +185,14 @@ def test_an_error_is_told_as_it_is_meant(kind: type[Exception]) -> None:
     ],
 )
 def test_a_write_is_told_as_the_state_machine_decided(result: Result, status: int, body: dict[str, Any]) -> None:
-    reply = reply_to(DELETE, of_key(), Answer(None, result), LEADER, 0.0)
+    reply = reply_to(DELETE, of_key(), ClientResponse(None, result), LEADER, 0.0)
     assert reply.status == status
     assert {key: reply.body[key] for key in body} == body
     assert set(reply.body) - set(body) <= {"message"}
 
 
 def test_a_missing_key_is_not_found() -> None:
-    reply = reply_to(GET, of_key(), Answer(None, {"k": None}), LEADER, 0.0)
+    reply = reply_to(GET, of_key(), ClientResponse(None, {"k": None}), LEADER, 0.0)
     assert (reply.status, reply.body["error"]) == (404, "key not found")
 
 

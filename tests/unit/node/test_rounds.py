@@ -19,7 +19,7 @@ import msgspec
 import pytest
 
 from node import wire
-from node.client_requests import Answer
+from node.client_requests import ClientResponse
 from node.disk.storage import Storage
 from node.driver import ROWS_PER_ROUND, Driver
 from node.errors import LeadershipLostError, StoppingError
@@ -44,12 +44,12 @@ from node.raft.messages import AnyMessage
 from node.raft.snapshot import Data
 from node.records import Stopped
 from node.server import (
-    Asked,
     Done,
     Found,
     Hint,
     Item,
     Read,
+    Requested,
     Server,
     SnapshotDraft,
     SnapshotPolicy,
@@ -151,7 +151,7 @@ class Script(Server):
         self._record = record
         self._rounds = iter(rounds)
         self._round = Round()
-        self._waiting: list[Future[Answer]] = []
+        self._waiting: list[Future[ClientResponse]] = []
         self._stopping = False
 
     def step(self, items: Iterable[Item], now: float) -> Effects:
@@ -159,7 +159,7 @@ class Script(Server):
         taken = tuple(items)
         self.told.put(taken)
         self._round = next(self._rounds, Round())
-        self._waiting += [item.to for item in taken if isinstance(item, Asked)]
+        self._waiting += [item.to for item in taken if isinstance(item, Requested)]
         self._stopping = self._stopping or any(isinstance(item, Stop) for item in taken)
         self.deadline = self._round.deadline
         return self._round.effects
@@ -182,16 +182,16 @@ class Script(Server):
             ended=played.answers and self._stopping,
         )
 
-    def give_up(self) -> list[Answer]:
+    def give_up(self) -> list[ClientResponse]:
         self._record.note("give up")
         self.status = msgspec.structs.replace(self.status, ended=True)
         return [answer._replace(value=None, error=LeadershipLostError()) for answer in self._answers()]
 
-    def _answers(self) -> list[Answer]:
+    def _answers(self) -> list[ClientResponse]:
         waiting, self._waiting = self._waiting, []
         for future in waiting:
             future.add_done_callback(lambda _: self._record.note("answer"))
-        return [Answer(future, READ, self._round.error) for future in waiting]
+        return [ClientResponse(future, READ, self._round.error) for future in waiting]
 
 
 class Disk(Storage):
@@ -306,7 +306,7 @@ class Played:
         self.driver.start()
         return self
 
-    def ask(self) -> Answer:
+    def ask(self) -> ClientResponse:
         return self.driver.ask(READ).result(WAIT_S)
 
     def wait_for_the_end(self) -> None:
@@ -425,7 +425,7 @@ def test_all_that_waits_is_told_in_one_round_in_the_order_in_which_it_came(lay_o
     played.record.let_all_go()
     assert asked.result(WAIT_S).value == READ
     assert played.told() == ()
-    assert played.told() == (Found(CONFIGURATION), envelope, Hint("n2"), Asked(READ, asked))
+    assert played.told() == (Found(CONFIGURATION), envelope, Hint("n2"), Requested(READ, asked))
 
 
 def test_a_deadline_begins_a_round_though_nothing_has_come(lay_out: LayOut) -> None:

@@ -41,9 +41,8 @@ from node.raft.transitions import MembershipChanged, RoleChanged
 from node.server import (
     MEANINGS,
     AddServer,
-    Answer,
     Applied,
-    Asked,
+    ClientResponse,
     Consistency,
     Done,
     Found,
@@ -54,6 +53,7 @@ from node.server import (
     Origin,
     Read,
     RemoveServer,
+    Requested,
     Server,
     SnapshotDraft,
     SnapshotPolicy,
@@ -108,7 +108,7 @@ class Cluster:
         self.servers = {name: server(name, self.policy, self.now) for name in names}
         self.cut: set[str] = set()
         self.under_way: list[tuple[str, Letter]] = []
-        self.answers: dict[Any, list[Answer]] = {}
+        self.answers: dict[Any, list[ClientResponse]] = {}
         self.said: list[str] = []
         self.trace: dict[str, list[object]] = {name: [] for name in names}
         self.last: dict[str, Done] = {}
@@ -172,8 +172,8 @@ class Cluster:
     def leads(self, name: str) -> bool:
         return self.servers[name].raft.role is Role.LEADER
 
-    def ask(self, name: str, question: Any, to: Any = "me") -> list[Answer]:
-        self.round(name, Asked(question, to))
+    def ask(self, name: str, question: Any, to: Any = "me") -> list[ClientResponse]:
+        self.round(name, Requested(question, to))
         self.settle()
         return self.answers.get(to, [])
 
@@ -189,7 +189,7 @@ def vote_for(sender: str, recipient: str, term: int) -> RequestVote:
     )
 
 
-def values(answers: list[Answer]) -> list[Any]:
+def values(answers: list[ClientResponse]) -> list[Any]:
     return [answer.value if answer.error is None else type(answer.error) for answer in answers]
 
 
@@ -198,7 +198,7 @@ def values(answers: list[Answer]) -> list[Any]:
 
 def test_a_write_is_answered_only_once_it_is_saved_by_a_majority_and_applied() -> None:
     cluster = Cluster()
-    cluster.send("n1", cluster.servers["n1"].step([Asked(put("k", "v"), "me")], cluster.now).at_once)
+    cluster.send("n1", cluster.servers["n1"].step([Requested(put("k", "v"), "me")], cluster.now).at_once)
     assert cluster.answers == {}
     cluster.carry_out("n1")
     assert cluster.answers == {}
@@ -253,7 +253,7 @@ def begin_a_slow_save(cluster: Cluster, name: str, *items: Item) -> Effects:
     asked = cluster.servers[name]
     for _ in range(2):
         cluster.now += 0.001
-        effects = asked.step(items or [Asked(put("k", "v"), "me")], cluster.now)
+        effects = asked.step(items or [Requested(put("k", "v"), "me")], cluster.now)
         if not asked.saves_slowly:
             cluster.now += SLOW_S
             cluster.carry_out(name)
@@ -290,7 +290,7 @@ def test_a_leader_that_saves_slowly_says_that_it_lives_and_is_believed() -> None
 def test_a_follower_that_saves_slowly_stays_with_its_leader_and_says_nothing_of_its_log() -> None:
     cluster = Cluster()
     for _ in range(2):
-        cluster.round("n1", Asked(put("k", "v"), "me"))
+        cluster.round("n1", Requested(put("k", "v"), "me"))
         (sent,) = [each for to, each in cluster.under_way if to == "n2"]
         cluster.under_way.clear()
         effects = cluster.servers["n2"].step([sent], cluster.now)
@@ -393,7 +393,7 @@ def test_who_does_not_lead_takes_in_no_write_and_says_who_does() -> None:
 def test_a_read_is_told_what_stands_when_it_is_told_and_not_when_it_was_asked() -> None:
     cluster = Cluster()
     cluster.ask("n1", put("k", "former"), "another")
-    cluster.round("n1", Asked(Read(("k",), Consistency.CONSISTENT), "me"), Asked(put("k", "v"), "other"))
+    cluster.round("n1", Requested(Read(("k",), Consistency.CONSISTENT), "me"), Requested(put("k", "v"), "other"))
     cluster.settle()
     (told,) = cluster.answers["me"]
     assert told.value == {"k": cluster.servers["n1"].machine.store.get("k")}
@@ -405,7 +405,7 @@ def test_a_lease_read_is_answered_by_the_lease_alone_and_no_longer_than_it_lasts
     leader = cluster.leader
     (told,) = cluster.ask("n1", Read(("k",), Consistency.LEADER))
     assert cluster.now < told.until_s <= leader.raft.lease_until_s
-    cluster.servers["n1"].step([Asked(Read(("k",), Consistency.LEADER), "late")], cluster.now)
+    cluster.servers["n1"].step([Requested(Read(("k",), Consistency.LEADER), "late")], cluster.now)
     cluster.now += 5.0
     cluster.carry_out("n1")
     assert values(cluster.answers["late"]) == [LeadershipLostError]
@@ -421,7 +421,7 @@ def test_a_consistent_read_rests_on_a_majority_that_answers_after_it_was_asked()
 
 def test_a_write_that_is_committed_in_the_round_in_which_its_leader_goes_is_told_so() -> None:
     cluster = Cluster()
-    cluster.round("n1", Asked(put("k", "v"), "write"), Asked(RemoveServer("n1"), "leave"))
+    cluster.round("n1", Requested(put("k", "v"), "write"), Requested(RemoveServer("n1"), "leave"))
     cluster.settle()
     cluster.advance(1.0)
     assert not cluster.leads("n1")
@@ -433,7 +433,7 @@ def test_a_write_that_is_committed_in_the_round_in_which_its_leader_goes_is_told
 
 def test_a_transfer_is_done_when_another_leads_and_not_when_nobody_does() -> None:
     cluster = Cluster()
-    cluster.round("n1", Asked(TransferLeadership("n2"), "me"))
+    cluster.round("n1", Requested(TransferLeadership("n2"), "me"))
     cluster.settle(until=lambda: not cluster.leads("n1"))
     assert cluster.answers == {}
     cluster.settle()
@@ -454,7 +454,7 @@ def test_a_transfer_to_who_does_not_answer_is_given_up_in_time_and_the_leader_le
 
 def test_a_transfer_whose_successor_never_led_is_told_so_in_time() -> None:
     cluster = Cluster()
-    cluster.round("n1", Asked(TransferLeadership("n2"), "me"))
+    cluster.round("n1", Requested(TransferLeadership("n2"), "me"))
     cluster.settle(until=lambda: not cluster.leads("n1"))
     cluster.cut, cluster.under_way = {"n1", "n2", "n3"}, []
     cluster.advance(3.5)
@@ -463,7 +463,7 @@ def test_a_transfer_whose_successor_never_led_is_told_so_in_time() -> None:
 
 def test_a_leave_is_done_when_it_is_committed() -> None:
     cluster = Cluster()
-    cluster.round("n1", Asked(RemoveServer("n3"), "me"))
+    cluster.round("n1", Requested(RemoveServer("n3"), "me"))
     assert cluster.answers == {}
     assert cluster.leader.raft.configuration.get("n3") is None
     cluster.settle()
@@ -521,7 +521,7 @@ def test_whoever_waits_when_the_owner_gives_up_is_told_so() -> None:
     for to, question in questions.items():
         cluster.ask("n1", question, to)
     server = cluster.servers["n1"]
-    server.step([Asked(MakeSnapshot(), "snapshot")], cluster.now)
+    server.step([Requested(MakeSnapshot(), "snapshot")], cluster.now)
     told = {answer.to: type(answer.error) for answer in server.give_up()}
     assert told == {**dict.fromkeys(questions, LeadershipLostError), "snapshot": StoppingError}
     assert server.status.ended
@@ -562,7 +562,7 @@ def test_who_asks_while_a_snapshot_is_written_gets_one_of_what_is_applied_then()
 
 def test_a_snapshot_of_a_server_without_a_history_is_refused() -> None:
     lonely = server("n9", SnapshotPolicy(), 0.0)
-    lonely.step([Asked(MakeSnapshot(), "me")], 0.0)
+    lonely.step([Requested(MakeSnapshot(), "me")], 0.0)
     assert values(list(lonely.saved(0.0).answers)) == [NothingToSnapshotError]
 
 
@@ -650,7 +650,7 @@ def test_a_server_that_starts_writes_down_which_members_it_found() -> None:
 
 def test_what_is_applied_at_once_is_written_down_up_to_its_last_entry() -> None:
     cluster = Cluster()
-    cluster.round("n1", *[Asked(put("k", str(number)), number) for number in range(3)])
+    cluster.round("n1", *[Requested(put("k", str(number)), number) for number in range(3)])
     cluster.settle()
     applied = [record for record in cluster.trace["n1"] if isinstance(record, Applied)][-1]
     status = cluster.leader.status
@@ -682,7 +682,7 @@ def test_what_was_appended_and_is_not_committed_shows_in_the_status() -> None:
 
 def test_a_leader_that_hands_over_publishes_that_it_leads_no_more_before_it_says_so() -> None:
     cluster = Cluster()
-    cluster.round("n1", Asked(TransferLeadership("n2"), "me"))
+    cluster.round("n1", Requested(TransferLeadership("n2"), "me"))
     cluster.settle(until=lambda: not cluster.leads("n1"))
     done = cluster.last["n1"]
     assert any(isinstance(message, TimeoutNow) for message in done.messages)
@@ -694,7 +694,7 @@ def test_a_leader_that_hands_over_publishes_that_it_leads_no_more_before_it_says
 def test_a_reign_of_one_round_counts_as_two_changes() -> None:
     """So the number is odd as long as a node leads, which alerts rely on."""
     cluster = Cluster()
-    cluster.round("n1", Asked(TransferLeadership("n2"), "me"))
+    cluster.round("n1", Requested(TransferLeadership("n2"), "me"))
 
     def votes() -> list[Letter]:
         return [letter for _, letter in cluster.under_way if isinstance(letter.messages[0], RequestVoteResponse)]
@@ -939,7 +939,7 @@ def test_a_leader_that_is_asked_something_all_the_time_still_does_what_is_due() 
     cluster.cut = {"n2", "n3"}
     for _ in range(20):
         cluster.now += 0.05
-        cluster.round("n1", Asked(Read(("k",)), "me"))
+        cluster.round("n1", Requested(Read(("k",)), "me"))
     assert cluster.servers["n1"].raft.role is Role.FOLLOWER
 
 
@@ -974,7 +974,7 @@ def test_who_was_let_in_when_nobody_knew_better_is_asked_again_when_somebody_doe
 def test_a_server_told_to_stop_in_the_middle_of_a_transfer_lets_that_end_first() -> None:
     cluster = Cluster()
     cluster.cut = {"n2", "n3"}
-    cluster.round("n1", Asked(TransferLeadership("n2"), "operator"))
+    cluster.round("n1", Requested(TransferLeadership("n2"), "operator"))
     assert not cluster.round("n1", Stop()).ended
     cluster.cut = set()
     for _ in range(50):
@@ -988,7 +988,7 @@ def test_a_server_told_to_stop_in_the_middle_of_a_transfer_lets_that_end_first()
 
 def test_a_server_that_has_ended_drafts_no_snapshot() -> None:
     cluster = Cluster()
-    done = cluster.round("n2", Stop(), Asked(MakeSnapshot(), "me"))
+    done = cluster.round("n2", Stop(), Requested(MakeSnapshot(), "me"))
     assert (done.ended, done.draft) == (True, None)
     assert [type(answer.error) for answer in cluster.servers["n2"].give_up()] == [StoppingError]
 
@@ -1000,6 +1000,6 @@ def test_what_the_log_may_let_go_is_said_once() -> None:
     taken = cluster.snapshot("n1")
     first_kept = [
         cluster.round("n1", SnapshotWritten(taken, taken.meta.index)).first_kept,
-        cluster.round("n1", Asked(Read(("k",)), "me")).first_kept,
+        cluster.round("n1", Requested(Read(("k",)), "me")).first_kept,
     ]
     assert first_kept == [taken.meta.index, 0]

@@ -121,7 +121,7 @@ def elsewhere() -> Iterator[Address]:
     ports.close()
 
 
-class Told(logging.Handler):
+class Spy(logging.Handler):
     """Waits for a line of the log."""
 
     def __init__(self, text: str) -> None:
@@ -138,8 +138,8 @@ class Told(logging.Handler):
 
 
 @contextmanager
-def listened_for(text: str) -> Iterator[Told]:
-    logger, told = logging.getLogger("node.transport"), Told(text)
+def listened_for(text: str) -> Iterator[Spy]:
+    logger, told = logging.getLogger("node.transport"), Spy(text)
     before = logger.level
     logger.setLevel(logging.DEBUG)
     logger.addHandler(told)
@@ -149,13 +149,13 @@ def listened_for(text: str) -> Iterator[Told]:
 
 
 @pytest.fixture
-def refused() -> Iterator[Told]:
+def refused() -> Iterator[Spy]:
     with listened_for("refuses connections") as told:
         yield told
 
 
 def test_a_peer_that_refused_and_is_there_again_is_told_without_another_message(
-    address: Address, refused: Told, speak: Speak
+    address: Address, refused: Spy, speak: Speak
 ) -> None:
     peer = speak(address, settled_s=0.0)
     peer.send()
@@ -529,7 +529,7 @@ def test_who_is_closed_while_it_waits_its_turn_dials_nobody_any_more(address: Ad
 
 @pytest.mark.parametrize("limits", [USUAL, TransportLimits(waiting_messages=1)])
 def test_what_finds_the_queue_full_is_dropped(
-    address: Address, refused: Told, speak: Speak, limits: TransportLimits
+    address: Address, refused: Spy, speak: Speak, limits: TransportLimits
 ) -> None:
     peer = speak(address, settled_s=0.0, limits=limits)
     peer.send()
@@ -549,7 +549,7 @@ def terms_in(connection: socket.socket) -> set[int]:
 
 
 def test_what_waited_for_a_peer_that_refused_is_not_sent_to_it_when_it_is_back(
-    address: Address, refused: Told, speak: Speak
+    address: Address, refused: Spy, speak: Speak
 ) -> None:
     """It is out of date, and the core says something new as soon as it is hinted to."""
     peer = speak(address, settled_s=0.0)
@@ -652,7 +652,7 @@ def test_no_more_is_unanswered_than_the_bound_says(address: Address, speak: Spea
 def test_a_peer_that_has_not_answered_for_long_is_connected_to_anew(
     address: Address, speak: Speak, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.transport.ANSWER_TIMEOUT_S", 0.0)
+    monkeypatch.setattr("node.transport.RESPONSE_TIMEOUT_S", 0.0)
     peer = speak(address, settled_s=WAIT_S)
     with listening(address) as listener:
         peer.send()
@@ -667,7 +667,7 @@ def test_a_peer_that_has_not_answered_for_long_is_connected_to_anew(
 
 
 def test_a_peer_that_refuses_is_not_dialled_any_more_when_there_has_been_nothing_to_say_for_a_while(
-    address: Address, refused: Told, speak: Speak, monkeypatch: pytest.MonkeyPatch
+    address: Address, refused: Spy, speak: Speak, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.transport.SPEAKING_S", 0.0)
     peer = speak(address, settled_s=0.0)

@@ -24,7 +24,7 @@ Outcomes = Iterator[tuple[Any, Any]]
 
 
 def of_register(state: Any, call: Call) -> Outcomes:
-    match call.does:
+    match call.function:
         case "read":
             yield state, state
         case "write":
@@ -34,17 +34,17 @@ def of_register(state: Any, call: Call) -> Outcomes:
 
 
 def of_append(state: Any, call: Call) -> Outcomes:
-    yield (state, list(state or ())) if call.does == "read" else ([*(state or ()), call.value], None)
+    yield (state, list(state or ())) if call.function == "read" else ([*(state or ()), call.value], None)
 
 
 def of_counter(state: Any, call: Call) -> Outcomes:
     number = state or 0
-    yield (number, number) if call.does == "read" else (number + call.value, None)
+    yield (number, number) if call.function == "read" else (number + call.value, None)
 
 
 def of_set(state: Any, call: Call) -> Outcomes:
     now = set(state or ())
-    match call.does:
+    match call.function:
         case "read":
             yield now, sorted(now)
         case "add":
@@ -64,7 +64,7 @@ class Shown(NamedTuple):
 
 
 def items_of(call: Call) -> Sequence[Item]:
-    match call.does:
+    match call.function:
         case "put":
             return [Item(call.key or "", call.value)]
         case "cas_index":
@@ -80,22 +80,22 @@ def of_kv(state: Any, call: Call) -> Outcomes:
     its client was told, or one that somebody else may be told of, or one that nobody is."""
     last: float = state[0] if state else 0
     kept: dict[str, tuple[str | None, Any]] = state[1] if state else {}
-    if call.does == "get":
+    if call.function == "get":
         yield state, Shown(*kept.get(call.key or "", (None, None)))
         return
-    if call.does == "get_all":
+    if call.function == "get_all":
         yield state, {key: kept[key][0] for key in call.value if key in kept}
         return
     items = items_of(call)
     found = [kept.get(item.key, (None, 0))[1] for item in items]
     if any(item.expected_index not in (None, at) for item, at in zip(items, found, strict=True)):
-        yield state, Refused(None if call.does in ("set_all", "delete_all") else found[0])
-    elif call.does == "delete" and not found[0]:
+        yield state, Refused(None if call.function in ("set_all", "delete_all") else found[0])
+    elif call.function == "delete" and not found[0]:
         yield state, Refused(0)
     else:
         free: list[float]
-        if call.known and isinstance(call.told, int):
-            free = [call.told] if call.told > last else []
+        if call.known and isinstance(call.response, int):
+            free = [call.response] if call.response > last else []
         else:
             free = [*range(math.floor(last) + 1, 13), last + A_LITTLE]
         for at in free:
@@ -107,12 +107,12 @@ def fits(call: Call, told: Any) -> bool:
     """Whether a client may be told this call's outcome where the object tells `told`. Clients of the store may be left
     without an index."""
     if isinstance(told, Shown):
-        return not call.known or (call.told == told.value and call.at in (None, told.at))
-    if not call.known or told == call.told:
+        return not call.known or (call.response == told.value and call.at in (None, told.at))
+    if not call.known or told == call.response:
         return True
     left_out = {None: int | float, Refused(): Refused}
-    is_write = call.does in ("put", "cas_index", "delete", "set_all", "delete_all")
-    return is_write and call.told in left_out and isinstance(told, left_out[call.told])
+    is_write = call.function in ("put", "cas_index", "delete", "set_all", "delete_all")
+    return is_write and call.response in left_out and isinstance(told, left_out[call.response])
 
 
 REAL: dict[str, Callable[[Any, Call], Outcomes]] = {
@@ -200,13 +200,13 @@ def history(kind: str, rng: random.Random, count: int, *, clients: int = 3, cras
         return told
 
     calls = made(rng, Shape(count, clients, crashes), lambda rng: _asked(kind, rng), do)
-    return [_as_told(call, rng) if isinstance(call.told, Shown) else call for call in calls]
+    return [_as_told(call, rng) if isinstance(call.response, Shown) else call for call in calls]
 
 
 def _as_told(read: Call, rng: random.Random) -> Call:
     """Some reads tell where the value stands that they show, unless nobody could be told that."""
-    value, at = read.told
-    return read._replace(told=value, at=at if isinstance(at, int) and rng.random() < 0.7 else None)
+    value, at = read.response
+    return read._replace(response=value, at=at if isinstance(at, int) and rng.random() < 0.7 else None)
 
 
 def mutated(kind: str, rng: random.Random, calls: list[Call]) -> list[Call]:
@@ -216,16 +216,16 @@ def mutated(kind: str, rng: random.Random, calls: list[Call]) -> list[Call]:
     told: Any = {
         "read": {"append": [0], "set": [1]}.get(kind, rng.randrange(3)),
         "get": rng.choice([None, "0", "1", "2"]),
-        "get_all": {key: rng.choice("012") for key in _several(kind, rng)} if call.does == "get_all" else None,
-        "cas": call.told is False,
-    }.get(call.does, call.told)
-    if kind in OF_KV and not call.does.startswith("get") and call.known:
-        refused = Refused(None if call.does.endswith("_all") else rng.randrange(5))
+        "get_all": {key: rng.choice("012") for key in _several(kind, rng)} if call.function == "get_all" else None,
+        "cas": call.response is False,
+    }.get(call.function, call.response)
+    if kind in OF_KV and not call.function.startswith("get") and call.known:
+        refused = Refused(None if call.function.endswith("_all") else rng.randrange(5))
         told = rng.choice([None, Refused()] if kind == "guesses" else [1, 2, 3, 4, 5, None, refused, Refused()])
-    crashed: dict[str, Any] = {"known": False, "told": None, "at": None}
-    retold: dict[str, Any] = {"told": told, "at": None if told is None else call.at}
+    crashed: dict[str, Any] = {"known": False, "response": None, "at": None}
+    retold: dict[str, Any] = {"response": told, "at": None if told is None else call.at}
     changes = [retold, retold, {"completed_s": call.invoked_s}, crashed]
-    if call.does == "get" and call.known and call.told is not None:
+    if call.function == "get" and call.known and call.response is not None:
         changes.append({"at": rng.randrange(1, 8)})
     return [*calls[:number], call._replace(**rng.choice(changes)), *calls[number + 1 :]]
 

@@ -50,7 +50,7 @@ def made(
     for _, number in sorted(instants):
         told = do(calls[number])
         if calls[number].known:
-            calls[number] = calls[number]._replace(told=told)
+            calls[number] = calls[number]._replace(response=told)
     return calls
 
 
@@ -65,12 +65,12 @@ class Registers:
 
     def do(self, call: Call) -> Any:
         now = self._values.get(call.key)
-        if call.does == "read":
+        if call.function == "read":
             return now
-        expected, new = call.value if call.does == "cas" else (now, call.value)
+        expected, new = call.value if call.function == "cas" else (now, call.value)
         if now == expected:
             self._values[call.key] = new
-        return now == expected if call.does == "cas" else None
+        return now == expected if call.function == "cas" else None
 
 
 def of_registers(seed: object, shape: Shape, keys: int = 1, values: int = 5) -> list[Call]:
@@ -93,50 +93,50 @@ Mutation = Callable[[Sequence[Call], random.Random], list[Call] | None]
 
 def old_read(calls: Sequence[Call], rng: random.Random) -> list[Call] | None:
     """A read tells a value that was certainly overwritten before it began, and not written again before it ended."""
-    reads = [number for number, call in enumerate(calls) if call.does == "read" and call.known]
+    reads = [number for number, call in enumerate(calls) if call.function == "read" and call.known]
     for number in rng.sample(reads, len(reads)):
         for value in rng.sample(seen := _values(calls), len(seen)):
             if _is_gone(calls, calls[number], value):
-                return _with(calls, number, told=value)
+                return _with(calls, number, response=value)
     return None
 
 
 def _values(calls: Sequence[Call]) -> list[Any]:
-    return list(dict.fromkeys(_written(call) for call in calls if call.does != "read"))
+    return list(dict.fromkeys(_written(call) for call in calls if call.function != "read"))
 
 
 def _written(call: Call) -> Any:
     """What it leaves behind, if it has an effect."""
-    return call.value[1] if call.does == "cas" else call.value
+    return call.value[1] if call.function == "cas" else call.value
 
 
 def _is_gone(calls: Sequence[Call], read: Call, value: Any) -> bool:
     """Whether some write of another value lies between each call that might have written this one, and the read."""
-    here = [call for call in calls if call.key == read.key and call.does != "read"]
+    here = [call for call in calls if call.key == read.key and call.function != "read"]
     might = [call for call in here if _written(call) == value and call.invoked_s <= read.completed_s]
     if any(not call.known for call in might):
         return False
     since_s = max((call.completed_s for call in might), default=-math.inf)
     return any(
-        call.known and call.does == "write" and since_s < call.invoked_s and call.completed_s < read.invoked_s
+        call.known and call.function == "write" and since_s < call.invoked_s and call.completed_s < read.invoked_s
         for call in here
     )
 
 
 def odd_read(calls: Sequence[Call], rng: random.Random) -> list[Call] | None:
     """A read tells what nobody ever wrote."""
-    reads = [number for number, call in enumerate(calls) if call.does == "read" and call.known]
-    return _with(calls, rng.choice(reads), told=-1) if reads else None
+    reads = [number for number, call in enumerate(calls) if call.function == "read" and call.known]
+    return _with(calls, rng.choice(reads), response=-1) if reads else None
 
 
 def crash(calls: Sequence[Call], rng: random.Random) -> list[Call] | None:
     """Of one call nobody was told: it may still have taken effect when it did."""
-    return _with(calls, rng.randrange(len(calls)), known=False, told=None)
+    return _with(calls, rng.randrange(len(calls)), known=False, response=None)
 
 
 def lost_read(calls: Sequence[Call], rng: random.Random) -> list[Call] | None:
     """One read is not told of at all."""
-    reads = [number for number, call in enumerate(calls) if call.does == "read"]
+    reads = [number for number, call in enumerate(calls) if call.function == "read"]
     if not reads:
         return None
     gone = rng.choice(reads)

@@ -7,16 +7,16 @@ import math
 import pytest
 
 from bench.checkers import availability
-from bench.core.evidence import STORY_OVER, Evidence, Record
-from bench.core.operations import DECISIONS, Get, Operation, Outcome, Put, Told, Try
+from bench.core.evidence import SCENARIO_END, Evidence, Record
+from bench.core.operations import DECISIONS, Get, Operation, Outcome, Put, Response, Try
 from bench.core.verdict import Finding, Verdict
 
-OK = Told(Outcome.OK)
-REFUSED = Told(Outcome.FAILED, "not leader")
-LOST = Told(Outcome.UNKNOWN, "no answer")
+OK = Response(Outcome.OK)
+REFUSED = Response(Outcome.FAILED, "not leader")
+LOST = Response(Outcome.UNKNOWN, "no answer")
 
 
-def write(since_s: float, until_s: float, told: Told = OK, *tries: Try) -> Operation:
+def write(since_s: float, until_s: float, told: Response = OK, *tries: Try) -> Operation:
     return Operation(0, "n1", Put("k", "v"), told, since_s, until_s, tries)
 
 
@@ -30,7 +30,7 @@ def found(*history: Operation, timeline: tuple[Record, ...] = (), **traces: tupl
     return finding
 
 
-KILLED = (did(3.1, "kill", node="n1"), did(9.0, STORY_OVER))
+KILLED = (did(3.1, "kill", node="n1"), did(9.0, SCENARIO_END))
 
 
 def test_the_longest_time_without_an_acknowledgement_is_told_with_the_fault_of_that_time() -> None:
@@ -82,7 +82,7 @@ def test_what_is_never_answered_is_asked_until_the_story_ends() -> None:
 
 @pytest.mark.parametrize("reason", DECISIONS)
 def test_a_refusal_by_the_state_machine_is_an_answer(reason: str) -> None:
-    told = found(write(1.0, 2.0, Told(Outcome.FAILED, reason)), write(1.5, 3.0))
+    told = found(write(1.0, 2.0, Response(Outcome.FAILED, reason)), write(1.5, 3.0))
     assert told.reason.startswith("longest 1.00 s")
 
 

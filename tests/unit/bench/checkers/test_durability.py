@@ -10,7 +10,7 @@ import pytest
 from bench.checkers import acknowledged_writes_survive
 from bench.core.evidence import Evidence, Record
 from bench.core.operations import (
-    NO_ANSWER,
+    NO_RESPONSE,
     Cas,
     Delete,
     DeleteAll,
@@ -21,29 +21,29 @@ from bench.core.operations import (
     Operation,
     Outcome,
     Put,
-    Question,
+    Request,
+    Response,
     SetAll,
-    Told,
     Try,
 )
 from bench.core.verdict import Finding, Verdict
 
-NOT_KNOWN = Told(Outcome.UNKNOWN, "ReadTimeout")
-MISMATCH = Told(Outcome.FAILED, "cas mismatch")
+NOT_KNOWN = Response(Outcome.UNKNOWN, "ReadTimeout")
+MISMATCH = Response(Outcome.FAILED, "cas mismatch")
 
 
-def at(at_s: float, asked: Question, told: Told, *, node: str = "n1", lasts_s: float = 0.1) -> Operation:
+def at(at_s: float, asked: Request, told: Response, *, node: str = "n1", lasts_s: float = 0.1) -> Operation:
     return Operation(0, node, asked, told, at_s, at_s + lasts_s)
 
 
-def done(at_s: float, asked: Question, index: int | None, *, node: str = "n1", lasts_s: float = 0.1) -> Operation:
+def done(at_s: float, asked: Request, index: int | None, *, node: str = "n1", lasts_s: float = 0.1) -> Operation:
     """A write that was acknowledged, and stands there in the log."""
-    return at(at_s, asked, Told(Outcome.OK, modify_index=index), node=node, lasts_s=lasts_s)
+    return at(at_s, asked, Response(Outcome.OK, modify_index=index), node=node, lasts_s=lasts_s)
 
 
 def newest(at_s: float, value: str | None, *, node: str = "n2", by: Freshness = Freshness.LINEARIZABLE) -> Operation:
     """A read of k that had to be fresh."""
-    return at(at_s, Get("k", by), Told(Outcome.OK, result=value), node=node)
+    return at(at_s, Get("k", by), Response(Outcome.OK, result=value), node=node)
 
 
 def plain(at_s: float, value: str | None, node: str = "n2") -> Operation:
@@ -77,7 +77,7 @@ WRITES = {
 def test_of_every_kind_of_write_the_last_acknowledged_one_is_read_back(kind: str) -> None:
     write, left = WRITES[kind]
     also = newest(3, left)
-    other = at(3, Get("j", Freshness.LINEARIZABLE), Told(Outcome.OK, result=left))
+    other = at(3, Get("j", Freshness.LINEARIZABLE), Response(Outcome.OK, result=left))
     assert judged(PUT, write, also, other).verdict is Verdict.VALID
     lost = judged(PUT, write, newest(3, "a"), other)
     assert lost.verdict is Verdict.INVALID
@@ -116,8 +116,8 @@ def test_of_two_writes_at_one_time_either_may_have_been_the_last(value: str) -> 
     assert judged(before, slow, quick, newest(6, "before")).verdict is Verdict.INVALID
 
 
-@pytest.mark.parametrize("told", [NOT_KNOWN, NO_ANSWER])
-def test_what_may_have_happened_since_may_be_there_or_not(told: Told) -> None:
+@pytest.mark.parametrize("told", [NOT_KNOWN, NO_RESPONSE])
+def test_what_may_have_happened_since_may_be_there_or_not(told: Response) -> None:
     unknown = Operation(0, "n1", Put("k", "b"), told, 2, 2.1 if told is NOT_KNOWN else math.inf)
     for value in ("a", "b"):
         assert judged(PUT, unknown, newest(3, value)).verdict is Verdict.VALID
@@ -144,7 +144,7 @@ def test_a_write_may_be_seen_before_it_is_acknowledged() -> None:
 def test_the_tries_of_a_write_are_one_write() -> None:
     tries = (Try("n1", 1.0), Try("n2", 2.0))
     again = Operation(
-        0, "n2", Put("k", "a", client_id="me", sequence=1), Told(Outcome.OK, modify_index=5), 1, 2.1, tries
+        0, "n2", Put("k", "a", client_id="me", sequence=1), Response(Outcome.OK, modify_index=5), 1, 2.1, tries
     )
     assert judged(again, newest(3, "a")).verdict is Verdict.VALID
     assert judged(again, newest(3, None)).verdict is Verdict.INVALID
@@ -156,7 +156,7 @@ def test_the_tries_of_a_write_are_one_write() -> None:
 def test_a_plain_read_of_a_node_that_is_cut_off_may_be_old() -> None:
     write, _ = WRITES["put"]
     assert judged(PUT, write, plain(3, "a"), newest(3, "b")).verdict is Verdict.VALID
-    assert judged(PUT, write, plain(3, "b")).verdict is Verdict.UNKNOWN, "a read that may be old is no witness"
+    assert judged(PUT, write, plain(3, "b")).verdict is Verdict.UNKNOWN, "a read that may be old is no detected_by"
 
 
 def test_a_plain_read_must_show_what_was_there_when_all_agreed() -> None:
@@ -194,14 +194,14 @@ def test_a_read_by_a_lease_is_believed_as_long_as_clocks_run_alike(rate: float, 
 
 
 def test_what_a_node_refused_to_read_is_no_witness() -> None:
-    refused = at(3, Get("k", Freshness.LINEARIZABLE), Told(Outcome.FAILED, "no leader"))
+    refused = at(3, Get("k", Freshness.LINEARIZABLE), Response(Outcome.FAILED, "no leader"))
     assert judged(PUT, refused).verdict is Verdict.UNKNOWN
 
 
 def test_a_read_of_several_keys_is_one_of_each() -> None:
     batch = done(1, SetAll((Item("a", "1"), Item("b", "2"))), 5)
     for found, verdict in (({"a": "1", "b": "2"}, Verdict.VALID), ({"a": "1"}, Verdict.INVALID)):
-        read = at(3, GetAll(("a", "b")), Told(Outcome.OK, result=found))
+        read = at(3, GetAll(("a", "b")), Response(Outcome.OK, result=found))
         assert judged(batch, read, timeline=[agreed(2)]).verdict is verdict
 
 
@@ -213,7 +213,7 @@ NOISE: Record = {"event": "noise", "at_s": 0.5, "links": "client->n1,n1->n2", "d
 
 
 @pytest.mark.parametrize(
-    "twice", [at(1.5, Put("k", "b"), Told(Outcome.FAILED, "not leader")), done(0.8, Put("k", "b"), 3)]
+    "twice", [at(1.5, Put("k", "b"), Response(Outcome.FAILED, "not leader")), done(0.8, Put("k", "b"), 3)]
 )
 def test_where_requests_may_come_twice_one_may_have_been_done_though_it_was_refused_or_once_more(
     twice: Operation,

@@ -7,14 +7,14 @@ import pytest
 from bench.checkers import (
     acknowledged_writes_survive,
     faults_touched_traffic,
-    leadership_is_handed_over,
-    nobody_disturbs_a_leader,
+    leadership_transfer_is_prompt,
+    no_disruptive_elections,
     one_leader_at_a_time,
 )
 from bench.checkers.clocks import MOST_RATIO, alike, unlike
 from bench.core.case import Settings
 from bench.core.evidence import Evidence, Record
-from bench.core.operations import Get, Operation, Outcome, Put, Question, Told, Try
+from bench.core.operations import Get, Operation, Outcome, Put, Request, Response, Try
 from bench.core.verdict import Finding, Verdict, combined, worst
 from faults.links import KEPT
 from node.raft.settings import CLOCK_RATIO
@@ -45,19 +45,19 @@ def evidence(*timeline: Record, history: tuple[Operation, ...] = (), **traces: l
     return Evidence(history, {node: tuple(trace) for node, trace in traces.items()}, timeline)
 
 
-DONE = Told(Outcome.OK)
-NOT_KNOWN = Told(Outcome.UNKNOWN, "ReadTimeout")
+DONE = Response(Outcome.OK)
+NOT_KNOWN = Response(Outcome.UNKNOWN, "ReadTimeout")
 ALL = {"a": "1", "b": "2"}
 ALL_BUT_ONE = {"a": "1"}
 
 
-def operation(at_s: float, asked: Question, told: Told = DONE, **changes: Any) -> Operation:
+def operation(at_s: float, asked: Request, told: Response = DONE, **changes: Any) -> Operation:
     fields = {"client": 0, "node": "n1", "invoked_s": at_s, "completed_s": at_s + 0.1}
-    return Operation(asked=asked, told=told, **{**fields, **changes})
+    return Operation(request=asked, response=told, **{**fields, **changes})
 
 
 def read(at_s: float, key: str, found: str | None, **changes: Any) -> Operation:
-    return operation(at_s, Get(key), Told(Outcome.OK, result=found), **changes)
+    return operation(at_s, Get(key), Response(Outcome.OK, result=found), **changes)
 
 
 def test_two_leaders_at_one_instant_are_found_though_their_terms_differ() -> None:
@@ -137,7 +137,7 @@ def handed_over(*successor: Record, n3: tuple[Record, ...] = ()) -> Finding:
     """n1 hands over to n2 at 2, in term 2."""
     transfer = {"event": "transfer", "at_s": 2.0, "term": 2, "to": "n2"}
     old = [role(1, "Leader", 2), role(2, "Follower", 2), transfer]
-    return leadership_is_handed_over(evidence(n1=old, n2=list(successor), n3=list(n3)))
+    return leadership_transfer_is_prompt(evidence(n1=old, n2=list(successor), n3=list(n3)))
 
 
 def ended(at_s: float, cause: str, term: int = 2, **by: str) -> Record:
@@ -145,7 +145,7 @@ def ended(at_s: float, cause: str, term: int = 2, **by: str) -> Record:
 
 
 def test_a_leader_deposed_by_a_higher_term_was_disturbed() -> None:
-    found = nobody_disturbs_a_leader(evidence(n1=[role(1, "Leader", 2), ended(2, "higher term", 5, by="n4")]))
+    found = no_disruptive_elections(evidence(n1=[role(1, "Leader", 2), ended(2, "higher term", 5, by="n4")]))
     assert found.verdict is Verdict.INVALID
     assert "n4 deposed n1 with term 5 at 2.0000" in found.reason
 
@@ -153,21 +153,21 @@ def test_a_leader_deposed_by_a_higher_term_was_disturbed() -> None:
 @pytest.mark.parametrize("cause", ["lease over", "handed over"])
 def test_a_leader_that_was_starved_or_handed_over_was_not_disturbed(cause: str) -> None:
     found = evidence(n1=[role(1, "Leader", 2), ended(2, cause)], n2=[role(3, "Leader", 3)])
-    assert nobody_disturbs_a_leader(found) == Finding(
-        "nobody_disturbs_a_leader", Verdict.VALID, f"2 times a node led, and was not disturbed, 1 ended by {cause}"
+    assert no_disruptive_elections(found) == Finding(
+        "no_disruptive_elections", Verdict.VALID, f"2 times a node led, and was not disturbed, 1 ended by {cause}"
     )
 
 
 def test_a_leader_that_was_killed_was_not_disturbed() -> None:
     start = {"event": "start", "at_s": 8.0, "term": 2}
     found = evidence(n1=[role(1, "Leader", 2), start, role(9, "PreCandidate", 2), role(10, "Follower", 3)])
-    assert nobody_disturbs_a_leader(found).verdict is Verdict.VALID
+    assert no_disruptive_elections(found).verdict is Verdict.VALID
 
 
 def test_a_trace_that_does_not_say_why_a_reign_ended_carries_no_verdict() -> None:
     found = evidence(n1=[role(1, "Leader", 2), role(2, "Follower", 2)])
-    assert nobody_disturbs_a_leader(found).verdict is Verdict.UNKNOWN
-    assert nobody_disturbs_a_leader(evidence(n1=[])).verdict is Verdict.UNKNOWN
+    assert no_disruptive_elections(found).verdict is Verdict.UNKNOWN
+    assert no_disruptive_elections(evidence(n1=[])).verdict is Verdict.UNKNOWN
 
 
 def test_who_was_handed_leadership_and_led_next_did_not_wait_for_it() -> None:
@@ -194,7 +194,7 @@ def test_a_handing_over_that_was_waited_for_is_found(successor: tuple[Record, ..
     "check",
     [
         one_leader_at_a_time,
-        leadership_is_handed_over,
+        leadership_transfer_is_prompt,
         acknowledged_writes_survive,
     ],
 )
@@ -291,7 +291,7 @@ def clock(at_s: float, node: str, rate: float) -> Record:
     return {"event": "clock_rate", "at_s": at_s, "node": node, "rate": rate}
 
 
-@pytest.mark.parametrize("check", [one_leader_at_a_time, nobody_disturbs_a_leader])
+@pytest.mark.parametrize("check", [one_leader_at_a_time, no_disruptive_elections])
 @pytest.mark.parametrize("rate", [0.0, 0.4, 2.5])
 def test_what_a_lease_keeps_is_not_judged_where_a_clock_ran_much_faster_than_another(check: Any, rate: float) -> None:
     disturbed = [*leads(1, 2), ended(3, "higher term", 3, by="n2")]

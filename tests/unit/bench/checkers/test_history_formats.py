@@ -58,7 +58,7 @@ def of(text: str) -> list[Call]:
 
 
 def test_the_log_of_jepsen_is_read() -> None:
-    assert [(call.client, call.does, call.value, call.told, call.known) for call in of(LOG)] == [
+    assert [(call.client, call.function, call.value, call.response, call.known) for call in of(LOG)] == [
         (0, "read", None, None, True),
         (1, "write", 4, None, False),
         (2, "cas", (4, 1), True, True),
@@ -100,7 +100,7 @@ LOGGERS = (
 @pytest.mark.parametrize("logger", LOGGERS)
 def test_the_logs_of_other_years_are_read(logger: str) -> None:
     text = re.sub(r"(?m)^.*jepsen\.util: (?=\d\t)", logger, LOG_OF_2026)
-    assert [(call.client, call.does, call.value, call.told, call.known, call.key) for call in of(text)] == [
+    assert [(call.client, call.function, call.value, call.response, call.known, call.key) for call in of(text)] == [
         (0, "write", 1, None, False, Symbol("7")),
         (1, "read", None, 1, True, Symbol("7")),
     ]
@@ -126,7 +126,7 @@ JAVA = """{:process 0 :type :invoke :f :write :value 1}
 
 
 def test_what_jepsen_writes_besides_is_no_matter() -> None:
-    assert [(call.value, call.told, call.known) for call in of(JAVA)] == [(1, None, False), (None, 1, True)]
+    assert [(call.value, call.response, call.known) for call in of(JAVA)] == [(1, None, False), (None, 1, True)]
 
 
 @pytest.mark.parametrize("text", [LOG, JAVA, KEY_VALUE])
@@ -143,7 +143,7 @@ def test_a_vector_of_edn_is_read_with_its_times() -> None:
 
 def test_the_key_value_text_of_porcupine_is_read() -> None:
     calls = of(KEY_VALUE)
-    assert [(call.key, call.does, call.value, call.told) for call in calls] == [
+    assert [(call.key, call.function, call.value, call.response) for call in calls] == [
         ("0", "append", "x", None),
         ("1", "get", None, None),
         ("0", "get", None, "x"),
@@ -176,7 +176,9 @@ def test_values_that_python_takes_for_equal_are_judged_like_any_others(kind: str
     for _ in range(200):
         calls = mutated(kind, rng, history(kind, rng, 6))
         again = of(
-            "\n".join(jepsen(call._replace(value=renamed(call.value), told=renamed(call.told)) for call in calls))
+            "\n".join(
+                jepsen(call._replace(value=renamed(call.value), response=renamed(call.response)) for call in calls)
+            )
         )
         verdicts = [check_linearizable(each, MODELS[kind]).verdict for each in (calls, again)]
         assert verdicts[0] is verdicts[1], calls
@@ -315,7 +317,7 @@ def test_what_is_no_history_is_refused_with_its_line(what: str) -> None:
         of(text)
 
 
-OURS_ASKED = '{"event":"invoked","at_s":%s,"number":%d,"client":0,"node":"n1","asked":%s}\n'
+OURS_ASKED = '{"event":"invoked","at_s":%s,"number":%d,"client":0,"node":"n1","request":%s}\n'
 OURS_TOLD = '{"event":"completed","at_s":%s,"number":%d,"outcome":"ok","result":%s,"modify_index":%s}\n'
 PUT, GET = '{"ask":"put","key":"k","value":"a"}', '{"ask":"get","key":"k","freshness":"linearizable"}'
 WROTE = OURS_ASKED % (1, 0, PUT) + OURS_TOLD % (2, 0, "null", 5)
@@ -323,7 +325,7 @@ OURS = WROTE + OURS_ASKED % (3, 1, GET) + OURS_TOLD % (4, 1, '"a"', "null")
 
 
 def test_our_own_history_is_read() -> None:
-    assert [(call.does, call.value, call.told, call.invoked_s) for call in of(OURS)] == [
+    assert [(call.function, call.value, call.response, call.invoked_s) for call in of(OURS)] == [
         ("put", "a", 5, 1.0),
         ("get", None, "a", 3.0),
     ]
@@ -367,9 +369,9 @@ def test_a_history_that_was_cut_or_edited_anywhere_is_read_or_refused(seed: int)
 
 def test_a_call_that_only_a_model_of_one_s_own_knows_is_told_what_its_completion_says() -> None:
     def step(state: tuple[int, ...], call: Call) -> Any:
-        if call.does == "push":
+        if call.function == "push":
             return (*state, call.value)
-        return state[:-1] if state and call.told == state[-1] else ILLEGAL
+        return state[:-1] if state and call.response == state[-1] else ILLEGAL
 
     stack = Model("stack", (), step)
     pushed = ["{:type :invoke :f :push :value 1 :process 0}", "{:type :ok :f :push :value 1 :process 0}"]
@@ -388,7 +390,7 @@ INDEPENDENT = """{:type :invoke :f :write :value [3 1] :process 0}
 
 def test_in_jepsen_s_independent_tests_each_key_is_an_object_of_its_own() -> None:
     calls = read(INDEPENDENT.splitlines())
-    assert {(call.key, call.does, call.value, call.told) for call in calls} == {
+    assert {(call.key, call.function, call.value, call.response) for call in calls} == {
         (Symbol("3"), "write", 1, None),
         (Symbol("4"), "write", 7, None),
         (Symbol("3"), "read", None, 1),

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from bench.checkers import leadership_is_handed_over, the_bench_did_not_interfere, traces_follow_raft
-from bench.core.cluster import Cluster, PromiseBrokenError, WaitTimeoutError
+from bench.checkers import leadership_transfer_is_prompt, no_bench_failure, traces_follow_raft
+from bench.core.cluster import Cluster, ViolationError, WaitTimeoutError
 from bench.core.evidence import FAILURE, PORT_TAKEN, Evidence
 from bench.core.verdict import Finding, Verdict
-from bench.runs.checking import excused, judge
+from bench.runs.checking import excused, run_check
 from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
 from faults.links import RESTARTED
@@ -31,22 +31,22 @@ def is_disappointed(cluster: Cluster) -> None:
 
 
 def sees_two_leaders(cluster: Cluster) -> None:
-    raise PromiseBrokenError("one_leader_in_a_term", "n1 and n2 lead term 7")
+    raise ViolationError("one_leader_in_a_term", "n1 and n2 lead term 7")
 
 
 def test_a_proxy_that_the_bench_had_to_start_again_is_named_with_when_and_why() -> None:
     record = {"event": RESTARTED, "at_s": 3.5, "links": "", "detail": "Toxiproxy does not answer"}
-    found = the_bench_did_not_interfere(Evidence((), {}, (record,)))
+    found = no_bench_failure(Evidence((), {}, (record,)))
     assert found.verdict is Verdict.UNKNOWN
     assert "at 3.5000" in found.reason
     assert "Toxiproxy does not answer" in found.reason
-    assert the_bench_did_not_interfere(Evidence((), {}, ())).verdict is Verdict.VALID
+    assert no_bench_failure(Evidence((), {}, ())).verdict is Verdict.VALID
 
 
 def test_a_port_that_another_program_took_is_named_with_the_program_and_what_the_node_printed() -> None:
     taken = {"event": PORT_TAKEN, "at_s": 3.5, "node": "n1", "address": "127.0.0.1:7001", "detail": "nginx (pid 7)"}
     died = {"event": "died", "at_s": 4.0, "node": "n1", "exit_code": 2, "printed": "address already in use"}
-    found = the_bench_did_not_interfere(Evidence((), {}, (taken, died)))
+    found = no_bench_failure(Evidence((), {}, (taken, died)))
     assert found.verdict is Verdict.UNKNOWN
     assert "n1 was started at 3.5000 without its port 127.0.0.1:7001: nginx (pid 7) listened there" in found.reason
     assert found.details == ("address already in use",)
@@ -56,7 +56,7 @@ FULL = {"event": FAILURE, "at_s": 3.5, "detail": "the disk of /runs is full"}
 
 
 def test_what_the_bench_failed_in_is_named_with_when() -> None:
-    found = the_bench_did_not_interfere(Evidence((), {}, (FULL,)))
+    found = no_bench_failure(Evidence((), {}, (FULL,)))
     assert (found.verdict, found.reason) == (Verdict.UNKNOWN, "at 3.5000 the disk of /runs is full")
 
 
@@ -64,8 +64,8 @@ def test_what_the_bench_failed_in_is_named_with_when() -> None:
     ("check", "verdict"),
     [
         ("outcome", Verdict.UNKNOWN),
-        ("nothing_fails", Verdict.UNKNOWN),
-        ("clients_are_served_in_the_end", Verdict.UNKNOWN),
+        ("no_node_crashes", Verdict.UNKNOWN),
+        ("service_recovers", Verdict.UNKNOWN),
         ("one_leader_in_a_term", Verdict.INVALID),
     ],
 )
@@ -79,8 +79,8 @@ def test_a_check_of_a_users_own_may_rest_on_what_the_bench_failed_in() -> None:
     def writes_are_quick(evidence: Evidence) -> Finding:
         return Finding("writes_are_quick", Verdict.INVALID, "one took 9 s")
 
-    assert judge(writes_are_quick, Evidence((), {}, ())).verdict is Verdict.INVALID
-    found = judge(writes_are_quick, Evidence((), {}, (FULL,)))
+    assert run_check(writes_are_quick, Evidence((), {}, ())).verdict is Verdict.INVALID
+    found = run_check(writes_are_quick, Evidence((), {}, (FULL,)))
     assert (found.verdict, found.reason) == (Verdict.UNKNOWN, "one took 9 s; but at 3.5000 the disk of /runs is full")
 
 
@@ -92,7 +92,7 @@ def test_a_successor_that_the_bench_cut_off_need_not_lead_and_two_leaders_are_tw
     handed = {"event": "transfer", "at_s": 1.5, "to": "n2", "term": 1}
     traces = {"n1": (leads(1), handed, leads(3)), "n2": (leads(3),)}
     for timeline, verdict in (((), Verdict.INVALID), ((FULL,), Verdict.UNKNOWN)):
-        assert leadership_is_handed_over(Evidence((), traces, timeline)).verdict is verdict
+        assert leadership_transfer_is_prompt(Evidence((), traces, timeline)).verdict is verdict
         assert traces_follow_raft(Evidence((), {"n1": (start, leads(3))}, timeline)).verdict is Verdict.INVALID
 
 

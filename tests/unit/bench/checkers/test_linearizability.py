@@ -12,14 +12,14 @@ from typing import Any
 import msgspec
 import pytest
 
-from bench.checkers import Budget, check_linearizable, linearizability, linearizable, stale_reads_are_true
+from bench.checkers import Budget, check_linearizable, linearizability, linearizable, stale_reads_were_written
 from bench.checkers.calls import calls_of
 from bench.checkers.linearizability import Checked
 from bench.checkers.log_order import has_order_of_ranks
 from bench.checkers.models import ILLEGAL, MODELS, Call, Model, Refused, append, counter, kv, members, register
 from bench.checkers.order_search import Part
 from bench.core.evidence import Evidence, Record
-from bench.core.nemesis import Player
+from bench.core.nemesis import Nemesis
 from bench.core.operations import (
     Cas,
     Delete,
@@ -31,9 +31,9 @@ from bench.core.operations import (
     Operation,
     Outcome,
     Put,
-    Question,
+    Request,
+    Response,
     SetAll,
-    Told,
 )
 from bench.core.verdict import Finding, Verdict
 from bench.search.explore import case_of
@@ -160,10 +160,10 @@ def test_a_set_has_what_was_added() -> None:
 
 def test_a_model_of_ones_own_is_a_function_and_a_line() -> None:
     def step(state: tuple[Any, ...], call: Call) -> Any:
-        match call.does:
+        match call.function:
             case "push":
                 return (*state, call.value)
-            case "pop" if state and call.told == state[-1]:
+            case "pop" if state and call.response == state[-1]:
                 return state[:-1]
         return ILLEGAL
 
@@ -297,7 +297,7 @@ class Odd:
 
 
 def test_a_model_whose_states_cannot_be_compared_is_named() -> None:
-    odd = Model("odd", Odd(), lambda *_: Odd(), looks=lambda call: call.does == "read")
+    odd = Model("odd", Odd(), lambda *_: Odd(), looks=lambda call: call.function == "read")
     found = judged(read(1, 0, 1), write(1, 0, 1), model=odd)
     assert (found.verdict, found.reason) == (Verdict.UNKNOWN, "the model odd failed: LookupError: which one")
 
@@ -326,20 +326,20 @@ def test_a_model_whose_states_never_end_is_stopped_by_the_budget() -> None:
 MISMATCH = "cas mismatch"
 
 
-def op(at_s: float, asked: Question, told: Told, *, client: int | None = None, lasts_s: float = 0.5) -> Operation:
+def op(at_s: float, asked: Request, told: Response, *, client: int | None = None, lasts_s: float = 0.5) -> Operation:
     return Operation(next(clients) if client is None else client, "n1", asked, told, at_s, at_s + lasts_s)
 
 
-def done(at_s: float, asked: Question, index: int | None, **more: Any) -> Operation:
-    return op(at_s, asked, Told(Outcome.OK, modify_index=index), **more)
+def done(at_s: float, asked: Request, index: int | None, **more: Any) -> Operation:
+    return op(at_s, asked, Response(Outcome.OK, modify_index=index), **more)
 
 
-def refused(at_s: float, asked: Question, index: int | None = None, reason: str = MISMATCH) -> Operation:
-    return op(at_s, asked, Told(Outcome.FAILED, reason, modify_index=index))
+def refused(at_s: float, asked: Request, index: int | None = None, reason: str = MISMATCH) -> Operation:
+    return op(at_s, asked, Response(Outcome.FAILED, reason, modify_index=index))
 
 
-def unknown(at_s: float, asked: Question) -> Operation:
-    return op(at_s, asked, Told(Outcome.UNKNOWN, "ReadTimeout"))
+def unknown(at_s: float, asked: Request) -> Operation:
+    return op(at_s, asked, Response(Outcome.UNKNOWN, "ReadTimeout"))
 
 
 def got(
@@ -350,7 +350,7 @@ def got(
     at: int | None = None,
     **more: Any,
 ) -> Operation:
-    return op(at_s, Get(key, by), Told(Outcome.OK, result=value, modify_index=at), **more)
+    return op(at_s, Get(key, by), Response(Outcome.OK, result=value, modify_index=at), **more)
 
 
 def found_in(*operations: Operation, timeline: tuple[Record, ...] = ()) -> Finding:
@@ -397,7 +397,7 @@ LEGAL: dict[str, tuple[Operation, ...]] = {
     "a batch of deletions": (PUT, done(2, DeleteAll((Item("k"), Item("j"))), 6), got(3, None)),
     "what failed for certain has not happened": (PUT, refused(2, Put("k", "b"), None, "no leader"), got(3, "a")),
     "an old read may be old": (PUT, got(3, None, Freshness.STALE), got(3, "a", Freshness.LEASE)),
-    "a read of several is an old one": (PUT, op(3, GetAll(("k",)), Told(Outcome.OK, result={}))),
+    "a read of several is an old one": (PUT, op(3, GetAll(("k",)), Response(Outcome.OK, result={}))),
 }
 ILLEGAL_ONES: dict[str, tuple[Operation, ...]] = {
     "an old read": (PUT, got(3, None)),
@@ -489,7 +489,7 @@ def test_where_requests_come_twice_a_refused_one_may_have_been_taken_on() -> Non
     assert found_in(*history, timeline=(noise,)).verdict is Verdict.VALID
     stale = (*history[:2], got(3, "b", Freshness.STALE))
     for timeline, verdict in (((noise,), Verdict.VALID), ((between_nodes,), Verdict.INVALID)):
-        assert stale_reads_are_true(Evidence(stale, {}, timeline)).verdict is verdict
+        assert stale_reads_were_written(Evidence(stale, {}, timeline)).verdict is verdict
     later = (done(2, Put("k", "b", client_id="d", sequence=1), 6), got(3, "a"))
     assert found_in(numbered, *later, timeline=(noise,)).verdict is Verdict.INVALID
     assert found_in(PUT, *later, timeline=(noise,)).verdict is Verdict.VALID, "PUT is not numbered"
@@ -513,7 +513,7 @@ def test_what_a_client_was_told_decides_what_is_said_of_its_call() -> None:
         refused(4, Put("k", "c"), None, "no leader"),
     ]
     calls = list(calls_of(kinds))
-    assert [(call.does, call.known, call.told) for call in calls] == [
+    assert [(call.function, call.known, call.response) for call in calls] == [
         ("put", True, 5),
         ("put", False, None),
         ("delete", True, Refused(0)),
@@ -539,7 +539,7 @@ def test_ten_thousand_calls_of_five_clients_at_one_key_take_ten_steps_each_at_mo
 
 def test_a_read_that_may_be_old_shows_what_somebody_wrote_before() -> None:
     def told(*operations: Operation) -> Finding:
-        return stale_reads_are_true(Evidence(operations, {}, ()))
+        return stale_reads_were_written(Evidence(operations, {}, ()))
 
     old = Freshness.STALE
     assert told(PUT, done(2, Put("k", "b"), 6), got(3, "a", old), got(3, None, old)).verdict is Verdict.VALID
@@ -549,7 +549,7 @@ def test_a_read_that_may_be_old_shows_what_somebody_wrote_before() -> None:
     late = told(got(3, "b", old), done(4, Put("k", "b"), 6))
     assert (late.verdict, late.at_s) == (Verdict.INVALID, 3.5)
     assert "was only asked for at 4.0000" in late.reason
-    several = op(3, GetAll(("k", "j")), Told(Outcome.OK, result={"k": "a", "j": "z"}))
+    several = op(3, GetAll(("k", "j")), Response(Outcome.OK, result={"k": "a", "j": "z"}))
     assert told(PUT, several).verdict is Verdict.INVALID
 
 
@@ -564,7 +564,7 @@ def test_a_counterexample_says_what_a_read_could_have_been_told() -> None:
     found = check_linearizable(history, kv).counterexample
     assert found is not None
     ((read, seen),) = found.could_see
-    assert (read.told, seen) == ("a", ("b", "c"))
+    assert (read.response, seen) == ("a", ("b", "c"))
     assert 'it could have been told "b", "c"' in [line.strip() for line in found.lines()]
 
 
@@ -597,7 +597,7 @@ def test_however_much_is_unknown_a_log_that_tells_its_order_decides() -> None:
     case = msgspec.structs.replace(case_of(3, 5, length_s=120), workload="mixed", retries=False)
     cluster = SimulatedCluster(case.plan)
     with cluster.opened():
-        Player(cluster, case).play()
+        Nemesis(cluster, case).play()
     evidence = cluster.evidence()
     unknown = [one for one in evidence.history if one.outcome is Outcome.UNKNOWN]
     assert len(unknown) > 100
@@ -632,7 +632,7 @@ def test_no_order_is_guessed_in_which_a_write_comes_before_a_read_that_had_ended
 def settled(*operations: Operation, twice: bool = False) -> list[tuple[Any, float]]:
     """Of each write: what is told of it, and by when."""
     calls = kv.settled(tuple(calls_of(operations, besides=lambda _: twice)))
-    return [(call.told, call.completed_s) for call in calls if call.does != "get"]
+    return [(call.response, call.completed_s) for call in calls if call.function != "get"]
 
 
 def test_a_write_of_unknown_outcome_is_known_once_a_read_has_shown_where_it_stands() -> None:

@@ -8,33 +8,33 @@ from collections.abc import Callable, Iterable, Mapping
 
 import pytest
 
-from bench.checkers import served_while_a_majority_is_well
+from bench.checkers import healthy_majority_is_available
 from bench.checkers.majorities import majorities
 from bench.core.case import Case, Settings, plan
-from bench.core.cluster import PromiseBrokenError
-from bench.core.evidence import STORY_OVER, Evidence, Record
-from bench.core.nemesis import Player
-from bench.core.operations import Freshness, Get, Operation, Outcome, Put, Question, Told, Try
-from bench.core.schedule import Cut, Fault, FullDisk, JoinAstray, Move, Schedule, SlowDisk
+from bench.core.cluster import ViolationError
+from bench.core.evidence import SCENARIO_END, Evidence, Record
+from bench.core.nemesis import Nemesis
+from bench.core.operations import Freshness, Get, Operation, Outcome, Put, Request, Response, Try
+from bench.core.schedule import Cut, Fault, FullDisk, JoinAtWrongAddress, Move, Schedule, SlowDisk
 from bench.core.verdict import Finding, Verdict
-from bench.core.workload import Pace, Script, distinct_writes
+from bench.core.workload import OpGenerator, Rate, distinct_writes
 from bench.scenarios import write
 from bench.search.explore import case_of
-from bench.search.trial import try_out
+from bench.search.trial import run_trial
 from bench.simulated.cluster import SimulatedCluster
 from bench.simulated.observer import Observer
 from faults.links import BYPASS, CLIENT, RESTARTED, Link, peer_links
 from node.flaws import Parts, load
 from node.raft import Raft
 
-OK = Told(Outcome.OK)
-LOST = Told(Outcome.UNKNOWN, "no answer")
-REFUSED = Told(Outcome.FAILED, "bad request")
+OK = Response(Outcome.OK)
+LOST = Response(Outcome.UNKNOWN, "no answer")
+REFUSED = Response(Outcome.FAILED, "bad request")
 PUT = Put("k", "v")
 FRESH = Get("k", Freshness.LINEARIZABLE)
 THREE, FIVE = ("n1", "n2", "n3"), ("n1", "n2", "n3", "n4", "n5")
 END_S = 30.0
-OVER = {"at_s": END_S, "event": STORY_OVER}
+OVER = {"at_s": END_S, "event": SCENARIO_END}
 
 
 def did(at_s: float, event: str, **fields: object) -> Record:
@@ -59,7 +59,9 @@ def up(nodes: Iterable[str] = THREE, **more: Iterable[Record]) -> dict[str, tupl
     return {node: (did(0.0, "start"), knows(0.0, nodes), *more.get(node, ())) for node in nodes}
 
 
-def asked(at_s: float, what: Question, told: Told = LOST, node: str = "n1", tries: tuple[Try, ...] = ()) -> Operation:
+def asked(
+    at_s: float, what: Request, told: Response = LOST, node: str = "n1", tries: tuple[Try, ...] = ()
+) -> Operation:
     return Operation(0, node, what, told, at_s, at_s + 0.5, tries)
 
 
@@ -70,7 +72,7 @@ def judged(
     settings: Settings | None = None,
 ) -> Finding:
     traces = up() if traces is None else traces
-    return served_while_a_majority_is_well(Evidence(history, traces, (*timeline, OVER), settings or Settings()))
+    return healthy_majority_is_available(Evidence(history, traces, (*timeline, OVER), settings or Settings()))
 
 
 LED = up(n1=leads(1.0, None))
@@ -123,7 +125,7 @@ EXCUSES = {
     ],
     "paused": [did(1.0, "pause", node="n1"), did(1.0, "pause", node="n2")],
     "full disk": [did(1.0, "full_disk", node="n1"), did(1.0, "full_disk", node="n2")],
-    "failed save": [did(1.0, "failed_save", node="n1"), did(1.0, "failed_save", node="n2")],
+    "failed save": [did(1.0, "failed_fsync", node="n1"), did(1.0, "failed_fsync", node="n2")],
     "memory": [did(1.0, "no_memory", node="n1"), did(1.0, "no_memory", node="n2")],
     "slow disk": [did(1.0, "slow_disk", node=node, latency_ms=50.0) for node in ("n1", "n2")],
     "clock": [did(1.0, "clock_rate", node=node, rate=0.2) for node in ("n1", "n2")],
@@ -170,7 +172,7 @@ FAULTS: list[Fault] = [
     FullDisk(at_s=1.0, for_s=25.0, node="leader"),
     SlowDisk(at_s=1.0, for_s=25.0, node="leader", latency_ms=20),
     Move(at_s=1.0, for_s=25.0, node="follower"),
-    JoinAstray(at_s=1.0, for_s=25.0, node="follower"),
+    JoinAtWrongAddress(at_s=1.0, for_s=25.0, node="follower"),
 ]
 
 
@@ -248,8 +250,8 @@ def test_links_that_were_faulty_and_gone_past_leave_it_unknown() -> None:
 
 
 def test_what_comes_after_the_story_is_owed_to_nobody() -> None:
-    ended = [did(20.0, STORY_OVER), did(90.0, "kill", node="n1"), did(90.0, "kill", node="n2")]
-    found = served_while_a_majority_is_well(Evidence((), up(n1=leads(1.0, 20.5)), tuple(ended)))
+    ended = [did(20.0, SCENARIO_END), did(90.0, "kill", node="n1"), did(90.0, "kill", node="n2")]
+    found = healthy_majority_is_available(Evidence((), up(n1=leads(1.0, 20.5)), tuple(ended)))
     assert found.verdict is Verdict.VALID
 
 
@@ -257,7 +259,7 @@ def test_what_comes_after_the_story_is_owed_to_nobody() -> None:
 
 
 @pytest.mark.parametrize(("what", "name"), [(PUT, "writes"), (FRESH, "fresh reads")])
-def test_the_leader_answers_one_of_what_it_is_asked(what: Question, name: str) -> None:
+def test_the_leader_answers_one_of_what_it_is_asked(what: Request, name: str) -> None:
     vain = [asked(float(at_s), what) for at_s in range(2, 14)]
     found = judged(*vain, traces=LED)
     assert (found.verdict, found.at_s) == (Verdict.INVALID, 12.0)
@@ -328,7 +330,7 @@ class StandsOnce(Raft):
         return self.current_term < 2 and super()._may_campaign()
 
 
-def fresh_reads() -> Script:
+def fresh_reads() -> OpGenerator:
     while True:
         yield FRESH
 
@@ -339,13 +341,13 @@ def told_by(core: type[Raft], disturb: Callable[[SimulatedCluster, str], None] =
     cluster = SimulatedCluster(plan(3, seed=1, profile="low-latency"), observer=Observer(), parts=Parts(raft=core))
     with cluster:
         leader = write(cluster, "before")
-        cluster.wait_until_agreed()
+        cluster.wait_until_converged()
         disturb(cluster, leader)
-        workers = cluster.workers([distinct_writes(1, 0), fresh_reads()], cluster.nodes, Pace(0.25))
+        workers = cluster.workers([distinct_writes(1, 0), fresh_reads()], cluster.nodes, Rate(0.25))
         workers.start()
         cluster.pass_time(cluster.now_s + 25)
-    cluster.note(STORY_OVER)
-    return served_while_a_majority_is_well(cluster.evidence())
+    cluster.note(SCENARIO_END)
+    return healthy_majority_is_available(cluster.evidence())
 
 
 def is_killed(cluster: SimulatedCluster, leader: str) -> None:
@@ -383,8 +385,8 @@ def test_nothing_is_owed_while_links_are_cut_though_another_cut_of_them_is_over(
             with cluster.network.cutting(peer_links(cluster.nodes)):
                 cluster.pass_time(cluster.now_s + 1)
             cluster.pass_time(cluster.now_s + 20)
-    cluster.note(STORY_OVER)
-    assert served_while_a_majority_is_well(cluster.evidence()).verdict is Verdict.VALID
+    cluster.note(SCENARIO_END)
+    assert healthy_majority_is_available(cluster.evidence()).verdict is Verdict.VALID
 
 
 def test_a_cluster_that_never_comes_to_be_led_is_convicted() -> None:
@@ -399,15 +401,15 @@ def test_correct_nodes_are_acquitted_whatever_was_done_to_them(seed: int) -> Non
 def played(seed: int, flaw: str | None = None) -> Finding:
     case = case_of(seed, 5, flaw, length_s=30.0)
     cluster = SimulatedCluster(case.plan, observer=Observer())
-    with contextlib.suppress(PromiseBrokenError), cluster.opened():
-        Player(cluster, case).play()
-    return served_while_a_majority_is_well(cluster.evidence())
+    with contextlib.suppress(ViolationError), cluster.opened():
+        Nemesis(cluster, case).play()
+    return healthy_majority_is_available(cluster.evidence())
 
 
 def test_a_leader_without_a_lease_does_not_count_even_if_it_gets_one_again_in_the_same_term() -> None:
     nodes = ("n1", "n2", "n3")
     deaf = Cut(at_s=2, for_s=12, targets=("leader",), both_ways=False)
     case = Case(schedule=Schedule(nodes=nodes, members=nodes, length_s=15, faults=(deaf,)), seed=1, flaw="deaf_leader")
-    violation = try_out(case).violation
+    violation = run_trial(case).violation
     assert violation is not None
-    assert violation.finding.check == "served_while_a_majority_is_well"
+    assert violation.finding.check == "healthy_majority_is_available"

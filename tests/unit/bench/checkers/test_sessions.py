@@ -5,10 +5,10 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from bench.checkers import reads_never_go_back, retried_writes_take_effect_once, several_keys_are_read_at_once
+from bench.checkers import batch_reads_are_atomic, reads_never_go_back, retried_writes_take_effect_once
 from bench.core.evidence import Evidence
-from bench.core.nemesis import Player
-from bench.core.operations import Cas, Delete, DeleteAll, Freshness, Item, Operation, Outcome, Put, SetAll, Told
+from bench.core.nemesis import Nemesis
+from bench.core.operations import Cas, Delete, DeleteAll, Freshness, Item, Operation, Outcome, Put, Response, SetAll
 from bench.core.verdict import Verdict
 from bench.scenarios import SCENARIOS
 from bench.search.explore import case_of
@@ -18,7 +18,7 @@ from tests.unit.bench.checkers.operations import LOST, MISMATCH, asked_for, done
 
 FIRST, SECOND = done(1, Put("k", "a"), 5), done(2, Put("k", "b"), 7)
 SEEDS = 100
-CHECKS = (reads_never_go_back, several_keys_are_read_at_once, retried_writes_take_effect_once)
+CHECKS = (reads_never_go_back, batch_reads_are_atomic, retried_writes_take_effect_once)
 
 
 # One node never goes back
@@ -77,21 +77,18 @@ BATCHES = [
 
 @pytest.mark.parametrize("found", [{"x": "a", "y": "b"}, {"x": "b", "y": "a"}, {"x": "a", "y": None}])
 def test_half_a_batch_is_seen(found: dict[str, str | None]) -> None:
-    judged = several_keys_are_read_at_once(told([*BATCHES, read_all(3, found)]))
+    judged = batch_reads_are_atomic(told([*BATCHES, read_all(3, found)]))
     assert judged.verdict is Verdict.INVALID
 
 
 @pytest.mark.parametrize("found", [{"x": "a", "y": "a"}, {"x": "b", "y": "b"}, {"x": None, "y": None}])
 def test_a_whole_batch_is_fine_however_old(found: dict[str, str | None]) -> None:
-    assert several_keys_are_read_at_once(told([*BATCHES, read_all(3, found)])).verdict is Verdict.VALID
+    assert batch_reads_are_atomic(told([*BATCHES, read_all(3, found)])).verdict is Verdict.VALID
 
 
 def test_a_batch_that_may_have_been_deleted_by_halves_is_not_judged() -> None:
     maybe = asked_for(2.5, DeleteAll((Item("x"),)), LOST)
-    assert (
-        several_keys_are_read_at_once(told([*BATCHES, maybe, read_all(3, {"x": None, "y": "b"})])).verdict
-        is Verdict.VALID
-    )
+    assert batch_reads_are_atomic(told([*BATCHES, maybe, read_all(3, {"x": None, "y": "b"})])).verdict is Verdict.VALID
 
 
 # Once
@@ -127,7 +124,7 @@ def test_it_was_not_done_twice(history: list[Operation]) -> None:
 
 
 def test_a_check_of_nothing_finds_nothing_broken() -> None:
-    refused = asked_for(1, Put("k", "a"), Told(Outcome.FAILED, "not leader"))
+    refused = asked_for(1, Put("k", "a"), Response(Outcome.FAILED, "not leader"))
     assert {check(told([refused])).verdict for check in CHECKS} == {Verdict.VALID}
 
 
@@ -156,7 +153,7 @@ def test_a_store_that_does_half_a_batch_is_seen_by_who_reads_several_keys(monkey
     cluster = SimulatedCluster(scenario.plan(seed=1))
     with cluster:
         scenario.play(cluster)
-    assert several_keys_are_read_at_once(cluster.evidence()).verdict is Verdict.INVALID
+    assert batch_reads_are_atomic(cluster.evidence()).verdict is Verdict.INVALID
 
 
 def test_a_store_that_does_a_retried_write_again_is_seen_by_who_reads_it(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -172,7 +169,7 @@ def evidence_of(seed: int) -> Evidence:
     case = case_of(seed, 5)
     cluster = SimulatedCluster(case.plan)
     with cluster.opened():
-        Player(cluster, case).play()
+        Nemesis(cluster, case).play()
     return cluster.evidence()
 
 
@@ -201,7 +198,7 @@ def test_where_requests_may_come_twice_a_value_may_come_back() -> None:
 
 
 def test_a_refusal_amid_noise_is_no_promise_that_it_was_not_done() -> None:
-    refused = asked_for(1, RETRIED, Told(Outcome.FAILED, "no leader"), tries=2)
+    refused = asked_for(1, RETRIED, Response(Outcome.FAILED, "no leader"), tries=2)
     found = retried_writes_take_effect_once(told([refused, fresh(3, "k", "a")], [NOISE]))
     assert found.verdict is Verdict.VALID
 

@@ -10,9 +10,9 @@ import pytest
 from bench.checkers import acknowledged_writes_survive, one_leader_at_a_time
 from bench.checkers.stable_storage import excused
 from bench.core.case import plan
-from bench.core.cluster import Cluster, PromiseBrokenError
+from bench.core.cluster import Cluster, ViolationError
 from bench.core.evidence import Evidence, Record
-from bench.core.operations import Freshness, Get, Operation, Outcome, Put, Told
+from bench.core.operations import Freshness, Get, Operation, Outcome, Put, Response
 from bench.core.verdict import Check, Finding, Verdict
 from bench.runs.runner import run_scenario
 from bench.scenarios import SAFETY, scenario, write
@@ -30,8 +30,8 @@ TRACES: dict[str, tuple[Record, ...]] = {
 }
 """Two leaders of one term at one time, who applied two logs."""
 HISTORY = (
-    Operation(0, "n1", Put("k", "v"), Told(Outcome.OK, modify_index=5), 1.0, 1.5),
-    Operation(1, "n2", Get("k", Freshness.LINEARIZABLE), Told(Outcome.OK), 5.0, 5.5),
+    Operation(0, "n1", Put("k", "v"), Response(Outcome.OK, modify_index=5), 1.0, 1.5),
+    Operation(1, "n2", Get("k", Freshness.LINEARIZABLE), Response(Outcome.OK), 5.0, 5.5),
 )
 """What was acknowledged is not read."""
 RESTING: tuple[Check, ...] = (one_leader_at_a_time, acknowledged_writes_survive)
@@ -87,12 +87,12 @@ def cluster() -> SimulatedCluster:
 def test_a_node_comes_back_as_it_was_when_its_disk_was_copied() -> None:
     with cluster() as found:
         leader = write(found, "before")
-        found.wait_until_agreed()
+        found.wait_until_converged()
         victim = found.kill(next(node for node in found.nodes if node != leader))
         found.copy_disk(victim)
         found.restart(victim)
         write(found, "after")
-        found.wait_until_agreed()
+        found.wait_until_converged()
         found.kill(victim)
         status = found.status(leader)
         assert status is not None
@@ -101,7 +101,7 @@ def test_a_node_comes_back_as_it_was_when_its_disk_was_copied() -> None:
             older = found.status(victim)
             assert older is not None
             assert older.last_index < status.last_index
-        found.wait_until_agreed()
+        found.wait_until_converged()
 
 
 def test_a_disk_is_copied_while_its_node_is_down_and_comes_back_if_it_was_copied() -> None:
@@ -116,7 +116,7 @@ def test_a_disk_is_copied_while_its_node_is_down_and_comes_back_if_it_was_copied
 
 def test_a_save_that_fails_stops_the_node_and_the_next_ones_succeed() -> None:
     with cluster() as found, found.writing():
-        victim = found.fail_save("follower")
+        victim = found.fail_fsync("follower")
         assert not found.is_running(victim)
         found.restart(victim)
         found.wait_until(lambda: found.caught_up(victim), f"{victim} has caught up")
@@ -130,7 +130,7 @@ def test_an_invariant_convicts_nobody_of_what_a_disk_forgot(tmp_path: Path) -> N
             write(cluster, "k")
             cluster.copy_disk(cluster.kill("n2"))
             cluster.restart("n2", older=older)
-            raise PromiseBrokenError("committed_stays", "it does not")
+            raise ViolationError("committed_stays", "it does not")
 
         (made,) = scenarios_of(breaks)
         return run_scenario(made, runs=tmp_path, world="simulated").verdict

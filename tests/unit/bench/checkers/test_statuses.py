@@ -7,10 +7,10 @@ import math
 
 import pytest
 
-from bench.checkers import nodes_say_one_thing
-from bench.core.cluster import NodeStatus, PromiseBrokenError, as_said
-from bench.core.evidence import HELD, SAID, Evidence, Record
-from bench.core.nemesis import Player
+from bench.checkers import statuses_are_consistent
+from bench.core.cluster import NodeStatus, ViolationError, as_said
+from bench.core.evidence import STATE_DIGEST, STATUS, Evidence, Record
+from bench.core.nemesis import Nemesis
 from bench.core.verdict import Verdict
 from bench.search.explore import case_of
 from bench.simulated.cluster import SimulatedCluster
@@ -24,7 +24,7 @@ def said(
     known = {"applied_index": 5, "digest": "5a", "voters": ("n1", "n2", "n3"), "others": ()}
     began_s = at_s if since_s < 0 else since_s
     return {
-        "event": SAID,
+        "event": STATUS,
         "at_s": at_s,
         "since_s": began_s,
         "node": node,
@@ -36,7 +36,7 @@ def said(
 
 
 def verdict(*timeline: Record) -> Verdict:
-    return nodes_say_one_thing(Evidence((), {}, timeline)).verdict
+    return statuses_are_consistent(Evidence((), {}, timeline)).verdict
 
 
 def test_two_nodes_that_have_applied_as_much_have_applied_the_same() -> None:
@@ -45,7 +45,7 @@ def test_two_nodes_that_have_applied_as_much_have_applied_the_same() -> None:
 
 
 def test_who_held_another_state_at_one_index_is_convicted_though_it_has_moved_on_since() -> None:
-    held = {"event": HELD, "at_s": 3.0, "node": "n1", "index": 9, "digest": "aa"}
+    held = {"event": STATE_DIGEST, "at_s": 3.0, "node": "n1", "index": 9, "digest": "aa"}
     assert verdict(held, {**held, "node": "n2"}, {**held, "index": 10, "digest": "bb"}) is Verdict.VALID
     assert verdict(held, {**held, "node": "n2", "digest": "ab"}) is Verdict.INVALID
 
@@ -81,7 +81,7 @@ def test_two_nodes_that_led_in_unknown_terms_may_have_led_one_after_the_other() 
 
 def test_who_leads_in_an_unknown_term_while_another_leads_is_convicted() -> None:
     told = said(1, "n1", "Leader"), said(2, "n2", "Leader", term=None), said(3, "n1", "Leader")
-    assert nodes_say_one_thing(Evidence((), {}, told)).reason == "n2 said that it led, while n1 led in term 2"
+    assert statuses_are_consistent(Evidence((), {}, told)).reason == "n2 said that it led, while n1 led in term 2"
 
 
 def test_a_node_that_came_back_without_its_disk_is_held_to_nothing() -> None:
@@ -97,7 +97,7 @@ def test_two_led_at_once_if_one_said_so_before_and_after_the_other() -> None:
 
 def test_two_may_lead_at_once_where_no_lease_is_promised() -> None:
     told = said(1, "n1", "Leader"), said(2, "n2", "Leader", term=3), said(3, "n1", "Leader")
-    assert nodes_say_one_thing(Evidence((), {}, told, leases=False)).verdict is Verdict.VALID
+    assert statuses_are_consistent(Evidence((), {}, told, leases=False)).verdict is Verdict.VALID
 
 
 @pytest.mark.parametrize(("since_s", "at_s"), [(0.5, 2), (2, 3.5)])
@@ -123,11 +123,11 @@ class Boastful(Raft):
 
 
 def test_nodes_that_call_themselves_leaders_for_too_long_are_convicted_by_what_they_say() -> None:
-    assert Verdict.INVALID in (nodes_say_one_thing(asked(seed, Boastful)).verdict for seed in range(20))
+    assert Verdict.INVALID in (statuses_are_consistent(asked(seed, Boastful)).verdict for seed in range(20))
 
 
 def test_nodes_that_do_not_are_acquitted() -> None:
-    found = nodes_say_one_thing(asked(0, Raft))
+    found = statuses_are_consistent(asked(0, Raft))
     assert found.verdict is Verdict.VALID
     assert "answers of nodes" in found.reason
 
@@ -135,6 +135,6 @@ def test_nodes_that_do_not_are_acquitted() -> None:
 def asked(seed: int, core: type[Raft]) -> Evidence:
     case = case_of(seed, 5)
     cluster = SimulatedCluster(case.plan, parts=Parts(raft=core))
-    with contextlib.suppress(PromiseBrokenError), cluster.opened():
-        Player(cluster, case).play()
-    return cluster.seen_from_outside()
+    with contextlib.suppress(ViolationError), cluster.opened():
+        Nemesis(cluster, case).play()
+    return cluster.black_box_evidence()

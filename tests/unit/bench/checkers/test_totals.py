@@ -6,12 +6,12 @@ import pytest
 
 from bench.checkers import (
     availability,
+    no_bench_failure,
     some_fault_touched_traffic,
-    the_bench_did_not_interfere,
     totals_add_up,
 )
 from bench.core.evidence import Evidence
-from bench.core.operations import Cas, Freshness, Operation, Outcome, Put, Told
+from bench.core.operations import Cas, Freshness, Operation, Outcome, Put, Response
 from bench.core.verdict import Verdict
 from bench.core.workload import COUNTER, LIST, SET
 from bench.runs import checking
@@ -79,7 +79,7 @@ def test_a_read_by_a_lease_is_not_fresh_where_clocks_differ() -> None:
 
 
 def test_where_requests_may_come_twice_a_refusal_that_no_state_machine_made_is_none() -> None:
-    late = asked_for(2, Cas(LISTED, "a b", 5), Told(Outcome.FAILED, "no leader"))
+    late = asked_for(2, Cas(LISTED, "a b", 5), Response(Outcome.FAILED, "no leader"))
     noise = {"event": "noise", "at_s": 0.5, "links": "client->n1", "detail": "loss 0 duplication 0.5 reordering 0"}
     history = [A, late, fresh(3, LISTED, "a b")]
     assert totals_add_up(told(history)).verdict is Verdict.INVALID
@@ -127,7 +127,7 @@ def played(workload: str) -> Evidence:
 
 
 def test_a_request_that_was_held_up_until_the_noise_began_may_come_twice() -> None:
-    held = asked_for(1.5, Cas(LISTED, "a b", 5), Told(Outcome.FAILED, "no leader"))
+    held = asked_for(1.5, Cas(LISTED, "a b", 5), Response(Outcome.FAILED, "no leader"))
     noise = {"event": "noise", "at_s": 1.55, "links": "client->n1", "detail": "loss 0 duplication 0.5 reordering 0"}
     later = noise | {"at_s": 1.65}
     history = [A, held, fresh(3, LISTED, "a b")]
@@ -136,5 +136,5 @@ def test_a_request_that_was_held_up_until_the_noise_began_may_come_twice() -> No
 
 
 def test_every_check_that_can_convict_is_asked_of_what_is_explored() -> None:
-    figures = {availability, some_fault_touched_traffic, the_bench_did_not_interfere}
-    assert set(checking.OF_A_CASE) - set(checking.WITNESSES) == figures
+    figures = {availability, some_fault_touched_traffic, no_bench_failure}
+    assert set(checking.CASE_CHECKS) - set(checking.CHECK_VISIBILITY) == figures

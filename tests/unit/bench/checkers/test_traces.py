@@ -9,9 +9,9 @@ import pytest
 
 from bench.checkers import traces_follow_raft
 from bench.checkers.trace_rules import RULES
-from bench.core.cluster import PromiseBrokenError
+from bench.core.cluster import ViolationError
 from bench.core.evidence import Evidence, Record
-from bench.core.nemesis import Player
+from bench.core.nemesis import Nemesis
 from bench.core.verdict import Finding, Verdict
 from bench.scenarios import SCENARIOS
 from bench.search.explore import case_of
@@ -336,8 +336,8 @@ def played(seed: int, flaw: str | None = None) -> Evidence:
     cluster = SimulatedCluster(case.plan)
     try:
         with cluster.opened():
-            Player(cluster, case).play()
-    except (PromiseBrokenError, AssertionError):
+            Nemesis(cluster, case).play()
+    except (ViolationError, AssertionError):
         assert flaw is not None
     return cluster.evidence()
 

@@ -30,7 +30,7 @@ def holds(cluster):
     'It holds.'
     print("playing")
     write(cluster, "x")
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
 
 @scenario(nodes=3, checks=SAFETY)
 def breaks(cluster):
@@ -94,9 +94,9 @@ def test_a_run_as_json_is_one_document_with_every_scenario_and_seed(run_file: Ru
     manifest = json.loads((Path(first["folder"]) / "manifest.json").read_text())
     assert (first["digest"], first["seconds"]) == (manifest["digest"], round(manifest["seconds"], 3))
     outcome: dict[str, Any] = {"check": "outcome", "verdict": "VALID", "reason": "It holds.", "details": []}
-    outcome["witness"] = None
+    outcome["detected_by"] = None
     assert outcome in first["findings"]
-    witnesses = {one["check"]: one["witness"] for one in first["findings"]}
+    witnesses = {one["check"]: one["detected_by"] for one in first["findings"]}
     assert witnesses["one_leader_at_a_time"] == "traces"
 
 
@@ -177,12 +177,12 @@ def test_a_signal_that_ends_a_job_is_handled_as_ctrl_c(
     assert done.stderr.endswith(f"bench: interrupted by {number.name}\n")
 
 
-@pytest.mark.parametrize("made_of_it", ["pass", "raise AssertionError", "raise PromiseBrokenError('x', 'y')"])
+@pytest.mark.parametrize("made_of_it", ["pass", "raise AssertionError", "raise ViolationError('x', 'y')"])
 def test_a_signal_ends_the_run_whatever_the_scenario_makes_of_the_interruption(
     made_of_it: str, run_file: RunFile, tmp_path: Path
 ) -> None:
     swallows = f"try:\n        import signal; signal.raise_signal(15)\n    except BaseException:\n        {made_of_it}"
-    imported = "from bench.core.cluster import PromiseBrokenError\n"
+    imported = "from bench.core.cluster import ViolationError\n"
     (tmp_path / "mine.py").write_text(imported + FILE.replace("raise KeyboardInterrupt", swallows))
     done = run_file("stopped after", "--json")
     assert (done.exit_code, json.loads(done.stdout)["verdict"]) == (143, "UNKNOWN")

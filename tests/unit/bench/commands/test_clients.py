@@ -31,7 +31,7 @@ def nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     def asked(*_: object, **__: object) -> None:
         raise AssertionError("the bench was asked")
 
-    monkeypatch.setattr(clients, "ask", asked)
+    monkeypatch.setattr(clients, "send_command", asked)
 
 
 @pytest.mark.parametrize("key", NO_KEYS)

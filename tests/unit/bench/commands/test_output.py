@@ -7,7 +7,7 @@ import io
 import pytest
 from rich.console import Console
 
-from bench.commands.output import cluster_table, tell
+from bench.commands.output import cluster_table, print_lines
 from faults.links import peer_links
 
 
@@ -87,7 +87,7 @@ def test_what_is_not_known_of_a_node_is_a_dash_and_its_state_stands_for_its_role
 
 def told(words: str, beside: str = "", *, terminal: bool = True) -> list[str]:
     out = io.StringIO()
-    tell(Console(file=out, width=20, force_terminal=terminal, color_system=None), words, beside=beside)
+    print_lines(Console(file=out, width=20, force_terminal=terminal, color_system=None), words, beside=beside)
     return [line.rstrip() for line in out.getvalue().splitlines()]
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.commands.prerequisites import get_toxiproxy
+from bench.commands.prerequisites import fetch_programs
 
 BUILDS = """#!/bin/sh
 /bin/mkdir -p "$GOBIN"
@@ -32,7 +32,7 @@ def go(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def test_elsewhere_than_on_a_terminal_a_way_is_told_where_it_begins_and_where_it_ends(
     go: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert get_toxiproxy("konsul").read_text() == "built\n"
+    assert fetch_programs("konsul").read_text() == "built\n"
     out, err = capsys.readouterr()
     began, ended = err.splitlines()
     assert (out, began) == ("", "go install: getting toxiproxy-server 2.12.0")
@@ -40,7 +40,7 @@ def test_elsewhere_than_on_a_terminal_a_way_is_told_where_it_begins_and_where_it
 
 
 def test_what_is_there_is_not_worth_a_word(go: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    get_toxiproxy("konsul")
+    fetch_programs("konsul")
     capsys.readouterr()
-    get_toxiproxy("konsul")
+    fetch_programs("konsul")
     assert capsys.readouterr() == ("", "")

@@ -12,7 +12,7 @@ from click.testing import CliRunner, Result
 from bench.cli import cli
 from bench.core.case import Case, Settings
 from bench.core.schedule import Clients, Crash, Schedule
-from bench.core.verdict import Sight
+from bench.core.verdict import Visibility
 from bench.runs import case_file, store
 
 NODES = ("n1", "n2", "n3")
@@ -58,7 +58,9 @@ def test_a_failure_is_explained_and_recurs_with_the_same_digest(tmp_path: Path, 
 def test_a_run_is_replayed_with_the_checks_that_it_had(tmp_path: Path, runs: Path) -> None:
     bench("replay", written(CASE, tmp_path), "--as-live")
     assert json.loads(bench("replay", "last", "--json").stdout)["verdict"] == "INVALID"
-    assert {(run.manifest.name, run.manifest.sight) for run in store.runs_in(runs).runs} == {("mine", Sight.TRACES)}
+    assert {(run.manifest.name, run.manifest.visibility) for run in store.runs_in(runs).runs} == {
+        ("mine", Visibility.TRACES)
+    }
 
 
 def test_rounds_repeat_the_schedule(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ from bench.runs import store
 from bench.runs.runner import Run
 from bench.scenarios import SAFETY, SCENARIOS, Cluster, Finding, Scenario, Verdict, scenario
 from bench.scenarios.registry import scenarios_of
-from bench.search.explore import Walk
+from bench.search.explore import Exploration
 from bench.simulated.cluster import CANNOT
 
 
@@ -155,8 +155,8 @@ def test_the_list_has_each_family_once_and_each_member_when_asked() -> None:
 def test_an_exploration_that_is_interrupted_says_how_far_it_came(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def interrupted(*_: object) -> Iterator[Walk]:
-        yield Walk(17, 1.0, 1.0)
+    def interrupted(*_: object) -> Iterator[Exploration]:
+        yield Exploration(17, 1.0, 1.0)
         raise KeyboardInterrupt
 
     monkeypatch.setenv("BENCH_RUNS", str(tmp_path))

@@ -225,14 +225,14 @@ OWN = """
 from bench.scenarios import *
 
 def somebody_wrote(evidence):
-    wrote = len([one for one in evidence.history if isinstance(one.asked, Put)])
+    wrote = len([one for one in evidence.history if isinstance(one.request, Put)])
     return Finding("somebody_wrote", Verdict.VALID if wrote else Verdict.INVALID, f"{wrote} writes")
 
 @scenario(nodes=3, checks=[somebody_wrote, traces_follow_raft])
 def writes(cluster):
     "It writes."
     cluster.client(cluster.wait_for_leader()).put("k", "v")
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
 """
 
 
@@ -258,7 +258,7 @@ from bench.scenarios import *
 
 def at_least(number):
     def wrote(evidence):
-        writes = len([one for one in evidence.history if isinstance(one.asked, Put)])
+        writes = len([one for one in evidence.history if isinstance(one.request, Put)])
         return Finding("wrote", Verdict.VALID if writes >= number else Verdict.INVALID, f"{writes} of {number} writes")
     return wrote
 
@@ -313,7 +313,7 @@ MODEL = """\
 from bench.checkers.models import ILLEGAL, Model
 
 def step(state, call):
-    if call.does == "put":
+    if call.function == "put":
         return call.value
     {then}
 
@@ -353,7 +353,7 @@ def test_a_file_that_is_no_history_is_named_with_the_line(tmp_path: Path) -> Non
 def test_a_history_is_judged_by_a_model_of_ones_own(tmp_path: Path) -> None:
     history = kept(tmp_path, WRITTEN + TOLD % ("get", '"a"'))
     for then, told in {
-        "return state if call.told == state else ILLEGAL": "VALID 2 calls have an order",
+        "return state if call.response == state else ILLEGAL": "VALID 2 calls have an order",
         "return [state]": "UNKNOWN the model mine failed at get of client 0: TypeError: unhashable type: 'list'",
         "while True: pass": "UNKNOWN the model mine does not return: it was stopped after 0.1 s",
     }.items():

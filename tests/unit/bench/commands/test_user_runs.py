@@ -100,7 +100,7 @@ def test_whatever_a_story_does_the_run_ends_and_says_what_it_did(
     assert run.manifest.verdict is verdict
     findings = run.findings()
     assert findings is not None
-    assert findings.told[0].reason.startswith(f"my_scenarios.py:{LINE} "), "the user's own line"
+    assert findings.online[0].reason.startswith(f"my_scenarios.py:{LINE} "), "the user's own line"
     assert run.evidence().traces.keys() == {"n1", "n2", "n3"}
     assert own_threads() == threads
 
@@ -179,7 +179,7 @@ def test_a_failure_ends_with_the_command_that_repeats_it(run_file: RunFile, tmp_
 )
 def test_what_a_story_leaves_behind_is_gone_with_its_cluster(leaves: str, run_file: RunFile) -> None:
     threads = own_threads()
-    done = run_file(told("leaves", f"cluster.wait_until_agreed(); {leaves}"))
+    done = run_file(told("leaves", f"cluster.wait_until_converged(); {leaves}"))
     assert done.exit_code == 0, done.output
     assert own_threads() == threads
 
@@ -209,7 +209,7 @@ def test_a_story_may_be_given_another_limit(run_file: RunFile) -> None:
 def test_a_check_of_ones_own_judges_as_the_benchs_do(run_file: RunFile) -> None:
     own = """
 def somebody_wrote(evidence):
-    wrote = [one for one in evidence.history if isinstance(one.asked, Put)]
+    wrote = [one for one in evidence.history if isinstance(one.request, Put)]
     return Finding("somebody_wrote", Verdict.VALID if wrote else Verdict.INVALID, f"{len(wrote)} writes")
 
 @scenario(nodes=3, checks=[somebody_wrote], each={"how_often": [0, 2]})

@@ -127,8 +127,8 @@ def test_what_is_no_json_of_a_case_is_refused_in_a_sentence(content: bytes) -> N
 
 
 def test_a_case_says_what_it_needs_and_goes_without_what_cannot_be_had() -> None:
-    assert CASE.needs == ("torn_saves", "slow_disk", "noise", "leave")
-    kept = CASE.without(frozenset(("slow_disk", "noise", "torn_saves")))
+    assert CASE.needs == ("torn_writes", "slow_disk", "noise", "leave")
+    kept = CASE.without(frozenset(("slow_disk", "noise", "torn_writes")))
     assert kept.schedule.faults == (FAULTS[0], FAULTS[4])
     assert kept.plan == CASE.plan
 

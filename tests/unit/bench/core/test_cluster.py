@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from bench.core.case import Settings, plan
-from bench.core.cluster import NodeStatus, PromiseBrokenError, WaitTimeoutError, leader_among, members_of
+from bench.core.cluster import NodeStatus, ViolationError, WaitTimeoutError, leader_among, members_of
 from bench.scenarios.steps import followers
 from bench.simulated.cluster import SimulatedCluster
 from faults.cuts import between
@@ -60,8 +60,8 @@ def test_a_story_can_wait_until_a_fault_has_met_traffic() -> None:
         with cluster.network.delayed(silent, 1), cluster.network.delayed(used, 1):
             assert not any(cluster.network.met().values())
             with pytest.raises(WaitTimeoutError, match=f"a message goes the way of a faulty link: {silent[0]}"):
-                cluster.wait_until_met(silent, timeout_s=5)
-            cluster.wait_until_met(timeout_s=5)
+                cluster.wait_until_faults_hit(silent, timeout_s=5)
+            cluster.wait_until_faults_hit(timeout_s=5)
             assert all(cluster.network.met(used).values())
 
 
@@ -70,7 +70,7 @@ def test_waiting_for_traffic_on_links_that_no_fault_between_nodes_is_on_is_a_mis
     with SimulatedCluster(plan(3, seed=1)) as cluster:
         cluster.wait_for_leader()
         with cluster.network.cutting([Link(CLIENT, "n1")]), pytest.raises(ValueError, match="no link between nodes"):
-            cluster.wait_until_met([Link(source, "n1")])
+            cluster.wait_until_faults_hit([Link(source, "n1")])
 
 
 def test_a_clock_that_has_drifted_runs_at_its_own_rate_again() -> None:
@@ -83,7 +83,7 @@ def test_a_clock_that_has_drifted_runs_at_its_own_rate_again() -> None:
 
 
 def test_a_promise_that_was_broken_in_another_process_is_told_as_it_was_there() -> None:
-    told = pickle.loads(pickle.dumps(PromiseBrokenError("logs_match", "n1 and n2 differ")))
+    told = pickle.loads(pickle.dumps(ViolationError("logs_match", "n1 and n2 differ")))
     assert (told.finding.check, str(told)) == ("logs_match", "logs_match: n1 and n2 differ")
 
 
@@ -163,10 +163,10 @@ def test_a_cluster_is_at_rest_only_when_what_was_delayed_has_arrived() -> None:
     with SimulatedCluster(plan(3, seed=1)) as cluster:
         leader = cluster.wait_for_leader()
         behind = next(node for node in cluster.nodes if node != leader)
-        cluster.wait_until_agreed()
+        cluster.wait_until_converged()
         with cluster.network.delayed([Link(leader, behind)], 5000):
             cluster.pass_time(cluster.now_s + 0.5)
         late_until_s = cluster.now_s + 4
-        cluster.at_rest()
+        cluster.check_final_state()
         assert cluster.now_s > late_until_s
-        assert cluster.agreed()
+        assert cluster.converged()

@@ -18,15 +18,15 @@ from bench.core.operations import (
     Item,
     Operation,
     Put,
-    Question,
+    Request,
+    Response,
     SetAll,
-    Told,
 )
-from bench.core.workload import BRISK, Script
+from bench.core.workload import FULL_SPEED, OpGenerator
 from bench.live.workers import LiveWorkers
 from bench.scenarios.steps import write_more
 from bench.simulated.cluster import SimulatedCluster
-from bench.systems.konsul_http import as_bytes, request_of, told
+from bench.systems.konsul_http import as_bytes, parse_response, request_of
 from node.config import Address
 from node.machine.kv import KeyValueStore
 from node.standalone import Standalone
@@ -37,7 +37,7 @@ KEYS = ["/", "/etc/hosts", "a//b", "a/", "a/../b", "a%2Fb", "a b", "ä", "\U0001
 VALUES = ["", "\n", "\0", "%", "ä" * 100_000, "\0" * 40_000]
 
 
-def scenario(key: str, value: str) -> list[Question]:
+def scenario(key: str, value: str) -> list[Request]:
     """Each kind of request, on a store in which nothing was written before."""
     return [
         Put(key, value),
@@ -53,14 +53,14 @@ def scenario(key: str, value: str) -> list[Question]:
     ]
 
 
-def told_by_a_real_node(questions: list[Question]) -> list[Told]:
+def told_by_a_real_node(questions: list[Request]) -> list[Response]:
     """By its HTTP surface, from the bytes that it receives to those that it sends."""
     store, heard = KeyValueStore(), []
     app, reader = client_app(Standalone(store), store), RequestReader(Address("127.0.0.1", 1), Address("127.0.0.1", 2))
     for asked in questions:
         (request,), _ = reader.take(as_bytes(request_of(asked, {})))
         head, _, body = answer(app, request)[0].partition(b"\r\n\r\n")
-        heard.append(told(asked, int(head.split()[1]), body))
+        heard.append(parse_response(asked, int(head.split()[1]), body))
     return heard
 
 
@@ -69,7 +69,7 @@ def test_simulated_and_real_nodes_answer_alike(key: str, value: str) -> None:
     questions = scenario(key, value)
     with SimulatedCluster(plan(1, seed=1)) as cluster:
         client = cluster.client(cluster.wait_for_leader())
-        simulated = [client.ask(asked).told for asked in questions]
+        simulated = [client.call(asked).response for asked in questions]
     real = told_by_a_real_node(questions)
     assert [(one.outcome, one.reason, one.result) for one in real] == [
         (one.outcome, one.reason, one.result) for one in simulated
@@ -91,7 +91,7 @@ def test_what_not_every_system_takes_is_refused_before_anything_is_recorded(key:
         assert list(history) == []
 
 
-def script() -> Script:
+def script() -> OpGenerator:
     yield Put("", "v")
 
 
@@ -107,10 +107,10 @@ def test_a_simulated_client_at_work_that_sends_what_is_refused_ends_the_scenario
 def test_a_real_client_at_work_that_sends_what_is_refused_ends_the_wait_for_more_of_its_writes() -> None:
     """It has a thread of its own, whose error has to reach the scenario."""
 
-    def ask(client: int, node: str, asked: Question) -> Operation:
+    def ask(client: int, node: str, asked: Request) -> Operation:
         raise AssertionError(History().invoked(client, node, asked, 0.0))
 
-    workers = LiveWorkers([(1, script())], ["n1"], ask, pace=BRISK, rng=random.Random(1))
+    workers = LiveWorkers([(1, script())], ["n1"], ask, pace=FULL_SPEED, rng=random.Random(1))
     workers.start(at_once=True)
     workers.join(10)
     with pytest.raises(ValueError, match="is no key"):

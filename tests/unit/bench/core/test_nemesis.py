@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from bench.core.case import Case, Settings
-from bench.core.cluster import PromiseBrokenError
-from bench.core.nemesis import Player
-from bench.core.operations import Get, Join, Leave, Operating, TakeSnapshot, Transfer, Writing
+from bench.core.cluster import ViolationError
+from bench.core.nemesis import Nemesis
+from bench.core.operations import AdminRequest, Get, Join, Leave, TakeSnapshot, Transfer, WriteRequest
 from bench.core.schedule import AnyFault, Ask, Clients, Crash, Schedule
 from bench.simulated.cluster import SimulatedCluster
 
@@ -21,7 +21,7 @@ def played(*faults: AnyFault, kind: type[SimulatedCluster] = SimulatedCluster) -
     cluster = kind(case.plan)
     with cluster.opened():
         cluster.pass_time(BEFORE_S)
-        Player(cluster, case).play()
+        Nemesis(cluster, case).play()
     return cluster
 
 
@@ -55,20 +55,24 @@ def test_where_nodes_take_long_to_start_faults_and_clients_wait_for_them() -> No
 def test_an_operator_asks_again_until_their_time_is_over_and_no_longer() -> None:
     asks = Ask(at_s=0.5, for_s=1.5, node="n2", what=TakeSnapshot())
     cluster = played(Crash(at_s=0.0, for_s=3.0, node="n2"), asks)
-    asked_s = [one.invoked_s - BEFORE_S for one in cluster.history if one.asked == TakeSnapshot()]
+    asked_s = [one.invoked_s - BEFORE_S for one in cluster.history if one.request == TakeSnapshot()]
     assert len(asked_s) > 3
     assert (asked_s[0], asked_s[-1] < 2.0) == (0.5, True)
 
 
 def test_clients_ask_nothing_more_when_their_time_is_over() -> None:
     cluster = played(Clients(at_s=0.5, for_s=1.5, number=4))
-    writes = [one for one in cluster.history if isinstance(one.asked, Writing) and one.asked.client_id != "last wishes"]
+    writes = [
+        one
+        for one in cluster.history
+        if isinstance(one.request, WriteRequest) and one.request.client_id != "last wishes"
+    ]
     of_clients = [one.invoked_s - BEFORE_S for one in writes]
     assert 0.5 < min(of_clients) < max(of_clients) < 2.0
 
 
 def test_all_who_wish_something_in_the_end_are_served() -> None:
-    last = [one.asked for one in played().history if one.outcome == "ok"][-2:]
+    last = [one.request for one in played().history if one.outcome == "ok"][-2:]
     assert [asked.freshness for asked in last if isinstance(asked, Get)] == ["linearizable", "lease"]
 
 
@@ -77,8 +81,8 @@ class Starved(SimulatedCluster):
 
     late_s = 0.0
 
-    def agreed(self) -> bool:
-        found = super().agreed()
+    def converged(self) -> bool:
+        found = super().converged()
         self.late_s = 8.0 if found else 0.0
         return found
 
@@ -92,9 +96,9 @@ def test_however_long_it_takes_to_ask_for_everything_nobody_has_waited_who_was_s
 
 
 @pytest.mark.parametrize("what", [Leave("leader"), Leave("follower"), Join("follower"), Transfer("follower")])
-def test_whom_an_operator_names_by_a_role_is_a_node_when_it_is_asked_for(what: Operating) -> None:
+def test_whom_an_operator_names_by_a_role_is_a_node_when_it_is_asked_for(what: AdminRequest) -> None:
     cluster = played(Ask(at_s=2.0, for_s=1.0, node="leader", what=what))
-    (asked,) = {one.asked for one in cluster.history if isinstance(one.asked, type(what))}
+    (asked,) = {one.request for one in cluster.history if isinstance(one.request, type(what))}
     (named,) = {getattr(asked, field) for field in ("node", "to") if hasattr(asked, field)}
     assert named in THREE
 
@@ -110,25 +114,25 @@ def test_a_crash_at_the_beginning_is_a_node_that_starts_later() -> None:
 class Mortal(SimulatedCluster):
     """Of which a node ends by itself once all are agreed, and clients served."""
 
-    def at_rest(self) -> None:
+    def check_final_state(self) -> None:
         self.world.nodes["n2"].ended("it has had enough")
-        super().at_rest()
+        super().check_final_state()
 
 
 def test_a_node_that_has_stopped_by_itself_is_a_promise_broken() -> None:
-    with pytest.raises(PromiseBrokenError, match="nothing_fails: n2 has stopped by itself"):
+    with pytest.raises(ViolationError, match="no_node_crashes: n2 has stopped by itself"):
         played(kind=Mortal)
 
 
 class Bereft(SimulatedCluster):
     """Which loses its majority when every fault is over, without anybody noticing."""
 
-    def agreed(self) -> bool:
+    def converged(self) -> bool:
         for node in ("n2", "n3"):
             self.world.nodes[node].ended("it has had enough")
         return False
 
 
 def test_where_no_majority_is_left_it_is_told_who_has_stopped_and_not_that_none_agree() -> None:
-    with pytest.raises(PromiseBrokenError, match="nothing_fails: n2 has stopped by itself"):
+    with pytest.raises(ViolationError, match="no_node_crashes: n2 has stopped by itself"):
         played(kind=Bereft)

@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from bench.core import timeline
-from bench.core.evidence import ERROR, STORY_OVER, Evidence, Record
-from bench.core.operations import Get, Operation, Outcome, Put, Told
+from bench.core.evidence import ERROR, SCENARIO_END, Evidence, Record
+from bench.core.operations import Get, Operation, Outcome, Put, Response
 from bench.core.schedule import Crash, SlowDisk
 from faults.links import BYPASS, KEPT, RESTARTED
 
@@ -20,7 +20,7 @@ def did(at_s: float, event: str, **fields: object) -> Record:
 
 
 def put(client: int, at_s: float, outcome: Outcome = Outcome.OK, reason: str = "") -> Operation:
-    return Operation(client, "n1", Put("k", "v"), Told(outcome, reason), at_s, at_s + 0.001)
+    return Operation(client, "n1", Put("k", "v"), Response(outcome, reason), at_s, at_s + 0.001)
 
 
 def told(*timeline_: Record, history: tuple[Operation, ...] = (), **traces: tuple[Record, ...]) -> list[list[str]]:
@@ -30,7 +30,7 @@ def told(*timeline_: Record, history: tuple[Operation, ...] = (), **traces: tupl
 
 
 def test_operations_faults_and_roles_stand_in_one_order() -> None:
-    read = Operation(7, "n2", Get("k"), Told(Outcome.OK, result="v"), 2.5, 2.501)
+    read = Operation(7, "n2", Get("k"), Response(Outcome.OK, result="v"), 2.5, 2.501)
     found = told(
         did(2.0, "cut", links="n1->n2,n2->n1", detail="hold"),
         did(3.0, "heal", links="n1->n2,n2->n1", detail="", attempted=4),
@@ -49,18 +49,18 @@ def test_operations_faults_and_roles_stand_in_one_order() -> None:
 def test_a_fault_that_outlasts_the_story_is_told_with_what_it_has_met_and_is_still_in_force() -> None:
     records = did(1.0, "cut", links="n1->n2", detail="hold"), did(2.0, KEPT, links="n1->n2", detail="cut", attempted=4)
     assert told(*records)[1] == ["2.0000", "bench", "kept the fault on n1->n2 (messages affected: 4)"]
-    assert timeline.in_force(Evidence((), {}, records), 3.0) == ["since 1.0000 n1->n2 is cut (hold)"]
+    assert timeline.active_faults(Evidence((), {}, records), 3.0) == ["since 1.0000 n1->n2 is cut (hold)"]
 
 
 def test_who_is_killed_and_started_again_in_one_instant_is_up_whatever_its_own_clock_rounds_to() -> None:
     started = did(1.4 - 1e-12, "start", term=2, last_index=0)
-    assert timeline.in_force(Evidence((), {"n1": (started,)}, (did(1.4, "kill", node="n1"),)), 2.0) == []
+    assert timeline.active_faults(Evidence((), {"n1": (started,)}, (did(1.4, "kill", node="n1"),)), 2.0) == []
 
 
 def test_what_the_bench_does_when_the_story_is_over_is_not_told() -> None:
     found = told(
         did(1.0, "kill", node="n1"),
-        did(2.0, STORY_OVER),
+        did(2.0, SCENARIO_END),
         did(2.1, "kill", node="n2"),
         n2=(did(2.2, "role", term=3, role="Leader"),),
     )
@@ -88,8 +88,8 @@ def test_clients_that_ask_much_are_told_of_in_sums_between_one_thing_and_the_nex
 
 
 def test_an_answer_that_took_long_or_never_came_is_told_so() -> None:
-    late = Operation(1, "n1", Put("k", "v"), Told(Outcome.OK, modify_index=9), 1.0, 2.5)
-    never = Operation(2, "n1", Put("k", "v"), Told(Outcome.UNKNOWN, "no answer yet"), 3.0, math.inf)
+    late = Operation(1, "n1", Put("k", "v"), Response(Outcome.OK, modify_index=9), 1.0, 2.5)
+    never = Operation(2, "n1", Put("k", "v"), Response(Outcome.UNKNOWN, "no answer yet"), 3.0, math.inf)
     assert [line[2] for line in told(history=(late, never))] == [
         "1  asks n1: put k = v: ok, at index 9 after 1.5000 s",
         "2  asks n1: put k = v: unknown (no answer yet)",
@@ -151,53 +151,53 @@ FAULTS = (
 )
 def test_in_force_is_what_has_begun_and_not_ended(at_s: float, expected: list[str]) -> None:
     started = {"n2": (did(5.0, "start", last_index=3),)}
-    assert timeline.in_force(Evidence((), started, FAULTS), at_s) == expected
+    assert timeline.active_faults(Evidence((), started, FAULTS), at_s) == expected
 
 
 def test_what_an_error_found_in_force_is_told_though_its_blocks_have_ended_at_once() -> None:
     cut, heal = {"links": "n1->n2", "detail": "hold"}, {"links": "n1->n2", "detail": ""}
     blocks = (did(1.0, "cut", **cut), did(2.0, ERROR), did(2.0, "heal", **heal))
-    assert timeline.in_force(Evidence((), {}, blocks), 2.0) == ["since 1.0000 n1->n2 is cut (hold)"]
-    assert timeline.in_force(Evidence((), {}, blocks), 2.1) == []
+    assert timeline.active_faults(Evidence((), {}, blocks), 2.0) == ["since 1.0000 n1->n2 is cut (hold)"]
+    assert timeline.active_faults(Evidence((), {}, blocks), 2.1) == []
 
 
 def test_what_the_bench_saw_or_had_to_do_is_no_fault_in_force() -> None:
     seen = (did(1.0, BYPASS, links="n1->n2", detail="x"), did(1.0, RESTARTED, links="n1->n2", detail="x"))
-    assert timeline.in_force(Evidence((), {}, seen), 2.0) == []
+    assert timeline.active_faults(Evidence((), {}, seen), 2.0) == []
 
 
 def test_in_force_within_a_span_is_what_was_so_at_any_instant_of_it() -> None:
     started = Evidence((), {"n2": (did(5.0, "start", last_index=3),)}, FAULTS)
     paused, delayed = "since 2.0000 n3 is paused", "since 1.5000 n2->n3 is delayed by 200ms"
     down, slow = "since 4.0000 n2 is down", "since 6.0000 n1 saves 20 ms late"
-    assert timeline.in_force_within(started, 5.5, 6.5) == [delayed, slow]
-    assert timeline.in_force_within(started, 4.5, 9.0) == [delayed, down, slow]
-    assert paused in timeline.in_force_within(started, 2.2, 4.5)
-    assert timeline.in_force_within(started, 8.0, 8.0) == timeline.in_force(started, 8.0)
+    assert timeline.active_faults_between(started, 5.5, 6.5) == [delayed, slow]
+    assert timeline.active_faults_between(started, 4.5, 9.0) == [delayed, down, slow]
+    assert paused in timeline.active_faults_between(started, 2.2, 4.5)
+    assert timeline.active_faults_between(started, 8.0, 8.0) == timeline.active_faults(started, 8.0)
 
 
 def test_a_node_is_down_until_its_trace_says_that_it_has_started() -> None:
     restarted = did(1.0, "kill", node="n1"), did(2.0, "restart", node="n1")
     traced = {"n1": (did(0.0, "start", last_index=0), did(3.0, "start", last_index=0))}
-    assert timeline.in_force(Evidence((), traced, restarted), 2.5) == ["since 1.0000 n1 is down"]
-    assert timeline.in_force(Evidence((), traced, restarted), 3.5) == []
-    assert timeline.in_force(Evidence((), {}, restarted), 2.5) == []
+    assert timeline.active_faults(Evidence((), traced, restarted), 2.5) == ["since 1.0000 n1 is down"]
+    assert timeline.active_faults(Evidence((), traced, restarted), 3.5) == []
+    assert timeline.active_faults(Evidence((), {}, restarted), 2.5) == []
 
 
 def test_a_restart_ends_what_was_done_to_the_process_and_leaves_the_disk_slow() -> None:
     done = (
         did(1.0, "pause", node="n1"),
-        did(1.0, "failed_save", node="n1"),
+        did(1.0, "failed_fsync", node="n1"),
         did(1.0, "slow_disk", node="n1", latency_ms=20.0),
         did(2.0, "restart", node="n1"),
     )
-    assert timeline.in_force(Evidence((), {}, done), 2.5) == ["since 1.0000 n1 saves 20 ms late"]
+    assert timeline.active_faults(Evidence((), {}, done), 2.5) == ["since 1.0000 n1 saves 20 ms late"]
 
 
 def test_a_clock_is_off_if_it_is_so_by_more_than_clocks_may_be_anyway() -> None:
     rates = did(1.0, "clock_rate", node="n1", rate=0.5), did(2.0, "clock_rate", node="n1", rate=1.01)
-    assert timeline.in_force(Evidence((), {}, rates), 1.5) == ["since 1.0000 n1 has a clock off by -50%"]
-    assert timeline.in_force(Evidence((), {}, rates), 2.5) == []
+    assert timeline.active_faults(Evidence((), {}, rates), 1.5) == ["since 1.0000 n1 has a clock off by -50%"]
+    assert timeline.active_faults(Evidence((), {}, rates), 2.5) == []
 
 
 @pytest.mark.parametrize("written", [lambda fault: fault, msgspec.to_builtins], ids=["played", "stored"])
@@ -206,5 +206,5 @@ def test_a_fault_of_a_case_of_which_nothing_else_tells_is_in_force_until_it_is_o
 ) -> None:
     fault = SlowDisk(at_s=1.0, for_s=1.0, node="leader", latency_ms=30)
     case = did(1.0, "begins", fault=written(fault)), did(2.0, "over", fault=written(fault))
-    assert timeline.in_force(Evidence((), {}, case), 1.5) == ["since 1.0000 the leader saves 30 ms late"]
-    assert timeline.in_force(Evidence((), {}, case), 2.5) == []
+    assert timeline.active_faults(Evidence((), {}, case), 1.5) == ["since 1.0000 the leader saves 30 ms late"]
+    assert timeline.active_faults(Evidence((), {}, case), 2.5) == []

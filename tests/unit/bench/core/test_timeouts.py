@@ -14,7 +14,7 @@ import psutil
 import pytest
 
 from bench.core import timeouts
-from bench.core.timeouts import SIGNAL, LimitReachedError, last_resort, time_limit
+from bench.core.timeouts import SIGNAL, TimeLimitError, last_resort, time_limit
 
 SHORT_S = 0.05
 LONG_S = 600.0
@@ -71,7 +71,7 @@ def swallows_it_once() -> None:
     [sleeps, turns, waits_for_an_event, waits_for_a_lock, waits_for_a_thread, goes_on_after_errors, swallows_it_once],
 )
 def test_a_block_that_would_not_end_is_ended(block: Callable[[], None]) -> None:
-    with pytest.raises(LimitReachedError, match=r"still running after 0\.05 s"), time_limit(SHORT_S):
+    with pytest.raises(TimeLimitError, match=r"still running after 0\.05 s"), time_limit(SHORT_S):
         block()
 
 
@@ -86,7 +86,7 @@ def test_what_goes_wrong_in_time_is_told_as_it_is() -> None:
 
 
 def test_a_block_that_swallows_it_and_ends_has_still_run_for_too_long() -> None:
-    with pytest.raises(LimitReachedError), time_limit(SHORT_S), suppress(BaseException):
+    with pytest.raises(TimeLimitError), time_limit(SHORT_S), suppress(BaseException):
         sleeps()
 
 
@@ -98,7 +98,7 @@ def test_what_goes_wrong_after_the_limit_is_told_as_its_consequence(error: BaseE
         finally:
             raise error
 
-    with pytest.raises(LimitReachedError) as told, time_limit(SHORT_S):
+    with pytest.raises(TimeLimitError) as told, time_limit(SHORT_S):
         fails_on_its_way_out()
     assert told.value.__cause__ is error
 
@@ -120,14 +120,14 @@ def test_who_cleans_up_after_it_is_not_disturbed() -> None:
             signal.signal(SIGNAL, also_counted)
             strikes.acquire()
 
-    with pytest.raises(LimitReachedError) as told, time_limit(SHORT_S):
+    with pytest.raises(TimeLimitError) as told, time_limit(SHORT_S):
         cleans_up()
     assert told.value.__context__ is None, "one strike, and no other after it"
 
 
 def test_afterwards_nothing_watches_any_more() -> None:
     before = (signal.getsignal(SIGNAL), set(threading.enumerate()))
-    with pytest.raises(LimitReachedError), time_limit(SHORT_S):
+    with pytest.raises(TimeLimitError), time_limit(SHORT_S):
         sleeps()
     assert (signal.getsignal(SIGNAL), set(threading.enumerate())) == before
 
@@ -155,5 +155,5 @@ def test_what_cannot_be_interrupted_is_left_to_the_last_resort(monkeypatch: pyte
             if child.name() == "sleep":
                 child.kill()
 
-    with pytest.raises(LimitReachedError), last_resort(end), time_limit(0.1):
+    with pytest.raises(TimeLimitError), last_resort(end), time_limit(0.1):
         os.system("exec sleep 60")

@@ -23,23 +23,33 @@ from bench.core.operations import (
     Operation,
     Outcome,
     Put,
-    Question,
+    Request,
+    Response,
     SetAll,
     TakeSnapshot,
-    Told,
     Transfer,
     Try,
     key_by_key,
     with_changes,
 )
-from bench.core.workload import COUNTER, LIST, WORKLOADS, Pace, Script, Talker, retrying, script_of, until_done
+from bench.core.workload import (
+    COUNTER,
+    LIST,
+    WORKLOADS,
+    ClientState,
+    OpGenerator,
+    Rate,
+    retrying,
+    script_of,
+    until_done,
+)
 from bench.simulated.cluster import SimulatedCluster
 
-DONE = Told(Outcome.OK, modify_index=7)
-LOST = Told(Outcome.UNKNOWN, "ReadTimeout")
-REFUSED = Told(Outcome.FAILED, "not leader")
-OVERWRITTEN = Told(Outcome.FAILED, "overwritten")
-MISMATCH = Told(Outcome.FAILED, "cas mismatch")
+DONE = Response(Outcome.OK, modify_index=7)
+LOST = Response(Outcome.UNKNOWN, "ReadTimeout")
+REFUSED = Response(Outcome.FAILED, "not leader")
+OVERWRITTEN = Response(Outcome.FAILED, "overwritten")
+MISMATCH = Response(Outcome.FAILED, "cas mismatch")
 
 SECOND = Put("k", "v", client_id="me", sequence=2)
 """A client's second write."""
@@ -48,12 +58,12 @@ SECOND = Put("k", "v", client_id="me", sequence=2)
 class Noting:
     """A client whose every question is answered like this, and put into a history."""
 
-    def __init__(self, told: Told) -> None:
+    def __init__(self, told: Response) -> None:
         self.history = History()
         self._told = told
         self.client = Client(self._ask)
 
-    def _ask(self, asked: Question) -> Operation:
+    def _ask(self, asked: Request) -> Operation:
         return self.history.completed(self.history.invoked(1, "n1", asked, 1.0), self._told, 2.0)
 
     @property
@@ -66,7 +76,7 @@ def test_of_a_batch_each_part_is_an_operation_of_its_key() -> None:
     noting.client.set_all({"a": "1", "b": "2"})
     noting.client.set_all({"a": "3", "b": "4"}, {"a": 0, "b": 7})
     noting.client.delete_all(["a", "b"])
-    assert [part.asked for part in noting.parts] == [
+    assert [part.request for part in noting.parts] == [
         Put("a", "1"),
         Put("b", "2"),
         Cas("a", "3", 0),
@@ -74,13 +84,13 @@ def test_of_a_batch_each_part_is_an_operation_of_its_key() -> None:
         Delete("a"),
         Delete("b"),
     ]
-    assert {(part.told, part.invoked_s, part.completed_s) for part in noting.parts} == {(LOST, 1.0, 2.0)}
+    assert {(part.response, part.invoked_s, part.completed_s) for part in noting.parts} == {(LOST, 1.0, 2.0)}
 
 
 def test_what_a_read_of_several_keys_found_is_read_key_by_key() -> None:
-    noting = Noting(Told(Outcome.OK, result={"a": "1"}))
+    noting = Noting(Response(Outcome.OK, result={"a": "1"}))
     assert noting.client.get_all(["a", "b"]).values == {"a": "1"}
-    assert [(read.asked, read.value) for read in noting.parts] == [(Get("a"), "1"), (Get("b"), None)]
+    assert [(read.request, read.value) for read in noting.parts] == [(Get("a"), "1"), (Get("b"), None)]
 
 
 def test_what_an_operator_asks_is_in_the_history_as_it_is_and_is_of_no_key() -> None:
@@ -89,12 +99,12 @@ def test_what_an_operator_asks_is_in_the_history_as_it_is_and_is_of_no_key() -> 
     noting.client.leave("n4")
     noting.client.transfer("n2")
     noting.client.snapshot()
-    asked = [operation.asked for operation in noting.history]
+    asked = [operation.request for operation in noting.history]
     assert asked == [Join("n4"), Leave("n4"), Transfer("n2"), TakeSnapshot()]
     assert not noting.parts
 
 
-def history_of(*answers: Told, asked: Question = SECOND) -> Operation:
+def history_of(*answers: Response, asked: Request = SECOND) -> Operation:
     """All tries of one write: try `n` is of node `n`, and takes a second."""
     history = History()
     for number, told in enumerate(answers, 1):
@@ -145,13 +155,13 @@ def test_two_writes_that_say_not_whose_they_are_are_two() -> None:
     assert len(list(history)) == 2
 
 
-def three_puts(seen: list[Operation]) -> Script:
+def three_puts(seen: list[Operation]) -> OpGenerator:
     for key in "abc":
         yield Get(key)
         seen.append((yield Put(key, "v")))
 
 
-def answered(asked: Question | None, told: Told) -> Operation:
+def answered(asked: Request | None, told: Response) -> Operation:
     assert asked is not None
     return Operation(1, "n1", asked, told, 1.0, 2.0)
 
@@ -180,35 +190,35 @@ def test_a_mismatch_is_no_reason_to_ask_again() -> None:
 
 
 def test_who_is_not_served_asks_the_next_node_for_the_same_write() -> None:
-    talker = Talker(retrying(three_puts([]), "me"), ["n1", "n2", "n3"])
-    talker.told(answered(talker.asks, DONE))
+    talker = ClientState(retrying(three_puts([]), "me"), ["n1", "n2", "n3"])
+    talker.on_response(answered(talker.asks, DONE))
     asked = []
     for told in (LOST, REFUSED, DONE):
         asked.append((talker.node, talker.asks))
-        talker.told(answered(talker.asks, told))
+        talker.on_response(answered(talker.asks, told))
     write = Put("a", "v", client_id="me", sequence=1)
     assert asked == [("n1", write), ("n2", write), ("n3", write)]
     assert (talker.node, talker.acknowledged) == ("n3", 1)
 
 
 def test_who_has_asked_everything_asks_nothing_more() -> None:
-    talker = Talker(until_done(Put("k", "v"), may_go_on=lambda: True), ["n1", "n2"])
-    talker.told(answered(talker.asks, REFUSED))
+    talker = ClientState(until_done(Put("k", "v"), may_go_on=lambda: True), ["n1", "n2"])
+    talker.on_response(answered(talker.asks, REFUSED))
     assert talker.asks == Put("k", "v")
-    talker.told(answered(talker.asks, DONE))
+    talker.on_response(answered(talker.asks, DONE))
     assert talker.asks is None
 
 
 def test_what_is_asked_for_until_it_is_done_is_given_up_when_whoever_asks_may_not_go_on() -> None:
-    talker = Talker(until_done(Put("k", "v"), may_go_on=lambda: False), ["n1"])
-    talker.told(answered(talker.asks, LOST))
+    talker = ClientState(until_done(Put("k", "v"), may_go_on=lambda: False), ["n1"])
+    talker.on_response(answered(talker.asks, LOST))
     assert talker.asks is None
 
 
 def test_a_batch_is_one_write_however_often_it_is_asked_for() -> None:
     batch = SetAll((Item("a", "1"), Item("b", "2")), client_id="me", sequence=1)
     tries = [answered(batch, LOST), answered(batch, DONE)]
-    assert [part.asked for part in key_by_key(as_one(*tries))] == [Put("a", "1"), Put("b", "2")]
+    assert [part.request for part in key_by_key(as_one(*tries))] == [Put("a", "1"), Put("b", "2")]
 
 
 # The workloads by name
@@ -220,9 +230,9 @@ def written(name: str, client: int) -> Iterator[tuple[str, str]]:
     asked = next(script)
     for index in range(1, 300):
         for part in key_by_key(answered(asked, DONE)):
-            if isinstance(part.asked, Put | Cas):
-                yield part.asked.key, part.asked.value
-        asked = script.send(answered(asked, Told(Outcome.OK, modify_index=index)))
+            if isinstance(part.request, Put | Cas):
+                yield part.request.key, part.request.value
+        asked = script.send(answered(asked, Response(Outcome.OK, modify_index=index)))
 
 
 @pytest.mark.parametrize("name", sorted(set(WORKLOADS) - {"counter"}))
@@ -247,18 +257,18 @@ def test_a_client_that_retries_says_whose_each_write_is_and_another_never_asks_t
 def test_a_client_that_does_not_know_what_is_there_finds_out_before_it_changes_it() -> None:
     script = script_of("append", 1, random.Random(3), retries=False)
     asked = next(script)
-    seen: list[Question] = []
+    seen: list[Request] = []
     while len(seen) < 40:
         seen.append(asked)
         match asked:
             case Cas(expected_index=0):
-                asked = script.send(answered(asked, Told(Outcome.FAILED, "cas mismatch", modify_index=9)))
+                asked = script.send(answered(asked, Response(Outcome.FAILED, "cas mismatch", modify_index=9)))
             case Cas():
                 assert asked.expected_index == 9
                 assert asked.value.startswith("before 1.")
                 asked = script.send(answered(asked, LOST))
             case _:
-                asked = script.send(answered(asked, Told(Outcome.OK, result="before")))
+                asked = script.send(answered(asked, Response(Outcome.OK, result="before")))
     assert any(isinstance(one, Cas) and one.expected_index for one in seen)
 
 
@@ -270,17 +280,17 @@ def test_lists_and_counters_are_begun_anew_before_they_are_long() -> None:
 
 
 def test_a_closed_loop_pauses_after_each_answer_however_late_it_came() -> None:
-    pace = Pace(0.25)
+    pace = Rate(0.25)
     assert [pace.wait_s(asking_s, 0.5) for asking_s in (0.0, 3.0)] == [0.25, 0.25]
 
 
 def test_a_rate_is_kept_as_long_as_answers_come_in_time() -> None:
-    pace = Pace(rate_per_s=10)
+    pace = Rate(rate_per_s=10)
     assert [pace.wait_s(asking_s, 0.5) for asking_s in (0.0, 0.04, 3.0)] == pytest.approx([0.1, 0.06, 0.0])
 
 
-@pytest.mark.parametrize(("pace", "least", "most"), [(Pace(rate_per_s=50), 60, 120), (Pace(1.0), 2, 20)])
-def test_clients_ask_as_often_as_their_pace_says(pace: Pace, least: int, most: int) -> None:
+@pytest.mark.parametrize(("pace", "least", "most"), [(Rate(rate_per_s=50), 60, 120), (Rate(1.0), 2, 20)])
+def test_clients_ask_as_often_as_their_pace_says(pace: Rate, least: int, most: int) -> None:
     cluster = cluster_of_three()
     with cluster:
         cluster.wait_for_leader()
@@ -295,7 +305,7 @@ def test_clients_of_several_workloads_never_take_one_another_s_names() -> None:
         cluster.wait_for_leader()
         with cluster.workload("keys", 2), cluster.workload("keys", 2), cluster.writing(2):
             cluster.pass_time(cluster.now_s + 1)
-        keys = Counter(one.asked.key for one in cluster.history if isinstance(one.asked, Put))
+        keys = Counter(one.request.key for one in cluster.history if isinstance(one.request, Put))
         assert len(keys) > 20
         assert max(keys.values()) == 1
 

@@ -14,7 +14,7 @@ from click.testing import CliRunner
 
 from bench.checkers import faults_touched_traffic, some_fault_touched_traffic
 from bench.cli import cli
-from bench.core.cluster import Cluster, PromiseBrokenError
+from bench.core.cluster import Cluster, ViolationError
 from bench.core.evidence import Evidence, Record
 from bench.core.verdict import Check, Verdict
 from bench.live.bypasses import Bypass, Bypasses, bypasses
@@ -110,7 +110,7 @@ def test_of_several_connections_one_that_went_past_a_faulty_link_is_named() -> N
 
 @pytest.mark.parametrize(
     ("broken", "verdict"),
-    [(AssertionError("bo has heard of it"), Verdict.UNKNOWN), (PromiseBrokenError("one", "two"), Verdict.INVALID)],
+    [(AssertionError("bo has heard of it"), Verdict.UNKNOWN), (ViolationError("one", "two"), Verdict.INVALID)],
 )
 def test_a_story_is_not_held_against_nodes_whose_links_were_gone_past_but_a_broken_promise_is(
     broken: Exception, verdict: Verdict, tmp_path: Path
@@ -129,7 +129,7 @@ def test_a_healing_tells_beside_a_link_that_it_was_gone_past_and_what_met_the_fa
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     answer = {"links": ["ada->bo", "cy->bo"], "left": {}, "bypassed": ["cy->bo"], "met": 1, "counted": "message"}
-    monkeypatch.setattr("bench.commands.faults.ask", lambda *_, **__: answer)
+    monkeypatch.setattr("bench.commands.faults.send_command", lambda *_, **__: answer)
     assert CliRunner().invoke(cli, ["heal"]).output.splitlines() == [
         "healed: ada->bo, cy->bo (bypassed)",
         "met meanwhile: 1 message between nodes",

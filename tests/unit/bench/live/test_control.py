@@ -16,10 +16,10 @@ from bench.core.operations import Outcome
 from bench.dashboard.cache import Shared
 from bench.dashboard.pages import MOST_STREAMS, watching
 from bench.live import registry
-from bench.live.background import Stage
+from bench.live.background import BackgroundScenario
 from bench.live.cluster import LiveCluster
 from bench.live.control import Served, control_app
-from bench.live.control_client import ask
+from bench.live.control_client import send_command
 from bench.live.control_commands import Command, Commands
 from faults.links import Kind, Link, Mode
 
@@ -155,7 +155,7 @@ def test_every_page_hears_that_the_cluster_ends() -> None:
 
 
 def cluster_of(**attributes: Any) -> MagicMock:
-    made = {"recording": MagicMock(), "system": MagicMock(), "unasked": [], "timeline": [], **attributes}
+    made = {"recording": MagicMock(), "system": MagicMock(), "warnings": [], "timeline": [], **attributes}
     return MagicMock(spec=LiveCluster, **made)
 
 
@@ -184,10 +184,10 @@ def test_who_breaks_or_writes_something_while_a_story_is_told_meddles_with_it_an
     monkeypatch: pytest.MonkeyPatch, command: str, asked: dict[str, str], is_blamed: bool
 ) -> None:
     meddled: list[str] = []
-    monkeypatch.setattr(Stage, "meddled", lambda _, command: meddled.append(command))
+    monkeypatch.setattr(BackgroundScenario, "meddled", lambda _, command: meddled.append(command))
     cluster = cluster_of(nodes=["n1"])
     cluster.state.return_value = "running"
-    cluster.follower_of_redirects.return_value.ask.return_value.outcome = Outcome.OK
+    cluster.redirecting_client.return_value.call.return_value.outcome = Outcome.OK
     kind, perform = Commands(cluster, lambda _: None).table[command]
     perform(kind(**asked))
     assert meddled == [command] * is_blamed
@@ -218,17 +218,17 @@ def test_only_the_faults_that_are_named_are_healed(only: Kind | None) -> None:
 
 def test_whoever_asks_is_told_what_the_bench_did_meanwhile_without_being_asked() -> None:
     """Toxiproxy may have to be started again for any command, which breaks every connection."""
-    cluster = cluster_of(unasked=["long ago"], resolve=str)
+    cluster = cluster_of(warnings=["long ago"], resolve=str)
 
     def copied(node: str) -> str:
-        cluster.unasked.append("it had to be started again")
+        cluster.warnings.append("it had to be started again")
         return node
 
     cluster.copy_disk.side_effect = copied
     kind, perform = Commands(cluster, lambda _: None).table["disk"]
-    assert perform(kind(node="n1", action="copy")) == {"node": "n1", "unasked": ["it had to be started again"]}
+    assert perform(kind(node="n1", action="copy")) == {"node": "n1", "warnings": ["it had to be started again"]}
     cluster.copy_disk.side_effect = lambda node: node
-    assert perform(kind(node="n1", action="copy")) == {"node": "n1", "unasked": []}
+    assert perform(kind(node="n1", action="copy")) == {"node": "n1", "warnings": []}
 
 
 def test_what_was_not_asked_for_is_told_on_stderr_beside_the_answer(
@@ -237,7 +237,7 @@ def test_what_was_not_asked_for_is_told_on_stderr_beside_the_answer(
     entry = registry.Registered("http://127.0.0.1:1", "token", 1, "folder")
     monkeypatch.setattr(registry, "look_up", lambda _: entry)
     answer = MagicMock(status_code=200)
-    answer.json.return_value = {"node": "n1", "unasked": ["it had to be started again"]}
+    answer.json.return_value = {"node": "n1", "warnings": ["it had to be started again"]}
     monkeypatch.setattr("requests.Session.post", lambda *_, **__: answer)
-    assert ask("default", "kill", node="n1") == {"node": "n1"}
+    assert send_command("default", "kill", node="n1") == {"node": "n1"}
     assert capsys.readouterr().err == "bench: it had to be started again\n"

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from bench.live.event_feed import MOST, TAIL_BYTES, Happenings
+from bench.live.event_feed import MOST, TAIL_BYTES, EventFeed
 
 LEADS = "n1      1.5000 INFO    node.driver: Leader in term 2\n"
 
@@ -25,8 +25,8 @@ def add(log: Path, text: str) -> None:
 
 
 def test_what_nodes_log_and_what_the_bench_does_is_told_in_one_order_and_once(log: Path) -> None:
-    done: list[dict[str, Any]] = [{"at_s": 1.0, "event": "kill", "node": "n3"}, {"at_s": 2.0, "event": "story_over"}]
-    happenings = Happenings(log, done)
+    done: list[dict[str, Any]] = [{"at_s": 1.0, "event": "kill", "node": "n3"}, {"at_s": 2.0, "event": "scenario_end"}]
+    happenings = EventFeed(log, done)
     assert happenings.after(0) == [(1, 1.0, "n3", "was killed"), (2, 1.5, "n1", "Leader in term 2")]
     assert happenings.after(2) == []
     add(log, "n2     12.2500 WARNING node.disk: slow <b>\n  a traceback\n")
@@ -35,7 +35,7 @@ def test_what_nodes_log_and_what_the_bench_does_is_told_in_one_order_and_once(lo
 
 
 def test_a_line_that_is_being_written_is_told_when_it_is_whole(log: Path) -> None:
-    happenings = Happenings(log, [])
+    happenings = EventFeed(log, [])
     happenings.after(0)
     add(log, LEADS[:30])
     assert happenings.after(1) == []
@@ -45,5 +45,5 @@ def test_a_line_that_is_being_written_is_told_when_it_is_whole(log: Path) -> Non
 
 def test_of_a_log_that_nobody_has_read_for_long_the_end_is_told(log: Path) -> None:
     add(log, LEADS * (TAIL_BYTES // len(LEADS)) + LEADS.replace("term 2", "term 3"))
-    told = Happenings(log, []).after(0)
+    told = EventFeed(log, []).after(0)
     assert (len(told), told[-1].what) == (MOST, "Leader in term 3")

@@ -7,9 +7,9 @@ from dataclasses import replace
 from typing import Any
 
 from bench.core.events import Event, Kind, of_faults, of_states, of_traces
-from bench.core.evidence import ERROR, HELD, Evidence, Record
+from bench.core.evidence import ERROR, STATE_DIGEST, Evidence, Record
 from bench.core.verdict import Finding, Verdict
-from bench.report.causes import Story, story_of
+from bench.report.causes import Explanation, select_causes
 from faults.links import ONE_OVER
 
 NODES = ("n1", "n2", "n3")
@@ -31,8 +31,8 @@ def broken(**about: Any) -> Finding:
     return Finding("a_property", Verdict.INVALID, "a reason", 9.0, **about)
 
 
-def explain(events: Iterable[Event], finding: Finding, *timeline: Record) -> Story:
-    return story_of(finding, Evidence((), {}, timeline), events, 9.0)
+def explain(events: Iterable[Event], finding: Finding, *timeline: Record) -> Explanation:
+    return select_causes(finding, Evidence((), {}, timeline), events, 9.0)
 
 
 def told(finding: Finding, *timeline: Record, also: Iterable[Event] = (), **traces: tuple[Record, ...]) -> list[str]:
@@ -110,7 +110,7 @@ def test_of_an_entry_in_question_every_leader_is_told_that_had_another_there() -
 
 def test_what_nodes_did_alike_is_told_as_one_and_links_by_the_nodes_that_lost_them() -> None:
     links = "n1->n3,n3->n1,n2->n3,n3->n2,client->n3"
-    events = list(of_faults([did(1.0, "cut", links=links), did(2.0, "cut", links="n1->n2"), did(3.0, "story_over")]))
+    events = list(of_faults([did(1.0, "cut", links=links), did(2.0, "cut", links="n1->n2"), did(3.0, "scenario_end")]))
     assert list(map(str, events)) == ["n3 lost the links with n1 and n2", "n1 lost the links to n2"]
     saves = [Event(2.0 + turn, (node,), "was there", Kind.SAVE, (), (7,)) for turn, node in enumerate(NODES)]
     assert told(broken(indexes=(7,)), also=saves) == ["n1, n2 and n3 were there"]
@@ -161,7 +161,9 @@ def test_of_a_run_that_is_over_the_first_digest_that_differs_tells_where_logs_pa
 
 
 def test_where_states_parted_is_told_of_nodes_without_a_trace_too() -> None:
-    held = [did(1.0, HELD, node=node, index=7, digest=digest) for node, digest in zip(NODES, "aab", strict=True)]
+    held = [
+        did(1.0, STATE_DIGEST, node=node, index=7, digest=digest) for node, digest in zip(NODES, "aab", strict=True)
+    ]
     (apart,) = of_states({}, held)
     assert (apart.who, apart.did) == (("n3",), "had applied a different log up to entry 7 than n1 and n2")
 

@@ -8,7 +8,7 @@ from collections.abc import Collection
 
 import pytest
 
-from bench.report.link_matrix import groups_of, picture, words_of
+from bench.report.link_matrix import groups_of, link_label, picture
 from faults.cuts import between, bridge, isolate, majorities_ring, one_way, split
 from faults.links import CLIENT, Link, LinkState, Mode, client_links, peer_links
 
@@ -86,7 +86,7 @@ def test_a_client_that_is_cut_off_is_in_no_group() -> None:
 def test_a_link_has_a_short_word_for_each_thing_that_is_wrong(
     state: LinkState, bypassed: bool, words: list[str]
 ) -> None:
-    assert words_of(state, bypassed=bypassed) == words
+    assert link_label(state, bypassed=bypassed) == words
 
 
 def drawn(nodes: tuple[str, ...], wrong: dict[Link, list[str]], width: int = WIDTH) -> list[str]:

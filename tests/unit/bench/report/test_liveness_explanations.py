@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from bench.core.events import Event, Kind, of_traces
 from bench.core.evidence import Evidence, Record
-from bench.core.operations import Freshness, Get, Outcome, Told
+from bench.core.operations import Freshness, Get, Outcome, Response
 from bench.core.verdict import Finding, Verdict
-from bench.report.causes import story_of
+from bench.report.causes import select_causes
 from tests.unit.bench.checkers.operations import asked_for
 
 
@@ -24,7 +24,7 @@ CUT = did(1.0, "cut", links="n1->n2,n2->n1", detail="blackhole")
 
 def explained(evidence: Evidence, since_s: float = 0.0) -> tuple[Event, ...]:
     finding = Finding("liveness", Verdict.INVALID, "no progress", since_s=since_s)
-    return story_of(finding, evidence, of_traces(evidence.traces), 21.0).events
+    return select_causes(finding, evidence, of_traces(evidence.traces), 21.0).events
 
 
 def told(evidence: Evidence) -> list[str]:
@@ -92,8 +92,8 @@ def test_of_what_was_tried_again_and_again_the_first_is_told_and_how_often() -> 
 
 def test_a_client_that_was_never_served_is_told_of_and_one_that_was_in_the_end_is_not() -> None:
     get = Get("k", Freshness.LINEARIZABLE)
-    late = [asked_for(at_s, get, Told(Outcome.UNKNOWN, "timeout")) for at_s in (2.0, 7.0)]
-    served = asked_for(9.0, get, Told(Outcome.OK))
+    late = [asked_for(at_s, get, Response(Outcome.UNKNOWN, "timeout")) for at_s in (2.0, 7.0)]
+    served = asked_for(9.0, get, Response(Outcome.OK))
     assert told(Evidence(tuple(late), {}, (CUT,))) == [
         "n1 failed to serve client 0's linearizable get k 2 times: timeout"
     ]

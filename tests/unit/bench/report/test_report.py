@@ -20,7 +20,7 @@ from bench.core.operations import Put
 from bench.core.verdict import Verdict
 from bench.corpus import BUGS
 from bench.report.page import promise
-from bench.report.writer import leave
+from bench.report.writer import try_write_report
 from bench.runs import case_file, store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.runner import Run, run_case, run_scenario
@@ -121,7 +121,7 @@ def test_names_and_values_with_markup_are_shown_as_they_are(runs: Path) -> None:
 
     def hostile(cluster: Cluster) -> None:
         leader = cluster.wait_for_leader()
-        assert cluster.client(leader).ask(Put(key, value)).outcome is None, f"{key} {value}"
+        assert cluster.client(leader).call(Put(key, value)).outcome is None, f"{key} {value}"
 
     page = (played(runs, play=hostile).folder / "report.html").read_text()
     assert page.count("<script") == 1
@@ -132,7 +132,7 @@ def test_names_and_values_with_markup_are_shown_as_they_are(runs: Path) -> None:
 def test_every_check_and_invariant_that_can_convict_says_what_it_promises() -> None:
     assert promise("logs_match").startswith("Log Matching")
     assert promise("linearizable").startswith("Writes, and the reads")
-    assert promise("all_agree_in_the_end")
+    assert promise("nodes_converge")
     assert promise("outcome") == "", "an author's own story says itself what it asks for"
 
 
@@ -151,7 +151,9 @@ def test_a_run_that_has_no_report_is_told_in_a_sentence_and_keeps_its_verdict(ru
     folder = played(runs).folder
     (folder / "report.html").unlink()
     (folder / "report.html").mkdir()
-    assert re.fullmatch(r"the run has no report \(IsADirectoryError: .*\); to see .* show \S+ --open", leave(folder))
+    assert re.fullmatch(
+        r"the run has no report \(IsADirectoryError: .*\); to see .* show \S+ --open", try_write_report(folder)
+    )
     assert store.read(folder).manifest.verdict is Verdict.VALID
 
 

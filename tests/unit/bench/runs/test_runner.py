@@ -16,20 +16,20 @@ import pytest
 
 from bench import checkers
 from bench.core.case import Case, Settings
-from bench.core.cluster import Cluster, DidNotStartError, PromiseBrokenError
+from bench.core.cluster import Cluster, DidNotStartError, ViolationError
 from bench.core.evidence import Evidence
-from bench.core.nemesis import Player
+from bench.core.nemesis import Nemesis
 from bench.core.operations import Outcome
-from bench.core.schedule import AnyFault, Clients, Cut, Delay, JoinAstray, Noise, Schedule, SlowDisk
-from bench.core.verdict import Check, Finding, Sight, Verdict
-from bench.core.workload import BRISK, Pace, Script
+from bench.core.schedule import AnyFault, Clients, Cut, Delay, JoinAtWrongAddress, Noise, Schedule, SlowDisk
+from bench.core.verdict import Check, Finding, Verdict, Visibility
+from bench.core.workload import FULL_SPEED, OpGenerator, Rate
 from bench.runs import checking, runner, store
-from bench.runs.checking import judge_again
+from bench.runs.checking import recheck
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.runs.store import RunOverError, RunState
 from bench.scenarios import SCENARIOS, Scenario
 from bench.search.explore import case_of
-from bench.search.trial import try_out
+from bench.search.trial import run_trial
 from bench.simulated.clients import SimulatedWorkers
 from bench.simulated.cluster import SimulatedCluster
 from faults.errors import UserError
@@ -54,7 +54,7 @@ def run(scenario: Scenario, runs: Path) -> Run:
 @pytest.mark.parametrize("name", STORIES)
 def test_who_judges_a_stored_run_again_says_what_the_run_said(name: str, tmp_path: Path) -> None:
     done = run(SCENARIOS[name], tmp_path)
-    again = judge_again(store.read(done.folder))
+    again = recheck(store.read(done.folder))
     assert (again.verdict, again.agrees) == (done.verdict, True)
     assert done.verdict in (Verdict.VALID, Verdict.SKIPPED)
 
@@ -73,7 +73,7 @@ def test_a_manifest_says_what_was_run(tmp_path: Path) -> None:
     manifest = store.read(done.folder).manifest
     assert (manifest.name, manifest.file, manifest.world) == ("three_nodes", str(scenario.file), "simulated")
     assert (manifest.profile, manifest.plan) == ("default", scenario.plan(5, profile="default", seed=9))
-    assert manifest.checks == tuple(check.__name__ for check in checking.of_a_scenario(scenario.checks))
+    assert manifest.checks == tuple(check.__name__ for check in checking.checks_for_scenario(scenario.checks))
     assert (manifest.verdict, manifest.digest) == (done.verdict, done.digest)
 
 
@@ -81,13 +81,13 @@ def test_a_manifest_says_what_was_run(tmp_path: Path) -> None:
 
 
 def test_a_case_that_exploring_found_is_the_same_run_when_it_is_played(tmp_path: Path) -> None:
-    found = next(violation for seed in range(50) if (violation := try_out(case_of(seed, 3, "vote_twice")).violation))
+    found = next(violation for seed in range(50) if (violation := run_trial(case_of(seed, 3, "vote_twice")).violation))
     done = run_case(found.case, runs=tmp_path, world="simulated")
     assert (done.verdict, done.digest) == (Verdict.INVALID, found.digest)
     told = [(one.check, one.verdict, one.reason, one.at_s) for one in done.findings]
     assert (found.finding.check, Verdict.INVALID, found.finding.reason, found.finding.at_s) in told
     stored = store.read(done.folder)
-    assert (stored.case(), judge_again(stored).agrees) == (found.case, True)
+    assert (stored.case(), recheck(stored).agrees) == (found.case, True)
 
 
 def test_a_case_whose_faults_meet_no_traffic_is_valid_if_one_of_them_does(tmp_path: Path) -> None:
@@ -104,8 +104,8 @@ def test_a_case_whose_faults_meet_no_traffic_is_valid_if_one_of_them_does(tmp_pa
 @pytest.mark.parametrize("seed", range(8))
 def test_a_node_whose_wrong_address_arrives_after_the_right_one_is_put_right_once_more(seed: int) -> None:
     noise = Noise(at_s=0.0, for_s=4.0, duplication=1.0, reordering=0.9)
-    astray = [JoinAstray(at_s=at_s, for_s=4.0 - at_s, node="leader") for at_s in (3.9, 3.95)]
-    assert try_out(msgspec.structs.replace(case(noise, *astray), seed=seed)).violation is None
+    astray = [JoinAtWrongAddress(at_s=at_s, for_s=4.0 - at_s, node="leader") for at_s in (3.9, 3.95)]
+    assert run_trial(msgspec.structs.replace(case(noise, *astray), seed=seed)).violation is None
 
 
 @pytest.mark.parametrize(
@@ -116,14 +116,14 @@ def test_a_node_whose_wrong_address_arrives_after_the_right_one_is_put_right_onc
     ],
 )
 def test_what_a_fault_has_made_late_is_waited_for_when_the_fault_is_over(fault: AnyFault) -> None:
-    assert try_out(case(Clients(at_s=0.0, for_s=4.0, number=1), fault)).violation is None
+    assert run_trial(case(Clients(at_s=0.0, for_s=4.0, number=1), fault)).violation is None
 
 
 class Quiet(SimulatedCluster):
     """In which nothing can be lost on the way, and no rule broken."""
 
-    def can(self, need: str) -> str | None:
-        return f"no {need} here" if need in ("noise", "flaws") else super().can(need)
+    def why_unsupported(self, need: str) -> str | None:
+        return f"no {need} here" if need in ("noise", "flaws") else super().why_unsupported(need)
 
 
 NOISY = case(Noise(at_s=1.0, for_s=1.0, loss=0.5), Clients(at_s=0.0, for_s=4.0, number=2))
@@ -139,8 +139,8 @@ def test_a_case_whose_clients_need_what_a_system_cannot_do_is_skipped(
     """Whatever may be left out of it, that cannot."""
 
     class Plain(SimulatedCluster):
-        def can(self, need: str) -> str | None:
-            return "it writes one key, once" if need in ("batches", "identity") else super().can(need)
+        def why_unsupported(self, need: str) -> str | None:
+            return "it writes one key, once" if need in ("batches", "identity") else super().why_unsupported(need)
 
     asked = msgspec.structs.replace(NOISY, workload=workload, retries=retries)
     monkeypatch.setattr(runner, "SimulatedCluster", Plain)
@@ -171,7 +171,9 @@ class Mute(SimulatedWorkers):
 
 
 class OutOfRoom(SimulatedCluster):
-    def workers(self, scripts: Sequence[Script], nodes: Sequence[str], pace: Pace = BRISK) -> SimulatedWorkers:
+    def workers(
+        self, scripts: Sequence[OpGenerator], nodes: Sequence[str], pace: Rate = FULL_SPEED
+    ) -> SimulatedWorkers:
         return Mute(self.world, list(enumerate(scripts)), nodes, pace=pace, resolve=self.resolve)
 
 
@@ -182,7 +184,7 @@ def test_a_full_disk_ends_every_run_and_is_not_laid_at_the_nodes_door(
     with pytest.raises(OSError, match="no space left for a history"):
         run_case(case(), runs=tmp_path, world="simulated")
     (stored,) = store.runs_in(tmp_path).runs
-    assert (stored.state, stored.manifest.verdict) == (RunState.CUT_OFF, None)
+    assert (stored.state, stored.manifest.verdict) == (RunState.ABORTED, None)
 
 
 def test_a_flaw_is_never_left_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -199,7 +201,7 @@ def interrupted(_: Cluster) -> None:
 
 
 def broken(_: Cluster) -> None:
-    raise PromiseBrokenError("logs_match", "n1 and n2 differ at 7")
+    raise ViolationError("logs_match", "n1 and n2 differ at 7")
 
 
 def failed(cluster: Cluster) -> None:
@@ -236,7 +238,7 @@ def test_the_evidence_of_a_story_that_goes_wrong_is_stored_and_judged_too(
     assert (done.verdict, done.findings[0].check, done.findings[0].verdict) == (verdict, check, verdict)
     assert {finding.check for finding in done.findings} > {"one_leader_at_a_time", "faults_touched_traffic"}
     stored = store.read(done.folder)
-    assert (stored.state, judge_again(stored).agrees) == (RunState.ENDED, True)
+    assert (stored.state, recheck(stored).agrees) == (RunState.ENDED, True)
     assert set(stored.evidence().traces) == set(THREE)
 
 
@@ -264,8 +266,8 @@ def test_what_happens_when_a_story_is_over_is_no_part_of_its_run(tmp_path: Path)
     with pytest.raises(RunOverError):
         leaked[0].client("n1").put("late", "v")
     stored = store.read(done.folder)
-    assert (done.verdict, judge_again(stored).agrees) == (Verdict.VALID, True)
-    assert "late" not in [getattr(one.asked, "key", "") for one in stored.evidence().history]
+    assert (done.verdict, recheck(stored).agrees) == (Verdict.VALID, True)
+    assert "late" not in [getattr(one.request, "key", "") for one in stored.evidence().history]
 
 
 def test_of_a_run_that_is_interrupted_there_is_what_there_was(tmp_path: Path) -> None:
@@ -274,8 +276,8 @@ def test_of_a_run_that_is_interrupted_there_is_what_there_was(tmp_path: Path) ->
     (stored,) = store.runs_in(tmp_path).runs
     findings = stored.findings()
     assert findings is not None
-    assert findings.told == (Finding("outcome", Verdict.UNKNOWN, "interrupted"),)
-    assert (stored.manifest.verdict, judge_again(stored).agrees) == (Verdict.UNKNOWN, True)
+    assert findings.online == (Finding("outcome", Verdict.UNKNOWN, "interrupted"),)
+    assert (stored.manifest.verdict, recheck(stored).agrees) == (Verdict.UNKNOWN, True)
 
 
 def test_whoever_is_called_on_a_failure_finds_the_cluster_up(tmp_path: Path) -> None:
@@ -292,11 +294,11 @@ def test_whoever_is_called_on_a_failure_finds_the_cluster_up(tmp_path: Path) -> 
 
 def test_whoever_is_called_on_a_failure_is_called_when_the_nodes_break_a_promise_too(tmp_path: Path) -> None:
     def breaks(_: Cluster) -> None:
-        raise PromiseBrokenError("nothing_fails", "n1 has stopped by itself")
+        raise ViolationError("no_node_crashes", "n1 has stopped by itself")
 
     seen: list[Finding] = []
     run_scenario(doomed(breaks), runs=tmp_path, world="simulated", on_failure=lambda _, finding: seen.append(finding))
-    assert [(finding.check, finding.verdict) for finding in seen] == [("nothing_fails", Verdict.INVALID)]
+    assert [(finding.check, finding.verdict) for finding in seen] == [("no_node_crashes", Verdict.INVALID)]
 
 
 class Poor(SimulatedCluster):
@@ -330,7 +332,7 @@ class Stuck(SimulatedCluster):
 def test_a_mistake_of_the_bench_itself_makes_a_case_unknown_and_keeps_its_traceback(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Player, "play", None)
+    monkeypatch.setattr(Nemesis, "play", None)
     done = run_case(case(), runs=tmp_path, world="simulated")
     assert (done.verdict, done.findings[0].reason) == (
         Verdict.UNKNOWN,
@@ -351,12 +353,12 @@ def test_a_mistake_of_the_bench_itself_makes_a_case_unknown_and_keeps_its_traceb
 def test_what_keeps_one_run_from_being_played_makes_that_run_unknown(
     kind: type[SimulatedCluster], words: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(runner, "AROUND_S", 0.2)
+    monkeypatch.setattr(runner, "START_STOP_LIMIT_S", 0.2)
     monkeypatch.setattr(runner, "SimulatedCluster", kind)
     done = run_scenario(SCENARIOS["three_nodes"], runs=tmp_path, world="simulated")
     assert done.verdict is Verdict.UNKNOWN
     assert words in done.findings[0].reason
-    assert judge_again(store.read(done.folder)).agrees
+    assert recheck(store.read(done.folder)).agrees
 
 
 def test_a_cluster_that_does_not_end_changes_no_verdict_on_its_nodes(
@@ -368,7 +370,7 @@ def test_a_cluster_that_does_not_end_changes_no_verdict_on_its_nodes(
             yield self
             threading.Event().wait()
 
-    monkeypatch.setattr(runner, "AROUND_S", 0.2)
+    monkeypatch.setattr(runner, "START_STOP_LIMIT_S", 0.2)
     monkeypatch.setattr(runner, "SimulatedCluster", Lasting)
     world = "simulated"
     verdicts = [
@@ -406,7 +408,7 @@ def test_a_check_that_goes_wrong_has_found_nothing_out(
     check: Check, words: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(checking, "LIMIT_S", 0.2)
-    finding = checking.judge(check, Evidence((), {}, ()))
+    finding = checking.run_check(check, Evidence((), {}, ()))
     assert (finding.check, finding.verdict, words in finding.reason) == (check.__name__, Verdict.UNKNOWN, True)
 
 
@@ -430,7 +432,7 @@ def test_a_broken_promise_is_told_with_the_writes_that_stand_where_it_was_broken
         written = cluster.client(cluster.wait_for_leader()).put("price", "10")
         cluster.client(cluster.wait_for_leader()).put("other", "x")
         assert written.modify_index is not None
-        raise PromiseBrokenError("committed_stays", "it does not", indexes=(written.modify_index,))
+        raise ViolationError("committed_stays", "it does not", indexes=(written.modify_index,))
 
     done = run_scenario(replace(SCENARIOS["three_nodes"], play=breaks), runs=tmp_path, world="simulated")
     (found,) = [finding for finding in done.findings if finding.check == "committed_stays"]
@@ -440,8 +442,8 @@ def test_a_broken_promise_is_told_with_the_writes_that_stand_where_it_was_broken
 
 def test_a_broken_promise_is_told_with_what_has_seen_it(tmp_path: Path) -> None:
     """Who judges another system has no invariant of its core."""
-    by_flaw = {"count_own_vote_twice": Sight.CORE, "stuck_terms": Sight.OUTSIDE}
-    for flaw, witness in by_flaw.items():
+    by_flaw = {"count_own_vote_twice": Visibility.WHITE_BOX, "stuck_terms": Visibility.BLACK_BOX}
+    for flaw, detected_by in by_flaw.items():
         done = run_case(case_of(0, 5, flaw), runs=tmp_path, world="simulated")
-        assert witness in {one.witness for one in done.findings if one.verdict is Verdict.INVALID}
-        assert f"seen from {witness.description}" in done.explain()
+        assert detected_by in {one.detected_by for one in done.findings if one.verdict is Verdict.INVALID}
+        assert f"seen from {detected_by.description}" in done.explain()

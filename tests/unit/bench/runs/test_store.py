@@ -15,7 +15,7 @@ import pytest
 from bench.core.case import Case
 from bench.core.evidence import Record
 from bench.core.history import Completed, History, Invoked
-from bench.core.operations import Get, Outcome, Put, Told
+from bench.core.operations import Get, Outcome, Put, Response
 from bench.core.schedule import Crash, Schedule
 from bench.core.verdict import Finding, Verdict
 from bench.runs import store
@@ -30,8 +30,8 @@ CASE = Case(
     seed=7,
 )
 FINDINGS = Findings(
-    told=(Finding("outcome", Verdict.VALID, "it was played"),),
-    judged=(Finding("logs_agree", Verdict.INVALID, "they do not"),),
+    online=(Finding("outcome", Verdict.VALID, "it was played"),),
+    offline=(Finding("logs_agree", Verdict.INVALID, "they do not"),),
 )
 START: Record = {"event": "start", "at_s": 0.5, "term": 0, "node": "n1"}
 LED: Record = {"event": "role", "at_s": 1.5, "term": 1, "role": "Leader"}
@@ -50,7 +50,7 @@ def written(runs: Path, world: str = "simulated") -> Recording:
     recording = new(runs, world=world)
     history = History(recording.event)
     number = history.invoked(1, "n1", Put("k", "v"), 1.0)
-    history.completed(number, Told(Outcome.OK, modify_index=3), 1.25)
+    history.completed(number, Response(Outcome.OK, modify_index=3), 1.25)
     history.invoked(1, "n2", Get("k"), 1.5)
     recording.note({"event": "kill", "at_s": 1.0, "node": "n2"})
     recording.note({"event": "restart", "at_s": 1.5, "node": "n2", "wipe": False})
@@ -78,8 +78,12 @@ def test_what_was_recorded_is_read_back(tmp_path: Path) -> None:
     run = store.read(ended(tmp_path))
     evidence = run.evidence()
     read, write = sorted(evidence.history, key=lambda operation: operation.completed_s, reverse=True)
-    assert (write.asked, write.told, write.completed_s) == (Put("k", "v"), Told(Outcome.OK, modify_index=3), 1.25)
-    assert (read.asked, read.outcome, read.completed_s) == (Get("k"), Outcome.UNKNOWN, math.inf)
+    assert (write.request, write.response, write.completed_s) == (
+        Put("k", "v"),
+        Response(Outcome.OK, modify_index=3),
+        1.25,
+    )
+    assert (read.request, read.outcome, read.completed_s) == (Get("k"), Outcome.UNKNOWN, math.inf)
     assert [record["event"] for record in evidence.timeline] == ["kill", "restart"]
     assert evidence.traces == {"n1": (START, LED)}
     assert (run.findings(), run.case(), run.manifest.plan) == (FINDINGS, CASE, CASE.plan)
@@ -97,7 +101,7 @@ def test_whoever_judges_before_the_end_finds_what_is_found_afterwards(tmp_path: 
 def test_what_happens_after_a_run_was_set_aside_goes_on_and_is_no_part_of_it(tmp_path: Path) -> None:
     with written(tmp_path) as recording:
         before = recording.evidence()
-        recording.set_aside()
+        recording.stop_recording()
         recording.note({"event": "kill", "at_s": 3.0, "node": "n1"})
         History(recording.event).invoked(2, "n1", Get("k"), 3.0)
         for file, more in {recording.trace_file("n1"): "{}\n", recording.log: "fourth\n"}.items():
@@ -116,7 +120,7 @@ def test_events_of_many_threads_are_whole_lines(tmp_path: Path) -> None:
     def ask(client: int) -> None:
         for turn in range(200):
             number = history.invoked(client, "n1", Put(f"{client}-{turn}", "v" * client), turn)
-            history.completed(number, Told(Outcome.OK), turn + 0.5)
+            history.completed(number, Response(Outcome.OK), turn + 0.5)
 
     threads = [threading.Thread(target=ask, args=(client,)) for client in range(4)]
     for thread in threads:
@@ -193,14 +197,14 @@ GOES_ON = """
 import sys
 from pathlib import Path
 from bench.core.history import History
-from bench.core.operations import Outcome, Put, Told
+from bench.core.operations import Outcome, Put, Response
 from tests.unit.bench.runs.test_store import new
 recording = new(Path(sys.argv[1]))
 history = History(recording.event)
 print(recording.folder, flush=True)
 for count in range(10**9):
     number = history.invoked(0, "n1", Put(str(count), "v" * 100), count)
-    history.completed(number, Told(Outcome.OK), count + 0.5)
+    history.completed(number, Response(Outcome.OK), count + 0.5)
     recording.note({"at_s": count, "event": "kill", "node": "n1"})
     if count == 100:
         print("well under way", flush=True)
@@ -218,16 +222,16 @@ def killed_bench(runs: Path) -> tuple[StoredRun, StoredRun]:
             while_it_runs = store.read(folder), store.read(folder).state
         finally:
             bench.send_signal(signal.SIGKILL)
-    assert while_it_runs[1] is RunState.GOING_ON
+    assert while_it_runs[1] is RunState.RUNNING
     return while_it_runs[0], store.read(folder)
 
 
 def test_a_bench_that_is_killed_loses_at_most_the_line_it_was_writing(tmp_path: Path) -> None:
     _, run = killed_bench(tmp_path)
-    assert run.state is RunState.CUT_OFF
+    assert run.state is RunState.ABORTED
     assert (run.findings(), run.manifest.verdict) == (None, None)
     evidence = run.evidence()
-    assert [operation.asked for operation in evidence.history] == [
+    assert [operation.request for operation in evidence.history] == [
         Put(str(count), "v" * 100) for count in range(len(evidence.history))
     ]
     assert 0 <= len(evidence.history) - len(evidence.timeline) <= 1

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from bench.core.cluster import NodeStatus
-from bench.core.operations import Freshness, Get, Operation, Outcome, Question, Told
+from bench.core.operations import Freshness, Get, Operation, Outcome, Request, Response
 from bench.scenarios import SCENARIOS
 from bench.simulated.cluster import SimulatedCluster
 
@@ -21,11 +21,11 @@ def names(*families: str) -> list[str]:
 class RefusingReads(SimulatedCluster):
     """A node that is cut off answers no read at all, not even one that may be old."""
 
-    def ask(self, client: int, node: str, asked: Question) -> Operation:
-        done = super().ask(client, node, asked)
-        cut = sum(link.source == self.resolve(node) for link in self.hindered().cut)
+    def call(self, client: int, node: str, asked: Request) -> Operation:
+        done = super().call(client, node, asked)
+        cut = sum(link.source == self.resolve(node) for link in self.blockers().cut)
         if isinstance(asked, Get) and cut == len(self.nodes) - 1:
-            return msgspec.structs.replace(done, told=Told(Outcome.FAILED, "no leader"))
+            return msgspec.structs.replace(done, response=Response(Outcome.FAILED, "no leader"))
         return done
 
 
@@ -34,12 +34,12 @@ class LosingReads(SimulatedCluster):
 
     reads = 0
 
-    def ask(self, client: int, node: str, asked: Question) -> Operation:
-        done = super().ask(client, node, asked)
+    def call(self, client: int, node: str, asked: Request) -> Operation:
+        done = super().call(client, node, asked)
         if isinstance(asked, Get) and asked.freshness is Freshness.STALE:
             self.reads += 1
             if self.reads % 4 == 0:
-                return msgspec.structs.replace(done, told=Told(Outcome.UNKNOWN, "ReadTimeout"))
+                return msgspec.structs.replace(done, response=Response(Outcome.UNKNOWN, "ReadTimeout"))
         return done
 
 
@@ -50,8 +50,8 @@ class WithoutLeases(SimulatedCluster):
         super().__init__(*arguments, **more)
         self._led: dict[str, int] = {}
 
-    def can(self, need: str) -> str | None:
-        return "its leaders have no leases" if need == "lease" else super().can(need)
+    def why_unsupported(self, need: str) -> str | None:
+        return "its leaders have no leases" if need == "lease" else super().why_unsupported(need)
 
     def status(self, node: str) -> NodeStatus | None:
         status = super().status(node)
@@ -79,7 +79,7 @@ def test_a_system_that_refuses_or_reports_more_than_our_node_passes(kind: type[S
 def test_a_node_that_goes_on_with_a_full_disk_is_killed_in_the_end() -> None:
     """Nothing is written here, so our node does not notice either."""
     with SimulatedCluster(SCENARIOS["kill_leader"].plan(seed=1)) as cluster:
-        cluster.wait_until_agreed()
+        cluster.wait_until_converged()
         victim = cluster.fill_disk("follower")
         assert not cluster.is_running(victim)
         assert f"{victim} goes on although its disk is full, and is killed" in [

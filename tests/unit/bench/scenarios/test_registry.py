@@ -39,7 +39,7 @@ def made(**more: Any) -> tuple[Scenario, ...]:
 
 def test_the_first_line_of_a_docstring_is_the_promise() -> None:
     (member,) = made()
-    assert (member.name, member.promise, member.checks) == ("story", "What is promised.", SAFETY)
+    assert (member.name, member.description, member.checks) == ("story", "What is promised.", SAFETY)
 
 
 def test_a_scenario_says_what_its_cluster_is_made_of() -> None:
@@ -150,4 +150,4 @@ def test_a_scenario_that_is_not_there_is_told_with_the_nearest_and_where_all_are
 
 
 def test_every_scenario_promises_something_and_is_checked() -> None:
-    assert all(scenario.promise and scenario.checks for scenario in SCENARIOS.values())
+    assert all(scenario.description and scenario.checks for scenario in SCENARIOS.values())

@@ -12,12 +12,12 @@ import pytest
 
 from bench.checkers import SAFETY, acknowledged_writes_survive
 from bench.core.case import Case, Settings, plan
-from bench.core.cluster import PromiseBrokenError
+from bench.core.cluster import ViolationError
 from bench.core.schedule import Clients, Cut, Drift, Schedule
 from bench.core.verdict import Verdict
 from bench.live import capabilities as live
 from bench.runs import runner
-from bench.runs.checking import judge_again
+from bench.runs.checking import recheck
 from bench.runs.runner import run_case, run_scenario
 from bench.runs.store import read
 from bench.scenarios import SCENARIOS, Scenario
@@ -37,7 +37,7 @@ SEED = 1
 def test_the_promise_is_kept(scenario: Scenario, tmp_path: Path) -> None:
     finished = run_scenario(scenario, runs=tmp_path, world="simulated", seed=SEED)
     assert finished.verdict in (Verdict.VALID, Verdict.SKIPPED), finished.explain()
-    assert judge_again(read(finished.folder)).agrees
+    assert recheck(read(finished.folder)).agrees
 
 
 def may_be_told_again(scenario: Scenario) -> bool:
@@ -54,14 +54,14 @@ def test_the_promise_is_kept_where_other_stories_were_told_before(scenario: Scen
     with SimulatedCluster(scenario.plan(seed=SEED)) as cluster:
         with cluster.workload("mixed") as load:
             write_more(cluster, load)
-        cluster.wait_until_agreed()
+        cluster.wait_until_converged()
         found = [runner.play(scenario, cluster) for _ in range(2)]
     assert {one.verdict for one in found} == {Verdict.VALID}, found
 
 
 def told(play: Callable[..., None], **more: Any) -> Scenario:
     """A story of three nodes, which nothing else is asked of."""
-    return Scenario(name="s", family="s", nodes=3, minimum=3, checks=(), play=play, promise="", **more)
+    return Scenario(name="s", family="s", nodes=3, minimum=3, checks=(), play=play, description="", **more)
 
 
 def test_a_scenario_that_the_world_cannot_play_is_skipped_with_the_reason(tmp_path: Path) -> None:
@@ -98,7 +98,7 @@ class Biased(Invariants):
     """Has it that nobody may perform a command."""
 
     def performed(self, name: str, entry: Entry, result: Result, store: KeyValueStore, at_s: float) -> None:
-        raise PromiseBrokenError("nobody_performs_anything", f"{name} has performed {entry.index}")
+        raise ViolationError("nobody_performs_anything", f"{name} has performed {entry.index}")
 
 
 def test_a_story_cannot_keep_a_broken_promise_to_itself(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -144,10 +144,10 @@ def test_who_disturbs_a_leader_is_found_by_the_scenario_that_promises_that_nobod
         # One of them notices it too, while it is told.
         with contextlib.suppress(AssertionError):
             scenario.play(cluster)
-        cluster.wait_until_agreed()
+        cluster.wait_until_converged()
         found = [check(cluster.evidence()) for check in scenario.checks]
     invalid = [finding.check for finding in found if finding.verdict is Verdict.INVALID]
-    assert invalid == ["nobody_disturbs_a_leader"]
+    assert invalid == ["no_disruptive_elections"]
 
 
 def test_a_follower_that_forgets_what_a_late_message_does_not_have_is_found_where_messages_overtake() -> None:
@@ -155,7 +155,7 @@ def test_a_follower_that_forgets_what_a_late_message_does_not_have_is_found_wher
     story, parts = SCENARIOS["noisy_network"], flaws.load("erase_on_stale_append")
     with (
         SimulatedCluster(story.plan(seed=SEED, profile="default"), parts=parts) as cluster,
-        pytest.raises(PromiseBrokenError, match="is committed"),
+        pytest.raises(ViolationError, match="is committed"),
     ):
         story.play(cluster)
 
@@ -182,4 +182,4 @@ def test_a_wiped_node_is_filled_again() -> None:
         follower = cluster.resolve("follower")
         cluster.restart(follower, wipe=True)
         cluster.wait_until(lambda: cluster.client(follower).get("x").value == "1", f"{follower} is filled again")
-        cluster.wait_until_agreed()
+        cluster.wait_until_converged()

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import bench.scenarios
-from bench.scenarios.files import load, named
+from bench.scenarios.files import load, select_scenarios
 from faults.errors import UserCodeError, UserError
 
 GOOD = """
@@ -45,7 +45,7 @@ def write(tmp_path: Path) -> Write:
 
 def test_a_file_stands_for_all_its_scenarios_in_their_order(write: Write) -> None:
     path = write(GOOD)
-    found = named([str(path)])
+    found = select_scenarios([str(path)])
     assert [scenario.name for scenario in found] == ["mine[a]", "mine[b]", "other"]
     assert {scenario.file for scenario in found} == {path}
 
@@ -62,20 +62,20 @@ def test_a_file_stands_for_all_its_scenarios_in_their_order(write: Write) -> Non
     ],
 )
 def test_some_scenarios_of_a_file_are_named_behind_it(write: Write, name: str, meant: list[str]) -> None:
-    assert [scenario.name for scenario in named([f"{write(GOOD)}::{name}"])] == meant
+    assert [scenario.name for scenario in select_scenarios([f"{write(GOOD)}::{name}"])] == meant
 
 
 def test_whatever_is_named_twice_is_meant_once_where_it_was_named_first(write: Write) -> None:
     path = write(GOOD)
     again = path.parent / "else" / ".." / path.name
     (path.parent / "else").mkdir()
-    found = named([f"{path}::other", str(again), "kill_leader", str(path), "kill_*leader"])
+    found = select_scenarios([f"{path}::other", str(again), "kill_leader", str(path), "kill_*leader"])
     assert [scenario.name for scenario in found] == ["other", "mine[a]", "mine[b]", "kill_leader"]
 
 
 def test_files_and_names_of_the_benchs_own_stand_beside_one_another_in_the_order_asked_for(write: Write) -> None:
     path = write(GOOD)
-    found = named([f"{path}::other", "kill_leader", f"{path}::mine[a]"])
+    found = select_scenarios([f"{path}::other", "kill_leader", f"{path}::mine[a]"])
     assert [(scenario.name, scenario.file) for scenario in found] == [
         ("other", path),
         ("kill_leader", None),
@@ -86,14 +86,14 @@ def test_files_and_names_of_the_benchs_own_stand_beside_one_another_in_the_order
 def test_a_file_that_is_named_twice_is_loaded_once(write: Write, tmp_path: Path) -> None:
     counting = f"with open({str(tmp_path / 'loads')!r}, 'a') as loads:\n    loads.write('x')\n"
     path = write(GOOD + counting)
-    named([f"{path}::mine", f"{path}::other"])
+    select_scenarios([f"{path}::mine", f"{path}::other"])
     assert (tmp_path / "loads").read_text() == "x"
 
 
 def test_a_file_is_found_from_where_the_user_stands(write: Write, monkeypatch: pytest.MonkeyPatch) -> None:
     path = write(GOOD)
     monkeypatch.chdir(path.parent)
-    assert {scenario.file for scenario in named(["my_scenarios.py"])} == {path}
+    assert {scenario.file for scenario in select_scenarios(["my_scenarios.py"])} == {path}
 
 
 def test_a_file_finds_what_lies_beside_it_and_leaves_the_path_as_it_was(write: Write) -> None:
@@ -111,7 +111,10 @@ def test_a_file_that_was_mended_is_read_anew(write: Write) -> None:
 def test_two_files_of_one_name_are_two_files(write: Write, tmp_path: Path) -> None:
     (tmp_path / "there").mkdir()
     here, there = write(GOOD), write(GOOD.replace("other", "another"), "there/my_scenarios.py")
-    assert [scenario.name for scenario in named([f"{here}::other", f"{there}::another"])] == ["other", "another"]
+    assert [scenario.name for scenario in select_scenarios([f"{here}::other", f"{there}::another"])] == [
+        "other",
+        "another",
+    ]
 
 
 @pytest.mark.parametrize(
@@ -179,18 +182,18 @@ def test_a_file_without_scenarios_of_its_own_is_refused(write: Write, content: s
 
 def test_a_file_that_is_not_there_or_no_file_or_not_to_be_read_is_told_in_a_sentence(tmp_path: Path) -> None:
     with pytest.raises(UserError, match=r"mine\.py is not there"):
-        named([str(tmp_path / "mine.py")])
+        select_scenarios([str(tmp_path / "mine.py")])
     (tmp_path / "folder.py").mkdir()
     with pytest.raises(UserError, match=r"folder\.py is no file"):
-        named([str(tmp_path / "folder.py")])
+        select_scenarios([str(tmp_path / "folder.py")])
 
 
 def test_a_name_that_is_not_in_the_file_is_told_with_those_that_are(write: Write) -> None:
     path = write(GOOD)
     with pytest.raises(UserError, match=rf"'othre'; did you mean other.*bench list {path}"):
-        named([f"{path}::othre"])
+        select_scenarios([f"{path}::othre"])
     with pytest.raises(UserError, match=rf"there is no scenario ''\. See: python -m bench list {path}"):
-        named([f"{path}::"])
+        select_scenarios([f"{path}::"])
 
 
 def test_all_that_a_story_is_told_with_comes_from_one_place() -> None:

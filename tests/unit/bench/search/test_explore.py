@@ -16,8 +16,8 @@ from click import testing
 from bench.checkers import CLIENTS
 from bench.cli import cli
 from bench.core.case import Case, Settings
-from bench.core.nemesis import Player
-from bench.core.operations import Cas, Delete, Leave, Outcome, Put, SetAll, Writing
+from bench.core.nemesis import Nemesis
+from bench.core.operations import Cas, Delete, Leave, Outcome, Put, SetAll, WriteRequest
 from bench.core.schedule import (
     Ask,
     Clients,
@@ -26,19 +26,19 @@ from bench.core.schedule import (
     Delay,
     Fault,
     FullDisk,
-    JoinAstray,
+    JoinAtWrongAddress,
     Limit,
     Move,
     Pause,
     Schedule,
     SlowDisk,
 )
-from bench.core.verdict import Fingerprint, Sight
+from bench.core.verdict import Fingerprint, Visibility
 from bench.core.workload import WORKLOADS
 from bench.live.capabilities import CANNOT
 from bench.runs import case_file
-from bench.search.explore import Search, Walk, case_of, explore, plus, walk
-from bench.search.trial import try_out
+from bench.search.explore import Exploration, SearchSpace, case_of, explore, plus, walk
+from bench.search.trial import run_trial
 from bench.simulated import http_server
 from bench.simulated.cluster import SimulatedCluster
 from bench.simulated.invariants import Invariants
@@ -86,7 +86,7 @@ def played(*faults: Fault, length_s: float = 4.0) -> tuple[VirtualWorld, Told]:
     cluster = SimulatedCluster(case.plan, observer=Invariants())
     watcher = Told(cluster.world)
     with cluster.opened():
-        Player(cluster, case).play()
+        Nemesis(cluster, case).play()
     return cluster.world, watcher
 
 
@@ -179,14 +179,14 @@ def test_who_moves_is_a_member_under_its_new_address_in_the_end_whether_or_not_t
 def test_who_moves_is_out_of_reach_under_its_former_address_until_the_fault_is_over() -> None:
     faults = (Crash(at_s=1, for_s=8, node="n1"), Move(at_s=1, for_s=4, node="n2"))
     world, _ = played(Clients(at_s=0, for_s=10, number=2), *faults, length_s=10.0)
-    told_s = [o.completed_s for o in world.history if isinstance(o.asked, Put) and o.outcome is Outcome.OK]
+    told_s = [o.completed_s for o in world.history if isinstance(o.request, Put) and o.outcome is Outcome.OK]
     assert not [at_s for at_s in told_s if 1 < at_s < 5], "the two that are up do not both hear one another"
     assert [at_s for at_s in told_s if 5 < at_s < 9]
     assert addresses(world) == ["n1:7000", "n2:7001", "n3:7000"]
 
 
 def test_who_was_brought_in_under_a_wrong_address_is_there_under_the_right_one_in_the_end() -> None:
-    world, _ = played(JoinAstray(at_s=1, for_s=1, node="n3"))
+    world, _ = played(JoinAtWrongAddress(at_s=1, for_s=1, node="n3"))
     assert addresses(world) == ["n1:7000", "n2:7000", "n3:7000"]
 
 
@@ -198,8 +198,8 @@ def test_who_leaves_is_gone_in_the_end() -> None:
 
 
 def test_the_core_keeps_its_promises_under_a_few_schedules() -> None:
-    assert walk(range(3), Search()).violation is None
-    assert walk(range(3), Search(nodes=3)).violation is None
+    assert walk(range(3), SearchSpace()).violation is None
+    assert walk(range(3), SearchSpace(nodes=3)).violation is None
 
 
 @pytest.mark.parametrize(
@@ -208,12 +208,12 @@ def test_the_core_keeps_its_promises_under_a_few_schedules() -> None:
         ("heed_every_candidate", "candidates_disturb_nobody"),
         ("forget_vote", "what_is_believed_is_durable"),
         ("commit_old_term", "traces_follow_raft"),
-        ("stuck_terms", "all_agree_in_the_end"),
-        ("unconfirmed_reads", "clients_are_served_in_the_end"),
+        ("stuck_terms", "nodes_converge"),
+        ("unconfirmed_reads", "service_recovers"),
     ],
 )
 def test_a_flaw_is_caught_by_the_promise_it_breaks(flaw: str, invariant: str) -> None:
-    violation = walk(range(8), Search(flaw=flaw)).violation
+    violation = walk(range(8), SearchSpace(flaw=flaw)).violation
     assert violation is not None
     assert violation.finding.check == invariant
 
@@ -228,7 +228,7 @@ def test_a_state_machine_that_comes_back_empty_is_caught_although_its_chain_of_e
         machine.store.replace(KeyValueStore())
 
     monkeypatch.setattr(StateMachine, "restore", forget)
-    violation = walk(range(8), Search()).violation
+    violation = walk(range(8), SearchSpace()).violation
     assert violation is not None
     assert violation.finding.check == "contents_agree"
 
@@ -240,7 +240,7 @@ def test_a_store_to_which_every_retry_is_a_new_write_is_caught(monkeypatch: pyte
         return apply(store, index, Command(command.operation))
 
     monkeypatch.setattr(KeyValueStore, "apply", ignore_sessions)
-    violation = walk(range(24), Search()).violation
+    violation = walk(range(24), SearchSpace()).violation
     assert violation is not None
     assert violation.finding.check == "writes_take_effect_once"
 
@@ -256,7 +256,7 @@ def test_a_store_to_which_an_older_write_of_a_client_is_a_new_one_is_caught(monk
         return told
 
     monkeypatch.setattr(KeyValueStore, "apply", forget_order)
-    violation = walk(range(40), Search()).violation
+    violation = walk(range(40), SearchSpace()).violation
     assert violation is not None
     assert violation.finding.check == "writes_take_effect_once"
 
@@ -265,7 +265,7 @@ def test_a_store_that_has_lost_its_sessions_after_a_snapshot_is_caught(monkeypat
     """All servers write the same snapshot, so what they hold agrees; what they answer to a retry does not."""
     no_sessions: dict[str, Session] = {}
     monkeypatch.setattr(KeyValueStore, "sessions", lambda store: no_sessions.items())
-    violation = walk(range(60), Search()).violation
+    violation = walk(range(60), SearchSpace()).violation
     assert violation is not None
     assert violation.finding.check in ("commands_have_one_result", "writes_take_effect_once")
 
@@ -273,9 +273,13 @@ def test_a_store_that_has_lost_its_sessions_after_a_snapshot_is_caught(monkeypat
 def test_clients_ask_again_for_every_kind_of_write_until_it_is_decided() -> None:
     crashes = [Crash(at_s=at_s, for_s=0.5, node="leader") for at_s in range(2, 40, 4)]
     world, _ = played(Clients(at_s=0, for_s=40, number=5), *crashes, length_s=40)
-    asked_again = {type(write.asked) for write in world.history if write.tries and write.decided}
+    asked_again = {type(write.request) for write in world.history if write.tries and write.decided}
     assert asked_again >= {Put, Cas, Delete, SetAll}
-    writes = [(one, one.asked.client_id, one.asked.sequence) for one in world.history if isinstance(one.asked, Writing)]
+    writes = [
+        (one, one.request.client_id, one.request.sequence)
+        for one in world.history
+        if isinstance(one.request, WriteRequest)
+    ]
     latest = {client_id: sequence for _, client_id, sequence in writes}
     assert all(write.decided for write, client_id, sequence in writes if sequence != latest[client_id])
 
@@ -294,9 +298,9 @@ def test_a_node_may_also_die_of_what_it_wakes_up_to(monkeypatch: pytest.MonkeyPa
 
     monkeypatch.setattr(Process, "resume", as_if_in_the_node(die))
     schedule = Schedule(nodes=NODES, members=NODES, length_s=2, faults=(Pause(at_s=1, for_s=0.5, node="n1"),))
-    violation = try_out(Case(schedule=schedule)).violation
+    violation = run_trial(Case(schedule=schedule)).violation
     assert violation is not None
-    assert violation.finding.check == "nothing_fails"
+    assert violation.finding.check == "no_node_crashes"
 
 
 @pytest.mark.parametrize(("error", "said"), [(AssertionError(), ""), (ValueError("no such term"), ": no such term")])
@@ -307,11 +311,11 @@ def test_what_a_node_died_of_is_told_with_its_words_if_it_has_any(
         raise error
 
     monkeypatch.setattr(KeyValueStore, "apply", as_if_in_the_node(die))
-    violation = walk(range(1), Search()).violation
+    violation = walk(range(1), SearchSpace()).violation
     assert violation is not None
     died = f"{type(error).__name__} in die, line {die.__code__.co_firstlineno + 1}{said}"
     node, _, words = violation.finding.reason.partition(": ")
-    assert (violation.finding.check, words) == ("nothing_fails", died)
+    assert (violation.finding.check, words) == ("no_node_crashes", died)
     assert node in violation.case.schedule.nodes
 
 
@@ -321,17 +325,17 @@ def test_what_the_bench_itself_gets_wrong_is_no_verdict(monkeypatch: pytest.Monk
 
     monkeypatch.setattr(VirtualWorld, "break_off", mistaken)
     with pytest.raises(ZeroDivisionError):
-        walk(range(8), Search())
+        walk(range(8), SearchSpace())
 
 
 def test_a_seed_gives_the_same_violation_again_and_every_word_of_it() -> None:
     case = case_of(3, 5, "commit_past_prev")
-    assert try_out(case).violation == try_out(case).violation
+    assert run_trial(case).violation == run_trial(case).violation
 
 
 @pytest.mark.long
 def test_what_is_told_first_is_the_lowest_seed_however_many_processes_walk() -> None:
-    alone, together = (list(explore(range(24), Search(flaw="commit_past_prev"), jobs)) for jobs in (1, 2))
+    alone, together = (list(explore(range(24), SearchSpace(flaw="commit_past_prev"), jobs)) for jobs in (1, 2))
     assert [done.violation for done in alone] == [done.violation for done in together]
     assert alone[-1].violation is not None
     total = plus(alone[0], alone[-1]) if len(alone) > 1 else alone[0]
@@ -380,10 +384,10 @@ def test_seeds_are_asked_for_by_how_many_or_by_which(
 ) -> None:
     walked: list[int] = []
 
-    def walks(asked: Iterable[int], *_: object, **__: object) -> Iterator[Walk]:
+    def walks(asked: Iterable[int], *_: object, **__: object) -> Iterator[Exploration]:
         for seed in asked:
             walked.append(seed)
-            yield Walk(1, 1.0, 1.0)
+            yield Exploration(1, 1.0, 1.0)
 
     monkeypatch.setattr("bench.commands.explore.explore", walks)
     result = explored(arguments)
@@ -443,35 +447,35 @@ def stale_reads(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("stale_reads")
 def test_from_outside_a_node_that_reads_old_values_is_convicted_by_what_clients_were_told() -> None:
-    violation = walk(range(40), Search(sight=Sight.OUTSIDE)).violation
+    violation = walk(range(40), SearchSpace(visibility=Visibility.BLACK_BOX)).violation
     assert violation is not None
     assert violation.finding.check in {check.__name__ for check in CLIENTS}
 
 
 @pytest.mark.usefixtures("stale_reads")
 def test_from_inside_it_is_convicted_as_soon_as_it_reads_them() -> None:
-    violation = walk(range(40), Search()).violation
+    violation = walk(range(40), SearchSpace()).violation
     assert violation is not None
     assert violation.finding.check in ("reads_are_not_stale", "lease_reads_end_with_the_lease")
 
 
 def test_from_outside_nobody_watches_the_core() -> None:
     """That somebody stands whom no majority has asked to, nobody can see there; that two lead, they say themselves."""
-    promised = walk(range(2), Search(flaw="count_own_vote_twice")).violation
+    promised = walk(range(2), SearchSpace(flaw="count_own_vote_twice")).violation
     assert promised is not None
     assert promised.finding.check == "candidates_have_asked"
-    seen = walk(range(10), Search(flaw="count_own_vote_twice", sight=Sight.OUTSIDE)).violation
+    seen = walk(range(10), SearchSpace(flaw="count_own_vote_twice", visibility=Visibility.BLACK_BOX)).violation
     assert seen is not None
-    assert seen.finding.check == "nodes_say_one_thing"
+    assert seen.finding.check == "statuses_are_consistent"
 
 
 @pytest.mark.usefixtures("stale_reads")
 @pytest.mark.long
 def test_what_is_found_from_outside_is_stored_and_played_again_from_outside() -> None:
-    found = explored(["--seeds", "40", "--outside", "--jobs", "1", "--no-shrink"])
+    found = explored(["--seeds", "40", "--black-box", "--jobs", "1", "--no-shrink"])
     assert found.exit_code == 1
     (again,) = (line for line in found.output.splitlines() if "bench replay" in line)
-    assert again.endswith("--outside")
+    assert again.endswith("--black-box")
     assert "one_leader_at_a_time" not in found.output
     played_again = testing.CliRunner().invoke(cli, shlex.split(again)[3:])
     assert played_again.exit_code == 1
@@ -496,13 +500,13 @@ def test_each_workload_and_pace_and_clients_that_retry_and_that_do_not_are_explo
 
 
 def test_as_live_only_what_real_processes_can_play_is_explored() -> None:
-    search = Search(sight=Sight.TRACES, without=frozenset(CANNOT))
+    search = SearchSpace(visibility=Visibility.TRACES, without=frozenset(CANNOT))
     needed = {need for seed in range(100) for need in search.case_of(seed).needs}
     assert needed.isdisjoint(CANNOT)
     assert needed, "some faults are left"
 
 
 def test_as_live_a_forgotten_vote_is_seen_when_the_node_that_forgot_it_starts_again() -> None:
-    violation = walk(range(40), Search(flaw="forget_vote", sight=Sight.TRACES)).violation
+    violation = walk(range(40), SearchSpace(flaw="forget_vote", visibility=Visibility.TRACES)).violation
     assert violation is not None
     assert violation.fingerprint == Fingerprint("traces_follow_raft", "votes_last")

@@ -11,13 +11,13 @@ import pytest
 from bench.core.case import Case, Settings
 from bench.core.operations import Leave, Transfer
 from bench.core.schedule import Ask, Clients, Crash, Cut, Noise, Pause, Schedule
-from bench.core.verdict import Finding, Sight, Verdict
+from bench.core.verdict import Finding, Verdict, Visibility
 from bench.core.workload import WORKLOADS
 from bench.search.explore import case_of
-from bench.search.pool import Tries, in_virtual_time
+from bench.search.pool import Tries, simulated_pool
 from bench.search.reductions import Size, one_less, size
 from bench.search.shrink import shrink
-from bench.search.trial import Violation, try_out
+from bench.search.trial import Violation, run_trial
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
 LARGE = Case(
@@ -86,7 +86,7 @@ def test_at_the_end_no_single_fault_node_or_client_can_be_left_out() -> None:
     assert size(left)[:3] == (3, 4, 3)
 
 
-@pytest.mark.parametrize("other", [{"check": "another promise"}, {"breach": "another kind"}])
+@pytest.mark.parametrize("other", [{"check": "another promise"}, {"rule": "another kind"}])
 def test_one_bug_never_turns_into_another(other: dict[str, Any]) -> None:
     def another(cases: Iterable[Case]) -> Iterator[Violation]:
         return (Violation(case, replace(broken(case).finding, **other), "") for case in cases)
@@ -153,11 +153,11 @@ def test_every_workload_has_a_size() -> None:
 
 
 def test_a_case_becomes_as_small_however_many_processes_try() -> None:
-    found = try_out(case_of(0, 5, "commit_old_term")).violation
+    found = run_trial(case_of(0, 5, "commit_old_term")).violation
     assert found is not None
     ends = []
     for jobs in (1, 2):
-        with in_virtual_time(Sight.CORE, jobs) as tries:
+        with simulated_pool(Visibility.WHITE_BOX, jobs) as tries:
             *_, last = shrink(found, tries)
             ends.append(last)
     assert ends[0] == ends[1]

@@ -7,14 +7,14 @@ from collections.abc import Iterator
 import pytest
 
 from bench.core.events import EVENTS
-from bench.core.operations import Outcome, Put, Told
-from bench.core.verdict import Sight
+from bench.core.operations import Outcome, Put, Response
+from bench.core.verdict import Visibility
 from bench.corpus import BUGS
-from bench.report.explain import story
+from bench.report.explain import explain_case
 from bench.runs import case_file
-from bench.search.trial import convicted, try_out
-from bench.simulated.causal_recorder import Scribe
-from bench.simulated.requests import Replied, Request
+from bench.search.trial import detect, run_trial
+from bench.simulated.causal_recorder import CausalRecorder
+from bench.simulated.requests import ClientCall, Replied
 from node.raft import Entry, EntryKind
 
 
@@ -23,7 +23,7 @@ def log(*terms: int) -> Iterator[Entry]:
 
 
 def parted(*logs: tuple[int, ...]) -> tuple[int, ...]:
-    scribe = Scribe()
+    scribe = CausalRecorder()
     for number, terms in enumerate(logs):
         scribe.saved(f"n{number}", None, tuple(log(*terms)), None, 1.0)
     return scribe.parted()
@@ -36,7 +36,7 @@ def test_logs_part_at_the_first_entry_that_differs_or_that_one_lacks() -> None:
 
 
 def test_states_part_where_an_entry_was_first_applied_otherwise_whatever_follows() -> None:
-    scribe = Scribe()
+    scribe = CausalRecorder()
     for name, terms in (("n1", (1, 2, 2, 2)), ("n2", (1, 3, 3, 3))):
         for entry in log(*terms):
             scribe.applied(name, entry, repr((name, entry)).encode() if entry.term > 1 else b"alike", 1.0)
@@ -46,9 +46,9 @@ def test_states_part_where_an_entry_was_first_applied_otherwise_whatever_follows
 
 
 def test_a_client_that_was_told_of_its_write_is_told_of_with_what_it_was_told() -> None:
-    scribe = Scribe()
-    request = Request(7, "n1", Put("k", "v"), 0, lambda *_: None)
-    for told in (Told(Outcome.OK, modify_index=3), Told(Outcome.UNKNOWN, "timeout")):
+    scribe = CausalRecorder()
+    request = ClientCall(7, "n1", Put("k", "v"), 0, lambda *_: None)
+    for told in (Response(Outcome.OK, modify_index=3), Response(Outcome.UNKNOWN, "timeout")):
         scribe.replied("n1", Replied(request, told, 1.0))
     (event,) = scribe.events()
     assert (str(event), event.entries) == ("n1 acknowledged client 7's put k = v", (3,))
@@ -73,9 +73,9 @@ def test_a_client_that_was_told_of_its_write_is_told_of_with_what_it_was_told() 
 )
 def test_the_story_of_a_bug_names_what_did_it(bug: str, line: str) -> None:
     case = case_file.load(BUGS[bug].case_file)
-    seen = convicted(case)
+    seen = detect(case)
     assert seen is not None
-    told = story(case, seen[0])
+    told = explain_case(case, seen[0])
     assert told is not None
     assert any(line in str(event) for event in told.events), "\n".join(told.lines())
 
@@ -83,9 +83,9 @@ def test_the_story_of_a_bug_names_what_did_it(bug: str, line: str) -> None:
 def test_rewording_the_event_table_changes_neither_explanation_nor_digest(monkeypatch: pytest.MonkeyPatch) -> None:
     def replay() -> object:
         case = case_file.load(BUGS["ack_last_index"].case_file)
-        explanation = story(case, Sight.OUTSIDE)
+        explanation = explain_case(case, Visibility.BLACK_BOX)
         assert explanation is not None
-        return [event._replace(did="") for event in explanation.events], try_out(case).digest
+        return [event._replace(did="") for event in explanation.events], run_trial(case).digest
 
     before = replay()
     for name, row in EVENTS.items():

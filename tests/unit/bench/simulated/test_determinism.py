@@ -21,7 +21,7 @@ ROOT = Path(__file__).parents[4]
 def digest(seed: int, scenario: str = "kill_leader") -> str:
     with SimulatedCluster(plan(SCENARIOS[scenario].nodes, seed=seed, profile="low-latency")) as cluster:
         SCENARIOS[scenario].play(cluster)
-    return cluster.world.chronicle.digest()
+    return cluster.world.run_digest.digest()
 
 
 def test_the_same_seed_gives_the_same_digest_and_another_another() -> None:

@@ -4,28 +4,28 @@ from __future__ import annotations
 
 import pytest
 
-from bench.core.operations import Freshness, Get, GetAll, Item, Operation, Outcome, Put, Question, SetAll, Transfer
+from bench.core.operations import Freshness, Get, GetAll, Item, Operation, Outcome, Put, Request, SetAll, Transfer
 from bench.simulated.observer import Observer
-from bench.simulated.requests import Replied, Request, arriving
+from bench.simulated.requests import ClientCall, Replied, arriving
 from bench.simulated.world import VirtualWorld
 from node.machine.kv import Command, SetKey
-from node.server import ANSWER_TIMEOUT_S, Answer, Consistency, Read, Write
+from node.server import RESPONSE_TIMEOUT_S, ClientResponse, Consistency, Read, Write
 from node.web.replies import Reply
 from tests.unit.bench.simulated.worlds import asked, followers_of, founded, leader_of, pass_time, put
 
 
-def begun(world: VirtualWorld, node: str, question: Question) -> list[Operation]:
+def begun(world: VirtualWorld, node: str, question: Request) -> list[Operation]:
     """Ask it; the list gets what comes of it."""
     came: list[Operation] = []
-    world.ask(1, node, question, came.append)
+    world.call(1, node, question, came.append)
     return came
 
 
 def test_who_does_not_lead_sends_a_client_to_who_does() -> None:
     world = founded()
     for question in (Put("x", "1"), Get("x", Freshness.LEASE), Transfer()):
-        told = asked(world, followers_of(world)[0], question).told
-        assert (told.reason, told.elsewhere) == ("not leader", leader_of(world))
+        told = asked(world, followers_of(world)[0], question).response
+        assert (told.reason, told.redirect_to) == ("not leader", leader_of(world))
         assert told.message
 
 
@@ -42,7 +42,7 @@ class PauseWithTheAnswer(Observer):
         self.world: VirtualWorld | None = None
         self.victim = ""
 
-    def answered(self, name: str, request: Request, answer: Answer, at_s: float) -> None:
+    def answered(self, name: str, request: ClientCall, answer: ClientResponse, at_s: float) -> None:
         if self.world is not None and name == self.victim:
             self.world.nodes[name].pause()
 
@@ -90,20 +90,20 @@ def test_who_was_stopped_longer_than_a_client_may_wait_says_that_nothing_is_know
     observer = Listening()
     world = founded(observer=observer)
     leader = leader_of(world)
-    world.nodes[leader].disk.extra_s = ANSWER_TIMEOUT_S + 1
+    world.nodes[leader].disk.extra_s = RESPONSE_TIMEOUT_S + 1
     begun(world, leader, Put("x", "1"))
     pass_time(world, 1.0)
     world.nodes[leader].pause()
-    pass_time(world, ANSWER_TIMEOUT_S)
+    pass_time(world, RESPONSE_TIMEOUT_S)
     assert observer.replies == []
     world.nodes[leader].resume()
     pass_time(world, 0.1)
-    assert [replied.told.outcome for replied in observer.replies] == [Outcome.UNKNOWN]
+    assert [replied.response.outcome for replied in observer.replies] == [Outcome.UNKNOWN]
 
 
 def test_a_batch_of_which_only_some_keys_expect_an_index_is_refused_as_by_a_real_node() -> None:
     world = founded()
-    told = asked(world, leader_of(world), SetAll((Item("a", "1"), Item("b", "2", 0)))).told
+    told = asked(world, leader_of(world), SetAll((Item("a", "1"), Item("b", "2", 0)))).response
     assert (told.outcome, told.reason) == (Outcome.FAILED, "bad request")
 
 

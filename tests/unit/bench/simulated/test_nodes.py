@@ -105,7 +105,7 @@ def test_a_leader_that_crashes_before_it_has_saved_is_given_back_what_it_lacks()
     world = founded()
     leader, others = leader_of(world), followers_of(world)
     world.nodes[leader].disk.extra_s = 1.0
-    world.ask(0, leader, Put("x", "1"), lambda _: None)
+    world.call(0, leader, Put("x", "1"), lambda _: None)
     pass_time(world, 0.1)
     world.nodes[leader].crash(torn=True)
     assert [last_synced(world, name) for name in (leader, *others)] == [2, 3, 3]
@@ -164,7 +164,7 @@ def test_what_reaches_a_paused_node_waits_for_it() -> None:
     put(world, leader_of(world))
     world.nodes[follower].pause()
     came: list[object] = []
-    world.ask(0, follower, Get("x"), came.append)
+    world.call(0, follower, Get("x"), came.append)
     pass_time(world, 3.0)
     assert came == []
     world.nodes[follower].resume()
@@ -203,7 +203,7 @@ def test_a_node_whose_disk_is_full_stops_and_acknowledges_nothing() -> None:
 def test_a_node_that_cannot_keep_its_snapshot_stops() -> None:
     world = founded(settings=SMALL_SNAPSHOTS)
     follower = world.nodes[followers_of(world)[0]]
-    world.ask(0, follower.name, TakeSnapshot(), lambda _: None)
+    world.call(0, follower.name, TakeSnapshot(), lambda _: None)
     pass_time(world, 0.005)
     follower.disk.full = True
     pass_time(world, 0.1)
@@ -217,7 +217,7 @@ def test_a_node_comes_back_from_a_torn_save_and_agrees_with_the_others() -> None
         world = founded(seed=seed)
         follower = world.nodes[followers_of(world)[0]]
         follower.disk.transactional = False
-        follower.in_next_save = partial(follower.crash, torn=True)
+        follower.at_next_fsync = partial(follower.crash, torn=True)
         put(world, leader_of(world), seconds=0.5)
         assert follower.process is None
         kept.add(last_synced(world, follower.name))
@@ -230,9 +230,9 @@ def test_a_node_comes_back_from_a_torn_save_and_agrees_with_the_others() -> None
 def test_what_was_to_be_done_in_a_save_and_is_taken_back_is_not_done() -> None:
     world = founded()
     follower = world.nodes[followers_of(world)[0]]
-    follower.disk.extra_s, follower.in_next_save = 1.0, follower.crash
+    follower.disk.extra_s, follower.at_next_fsync = 1.0, follower.crash
     put(world, leader_of(world), seconds=0.01)
-    follower.in_next_save = None
+    follower.at_next_fsync = None
     pass_time(world, 2.0)
     assert follower.process is not None
 
@@ -369,9 +369,9 @@ def test_of_two_joins_of_a_server_under_two_addresses_the_later_one_counts() -> 
     pass_time(world, 3.0)
     world.nodes["n2"].crash()
     for address in ("nowhere:1", first_address("n2")):
-        world.ask(0, "n1", Join("n2", address), lambda _: None)
+        world.call(0, "n1", Join("n2", address), lambda _: None)
     pass_time(world, 2.0)
-    assert next((o.asked.address, o.outcome) for o in world.history) == ("nowhere:1", Outcome.FAILED)  # type: ignore[union-attr]
+    assert next((o.request.address, o.outcome) for o in world.history) == ("nowhere:1", Outcome.FAILED)  # type: ignore[union-attr]
     assert last_synced(world, "n1") == 4
     world.nodes["n2"].start()
     pass_time(world, 2.0)
@@ -381,7 +381,7 @@ def test_of_two_joins_of_a_server_under_two_addresses_the_later_one_counts() -> 
 def test_a_client_of_a_follower_is_sent_to_the_leader() -> None:
     world = founded()
     refused = put(world, followers_of(world)[0])
-    assert (refused.reason, refused.told.elsewhere) == ("not leader", leader_of(world))
+    assert (refused.reason, refused.response.redirect_to) == ("not leader", leader_of(world))
 
 
 def test_a_leave_of_a_stranger_and_a_transfer_to_one_are_refused() -> None:
@@ -395,7 +395,7 @@ def test_a_client_link_that_is_cut_swallows_the_answer_of_a_write_that_happened(
     world = founded()
     leader = leader_of(world)
     came: list[object] = []
-    world.ask(0, leader, Put("x", "1"), came.append)
+    world.call(0, leader, Put("x", "1"), came.append)
     pass_time(world, 0.0015)
     world.network.cut(cuts.between("client", leader))
     pass_time(world, 10.0)

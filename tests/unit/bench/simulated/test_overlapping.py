@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from bench.core.case import Case, Settings, plan
 from bench.core.cluster import NoSuchNodeError
-from bench.core.nemesis import Player
+from bench.core.nemesis import Nemesis
 from bench.core.schedule import (
     AnyFault,
     Clients,
@@ -56,9 +56,11 @@ class Wire:
 
     def __init__(self) -> None:
         self.engine = Engine(1)
-        self.told: list[tuple[str, str, int | None]] = []
+        self.response: list[tuple[str, str, int | None]] = []
         self.network = SimulatedNetwork(
-            self.engine, "ab", lambda action, links, detail, attempted, _: self.told.append((action, detail, attempted))
+            self.engine,
+            "ab",
+            lambda action, links, detail, attempted, _: self.response.append((action, detail, attempted)),
         )
         self.arrived: list[int] = []
         self.network.deliver_to(dict.fromkeys(["a", "b", CLIENT], self.arrived.append))
@@ -81,16 +83,16 @@ def overlapping(kinds: Iterable[str]) -> list[tuple[str, str, str]]:
 def test_of_two_faults_on_a_link_each_ends_alone(first: str, second: str, over: str) -> None:
     wire = Wire()
     blocks = []
-    for kind, in_force in ((first, ON_LINKS[first][1]), (second, ON_LINKS[first][1] + ON_LINKS[second][1])):
+    for kind, active_faults in ((first, ON_LINKS[first][1]), (second, ON_LINKS[first][1] + ON_LINKS[second][1])):
         blocks.append(ExitStack())
         blocks[-1].enter_context(ON_LINKS[kind][0](wire.network))
-        assert wire.state() == in_force
+        assert wire.state() == active_faults
     ended, left = (0, second) if over == "the first" else (1, first)
     blocks[ended].close()
     assert wire.state() == ON_LINKS[left][1]
     blocks[1 - ended].close()
     assert set(wire.network.state().values()) == {UP}
-    assert [action for action, *_ in wire.told if action in ("end", "heal")][-1] == "heal"
+    assert [action for action, *_ in wire.response if action in ("end", "heal")][-1] == "heal"
 
 
 def test_a_latency_that_ends_under_a_cut_leaves_the_cut() -> None:
@@ -175,9 +177,9 @@ def test_healing_undoes_what_a_block_did_and_the_end_of_the_block_then_does_noth
         wire.network.heal([LINK])
         assert wire.state() == UP
         wire.network.delay([LINK], 20)
-        told = list(wire.told)
+        told = list(wire.response)
     assert wire.state() == LinkState(latency_ms=20)
-    assert wire.told == told
+    assert wire.response == told
 
 
 def test_healing_one_kind_leaves_the_others_whoever_began_them() -> None:
@@ -199,7 +201,7 @@ def test_an_end_is_told_as_healing_only_where_links_are_up_again_with_what_they_
         with wire.network.cutting([LINK], Mode.HOLD):
             wire.send(2)
         wire.send(3)
-    assert wire.told == [
+    assert wire.response == [
         ("delay", "40ms", None),
         ("cut", "hold", None),
         ("end", "cut", None),
@@ -212,17 +214,17 @@ def test_a_fault_that_ends_while_another_of_its_kind_lasts_ends_nothing_of_that_
     with wire.network.cutting([LINK]):
         wire.network.delay([LINK], 40)
         with wire.network.cutting([LINK], Mode.HOLD):
-            wire.told.clear()
-        assert wire.told == [(ONE_OVER, "cut", None)]
-    assert wire.told[1:] == [("end", "cut", None)]
+            wire.response.clear()
+        assert wire.response == [(ONE_OVER, "cut", None)]
+    assert wire.response[1:] == [("end", "cut", None)]
 
 
 def test_an_end_that_leaves_some_links_faulty_is_told_of_each_as_it_is() -> None:
     wire = Wire()
     wire.network.delay([LINK], 40)
     with wire.network.cutting([LINK, Link("b", "a")]):
-        wire.told.clear()
-    assert wire.told == [("heal", "", 0), ("end", "cut", None)]
+        wire.response.clear()
+    assert wire.response == [("heal", "", 0), ("end", "cut", None)]
 
 
 # On nodes
@@ -263,7 +265,7 @@ def seen(*faults: AnyFault) -> list[tuple[bool, float, bool, float]]:
     for at_s in LOOKED_S:
         world.engine.at(at_s, look)
     with cluster.opened():
-        Player(cluster, case).play()
+        Nemesis(cluster, case).play()
     return found
 
 
@@ -320,7 +322,7 @@ def test_of_two_faults_of_a_schedule_on_a_link_each_ends_alone(first: str, secon
     for at_s in (1.5, 2.5, 3.5, 4.5):
         cluster.world.engine.at(at_s, lambda _: states.append(cluster.network.state()[Link("n1", "n2")]))
     with cluster.opened():
-        Player(cluster, case).play()
+        Nemesis(cluster, case).play()
     assert states == [alone, alone + also, left, UP]
     assert set(cluster.network.state().values()) == {UP}
 
@@ -341,7 +343,7 @@ def test_a_resume_does_not_undo_a_crash(cluster: SimulatedCluster) -> None:
         cluster.resume("n3")
     assert not cluster.is_running("n3")
     cluster.restart("n3")
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
 
 
 def test_a_node_that_is_paused_twice_by_command_goes_on_at_the_first_resume(cluster: SimulatedCluster) -> None:
@@ -367,7 +369,7 @@ def test_a_full_disk_has_room_again_after_a_restart_and_a_slow_one_is_slow_still
     with cluster.writing():
         cluster.fill_disk("n3")
     cluster.restart("n3")
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
     assert (cluster.world.nodes["n3"].disk.full, cluster.world.nodes["n3"].disk.extra_s) == (False, 0.02)
 
 
@@ -378,7 +380,7 @@ def test_a_founder_whose_data_are_gone_founds_no_second_cluster(cluster: Simulat
         status = cluster.status("n1")
         assert status is not None
         assert status.members == ()
-    cluster.wait_until_agreed()
+    cluster.wait_until_converged()
 
 
 @pytest.mark.parametrize("does", [{"disk_latency_ms": -1}, {"clock_rate": -1}])

@@ -27,7 +27,18 @@ from node.raft import (
 )
 from node.raft.messages import AnyMessage
 from node.raft.transitions import Role, RoleChanged
-from node.server import Answer, Asked, Found, Leased, MakeSnapshot, Server, SnapshotPolicy, Status, Stop, Stopped
+from node.server import (
+    ClientResponse,
+    Found,
+    Leased,
+    MakeSnapshot,
+    Requested,
+    Server,
+    SnapshotPolicy,
+    Status,
+    Stop,
+    Stopped,
+)
 from node.server import Write as Asking
 
 PUT = Asking(Command(SetKey("k", "v")).encode())
@@ -56,7 +67,7 @@ class Watcher:
     def send(self, messages: Sequence[AnyMessage], addresses: Mapping[str, str]) -> None:
         self.seen += [("send", message) for message in messages]
 
-    def answer(self, answer: Answer) -> None:
+    def answer(self, answer: ClientResponse) -> None:
         self.seen.append(("answer", answer))
 
     def installed(self) -> None: ...
@@ -125,7 +136,7 @@ def leader() -> Alone:
 
 def test_a_write_is_answered_when_it_is_durable_and_not_before(leader: Alone) -> None:
     leader.disk.extra_s = 1.0
-    leader.process.deliver(Asked(PUT, "w"))
+    leader.process.deliver(Requested(PUT, "w"))
     leader.run(0.9)
     assert leader.watcher.order("durable", "answer") == []
     leader.run(0.9)
@@ -134,14 +145,14 @@ def test_a_write_is_answered_when_it_is_durable_and_not_before(leader: Alone) ->
 
 def test_what_comes_during_a_save_waits_and_is_saved_at_once(leader: Alone) -> None:
     for number in range(4):
-        leader.process.deliver(Asked(PUT, number))
+        leader.process.deliver(Requested(PUT, number))
     leader.run(1.0)
     saved = [len(write.entries) for kind, write in leader.watcher.seen if kind == "durable"]
     assert (saved, leader.watcher.answers()) == ([1, 3], [0, 1, 2, 3])
 
 
 def test_a_process_that_dies_in_a_save_does_nothing_more(leader: Alone) -> None:
-    leader.process.deliver(Asked(PUT, "w"))
+    leader.process.deliver(Requested(PUT, "w"))
     leader.process.die()
     leader.disk.crash()
     leader.watcher.seen.clear()
@@ -150,7 +161,7 @@ def test_a_process_that_dies_in_a_save_does_nothing_more(leader: Alone) -> None:
 
 
 def test_a_process_that_is_stopped_between_a_save_and_its_consequences_has_them_when_it_goes_on(leader: Alone) -> None:
-    leader.process.deliver(Asked(PUT, "w"))
+    leader.process.deliver(Requested(PUT, "w"))
     leader.process.pause()
     leader.run(5.0)
     assert leader.watcher.order("durable", "answer") == ["durable"]
@@ -160,7 +171,7 @@ def test_a_process_that_is_stopped_between_a_save_and_its_consequences_has_them_
 
 def test_what_a_process_says_of_itself_is_what_it_published_before_the_save_under_way(leader: Alone) -> None:
     before = leader.process.status
-    leader.process.deliver(Asked(PUT, "w"))
+    leader.process.deliver(Requested(PUT, "w"))
     assert leader.process.raft.log.last_index == before.last_index + 1
     assert leader.process.status == before
     leader.run(1.0)
@@ -181,10 +192,10 @@ def test_a_trace_is_written_before_what_it_speaks_of_is_sent() -> None:
 
 def test_a_snapshot_is_told_of_once_it_is_durable_and_the_log_lets_go_after_that(leader: Alone) -> None:
     for number in range(3):
-        leader.process.deliver(Asked(PUT, number))
+        leader.process.deliver(Requested(PUT, number))
     leader.run(1.0)
     leader.watcher.seen.clear()
-    leader.process.deliver(Asked(MakeSnapshot(), "s"))
+    leader.process.deliver(Requested(MakeSnapshot(), "s"))
     assert leader.watcher.order("kept", "answer", "let go") == []
     leader.run(1.0)
     assert leader.watcher.order("kept", "answer", "let go") == ["kept", "answer", "let go"]
@@ -195,7 +206,7 @@ def test_a_snapshot_is_told_of_once_it_is_durable_and_the_log_lets_go_after_that
 
 def test_a_full_disk_ends_the_process_and_nobody_is_told_anything(leader: Alone) -> None:
     leader.disk.full = True
-    leader.process.deliver(Asked(PUT, "w"))
+    leader.process.deliver(Requested(PUT, "w"))
     assert leader.watcher.order("ended", "answer", "send") == ["ended"]
 
 

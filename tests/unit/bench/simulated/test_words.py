@@ -14,7 +14,7 @@ from bench.core.operations import (
     Join,
     Leave,
     Put,
-    Question,
+    Request,
     SetAll,
     TakeSnapshot,
     Transfer,
@@ -28,7 +28,7 @@ from bench.core.schedule import (
     Delay,
     Drift,
     FullDisk,
-    JoinAstray,
+    JoinAtWrongAddress,
     Limit,
     Move,
     Noise,
@@ -56,8 +56,8 @@ from faults.links import Mode
         (Put("k3", "7" * 300), f"put k3 = {'7' * 20}... (300 characters)"),
     ],
 )
-def test_a_request_has_a_phrase(what: Question, said: str) -> None:
-    assert phrases.question(what) == said
+def test_a_request_has_a_phrase(what: Request, said: str) -> None:
+    assert phrases.describe_request(what) == said
 
 
 @pytest.mark.parametrize(
@@ -67,7 +67,7 @@ def test_a_request_has_a_phrase(what: Question, said: str) -> None:
         (Crash(at_s=1, for_s=2, node="leader"), "the leader is killed for 2 s"),
         (Crash(at_s=1, for_s=2, node="n1", torn=True), "n1 is killed in its next save, which is torn, for 2 s"),
         (FullDisk(at_s=1, for_s=2, node="n1"), "the disk of n1 is full for 2 s"),
-        (JoinAstray(at_s=1, for_s=2, node="n1"), "the leader is asked: join n1 under a wrong address for 2 s"),
+        (JoinAtWrongAddress(at_s=1, for_s=2, node="n1"), "the leader is asked: join n1 under a wrong address for 2 s"),
         (Ask(at_s=1, for_s=2, node="leader", what=Leave("n1")), "the leader is asked: leave n1 for 2 s"),
         (SlowDisk(at_s=1, for_s=2, node="n1", latency_ms=30), "each save of n1 takes 30 ms longer for 2 s"),
         (Drift(at_s=1, for_s=2, node="n1", rate=0.9), "the clock of n1 runs at 0.9 of its rate for 2 s"),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bench.core.operations import Operation, Put, Question
+from bench.core.operations import Operation, Put, Request
 from bench.simulated.observer import Observer
 from bench.simulated.settings import WorldSettings
 from bench.simulated.world import VirtualWorld
@@ -37,10 +37,10 @@ def followers_of(world: VirtualWorld) -> list[str]:
     return [name for name in world.nodes if name != leader_of(world)]
 
 
-def asked(world: VirtualWorld, node: str, question: Question, seconds: float = 10.0) -> Operation:
+def asked(world: VirtualWorld, node: str, question: Request, seconds: float = 10.0) -> Operation:
     """What came of it."""
     came: list[Operation] = []
-    world.ask(0, node, question, came.append)
+    world.call(0, node, question, came.append)
     pass_time(world, seconds)
     return came[0]
 

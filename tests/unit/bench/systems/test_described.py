@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from bench.core.cluster import CannotError
-from bench.core.operations import Cas, Delete, Get, Outcome, Put, Question, Told
+from bench.core.cluster import UnsupportedError
+from bench.core.operations import Cas, Delete, Get, Outcome, Put, Request, Response
 from bench.runs.case_file import load
 from bench.systems import find_system
 from bench.systems.command import CommandConnection
-from bench.systems.described_http import as_bytes, request_of, told
+from bench.systems.described_http import as_bytes, parse_response, request_of
 from bench.systems.description import Description, read
 from bench.systems.templates import filled, filled_table
 from faults.errors import UserError
@@ -97,33 +97,33 @@ def test_a_question_is_asked_as_its_template_has_it(tmp_path: Path) -> None:
     assert put.body == b'{"value":"say \\"hi\\"","note":["for a/b"]}'
     assert request_of(described(tmp_path), Cas("k", "v", 7)).body == b'{"value":"v","cas":7}'
     assert as_bytes(request_of(described(tmp_path), Get("k"))).startswith(b"GET /kv/k?fresh HTTP/1.1\r\n")
-    with pytest.raises(CannotError, match="nobody has said"):
+    with pytest.raises(UnsupportedError, match="nobody has said"):
         request_of(described(tmp_path), Delete("k"))
 
 
 @pytest.mark.parametrize(
     ("asked", "status", "body", "said"),
     [
-        (Put("k", "v"), 200, b'{"index": 7}', Told(Outcome.OK, modify_index=7)),
-        (Put("k", "v"), 500, b"", Told(Outcome.UNKNOWN, "status 500")),
-        (Put("k", "v"), 503, b"", Told(Outcome.FAILED, "status 503")),
-        (Put("k", "v"), 307, b"", Told(Outcome.FAILED, "status 307")),
-        (Get("k"), 200, b'{"found": [{"value": "v", "index": "7"}]}', Told(Outcome.OK, result="v", modify_index=7)),
-        (Get("k"), 200, b'{"found": []}', Told(Outcome.OK)),
-        (Get("k"), 404, b"", Told(Outcome.OK)),
-        (Cas("k", "v", 3), 200, b'{"done": true}', Told(Outcome.OK)),
-        (Cas("k", "v", 3), 200, b'{"done": false}', Told(Outcome.FAILED, "cas mismatch")),
-        (Cas("k", "v", 3), 409, b"", Told(Outcome.FAILED, "cas mismatch")),
+        (Put("k", "v"), 200, b'{"index": 7}', Response(Outcome.OK, modify_index=7)),
+        (Put("k", "v"), 500, b"", Response(Outcome.UNKNOWN, "status 500")),
+        (Put("k", "v"), 503, b"", Response(Outcome.FAILED, "status 503")),
+        (Put("k", "v"), 307, b"", Response(Outcome.FAILED, "status 307")),
+        (Get("k"), 200, b'{"found": [{"value": "v", "index": "7"}]}', Response(Outcome.OK, result="v", modify_index=7)),
+        (Get("k"), 200, b'{"found": []}', Response(Outcome.OK)),
+        (Get("k"), 404, b"", Response(Outcome.OK)),
+        (Cas("k", "v", 3), 200, b'{"done": true}', Response(Outcome.OK)),
+        (Cas("k", "v", 3), 200, b'{"done": false}', Response(Outcome.FAILED, "cas mismatch")),
+        (Cas("k", "v", 3), 409, b"", Response(Outcome.FAILED, "cas mismatch")),
     ],
 )
 def test_an_answer_tells_what_the_file_says_and_nothing_more(
-    tmp_path: Path, asked: Question, status: int, body: bytes, said: Told
+    tmp_path: Path, asked: Request, status: int, body: bytes, said: Response
 ) -> None:
-    assert told(described(tmp_path), asked, status, body) == said
+    assert parse_response(described(tmp_path), asked, status, body) == said
 
 
 def test_an_answer_that_cannot_be_read_leaves_everything_open(tmp_path: Path) -> None:
-    assert told(described(tmp_path), Put("k", "v"), 200, b"<html>").outcome is Outcome.UNKNOWN
+    assert parse_response(described(tmp_path), Put("k", "v"), 200, b"<html>").outcome is Outcome.UNKNOWN
 
 
 # By which name it is found
@@ -135,8 +135,8 @@ def test_what_the_file_does_not_say_nobody_can(tmp_path: Path) -> None:
     system = find_system(str(file))
     assert system.name == str(file)
     for need, part in {"keys": "[put] and [get]", "cas": "[cas]", "leader": "[leader]"}.items():
-        assert f"add {part}" in str(system.can(need))
-    assert system.can("slow_disk") is None
+        assert f"add {part}" in str(system.why_unsupported(need))
+    assert system.why_unsupported("slow_disk") is None
 
 
 def test_a_case_whose_file_has_moved_can_still_be_read(tmp_path: Path) -> None:
@@ -161,7 +161,7 @@ def test_a_case_whose_file_has_moved_can_still_be_read(tmp_path: Path) -> None:
         ("x = 1", "has 0 classes of a System"),
         (
             "from bench.systems.protocol import System\nclass A(System): pass",
-            "A does not say can, connect, start, status",
+            "A does not say connect, start, status, why_unsupported",
         ),
     ],
 )
@@ -186,6 +186,6 @@ def test_a_value_may_stand_in_a_header_whatever_its_letters(tmp_path: Path) -> N
         thread = threading.Thread(target=serve, args=(listener,), daemon=True)
         thread.start()
         with closing(CommandConnection(described(tmp_path, text), Address(*listener.getsockname()), 10)) as connection:
-            assert connection.ask(Put("k", "ключ")).outcome is Outcome.OK
+            assert connection.call(Put("k", "ключ")).outcome is Outcome.OK
         thread.join()
     assert "X-Value: ключ\r\n".encode() in arrived[0]

@@ -19,14 +19,14 @@ from bench.core.operations import (
     Item,
     Outcome,
     Put,
-    Reading,
+    ReadRequest,
+    Response,
     SetAll,
-    Told,
-    Writing,
+    WriteRequest,
 )
 from bench.systems import find_system
 from bench.systems.etcd import options_of
-from bench.systems.etcd_http import line_of, request_of, told
+from bench.systems.etcd_http import line_of, parse_response, request_of
 from bench.systems.protocol import NodePlan
 from faults.errors import UserError
 from faults.links import Address
@@ -40,45 +40,47 @@ PUT: dict[str, object] = {"response_put": {}}
 @pytest.mark.parametrize(
     ("asked", "answer", "means"),
     [
-        (Put("k", "v"), {}, Told(Outcome.OK, modify_index=7)),
-        (Get("k"), {"kvs": [V]}, Told(Outcome.OK, result="v", modify_index=5)),
-        (Get("k"), {}, Told(Outcome.OK)),
-        (Cas("k", "w", 5), {"succeeded": True, "responses": [PUT]}, Told(Outcome.OK, modify_index=7)),
-        (Cas("k", "w", 4), {"responses": [FOUND]}, Told(Outcome.FAILED, "cas mismatch", modify_index=5)),
+        (Put("k", "v"), {}, Response(Outcome.OK, modify_index=7)),
+        (Get("k"), {"kvs": [V]}, Response(Outcome.OK, result="v", modify_index=5)),
+        (Get("k"), {}, Response(Outcome.OK)),
+        (Cas("k", "w", 5), {"succeeded": True, "responses": [PUT]}, Response(Outcome.OK, modify_index=7)),
+        (Cas("k", "w", 4), {"responses": [FOUND]}, Response(Outcome.FAILED, "cas mismatch", modify_index=5)),
         (
             Cas("k", "w", 4),
             {"responses": [{"response_range": {}}]},
-            Told(Outcome.FAILED, "cas mismatch", modify_index=0),
+            Response(Outcome.FAILED, "cas mismatch", modify_index=0),
         ),
         (
             Delete("k"),
             {"succeeded": True, "responses": [{"response_delete_range": {}}]},
-            Told(Outcome.FAILED, "key not found"),
+            Response(Outcome.FAILED, "key not found"),
         ),
         (
             Delete("k"),
             {"succeeded": True, "responses": [{"response_delete_range": {"deleted": "1"}}]},
-            Told(Outcome.OK, modify_index=7),
+            Response(Outcome.OK, modify_index=7),
         ),
         (
             DeleteAll((Item("k"),)),
             {"succeeded": True, "responses": [{"response_delete_range": {}}]},
-            Told(Outcome.FAILED, "nothing to delete"),
+            Response(Outcome.FAILED, "nothing to delete"),
         ),
         (
             GetAll(("k", "l")),
             {"succeeded": True, "responses": [FOUND, {"response_range": {}}]},
-            Told(Outcome.OK, result={"k": "v"}),
+            Response(Outcome.OK, result={"k": "v"}),
         ),
         (
             SetAll((Item("k", "v", 1), Item("l", "w", 2))),
             {"responses": [FOUND, {"response_range": {}}]},
-            Told(Outcome.FAILED, "cas mismatch"),
+            Response(Outcome.FAILED, "cas mismatch"),
         ),
     ],
 )
-def test_an_answer_tells_what_the_store_did(asked: Writing | Reading, answer: dict[str, object], means: Told) -> None:
-    assert told(asked, 200, json.dumps({"header": HEADER, **answer}).encode()) == means
+def test_an_answer_tells_what_the_store_did(
+    asked: WriteRequest | ReadRequest, answer: dict[str, object], means: Response
+) -> None:
+    assert parse_response(asked, 200, json.dumps({"header": HEADER, **answer}).encode()) == means
 
 
 @pytest.mark.parametrize(
@@ -93,7 +95,7 @@ def test_an_answer_tells_what_the_store_did(asked: Writing | Reading, answer: di
     ],
 )
 def test_only_what_certainly_never_happens_has_failed(status: int, content: bytes, outcome: Outcome) -> None:
-    assert told(Put("k", "v"), status, content).outcome is outcome
+    assert parse_response(Put("k", "v"), status, content).outcome is outcome
 
 
 def test_only_a_stale_read_is_answered_by_whoever_is_asked() -> None:

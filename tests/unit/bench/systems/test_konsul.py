@@ -29,17 +29,17 @@ from bench.core.operations import (
     Operation,
     Outcome,
     Put,
-    Question,
+    Request,
+    Response,
     SetAll,
     TakeSnapshot,
-    Told,
     Transfer,
-    Writing,
+    WriteRequest,
 )
 from bench.core.workload import WORKLOADS, Work
 from bench.systems import SYSTEMS, find_system
 from bench.systems.konsul import KonsulSystem, environment
-from bench.systems.konsul_http import HttpRequest, request_of, told
+from bench.systems.konsul_http import HttpRequest, parse_response, request_of
 from bench.systems.protocol import NodePlan
 from faults.errors import UserError
 from faults.links import Address
@@ -165,7 +165,7 @@ def test_who_founds_is_told_of_all_first_members_and_nobody_else_founds(tmp_path
 
 # What it is asked
 
-REQUESTS: list[tuple[Question, HttpRequest]] = [
+REQUESTS: list[tuple[Request, HttpRequest]] = [
     (Put("k", "v"), HttpRequest("PUT", "/kv/k", {"value": "v"})),
     (Cas("k", "v", 0), HttpRequest("PUT", "/kv/k", {"value": "v", "cas": 0})),
     (Delete("k"), HttpRequest("DELETE", "/kv/k")),
@@ -196,12 +196,12 @@ ADDRESSES = {"n2": Address("127.0.0.1", 7002)}
 
 
 @pytest.mark.parametrize(("asked", "request_"), REQUESTS)
-def test_each_question_is_one_request(asked: Question, request_: HttpRequest) -> None:
+def test_each_question_is_one_request(asked: Request, request_: HttpRequest) -> None:
     assert request_of(asked, ADDRESSES) == request_
 
 
-@pytest.mark.parametrize("asked", [asked for asked, _ in REQUESTS if isinstance(asked, Writing)])
-def test_a_write_that_may_be_asked_for_again_says_whose_it_is_and_which(asked: Writing) -> None:
+@pytest.mark.parametrize("asked", [asked for asked, _ in REQUESTS if isinstance(asked, WriteRequest)])
+def test_a_write_that_may_be_asked_for_again_says_whose_it_is_and_which(asked: WriteRequest) -> None:
     once = request_of(asked, ADDRESSES)
     again = request_of(msgspec.structs.replace(asked, client_id="a & b", sequence=4), ADDRESSES)
     if isinstance(asked, Delete):
@@ -234,7 +234,7 @@ def test_what_a_case_s_clients_ask_is_what_a_node_takes(name: str) -> None:
         request = request_of(asked, ADDRESSES)
         if request.body is not None:
             BODIES.get(request.path, PUT).decode(msgspec.json.encode(request.body))
-        asked = script.send(Operation(1, "n1", asked, Told(Outcome.OK, modify_index=number), 0.0, 0.0))
+        asked = script.send(Operation(1, "n1", asked, Response(Outcome.OK, modify_index=number), 0.0, 0.0))
 
 
 # What its answers mean
@@ -243,37 +243,42 @@ def test_what_a_case_s_clients_ask_is_what_a_node_takes(name: str) -> None:
 @pytest.mark.parametrize(
     ("asked", "status", "body", "heard"),
     [
-        (Put("k", "v"), 200, {"message": "key set", "modify_index": 7}, Told(Outcome.OK, modify_index=7)),
-        (Delete("k"), 200, {"modify_index": 7}, Told(Outcome.OK, modify_index=7)),
-        (SetAll((Item("a", "1"),)), 200, {"keys": ["a"], "modify_index": 7}, Told(Outcome.OK, modify_index=7)),
-        (Get("k"), 200, {"key": "k", "value": "v"}, Told(Outcome.OK, result="v")),
-        (Get("k"), 200, {"key": "k", "value": "v", "modify_index": 5}, Told(Outcome.OK, result="v", modify_index=5)),
-        (Get("k"), 404, {"error": "key not found"}, Told(Outcome.OK)),
-        (GetAll(("a", "b")), 200, {"found": {"a": "1"}}, Told(Outcome.OK, result={"a": "1"})),
-        (Transfer(), 200, {"status": "ok", "leader_id": "n2"}, Told(Outcome.OK, result="n2")),
-        (Join("n2"), 200, {"status": "ok"}, Told(Outcome.OK)),
-        (TakeSnapshot(), 200, {"status": "ok", "index": 7}, Told(Outcome.OK)),
-        (Delete("k"), 404, {"error": "key not found"}, Told(Outcome.FAILED, "key not found")),
-        (Put("k", "v"), 307, {"error": "not leader"}, Told(Outcome.FAILED, "not leader")),
-        (Put("k", "v"), 503, {"error": "no leader"}, Told(Outcome.FAILED, "no leader")),
-        (Put("k", "v"), 503, {"error": "overwritten"}, Told(Outcome.FAILED, "overwritten")),
+        (Put("k", "v"), 200, {"message": "key set", "modify_index": 7}, Response(Outcome.OK, modify_index=7)),
+        (Delete("k"), 200, {"modify_index": 7}, Response(Outcome.OK, modify_index=7)),
+        (SetAll((Item("a", "1"),)), 200, {"keys": ["a"], "modify_index": 7}, Response(Outcome.OK, modify_index=7)),
+        (Get("k"), 200, {"key": "k", "value": "v"}, Response(Outcome.OK, result="v")),
+        (
+            Get("k"),
+            200,
+            {"key": "k", "value": "v", "modify_index": 5},
+            Response(Outcome.OK, result="v", modify_index=5),
+        ),
+        (Get("k"), 404, {"error": "key not found"}, Response(Outcome.OK)),
+        (GetAll(("a", "b")), 200, {"found": {"a": "1"}}, Response(Outcome.OK, result={"a": "1"})),
+        (Transfer(), 200, {"status": "ok", "leader_id": "n2"}, Response(Outcome.OK, result="n2")),
+        (Join("n2"), 200, {"status": "ok"}, Response(Outcome.OK)),
+        (TakeSnapshot(), 200, {"status": "ok", "index": 7}, Response(Outcome.OK)),
+        (Delete("k"), 404, {"error": "key not found"}, Response(Outcome.FAILED, "key not found")),
+        (Put("k", "v"), 307, {"error": "not leader"}, Response(Outcome.FAILED, "not leader")),
+        (Put("k", "v"), 503, {"error": "no leader"}, Response(Outcome.FAILED, "no leader")),
+        (Put("k", "v"), 503, {"error": "overwritten"}, Response(Outcome.FAILED, "overwritten")),
         (
             Cas("k", "v", 3),
             409,
             {"error": "cas mismatch", "modify_index": 5},
-            Told(Outcome.FAILED, "cas mismatch", modify_index=5),
+            Response(Outcome.FAILED, "cas mismatch", modify_index=5),
         ),
-        (Put("k", "v"), 409, {"error": "superseded"}, Told(Outcome.UNKNOWN, "superseded")),
-        (Put("k", "v"), 503, {"error": "leadership lost"}, Told(Outcome.UNKNOWN, "leadership lost")),
-        (Put("k", "v"), 504, {"error": "timeout"}, Told(Outcome.UNKNOWN, "timeout")),
-        (Put("k", "v"), 500, {"error": "internal error"}, Told(Outcome.UNKNOWN, "internal error")),
-        (Get("k"), 404, {"error": "not found"}, Told(Outcome.FAILED, "not found")),
+        (Put("k", "v"), 409, {"error": "superseded"}, Response(Outcome.UNKNOWN, "superseded")),
+        (Put("k", "v"), 503, {"error": "leadership lost"}, Response(Outcome.UNKNOWN, "leadership lost")),
+        (Put("k", "v"), 504, {"error": "timeout"}, Response(Outcome.UNKNOWN, "timeout")),
+        (Put("k", "v"), 500, {"error": "internal error"}, Response(Outcome.UNKNOWN, "internal error")),
+        (Get("k"), 404, {"error": "not found"}, Response(Outcome.FAILED, "not found")),
     ],
 )
 def test_only_what_certainly_did_not_happen_has_failed(
-    asked: Question, status: int, body: dict[str, Any], heard: Told
+    asked: Request, status: int, body: dict[str, Any], heard: Response
 ) -> None:
-    assert told(asked, status, json.dumps(body).encode()) == heard
+    assert parse_response(asked, status, json.dumps(body).encode()) == heard
 
 
 @pytest.mark.parametrize("status", [200, 307, 404, 503])
@@ -293,8 +298,8 @@ def test_only_what_certainly_did_not_happen_has_failed(
     ids=["nothing", "text", "bytes", "a list", "no fields", "other types", "no text", "a number", "depth"],
 )
 @pytest.mark.parametrize("asked", [Put("k", "v"), Get("k"), GetAll(("k",)), Transfer(), Join("n2")], ids=repr)
-def test_an_answer_that_cannot_be_read_leaves_everything_open(asked: Question, status: int, body: bytes) -> None:
-    heard = told(asked, status, body)
+def test_an_answer_that_cannot_be_read_leaves_everything_open(asked: Request, status: int, body: bytes) -> None:
+    heard = parse_response(asked, status, body)
     assert heard.outcome is Outcome.UNKNOWN
     assert "cannot be read" in heard.reason
 
@@ -334,8 +339,8 @@ def test_what_breaks_or_is_no_answer_is_unknown_and_the_connection_goes_on(
     answers += [answer, b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)]
     there = replace(node_plan(tmp_path), client=address)
     with closing(KonsulSystem().connect(there, {}, 5.0)) as connection:
-        assert connection.ask(Put("k", "v")).outcome is Outcome.UNKNOWN
-        assert connection.ask(Put("k", "v")) == Told(Outcome.OK, modify_index=7)
+        assert connection.call(Put("k", "v")).outcome is Outcome.UNKNOWN
+        assert connection.call(Put("k", "v")) == Response(Outcome.OK, modify_index=7)
 
 
 def test_a_node_that_says_nothing_or_nonsense_of_itself_has_no_status(

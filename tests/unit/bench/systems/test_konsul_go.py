@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from bench.core.operations import Cas, Delete, Get, Outcome, Put, Question, Told
+from bench.core.operations import Cas, Delete, Get, Outcome, Put, Request, Response
 from bench.systems import find_system
-from bench.systems.konsul_go import KonsulGoSystem, line_of, told
+from bench.systems.konsul_go import KonsulGoSystem, line_of, parse_response
 from faults.errors import UserError
 from tests.unit.bench.systems.test_konsul import node_plan
 
@@ -21,28 +21,28 @@ NO_KEY = {"error": "Not Found", "message": "Key not found", "path": "/kv/k"}
 @pytest.mark.parametrize(
     ("asked", "status", "body", "means"),
     [
-        (Put("k", "v"), 200, {"message": "key set", "modify_index": 7}, Told(Outcome.OK, modify_index=7)),
-        (Get("k"), 200, {"value": "v", "modify_index": 5}, Told(Outcome.OK, result="v", modify_index=5)),
-        (Get("k"), 404, NO_KEY, Told(Outcome.OK)),
-        (Delete("k", 5), 200, {"message": "key deleted", "key": "k"}, Told(Outcome.OK)),
+        (Put("k", "v"), 200, {"message": "key set", "modify_index": 7}, Response(Outcome.OK, modify_index=7)),
+        (Get("k"), 200, {"value": "v", "modify_index": 5}, Response(Outcome.OK, result="v", modify_index=5)),
+        (Get("k"), 404, NO_KEY, Response(Outcome.OK)),
+        (Delete("k", 5), 200, {"message": "key deleted", "key": "k"}, Response(Outcome.OK)),
         (
             Cas("k", "w", 4),
             409,
             {"error": "CAS conflict", "message": CONFLICT},
-            Told(Outcome.FAILED, "cas mismatch", message=CONFLICT),
+            Response(Outcome.FAILED, "cas mismatch", message=CONFLICT),
         ),
         (
             Cas("k", "w", 4),
             404,
             NO_KEY,
-            Told(Outcome.FAILED, "cas mismatch", modify_index=0, message="Key not found"),
+            Response(Outcome.FAILED, "cas mismatch", modify_index=0, message="Key not found"),
         ),
     ],
 )
 def test_an_answer_means_the_same_as_our_nodes(
-    asked: Question, status: int, body: dict[str, object], means: Told
+    asked: Request, status: int, body: dict[str, object], means: Response
 ) -> None:
-    assert told(asked, status, json.dumps(body).encode()) == means
+    assert parse_response(asked, status, json.dumps(body).encode()) == means
 
 
 @pytest.mark.parametrize(
@@ -53,10 +53,10 @@ def test_an_answer_means_the_same_as_our_nodes(
     ],
 )
 def test_a_write_may_be_done_though_konsul_says_that_it_does_not_lead(
-    asked: Question, status: int, body: dict[str, object]
+    asked: Request, status: int, body: dict[str, object]
 ) -> None:
     """It says so too when it ceased to lead after it had sent the write to others."""
-    assert told(asked, status, json.dumps(body).encode()).outcome is Outcome.UNKNOWN
+    assert parse_response(asked, status, json.dumps(body).encode()).outcome is Outcome.UNKNOWN
 
 
 def test_snapshots_are_told_by_their_age_and_not_by_their_names(tmp_path: Path) -> None:

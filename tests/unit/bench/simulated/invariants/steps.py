@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from bench.core.cluster import PromiseBrokenError
+from bench.core.cluster import ViolationError
 from bench.simulated.clock import DriftingClock
 from bench.simulated.invariants import Ledger
 from bench.simulated.invariants.ledger import Disk, Step, Watched
@@ -106,6 +106,6 @@ def goes_by(invariant: Callable[..., None], note: Callable[..., None], ledger: L
 
 
 def assert_violated(invariant: Callable[..., None], *arguments: Any, words: str) -> None:
-    with pytest.raises(PromiseBrokenError, match=words) as caught:
+    with pytest.raises(ViolationError, match=words) as caught:
         invariant(*arguments)
     assert caught.value.finding.check == invariant.__name__

@@ -6,13 +6,13 @@ import math
 
 import pytest
 
-from bench.core.cluster import PromiseBrokenError
+from bench.core.cluster import ViolationError
 from bench.core.operations import (
     Freshness,
 )
 from bench.simulated.invariants import Invariants, Ledger, clients
 from node.machine.kv import Command, Decision, DeleteKey, KeyValueStore, Result, SetKey
-from node.server import Answer
+from node.server import ClientResponse
 from tests.unit.bench.simulated.invariants.steps import assert_violated, entry, server
 
 
@@ -38,7 +38,7 @@ def test_a_write_that_takes_effect_again_is_seen() -> None:
     servers.perform(2, write(1))
     servers.perform(3, Command(SetKey("k", "w")))
     servers.store = KeyValueStore()
-    with pytest.raises(PromiseBrokenError, match="a made of write 1 of me at 1: done, 1; again at 4: done, 4"):
+    with pytest.raises(ViolationError, match="a made of write 1 of me at 1: done, 1; again at 4: done, 4"):
         servers.perform(4, write(1))
 
 
@@ -46,7 +46,7 @@ def test_a_write_that_takes_effect_again_and_does_not_say_so_is_seen() -> None:
     servers = Performing()
     servers.perform(1, write(1))
     servers.store.apply(2, Command(SetKey("k", "v")))
-    with pytest.raises(PromiseBrokenError, match="a did write 1 of me again at 2"):
+    with pytest.raises(ViolationError, match="a did write 1 of me again at 2"):
         servers.perform(2, write(1))
 
 
@@ -57,7 +57,7 @@ def test_a_delete_that_takes_effect_again_and_does_not_say_so_is_seen() -> None:
     servers.perform(3, Command(SetKey("k", "v")))
     servers.perform(4, write(1, DeleteKey("k")))
     servers.store.apply(5, Command(DeleteKey("k")))
-    with pytest.raises(PromiseBrokenError, match="a did write 1 of me again at 5"):
+    with pytest.raises(ViolationError, match="a did write 1 of me again at 5"):
         servers.perform(5, write(1, DeleteKey("k")))
 
 
@@ -66,13 +66,13 @@ def test_a_retry_that_comes_after_the_clients_next_write_must_be_told_that_nobod
     servers.perform(1, write(1))
     servers.perform(2, write(2))
     servers.perform(3, write(1))
-    with pytest.raises(PromiseBrokenError, match="writes_take_effect_once"):
+    with pytest.raises(ViolationError, match="writes_take_effect_once"):
         servers.perform(4, write(1), result=Result(Decision.DONE, 1))
 
 
 def test_a_new_write_that_is_taken_for_an_old_one_is_seen() -> None:
     servers = Performing()
-    with pytest.raises(PromiseBrokenError, match="a took write 1 of me for one from before"):
+    with pytest.raises(ViolationError, match="a took write 1 of me for one from before"):
         servers.perform(1, write(1), result=Result(Decision.SUPERSEDED, 0))
 
 
@@ -84,7 +84,7 @@ def test_a_server_that_makes_something_else_of_a_command_than_others_did_is_seen
     servers.perform(1, write(1), name="b")
     restored = servers.store = KeyValueStore(servers.store.values())
     assert not restored.sessions()
-    with pytest.raises(PromiseBrokenError, match="b made of entry 2: done, 2; others: done, 1"):
+    with pytest.raises(ViolationError, match="b made of entry 2: done, 2; others: done, 1"):
         servers.perform(2, write(1), name="b")
 
 
@@ -110,15 +110,15 @@ def test_a_read_that_misses_what_was_known_before_it_is_seen(freshness: Freshnes
 @pytest.mark.parametrize(("until_s", "at_s"), [(math.inf, 1.0), (5.1, 1.0), (5.0, 5.0)])
 def test_a_read_by_a_lease_that_outlives_it_is_seen(until_s: float, at_s: float) -> None:
     ledger = Ledger(servers={"a": server(lease_until_s=5.0)})
-    clients.lease_reads_end_with_the_lease(ledger, "a", Answer("me", until_s=5.0), 4.9)
-    answer = Answer("me", until_s=until_s)
+    clients.lease_reads_end_with_the_lease(ledger, "a", ClientResponse("me", until_s=5.0), 4.9)
+    answer = ClientResponse("me", until_s=until_s)
     assert_violated(clients.lease_reads_end_with_the_lease, ledger, "a", answer, at_s, words="it has one to 5.0")
 
 
 def test_a_linearizable_read_by_a_lease_is_seen() -> None:
     judge = clients.linearizable_reads_rest_on_no_clock
-    judge(Ledger(), "a", Answer("me"))
-    assert_violated(judge, Ledger(), "a", Answer("me", until_s=5.0), words="a answered by a lease, until 5.0")
+    judge(Ledger(), "a", ClientResponse("me"))
+    assert_violated(judge, Ledger(), "a", ClientResponse("me", until_s=5.0), words="a answered by a lease, until 5.0")
 
 
 def test_state_machines_with_different_content_at_one_index_are_detected() -> None:

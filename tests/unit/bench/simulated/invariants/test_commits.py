@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from bench.core.cluster import PromiseBrokenError
+from bench.core.cluster import ViolationError
 from bench.simulated.invariants import Ledger, commits
 from node.raft.transitions import Role
 from tests.unit.bench.simulated.invariants.steps import (
@@ -34,7 +34,7 @@ def test_who_wins_a_term_that_is_over_need_not_have_what_a_later_one_committed()
     """Seed 29371: the votes of term 5 were held back until term 6 had a leader. Completeness speaks of later terms."""
     ledger = Ledger(committed=[0, 1, 3], committed_in={1: 1, 3: 2})
     commits.leader_has_what_is_committed(ledger, step(role=Role.LEADER, term=2, log=entries(1)))
-    with pytest.raises(PromiseBrokenError, match="without the committed entry 2"):
+    with pytest.raises(ViolationError, match="without the committed entry 2"):
         commits.leader_has_what_is_committed(ledger, step("b", role=Role.LEADER, term=4, log=entries(1)))
 
 

@@ -7,13 +7,13 @@ from collections.abc import Sequence
 import msgspec
 import pytest
 
-from bench.core.cluster import PromiseBrokenError
+from bench.core.cluster import ViolationError
 from bench.core.operations import Get
 from bench.simulated.invariants import Invariants, Ledger, liveness
 from bench.simulated.invariants.ledger import note_round
-from bench.simulated.requests import Request
+from bench.simulated.requests import ClientCall
 from node.raft import Entry, Role, TimeoutNow
-from node.server import AddServer, Consistency, MakeSnapshot, Question, Read, TransferLeadership, Write
+from node.server import AddServer, ClientRequest, Consistency, MakeSnapshot, Read, TransferLeadership, Write
 from tests.unit.bench.simulated.invariants.steps import (
     NOTHING,
     assert_violated,
@@ -36,7 +36,7 @@ def talks(rounds: int, *, each_s: float, stored: Sequence[Entry] = ()) -> None:
 def test_a_server_that_talks_for_nothing_is_seen_and_one_that_writes_or_rests_is_not() -> None:
     talks(30_000, each_s=0.0002, stored=entries(1))
     talks(30_000, each_s=0.001)
-    with pytest.raises(PromiseBrokenError, match="a has sent messages 20001 times since"):
+    with pytest.raises(ViolationError, match="a has sent messages 20001 times since"):
         talks(30_000, each_s=0.0002)
 
 
@@ -46,7 +46,7 @@ def test_a_server_that_is_asked_again_and_again_does_not_talk_for_nothing() -> N
     said = msgspec.structs.replace(NOTHING, messages=(TimeoutNow(sender="a", recipient="b", term=1),))
     for number in range(30_000):
         if number % 1000 == 0:
-            watcher.asked("a", Request(1, "a", Get("k"), 0, lambda *_: None), 1.0)
+            watcher.request("a", ClientCall(1, "a", Get("k"), 0, lambda *_: None), 1.0)
         note_round(ledger, "a", said, number * 0.0001)
         liveness.nobody_talks_for_nothing(ledger, "a")
 
@@ -64,7 +64,7 @@ WRITE, OLD, FRESH = Write(b""), Read(("k",)), Read(("k",), Consistency.CONSISTEN
         (Role.LEADER, MakeSnapshot()),
     ],
 )
-def test_whoever_waits_for_what_cannot_come_is_seen(role: Role, question: Question) -> None:
+def test_whoever_waits_for_what_cannot_come_is_seen(role: Role, question: ClientRequest) -> None:
     ledger = Ledger(servers={"a": server(role=role)})
     liveness.nobody_waits_in_vain(ledger, "a", question, True)
     assert_violated(liveness.nobody_waits_in_vain, ledger, "a", question, False, words="a, .* has never answered")
@@ -73,5 +73,5 @@ def test_whoever_waits_for_what_cannot_come_is_seen(role: Role, question: Questi
 @pytest.mark.parametrize(
     ("role", "question"), [(Role.LEADER, WRITE), (Role.LEADER, FRESH), (Role.FOLLOWER, TransferLeadership("b"))]
 )
-def test_whoever_waits_for_others_may_have_to(role: Role, question: Question) -> None:
+def test_whoever_waits_for_others_may_have_to(role: Role, question: ClientRequest) -> None:
     liveness.nobody_waits_in_vain(Ledger(servers={"a": server(role=role)}), "a", question, False)

@@ -6,18 +6,18 @@ from typing import Any
 
 import pytest
 
-from bench.core.operations import Join, Leave, Question, TakeSnapshot
+from bench.core.operations import Join, Leave, Request, TakeSnapshot
 from bench.simulated.invariants import Ledger, operators
 from bench.simulated.invariants.ledger import Disk, Step
-from bench.simulated.requests import Request
+from bench.simulated.requests import ClientCall
 from node.raft import Configuration, EntryKind, TimeoutNow
 from tests.unit.bench.simulated.invariants.steps import ABC, assert_violated, disks, entries, entry, step
 
 FIRST = Configuration.first([("a", "a:1"), ("b", "b:1"), ("c", "c:1")])
 
 
-def asked(question: Question, *, required_index: int = 0) -> Request:
-    return Request(1, "a", question, required_index, lambda request, told: None)
+def asked(question: Request, *, required_index: int = 0) -> ClientCall:
+    return ClientCall(1, "a", question, required_index, lambda request, told: None)
 
 
 def committed(*configurations: Configuration) -> Ledger:

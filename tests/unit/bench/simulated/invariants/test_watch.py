@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from bench.core.cluster import PromiseBrokenError
+from bench.core.cluster import ViolationError
 from bench.simulated.invariants import Invariants
 from node.raft import Configuration
 from tests.unit.bench.simulated.invariants.steps import CLOCK, SAID, raft
@@ -33,7 +33,7 @@ def test_a_round_is_judged_once_it_is_durable_and_not_when_a_crash_undoes_it() -
 def test_a_trace_rule_is_checked_as_the_record_is_written() -> None:
     watcher = Invariants()
     watcher.traced("a", {"event": "term", "at_s": 1.0, "term": 3}, 1.0)
-    with pytest.raises(PromiseBrokenError, match="terms_go_up"):
+    with pytest.raises(ViolationError, match="terms_go_up"):
         watcher.traced("a", {"event": "term", "at_s": 2.0, "term": 2}, 2.0)
 
 
@@ -43,5 +43,5 @@ def test_a_status_that_differs_from_the_trace_is_detected(wrong: dict[str, objec
     watcher.started("a", raft("a"), CLOCK, 0.0)
     watcher.traced("a", {"event": "applied", "at_s": 0.0, "term": 0, "index": 0, "digest": SAID.digest.hex()}, 0.0)
     watcher.published("a", SAID, 0.0)
-    with pytest.raises(PromiseBrokenError, match="status_matches_trace"):
+    with pytest.raises(ViolationError, match="status_matches_trace"):
         watcher.published("a", msgspec.structs.replace(SAID, **wrong), 0.0)
