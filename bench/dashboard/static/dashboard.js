@@ -21,7 +21,7 @@ async function ask(path, options = {}) {
 async function command(name, asked = {}) {
   try {
     const answer = await (await ask(`/${name}`, { method: "POST", body: JSON.stringify(asked) })).json();
-    say(answer.unasked.join("; "));
+    say(answer.warnings.join("; "));
     return answer;
   } catch (error) {
     say(error.message);
