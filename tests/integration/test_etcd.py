@@ -34,7 +34,7 @@ FAULTS_PER_S = 2
 
 @pytest.fixture(scope="module", autouse=True)
 def etcd() -> None:
-    """There is one, and it can be led over links."""
+    """Skip these tests without etcd or the syscall interceptor."""
     try:
         find_system(SYSTEM).fetch(lambda _: None)
     except UserError as error:
@@ -47,7 +47,7 @@ def cluster(tmp_path: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
         yield found
 
 
-def test_a_client_is_told_what_the_store_did(cluster: LiveCluster) -> None:
+def test_clients_get_the_result_of_each_operation(cluster: LiveCluster) -> None:
     client = cluster.client(cluster.wait_for_leader())
     written = client.put("k", "one")
     assert written.modify_index is not None
@@ -63,7 +63,7 @@ def test_a_client_is_told_what_the_store_did(cluster: LiveCluster) -> None:
     assert client.get("k").value is None
 
 
-def test_who_has_lost_his_disk_is_taken_on_again_and_may_lead(cluster: LiveCluster) -> None:
+def test_a_wiped_member_rejoins_and_can_lead(cluster: LiveCluster) -> None:
     old = cluster.wait_for_leader()
     cluster.client(old).put("k", "kept")
     new = next(node for node in cluster.nodes if node != old)
@@ -74,7 +74,7 @@ def test_who_has_lost_his_disk_is_taken_on_again_and_may_lead(cluster: LiveClust
     assert cluster.client(new).call(Get("k", Freshness.STALE)).value == "kept"
 
 
-def test_members_are_held_to_what_the_others_had_at_the_same_revision(cluster: LiveCluster) -> None:
+def test_members_are_compared_at_the_same_revision(cluster: LiveCluster) -> None:
     client = cluster.client(cluster.wait_for_leader())
     client.put("k", "v")
     cluster.wait_until_converged()
@@ -84,26 +84,26 @@ def test_members_are_held_to_what_the_others_had_at_the_same_revision(cluster: L
     assert len({(record["index"], record["digest"]) for record in held}) == 1
 
 
-def test_an_operator_who_asks_for_what_etcd_has_not_is_told_why(cluster: LiveCluster) -> None:
+def test_an_unsupported_admin_request_gives_the_reason(cluster: LiveCluster) -> None:
     with pytest.raises(ValueError, match="by itself, and not when it is asked"):
         Commands(cluster, lambda _: None).member("snapshot", "leader")
 
 
-def test_no_client_asks_again_for_what_might_be_done_twice(cluster: LiveCluster) -> None:
+def test_clients_do_not_retry_writes(cluster: LiveCluster) -> None:
     with cluster.workload("register") as load:
         write_more(cluster, load)
     assert {one.request.sequence for one in cluster.history if isinstance(one.request, WriteRequest)} == {0}
 
 
 @pytest.mark.parametrize("name", long_except([ONE_WAY_CUT], [ONE_WAY_CUT, "kill_leader"]))
-def test_the_same_scenarios_are_judged_by_what_clients_are_told(name: str, tmp_path: Path, toxiproxy: Path) -> None:
+def test_scenarios_pass_black_box_checks(name: str, tmp_path: Path, toxiproxy: Path) -> None:
     done = run_scenario(SCENARIOS[name], runs=tmp_path, world="live", system=SYSTEM)
     assert done.verdict is Verdict.VALID, done.explain()
     verdicts = {finding.check: finding.verdict for finding in done.findings}
     assert (verdicts["linearizable"], verdicts["traces_follow_raft"]) == (Verdict.VALID, Verdict.SKIPPED)
 
 
-def test_what_etcd_cannot_do_leaves_a_scenario_unplayed_with_the_reason(tmp_path: Path, toxiproxy: Path) -> None:
+def test_an_unsupported_scenario_is_skipped_with_the_reason(tmp_path: Path, toxiproxy: Path) -> None:
     scenario = next(one for one in SCENARIOS.values() if "join" in one.needs)
     done = run_scenario(scenario, runs=tmp_path, world="live", system=SYSTEM)
     assert done.verdict is Verdict.SKIPPED
@@ -123,9 +123,7 @@ AT_RANDOM: tuple[Callable[[random.Random, dict[str, Any]], AnyFault], ...] = (
 
 @pytest.mark.timeout(120 + 2 * FAULTS)
 @pytest.mark.long
-def test_whatever_is_done_to_it_at_whatever_time_it_is_all_there_again_and_then_nothing_is_left(
-    tmp_path: Path, toxiproxy: Path
-) -> None:
+def test_etcd_survives_random_faults_and_nothing_leaks(tmp_path: Path, toxiproxy: Path) -> None:
     rng, length_s = random.Random(7), FAULTS / FAULTS_PER_S
     begins_s = sorted(round(rng.uniform(0, length_s), 3) for _ in range(FAULTS))
     faults = [rng.choice(AT_RANDOM)(rng, {"at_s": at_s, "for_s": round(rng.random(), 3)}) for at_s in begins_s]

@@ -39,7 +39,7 @@ def cluster(konsul: str, tmp_path: Path, toxiproxy: Path) -> Iterator[LiveCluste
         yield found
 
 
-def test_a_client_is_told_what_the_store_did(cluster: LiveCluster) -> None:
+def test_clients_get_the_result_of_each_operation(cluster: LiveCluster) -> None:
     client = cluster.client(cluster.wait_for_leader())
     written = client.put("k", "one")
     assert written.modify_index is not None
@@ -52,7 +52,7 @@ def test_a_client_is_told_what_the_store_did(cluster: LiveCluster) -> None:
     assert client.get("k").value is None
 
 
-def test_who_has_lost_his_disk_joins_again_and_has_all(cluster: LiveCluster) -> None:
+def test_a_wiped_member_rejoins_and_catches_up(cluster: LiveCluster) -> None:
     leader = cluster.wait_for_leader()
     cluster.client(leader).put("k", "kept")
     new = next(node for node in cluster.nodes if node != leader)
@@ -62,9 +62,7 @@ def test_who_has_lost_his_disk_joins_again_and_has_all(cluster: LiveCluster) -> 
 
 
 @pytest.mark.parametrize("name", ["kill_leader", "split_brain[leader_alone-nothing_in-blackhole]"])
-def test_the_scenarios_of_our_node_are_played_on_what_it_imitates(
-    name: str, konsul: str, tmp_path: Path, toxiproxy: Path
-) -> None:
+def test_built_in_scenarios_pass(name: str, konsul: str, tmp_path: Path, toxiproxy: Path) -> None:
     done = run_scenario(SCENARIOS[name], runs=tmp_path, world="live", system=konsul)
     assert done.verdict is Verdict.VALID, done.explain()
     verdicts = {finding.check: finding.verdict for finding in done.findings}

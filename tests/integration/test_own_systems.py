@@ -1,4 +1,4 @@
-"""Anybody's database on the bench, by a file, a command or a class; and what is told where it does not start."""
+"""Third-party systems described by a file, a command or a class."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ NATS = Path(corpus.__file__).parent / "third_party" / "nats.py"
 
 
 def _cut_off(found: Cluster) -> None:
-    """n1 is cut off while somebody writes there, and somebody else reads at n2."""
+    """Cut n1 off, write at n1, and read at n2."""
 
     def served(asked: Callable[[], Operation], what: str) -> None:
         found.wait_until(lambda: asked().outcome is Outcome.OK, what)
@@ -46,27 +46,25 @@ def _cut_off(found: Cluster) -> None:
 
 
 def played(system: str, toxiproxy: Path, runs: Path) -> Run:
-    story = Scenario(
+    scenario = Scenario(
         name="cut_off", family="cut_off", description="what was acknowledged is read", play=_cut_off, nodes=3
     )
-    return run_scenario(story, runs=runs, world="live", system=system)
+    return run_scenario(scenario, runs=runs, world="live", system=system)
 
 
-def test_a_database_that_loses_acknowledged_writes_is_convicted_by_what_clients_were_told(
-    tmp_path: Path, toxiproxy: Path
-) -> None:
+def test_a_database_that_loses_writes_is_invalid(tmp_path: Path, toxiproxy: Path) -> None:
     done = played(str(TOYS / "forgetful.toml"), toxiproxy, tmp_path)
     found = first_violation(done.findings)
     assert found is not None, done.explain()
     assert (found.check, found.detected_by) == ("linearizable", Visibility.BLACK_BOX)
 
 
-def test_a_sound_one_is_valid_in_the_same_story(tmp_path: Path, toxiproxy: Path) -> None:
+def test_a_correct_database_is_valid(tmp_path: Path, toxiproxy: Path) -> None:
     done = played(str(TOYS / "register.toml"), toxiproxy, tmp_path)
     assert done.verdict is Verdict.VALID, done.explain()
 
 
-def test_a_case_has_a_database_of_ones_own_read_back_what_it_acknowledged(tmp_path: Path, toxiproxy: Path) -> None:
+def test_a_case_reads_back_acknowledged_writes(tmp_path: Path, toxiproxy: Path) -> None:
     system, clients = str(TOYS / "register.toml"), Clients(at_s=0, for_s=2, number=2)
     schedule = Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2", "n3"), length_s=2, faults=(clients,))
     case = Case(schedule=schedule, workload="keys", retries=False, system=system)
@@ -76,9 +74,9 @@ def test_a_case_has_a_database_of_ones_own_read_back_what_it_acknowledged(tmp_pa
     assert case_file.load(done.case_file).system == system
 
 
-def test_the_class_that_the_essay_shows_puts_a_database_on_the_bench(tmp_path: Path, toxiproxy: Path) -> None:
-    essay = str(bench.systems.protocol.__doc__)
-    source = textwrap.dedent(essay.partition("::\n")[2]).strip()
+def test_the_documented_example_class_works(tmp_path: Path, toxiproxy: Path) -> None:
+    docstring = str(bench.systems.protocol.__doc__)
+    source = textwrap.dedent(docstring.partition("::\n")[2]).strip()
     assert len(source.splitlines()) < 60
     (tmp_path / "my_system.py").write_text(source)
     shutil.copy(TOYS / "register.py", tmp_path / "mydb.py")
@@ -86,16 +84,14 @@ def test_the_class_that_the_essay_shows_puts_a_database_on_the_bench(tmp_path: P
     assert done.verdict is Verdict.VALID, done.explain()
 
 
-def test_a_story_that_asks_who_leads_is_skipped_where_nobody_has_said_how(tmp_path: Path, toxiproxy: Path) -> None:
+def test_a_scenario_that_needs_the_leader_is_skipped_without_a_leader_section(tmp_path: Path, toxiproxy: Path) -> None:
     system, world = str(TOYS / "register.toml"), "live"
     done = run_scenario(SCENARIOS["kill_leader"], runs=tmp_path, world=world, system=system)
     assert done.verdict is Verdict.SKIPPED, done.explain()
     assert any("nobody has said how a node tells who leads" in finding.reason for finding in done.findings)
 
 
-def test_a_file_that_says_who_leads_and_what_is_written_makes_scenarios_of_a_stock_etcd_valid(
-    tmp_path: Path, toxiproxy: Path
-) -> None:
+def test_etcd_described_in_toml_passes_kill_leader(tmp_path: Path, toxiproxy: Path) -> None:
     if shutil.which("etcd") is None:
         pytest.skip("there is no etcd on PATH; Debian has it as etcd-server")
     system, world = str(TOYS / "etcd.toml"), "live"
@@ -118,9 +114,7 @@ def nats_server(interceptor: None) -> None:
 
 @pytest.mark.usefixtures("nats_server")
 @pytest.mark.long
-def test_nats_server_keeps_what_it_acknowledged_when_it_is_killed_and_not_when_the_power_goes(
-    tmp_path: Path, toxiproxy: Path
-) -> None:
+def test_nats_survives_kills_but_not_power_loss(tmp_path: Path, toxiproxy: Path) -> None:
     killed, dark = (
         run_scenario(SCENARIOS[name], runs=tmp_path, world="live", system=str(NATS))
         for name in ("restart_at_once[everybody]", "power_loss")
@@ -133,13 +127,13 @@ def test_nats_server_keeps_what_it_acknowledged_when_it_is_killed_and_not_when_t
 
 @pytest.mark.usefixtures("nats_server")
 @pytest.mark.long
-def test_nats_server_keeps_it_when_the_power_goes_if_it_always_syncs(tmp_path: Path, toxiproxy: Path) -> None:
+def test_nats_with_sync_always_survives_power_loss(tmp_path: Path, toxiproxy: Path) -> None:
     system, world = str(NATS.with_name("nats_always.py")), "live"
     done = run_scenario(SCENARIOS["power_loss"], runs=tmp_path, world=world, system=system)
     assert done.verdict is Verdict.VALID, done.explain()
 
 
-# What does not start
+# Failed starts
 
 SCRIPTS = {
     "silent.sh": "exec sleep 60",
@@ -198,7 +192,7 @@ def left_behind(found: LiveCluster) -> list[psutil.Process]:
         ("mydb {peer:n9}", UserError, r"nothing that \{peer:n9\} could stand for"),
     ],
 )
-def test_what_does_not_start_says_why_and_leaves_nothing(
+def test_a_failed_start_gives_the_reason_and_leaves_no_process(
     here: Path,
     toxiproxy: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -214,7 +208,7 @@ def test_what_does_not_start_says_why_and_leaves_nothing(
     assert left_behind(found) == []
 
 
-def test_where_the_kernel_leads_nobody_elsewhere_nothing_is_started(
+def test_nothing_starts_without_the_syscall_interceptor(
     here: Path, toxiproxy: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(command, "available", lambda: "a container forbids it")
@@ -227,14 +221,14 @@ def test_where_the_kernel_leads_nobody_elsewhere_nothing_is_started(
         pass
 
 
-def test_a_node_that_will_not_stop_is_ended(here: Path, toxiproxy: Path) -> None:
+def test_a_node_that_ignores_sigterm_is_killed(here: Path, toxiproxy: Path) -> None:
     with unopened(plan(1, system=command_system_name("sh stubborn.sh", {}, "up")), here, toxiproxy) as found, found:
         assert found.shut_down("n1") == "n1"
         assert found.state("n1") == "down"
     assert left_behind(found) == []
 
 
-def test_a_node_that_prints_without_end_holds_nobody_up(here: Path, toxiproxy: Path) -> None:
+def test_a_node_with_huge_output_does_not_block_the_start(here: Path, toxiproxy: Path) -> None:
     system = command_system_name("python3 chatty.py {client}", {}, "")
     with unopened(plan(1, system=system), here, toxiproxy) as found, found:
         assert found.is_running("n1")

@@ -1,4 +1,4 @@
-"""A tiny database. What is written is sent to all nodes, and done when `enough` of them have it; so is what is read.
+"""A tiny database. Reads and writes go to all nodes, and complete when `enough` of them have responded.
 
 If a majority is enough, that is sound (Attiya, Bar-Noy and Dolev, 1995). If one is, a cut makes it lose writes.
 """
@@ -18,11 +18,11 @@ from urllib.request import Request, urlopen
 client, peer, others, data, enough = sys.argv[1:]
 nodes, lock, sending = [peer, *others.split(",")], threading.Lock(), ThreadPoolExecutor(64)
 Version = tuple[int, str, str]
-"""How many came before, who wrote it, and the value."""
+"""Version number, writer and value."""
 
 
 def keep(key: str, new: Version) -> Version:
-    """The newest that this node has, which is on its disk."""
+    """Return this node's newest version, after persisting it."""
     file = Path(data, key)
     with lock:
         old = tuple(json.loads(file.read_text())) if file.exists() else (0, "", "")
@@ -36,7 +36,7 @@ def keep(key: str, new: Version) -> Version:
 
 
 def share(key: str, new: Version) -> Version:
-    """The newest that enough nodes have."""
+    """Return the newest version among a quorum."""
 
     def tell(node: str) -> Version:
         return tuple(json.load(urlopen(Request(f"http://{node}/{key}", json.dumps(new).encode()), timeout=0.3)))
@@ -58,7 +58,7 @@ class Node(BaseHTTPRequestHandler):
         self.answer("")
 
     def do_POST(self) -> None:
-        """From another node."""
+        """Handle a peer's request."""
         self.answer(json.dumps(keep(self.path[1:], tuple(json.loads(self.body())))))
 
     def body(self) -> str:
