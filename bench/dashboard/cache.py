@@ -1,4 +1,4 @@
-"""Something that several readers want again and again, made once for all of them, and seldom if that is dear."""
+"""A cached value that is shared by several readers and refreshed within a CPU budget."""
 
 from __future__ import annotations
 
@@ -9,54 +9,53 @@ from typing import Generic, TypeVar
 
 T = TypeVar("T")
 
-SHARE = 0.01
-"""How much of a core making it anew may take, however slow the machine is."""
+CPU_BUDGET = 0.01
+"""Fraction of a core that periodic refreshes may use."""
 
 
-class Shared(Generic[T]):
-    """What `make` returns, which is called when somebody reads and the last one is older than `lasts_s`, or outdated.
-    Nothing is done while nobody reads. Any thread may read."""
+class Cache(Generic[T]):
+    """The result of `compute`, refreshed on read when it is invalidated or older than `ttl_s`. Thread-safe."""
 
-    def __init__(self, make: Callable[[], T], lasts_s: float) -> None:
-        self._make = make
-        self._lasts_s = lasts_s
-        self._making = threading.Lock()
-        self._news = threading.Condition()
-        self._changes = 0
-        """How often it has become outdated."""
-        self._made: tuple[T, int] | None = None
-        """With what `_changes` was when it was begun."""
+    def __init__(self, compute: Callable[[], T], ttl_s: float) -> None:
+        self._compute = compute
+        self._ttl_s = ttl_s
+        self._computing = threading.Lock()
+        self._changed = threading.Condition()
+        self._version = 0
+        """Incremented by each invalidation."""
+        self._cached: tuple[T, int] | None = None
+        """The value, and the version at which its computation started."""
         self._due_s = 0.0
         self._closed = False
 
-    def newest(self) -> T:
-        with self._making:
-            if self._made is None or self._made[1] != self._changes or time.monotonic() >= self._due_s:
-                changes, began_s = self._changes, time.thread_time()
-                self._made = self._make(), changes
+    def get(self) -> T:
+        with self._computing:
+            if self._cached is None or self._cached[1] != self._version or time.monotonic() >= self._due_s:
+                version, began_s = self._version, time.thread_time()
+                self._cached = self._compute(), version
                 took_s = time.thread_time() - began_s
-                self._due_s = time.monotonic() + max(self._lasts_s, took_s / SHARE)
-            return self._made[0]
+                self._due_s = time.monotonic() + max(self._ttl_s, took_s / CPU_BUDGET)
+            return self._cached[0]
 
-    def outdated(self) -> None:
-        """Whoever reads from now on, or follows, gets a new one at once."""
-        with self._news:
-            self._changes += 1
-            self._news.notify_all()
+    def invalidate(self) -> None:
+        """Discard the cached value and wake all subscribers."""
+        with self._changed:
+            self._version += 1
+            self._changed.notify_all()
 
-    def followed(self) -> Iterator[T]:
-        """The newest now, and each further one when it is due or the last one is outdated, until `close`."""
+    def subscribe(self) -> Iterator[T]:
+        """Yield the current value, then a new one after each expiry or invalidation, until `close`."""
         while not self._closed:
-            changes = self._changes
-            yield self.newest()
-            self._wait_for_news(changes)
+            version = self._version
+            yield self.get()
+            self._wait_until_stale(version)
 
-    def _wait_for_news(self, changes: int) -> None:
-        with self._news:
+    def _wait_until_stale(self, version: int) -> None:
+        with self._changed:
             due_in_s = max(0.0, self._due_s - time.monotonic())
-            self._news.wait_for(lambda: self._closed or self._changes != changes, due_in_s)
+            self._changed.wait_for(lambda: self._closed or self._version != version, due_in_s)
 
     def close(self) -> None:
-        with self._news:
+        with self._changed:
             self._closed = True
-            self._news.notify_all()
+            self._changed.notify_all()

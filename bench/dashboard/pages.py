@@ -1,11 +1,11 @@
-"""The addresses of the page, for the control API of a running bench.
+"""The dashboard's routes in the control API.
 
-    GET /                 the page; /static and /report have its scripts and styles. Nothing of a cluster is in them.
-    GET /looks            what the page shows, again and again, as Server-Sent Events; 204 if too many follow already
-    GET /look             the same once, for pages that get no stream
-    GET /picture          the last minute on one axis of time, as SVG
+    GET /          the page, without cluster data; its scripts and styles are in /static and /report
+    GET /stream    status updates as Server-Sent Events; 204 if too many streams are open
+    GET /poll      one status, for pages without a stream
+    GET /picture   the timeline of the last minute, as SVG
 
-All but the first need the token. What changes the cluster are the control API's own commands.
+All but the first require the token.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from flask import Blueprint, Response, render_template, request, send_from_direc
 
 from bench import report
 from bench.core.workload import WORKLOADS
-from bench.dashboard.cache import Shared
+from bench.dashboard.cache import Cache
 
 PAGE = "page"
 REPORT = Path(report.__file__).with_name("static")
-"""What draws one axis of time, in the report and here."""
-MOST_STREAMS = 3
-"""A browser opens six connections to one server, for all its pages together. Three are left for what else they ask."""
-FOR_THE_PAGE = {
+"""The timeline script and styles, shared with the report."""
+MAX_STREAMS = 3
+"""A browser opens at most six connections per server across all tabs. This leaves three for other requests."""
+SECURITY_HEADERS = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
     "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
     "Cross-Origin-Resource-Policy": "same-origin",
@@ -36,67 +36,67 @@ FOR_THE_PAGE = {
     "X-Content-Type-Options": "nosniff",
     "Cache-Control": "no-cache",
 }
-"""It runs our scripts alone, speaks to nobody else, and stands in no frame of another page."""
+"""The page may load and contact only its own origin, and may not be framed."""
 
 Status = dict[str, Any]
-Happened = Callable[[int], Sequence[tuple[int, float, str, str]]]
-"""What happened after the happening of this number: number, when, who, what."""
+EventsAfter = Callable[[int], Sequence[tuple[int, float, str, str]]]
+"""A function that returns the events after a given number, as (number, time, source, message)."""
 
 
-def page() -> Blueprint:
-    """What everybody may have who can reach the bench."""
-    found = Blueprint(PAGE, __name__, static_folder="static", template_folder="templates")
-    found.after_request(_guarded)
+def page_blueprint() -> Blueprint:
+    """Return the static routes, which need no token."""
+    blueprint = Blueprint(PAGE, __name__, static_folder="static", template_folder="templates")
+    blueprint.after_request(_add_security_headers)
 
-    @found.get("/")
+    @blueprint.get("/")
     def show() -> str:
         return render_template("dashboard.html", workloads=WORKLOADS)
 
-    @found.get("/report/<path:name>")
-    def of_the_report(name: str) -> Response:
+    @blueprint.get("/report/<path:name>")
+    def report_asset(name: str) -> Response:
         return send_from_directory(REPORT, name)
 
-    return found
+    return blueprint
 
 
-def _guarded(response: Response) -> Response:
-    response.headers.update(FOR_THE_PAGE)
+def _add_security_headers(response: Response) -> Response:
+    response.headers.update(SECURITY_HEADERS)
     return response
 
 
-def watching(looks: Shared[Status], picture: Shared[str], happened: Happened) -> Blueprint:
-    """What is seen of the cluster."""
-    found = Blueprint("watching", __name__)
-    streams = threading.Semaphore(MOST_STREAMS)
+def cluster_blueprint(statuses: Cache[Status], picture: Cache[str], events_after: EventsAfter) -> Blueprint:
+    """Return the routes that serve cluster data."""
+    blueprint = Blueprint("cluster", __name__)
+    streams = threading.Semaphore(MAX_STREAMS)
 
-    def as_json(look: Status, after: int) -> tuple[bytes, int]:
-        """With what happened after this number, and the number of the last of it."""
-        new = happened(after)
-        return msgspec.json.encode({**look, "happened": new}), new[-1][0] if new else after
+    def as_json(status: Status, after: int) -> tuple[bytes, int]:
+        """Encode the status with the events since `after`. Also returns the last event's number."""
+        new = events_after(after)
+        return msgspec.json.encode({**status, "happened": new}), new[-1][0] if new else after
 
-    @found.get("/looks")
-    def follow() -> Response:
+    @blueprint.get("/stream")
+    def stream() -> Response:
         if not streams.acquire(blocking=False):
             return Response(status=HTTPStatus.NO_CONTENT)
 
         def events() -> Iterator[bytes]:
             last = 0
-            for look in looks.followed():
-                told, last = as_json(look, last)
-                yield b"data: " + told + b"\n\n"
+            for status in statuses.subscribe():
+                body, last = as_json(status, last)
+                yield b"data: " + body + b"\n\n"
             yield b"event: end\ndata: \n\n"
 
         response = Response(events(), content_type="text/event-stream")
         response.call_on_close(streams.release)
         return response
 
-    @found.get("/look")
-    def once() -> Response:
-        told, _ = as_json(looks.newest(), request.args.get("after", 0, int))
-        return Response(told, content_type="application/json")
+    @blueprint.get("/poll")
+    def poll() -> Response:
+        body, _ = as_json(statuses.get(), request.args.get("after", 0, int))
+        return Response(body, content_type="application/json")
 
-    @found.get("/picture")
+    @blueprint.get("/picture")
     def draw() -> Response:
-        return Response(picture.newest(), content_type="image/svg+xml")
+        return Response(picture.get(), content_type="image/svg+xml")
 
-    return found
+    return blueprint

@@ -1,4 +1,4 @@
-"""What a running cluster is kept busy with when somebody asks for it: clients at work, and a scenario."""
+"""Workloads and scenarios that a user starts on a running cluster."""
 
 from __future__ import annotations
 
@@ -24,89 +24,87 @@ SECOND_S = 1.0
 
 
 class BackgroundWorkload:
-    """Clients at work as one workload says, until they are stopped or others take their place."""
+    """A workload that runs until it is stopped or replaced."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._workers: Workers | None = None
-        self._says: dict[str, Any] = {"workload": None, "clients": 0}
+        self._state: dict[str, Any] = {"workload": None, "clients": 0}
         self._lock = threading.Lock()
 
     def start(self, workload: str, clients: int, rate_per_s: float) -> None:
-        """Each client asks so often. Raises LookupError for a workload that there is none of."""
-        scripts = self._cluster.scripts(workload, clients)
+        """Start the clients; `rate_per_s` is per client. Raises LookupError for an unknown workload."""
+        generators = self._cluster.scripts(workload, clients)
         with self._lock:
             self._stop()
-            self._workers = self._cluster.workers(scripts, self._cluster.nodes, Rate(rate_per_s=rate_per_s))
+            self._workers = self._cluster.workers(generators, self._cluster.nodes, Rate(rate_per_s=rate_per_s))
             self._workers.start()
-            self._says = {"workload": workload, "clients": clients}
-        self._cluster.remark(f"has {counted(clients, 'client')} at work: {workload}")
+            self._state = {"workload": workload, "clients": clients}
+        self._cluster.remark(f"started {counted(clients, 'client')}: {workload}")
 
     def stop(self) -> None:
-        """They ask nothing more. Returns at once."""
+        """Stop the clients without waiting for pending requests."""
         with self._lock:
             if self._workers is not None:
-                self._cluster.remark("has the clients stop")
+                self._cluster.remark("stopped the clients")
             self._stop()
 
     def _stop(self) -> None:
         if self._workers is not None:
             self._workers.stop()
-        self._workers, self._says = None, {"workload": None, "clients": 0}
+        self._workers, self._state = None, {"workload": None, "clients": 0}
 
     def state(self) -> dict[str, Any]:
-        """What is at work, and how many writes of all clients of the bench were acknowledged in the last second."""
-        newest = self._cluster.history.completed_since(self._cluster.now_s - SECOND_S)
-        written = [one for one in newest if one.outcome is Outcome.OK and not isinstance(one.request, ReadRequest)]
-        return {**self._says, "acknowledged_per_s": len(written)}
+        """Return the current workload and the number of writes acknowledged to any client in the last second."""
+        recent = self._cluster.history.completed_since(self._cluster.now_s - SECOND_S)
+        written = [op for op in recent if op.outcome is Outcome.OK and not isinstance(op.request, ReadRequest)]
+        return {**self._state, "acknowledged_per_s": len(written)}
 
 
 class BackgroundScenario:
-    """Plays scenarios on a cluster that is there already, one at a time. A story is told to its end: whoever ends the
-    cluster ends it too."""
+    """A runner of one scenario at a time on an existing cluster. Only stopping the cluster cancels a scenario."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self._says: dict[str, Any] = {"scenario": None, "verdict": None, "reason": ""}
-        self._meddling = ""
-        """What somebody has done to the cluster since the story began."""
+        self._state: dict[str, Any] = {"scenario": None, "verdict": None, "reason": ""}
+        self._interference = ""
+        """The last user command that interfered with the current scenario."""
         self._lock = threading.Lock()
 
     def scenarios(self) -> dict[str, Scenario]:
-        """Those that this cluster can play, by name."""
-        # Takes as long to import as a small cluster to start, and most clusters never play any.
+        """Return the scenarios that this cluster can run, by name."""
+        # Slow to import, and most clusters never run a scenario.
         from bench.scenarios import SCENARIOS
 
         return {name: scenario for name, scenario in SCENARIOS.items() if self._fits(scenario)}
 
-    def promises(self) -> dict[str, str]:
-        """What each of them promises."""
+    def descriptions(self) -> dict[str, str]:
         return {name: scenario.description for name, scenario in self.scenarios().items()}
 
-    def play(self, name: str) -> None:
-        """Begin it, and return at once. Raises ValueError if it cannot be played here and now."""
+    def start(self, name: str) -> None:
+        """Start the scenario in the background. Raises ValueError if the cluster is unsuitable, busy or unhealthy."""
         scenario = self.scenarios().get(name)
         if scenario is None:
-            raise ValueError(f"{name} cannot be played on a cluster that runs; try: python -m bench run {name}")
+            raise ValueError(f"{name} cannot run on this cluster; try: python -m bench run {name}")
         with self._lock:
-            if self._says["scenario"] is not None and self._says["verdict"] is None:
-                raise ValueError(f"{self._says['scenario']} is still being played")
-            if ill := listed(list(self._ills()) or [""]):
-                raise ValueError(f"a scenario begins with a cluster that is well, but {ill}")
-            self._says, self._meddling = {"scenario": name, "verdict": None, "reason": scenario.description}, ""
-            self._cluster.remark(f"begins to play {name}")
-            threading.Thread(target=self._play, args=(scenario,), name="scenario", daemon=True).start()
+            if self._state["scenario"] is not None and self._state["verdict"] is None:
+                raise ValueError(f"{self._state['scenario']} is still running")
+            if problems := listed(list(self._problems()) or [""]):
+                raise ValueError(f"a scenario needs a healthy cluster, but {problems}")
+            self._state, self._interference = {"scenario": name, "verdict": None, "reason": scenario.description}, ""
+            self._cluster.remark(f"started scenario {name}")
+            threading.Thread(target=self._run, args=(scenario,), name="scenario", daemon=True).start()
 
-    def meddled(self, command: str) -> None:
-        """Somebody does this to the cluster. If the story goes wrong after that, nobody knows whose fault it is."""
-        self._meddling = command
+    def record_interference(self, command: str) -> None:
+        """Record a user command that may disturb the scenario. A later failure is then UNKNOWN, not INVALID."""
+        self._interference = command
 
     def state(self) -> dict[str, Any]:
-        """What is being played, or was played last and what came of it."""
-        return self._says
+        """Return the name, verdict and reason of the current or last scenario."""
+        return self._state
 
     def _fits(self, scenario: Scenario) -> bool:
-        """Whether the story is one of a cluster like this, whatever has happened to it before."""
+        """Return whether the scenario suits this cluster's plan and does not need a fresh cluster."""
         plan = self._cluster.plan
         return (
             scenario.minimum <= len(plan.members)
@@ -117,8 +115,8 @@ class BackgroundScenario:
             and not any(map(self._cluster.why_unsupported, scenario.needs))
         )
 
-    def _ills(self) -> Iterator[str]:
-        """What a story would be blamed for that it has not done."""
+    def _problems(self) -> Iterator[str]:
+        """Yield existing faults and membership changes that could make a scenario fail."""
         cluster = self._cluster
         if nodes := describe_blockers(cluster.blockers()._replace(cut=())):
             yield nodes
@@ -126,27 +124,27 @@ class BackgroundScenario:
         if faulty:
             yield f"{listed(faulty)} {'are' if faulty[1:] else 'is'} not up"
         for node in cluster.nodes:
-            wrong = cluster.node_faults.state(node)
-            yield from (f"{node} {words}" for words in (*wrong.troubles, *wrong.awaits))
+            faults = cluster.node_faults.state(node)
+            yield from (f"{node} {description}" for description in (*faults.troubles, *faults.awaits))
         members = members_of(cluster.statuses().values())
-        yield from (f"{node} is no member" for node in cluster.plan.members if node not in members)
-        yield from (f"{node} is a member already" for node in members if node not in cluster.plan.members)
+        yield from (f"{node} is not a member" for node in cluster.plan.members if node not in members)
+        yield from (f"{node} is already a member" for node in members if node not in cluster.plan.members)
 
-    def _play(self, scenario: Scenario) -> None:
-        found = self._found(scenario)
-        self._says = {"scenario": scenario.name, "verdict": found.verdict, "reason": found.reason}
+    def _run(self, scenario: Scenario) -> None:
+        finding = self._evaluate(scenario)
+        self._state = {"scenario": scenario.name, "verdict": finding.verdict, "reason": finding.reason}
         with contextlib.suppress(RunOverError):  # The cluster may have ended meanwhile.
-            self._cluster.remark(f"has played {scenario.name}: {found.verdict}")
+            self._cluster.remark(f"finished scenario {scenario.name}: {finding.verdict}")
 
-    def _found(self, scenario: Scenario) -> Finding:
-        """What the story came to."""
+    def _evaluate(self, scenario: Scenario) -> Finding:
+        """Run the scenario and return its finding."""
         from bench.runs import runner
         from bench.runs.checking import excused
 
         cluster = self._cluster
         cluster.violation = None
-        found = excused(runner.play(scenario, cluster), Evidence((), {}, tuple(cluster.timeline)))
-        if found.verdict is Verdict.INVALID and self._meddling:
-            reason = f"{found.reason}; but meanwhile somebody asked for: {self._meddling}"
-            return replace(found, verdict=Verdict.UNKNOWN, reason=reason)
-        return found
+        finding = excused(runner.play(scenario, cluster), Evidence((), {}, tuple(cluster.timeline)))
+        if finding.verdict is Verdict.INVALID and self._interference:
+            reason = f"{finding.reason}; but a user command interfered: {self._interference}"
+            return replace(finding, verdict=Verdict.UNKNOWN, reason=reason)
+        return finding

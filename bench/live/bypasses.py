@@ -1,4 +1,4 @@
-"""Connections between nodes that go past the link that they should go over: no fault on the link concerns them."""
+"""Detection of connections between nodes that bypass their link, and so escape its faults."""
 
 from __future__ import annotations
 
@@ -14,31 +14,37 @@ from faults.links import CLIENT, Address, Link, Route
 
 
 class Bypass(NamedTuple):
-    """One connection from the link's source to its target, by its two ends."""
+    """A connection that bypasses `link`."""
 
     link: Link
-    near: Address
-    far: Address
+    local: Address
+    remote: Address
 
     def __str__(self) -> str:
-        return f"{self.near} to {self.far}"
+        return f"{self.local} to {self.remote}"
 
 
-Ends = tuple[Address, Address]
-"""Of a connection, the near one first."""
+Endpoints = tuple[Address, Address]
+"""A connection's local and remote address."""
 
 
-def bypasses(node: str, connections: Iterable[Ends], routes: Collection[Route]) -> list[Bypass]:
-    """Those of the node's connections that lead to another node and not over the node's link to it: to the other's own
-    port, under whatever address, or to a link that is not the node's. A port has one owner on this machine."""
-    between = [route for route in routes if route.link.source != CLIENT and route.link.target != node]
-    past = {route.upstream.port: route.link.target for route in between}
-    past |= {route.listen.port: route.link.target for route in between if route.link.source != node}
-    return [Bypass(Link(node, past[far.port]), near, far) for near, far in connections if far.port in past]
+def bypasses(node: str, connections: Iterable[Endpoints], routes: Collection[Route]) -> list[Bypass]:
+    """Return the connections that reach a peer at its real port or through another node's link.
+
+    Compares only ports: each has one owner on this machine, but the host has many spellings.
+    """
+    peer_routes = [route for route in routes if route.link.source != CLIENT and route.link.target != node]
+    peer_by_port = {route.upstream.port: route.link.target for route in peer_routes}
+    peer_by_port |= {route.listen.port: route.link.target for route in peer_routes if route.link.source != node}
+    return [
+        Bypass(Link(node, peer_by_port[remote.port]), local, remote)
+        for local, remote in connections
+        if remote.port in peer_by_port
+    ]
 
 
 class Bypasses:
-    """Which of `routes` were gone past, as far as anybody has looked. Safe to use from several threads."""
+    """The bypasses of `routes` found so far. Thread-safe."""
 
     def __init__(self, routes: Collection[Route]) -> None:
         self._routes = routes
@@ -50,19 +56,19 @@ class Bypasses:
         with self._lock:
             return frozenset(bypass.link for bypass in self._seen)
 
-    def look(self, node: str, pid: int) -> list[Bypass]:
-        """Those connections of the node's processes that were not there when somebody looked before."""
-        found = bypasses(node, connections_of(pid), self._routes)
+    def scan(self, node: str, pid: int) -> list[Bypass]:
+        """Return the node's bypasses that no earlier scan found."""
+        current = bypasses(node, connections_of(pid), self._routes)
         with self._lock:
-            new = [bypass for bypass in found if bypass not in self._seen]
+            new = [bypass for bypass in current if bypass not in self._seen]
             self._seen.update(new)
         return new
 
 
-def connections_of(pid: int) -> list[Ends]:
-    """All that a program and what it has started have open; none once they are gone."""
-    found = []
+def connections_of(pid: int) -> list[Endpoints]:
+    """Return the TCP connections of a process and its descendants; empty if they have exited."""
+    sockets = []
     for process in tree(pid):
         with contextlib.suppress(psutil.Error):
-            found += process.net_connections("tcp")
-    return [(Address(*each.laddr), Address(*each.raddr)) for each in found if each.laddr and each.raddr]
+            sockets += process.net_connections("tcp")
+    return [(Address(*sock.laddr), Address(*sock.raddr)) for sock in sockets if sock.laddr and sock.raddr]

@@ -1,4 +1,4 @@
-"""What can be done to real processes, and what cannot: in principle, on this machine, and to nodes of one system."""
+"""The capabilities that live clusters lack: always, on this machine, or for a given system."""
 
 from __future__ import annotations
 
@@ -11,38 +11,40 @@ from faults.errors import UserError
 
 CANNOT = {
     "clocks": "all processes of a machine have one clock",
-    "noise": "Toxiproxy passes on bytes, and knows of no messages",
-    "moves": "the ports of all nodes are given out before the first of them starts",
+    "noise": "Toxiproxy forwards bytes and cannot see message boundaries",
+    "moves": "all ports are assigned before the first node starts",
 }
-"""What cannot be done to real processes, and why."""
+"""Capabilities that real processes lack, with the reason for each."""
 if not rlimits.AVAILABLE:
-    CANNOT |= dict.fromkeys(("full_disk", "memory_limit"), "the limits of a running process cannot be moved here")
+    CANNOT |= dict.fromkeys(
+        ("full_disk", "memory_limit"), "the limits of a running process cannot be changed on this platform"
+    )
 
 
-def cannot(need: str) -> str | None:
-    """Why nobody can do here what this one of `bench.core.cluster.NEEDS` stands for; None if it can be done."""
+def why_unsupported_here(need: str) -> str | None:
+    """Return why this machine lacks `need` (see `bench.core.cluster.NEEDS`), or None if it is supported."""
     return CANNOT.get(need) or why_no_interceptor(need) or (why_no_prometheus() if need == "prometheus" else None)
 
 
 def unsupported_live(system: str) -> frozenset[str]:
-    """What real processes of the system of this name cannot do on any machine. Raises UserError."""
-    found = find_system(system)
-    return frozenset(CANNOT) | {need for need in NEEDS if found.why_unsupported(need) is not None}
+    """Return the capabilities that live clusters of `system` lack on every machine. Raises UserError."""
+    adapter = find_system(system)
+    return frozenset(CANNOT) | {need for need in NEEDS if adapter.why_unsupported(need) is not None}
 
 
 def unsupported_here(system: str) -> frozenset[str]:
-    """The same, and what they cannot do on this machine."""
+    """Return `unsupported_live`, plus the capabilities that need a syscall interceptor if this machine has none."""
     return unsupported_live(system) | {need for need in NEEDS_INTERCEPTOR if why_no_interceptor(need) is not None}
 
 
 def why_no_interceptor(need: str) -> str | None:
-    """Why what is `need`ed cannot be done to a process here; None if it can, or needs no door."""
+    """Return why the syscall interceptor is unavailable, or None if it works or `need` does not use it."""
     why = syscalls.available() if need in NEEDS_INTERCEPTOR else None
-    return None if why is None else f"the disk of one process cannot be broken alone: {why}"
+    return None if why is None else f"disk faults need the syscall interceptor: {why}"
 
 
 def why_no_prometheus() -> str | None:
-    """Why there is none to watch the nodes; None if there is one."""
+    """Return why Prometheus is unavailable, or None if it is installed."""
     try:
         find_prometheus()
     except UserError as error:

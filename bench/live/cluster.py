@@ -1,4 +1,4 @@
-"""`LiveCluster`: nodes, links and Toxiproxy of one cluster, from start to a stop that leaves nothing behind."""
+"""A cluster of real processes: its nodes, links and Toxiproxy, from startup to cleanup."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from bench.core.operations import Operation, Request
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
 from bench.live import rlimits
 from bench.live.bypasses import Bypasses
-from bench.live.capabilities import cannot
+from bench.live.capabilities import why_unsupported_here
 from bench.live.connections import Connections
-from bench.live.disks import Disk, spoil
-from bench.live.log import end_of, new_stream, say
-from bench.live.message_counts import Traffic
+from bench.live.disks import Disk, apply_fsync_faults
+from bench.live.log import last_lines, log_warning, new_stream
+from bench.live.message_counts import MessageCounts
 from bench.live.ports import Ports, listener
 from bench.live.state_digests import StateDigests
 from bench.live.waiting import wait_until
@@ -44,16 +44,15 @@ T = TypeVar("T")
 CLIENT_BASE, RAFT_BASE, HTTP_BASE, LINK_BASE, API_BASE = 8500, 7001, 18500, 17000, 28474
 PROMETHEUS_BASE = 9090
 COUNT_TRIES = 5
-MOST_FILES = 1 << 16
-"""The bench opens no more. It needs many: each client has a connection to each node."""
-BACKGROUND = ", and ended without an error, as what goes on in the background does; have it stay in the foreground"
-LAST_ANSWERS_S = 5.0
-"""How long to wait, once nothing answers any more, for clients that a scenario left at work."""
+MAX_OPEN_FILES = 1 << 16
+"""High because each client has a connection to each node."""
+DAEMON_HINT = ": it exited with status 0, as a daemon does; run it in the foreground"
+CLIENT_SHUTDOWN_S = 5.0
+"""Time to wait at shutdown for clients that a scenario left running."""
 
 
 class LiveCluster(Cluster):
-    """A `Cluster` of real processes of `system`, with all its files where `recording` says. `server` is the Toxiproxy
-    server."""
+    """A `Cluster` of real processes of `system`. Files go to `recording`; `server` is the Toxiproxy binary."""
 
     network: ToxiproxyNetwork
 
@@ -65,57 +64,56 @@ class LiveCluster(Cluster):
         self._processes: dict[str, RunningNode] = {}
         self._connections = Connections(self._connect)
         self._workers: list[LiveWorkers] = []
-        self._last_look: Future[frozenset[Link]] | None = None
+        self._last_scan: Future[frozenset[Link]] | None = None
         self.warnings: list[str] = []
-        """What the bench has done to the cluster without being asked, in words."""
+        """Problems of the bench itself to show to the user, such as a Toxiproxy restart."""
         self._damaged: dict[str, RunningNode] = {}
-        """Nodes whose disk and memory are well again, but that may yet end because of what went wrong before."""
-        self._struck: set[str] = set()
-        """Nodes that were killed in a save, and stay down until that fault is over."""
-        self._holdings = StateDigests(lambda node, index: self.system.digest(self._plans[node], index))
+        """Nodes whose disk or memory fault has healed but may still make them exit."""
+        self._killed_during_fsync: set[str] = set()
+        """Nodes that stay down until their kill-during-fsync fault heals."""
+        self._digests = StateDigests(lambda node, index: self.system.digest(self._plans[node], index))
         self.prometheus: Prometheus | None = None
-        """What watches the nodes, if anything does."""
 
     @contextlib.contextmanager
     def opened(self) -> Iterator[Self]:
         self.system.prepare()
-        allow_open_files(MOST_FILES)
+        allow_open_files(MAX_OPEN_FILES)
         with contextlib.ExitStack() as exits:
             self._stream = exits.enter_context(
                 contextlib.closing(new_stream(self.recording.log, self.recording.zero_s))
             )
-            self._looks = exits.enter_context(ThreadPoolExecutor(1, "bypasses"))
-            exits.callback(self._have_looked)
+            self._scanner = exits.enter_context(ThreadPoolExecutor(1, "bypasses"))
+            exits.callback(self._wait_for_scan)
             ports = exits.enter_context(contextlib.closing(Ports()))
             routes = self._lay_out(ports)
-            self._traffic = Traffic(self._messages_sent, {route.link: route.listen for route in routes})
+            self._traffic = MessageCounts(self._messages_sent, {route.link: route.listen for route in routes})
             self._bypasses = Bypasses(routes)
             proxies = ToxiproxyServer(self._binary, ports.first_free(API_BASE), routes, self.recording.toxiproxy_log)
             self.network = ToxiproxyNetwork(
                 proxies,
                 routes,
                 self._note_fault,
-                self._traffic.on,
+                self._traffic.totals,
                 self.keep_on_failure,
                 self._down,
                 both_ways=self.system.both_ways,
             )
-            exits.callback(self._dismiss_clients)
-            exits.callback(self._end_nodes)
+            exits.callback(self._stop_clients)
+            exits.callback(self._kill_all)
             exits.callback(proxies.stop)
             exits.callback(self._connections.close)
             proxies.start()
             self.network.follow_nodes()
             exits.enter_context(
                 contextlib.closing(
-                    Watchdog(lambda: self._look_after(proxies), self._note_failure, self.recording.folder)
+                    Watchdog(lambda: self._check_proxies(proxies), self._note_failure, self.recording.folder)
                 )
             )
             self._monitoring = exits.enter_context(contextlib.ExitStack())
             yield self
 
     def _lay_out(self, ports: Ports) -> tuple[Route, ...]:
-        """Decide where each node lives, and return the route of every link."""
+        """Assign ports and folders to the nodes, and return the route of every link."""
         nodes = self.nodes
         http = {node: ports.first_free(HTTP_BASE) for node in nodes}
         client = {node: ports.first_free(CLIENT_BASE) for node in nodes}
@@ -138,42 +136,41 @@ class LiveCluster(Cluster):
         clients = [Route(Link(CLIENT, node), client[node], http[node]) for node in nodes]
         return (*clients, *(Route(link, listen, raft[link.target]) for link, listen in links.items()))
 
-    # What can be seen
+    # Observation
 
     @property
     def now_s(self) -> float:
         return time.monotonic() - self.recording.zero_s
 
     def why_unsupported(self, need: str) -> str | None:
-        here = cannot(need)
-        return here or self.system.why_unsupported(need)
+        reason = why_unsupported_here(need)
+        return reason or self.system.why_unsupported(need)
 
     def node_plan(self, node: str) -> NodePlan:
-        """Where the node lives."""
         return self._plans[node]
 
     def pid(self, node: str) -> int | None:
-        found = self._processes.get(node)
-        return found.process.pid if found is not None and found.process.alive else None
+        incarnation = self._processes.get(node)
+        return incarnation.process.pid if incarnation is not None and incarnation.process.alive else None
 
     def state(self, node: str) -> str:
-        """``running``, ``paused`` or ``down``."""
-        found = self._processes.get(node)
-        if found is None or not found.process.alive:
+        """Return ``running``, ``paused`` or ``down``."""
+        incarnation = self._processes.get(node)
+        if incarnation is None or not incarnation.process.alive:
             return "down"
-        return "paused" if found.process.paused else "running"
+        return "paused" if incarnation.process.paused else "running"
 
     def is_running(self, node: str) -> bool:
         return self.state(node) == "running"
 
     def status(self, node: str) -> NodeStatus | None:
-        found = self.system.status(self._plans[node]) if self.is_running(node) else None
-        if found is not None:
+        status = self.system.status(self._plans[node]) if self.is_running(node) else None
+        if status is not None:
             self._open_links(node)
-        return found
+        return status
 
     def _open_links(self, node: str) -> None:
-        """The node answers: whoever waited for that can reach it by its links, too."""
+        """Open the links to a node that just responded, so that callers can reach it immediately."""
         if self.network.is_closed(node):
             self.network.follow_nodes()
 
@@ -181,86 +178,93 @@ class LiveCluster(Cluster):
         return str(self._plans[node].raft)
 
     def bypassed(self) -> frozenset[Link]:
-        """The links that were ever seen to be gone past, up to now."""
+        """Scan all nodes, and return every link found bypassed so far."""
         for node in self.nodes:
-            self._look_past_links(node)
+            self._scan_bypasses(node)
         return self.known_bypassed
 
     @property
     def known_bypassed(self) -> frozenset[Link]:
-        """The same, up to when somebody looked last, which is whenever a link heals or a node ends."""
+        """The bypassed links as of the last scan. A scan runs whenever a link heals or a node stops."""
         return self._bypasses.links
 
-    def _look_past_links(self, node: str) -> None:
-        """Note what was not noted before. It takes some milliseconds."""
+    def _scan_bypasses(self, node: str) -> None:
+        """Record the node's new bypasses. Takes a few milliseconds."""
         pid = self.pid(node)
-        for bypass in self._bypasses.look(node, pid) if pid is not None else ():
+        for bypass in self._bypasses.scan(node, pid) if pid is not None else ():
             self.note(BYPASS, links=str(bypass.link), detail=str(bypass))
-            say(self._stream, f"{bypass.link} was gone past: {bypass}")
+            log_warning(self._stream, f"{bypass.link} was bypassed: {bypass}")
 
     def snapshots(self, node: str) -> int:
         self._must_can("snapshot_files")
         return len(self.system.snapshot_files(self._plans[self.resolve(node)]))
 
     def monitor(self, times_faster: int = 1) -> Prometheus:
-        """Raises UserError, UnsupportedError where there is none, and ValueError for a second one."""
+        """Start a Prometheus that scrapes the nodes.
+
+        Raises UnsupportedError if it is not installed, UserError if it fails to start, and ValueError on a second call.
+        """
         self._must_can("prometheus")
         if self.prometheus is not None:
-            raise ValueError(f"the nodes are watched already, by {self.prometheus}")
+            raise ValueError(f"Prometheus is already monitoring the nodes: {self.prometheus}")
         ports = self._monitoring.enter_context(contextlib.closing(Ports()))
         prometheus = Prometheus(
             find_prometheus(),
             ports.first_free(PROMETHEUS_BASE),
             self.recording.prometheus_folder,
             self.recording.prometheus_log,
-            watched=lambda: self.scraped(self.statuses()),
-            lost=self._lost_prometheus,
+            get_targets=lambda: self.scrape_targets(self.statuses()),
+            on_exit=self._on_prometheus_exit,
             times_faster=times_faster,
         )
         self._monitoring.callback(prometheus.stop)
         prometheus.start()
         self.prometheus = prometheus
-        self.remark(f"{prometheus} watches the nodes, each time of its rules divided by {times_faster}")
+        self.remark(f"{prometheus} monitors the nodes, with rule durations divided by {times_faster}")
         return prometheus
 
-    def scraped(self, statuses: Mapping[str, NodeStatus | None]) -> dict[str, Address]:
-        """Where a Prometheus is to ask each member for its metrics: at the node's own port, past the links and their
-        faults, so that it sees both sides of a split. Who is down remains a member, and is seen to be down."""
+    def scrape_targets(self, statuses: Mapping[str, NodeStatus | None]) -> dict[str, Address]:
+        """Return the metrics address of each member, including members that are down.
+
+        These are the nodes' real ports, so Prometheus sees both sides of a partition.
+        """
         members = members_of(statuses.values()) or self.plan.members
         return {node: self._plans[node].http for node in self.nodes if node in members}
 
-    def watched(self) -> dict[str, Any]:
+    def monitoring_status(self) -> dict[str, Any]:
         """Return the address of Prometheus and the firing alerts, for `status`."""
-        found = self.prometheus
-        firing = found.glance() if found is not None else []
+        prometheus = self.prometheus
+        firing = prometheus.poll_alerts() if prometheus is not None else []
         return {
-            "prometheus": None if found is None else str(found),
-            "alerts": [{"alert": one.name, "severity": one.severity, "words": one.words} for one in firing],
+            "prometheus": None if prometheus is None else str(prometheus),
+            "alerts": [
+                {"alert": alert.name, "severity": alert.severity, "words": alert.description} for alert in firing
+            ],
         }
 
-    def _lost_prometheus(self, why: str) -> None:
-        self.warnings.append(f"nothing watches the nodes any more: {why}")
-        say(self._stream, self.warnings[-1])
+    def _on_prometheus_exit(self, why: str) -> None:
+        self.warnings.append(f"monitoring stopped: {why}")
+        log_warning(self._stream, self.warnings[-1])
 
     def look(self) -> None:
-        """Besides, note what nodes held at one index, if they tell that."""
+        """Record the nodes' statuses and, if the system reports them, their state digests."""
         super().look()
-        reached = {node: said.applied_index for node, said in self._said.items() if self.is_running(node)}
-        for node, index, digest in self._holdings.response(reached):
+        applied = {node: status.applied_index for node, status in self._said.items() if self.is_running(node)}
+        for node, index, digest in self._digests.collect(applied):
             self.note(STATE_DIGEST, node=node, index=index, digest=digest)
 
     # Clients
 
-    def call(self, client: int, node: str, asked: Request) -> Operation:
+    def call(self, client: int, node: str, request: Request) -> Operation:
         self.keep_on_failure.goes_on()
         self._connections.check_open()
         node = self.resolve(node)
-        number = self.history.invoked(client, node, asked, self.now_s)
-        told = self._connections.call(client, node, asked)
-        return self.history.completed(number, told, self.now_s)
+        number = self.history.invoked(client, node, request, self.now_s)
+        response = self._connections.call(client, node, request)
+        return self.history.completed(number, response, self.now_s)
 
     def workers(self, scripts: Sequence[OpGenerator], nodes: Sequence[str], pace: Rate = FULL_SPEED) -> LiveWorkers:
-        clients = [(self.new_client(), script) for script in scripts]
+        clients = [(self.new_client(), generator) for generator in scripts]
         rng = random.Random(f"{self.plan.seed}/workers/{len(self._workers)}")
         workers = LiveWorkers(clients, nodes, self.call, pace=pace, rng=rng)
         self._workers.append(workers)
@@ -269,11 +273,11 @@ class LiveCluster(Cluster):
     def _connect(self, node: str) -> Connection:
         return self.system.connect(self._plans[node], self._plans, self.plan.settings.client_timeout_s)
 
-    def _dismiss_clients(self) -> None:
-        """Stop the clients that a scenario has left at work. Nothing answers them any more, so they soon notice."""
+    def _stop_clients(self) -> None:
+        """Stop clients that a scenario left running. The nodes are down by now, so pending requests fail quickly."""
         for workers in self._workers:
             workers.stop()
-        until_s = time.monotonic() + LAST_ANSWERS_S
+        until_s = time.monotonic() + CLIENT_SHUTDOWN_S
         for workers in self._workers:
             workers.join(until_s - time.monotonic())
 
@@ -281,32 +285,31 @@ class LiveCluster(Cluster):
 
     def pass_time(self, until_s: float) -> None:
         time.sleep(max(0.0, until_s - self.now_s))
-        self._start_anew()
+        self._restart_damaged()
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
-        def found() -> T | None:
-            self._start_anew()
+        def poll() -> T | None:
+            self._restart_damaged()
             return condition()
 
         self.keep_on_failure.goes_on()
-        return wait_until(found, what, timeout_s, seen=self._seen)
+        return wait_until(poll, what, timeout_s, seen=self._describe_nodes)
 
-    def _seen(self) -> str:
-        """What every node says of itself, a line each. A running node that says nothing writes its stacks into its own
-        folder."""
-        for node, found in list(self._processes.items()):
+    def _describe_nodes(self) -> str:
+        """Return one status line per node. Unresponsive nodes also dump their stacks into their folders."""
+        for node, incarnation in list(self._processes.items()):
             if self.is_running(node) and self.status(node) is None:
-                found.dump_stacks()
-        return "".join(f"\n  {node}: {self.status(node) or self._silence(node)}" for node in self.nodes)
+                incarnation.dump_stacks()
+        return "".join(f"\n  {node}: {self.status(node) or self._describe_unresponsive(node)}" for node in self.nodes)
 
-    def _silence(self, node: str) -> str:
-        """Why it says nothing, as far as anybody knows, and the end of what it printed."""
-        found, state = self._processes.get(node), self.state(node)
-        if found is None or state != "running":
+    def _describe_unresponsive(self, node: str) -> str:
+        """Describe an unresponsive node: its state, the cause if known, and its last output."""
+        incarnation, state = self._processes.get(node), self.state(node)
+        if incarnation is None or state != "running":
             return f"{state}, and silent"
-        why, printed = self.system.silence(self._plans[node]), found.printed()
-        said = f"; the end of what it said: {end_of(printed)}" if printed else ""
-        return f"{state}, and silent{why and f': {why}'}{said}"
+        why, printed = self.system.silence(self._plans[node]), incarnation.printed()
+        output = f"; last output: {last_lines(printed)}" if printed else ""
+        return f"{state}, and silent{why and f': {why}'}{output}"
 
     # Faults
 
@@ -315,102 +318,102 @@ class LiveCluster(Cluster):
         node = self.resolve(node)
         files = self.system.snapshot_files(self._plans[node])
         if self._has_process(node) or not files:
-            raise ValueError(f"{node} runs and has its snapshot in memory, or has none; kill it when it has")
+            raise ValueError(f"cannot damage a snapshot of {node}: it is running or has none; kill it after a snapshot")
         content = files[-1].read_bytes()
         files[-1].write_bytes(content[:-1] + bytes([content[-1] ^ 1]))
         self.note("damage_snapshot", node=node)
         return node
 
-    def _enforce(self, node: str, former: NodeState, state: NodeState) -> None:
-        found = self._processes.get(node)
-        if found is not None:
-            spoil(found.process.door, former, state)
-        strike_is_over = node in self._struck and (state.down or not state.strikes)
-        if found is not None and (state.down or strike_is_over or not found.process.alive):
-            self._end(node, found, may_stop=former.may_stop_node)
-        elif found is not None:
-            # A node that dies by itself at this instant is found dead when the fault is over.
-            rlimits.change(found.process.pid, former, state)
-            if former.may_stop_node and not state.may_stop_node:
-                self._damaged[node] = found
-            self._hold(node, found, former, state)
-        if strike_is_over:
-            self._struck.discard(node)
-        if state.may_start and (strike_is_over or not former.may_start):
+    def _enforce(self, node: str, previous: NodeState, state: NodeState) -> None:
+        incarnation = self._processes.get(node)
+        if incarnation is not None:
+            apply_fsync_faults(incarnation.process.door, previous, state)
+        fsync_kill_healed = node in self._killed_during_fsync and (state.down or not state.strikes)
+        if incarnation is not None and (state.down or fsync_kill_healed or not incarnation.process.alive):
+            self._kill_or_reap(node, incarnation, may_stop=previous.may_stop_node)
+        elif incarnation is not None:
+            # If the node crashes right now, the crash is detected when the fault heals.
+            rlimits.change(incarnation.process.pid, previous, state)
+            if previous.may_stop_node and not state.may_stop_node:
+                self._damaged[node] = incarnation
+            self._apply_pause(node, incarnation, previous, state)
+        if fsync_kill_healed:
+            self._killed_during_fsync.discard(node)
+        if state.may_start and (fsync_kill_healed or not previous.may_start):
             self.start(node)
 
-    def _start_anew(self) -> None:
-        """Start the nodes that ended because of a disk or a memory that was well again."""
+    def _restart_damaged(self) -> None:
+        """Restart nodes that exited because of a disk or memory fault that has since healed."""
         with self.node_faults.lock:
-            for node, found in list(self._damaged.items()):
-                if self._processes.get(node) is not found:
+            for node, incarnation in list(self._damaged.items()):
+                if self._processes.get(node) is not incarnation:
                     del self._damaged[node]
-                elif not found.process.alive:
+                elif not incarnation.process.alive:
                     self.start(node)
 
     def torn(self, node: str) -> contextlib.AbstractContextManager[None]:
         self._must_can("torn_writes")
         node = self.resolve(node)
-        return self.node_faults.lasting(node, NodeKind.STRIKE, self._dies_in_next_save(node))
+        return self.node_faults.lasting(node, NodeKind.STRIKE, self._fsync_kill_state(node))
 
     def kill_during_next_fsync(self, node: str) -> str:
-        """Have it die in the middle of its next save, and stay down until it is restarted."""
+        """Kill the node during its next fsync. It stays down until it is restarted."""
         self._must_can("torn_writes")
         node = self._running(node)
-        self.node_faults.command(node, NodeKind.STRIKE, self._dies_in_next_save(node))
+        self.node_faults.command(node, NodeKind.STRIKE, self._fsync_kill_state(node))
         return node
 
-    def _dies_in_next_save(self, node: str) -> NodeState:
-        def strike() -> None:
-            # It waits for its save, unless somebody has just killed it.
+    def _fsync_kill_state(self, node: str) -> NodeState:
+        def kill() -> None:
+            # The node is blocked in fsync, unless it was just killed.
             with contextlib.suppress(ProcessLookupError):
                 lifeline.end(self._processes[node].process.pid, signal.SIGKILL)
-                self._struck.add(node)
+                self._killed_during_fsync.add(node)
                 self.note("kill", node=node, torn=True)
 
-        return NodeState(strikes=(strike,))
+        return NodeState(strikes=(kill,))
 
     def power_off(self, nodes: Iterable[str]) -> None:
-        self.take_power(nodes)
+        self.cut_power(nodes)
 
-    def take_power(self, nodes: Iterable[str]) -> dict[str, Lost]:
-        """The same, as far as it can be had (`faults.power_loss`). Returns what each node has lost."""
+    def cut_power(self, nodes: Iterable[str]) -> dict[str, Lost]:
+        """Emulate a power loss (see `faults.power_loss`), and return the data that each node lost."""
         self._must_can("power_loss")
         names = dict.fromkeys(map(self._running, nodes))
         for node in names:
-            # Who cannot be stopped has just died, or is about to.
+            # A process that cannot be paused is dead or dying.
             with contextlib.suppress(ProcessLookupError):
                 self._processes[node].process.pause()
         for node in names:
             self.kill(node)
         lost = {node: self._disks[node].lose_power() for node in names}
-        for node, found in lost.items():
-            self.note("power_off", node=node, lost_bytes=sum(found.bytes_of.values()))
+        for node, loss in lost.items():
+            self.note("power_off", node=node, lost_bytes=sum(loss.bytes_of.values()))
         return lost
 
-    def _has_ended(self, node: str, found: RunningNode) -> None:
-        found.ended()
-        self._disks[node].outlives(found.process.door)
+    def _on_exit(self, node: str, incarnation: RunningNode) -> None:
+        incarnation.ended()
+        self._disks[node].record_exit(incarnation.process.door)
 
     def start(self, node: str) -> None:
-        if node not in self._struck:
+        if node not in self._killed_during_fsync:
             super().start(node)
 
-    def _hold(self, node: str, found: RunningNode, former: NodeState, state: NodeState) -> None:
-        """Pause the node, or let it go on."""
-        if state.paused and not former.paused:
+    def _apply_pause(self, node: str, incarnation: RunningNode, previous: NodeState, state: NodeState) -> None:
+        """Pause or resume the node to match `state`."""
+        if state.paused and not previous.paused:
             self._traffic.read(node)
             try:
-                found.process.pause()
+                incarnation.process.pause()
             except ProcessLookupError:
-                # One that has just died by itself, as in a save, is found dead when the fault is over.
-                if found.process.alive:
+                # If the node just died, for example during fsync, that is detected when the fault heals.
+                if incarnation.process.alive:
                     raise
                 return
             self.note("pause", node=node)
-        elif former.paused and not state.paused:
+        elif previous.paused and not state.paused:
             self.note("resume", node=node)
-            found.process.resume()
+            incarnation.process.resume()
 
     def _wipe(self, node: str) -> None:
         self._disks[node].wipe()
@@ -432,53 +435,55 @@ class LiveCluster(Cluster):
 
     def _ask_to_stop(self, node: str) -> None:
         with self.node_faults.lock:
-            self._traffic.ends(node)
+            self._traffic.end_incarnation(node)
             self.bypassed()
-            # It runs, and needs its links, until it has handed over.
-            found = self._processes[node]
-            found.process.stop()
-            self._has_ended(node, found)
+            # The node needs its links until it has transferred leadership.
+            incarnation = self._processes[node]
+            incarnation.process.stop()
+            self._on_exit(node, incarnation)
             self.network.follow_nodes()
             del self._processes[node]
             self.note("shut_down", node=node)
 
-    def _end(self, node: str, found: RunningNode, *, may_stop: bool = False) -> None:
-        """Kill it, or take note that it has died by itself, which nobody may whose disk and memory are sound.
-        Who went past a link of its own is seen before."""
-        may_stop = may_stop or self._damaged.get(node) is found
-        self._traffic.ends(node)
+    def _kill_or_reap(self, node: str, incarnation: RunningNode, *, may_stop: bool = False) -> None:
+        """Kill the node, or record that it has already exited.
+
+        An exit that no fault explains violates `no_node_crashes`. Scans for bypasses first, while connections are open.
+        """
+        may_stop = may_stop or self._damaged.get(node) is incarnation
+        self._traffic.end_incarnation(node)
         self.bypassed()
-        dead = not found.process.alive
-        found.process.kill()
-        self._has_ended(node, found)
+        dead = not incarnation.process.alive
+        incarnation.process.kill()
+        self._on_exit(node, incarnation)
         self.network.follow_nodes()
         del self._processes[node]
         if dead:
-            code = found.process.exit_code
-            self.note("died", node=node, exit_code=code, printed=end_of(found.printed()))
+            code = incarnation.process.exit_code
+            self.note("died", node=node, exit_code=code, printed=last_lines(incarnation.printed()))
             may_stop = may_stop or node in self._without_port
             if not may_stop and not self._disks[node].incomplete and code != -signal.SIGKILL:
-                words = f"{node} has stopped by itself, with exit status {code}"
+                message = f"{node} exited unexpectedly with status {code}"
                 self.violation = self.violation or ViolationError(
-                    "no_node_crashes", words, at_s=self.now_s, nodes=(node,)
+                    "no_node_crashes", message, at_s=self.now_s, nodes=(node,)
                 )
         else:
             self.note("kill", node=node)
 
-    def _end_nodes(self) -> None:
+    def _kill_all(self) -> None:
         with self.node_faults.lock:
             try:
-                for node, found in list(self._processes.items()):
-                    self._end(node, found)
+                for node, incarnation in list(self._processes.items()):
+                    self._kill_or_reap(node, incarnation)
             finally:
-                # A system's class that raises or hangs must not keep the other nodes running.
-                for found in self._processes.values():
-                    found.process.kill()
+                # An adapter that raises or hangs must not leave the other nodes running.
+                for incarnation in self._processes.values():
+                    incarnation.process.kill()
         for plan in self._plans.values():
             sparse_files.punch_holes(plan.data)
 
-    def _look_after(self, proxies: ToxiproxyServer) -> Iterator[str]:
-        """Have links follow what became of nodes, and return what Toxiproxy has failed in."""
+    def _check_proxies(self, proxies: ToxiproxyServer) -> Iterator[str]:
+        """Open or close links to match the running nodes, and yield Toxiproxy failures."""
         self.network.follow_nodes()
         if proxies.is_suspended():
             yield "links forwarded nothing: a signal suspended Toxiproxy; run this again"
@@ -487,43 +492,45 @@ class LiveCluster(Cluster):
 
     def _note_failure(self, failure: str) -> None:
         self.warnings.append(failure)
-        say(self._stream, failure)
+        log_warning(self._stream, failure)
         self.note(FAILURE, detail=failure)
 
     def _note_fault(self, fault: FaultEvent) -> None:
         attempted = {} if fault.attempted is None else {"attempted": fault.attempted, "counted": self.system.counts}
         if fault.action == RESTARTED:
-            self.warnings.append(f"Toxiproxy had to be started again ({fault.detail}): every connection broke")
-            say(self._stream, self.warnings[-1])
+            self.warnings.append(f"Toxiproxy was restarted ({fault.detail}): every connection broke")
+            log_warning(self._stream, self.warnings[-1])
         links = ",".join(map(str, fault.links))
         self.note(fault.action, at_s=fault.at_s - self.recording.zero_s, links=links, detail=fault.detail, **attempted)
         if fault.action in ("heal", KEPT):
-            # Beside the story, which is not to wait for it: how soon all is well again may be what it is about.
-            self._have_looked()
-            self._last_look = self._looks.submit(self.bypassed)
+            # Scan in the background: the scenario may be measuring recovery time.
+            self._wait_for_scan()
+            self._last_scan = self._scanner.submit(self.bypassed)
 
     def stay(self) -> None:
-        """The story is over, and the cluster goes on as it is. What happens from here on is no part of the run."""
+        """Keep the cluster and its faults after the scenario ends, and stop recording."""
         self.keep_on_failure.stay()
-        self._have_looked()
+        self._wait_for_scan()
         self.recording.stop_recording()
-        say(self._stream, "the story is over; its cluster is kept as it is")
+        log_warning(self._stream, "the scenario has ended; its cluster keeps running")
 
-    def _have_looked(self) -> None:
-        """Wait for the last look, and raise what it failed of, as a full disk."""
-        if self._last_look is not None:
-            self._last_look.result()
+    def _wait_for_scan(self) -> None:
+        """Wait for the background bypass scan and re-raise its error, such as a full disk."""
+        if self._last_scan is not None:
+            self._last_scan.result()
 
     # Starting
 
     def await_started(self) -> float:
-        """Wait until all nodes answer with which nothing is wrong yet. Some programs take half a minute: by then the
-        faults of a few seconds would be over, and all clients be with whoever answered first. Where links are cut from
-        the beginning nobody waits, because who is cut off may answer only later."""
+        """Wait until all fault-free nodes respond, and return the seconds waited.
+
+        Some systems take half a minute to start. Without this wait, short faults would be over by then and all clients
+        would use the first node to respond. Does not wait if links are cut, because an isolated node may not respond.
+        """
         began_s = self.now_s
-        well = [node for node in self.nodes if self.node_faults.state(node) == HEALTHY]
+        healthy = [node for node in self.nodes if self.node_faults.state(node) == HEALTHY]
         if not self.blockers().cut:
-            self.wait_until(lambda: all(map(self._answers, well)), "every node answers", UP_DEADLINE_S)
+            self.wait_until(lambda: all(map(self._answers, healthy)), "every node answers", UP_DEADLINE_S)
         return self.now_s - began_s
 
     def _has_process(self, node: str) -> bool:
@@ -531,18 +538,18 @@ class LiveCluster(Cluster):
 
     def _start(self, node: str, *, founds: bool) -> None:
         self._connections.check_open()
-        former = self._processes.get(node)
-        if former is not None:
-            self._end(node, former)
+        previous = self._processes.get(node)
+        if previous is not None:
+            self._kill_or_reap(node, previous)
         self._without_port.discard(node)
-        self._look_at_ports(node)
+        self._check_ports(node)
         self._processes[node] = self.system.start(
             self._plans[node], self.plan, peers=self._plans, founds=founds, stream=self._stream
         )
-        spoil(self._processes[node].process.door, HEALTHY, self.node_faults.state(node))
+        apply_fsync_faults(self._processes[node].process.door, HEALTHY, self.node_faults.state(node))
 
-    def _look_at_ports(self, node: str) -> None:
-        """Note the programs that listen on the node's ports, which they could take while it was down."""
+    def _check_ports(self, node: str) -> None:
+        """Record any program that took one of the node's ports while the node was down."""
         for address in (self._plans[node].http, self._plans[node].raft):
             program = listener(address)
             if program is not None:
@@ -550,20 +557,20 @@ class LiveCluster(Cluster):
                 self._without_port.add(node)
 
     def _answers(self, node: str) -> bool:
-        found = self._processes.get(node)
-        if found is not None and not found.process.alive:
-            if found.process.exit_code != 0 and node not in self._without_port:
-                # A program may have been quicker than the node, which can take seconds to listen.
-                self._look_at_ports(node)
-            why = BACKGROUND if found.process.exit_code == 0 else ""
-            raise DidNotStartError(f"{node} did not start{why}; the end of what it said: {end_of(found.printed())}")
+        incarnation = self._processes.get(node)
+        if incarnation is not None and not incarnation.process.alive:
+            if incarnation.process.exit_code != 0 and node not in self._without_port:
+                # A node can take seconds to listen, so another program may have taken its port meanwhile.
+                self._check_ports(node)
+            why = DAEMON_HINT if incarnation.process.exit_code == 0 else ""
+            raise DidNotStartError(f"{node} did not start{why}; last output: {last_lines(incarnation.printed())}")
         if not self.is_running(node) or not self.system.answers(self._plans[node]):
             return False
         self._open_links(node)
         return True
 
     def _messages_sent(self, node: str) -> Mapping[Address, int] | None:
-        """None of a node that is not running, or hangs; on a starved machine an answer takes more than a second."""
+        """Return the node's message counts, or None if it is unresponsive. Retries in case the machine is busy."""
         for _ in range(COUNT_TRIES):
             if not self.is_running(node):
                 return None

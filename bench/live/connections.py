@@ -1,4 +1,4 @@
-"""Clients' connections: each client has one to each node that it talks to."""
+"""A connection pool with one connection per client and node."""
 
 from __future__ import annotations
 
@@ -9,50 +9,49 @@ from bench.core.cluster import UnsupportedError
 from bench.core.operations import Request, Response
 from bench.systems.protocol import Connection
 
-MOST_KEPT = 128
-"""How many idle connections are kept. A scenario may make a client for every question, and a node accepts only so many
-connections."""
+MAX_IDLE = 128
+"""A scenario may create a client for every request, and nodes limit their connections."""
 
 
 class Connections:
-    """`connect` opens a connection to a node. Any thread may ask, as long as each client asks one thing at a time."""
+    """A pool of connections opened by `connect`. Thread-safe if each client sends one request at a time."""
 
     def __init__(self, connect: Callable[[str], Connection]) -> None:
         self._connect = connect
         self._idle: dict[tuple[int, str], Connection] = {}
-        """The last one was used last."""
+        """Least recently used first."""
         self._closed = False
         self._lock = threading.Lock()
 
-    def call(self, client: int, node: str, asked: Request) -> Response:
+    def call(self, client: int, node: str, request: Request) -> Response:
         with self._lock:
             connection = self._idle.pop((client, node), None)
         connection = connection or self._connect(node)
         try:
-            return connection.call(asked)
+            return connection.call(request)
         finally:
-            self._keep(client, node, connection)
+            self._release(client, node, connection)
 
     def check_open(self) -> None:
-        """Raises UnsupportedError once they are closed."""
+        """Raise UnsupportedError if the pool is closed."""
         if self._closed:
-            raise UnsupportedError("the cluster has been stopped, and can be asked nothing any more")
+            raise UnsupportedError("the cluster has been stopped and accepts no more requests")
 
     def close(self) -> None:
-        """Close all connections: those in use once their answer is there."""
+        """Close idle connections now, and busy ones when their response arrives."""
         with self._lock:
             self._closed = True
             idle, self._idle = self._idle, {}
         for connection in idle.values():
             connection.close()
 
-    def _keep(self, client: int, node: str, connection: Connection) -> None:
-        over = []
+    def _release(self, client: int, node: str, connection: Connection) -> None:
+        evicted = []
         with self._lock:
             if self._closed:
-                over.append(connection)
+                evicted.append(connection)
             else:
                 self._idle[client, node] = connection
-                over += [self._idle.pop(next(iter(self._idle))) for _ in range(len(self._idle) - MOST_KEPT)]
-        for each in over:
-            each.close()
+                evicted += [self._idle.pop(next(iter(self._idle))) for _ in range(len(self._idle) - MAX_IDLE)]
+        for unused in evicted:
+            unused.close()

@@ -1,10 +1,8 @@
-"""The running bench's own API: loopback, a port of its own, a token from a 0600 file.
+"""The HTTP control API of a running cluster. It listens on loopback and requires a token from a 0600 file.
 
-POST /<command> with a JSON body of that command's arguments; 200 with JSON, or 4xx with `error` for a wrong request.
-`bench.live.control_commands` has the table. A caller without the token is told nothing, not even which commands there
-are; all that it gets is the live page, which is the same for every cluster and empty without a token
-(`bench.dashboard`). A caller with it is refused all the same if Host or Origin shows that a website asks through a
-browser.
+POST /<command> takes the command's arguments as JSON and returns 200 with JSON, or 4xx with `error`. The commands are
+in `bench.live.control_commands`. Without the token, only the static page of `bench.dashboard` is served. Requests with
+another website's Host or Origin are rejected even with the token.
 """
 
 from __future__ import annotations
@@ -23,54 +21,53 @@ from flask import Blueprint, Flask, Response, request
 from waitress import wasyncore
 from werkzeug.exceptions import Forbidden, HTTPException, NotFound, RequestEntityTooLarge, Unauthorized
 
-from bench.dashboard.cache import Shared
-from bench.dashboard.pages import MOST_STREAMS, PAGE, page, watching
-from bench.dashboard.recent import Recent
+from bench.dashboard.cache import Cache
+from bench.dashboard.pages import MAX_STREAMS, PAGE, cluster_blueprint, page_blueprint
+from bench.dashboard.recent import RecentActivity
 from bench.live.cluster import LiveCluster
 from bench.live.control_commands import Command, Commands
 from faults.errors import describe_os_error
 
-LOOK_S, PICTURE_S = 0.4, 1.0
-"""How long what a page shows lasts, unless somebody changes the cluster."""
-ENTRANCE = "/token"
-"""Where a key is changed for the token, once."""
-THREADS = 8 + MOST_STREAMS
+STATUS_TTL_S, PICTURE_TTL_S = 0.4, 1.0
+"""Cache lifetimes for the dashboard. A command that changes the cluster invalidates the status early."""
+TOKEN_PATH = "/token"
+"""Exchanges a single-use key for the token."""
+THREADS = 8 + MAX_STREAMS
 MAX_BODY = 64 * 1024
 HOSTS = ["127.0.0.1", "localhost"]
-"""The names by which it may be asked for. A page that asks must be its own."""
+"""Accepted values of the Host header."""
 
 
 class Control:
-    """Serves `cluster` from `start` to `stop`; `on_down` is told who asks the cluster to end."""
+    """The control API of `cluster`. `on_down` is called with the name of the caller that requests shutdown."""
 
     def __init__(self, cluster: LiveCluster, on_down: Callable[[str], None]) -> None:
         self.token = secrets.token_urlsafe(32)
-        self.commands = Commands(cluster, on_down, lambda: self._looks.outdated())
-        self._looks = Shared(partial(self.commands.status, looks_past=False), LOOK_S)
-        recent = Recent(cluster, {node: cluster.node_plan(node).trace for node in cluster.nodes})
-        watched = watching(self._looks, Shared(recent.picture, PICTURE_S), self.commands.happenings.after)
-        self._served = Served(control_app(self.token, self.commands.table, watched))
-        self.url = self._served.url
+        self.commands = Commands(cluster, on_down, lambda: self._status.invalidate())
+        self._status = Cache(partial(self.commands.status, scan_bypasses=False), STATUS_TTL_S)
+        recent = RecentActivity(cluster, {node: cluster.node_plan(node).trace for node in cluster.nodes})
+        views = cluster_blueprint(self._status, Cache(recent.picture, PICTURE_TTL_S), self.commands.feed.after)
+        self._server = LoopbackServer(control_app(self.token, self.commands.table, views))
+        self.url = self._server.url
 
     def start(self) -> None:
-        self._served.start()
+        self._server.start()
 
     def stop(self) -> None:
-        self._looks.close()
-        self._served.stop()
+        self._status.close()
+        self._server.stop()
 
 
-class Served:
-    """An app on a loopback port of its own, from `start` to `stop`, which waits for answers under way. Streams must
-    have been ended before."""
+class LoopbackServer:
+    """A server for `app` on a free loopback port. `stop` waits for pending responses, so close streams first."""
 
     def __init__(self, app: Flask) -> None:
         listener = socket.create_server(("127.0.0.1", 0))
         self.url = f"http://127.0.0.1:{listener.getsockname()[1]}"
-        self._open: dict[int, Any] = {}
-        """All that the server's loop waits for. The loop ends once that is empty."""
+        self._sockets: dict[int, Any] = {}
+        """The sockets of the server's event loop, which exits when this is empty."""
         self._server: Any = waitress.server.create_server(
-            app, map=self._open, sockets=[listener], threads=THREADS, ident=None
+            app, map=self._sockets, sockets=[listener], threads=THREADS, ident=None
         )
         self._thread = threading.Thread(target=self._server.run, name="control", daemon=True)
 
@@ -78,53 +75,52 @@ class Served:
         self._thread.start()
 
     def stop(self) -> None:
-        # A thread that is still answering wakes the server's loop afterwards, through a pipe that is closed with it.
+        # Stop the worker threads first: they wake the loop through a pipe that closes with it.
         self._server.task_dispatcher.shutdown()
-        # By the loop itself: nobody else may close what it is waiting for.
+        # Only the loop's own thread may close its sockets.
         self._server.trigger.pull_trigger(self._close)
         self._thread.join()
 
     def _close(self) -> None:
-        """The last words may still be waiting to be sent, and a page that does not hear of the end goes on asking."""
-        for connection in list(self._open.values()):
+        """Flush and close all connections. A page that misses the end event would keep polling."""
+        for connection in list(self._sockets.values()):
             if connection.writable():
                 connection.handle_write()
-        wasyncore.close_all(self._open, ignore_all=True)
+        wasyncore.close_all(self._sockets, ignore_all=True)
 
 
-def control_app(token: str, commands: Mapping[str, Command], *watched: Blueprint) -> Flask:
-    """Performs `commands` for callers that have the token, and shows them what is `watched`. Whatever goes wrong is
-    told in JSON."""
+def control_app(token: str, commands: Mapping[str, Command], *blueprints: Blueprint) -> Flask:
+    """Build the app that serves `commands` and `blueprints` to callers with the token. Errors are JSON."""
     app = Flask("control", static_folder=None)
     app.config |= {"MAX_CONTENT_LENGTH": MAX_BODY, "TRUSTED_HOSTS": HOSTS}
-    for blueprint in (page(), *watched):
+    for blueprint in (page_blueprint(), *blueprints):
         app.register_blueprint(blueprint)
-    # Made before any thread: msgspec prepares a type at its first use, and crashes if two threads do that at once.
+    # Build these up front: msgspec prepares a type on first use, and crashes if two threads do that at once.
     decoders = {name: msgspec.json.Decoder(kind) for name, (kind, _) in commands.items()}
     keys: set[str] = set()
 
     @app.before_request
-    def let_in() -> None:
+    def authorize() -> None:
         if request.blueprint == PAGE:
             return
         offered = request.headers.get("Authorization", "").removeprefix("Bearer ")
-        if offered in keys and request.path == ENTRANCE:
+        if offered in keys and request.path == TOKEN_PATH:
             keys.remove(offered)
         elif not hmac.compare_digest(offered.encode(), token.encode()):
             raise Unauthorized("the token is wrong")
         origin = request.headers.get("Origin")
         if origin not in (None, f"http://{request.host}"):
-            raise Forbidden(f"a page of {origin} may ask nothing here; see: python -m bench status --open")
+            raise Forbidden(f"requests from origin {origin} are not allowed; see: python -m bench status --open")
 
     @app.post("/key")
     def new_key() -> Response:
-        """One that may be seen by others once it is used."""
+        """Return a single-use key. Other users can read it from a browser's command line, but cannot reuse it."""
         keys.add(key := secrets.token_urlsafe(32))
-        return _answer({"key": key})
+        return _json_response({"key": key})
 
-    @app.post(ENTRANCE)
-    def enter() -> Response:
-        return _answer({"token": token})
+    @app.post(TOKEN_PATH)
+    def exchange_key() -> Response:
+        return _json_response({"token": token})
 
     @app.post("/<name>")
     def command(name: str) -> Response:
@@ -132,24 +128,24 @@ def control_app(token: str, commands: Mapping[str, Command], *watched: Blueprint
             raise NotFound(f"there is no command {name}")
         _, perform = commands[name]
         try:
-            return _answer(perform(decoders[name].decode(request.get_data() or b"{}")))
+            return _json_response(perform(decoders[name].decode(request.get_data() or b"{}")))
         except (ValueError, msgspec.MsgspecError, ProcessLookupError) as error:
-            return _answer({"error": str(error)}, 400)
+            return _json_response({"error": str(error)}, 400)
         except OSError as error:
-            words = describe_os_error(error)
-            if words is None:
+            reason = describe_os_error(error)
+            if reason is None:
                 raise
-            return _answer({"error": f"the bench of this cluster failed: {words}"}, 500)
+            return _json_response({"error": f"the bench of this cluster failed: {reason}"}, 500)
 
-    app.register_error_handler(HTTPException, _refused)
+    app.register_error_handler(HTTPException, _error_response)
     return app
 
 
-def _refused(error: HTTPException) -> Response:
+def _error_response(error: HTTPException) -> Response:
     if isinstance(error, RequestEntityTooLarge):
-        return _answer({"error": f"this exceeds the {MAX_BODY // 1024} KiB that the bench is told at once"}, 413)
-    return _answer({"error": error.description}, error.code or 500)
+        return _json_response({"error": f"the request exceeds the limit of {MAX_BODY // 1024} KiB"}, 413)
+    return _json_response({"error": error.description}, error.code or 500)
 
 
-def _answer(value: object, status: int = 200) -> Response:
+def _json_response(value: object, status: int = 200) -> Response:
     return Response(msgspec.json.encode(value), status, content_type="application/json")

@@ -1,4 +1,4 @@
-"""Speaking to a running bench from another terminal."""
+"""The client of a running cluster's control API."""
 
 from __future__ import annotations
 
@@ -13,20 +13,17 @@ TIMEOUT_S = 30
 
 
 def find(cluster: str) -> Registered:
-    """Where the running cluster of this name is asked. Raises UserError."""
+    """Return the registry entry of a running cluster. Raises UserError."""
     entry = registry.look_up(cluster)
     if entry is None:
         others = ", ".join(registry.running())
-        way_out = f"running: {others}; choose with --name" if others else "start one with: python -m bench up 3"
-        raise UserError(f"no cluster named {cluster} is running ({way_out})")
+        hint = f"running: {others}; choose with --name" if others else "start one with: python -m bench up 3"
+        raise UserError(f"no cluster named {cluster} is running ({hint})")
     return entry
 
 
 def send_command(cluster: str, command: str, **arguments: object) -> dict[str, Any]:
-    """Have the running cluster of this name perform a command. Raises UserError.
-
-    What the bench did to the cluster without being asked is printed on stderr.
-    """
+    """Send a command to a running cluster and return its result. Prints warnings to stderr. Raises UserError."""
     entry = find(cluster)
     import requests  # Slow to import, and not needed to report that no cluster runs.
 
@@ -40,6 +37,6 @@ def send_command(cluster: str, command: str, **arguments: object) -> dict[str, A
             raise UserError(f"the bench of {cluster} (pid {entry.pid}) does not answer: {error}") from error
     if response.status_code != 200:
         raise UserError(str(body.get("error")))
-    for words in body.pop("warnings", ()):
-        print(f"bench: {words}", file=sys.stderr)
+    for warning in body.pop("warnings", ()):
+        print(f"bench: {warning}", file=sys.stderr)
     return dict(body)

@@ -1,4 +1,4 @@
-"""What can be asked of a running bench, from the command line or its page: a table of commands with their arguments."""
+"""The commands of the control API, used by the command line and the dashboard."""
 
 from __future__ import annotations
 
@@ -33,11 +33,11 @@ from faults.errors import require_known
 from faults.links import CLIENT, UP, Kind, Link, Mode
 from faults.nodes import NodeKind, NodeState
 
-POSSIBLE = {"kill": ("running", "paused"), "pause": ("running",), "resume": ("paused",)}
-"""The states in which a command changes a node; in any other state it is refused, because it would change nothing."""
+VALID_STATES = {"kill": ("running", "paused"), "pause": ("running",), "resume": ("paused",)}
+"""The node states in which each command has an effect. It is rejected in any other state."""
 
 HARMLESS = ("status", "resolve", "get", "workload", "scenario", "scenarios")
-"""What makes no story go wrong that is being played. A write may: a story reads what it has written."""
+"""Commands that cannot make a running scenario fail. Writes can, because a scenario reads back its own."""
 NAMES = (
     *HARMLESS,
     *("kill", "power-off", "restart", "pause", "resume", "disk"),
@@ -48,14 +48,14 @@ DISK_FAULTS = {
     "fail": ("failed_fsync", NodeKind.FAILED_FSYNC, NodeState(fsync_fails=True)),
     "full": ("full_disk", NodeKind.FULL_DISK, NodeState(disk_full=True)),
 }
-LATELY = 50
-"""So many of the last things that happened are told with the status."""
+STATUS_EVENTS = 50
+"""Number of recent events included in the status."""
 Command = tuple[Any, Callable[[Any], dict[str, Any]]]
 """The type of a command's arguments, and the function that performs it."""
 
 
 class Commands:
-    """What can be asked of a running bench. Raises NoSuchNodeError and ValueError for what cannot be done."""
+    """The command handlers. They raise NoSuchNodeError or ValueError for invalid requests."""
 
     def __init__(
         self, cluster: LiveCluster, on_down: Callable[[str], None], on_change: Callable[[], None] = lambda: None
@@ -64,13 +64,13 @@ class Commands:
         self._cluster = cluster
         self._on_down = on_down
         self._on_change = on_change
-        self._load = BackgroundWorkload(cluster)
-        self._stage = BackgroundScenario(cluster)
-        self.happenings = EventFeed(cluster.recording.log, cluster.timeline)
+        self._workload = BackgroundWorkload(cluster)
+        self._scenario = BackgroundScenario(cluster)
+        self.feed = EventFeed(cluster.recording.log, cluster.timeline)
         self.table = {name: self._command(name) for name in NAMES}
 
     def _command(self, name: str) -> Command:
-        """Make a command of the method with this name. Its parameters are the fields of the request."""
+        """Wrap the method with this name as a command. Its parameters become the fields of the request."""
         method = getattr(self, name.replace("-", "_"))
         parameters = inspect.signature(method, eval_str=True).parameters.values()
         fields = [(p.name, p.annotation, msgspec.NODEFAULT if p.default is p.empty else p.default) for p in parameters]
@@ -78,7 +78,7 @@ class Commands:
         def perform(request: msgspec.Struct) -> dict[str, Any]:
             warnings, records = len(self._cluster.warnings), len(self._cluster.timeline)
             if name not in HARMLESS:
-                self._stage.meddled(name)
+                self._scenario.record_interference(name)
             try:
                 return {**method(**msgspec.structs.asdict(request)), "warnings": self._cluster.warnings[warnings:]}
             finally:
@@ -87,32 +87,30 @@ class Commands:
 
         return msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True), perform
 
-    def status(self, *, looks_past: bool = True) -> dict[str, Any]:
-        """One row per node, the links that are not simply up, in words and in short words, the groups that they part,
-        what watches the nodes, who is at work, what happened last, and where everything is kept. Looking for what went
-        past links takes longer than all else."""
+    def status(self, *, scan_bypasses: bool = True) -> dict[str, Any]:
+        """Return the state of nodes, links, alerts and background activity. The bypass scan is the slowest part."""
         cluster = self._cluster
         statuses = cluster.statuses()
         members, leader = members_of(statuses.values()), leader_among(statuses.values())
-        state, bypassed = cluster.network.state(), cluster.bypassed() if looks_past else cluster.known_bypassed
-        said = {link: f"{state[link]}{', bypassed' * (link in bypassed)}" for link in state}
-        wrong = {str(link): link_label(state[link], bypassed=link in bypassed) for link in state}
-        rows, tells = [], cluster.why_unsupported("progress") is None
+        state, bypassed = cluster.network.state(), cluster.bypassed() if scan_bypasses else cluster.known_bypassed
+        descriptions = {link: f"{state[link]}{', bypassed' * (link in bypassed)}" for link in state}
+        labels = {str(link): link_label(state[link], bypassed=link in bypassed) for link in state}
+        rows, has_progress = [], cluster.why_unsupported("progress") is None
         for node in cluster.nodes:
-            status, life, fault = statuses[node], cluster.state(node), cluster.node_faults.state(node)
+            status, process_state, fault = statuses[node], cluster.state(node), cluster.node_faults.state(node)
             rows.append(
                 {
                     "node": node,
                     "pid": cluster.pid(node),
-                    "state": life,
-                    # A node that is down saves nothing more, and a restart ends what awaited it.
-                    "troubles": fault.troubles + (fault.awaits if life != "down" else []),
+                    "state": process_state,
+                    # A node that is down makes no fsync, and a restart clears its pending faults.
+                    "troubles": fault.troubles + (fault.awaits if process_state != "down" else []),
                     "member": members.get(node),
                     "role": status.role if status else None,
                     "term": (status.term or None) if status and cluster.why_unsupported("terms") is None else None,
                     "leader": status.leader if status else None,
-                    "commit_index": status.commit_index if status and tells else None,
-                    "applied_index": status.applied_index if status and tells else None,
+                    "commit_index": status.commit_index if status and has_progress else None,
+                    "applied_index": status.applied_index if status and has_progress else None,
                     "http": f"http://{cluster.node_plan(node).client}",
                     "folder": str(cluster.node_plan(node).folder),
                 }
@@ -121,13 +119,13 @@ class Commands:
         return {
             "nodes": rows,
             "leader": leader.name if leader else None,
-            "links": {str(link): words for link, words in said.items() if words != str(UP)},
-            "short": {link: words for link, words in wrong.items() if words},
+            "links": {str(link): text for link, text in descriptions.items() if text != str(UP)},
+            "short": {link: text for link, text in labels.items() if text},
             "groups": groups_of(cluster.nodes, [link for link in state if state[link].cut]),
-            **cluster.watched(),
-            "clients": self._load.state(),
-            "scenario": self._stage.state(),
-            "happened": [(one.at_s, one.who, one.what) for one in self.happenings.after(0)[-LATELY:]],
+            **cluster.monitoring_status(),
+            "clients": self._workload.state(),
+            "scenario": self._scenario.state(),
+            "happened": [(event.at_s, event.source, event.message) for event in self.feed.after(0)[-STATUS_EVENTS:]],
             "folder": str(recording.folder),
             "log": str(recording.log),
         }
@@ -139,17 +137,17 @@ class Commands:
         rate_per_s: Annotated[float, msgspec.Meta(gt=0, le=10_000)] = 10.0,
     ) -> dict[str, Any]:
         if workload is None:
-            self._load.stop()
+            self._workload.stop()
         else:
-            self._load.start(require_known("workload", workload, WORKLOADS), clients, rate_per_s)
-        return self._load.state()
+            self._workload.start(require_known("workload", workload, WORKLOADS), clients, rate_per_s)
+        return self._workload.state()
 
     def scenario(self, scenario: str) -> dict[str, Any]:
-        self._stage.play(scenario)
-        return self._stage.state()
+        self._scenario.start(scenario)
+        return self._scenario.state()
 
     def scenarios(self) -> dict[str, Any]:
-        return {"promises": self._stage.promises()}
+        return {"descriptions": self._scenario.descriptions()}
 
     def resolve(self, node: str) -> dict[str, Any]:
         return {"node": self._cluster.resolve(node)}
@@ -160,28 +158,28 @@ class Commands:
     def _act(self, command: str, perform: Callable[[str], str], name: str) -> str:
         node = self._cluster.resolve(name)
         state = self._cluster.state(node)
-        if state not in POSSIBLE[command]:
-            way_out = f"; start it with: restart {node}" if state == "down" else ""
-            raise ValueError(f"cannot {command} {node}: it is {state}{way_out}")
+        if state not in VALID_STATES[command]:
+            hint = f"; start it with: restart {node}" if state == "down" else ""
+            raise ValueError(f"cannot {command} {node}: it is {state}{hint}")
         return perform(node)
 
     def kill(self, node: str, during_fsync: bool = False) -> dict[str, Any]:
         if during_fsync:
-            self._must_can("torn_writes")
+            self._require("torn_writes")
         perform = self._cluster.kill_during_next_fsync if during_fsync else self._cluster.kill
         return {"node": self._act("kill", perform, node)}
 
     def power_off(self, nodes: list[str]) -> dict[str, Any]:
-        """For each node how many bytes each of its files has lost, and which files were left as they were."""
-        self._must_can("power_loss")
-        lost = self._cluster.take_power(nodes)
+        """Cut the nodes' power. Returns, per node, the bytes lost from each file and the files left unchanged."""
+        self._require("power_loss")
+        lost = self._cluster.cut_power(nodes)
         return {
             "nodes": {
                 node: {
-                    "lost": {str(path): size for path, size in found.bytes_of.items()},
-                    "left": list(map(str, found.left)),
+                    "lost": {str(path): size for path, size in loss.bytes_of.items()},
+                    "left": list(map(str, loss.left)),
                 }
-                for node, found in lost.items()
+                for node, loss in lost.items()
             }
         }
 
@@ -189,24 +187,23 @@ class Commands:
         cluster = self._cluster
         paused = [node for node in cluster.nodes if cluster.state(node) == "paused"]
         if node is None and not paused:
-            raise ValueError("nobody is paused, so there is nobody to resume")
+            raise ValueError("cannot resume: no node is paused")
         named = paused if node is None else [node]
         return {"nodes": [self._act("resume", cluster.resume, node) for node in named]}
 
     def restart(self, node: str, wipe: bool = False, older: bool = False, without: str = "") -> dict[str, Any]:
-        found = self._cluster.restart(node, wipe=wipe, older=older, without=without)
-        return {"node": found}
+        return {"node": self._cluster.restart(node, wipe=wipe, older=older, without=without)}
 
     def isolate(self, node: str, mode: Mode = Mode.BLACKHOLE) -> dict[str, Any]:
         node = self._cluster.resolve(node)
-        return self._put_cut(cuts.isolate(node, self._cluster.nodes), mode)
+        return self._apply_cut(cuts.isolate(node, self._cluster.nodes), mode)
 
     def split(self, groups: list[list[str]], mode: Mode = Mode.BLACKHOLE) -> dict[str, Any]:
         groups = [[self._cluster.resolve(name) for name in group] for group in groups]
-        return self._put_cut(cuts.split(*groups), mode)
+        return self._apply_cut(cuts.split(*groups), mode)
 
     def cut(self, a: str, b: str, one_way: bool = False, mode: Mode = Mode.BLACKHOLE) -> dict[str, Any]:
-        return self._put_cut(self._between(a, b, one_way=one_way), mode)
+        return self._apply_cut(self._between(a, b, one_way=one_way), mode)
 
     def delay(self, a: str, b: str, latency_ms: int, jitter_ms: int = 0) -> dict[str, Any]:
         links = self._between(a, b)
@@ -228,66 +225,68 @@ class Commands:
         if action == "copy":
             cluster.copy_disk(node)
         elif action == "slow":
-            self._must_can("slow_disk")
+            self._require("slow_disk")
             cluster.slow_disk(node, latency_ms)
         else:
             # Unlike a scenario, the command does not wait for the node to stop: an idle node may not write for long.
             need, kind, state = DISK_FAULTS[action]
-            self._must_can(need)
+            self._require(need)
             cluster.node_faults.command(node, kind, state)
             cluster.note(need, node=node)
         return {"node": node}
 
-    def _must_can(self, need: str) -> None:
+    def _require(self, need: str) -> None:
         if (reason := self._cluster.why_unsupported(need)) is not None:
             raise ValueError(reason)
 
     def get(self, key: str, node: str | None = None, freshness: Freshness = Freshness.STALE) -> dict[str, Any]:
-        told = self._as_client(node, Get(key, freshness))
-        if told.value is None:
+        operation = self._call(node, Get(key, freshness))
+        if operation.value is None:
             raise ValueError(no_key(key))
-        return {"node": told.node, "value": told.value}
+        return {"node": operation.node, "value": operation.value}
 
     def put(self, key: str, value: str, node: str | None = None) -> dict[str, Any]:
-        write = self._as_client(node, Put(key, value))
+        write = self._call(node, Put(key, value))
         return {"node": write.node, "index": write.modify_index}
 
     def delete(self, key: str, node: str | None = None) -> dict[str, Any]:
-        write = self._as_client(node, Delete(key))
+        write = self._call(node, Delete(key))
         return {"node": write.node, "index": write.modify_index}
 
     def member(self, action: Literal["join", "leave", "transfer", "snapshot"], node: str) -> dict[str, Any]:
         node = self._cluster.resolve(node)
         requests: dict[str, AdminRequest] = {"join": Join(node), "leave": Leave(node), "transfer": Transfer(node)}
         target, request = (node, TakeSnapshot()) if action == "snapshot" else ("leader", requests[action])
-        self._must_can(request.NEED)
-        done = self._cluster.client(target).call(request)
-        if done.outcome is not Outcome.OK:
-            what = "refused" if done.outcome is Outcome.FAILED else "has not said whether it was done"
-            raise ValueError(f"{done.node} {what}: {done.response.message or done.reason}")
+        self._require(request.NEED)
+        operation = self._cluster.client(target).call(request)
+        if operation.outcome is not Outcome.OK:
+            problem = "refused" if operation.outcome is Outcome.FAILED else "did not confirm the change"
+            raise ValueError(f"{operation.node} {problem}: {operation.response.message or operation.reason}")
         return {"node": node}
 
-    def _as_client(self, node: str | None, question: Get | Put | Delete) -> Operation:
-        """What a client that follows redirects was told. Raises ValueError if it was not served."""
-        told = self._cluster.redirecting_client(self._asked_first(node)).call(question)
-        if told.outcome is not Outcome.OK:
-            raise ValueError(not_served(told, describe_blockers(self._cluster.blockers())))
-        return told
+    def _call(self, node: str | None, request: Get | Put | Delete) -> Operation:
+        """Send a request, following redirects. Raises ValueError unless it succeeds."""
+        operation = self._cluster.redirecting_client(self._first_node(node)).call(request)
+        if operation.outcome is not Outcome.OK:
+            raise ValueError(not_served(operation, describe_blockers(self._cluster.blockers())))
+        return operation
 
-    def _asked_first(self, name: str | None) -> str:
+    def _first_node(self, name: str | None) -> str:
         cluster = self._cluster
         running = [node for node in cluster.nodes if cluster.is_running(node)]
         if name is None and not running:
-            raise ValueError("no node runs, so there is nobody to ask; resume or restart one")
+            raise ValueError("no node is running; resume or restart one")
         leader = cluster.leader() if name is None else None
         node = cluster.resolve(name) if name is not None else leader.name if leader is not None else running[0]
         if cluster.state(node) == "down":
-            raise ValueError(f"{node} is down, and was asked nothing; ask another, or start it with: restart {node}")
+            raise ValueError(
+                f"{node} is down, so no request was sent; use another node, or start it with: restart {node}"
+            )
         return node
 
     def heal(self, a: str | None = None, b: str | None = None, only: Kind | None = None) -> dict[str, Any]:
         network = self._cluster.network
-        links = self._ends(a, b)
+        links = self._links_to_heal(a, b)
         met, before = sum(network.met(links).values()), network.state()
         network.heal(links, only)
         after = network.state()
@@ -302,20 +301,20 @@ class Commands:
             "counted": self._cluster.system.counts,
         }
 
-    def _ends(self, a: str | None, b: str | None) -> frozenset[Link] | None:
+    def _links_to_heal(self, a: str | None, b: str | None) -> frozenset[Link] | None:
         if a is None and b is None:
             return None
         if a is None or b is None:
             raise ValueError(f"a link has two ends; name the other one beside {a or b}, or neither to heal everything")
         return self._between(a, b)
 
-    def down(self, by: str = "whoever has its token") -> dict[str, Any]:
-        """Answers with what is about to end."""
-        ends = [node for node in self._cluster.nodes if self._cluster.pid(node) is not None]
+    def down(self, by: str = "a control API client") -> dict[str, Any]:
+        """Request shutdown, and return the nodes that will stop."""
+        stopping = [node for node in self._cluster.nodes if self._cluster.pid(node) is not None]
         self._on_down(by)
-        return {"nodes": ends, "folder": str(self._cluster.recording.folder)}
+        return {"nodes": stopping, "folder": str(self._cluster.recording.folder)}
 
-    def _put_cut(self, links: frozenset[Link], mode: Mode) -> dict[str, Any]:
+    def _apply_cut(self, links: frozenset[Link], mode: Mode) -> dict[str, Any]:
         self._cluster.network.cut(links, mode)
         return {"links": sorted(map(str, links))}
 

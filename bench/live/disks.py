@@ -1,4 +1,4 @@
-"""The disk of a real node: its folder, what is done to that between the node's lives, and what becomes of its saves."""
+"""Disk faults of live nodes: fsync faults while they run, and changes to their files between incarnations."""
 
 from __future__ import annotations
 
@@ -11,40 +11,38 @@ from faults.power_loss import Lost, SyncTracker
 from faults.syscalls import SyscallInterceptor
 
 
-def spoil(door: SyscallInterceptor | None, former: NodeState, state: NodeState) -> None:
-    """Have the saves of who is behind this door be as `state` has them: they take longer, fail, or are its end. Nothing
-    happens to who has no door."""
-    if door is None:
+def apply_fsync_faults(interceptor: SyscallInterceptor | None, previous: NodeState, state: NodeState) -> None:
+    """Make fsync slow, failing or fatal to match `state`. Does nothing without an interceptor."""
+    if interceptor is None:
         return
-    door.extra_s = state.disk_latency_ms / 1000
-    if state.fsync_fails != former.fsync_fails:
-        door.fails_next = state.fsync_fails
-    if state.strikes != former.strikes:
-        door.kill_during_next_fsync(state.at_next_fsync)
+    interceptor.extra_s = state.disk_latency_ms / 1000
+    if state.fsync_fails != previous.fsync_fails:
+        interceptor.fails_next = state.fsync_fails
+    if state.strikes != previous.strikes:
+        interceptor.kill_during_next_fsync(state.at_next_fsync)
 
 
 class Disk:
-    """The folder `data` of one node, which lies in the run's folder `root`. All is done while the node is down."""
+    """A node's `data` folder inside the run folder `root`. Call the methods only while the node is down."""
 
     def __init__(self, data: Path, root: Path) -> None:
         self._data = data
         self._copy = data.with_name("data-copy")
         self._root = root
         self._synced = SyncTracker()
-        """What the node's processes have made sure of."""
         self.incomplete = False
-        """Whether files were taken from it; the node may refuse to start."""
+        """Whether files were deleted, in which case the node may refuse to start."""
 
     def wipe(self) -> None:
         processes.wipe(self._data, self._root)
         self._synced, self.incomplete = SyncTracker(), False
 
     def copy(self) -> None:
-        """Keep a copy, in place of any former one."""
+        """Back up the data, replacing any earlier copy."""
         processes.copy(self._data, self._copy, self._root)
 
     def restore(self) -> None:
-        """Have it be as it was when it was copied."""
+        """Replace the data with the last copy."""
         processes.copy(self._copy, self._data, self._root)
         self._synced, self.incomplete = SyncTracker(), False
         self._synced.settle(self._data)
@@ -54,11 +52,11 @@ class Disk:
             file.unlink(missing_ok=True)
         self.incomplete = True
 
-    def outlives(self, door: SyscallInterceptor | None) -> None:
-        """The process behind this door has ended."""
-        if door is not None:
-            self._synced.outlived(door.synced)
+    def record_exit(self, interceptor: SyscallInterceptor | None) -> None:
+        """Record what an exited process had fsynced."""
+        if interceptor is not None:
+            self._synced.outlived(interceptor.synced)
 
     def lose_power(self) -> Lost:
-        """Lose what was written and not synced, as far as that can be had."""
+        """Discard unsynced data where possible."""
         return self._synced.discard_unsynced(self._data)

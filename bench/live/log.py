@@ -1,4 +1,4 @@
-"""The one stream into which all nodes of a cluster log, on the clock of their run."""
+"""The merged log of all nodes, with times relative to the start of the run."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ LAST_LINES = 5
 LINE = "%(at_s)9.4f %(levelname)-7s %(name)s: %(message)s"
 
 
-class _OfARun(logging.Formatter):
-    """Writes when it was in seconds since `zero_s`, a reading of the monotonic clock."""
+class _RunFormatter(logging.Formatter):
+    """A formatter that shows seconds since the monotonic time `zero_s`."""
 
     def __init__(self, line: str, zero_s: float) -> None:
         super().__init__(line)
-        # Records have the time of day only. It is compared once with the monotonic clock: a run is short.
+        # Records carry only wall-clock time. Runs are short, so one offset to the monotonic clock is enough.
         self._zero = time.time() - time.monotonic() + zero_s
 
     def format(self, record: logging.LogRecord) -> str:
@@ -24,24 +24,24 @@ class _OfARun(logging.Formatter):
 
 
 def formatter(zero_s: float) -> logging.Formatter:
-    """For one node's own log."""
-    return _OfARun(LINE, zero_s)
+    """Return the formatter for a single node's log."""
+    return _RunFormatter(LINE, zero_s)
 
 
 def new_stream(file: Path, zero_s: float) -> logging.Handler:
-    """A handler for records that say which `node` they are from."""
+    """Return the handler for the merged log. Its records need a `node` attribute."""
     stream = logging.FileHandler(file)
-    stream.setFormatter(_OfARun(f"%(node)-4s {LINE}", zero_s))
+    stream.setFormatter(_RunFormatter(f"%(node)-4s {LINE}", zero_s))
     return stream
 
 
-def end_of(said: str) -> str:
-    """Its last lines, where a program that ends says why."""
-    return "\n  ".join(said.splitlines()[-LAST_LINES:]) or "nothing"
+def last_lines(output: str) -> str:
+    """Return the end of a program's output, which usually shows why it exited."""
+    return "\n  ".join(output.splitlines()[-LAST_LINES:]) or "nothing"
 
 
-def say(stream: logging.Handler, words: str) -> None:
-    """Log what the bench itself has done, for readers of the nodes' log."""
-    record = logging.LogRecord("bench", logging.WARNING, __file__, 0, words, None, None)
+def log_warning(stream: logging.Handler, message: str) -> None:
+    """Write a warning from the bench to the merged log."""
+    record = logging.LogRecord("bench", logging.WARNING, __file__, 0, message, None, None)
     record.node = "-"
     stream.handle(record)

@@ -1,4 +1,4 @@
-"""Ports for a cluster: the first free ones, held for as long as the cluster lives.
+"""Port reservations that last for the lifetime of a cluster.
 
 Two sockets hold each port, until they are closed or the process ends. The first is a claim that all benches on the
 machine see, whatever their users and temporary folders are. The second is bound to the port but does not listen, which
@@ -21,14 +21,15 @@ from faults.links import Address
 
 HOST = "127.0.0.1"
 SPAN = 400
-"""How far up from a base to look. All bases lie below 32768, from where on the kernel hands out ports by itself."""
+"""Number of ports tried from a base. All bases are below the ephemeral range, which starts at 32768."""
 CLOSING_S = 2.0
-"""How long a killed process may still have its ports. One with much memory takes a while to exit."""
-PAUSE_S = 0.01
+"""Time allowed for a killed process to release its ports. Large processes exit slowly."""
+POLL_S = 0.01
 
 
 class Ports:
-    """Raises UserError. `close` releases all ports; so does the end of the process, however it comes."""
+    """A set of reserved ports, released by `close` or at process exit. `first_free` raises UserError if none is
+    free."""
 
     def __init__(self) -> None:
         self._held = contextlib.ExitStack()
@@ -37,7 +38,7 @@ class Ports:
         why: str | None = None
         for port in range(base, base + SPAN):
             try:
-                self._held.enter_context(_held(port))
+                self._held.enter_context(_reserve(port))
             except OSError as error:
                 why = error.strerror
             else:
@@ -51,24 +52,26 @@ class Ports:
 
 
 @contextlib.contextmanager
-def _held(port: int) -> Iterator[None]:
+def _reserve(port: int) -> Iterator[None]:
     """Hold the port until the block ends. Raises OSError if it is taken."""
     with _new_claim() as claim:
         claim.bind(f"\0raft-bench-port-{port}" if claim.family == socket.AF_UNIX else (HOST, port))
-        with _bound(Address(HOST, port)):
+        with _bind(Address(HOST, port)):
             yield
 
 
 def _new_claim() -> socket.socket:
-    """An abstract Unix socket, which belongs to the network namespace as ports do. Only Linux has them: elsewhere the
-    UDP port of the same number is the claim, and nodes cannot use it."""
+    """Create an abstract Unix socket, which is scoped to the network namespace like a port.
+
+    Only Linux has these. Elsewhere the claim is the UDP port with the same number, which nodes then cannot use.
+    """
     if sys.platform == "linux":
         return socket.socket(socket.AF_UNIX)
     return socket.socket(type=socket.SOCK_DGRAM)
 
 
-def _bound(address: Address) -> socket.socket:
-    """A socket that does not listen. Raises OSError if another one listens there."""
+def _bind(address: Address) -> socket.socket:
+    """Return a socket that is bound but not listening. Raises OSError if another socket listens there."""
     bound = socket.socket()
     try:
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -80,18 +83,18 @@ def _bound(address: Address) -> socket.socket:
 
 
 def listener(address: Address) -> str | None:
-    """Name the program that listens on one of our own ports; None if none does."""
+    """Return the name of the program that listens on a reserved port, or None."""
     deadline_s = time.monotonic() + CLOSING_S
     while _is_taken(address):
         if time.monotonic() > deadline_s:
             return _name_of_listener(address.port)
-        time.sleep(PAUSE_S)
+        time.sleep(POLL_S)
     return None
 
 
 def _is_taken(address: Address) -> bool:
     try:
-        _bound(address).close()
+        _bind(address).close()
     except OSError:
         return True
     return False
@@ -100,7 +103,7 @@ def _is_taken(address: Address) -> bool:
 def _name_of_listener(port: int) -> str:
     # Other users' processes are not always shown.
     with contextlib.suppress(psutil.Error):
-        for one in psutil.net_connections("tcp"):
-            if one.status == psutil.CONN_LISTEN and one.laddr[1:] == (port,) and one.pid is not None:
-                return f"{psutil.Process(one.pid).name()} (pid {one.pid})"
+        for sock in psutil.net_connections("tcp"):
+            if sock.status == psutil.CONN_LISTEN and sock.laddr[1:] == (port,) and sock.pid is not None:
+                return f"{psutil.Process(sock.pid).name()} (pid {sock.pid})"
     return "another program"

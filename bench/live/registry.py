@@ -1,7 +1,7 @@
-"""Which clusters run on this machine, and how to reach each: one 0600 file per cluster in the user's state folder.
+"""The registry of running clusters: one 0600 file per cluster in the user's state folder.
 
-A bench holds a lock beside its file, which the kernel releases when the process dies. So a file without a held lock is
-left over from a dead bench, whatever process has its id now.
+Each bench also holds a lock file, which the kernel releases when the process dies. An entry whose lock is free is
+stale, even if its pid has been reused.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ from faults.errors import UserError
 from faults.go_build import own_folder
 
 STATE = "BENCH_STATE_DIR"
-LOOK_S = 0.5
-"""For how long to try for a name's lock: whoever asks if it is held has it for an instant."""
+LOCK_TIMEOUT_S = 0.5
+"""Not zero, because `is_taken` holds the lock briefly."""
 NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,31}")
 
 
@@ -36,22 +36,21 @@ class Registered:
     folder: str
 
     def page(self, key: str = "") -> str:
-        """The address of its live page, with its token or another `key`. Browsers tell nobody what is behind the #."""
+        """Return the dashboard URL with `key` or the token in its fragment, which browsers never send."""
         return f"{self.url}/#{key or self.token}"
 
 
 def state_folder() -> Path:
-    """BENCH_STATE_DIR, or the user's own. Raises UserError."""
+    """Return BENCH_STATE_DIR, or the user's default state folder. Raises UserError."""
     return Path(os.environ.get(STATE) or own_folder(platformdirs.user_state_path))
 
 
 @contextlib.contextmanager
 def taken(name: str) -> Iterator[None]:
-    """The name is this process's until the block ends or the process dies. Raises UserError if another process has
-    it."""
+    """Lock the cluster name for the duration of the block. Raises UserError if another process holds it."""
     file = _lock_file(name)
     file.parent.mkdir(parents=True, exist_ok=True)
-    lock = filelock.FileLock(file, timeout=LOOK_S)
+    lock = filelock.FileLock(file, timeout=LOCK_TIMEOUT_S)
     try:
         lock.acquire()
     except filelock.Timeout as error:
@@ -64,33 +63,33 @@ def taken(name: str) -> Iterator[None]:
 
 
 def register(name: str, entry: Registered) -> None:
-    """Write down where the cluster is; its name must be `taken`."""
+    """Write the cluster's entry. Call this inside `taken`."""
     # A dead bench may have left a file behind, perhaps with other permissions.
-    forget(name)
+    unregister(name)
     descriptor = os.open(_file(name), os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     with os.fdopen(descriptor, "wb") as stream:
         stream.write(msgspec.json.encode(entry))
 
 
 def check_free(name: str) -> None:
-    """Raises UserError if a cluster of this name runs, or if no cluster can have this name."""
+    """Raise UserError if the name is invalid or belongs to a running cluster."""
     if look_up(name) is not None:
         raise UserError(
             f"a cluster named {name} is running; choose another --name, or: python -m bench down --name {name}"
         )
 
 
-def forget(name: str) -> None:
+def unregister(name: str) -> None:
     file = _file(name)
     if file.is_dir() and not file.is_symlink():
-        # Docker makes one where a file that is to be mounted is missing.
+        # Docker creates a directory when asked to mount a missing file.
         shutil.rmtree(file)
     else:
         file.unlink(missing_ok=True)
 
 
 def look_up(name: str) -> Registered | None:
-    """The running cluster of this name; None if there is none, or if its file is damaged or another user's."""
+    """Return a running cluster's entry, or None if it is missing, stale, damaged or another user's."""
     try:
         entry = msgspec.json.decode(_file(name).read_bytes(), type=Registered)
     except (OSError, msgspec.MsgspecError, ValueError):
@@ -99,7 +98,7 @@ def look_up(name: str) -> Registered | None:
 
 
 def is_taken(name: str) -> bool:
-    """Whether a living process has `taken` the name."""
+    """Return whether a process holds the lock for this name."""
     with contextlib.suppress(OSError), _lock_file(name).open("rb") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
@@ -113,7 +112,7 @@ def running() -> list[str]:
 
 
 def running_entries() -> list[tuple[str, Registered]]:
-    """The clusters that run, by name."""
+    """Return the running clusters, sorted by name."""
     names = sorted(file.stem for file in (state_folder() / "clusters").glob("*.json"))
     entries = ((name, look_up(name)) for name in names if NAME.fullmatch(name))
     return [(name, entry) for name, entry in entries if entry is not None]

@@ -1,6 +1,6 @@
-"""Limits on what a running node may have: a disk and a memory that are full for its processes alone.
+"""Full-disk and out-of-memory faults for a single node, implemented with resource limits.
 
-Only soft limits are moved, never hard ones, so that what was taken away can be given back.
+Only soft limits change, because a lowered hard limit cannot be raised again.
 """
 
 from __future__ import annotations
@@ -13,46 +13,45 @@ from faults.lifeline import tree
 from faults.nodes import NodeState
 
 AVAILABLE = hasattr(psutil.Process, "rlimit")
-"""Whether another process's limits can be moved here: only Linux has prlimit."""
+"""Whether another process's limits can be changed. Only Linux has prlimit."""
 
 
-def change(pid: int, former: NodeState, state: NodeState) -> None:
-    """Take room away from a program and all that it has started, or give it back."""
+def change(pid: int, previous: NodeState, state: NodeState) -> None:
+    """Update the limits of a process and its descendants to match `state`."""
     for process in tree(pid):
         with contextlib.suppress(psutil.NoSuchProcess):
-            if state.disk_full != former.disk_full:
+            if state.disk_full != previous.disk_full:
                 (fill_disk if state.disk_full else free_disk)(process.pid)
-            if state.memory_full != former.memory_full:
+            if state.memory_full != previous.memory_full:
                 (exhaust_memory if state.memory_full else free_memory)(process.pid)
 
 
 def fill_disk(pid: int) -> None:
-    """Whatever the process writes to a file fails from now on."""
-    _limit(pid, psutil.RLIMIT_FSIZE, 0)
+    """Make all file writes of the process fail."""
+    _set_limit(pid, psutil.RLIMIT_FSIZE, 0)
 
 
 def free_disk(pid: int) -> None:
-    _limit(pid, psutil.RLIMIT_FSIZE, _usual(psutil.RLIMIT_FSIZE))
+    _set_limit(pid, psutil.RLIMIT_FSIZE, _default_limit(psutil.RLIMIT_FSIZE))
 
 
 def exhaust_memory(pid: int) -> None:
-    """The process gets no more memory. Its address space is not limited: malloc reserves far more of that than it
-    uses."""
-    _limit(pid, psutil.RLIMIT_DATA, int(psutil.Process(pid).memory_info().data))
+    """Make further allocations fail. Limits data, not address space, since malloc reserves far more than it uses."""
+    _set_limit(pid, psutil.RLIMIT_DATA, int(psutil.Process(pid).memory_info().data))
 
 
 def free_memory(pid: int) -> None:
-    _limit(pid, psutil.RLIMIT_DATA, _usual(psutil.RLIMIT_DATA))
+    _set_limit(pid, psutil.RLIMIT_DATA, _default_limit(psutil.RLIMIT_DATA))
 
 
-def _limit(pid: int, resource: int, soft: int) -> None:
-    """Raises psutil.NoSuchProcess."""
+def _set_limit(pid: int, resource: int, soft: int) -> None:
+    """Set a soft limit. Raises psutil.NoSuchProcess."""
     process = psutil.Process(pid)
     _, hard = process.rlimit(resource)
     process.rlimit(resource, (soft, hard))
 
 
-def _usual(resource: int) -> int:
-    """This process's own limit, with which its children begin too."""
+def _default_limit(resource: int) -> int:
+    """Return this process's soft limit, which its children inherit."""
     soft, _ = psutil.Process().rlimit(resource)
     return soft

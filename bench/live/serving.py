@@ -1,4 +1,4 @@
-"""A cluster that other terminals can find and speak to, and why it ends."""
+"""Helpers that expose a cluster to other terminals and wait for a shutdown request."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ from bench.live.cluster import LiveCluster
 from bench.live.control import Control
 
 Ended = queue.SimpleQueue[str]
-"""Whatever arrives in it ends the cluster: the reason, in words.
+"""A queue of shutdown reasons; the first one stops the cluster.
 
-Not an Event: its set() in a signal handler can wait for ever for the wait() that it interrupted. Whoever waits has a
-timeout: a signal that comes just before the main thread sleeps in a lock does not wake it.
+Not an Event: set() in a signal handler can deadlock with the wait() that it interrupted. Readers need a timeout,
+because a signal that arrives just before the main thread blocks on a lock does not wake it.
 """
 
 
 @contextlib.contextmanager
 def controlled(cluster: LiveCluster, ended: Ended) -> Iterator[Control]:
-    """The cluster obeys its control API until the block ends; `ended` gets who asks for its end."""
+    """Serve the control API during the block. Shutdown requests go to `ended`."""
     control = Control(cluster, lambda by: ended.put(f"taken down by: {by}"))
     control.start()
     try:
@@ -32,13 +32,13 @@ def controlled(cluster: LiveCluster, ended: Ended) -> Iterator[Control]:
 
 @contextlib.contextmanager
 def registered(name: str, cluster: LiveCluster, control: Control) -> Iterator[registry.Registered]:
-    """Other terminals find the cluster under this name, which must be `registry.taken`, until the block ends."""
+    """List the cluster in the registry during the block. Call this inside `registry.taken`."""
     entry = registry.Registered(control.url, control.token, os.getpid(), str(cluster.recording.folder))
     registry.register(name, entry)
     try:
         yield entry
     finally:
-        registry.forget(name)
+        registry.unregister(name)
 
 
 def wait_for_end(ended: Ended) -> str:

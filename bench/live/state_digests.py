@@ -1,32 +1,34 @@
-"""What nodes held at one index, where they can still tell it: it is the same on all that agree."""
+"""Collection of the nodes' state digests at a common log index."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Mapping
 
-REST = 10
-"""So many times as long as nodes took for their digests, they are left in peace after it."""
+PAUSE_FACTOR = 10
+"""The pause after a collection, as a multiple of its duration. Digests of large states are expensive."""
 
 
 class StateDigests:
-    """`digest` asks a node for that of what it held when it had applied all up to an index; None if it does not say."""
+    """A rate-limited collector. `digest` returns a node's state digest at an index, or None if unavailable."""
 
     def __init__(self, digest: Callable[[str, int], str | None]) -> None:
         self._digest = digest
-        self._compared = 0
-        self._again_s = 0.0
+        self._last_index = 0
+        self._due_s = 0.0
 
-    def response(self, reached: Mapping[str, int]) -> Iterator[tuple[str, int, str]]:
-        """The node, the index and the digest of each, at the last index that all have reached. Nothing if that is the
-        same as before, or too soon: to take a digest of much is work for a node, which has other things to do."""
-        index, began_s = min(reached.values(), default=0), time.monotonic()
-        if index == self._compared or began_s < self._again_s:
+    def collect(self, applied: Mapping[str, int]) -> Iterator[tuple[str, int, str]]:
+        """Yield (node, index, digest) at the highest index that all nodes have applied.
+
+        Yields nothing if that index is unchanged or the last collection was too recent.
+        """
+        index, began_s = min(applied.values(), default=0), time.monotonic()
+        if index == self._last_index or began_s < self._due_s:
             return
-        self._compared = index
-        for node in reached:
+        self._last_index = index
+        for node in applied:
             digest = self._digest(node, index)
             if digest is not None:
                 yield node, index, digest
         now_s = time.monotonic()
-        self._again_s = now_s + REST * (now_s - began_s)
+        self._due_s = now_s + PAUSE_FACTOR * (now_s - began_s)

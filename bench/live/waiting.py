@@ -1,4 +1,4 @@
-"""Waiting for a condition of the real world: checked at short intervals, until a deadline."""
+"""Polling for a condition in real time."""
 
 from __future__ import annotations
 
@@ -10,20 +10,19 @@ from bench.core.cluster import WaitTimeoutError
 
 T = TypeVar("T")
 
-FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.001, 0.02
+FIRST_PAUSE_S, MAX_PAUSE_S = 0.001, 0.02
 
 
 def wait_until(
     condition: Callable[[], T | None], what: str, timeout_s: float = 30.0, *, seen: Callable[[], str] | None = None
 ) -> T:
-    """The condition's first true value. Raises WaitTimeoutError naming `what`, and the lines of what was `seen`
-    last."""
+    """Poll `condition` and return its first truthy value. Raises WaitTimeoutError with `what` and `seen()`."""
     deadline = time.monotonic() + timeout_s
     pause_s = FIRST_PAUSE_S
-    while not (found := condition()):
+    while not (result := condition()):
         if time.monotonic() > deadline:
-            told = f". Seen last:{seen()}" if seen is not None else ""
-            raise WaitTimeoutError(f"not within {timeout_s:g} s: {what}{told}")
+            details = f". Seen last:{seen()}" if seen is not None else ""
+            raise WaitTimeoutError(f"not within {timeout_s:g} s: {what}{details}")
         time.sleep(pause_s)
-        pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
-    return found
+        pause_s = min(2 * pause_s, MAX_PAUSE_S)
+    return result

@@ -1,4 +1,4 @@
-"""Clients in the background: each asks its script's next question, and goes to another node when it is not served."""
+"""Background clients that send generated requests and switch to another node after a failure."""
 
 from __future__ import annotations
 
@@ -11,49 +11,53 @@ from bench.core.cluster import NoSuchNodeError, UnsupportedError
 from bench.core.operations import Operation, Request
 from bench.core.workload import ClientState, OpGenerator, Rate
 
-Ask = Callable[[int, str, Request], Operation]
+Call = Callable[[int, str, Request], Operation]
 
 
 class LiveWorkers:
-    """One thread for each client, which is a number and its script. `ask` resolves roles; it raises NoSuchNodeError for
-    a role that no node has, and UnsupportedError once the cluster is stopped."""
+    """One thread per client, each given as (number, generator).
+
+    `call` resolves roles. It raises NoSuchNodeError if no node has the role, and UnsupportedError after shutdown.
+    """
 
     def __init__(
         self,
         clients: Sequence[tuple[int, OpGenerator]],
         nodes: Sequence[str],
-        ask: Ask,
+        call: Call,
         *,
         pace: Rate,
         rng: random.Random,
     ) -> None:
-        self._ask = ask
+        self._call = call
         self._pace = pace
         self._random = rng.random
-        self._talkers = [(number, ClientState(script, nodes, turn)) for turn, (number, script) in enumerate(clients)]
+        self._clients = [
+            (number, ClientState(generator, nodes, turn)) for turn, (number, generator) in enumerate(clients)
+        ]
         self._stopping = threading.Event()
         self._threads: list[threading.Thread] = []
         self._failure: BaseException | None = None
 
     @property
     def idle(self) -> bool:
-        """Raises any error of a client."""
+        """Whether all clients have finished. Re-raises a client's error."""
         self._raise_failure()
         return not any(thread.is_alive() for thread in self._threads)
 
     def acknowledged(self) -> int:
-        """Raises any error of a client: its caller may be waiting for more."""
+        """Return the number of acknowledged writes. Re-raises a client's error, so that pollers fail fast."""
         self._raise_failure()
-        return sum(talker.acknowledged for _, talker in self._talkers)
+        return sum(client.acknowledged for _, client in self._clients)
 
     def _raise_failure(self) -> None:
         if self._failure is not None:
             raise self._failure
 
     def start(self, *, at_once: bool = False) -> None:
-        for number, talker in self._talkers:
+        for number, client in self._clients:
             thread = threading.Thread(
-                target=self._run, args=(number, talker, at_once), name=f"client-{number}", daemon=True
+                target=self._run, args=(number, client, at_once), name=f"client-{number}", daemon=True
             )
             self._threads.append(thread)
             thread.start()
@@ -62,32 +66,32 @@ class LiveWorkers:
         self._stopping.set()
 
     def join(self, timeout_s: float) -> None:
-        """Wait until each has the answer to its last question, but no longer than this."""
+        """Wait up to `timeout_s` for all clients to finish."""
         deadline_s = time.monotonic() + timeout_s
         for thread in self._threads:
             thread.join(max(0.0, deadline_s - time.monotonic()))
 
-    def _run(self, number: int, talker: ClientState, at_once: bool) -> None:
+    def _run(self, number: int, client: ClientState, at_once: bool) -> None:
         try:
-            self._work(number, talker, at_once)
+            self._work(number, client, at_once)
         except UnsupportedError:
             # A scenario left this client behind, and the cluster is gone.
             return
         except BaseException as error:  # noqa: BLE001
-            # Raised to the caller that waits for these clients, instead of being printed on a stderr that nobody reads.
+            # Re-raised in the thread that waits for these clients; on stderr it would go unnoticed.
             self._failure = error
 
-    def _work(self, number: int, talker: ClientState, at_once: bool) -> None:
+    def _work(self, number: int, client: ClientState, at_once: bool) -> None:
         if not at_once:
-            self._rest(0.0)
-        # A client that starts `at_once` asks once, however soon it is stopped: many an operator gets no time at all.
-        while talker.asks is not None and (at_once or not self._stopping.is_set()):
-            at_once, asked_s = False, time.monotonic()
+            self._throttle(0.0)
+        # `at_once` guarantees one request, because admin clients are often stopped right after they start.
+        while client.asks is not None and (at_once or not self._stopping.is_set()):
+            at_once, sent_s = False, time.monotonic()
             try:
-                talker.on_response(self._ask(number, talker.node, talker.asks))
+                client.on_response(self._call(number, client.node, client.asks))
             except NoSuchNodeError:
-                talker.move_on()
-            self._rest(time.monotonic() - asked_s)
+                client.move_on()
+            self._throttle(time.monotonic() - sent_s)
 
-    def _rest(self, asking_s: float) -> None:
-        self._stopping.wait(self._pace.wait_s(asking_s, self._random()))
+    def _throttle(self, latency_s: float) -> None:
+        self._stopping.wait(self._pace.wait_s(latency_s, self._random()))

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from bench.core.case import Plan
 from bench.live.cluster import LiveCluster
-from bench.measure.load import Timed, Writer, drive
+from bench.measure.load import TimedResponse, Writer, drive
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import Recording
 from bench.systems import find_system
@@ -53,10 +53,10 @@ def election(cluster: LiveCluster, fault: Fault) -> Samples:
             old = cluster.wait_for_leader()
             since_s = _lose_leader(cluster, fault)[0] - cluster.recording.zero_s
             traces = cluster.recording.evidence().traces
-            records = [one for node in traces if node != old for one in traces[node] if one["at_s"] >= since_s]
-            new_terms = {one["term"] for one in records if one.get("role") == "Leader"}
-            campaign_s = min(one["at_s"] for one in records if one.get("role") in ("PreCandidate", "Candidate"))
-            commit_s = min(one["at_s"] for one in records if one.get("entry_term") in new_terms)
+            records = [event for node in traces if node != old for event in traces[node] if event["at_s"] >= since_s]
+            new_terms = {event["term"] for event in records if event.get("role") == "Leader"}
+            campaign_s = min(event["at_s"] for event in records if event.get("role") in ("PreCandidate", "Candidate"))
+            commit_s = min(event["at_s"] for event in records if event.get("entry_term") in new_terms)
             yield 1000 * (commit_s - campaign_s)
 
 
@@ -65,7 +65,7 @@ def start(cluster: LiveCluster, _: Fault) -> Samples:
     began_s = time.monotonic()
     with cluster, _writer(cluster) as writer:
         cluster.wait_until(lambda: bool(writer.acknowledged), "a write is acknowledged", DEADLINE_S)
-    yield 1000 * (writer.acknowledged[0].answered_s - began_s)
+    yield 1000 * (writer.acknowledged[0].received_s - began_s)
 
 
 def writes(cluster: LiveCluster, _: Fault) -> Samples:
@@ -77,8 +77,8 @@ def writes(cluster: LiveCluster, _: Fault) -> Samples:
 def throughput(cluster: LiveCluster, _: Fault) -> Samples:
     """Yield the number of writes that 64 clients get acknowledged in each second."""
     with cluster, closing(_responses(cluster, clients=64)) as responses:
-        began_s = next(responses).answered_s
-        for _second, group in itertools.groupby(responses, lambda response: int(response.answered_s - began_s)):
+        began_s = next(responses).received_s
+        for _second, group in itertools.groupby(responses, lambda response: int(response.received_s - began_s)):
             yield len(list(group))
 
 
@@ -130,7 +130,7 @@ def _lose_leader(cluster: LiveCluster, fault: Fault) -> list[float]:
                 "another node acknowledges a write",
                 DEADLINE_S,
             )
-            return [ack.answered_s for ack in acks[last_before:]]
+            return [ack.received_s for ack in acks[last_before:]]
 
 
 def _writer(cluster: LiveCluster) -> Writer:
@@ -138,11 +138,11 @@ def _writer(cluster: LiveCluster) -> Writer:
     return Writer(addresses, _puts(cluster), cluster.system.is_acknowledged)
 
 
-def _responses(cluster: LiveCluster, clients: int) -> Generator[Timed, None, None]:
+def _responses(cluster: LiveCluster, clients: int) -> Generator[TimedResponse, None, None]:
     leader = cluster.node_plan(cluster.wait_for_leader()).client
     with closing(drive(leader, _puts(cluster), connections=clients)) as responses:
         for response in itertools.islice(responses, WARM_UP_WRITES, None):
-            # A refusal is fast, and would flatter the result.
+            # Rejections are fast and would skew the result.
             if not cluster.system.is_acknowledged(response.status):
                 raise UserError(f"a write failed with status {response.status}; measure again on a less busy machine")
             yield response

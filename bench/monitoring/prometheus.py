@@ -1,4 +1,4 @@
-"""A real Prometheus of our own: where it is found, how it is run, and what it is asked."""
+"""A Prometheus server that the bench starts and queries."""
 
 from __future__ import annotations
 
@@ -20,14 +20,13 @@ from faults.links import Address
 from faults.processes import ManagedProcess, launch_program
 
 VARIABLE = "PROMETHEUS"
-WAY_OUT = f"install it (Debian: apt install prometheus) so that it is on PATH, or set {VARIABLE} to it"
+INSTALL_HINT = f"install it (Debian: apt install prometheus) so that it is on PATH, or set {VARIABLE} to it"
 
 START_DEADLINE_S = 30.0
 RESPONSE_TIMEOUT_S = 10.0
-GLANCE_TIMEOUT_S = 1.0
-"""For who asks twice a second, and can do without."""
-LOOK_S = 1.0
-"""How often it is looked whom to watch."""
+POLL_TIMEOUT_S = 1.0
+"""Short, because the dashboard polls twice a second and can use the previous result."""
+TARGET_REFRESH_S = 1.0
 
 
 class Alert(NamedTuple):
@@ -35,23 +34,24 @@ class Alert(NamedTuple):
 
     name: str
     severity: str
-    words: str
+    description: str
 
 
 def find_prometheus() -> Path:
     """Return the binary that PROMETHEUS names, or the one on PATH. Raises UserError."""
-    named = os.environ.get(VARIABLE)
-    found = shutil.which(named or "prometheus")
-    if found is None:
-        missing = f"{VARIABLE} is {named}, which is no executable file" if named else "there is no Prometheus"
-        raise UserError(f"{missing}; {WAY_OUT}")
-    return Path(found).absolute()
+    configured = os.environ.get(VARIABLE)
+    binary = shutil.which(configured or "prometheus")
+    if binary is None:
+        missing = f"{VARIABLE} is {configured}, which is no executable file" if configured else "there is no Prometheus"
+        raise UserError(f"{missing}; {INSTALL_HINT}")
+    return Path(binary).absolute()
 
 
 class Prometheus:
-    """A Prometheus at `address`, with all that it reads and writes in `folder`, which is gone once it is stopped.
+    """A Prometheus process at `address`. Its files are in `folder`, which `stop` deletes.
 
-    `watched` says where each node is, and is asked again and again. `lost` is told if it ends by itself, in words.
+    `get_targets` is polled for the nodes' addresses. `on_exit` is called with the reason if the process exits
+    unexpectedly.
     """
 
     def __init__(
@@ -61,8 +61,8 @@ class Prometheus:
         folder: Path,
         log: Path,
         *,
-        watched: Callable[[], Mapping[str, Address]],
-        lost: Callable[[str], None],
+        get_targets: Callable[[], Mapping[str, Address]],
+        on_exit: Callable[[str], None],
         times_faster: int = 1,
     ) -> None:
         self.url = f"http://{address}"
@@ -72,80 +72,79 @@ class Prometheus:
             f"--config.file={folder / files.CONFIGURATION}",
             f"--storage.tsdb.path={folder / 'data'}",
             f"--web.listen-address={address}",
-            # Any website could read what it says otherwise.
+            # By default, any website could read its API.
             f"--web.cors.origin={re.escape(self.url)}",
             "--log.level=warn",
         ]
         self._folder = folder
         self._log = log
-        self._watched = watched
+        self._get_targets = get_targets
         self._targets: dict[str, Address] = {}
-        """Those that it has been told of."""
-        self._lost = lost
-        self._glimpsed: list[Alert] = []
+        self._on_exit = on_exit
+        self._last_alerts: list[Alert] = []
         self._process: ManagedProcess | None = None
-        self._over = threading.Event()
-        self._follower = threading.Thread(target=self._follow, name="prometheus", daemon=True)
+        self._stopping = threading.Event()
+        self._refresher = threading.Thread(target=self._refresh_targets, name="prometheus", daemon=True)
 
     def __str__(self) -> str:
-        """Where it is, or that it has ended, and why."""
-        return self.url if self._is_alive else self._end_in_words()
+        """Return the URL, or the reason why the process exited."""
+        return self.url if self._is_alive else self._describe_exit()
 
     @property
     def _is_alive(self) -> bool:
         return self._process is not None and self._process.alive
 
-    # From beginning to end
+    # Lifecycle
 
     def start(self) -> None:
-        """Returns once it answers. Raises UserError."""
-        self._targets = dict(self._watched())
+        """Start the server and wait until it is ready. Raises UserError."""
+        self._targets = dict(self._get_targets())
         files.write(files.contents(self._folder, targets=self._targets, times_faster=self.times_faster, url=self.url))
         self._log.touch()
         self._process = launch_program(self._argv, env={}, output=self._log, name="prometheus")
         deadline_s = time.monotonic() + START_DEADLINE_S
         while not self._is_ready():
             if not self._is_alive:
-                raise UserError(f"Prometheus {self._end_in_words()}")
+                raise UserError(f"Prometheus {self._describe_exit()}")
             if time.monotonic() > deadline_s:
                 raise UserError(f"Prometheus did not start within {START_DEADLINE_S:g} s; see {self._log}")
             time.sleep(0.02)
-        self._follower.start()
+        self._refresher.start()
 
     def stop(self) -> None:
-        self._over.set()
-        if self._follower.is_alive():
-            self._follower.join()
+        self._stopping.set()
+        if self._refresher.is_alive():
+            self._refresher.join()
         if self._process is not None:
             self._process.kill()
         processes.wipe(self._folder, self._folder.parent)
 
     def _is_ready(self) -> bool:
         try:
-            return self._get("/-/ready", GLANCE_TIMEOUT_S).ok
+            return self._get("/-/ready", POLL_TIMEOUT_S).ok
         except UserError:
             return False
 
-    def _follow(self) -> None:
-        """Have it watch whoever is to be watched now, until it ends."""
-        while not self._over.wait(LOOK_S):
+    def _refresh_targets(self) -> None:
+        """Keep the scrape targets up to date until the server stops."""
+        while not self._stopping.wait(TARGET_REFRESH_S):
             if not self._is_alive:
-                self._lost(f"Prometheus {self._end_in_words()}")
+                self._on_exit(f"Prometheus {self._describe_exit()}")
                 return
-            targets = dict(self._watched())
+            targets = dict(self._get_targets())
             if targets != self._targets:
                 files.write({self._folder / files.TARGETS: files.targets_text(targets)})
                 self._targets = targets
 
-    def _end_in_words(self) -> str:
+    def _describe_exit(self) -> str:
         status = self._process.exit_code if self._process is not None else None
         *_, last = "", *self._log.read_text(errors="replace").splitlines()
-        return f"has ended, with exit status {status}; {last.partition('msg=')[2] or last or 'it said nothing'}"
+        return f"exited with status {status}; {last.partition('msg=')[2] or last or 'no output'}"
 
-    # What it is asked
+    # Queries
 
     def alerts(self, timeout_s: float = RESPONSE_TIMEOUT_S) -> list[Alert]:
-        """Those that are firing. Raises UserError."""
+        """Return the firing alerts. Raises UserError."""
         alerts = self._get("/api/v1/alerts", timeout_s).json()["data"]["alerts"]
         return [
             Alert(alert["labels"]["alertname"], alert["labels"]["severity"], alert["annotations"]["description"])
@@ -153,21 +152,21 @@ class Prometheus:
             if alert["state"] == "firing"
         ]
 
-    def glance(self) -> list[Alert]:
-        """Those that were firing when it last answered in time; none once it has ended."""
+    def poll_alerts(self) -> list[Alert]:
+        """Return the firing alerts, the previous result on a timeout, or an empty list if the server has exited."""
         try:
-            self._glimpsed = self.alerts(GLANCE_TIMEOUT_S)
+            self._last_alerts = self.alerts(POLL_TIMEOUT_S)
         except UserError:
-            return self._glimpsed if self._is_alive else []
-        return self._glimpsed
+            return self._last_alerts if self._is_alive else []
+        return self._last_alerts
 
     def fires(self, name: str) -> bool:
-        """Whether the alert of this name does, for whatever node. Raises UserError."""
+        """Return whether this alert is firing for any node. Raises UserError."""
         return any(alert.name == name for alert in self.alerts())
 
     def _get(self, path: str, timeout_s: float) -> requests.Response:
         if not self._is_alive:
-            raise UserError(f"Prometheus {self._end_in_words()}")
+            raise UserError(f"Prometheus {self._describe_exit()}")
         with requests.Session() as session:
             session.trust_env = False
             try:

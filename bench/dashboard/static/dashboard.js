@@ -1,84 +1,84 @@
-// The live page of a cluster. What it shows comes from the bench (bench/dashboard/pages.py), and is set as text, never as
-// markup. What it does are the commands of `python -m bench`, asked of the same API.
+// The live page of a cluster. Data comes from bench/dashboard/pages.py and is inserted as text, never as markup.
+// Controls send the same commands as `python -m bench`.
 
 import { draw } from "/report/axis.js";
 
 let token = location.hash.slice(1);
-const AGAIN_MS = 1000, MOST_TRIES = 5, MOST_TOLD = 300;
+const POLL_MS = 1000, MAX_TRIES = 5, MAX_LOG_ENTRIES = 300;
 const $ = (selector, inside = document) => inside.querySelector(selector);
-const made = (name, properties) => Object.assign(document.createElement(name), properties);
-const say = (words) => { $("#said").textContent = words; };
+const create = (name, properties) => Object.assign(document.createElement(name), properties);
+const showMessage = (text) => { $("#message").textContent = text; };
 
-// Asking the bench
+// Control API
 
-async function ask(path, options = {}) {
-  const answer = await fetch(path, { ...options, headers: { Authorization: `Bearer ${token}` } });
-  if (answer.ok) return answer;
-  throw Object.assign(new Error((await answer.json()).error), { status: answer.status });
+async function request(path, options = {}) {
+  const response = await fetch(path, { ...options, headers: { Authorization: `Bearer ${token}` } });
+  if (response.ok) return response;
+  throw Object.assign(new Error((await response.json()).error), { status: response.status });
 }
 
-/** Perform a command of the bench, with its arguments. Returns null if it was refused, and says why. */
-async function command(name, asked = {}) {
+/** Send a command and return its result. On failure, show the error and return null. */
+async function command(name, args = {}) {
   try {
-    const answer = await (await ask(`/${name}`, { method: "POST", body: JSON.stringify(asked) })).json();
-    say(answer.warnings.join("; "));
-    return answer;
+    const response = await (await request(`/${name}`, { method: "POST", body: JSON.stringify(args) })).json();
+    showMessage(response.warnings.join("; "));
+    return response;
   } catch (error) {
-    say(error.message);
+    showMessage(error.message);
     return null;
   }
 }
 
-// What is seen
+// Rendering
 
-let look = null, last = 0;
-const names = () => look.nodes.map((row) => row.node);
-const groups = () => (look.groups.length ? look.groups : [names()]);
-const on = (from, to) => (look.short[`${from}->${to}`] ?? []).join(" ");
-const role = (row) => row.role ?? (row.state === "running" ? "no answer" : row.state);
+let cluster = null, last = 0;
+const names = () => cluster.nodes.map((row) => row.node);
+const groups = () => (cluster.groups.length ? cluster.groups : [names()]);
+const linkFaults = (from, to) => (cluster.short[`${from}->${to}`] ?? []).join(" ");
+const role = (row) => row.role ?? (row.state === "running" ? "no response" : row.state);
 
-/** Show what the bench says of the cluster now. */
+/** Render a new cluster status. */
 function show(newer) {
-  const first = !look;
-  look = newer;
+  const first = !cluster;
+  cluster = newer;
   if (first) build();
-  const leader = look.nodes.find((row) => row.node === look.leader);
+  const leader = cluster.nodes.find((row) => row.node === cluster.leader);
   const term = leader && leader.term !== null ? ` in term ${leader.term}` : "";
-  $("#leads").textContent = leader ? `${leader.node} leads${term}` : "nobody leads";
-  document.title = `${$("#leads").textContent} · Raft bench`;
-  showActivity(look.clients, look.scenario);
-  showAlerts(look);
-  look.nodes.forEach(showNode);
+  $("#leader").textContent = leader ? `${leader.node} leads${term}` : "no node leads";
+  document.title = `${$("#leader").textContent} · Raft bench`;
+  showActivity(cluster.clients, cluster.scenario);
+  showAlerts(cluster);
+  cluster.nodes.forEach(showNode);
   for (const button of $("#matrix").querySelectorAll("button")) showLink(button);
   showMap();
-  look.happened.forEach(tell);
+  cluster.happened.forEach(appendEvent);
 }
 
-/** What there is one of for each node or link, and stays as long as the page. */
+/** Create the elements for each node and link. Runs once. */
 function build() {
   for (const name of names()) {
     $("#nodes tbody").append($("#node").content.cloneNode(true));
-    $("#who").append(new Option(name));
-    $("#dots").append(shape("g", { "data-node": name }, shape("circle", { r: RIM }),
+    $("#source").append(new Option(name));
+    $("#dots").append(shape("g", { "data-node": name }, shape("circle", { r: NODE_RADIUS }),
       shape("text", { y: -2 }, name), shape("text", { y: 13, class: "index" })));
   }
-  $("#lines").classList.toggle("many", names().length > FEW);
+  $("#lines").classList.toggle("many", names().length > MAX_LABELLED_NODES);
   $("#lines").classList.toggle("dense", names().length > 5);
-  $("#matrix thead").append(line("th", ["from/to", ...names()]));
+  $("#matrix thead").append(tableRow("th", ["from/to", ...names()]));
   for (const from of [...names(), "client"]) {
-    const buttons = names().map((to) => (from === to ? "" : linked(made("button", { title: `${from} to ${to}` }), from, to)));
-    $("#matrix tbody").append(line("td", [made("b", { textContent: from }), ...buttons]));
+    const buttons = names().map((to) => (from === to ? "" : linked(create("button", { title: `${from} to ${to}` }), from, to)));
+    $("#matrix tbody").append(tableRow("td", [create("b", { textContent: from }), ...buttons]));
     if (from === "client") continue;
     $("#lines").append(...names().filter((to) => to !== from).map((to) => linked(shape("g", {}, shape("title", {}),
-      shape("path", { class: "hit" }), shape("path", { class: "way" }), shape("text", {})), from, to)));
+      shape("path", { class: "hit" }), shape("path", { class: "shaft" }), shape("text", {})), from, to)));
   }
   $("main").inert = false;
-  say("");
+  showMessage("");
 }
 
-function line(kind, parts) {
-  const row = made("tr");
-  row.append(...parts.map((part) => { const cell = made(kind); cell.append(part); return cell; }));
+function tableRow(tag, parts) {
+  const row = create("tr");
+  row.append(...parts.map((part) => { const cell = create(tag); cell.append(part); return cell; }));
   return row;
 }
 
@@ -95,27 +95,27 @@ function shape(name, attributes, ...inside) {
 }
 
 function showActivity({ workload, clients, acknowledged_per_s: rate }, { scenario, verdict, reason }) {
-  const work = workload ? ` · ${clients} clients at work: ${workload}` : "";
+  const work = workload ? ` · ${clients} clients running: ${workload}` : "";
   $("#rate").textContent = `${rate} writes acknowledged in the last second${work}`;
-  const came = verdict ? `: ${verdict}${verdict === "VALID" ? "" : `, ${reason}`}` : " is being played";
-  $("#played").textContent = scenario ? `${scenario}${came}` : "";
+  const outcome = verdict ? `: ${verdict}${verdict === "VALID" ? "" : `, ${reason}`}` : " is running";
+  $("#verdict").textContent = scenario ? `${scenario}${outcome}` : "";
 }
 
-/** Those that fire, if a Prometheus watches the nodes. One that has ended has no address, but says why. */
+/** Show the firing alerts. `prometheus` is a URL, the reason why it exited, or null. */
 function showAlerts({ prometheus, alerts }) {
-  const there = prometheus?.startsWith("http"), link = $("#prometheus");
-  link.textContent = prometheus ? `Prometheus ${there ? "watches the nodes" : prometheus}` : "";
-  if (there) link.href = prometheus;
+  const running = prometheus?.startsWith("http"), link = $("#prometheus");
+  link.textContent = prometheus ? `Prometheus ${running ? "is monitoring the nodes" : prometheus}` : "";
+  if (running) link.href = prometheus;
   else link.removeAttribute("href");
-  $("#alerts").replaceChildren(...alerts.map(({ alert, words }) => made("li", { textContent: `${alert}: ${words}` })));
+  $("#alerts").replaceChildren(...alerts.map(({ alert, words }) => create("li", { textContent: `${alert}: ${words}` })));
 }
 
-function showNode(row, turn) {
-  const shown = $("#nodes tbody").rows[turn], [kill, pause] = shown.querySelectorAll("button");
-  shown.dataset.node = row.node;
-  shown.className = kind(row);
-  [row.node, [role(row), ...row.troubles].join(", "), row.term, row.commit_index, row.applied_index].forEach((told, column) => {
-    shown.cells[column].textContent = told ?? "–";
+function showNode(row, index) {
+  const tr = $("#nodes tbody").rows[index], [kill, pause] = tr.querySelectorAll("button");
+  tr.dataset.node = row.node;
+  tr.className = nodeClass(row);
+  [row.node, [role(row), ...row.troubles].join(", "), row.term, row.commit_index, row.applied_index].forEach((value, column) => {
+    tr.cells[column].textContent = value ?? "–";
   });
   kill.textContent = row.state === "down" ? "restart" : "kill";
   pause.textContent = row.state === "paused" ? "resume" : "pause";
@@ -124,33 +124,33 @@ function showNode(row, turn) {
 
 /** A third-party system may have roles of its own. */
 const ROLES = ["Leader", "Follower", "Candidate", "PreCandidate"];
-const drawn = (role) => (role === null ? "silent" : ROLES.includes(role) ? role.toLowerCase() : "role");
-const kind = (row) => ({ running: drawn(row.role), paused: "pause", down: "down" })[row.state];
+const roleClass = (role) => (role === null ? "silent" : ROLES.includes(role) ? role.toLowerCase() : "role");
+const nodeClass = (row) => ({ running: roleClass(row.role), paused: "pause", down: "down" })[row.state];
 
 function showLink(button) {
-  const wrong = on(button.dataset.from, button.dataset.to);
-  button.textContent = wrong || "·";
-  button.classList.toggle("faulty", wrong !== "");
+  const faults = linkFaults(button.dataset.from, button.dataset.to);
+  button.textContent = faults || "·";
+  button.classList.toggle("faulty", faults !== "");
 }
 
-// The map: a ring for each group of nodes that hear one another
+// The map: one ring per network partition
 
-const FEW = 3; // With more nodes, words on links would overlap; they are shown when pointed at, and in the table.
-const WIDE = 640, MIDDLE = 190, RIM = 30, AROUND = 48;
+const MAX_LABELLED_NODES = 3; // With more nodes, link labels would overlap, so they appear only when hovered.
+const MAP_WIDTH = 640, CENTER_Y = 190, NODE_RADIUS = 30, RING_MARGIN = 48;
 let dragged = null;
 
 function layout() {
   const shares = groups().map((group) => group.length + 1), sum = shares.reduce((a, b) => a + b);
   const places = {}, rings = [];
   let left = 0;
-  groups().forEach((group, turn) => {
-    const share = (WIDE * shares[turn]) / sum, x = left + share / 2;
-    const radius = group.length === 1 ? 0 : Math.min(120, share / 2 - AROUND);
+  groups().forEach((group, index) => {
+    const share = (MAP_WIDTH * shares[index]) / sum, x = left + share / 2;
+    const radius = group.length === 1 ? 0 : Math.min(120, share / 2 - RING_MARGIN);
     group.forEach((node, place) => {
       const angle = (2 * Math.PI * place) / group.length - Math.PI / 2;
-      places[node] = { x: x + radius * Math.cos(angle), y: MIDDLE + radius * Math.sin(angle) };
+      places[node] = { x: x + radius * Math.cos(angle), y: CENTER_Y + radius * Math.sin(angle) };
     });
-    rings.push({ x, radius: radius + AROUND });
+    rings.push({ x, radius: radius + RING_MARGIN });
     left += share;
   });
   return { places, rings };
@@ -159,84 +159,84 @@ function layout() {
 function showMap() {
   const { places, rings } = layout();
   if (dragged) places[dragged.node] = dragged;
-  $("#rings").replaceChildren(...rings.map(({ x, radius }) => shape("circle", { cx: x, cy: MIDDLE, r: radius })));
+  $("#rings").replaceChildren(...rings.map(({ x, radius }) => shape("circle", { cx: x, cy: CENTER_Y, r: radius })));
   for (const arrow of $("#lines").children) showArrow(arrow, places);
-  look.nodes.forEach((row, turn) => {
-    const dot = $("#dots").children[turn], { x, y } = places[row.node];
+  cluster.nodes.forEach((row, index) => {
+    const dot = $("#dots").children[index], { x, y } = places[row.node];
     dot.setAttribute("transform", `translate(${x} ${y})`);
-    dot.setAttribute("class", kind(row));
+    dot.setAttribute("class", nodeClass(row));
     dot.lastChild.textContent = row.commit_index ?? role(row);
   });
 }
 
-/** It leaves room for the one that comes back. */
+/** Draw a link, offset sideways to leave room for the reverse link. */
 function showArrow(arrow, places) {
-  const { from, to } = arrow.dataset, a = places[from], b = places[to], wrong = on(from, to);
-  const long = Math.hypot(b.x - a.x, b.y - a.y) || 1, ahead = [(b.x - a.x) / long, (b.y - a.y) / long];
-  const at = (way, aside) => [a.x + ahead[0] * way - ahead[1] * aside, a.y + ahead[1] * way + ahead[0] * aside];
-  const [title, hit, way, text] = arrow.children, [x, y] = at(long * 0.36, 22);
-  arrow.setAttribute("class", wrong ? "faulty" : "");
-  title.textContent = `${from} to ${to}: ${wrong || "up"}`;
-  for (const path of [hit, way]) path.setAttribute("d", `M${at(RIM + 2, 6)}L${at(long - RIM - 3, 6)}`);
+  const { from, to } = arrow.dataset, a = places[from], b = places[to], faults = linkFaults(from, to);
+  const distance = Math.hypot(b.x - a.x, b.y - a.y) || 1, ahead = [(b.x - a.x) / distance, (b.y - a.y) / distance];
+  const at = (along, aside) => [a.x + ahead[0] * along - ahead[1] * aside, a.y + ahead[1] * along + ahead[0] * aside];
+  const [title, hit, shaft, text] = arrow.children, [x, y] = at(distance * 0.36, 22);
+  arrow.setAttribute("class", faults ? "faulty" : "");
+  title.textContent = `${from} to ${to}: ${faults || "up"}`;
+  for (const path of [hit, shaft]) path.setAttribute("d", `M${at(NODE_RADIUS + 2, 6)}L${at(distance - NODE_RADIUS - 3, 6)}`);
   text.setAttribute("x", x);
   text.setAttribute("y", y + 4);
-  text.textContent = groups().some((group) => group.includes(from) && group.includes(to)) ? wrong : "";
+  text.textContent = groups().some((group) => group.includes(from) && group.includes(to)) ? faults : "";
 }
 
-// What happens
+// Event log
 
-/** Whether the newest line stays in sight: until somebody scrolls up, and again from the end on. */
-let follows = true, scrolled = 0;
+/** Whether the log scrolls to new entries. Scrolling up disables this; scrolling to the bottom enables it. */
+let autoScroll = true, scrolled = 0;
 
-function toNewest() {
+function scrollToNewest() {
   const log = $("#log");
-  if (follows) log.scrollTop = log.scrollHeight;
+  if (autoScroll) log.scrollTop = log.scrollHeight;
   scrolled = log.scrollTop;
 }
 
-/** A box that has become smaller is not at its end either, but nobody has scrolled up. */
+/** A shrinking box also moves away from the bottom, so check the scroll direction too. */
 function onScroll() {
   const log = $("#log"), atEnd = log.scrollHeight - log.scrollTop - log.clientHeight < 20;
-  follows = atEnd || (follows && log.scrollTop >= scrolled);
+  autoScroll = atEnd || (autoScroll && log.scrollTop >= scrolled);
   scrolled = log.scrollTop;
 }
 
-function tell([number, at_s, who, what]) {
+function appendEvent([number, at_s, source, message]) {
   if (number <= last) return;
   last = number;
-  const log = $("#log"), told = made("li");
-  told.dataset.who = who;
-  told.append(...[at_s.toFixed(2), who, what].map((textContent) => made("span", { textContent })));
-  log.append(told);
-  if (log.children.length > MOST_TOLD) log.firstChild.remove();
-  choose();
+  const log = $("#log"), entry = create("li");
+  entry.dataset.source = source;
+  entry.append(...[at_s.toFixed(2), source, message].map((textContent) => create("span", { textContent })));
+  log.append(entry);
+  if (log.children.length > MAX_LOG_ENTRIES) log.firstChild.remove();
+  filterLog();
 }
 
-/** Show what was told of the one who is chosen. */
-function choose() {
-  const who = $("#who").value;
-  for (const told of $("#log").children) told.hidden = who !== "" && who !== told.dataset.who;
-  toNewest();
+/** Show only the entries of the selected source. */
+function filterLog() {
+  const source = $("#source").value;
+  for (const entry of $("#log").children) entry.hidden = source !== "" && source !== entry.dataset.source;
+  scrollToNewest();
 }
 
-// What is done
+// Controls
 
 const OTHER_FAULTS = { delay: { latency_ms: 200 }, limit: { rate_kib_s: 16 } };
 
 function clickLink({ target }) {
   const { from: a, to: b } = target.closest("[data-from]")?.dataset ?? {}, fault = $("#fault").value;
   if (!a) return;
-  if (on(a, b)) command("heal", { a, b });
+  if (linkFaults(a, b)) command("heal", { a, b });
   else if (fault in OTHER_FAULTS) command(fault, { a, b, ...OTHER_FAULTS[fault] });
   else command("cut", { a, b, mode: fault, one_way: $("#one-way").checked });
 }
 
-/** Cut these groups off from one another, and heal what is cut within each. */
-async function part(parted) {
+/** Partition the cluster into these groups, and heal the cuts within each group. */
+async function partition(sides) {
   const fault = $("#fault").value, mode = fault in OTHER_FAULTS ? "blackhole" : fault;
-  if (parted.length > 1 && !(await command("split", { groups: parted, mode }))) return;
-  const within = parted.flatMap((group) => group.flatMap((a, turn) => group.slice(turn + 1).map((b) => ({ a, b }))));
-  for (const { a, b } of within) if (on(a, b) || on(b, a)) await command("heal", { a, b, only: "cut" });
+  if (sides.length > 1 && !(await command("split", { groups: sides, mode }))) return;
+  const within = sides.flatMap((group) => group.flatMap((a, index) => group.slice(index + 1).map((b) => ({ a, b }))));
+  for (const { a, b } of within) if (linkFaults(a, b) || linkFaults(b, a)) await command("heal", { a, b, only: "cut" });
 }
 
 function drag(event) {
@@ -258,19 +258,19 @@ function drag(event) {
   }, { once: true });
 }
 
-/** A node belongs to the ring in which it is dropped; outside of all of them it is alone. */
+/** Move a node to the ring where it is dropped, or isolate it if that is outside all rings. */
 function drop({ node, x, y }) {
-  const goal = layout().rings.findIndex((ring) => Math.hypot(ring.x - x, MIDDLE - y) < ring.radius);
+  const goal = layout().rings.findIndex((ring) => Math.hypot(ring.x - x, CENTER_Y - y) < ring.radius);
   if (groups()[goal]?.includes(node)) return;
   const left = groups().map((group) => group.filter((other) => other !== node));
   goal < 0 ? left.push([node]) : left[goal].push(node);
-  part(left.filter((group) => group.length));
+  partition(left.filter((group) => group.length));
 }
 
 async function offerScenarios() {
-  const choice = $("#scenario select"), found = choice.length ? null : await command("scenarios");
-  for (const [name, title] of Object.entries(found?.promises ?? {})) choice.append(made("option", { text: name, title }));
-  $("#promise").textContent = choice.selectedOptions[0]?.title ?? "";
+  const choice = $("#scenario select"), result = choice.length ? null : await command("scenarios");
+  for (const [name, title] of Object.entries(result?.descriptions ?? {})) choice.append(create("option", { text: name, title }));
+  $("#description").textContent = choice.selectedOptions[0]?.title ?? "";
 }
 
 function onSubmit(selector, act) {
@@ -284,36 +284,36 @@ $("#map").addEventListener("click", clickLink);
 $("#map").addEventListener("pointerdown", drag);
 $("#matrix").addEventListener("click", clickLink);
 $("#heal").addEventListener("click", () => command("heal"));
-$("#rest").addEventListener("click", () => command("workload"));
-$("#who").addEventListener("change", choose);
+$("#stop-workload").addEventListener("click", () => command("workload"));
+$("#source").addEventListener("change", filterLog);
 $("#log").addEventListener("scroll", onScroll);
-new ResizeObserver(toNewest).observe($("#log"));
+new ResizeObserver(scrollToNewest).observe($("#log"));
 $("#scenarios").addEventListener("toggle", offerScenarios);
 $("#scenario").addEventListener("change", offerScenarios);
 $("#nodes").addEventListener("click", ({ target }) => {
   if (target.matches("button")) command(target.textContent, { node: target.closest("tr").dataset.node });
 });
-onSubmit("#split", ({ groups }) => part(groups.trim().split(/\s+/).map((group) => group.split(","))));
-onSubmit("#scenario", (asked) => command("scenario", asked));
+onSubmit("#split", ({ groups }) => partition(groups.trim().split(/\s+/).map((group) => group.split(","))));
+onSubmit("#scenario", (args) => command("scenario", args));
 onSubmit("#workload", ({ workload, clients, rate_per_s }) =>
   command("workload", { workload, clients: Number(clients), rate_per_s: Number(rate_per_s) }));
 
-// As long as the cluster lives, and only while somebody sees the page
+// Updates, while the cluster runs and the page is visible
 
-const pause = () => new Promise((over) => setTimeout(over, AGAIN_MS));
-const seen = () => new Promise((begins) => {
-  if (document.hidden) document.addEventListener("visibilitychange", begins, { once: true });
-  else begins();
+const pause = () => new Promise((resolve) => setTimeout(resolve, POLL_MS));
+const untilVisible = () => new Promise((resolve) => {
+  if (document.hidden) document.addEventListener("visibilitychange", resolve, { once: true });
+  else resolve();
 });
 let ended = false;
 
-/** Show each look that the bench sends, until it sends no more; where it has no stream left, ask for one. */
+/** Render status updates until the stream ends. Polls once if the server has no free stream. */
 async function follow() {
-  const left = new AbortController();
-  document.addEventListener("visibilitychange", () => left.abort(), { once: true });
-  const answer = await ask("/looks", { signal: left.signal });
-  if (answer.status === 204) return show(await (await ask(`/look?after=${last}`)).json());
-  const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
+  const controller = new AbortController();
+  document.addEventListener("visibilitychange", () => controller.abort(), { once: true });
+  const response = await request("/stream", { signal: controller.signal });
+  if (response.status === 204) return show(await (await request(`/poll?after=${last}`)).json());
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   for (let text = ""; !ended;) {
     const { value, done } = await reader.read();
     if (done) return undefined;
@@ -329,33 +329,33 @@ async function follow() {
 
 async function watch() {
   for (let tries = 0; !ended; await pause()) {
-    await seen();
+    await untilVisible();
     try {
       await follow();
       tries = 0;
     } catch (error) {
-      if (error.name !== "AbortError") ended = (tries += 1) >= MOST_TRIES;
+      if (error.name !== "AbortError") ended = (tries += 1) >= MAX_TRIES;
     }
   }
   $("main").inert = true;
-  say(`The cluster has ended${look ? `; its run is kept in ${look.folder}` : ""}`);
+  showMessage(`The cluster has ended${cluster ? `; its run is kept in ${cluster.folder}` : ""}`);
 }
 
 async function paint() {
   for (let picture; !ended; await pause()) {
-    await seen();
-    const drawn = await ask("/picture").then((answer) => answer.text(), () => "");
-    if (drawn && picture) picture.update(drawn);
-    else if (drawn) picture = draw($("#picture"), drawn);
+    await untilVisible();
+    const svg = await request("/picture").then((response) => response.text(), () => "");
+    if (svg && picture) picture.update(svg);
+    else if (svg) picture = draw($("#picture"), svg);
   }
 }
 
-/** What stands behind the # opens once, if a browser was started with it, and is changed for what goes on opening. */
-async function enter() {
-  ({ token } = await (await ask("/token", { method: "POST" })).json());
+/** Exchange the single-use key in the URL fragment for the token, so that reloading works. */
+async function logIn() {
+  ({ token } = await (await request("/token", { method: "POST" })).json());
   history.replaceState(null, "", `#${token}`);
   watch();
   paint();
 }
 
-enter().catch(() => say("This page needs the whole address that is printed by: python -m bench status --open"));
+logIn().catch(() => showMessage("This page needs the full URL printed by: python -m bench status --open"));

@@ -1,15 +1,14 @@
-# The alerts of Konsul's "Leader Election Implementation", each as it stands there, or with what had to be
-# corrected said above it. They are about one cluster: give each cluster a Prometheus of its own, or add its
-# label to every selector.
+# The alerts from Konsul's "Leader Election Implementation". Comments explain each correction. The rules assume one
+# cluster: use one Prometheus per cluster, or add a cluster label to every selector.
 #
-# Every node is asked once in 15s, each at an instant of its own. So for up to 15s after a change, what the
-# former leader said last and what the new one says may add up to two leaders, or to none.
+# Nodes are scraped every 15s, each at a different moment. For up to 15s after a leader change, the samples may
+# therefore show two leaders or none.
 
 groups:
   - name: konsul-leader-election
     rules:
-      # Corrected: the first half stood alone. But a sum over no node is not 0, it is nothing, so the alert was
-      # silent just when no node answered at all. The second half is about the job of prometheus.yml.
+      # Corrected: the original had only the first half. A sum over no series is empty, not 0, so it did not fire when
+      # all nodes were down. The job name comes from prometheus.yml.
       - alert: KonsulNoLeader
         expr: sum(konsul_raft_is_leader) == 0 or sum(up{job="konsul"}) == 0
         for: 30s
@@ -19,18 +18,15 @@ groups:
           summary: "Konsul cluster has no leader"
           description: "The cluster has been without a leader for 30s"
           troubleshooting: >-
-            Check that a majority of the nodes runs and that they reach one another at the addresses
-            they advertise. Their logs say PreCandidate when a node has waited in vain for a leader. On
+            Check that a majority of the nodes are running and can reach each other at the addresses
+            they advertise. A node logs PreCandidate when its election timeout expires. On
             a slow network raise KONSUL_RAFT_ELECTION_TIMEOUT
 
       # Corrected: was `increase(konsul_raft_leader_changes_total[5m]) > 3`.
-      # - Each node counts its own changes, so four leaders in turn were 2 or 3 on each of three nodes, and no
-      #   alert. Hence the sum.
-      # - A node counts when it begins to lead and when it ceases to, so the counter is odd while it leads.
-      #   Half of it, rounded up, is how often it was elected.
-      # - `increase` guesses what happened at the edges of its 5m, and makes 3.2 of 3. Hence `round`.
-      # What remains: a node that is started again counts from 0, and an election that it wins before it is
-      # first asked goes unseen.
+      # - `sum`: each node counts only its own changes, so four elections among three nodes did not fire the alert.
+      # - `ceil(... / 2)`: a node counts both gaining and losing leadership. Half, rounded up, is the elections it won.
+      # - `round`: `increase` extrapolates to the edges of its 5m window, and turns 3 into 3.2.
+      # Known gap: a restarted node counts from 0, so an election that it wins before its first scrape is missed.
       - alert: KonsulFrequentLeaderChanges
         expr: round(sum(increase(ceil(konsul_raft_leader_changes_total / 2)[5m:15s]))) > 3
         for: 1m
@@ -43,10 +39,9 @@ groups:
             Check the latency between the nodes, their disks and CPUs, and their logs. On a slow network
             raise the timeouts, to 5 to 10 times a round trip
 
-      # Corrected: was `konsul_raft_state == 1` alone. That sees a node that is cut off, which remains a
-      # candidate. But where several nodes stand and nobody wins, each is a follower for a moment whenever it
-      # hears of another's term, and one look at that moment began the 30s anew. So, while nobody leads, it is
-      # enough to have stood within the last 1m.
+      # Corrected: the original was `konsul_raft_state == 1`, which detects an isolated candidate. But during split
+      # votes, each candidate briefly becomes a follower when it sees a higher term, and a scrape at that moment reset
+      # the 30s. While there is no leader, the rule now matches any node that was a candidate in the last 1m.
       - alert: KonsulLeaderElectionSlow
         expr: >-
           konsul_raft_state == 1
@@ -56,23 +51,22 @@ groups:
           severity: warning
         annotations:
           summary: "Leader election taking too long"
-          description: "Node {{ $labels.node_id }} has been standing for election for 30s"
+          description: "Node {{ $labels.node_id }} has been a candidate for 30s"
           troubleshooting: >-
             Check that the node reaches a majority of the others. On a slow network raise
             KONSUL_RAFT_ELECTION_TIMEOUT
 
-      # Added, from the section "Split-Brain (Multiple Leaders)", and corrected: there it is
-      # `sum(konsul_raft_is_leader) > 1`, which is true for a moment after many a change of leader, although no
-      # two nodes ever led at once (see above). So two nodes must have said that they lead whenever they were
-      # asked within 45s; and this for 1m, since what a leader said before it died still counts for 45s.
+      # Added from the section "Split-Brain (Multiple Leaders)", and corrected: `sum(konsul_raft_is_leader) > 1` is
+      # often briefly true after a normal leader change (see above). Two nodes must now report leadership in every
+      # scrape of the last 45s. That must hold for 1m, because a dead leader's samples stay in the window for 45s.
       - alert: KonsulSplitBrain
         expr: sum(min_over_time(konsul_raft_is_leader[45s])) > 1
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "Several Konsul nodes lead at once"
-          description: "{{ $value }} nodes say that they lead, which Raft rules out"
+          summary: "Konsul cluster has multiple leaders"
+          description: "{{ $value }} nodes report that they are the leader"
           troubleshooting: >-
-            Look into the logs at once, for clocks that run apart, and at who reaches whom. If need be,
+            Check the logs, clock drift and connectivity between the nodes immediately. If need be,
             restart the cluster

@@ -1,4 +1,4 @@
-# A Prometheus that watches the nodes of a Konsul cluster. From the folder of this file:
+# Prometheus configuration for a Konsul cluster. Run from this folder:
 #
 #   prometheus --config.file=prometheus.yml --storage.tsdb.path=data --web.listen-address=127.0.0.1:9090
 
@@ -12,6 +12,6 @@ rule_files:
 scrape_configs:
   - job_name: konsul
     file_sd_configs:
-      # Where the nodes are. It is read again whenever it changes.
+      # Node addresses. Prometheus reloads the file when it changes.
       - files:
           - targets.json
