@@ -1,7 +1,7 @@
-"""A real browser: Debian's chromium, or another that selenium can drive.
+"""A headless Chromium or Chrome, driven by Selenium.
 
-A test asks for the fixture `browser`, and is SKIPPED with the reason where there is none. The browser is started once
-for each worker, and each test has a tab of its own.
+Tests that use the `browser` fixture are skipped if none is installed. Each worker starts one browser, and each test
+gets its own tab.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from selenium.webdriver import Chrome, ChromeOptions, ChromeService
 BROWSERS = ("chromium", "chromium-browser", "google-chrome", "google-chrome-stable")
 DRIVER = "chromedriver"
 OPTIONS = ("--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--disable-background-networking")
-"""Without a sandbox, which root may not have; only pages of ours are opened."""
+"""The sandbox does not work as root. The tests open only the bench's own pages."""
 SIZE = (1280, 900)
 
 
 @contextmanager
 def started() -> Iterator[Chrome]:
-    """Skips the test if there is no browser."""
+    """Start the browser, or skip the test if none is installed."""
     binary, driver = next(filter(None, map(shutil.which, BROWSERS)), None), shutil.which(DRIVER)
     if binary is None or driver is None:
         pytest.skip(f"there is no {'browser' if binary is None else DRIVER} on PATH; Debian has chromium-driver")
@@ -40,7 +40,7 @@ def started() -> Iterator[Chrome]:
 
 @contextmanager
 def tab_of(chrome: Chrome) -> Iterator[Chrome]:
-    """A tab of its own; whatever else was opened meanwhile is closed with it."""
+    """Open a tab, and afterwards close it and any others that the test opened."""
     (first,) = chrome.window_handles
     chrome.switch_to.new_window("tab")
     errors(chrome)
@@ -55,6 +55,6 @@ def tab_of(chrome: Chrome) -> Iterator[Chrome]:
 
 
 def errors(chrome: Chrome) -> list[str]:
-    """What the console has of errors since this was asked last."""
+    """Return the console errors since the last call."""
     log = chrome.get_log("browser")  # type: ignore[no-untyped-call]
     return [entry["message"] for entry in log if entry["level"] == "SEVERE"]

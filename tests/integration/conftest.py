@@ -18,13 +18,13 @@ from tests.integration.shell import Shell
 
 @pytest.fixture(scope="session")
 def toxiproxy() -> Path:
-    """The real toxiproxy-server; got once, whichever worker asks first."""
+    """Return the toxiproxy-server binary. The first worker that needs it installs it."""
     return find_server(lambda step: print(step, flush=True))
 
 
 @pytest.fixture(scope="session")
 def prometheus() -> Path:
-    """A real one."""
+    """Return the Prometheus binary, or skip the test."""
     try:
         return find_prometheus()
     except UserError as error:
@@ -33,16 +33,16 @@ def prometheus() -> Path:
 
 @pytest.fixture(scope="session")
 def promtool() -> str:
-    """What comes with Prometheus to check its files."""
-    found = shutil.which("promtool")
-    if found is None:
+    """Return the promtool binary, or skip the test."""
+    binary = shutil.which("promtool")
+    if binary is None:
         pytest.skip("there is no promtool on PATH; Debian has it with prometheus")
-    return found
+    return binary
 
 
 @pytest.fixture
 def interceptor() -> None:
-    """Skips what cannot be done here without one."""
+    """Skip the test if the syscall interceptor is unavailable."""
     reason = syscalls.available()
     if reason is not None:
         pytest.skip(reason)
@@ -50,26 +50,23 @@ def interceptor() -> None:
 
 @pytest.fixture
 def ports() -> Iterator[Ports]:
-    """Ports that nobody else on the machine takes while the test lasts, as the bench has them.
-
-    A port that was merely free a moment ago may be the near end of somebody's connection by now.
-    """
-    found = Ports()
-    yield found
-    found.close()
+    """Reserve ports for the test. An unreserved port could become another connection's source port."""
+    reserved = Ports()
+    yield reserved
+    reserved.close()
 
 
 @pytest.fixture
 def shell(tmp_path: Path, ports: Ports) -> Iterator[Shell]:
-    found = Shell(tmp_path, ports)
-    yield found
-    found.end()
+    instance = Shell(tmp_path, ports)
+    yield instance
+    instance.end()
 
 
 @pytest.fixture(scope="session")
 def chrome() -> Iterator[Chrome]:
-    with started() as found:
-        yield found
+    with started() as driver:
+        yield driver
 
 
 @pytest.fixture

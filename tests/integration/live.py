@@ -1,4 +1,4 @@
-"""Live clusters, each a run of its own in a folder that is gone after the test."""
+"""Helpers for tests of live clusters."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from bench.systems import find_system
 
 @contextmanager
 def unopened(planned: Plan, folder: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
-    """Nothing of it is started yet."""
+    """Yield a cluster that records into `folder` and has not been started."""
     with store.Recording(folder, Manifest(kind=RunKind.UP, name="test", world="live", plan=planned)) as recording:
         yield LiveCluster(planned, recording, system=find_system(planned.system), server=toxiproxy)
 
 
 def open_things() -> tuple[int, int, int]:
-    """How many descriptors, threads and children this process has, besides those that nobody has in hand any more."""
+    """Count this process's file descriptors, threads and children after garbage collection."""
     gc.collect()
     me = psutil.Process()
     return me.num_fds(), threading.active_count(), len(me.children(recursive=True))

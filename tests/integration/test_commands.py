@@ -168,7 +168,7 @@ def test_what_clients_ask_is_asked_through_their_links_and_is_in_the_history_of_
     assert (unsaid.returncode, unsaid.stdout) == (2, "")
     assert "put k = v may or may not have happened" in unsaid.stderr
     assert up.run("kill", other).returncode == 0
-    assert f"{other} is down, and was asked nothing" in up.run("get", "k", "--node", other).stderr
+    assert f"{other} is down, so no request was sent" in up.run("get", "k", "--node", other).stderr
     assert up.run("down").returncode == 0
     history = [(done.request, done.node, done.outcome) for done in up.kept().evidence().history]
     assert (Put("k", "-1"), other, Outcome.FAILED) in history, "who was asked first sent the client on"
@@ -471,7 +471,7 @@ def test_of_two_that_start_under_one_name_at_once_one_runs_and_the_other_says_so
         (["heal", "n1", "n2", "--only", "cuts"], "'cuts'"),
         (["delay", "n1", "n2", "fast"], "no duration"),
         (["resume", "n1"], "cannot resume n1: it is running"),
-        (["resume"], "nobody is paused"),
+        (["resume"], "no node is paused"),
         (["logs", "n9"], "there is no node n9"),
         (["get", "k", "--node", "n9"], "there is no node n9"),
         (["put", "..", "v"], "'..'"),

@@ -1,4 +1,4 @@
-"""A cut between real nodes cuts, whatever the addresses are called; and what went past a link is seen."""
+"""Cuts between live nodes work for any spelling of an address, and bypasses are detected."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ PLAN = Plan(nodes=("ada", "bo", "cy"), members=("ada", "bo", "cy"))
 
 @pytest.fixture(params=["konsul", "konsul@led"])
 def cluster(request: pytest.FixtureRequest, tmp_path: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
-    """Its nodes know their links, or are led over them without knowing."""
+    """Start nodes that either dial their links or are redirected to them by the syscall interceptor."""
     if request.param == "konsul@led":
         request.getfixturevalue("interceptor")
-    with unopened(msgspec.structs.replace(PLAN, system=request.param), tmp_path, toxiproxy) as found, found:
-        yield found
+    with unopened(msgspec.structs.replace(PLAN, system=request.param), tmp_path, toxiproxy) as live, live:
+        yield live
 
 
 def follower_of(cluster: LiveCluster) -> str:
@@ -43,7 +43,7 @@ def follower_of(cluster: LiveCluster) -> str:
     return next(node for node in cluster.nodes if node != leader)
 
 
-def judged(cluster: LiveCluster) -> Finding:
+def check_coverage(cluster: LiveCluster) -> Finding:
     return faults_touched_traffic(Evidence((), {}, tuple(cluster.timeline)))
 
 
@@ -52,14 +52,14 @@ def applied(cluster: LiveCluster, node: str) -> int:
 
 
 @pytest.mark.parametrize(("host", "mode"), [("LOCALHOST", Mode.BLACKHOLE), ("127.0.0.93", Mode.REFUSE)])
-def test_a_member_that_is_joined_again_by_another_name_is_cut_off_by_a_cut(
+def test_cut_isolates_a_member_that_rejoined_under_another_host_name(
     cluster: LiveCluster, host: str, mode: Mode
 ) -> None:
-    """It once went on as if there were no cut, because its links were known by one spelling alone."""
+    """Regression: links matched only one spelling of the address, so the node bypassed the cut."""
     victim = follower_of(cluster)
-    again = Join(victim, f"{host}:{cluster.node_plan(victim).raft.port}")
+    rejoin = Join(victim, f"{host}:{cluster.node_plan(victim).raft.port}")
     others = [node for node in cluster.nodes if node != victim]
-    assert cluster.client(cluster.wait_for_leader()).call(again).outcome is Outcome.OK
+    assert cluster.client(cluster.wait_for_leader()).call(rejoin).outcome is Outcome.OK
     cluster.wait_until_converged()
     with cluster.network.isolated(victim, mode):
         before = applied(cluster, victim)
@@ -68,20 +68,20 @@ def test_a_member_that_is_joined_again_by_another_name_is_cut_off_by_a_cut(
         assert applied(cluster, victim) == before
     cluster.wait_until_converged()
     assert applied(cluster, victim) > before
-    assert judged(cluster).verdict is Verdict.VALID, cluster.timeline
+    assert check_coverage(cluster).verdict is Verdict.VALID, cluster.timeline
     assert [record for record in cluster.timeline if record["event"] == BYPASS] == []
 
 
-def test_a_member_is_not_joined_at_an_address_to_which_there_is_no_link(cluster: LiveCluster) -> None:
-    """Not even where it could be dialled: the port for clients answers, and has no link between nodes."""
+def test_join_at_an_address_without_a_link_is_rejected(cluster: LiveCluster) -> None:
+    """This includes the client port, which is reachable but has no link between nodes."""
     victim = follower_of(cluster)
     for port in (cluster.node_plan(victim).http.port, 9):
         refused = cluster.client(cluster.wait_for_leader()).call(Join(victim, f"localhost:{port}"))
         assert (refused.outcome, refused.reason) == (Outcome.FAILED, "unreachable")
 
 
-class Unled(KonsulSystem):
-    """Nodes of which one, `stray`, is told of no links, and dials its peers where they are."""
+class BypassingSystem(KonsulSystem):
+    """A system in which the node `stray` dials its peers directly."""
 
     def __init__(self, stray: str) -> None:
         super().__init__()
@@ -90,66 +90,66 @@ class Unled(KonsulSystem):
     def start(
         self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], founds: bool, stream: logging.Handler
     ) -> NodeProcess:
-        led = replace(node, dial={}) if node.name == self._stray else node
-        return super().start(led, cluster, peers=peers, founds=founds, stream=stream)
+        node_plan = replace(node, dial={}) if node.name == self._stray else node
+        return super().start(node_plan, cluster, peers=peers, founds=founds, stream=stream)
 
 
 @pytest.fixture
-def unled(tmp_path: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
-    with unopened(PLAN, tmp_path, toxiproxy) as found:
-        found.system = Unled("cy")
-        with found:
-            yield found
+def bypassing(tmp_path: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
+    with unopened(PLAN, tmp_path, toxiproxy) as live:
+        live.system = BypassingSystem("cy")
+        with live:
+            yield live
 
 
-def lead(cluster: LiveCluster, node: str) -> None:
+def make_leader(cluster: LiveCluster, node: str) -> None:
     transfer_leadership(cluster, node)
     cluster.wait_until_converged()
 
 
-def test_who_goes_past_a_cut_link_is_seen_when_it_heals_and_no_cut_is_believed(unled: LiveCluster) -> None:
-    lead(unled, "cy")
-    commands = Commands(unled, lambda _: None)
-    with unled.network.isolated("bo"):
-        before = applied(unled, "bo")
-        write(unled, "heard", among=["cy", "ada"])
-        unled.wait_until(lambda: applied(unled, "bo") > before, "bo hears of it all the same")
+def test_bypass_of_a_cut_is_reported_and_makes_the_verdict_unknown(bypassing: LiveCluster) -> None:
+    make_leader(bypassing, "cy")
+    commands = Commands(bypassing, lambda _: None)
+    with bypassing.network.isolated("bo"):
+        before = applied(bypassing, "bo")
+        write(bypassing, "heard", among=["cy", "ada"])
+        bypassing.wait_until(lambda: applied(bypassing, "bo") > before, "bo applies the write despite the cut")
         assert commands.status()["links"]["cy->bo"] == "cut (blackhole), bypassed"
         assert commands.status()["links"]["ada->bo"] == "cut (blackhole)"
         assert commands.heal("cy", "bo")["bypassed"] == ["cy->bo"]
-    bo = unled.node_plan("bo").raft
-    past = [record for record in unled.timeline if record["event"] == BYPASS and record["links"] == "cy->bo"]
-    assert [record["detail"].partition(" to ")[2] for record in past] == [str(bo)]
-    found = judged(unled)
-    assert found.verdict is Verdict.UNKNOWN
-    assert past[0]["detail"] in found.reason
+    bo = bypassing.node_plan("bo").raft
+    bypasses = [record for record in bypassing.timeline if record["event"] == BYPASS and record["links"] == "cy->bo"]
+    assert [record["detail"].partition(" to ")[2] for record in bypasses] == [str(bo)]
+    finding = check_coverage(bypassing)
+    assert finding.verdict is Verdict.UNKNOWN
+    assert bypasses[0]["detail"] in finding.reason
 
 
 @pytest.mark.parametrize("end", ["heal", "kill", "kill the other", "stop", "down"])
-def test_who_went_past_is_seen_at_the_latest_when_it_ends(unled: LiveCluster, end: str) -> None:
-    lead(unled, "cy")
-    unled.network.cut(cuts.isolate("bo", PLAN.nodes))
-    write(unled, "heard", among=["cy", "ada"])
+def test_bypass_is_detected_on_heal_or_node_exit(bypassing: LiveCluster, end: str) -> None:
+    make_leader(bypassing, "cy")
+    bypassing.network.cut(cuts.isolate("bo", PLAN.nodes))
+    write(bypassing, "heard", among=["cy", "ada"])
     ends: dict[str, Callable[[], object]] = {
-        "heal": unled.network.heal,
-        "kill": lambda: unled.kill("cy"),
-        "kill the other": lambda: unled.kill("bo"),
-        "stop": lambda: unled.shut_down("cy"),
-        "down": unled.stop,
+        "heal": bypassing.network.heal,
+        "kill": lambda: bypassing.kill("cy"),
+        "kill the other": lambda: bypassing.kill("bo"),
+        "stop": lambda: bypassing.shut_down("cy"),
+        "down": bypassing.stop,
     }
     ends[end]()
 
-    def noted() -> bool:
-        return any(record["links"] == "cy->bo" for record in unled.timeline if record["event"] == BYPASS)
+    def recorded() -> bool:
+        return any(record["links"] == "cy->bo" for record in bypassing.timeline if record["event"] == BYPASS)
 
-    # What heals is looked at beside the story; what ends, before it does.
-    assert wait_until(noted, "it is noted") if end == "heal" else noted()
-    assert judged(unled).verdict is Verdict.UNKNOWN
+    # A heal scans in the background; stopping a node scans first.
+    assert wait_until(recorded, "the bypass is recorded") if end == "heal" else recorded()
+    assert check_coverage(bypassing).verdict is Verdict.UNKNOWN
 
 
-def test_what_went_past_a_link_did_not_meet_its_fault(unled: LiveCluster) -> None:
-    lead(unled, "cy")
-    with unled.network.cutting([Link("cy", "bo")]):
-        write(unled, "heard", among=["cy", "ada"])
-    (healed,) = [record["attempted"] for record in unled.timeline if record["event"] == "heal"]
+def test_bypassing_messages_do_not_count_as_affected_by_the_fault(bypassing: LiveCluster) -> None:
+    make_leader(bypassing, "cy")
+    with bypassing.network.cutting([Link("cy", "bo")]):
+        write(bypassing, "heard", among=["cy", "ada"])
+    (healed,) = [record["attempted"] for record in bypassing.timeline if record["event"] == "heal"]
     assert healed == 0

@@ -1,4 +1,4 @@
-"""The live cluster: its processes, its log, its files, its clients, and what lasts on its nodes."""
+"""The live cluster: processes, logs, files, node faults and clients."""
 
 from __future__ import annotations
 
@@ -35,8 +35,8 @@ from tests.integration.live import unopened
 
 @pytest.fixture
 def cluster(tmp_path: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
-    with unopened(plan(3, profile="low-latency"), tmp_path, toxiproxy) as found, found:
-        yield found
+    with unopened(plan(3, profile="low-latency"), tmp_path, toxiproxy) as live, live:
+        yield live
 
 
 def follower_of(cluster: LiveCluster) -> str:
@@ -47,25 +47,25 @@ def follower_of(cluster: LiveCluster) -> str:
 # Processes and files
 
 
-def test_killed_and_stopped_nodes_silence_nobody(cluster: LiveCluster) -> None:
+def test_killed_and_paused_nodes_do_not_block_the_merged_log(cluster: LiveCluster) -> None:
     log = cluster.recording.log
     for _ in range(5):
         leader = cluster.wait_for_leader()
-        told = log.read_text().count("Leader in term")
+        elections = log.read_text().count("Leader in term")
         victim = cluster.kill(leader)
         survivor = cluster.wait_for_leader(other_than=victim)
         paused = next(node for node in cluster.nodes if node not in (victim, survivor))
         cluster.pause(paused)
-        cluster.wait_until(partial(_tells_more, log, told), "the election in the one log")
+        cluster.wait_until(partial(_has_new_election, log, elections), "the election in the merged log")
         cluster.resume(paused)
         cluster.restart(victim)
 
 
-def _tells_more(log: Path, told: int) -> bool:
-    return log.read_text().count("Leader in term") > told
+def _has_new_election(log: Path, elections: int) -> bool:
+    return log.read_text().count("Leader in term") > elections
 
 
-def test_each_node_is_a_process_of_its_own_with_its_own_files(cluster: LiveCluster) -> None:
+def test_each_node_has_its_own_process_and_files(cluster: LiveCluster) -> None:
     pids = {cluster.pid(node) for node in cluster.nodes}
     assert len(pids) == 3
     for node in cluster.nodes:
@@ -73,21 +73,21 @@ def test_each_node_is_a_process_of_its_own_with_its_own_files(cluster: LiveClust
         assert {"data", "node.log", "stdout.log", "trace.jsonl"} <= files
 
 
-def test_everything_listens_on_loopback_alone(cluster: LiveCluster) -> None:
-    everyone = psutil.Process().children(recursive=True)
-    listening = [c for p in everyone for c in p.net_connections("inet") if c.status == psutil.CONN_LISTEN]
+def test_everything_listens_only_on_loopback(cluster: LiveCluster) -> None:
+    children = psutil.Process().children(recursive=True)
+    listening = [c for p in children for c in p.net_connections("inet") if c.status == psutil.CONN_LISTEN]
     assert listening
     assert [c for c in listening if not ipaddress.ip_address(c.laddr.ip).is_loopback] == []
 
 
-def test_what_a_cut_met_is_in_the_timeline_though_its_senders_were_killed_and_paused(cluster: LiveCluster) -> None:
+def test_message_counts_survive_kill_and_pause_of_the_sender(cluster: LiveCluster) -> None:
     leader = cluster.wait_for_leader()
-    deaf, *others = sorted(cluster.nodes, key=lambda node: node == leader)
+    target, *others = sorted(cluster.nodes, key=lambda node: node == leader)
     for silence in (cluster.restart, cluster.pause):
-        with cluster.network.cutting([Link(node, deaf) for node in others]):
+        with cluster.network.cutting([Link(node, target) for node in others]):
             writer = write(cluster, "k", among=others)
             silence(writer)
-    with cluster.network.cutting([Link(CLIENT, deaf)]):
+    with cluster.network.cutting([Link(CLIENT, target)]):
         cluster.resume(writer)
     heals = [record for record in cluster.recording.evidence().timeline if record["event"] == "heal"]
     restarted, paused, of_clients = (record["attempted"] for record in heals)
@@ -95,18 +95,16 @@ def test_what_a_cut_met_is_in_the_timeline_though_its_senders_were_killed_and_pa
     assert of_clients == 0, "clients' operations are in the history, not here"
 
 
-def test_a_wiped_node_learns_everything_again(cluster: LiveCluster) -> None:
+def test_wiped_node_catches_up(cluster: LiveCluster) -> None:
     leader = write(cluster, "k")
     follower = next(node for node in cluster.nodes if node != leader)
     cluster.restart(follower, wipe=True)
     cluster.wait_until_converged()
-    kept = [
-        done.request.key for done in cluster.history if isinstance(done.request, Put) and done.outcome is Outcome.OK
-    ]
+    kept = [op.request.key for op in cluster.history if isinstance(op.request, Put) and op.outcome is Outcome.OK]
     assert [cluster.client(follower).get(key).value for key in kept] == ["kept"]
 
 
-def test_a_paused_node_is_told_apart_from_a_dead_one(cluster: LiveCluster) -> None:
+def test_state_distinguishes_paused_from_down(cluster: LiveCluster) -> None:
     cluster.pause("n2")
     cluster.kill("n3")
     assert [cluster.state(node) for node in cluster.nodes] == ["running", "paused", "down"]
@@ -117,7 +115,7 @@ def test_a_paused_node_is_told_apart_from_a_dead_one(cluster: LiveCluster) -> No
     assert events == [("pause", "n2"), ("kill", "n3"), ("resume", "n2")]
 
 
-def test_a_wait_that_runs_out_says_what_was_awaited_and_seen(cluster: LiveCluster) -> None:
+def test_wait_timeout_reports_the_condition_and_node_states(cluster: LiveCluster) -> None:
     cluster.kill("n3")
     cluster.wait_for_leader()
     with pytest.raises(WaitTimeoutError, match="pigs fly") as raised:
@@ -128,7 +126,7 @@ def test_a_wait_that_runs_out_says_what_was_awaited_and_seen(cluster: LiveCluste
     assert seen[2].endswith("down, and silent")
 
 
-def test_a_link_that_is_delayed_both_ways_still_carries_a_cluster(cluster: LiveCluster) -> None:
+def test_cluster_works_over_delayed_links(cluster: LiveCluster) -> None:
     links = [Link(a, b) for a in cluster.nodes for b in cluster.nodes if a != b]
     cluster.wait_for_leader()
     with cluster.network.delayed(links, 40):
@@ -136,9 +134,7 @@ def test_a_link_that_is_delayed_both_ways_still_carries_a_cluster(cluster: LiveC
     cluster.wait_until_converged()
 
 
-def test_nodes_are_called_what_their_plan_says_and_one_that_is_no_member_waits_to_be_let_in(
-    tmp_path: Path, toxiproxy: Path
-) -> None:
+def test_nodes_use_planned_names_and_a_spare_waits_to_join(tmp_path: Path, toxiproxy: Path) -> None:
     planned = Plan(nodes=("alpha", "b-2", "C_3"), members=("b-2", "alpha"))
     with unopened(planned, tmp_path, toxiproxy) as cluster, cluster:
         leader = cluster.wait_for_leader()
@@ -149,26 +145,26 @@ def test_nodes_are_called_what_their_plan_says_and_one_that_is_no_member_waits_t
         assert addresses == {node: cluster.address(node) for node in planned.nodes}
 
 
-def test_a_node_that_cannot_start_is_told_with_what_it_said(tmp_path: Path, toxiproxy: Path) -> None:
+def test_start_failure_includes_the_node_output(tmp_path: Path, toxiproxy: Path) -> None:
     planned = plan(1, flaw="no_such_flaw")
     with (
         unopened(planned, tmp_path, toxiproxy) as cluster,
         pytest.raises(
             WaitTimeoutError,
-            match="n1 did not start; the end of what it said: konsul: KONSUL_RAFT_FLAW is 'no_such_flaw'",
+            match="n1 did not start; last output: konsul: KONSUL_RAFT_FLAW is 'no_such_flaw'",
         ),
     ):
         cluster.__enter__()
     assert cluster.pid("n1") is None
 
 
-def test_a_node_that_breaks_a_rule_on_purpose_says_so(tmp_path: Path, toxiproxy: Path) -> None:
+def test_node_logs_its_seeded_bug(tmp_path: Path, toxiproxy: Path) -> None:
     with unopened(plan(1, flaw="forget_vote"), tmp_path, toxiproxy) as cluster, cluster:
         write(cluster, "k")
     assert "breaks a rule of Raft on purpose" in cluster.recording.log.read_text()
 
 
-def test_what_cannot_be_done_to_processes_is_refused_with_the_reason(tmp_path: Path, toxiproxy: Path) -> None:
+def test_unsupported_faults_are_rejected_with_a_reason(tmp_path: Path, toxiproxy: Path) -> None:
     with unopened(plan(1), tmp_path, toxiproxy) as cluster:
         with pytest.raises(UnsupportedError, match="have one clock"):
             cluster.set_clock_rate("n1", 2)
@@ -178,7 +174,7 @@ def test_what_cannot_be_done_to_processes_is_refused_with_the_reason(tmp_path: P
             assert cluster.why_unsupported(need) is None
 
 
-def test_where_no_door_can_be_had_our_nodes_run_and_what_needs_one_is_refused_with_the_reason(
+def test_without_the_interceptor_only_features_that_need_it_are_rejected(
     tmp_path: Path, toxiproxy: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(syscalls, "available", lambda: "the kernel is too old")
@@ -192,13 +188,13 @@ def test_where_no_door_can_be_had_our_nodes_run_and_what_needs_one_is_refused_wi
         assert cluster.pid("n1") is None
 
 
-# What lasts on nodes
+# Node faults
 
 
 FULL = NodeState(disk_full=True)
 
 
-def test_a_node_whose_disk_was_full_is_back_when_there_is_room_again(cluster: LiveCluster) -> None:
+def test_node_restarts_when_its_full_disk_heals(cluster: LiveCluster) -> None:
     node = follower_of(cluster)
     with cluster.writing():
         with cluster.node_faults.lasting(node, NodeKind.FULL_DISK, FULL):
@@ -211,7 +207,7 @@ def test_a_node_whose_disk_was_full_is_back_when_there_is_room_again(cluster: Li
     assert cluster.violation is None
 
 
-def test_a_node_that_is_still_on_its_way_to_its_end_when_there_is_room_again_is_started_then(
+def test_node_that_exits_after_its_full_disk_healed_is_restarted(
     cluster: LiveCluster,
 ) -> None:
     node = cluster.wait_for_leader()
@@ -224,22 +220,22 @@ def test_a_node_that_is_still_on_its_way_to_its_end_when_there_is_room_again_is_
 
 
 def ended(cluster: LiveCluster) -> list[tuple[str, str]]:
-    """How, and who."""
+    """Return (event, node) for each crash and kill."""
     return [(record["event"], record["node"]) for record in cluster.timeline if record["event"] in ("died", "kill")]
 
 
-def test_a_node_that_has_died_by_itself_has_broken_a_promise_though_it_was_started_again(cluster: LiveCluster) -> None:
+def test_crash_is_a_violation_even_after_a_restart(cluster: LiveCluster) -> None:
     node = follower_of(cluster)
     pid = cluster.pid(node)
     assert pid is not None
     os.kill(pid, signal.SIGABRT)
     cluster.wait_until(lambda: cluster.state(node) == "down", f"{node} is dead")
-    assert cluster.violation is None, "nobody has looked"
+    assert cluster.violation is None, "the crash has not been detected yet"
     cluster.restart(node)
-    assert str(cluster.violation) == f"no_node_crashes: {node} has stopped by itself, with exit status -6"
+    assert str(cluster.violation) == f"no_node_crashes: {node} exited unexpectedly with status -6"
 
 
-def test_a_disk_that_was_full_while_nothing_was_written_takes_what_comes_later(cluster: LiveCluster) -> None:
+def test_idle_node_survives_a_full_disk(cluster: LiveCluster) -> None:
     node = follower_of(cluster)
     cluster.wait_until_converged()
     before = cluster.pid(node)
@@ -251,11 +247,11 @@ def test_a_disk_that_was_full_while_nothing_was_written_takes_what_comes_later(c
 
 
 @pytest.mark.usefixtures("interceptor")
-def test_a_node_that_is_killed_in_a_save_stays_down_until_that_is_over(cluster: LiveCluster) -> None:
+def test_node_killed_during_fsync_stays_down_until_healed(cluster: LiveCluster) -> None:
     node = follower_of(cluster)
     with cluster.writing():
         with cluster.torn(node):
-            cluster.wait_until(lambda: cluster.state(node) == "down", f"{node} dies in its next save")
+            cluster.wait_until(lambda: cluster.state(node) == "down", f"{node} dies during its next fsync")
             with cluster.node_faults.lasting(node, NodeKind.PAUSE, NodeState(paused=True)):
                 pass
             assert cluster.state(node) == "down"
@@ -265,7 +261,7 @@ def test_a_node_that_is_killed_in_a_save_stays_down_until_that_is_over(cluster: 
 
 
 @pytest.mark.usefixtures("interceptor")
-def test_a_node_that_saves_nothing_is_not_killed_once_that_is_over(cluster: LiveCluster) -> None:
+def test_healing_cancels_a_pending_kill_during_fsync(cluster: LiveCluster) -> None:
     node = follower_of(cluster)
     cluster.wait_until_converged()
     before = cluster.pid(node)
@@ -277,7 +273,7 @@ def test_a_node_that_saves_nothing_is_not_killed_once_that_is_over(cluster: Live
 
 
 @pytest.mark.usefixtures("interceptor")
-def test_a_node_that_starts_on_a_disk_that_fails_stops_at_its_first_save(cluster: LiveCluster) -> None:
+def test_node_started_on_a_failing_disk_stops_at_its_first_fsync(cluster: LiveCluster) -> None:
     node = follower_of(cluster)
     with ExitStack() as failing, cluster.writing():
         with cluster.node_faults.lasting(node, NodeKind.DOWN, NodeState(down=True)):
@@ -289,10 +285,10 @@ def test_a_node_that_starts_on_a_disk_that_fails_stops_at_its_first_save(cluster
 
 
 @pytest.mark.usefixtures("interceptor")
-def test_what_was_acknowledged_is_there_when_all_nodes_have_lost_their_power_at_once(cluster: LiveCluster) -> None:
+def test_acknowledged_writes_survive_power_loss_on_all_nodes(cluster: LiveCluster) -> None:
     with cluster.writing() as load:
         cluster.wait_until(lambda: load.acknowledged() > 20, "some writes")
-        lost = cluster.take_power(cluster.nodes)
+        lost = cluster.cut_power(cluster.nodes)
         assert set(lost) == set(cluster.nodes)
         for node in cluster.nodes:
             cluster.node_faults.heal(node, [NodeKind.DOWN])
@@ -302,7 +298,7 @@ def test_what_was_acknowledged_is_there_when_all_nodes_have_lost_their_power_at_
     assert acknowledged_writes_survive(cluster.recording.evidence()).verdict is Verdict.VALID
 
 
-def test_a_node_that_is_to_be_down_and_paused_starts_when_both_are_over(cluster: LiveCluster) -> None:
+def test_down_and_paused_node_starts_when_both_faults_heal(cluster: LiveCluster) -> None:
     faults = cluster.node_faults
     for first_over in ("the crash", "the pause"):
         with ExitStack() as crash, ExitStack() as pause:
@@ -316,7 +312,7 @@ def test_a_node_that_is_to_be_down_and_paused_starts_when_both_are_over(cluster:
         cluster.wait_until(partial(cluster.caught_up, "n3"), "n3 has caught up")
 
 
-def test_a_node_that_dies_by_itself_as_it_is_paused_is_back_when_that_is_over(
+def test_node_that_dies_while_being_paused_restarts_on_heal(
     cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = follower_of(cluster)
@@ -324,7 +320,7 @@ def test_a_node_that_dies_by_itself_as_it_is_paused_is_back_when_that_is_over(
     assert pid is not None
 
     def dies(_: NodePlan) -> None:
-        """It is asked what it has sent just before it is paused."""
+        """Kill the node when its message counts are read, just before the pause."""
         os.kill(pid, signal.SIGKILL)
 
     with monkeypatch.context() as patch:
@@ -335,7 +331,7 @@ def test_a_node_that_dies_by_itself_as_it_is_paused_is_back_when_that_is_over(
     assert cluster.is_running(node)
 
 
-def test_a_cluster_whose_founder_starts_last_is_founded_then(tmp_path: Path, toxiproxy: Path) -> None:
+def test_cluster_forms_when_the_bootstrap_node_starts_last(tmp_path: Path, toxiproxy: Path) -> None:
     with unopened(plan(3, profile="low-latency"), tmp_path, toxiproxy) as cluster, cluster.opened():
         with cluster.node_faults.lasting("n1", NodeKind.DOWN, NodeState(down=True)):
             for node in cluster.nodes:
@@ -348,57 +344,57 @@ def test_a_cluster_whose_founder_starts_last_is_founded_then(tmp_path: Path, tox
 # Clients
 
 
-def test_a_question_is_in_the_history_before_it_is_answered(cluster: LiveCluster) -> None:
-    """What a bench that is killed leaves behind is what is written by then."""
+def test_operation_is_recorded_before_its_response(cluster: LiveCluster) -> None:
+    """The history must include pending operations even if the bench is killed."""
     leader = cluster.wait_for_leader()
     cluster.pause(leader)
     workers = cluster.workers([distinct_writes(0, 0)], cluster.nodes)
     workers.start(at_once=True)
 
     def written() -> list[Operation]:
-        return [each for each in cluster.recording.evidence().history if each.node == leader]
+        return [op for op in cluster.recording.evidence().history if op.node == leader]
 
-    (asked,) = cluster.wait_until(written, "the question is written down")
-    assert (asked.request, asked.outcome) == (Put("w0-0-0", "0-0"), Outcome.UNKNOWN)
-    assert asked.completed_s == float("inf")
+    (pending,) = cluster.wait_until(written, "the operation is recorded")
+    assert (pending.request, pending.outcome) == (Put("w0-0-0", "0-0"), Outcome.UNKNOWN)
+    assert pending.completed_s == float("inf")
     workers.stop()
     assert not workers.idle
     cluster.resume(leader)
-    cluster.wait_until(lambda: workers.idle, "the last answer")
-    (answered,) = written()
-    assert answered.completed_s < float("inf")
+    cluster.wait_until(lambda: workers.idle, "the last response")
+    (completed,) = written()
+    assert completed.completed_s < float("inf")
 
 
-def test_every_kind_of_read_tells_what_was_written(cluster: LiveCluster) -> None:
+def test_every_read_mode_returns_the_written_value(cluster: LiveCluster) -> None:
     def read() -> list[str | None]:
         client = cluster.client(cluster.wait_for_leader())
         client.put("k", "v")
         reads = [client.call(Get("k", freshness)) for freshness in Freshness]
-        return [each.value for each in reads] if all(each.outcome is Outcome.OK for each in reads) else []
+        return [op.value for op in reads] if all(op.outcome is Outcome.OK for op in reads) else []
 
     assert cluster.wait_until(read, "a leader answers all") == ["v", "v", "v"]
 
 
-def test_a_role_that_nobody_has_is_asked_for_again(cluster: LiveCluster) -> None:
+def test_client_retries_until_there_is_a_leader(cluster: LiveCluster) -> None:
     cluster.kill(cluster.wait_for_leader())
     with cluster.working([distinct_writes(0, 0)], ["leader"]) as workers:
         cluster.wait_until(lambda: workers.acknowledged() > 3, "a leader is found, and takes writes")
 
 
-def test_what_a_script_raises_is_told_to_who_waits_for_its_client(cluster: LiveCluster) -> None:
+def test_generator_error_is_raised_in_the_waiting_thread(cluster: LiveCluster) -> None:
     def broken() -> OpGenerator:
         yield Get("k")
-        raise ValueError("a mistake in the script")
+        raise ValueError("a bug in the generator")
 
-    with pytest.raises(ValueError, match="a mistake in the script"), cluster.working([broken()]) as workers:
+    with pytest.raises(ValueError, match="a bug in the generator"), cluster.working([broken()]) as workers:
         cluster.wait_until(lambda: workers.idle, "its end")
 
 
-# The end
+# Shutdown
 
 
 def forked() -> set[psutil.Process]:
-    """What the forkserver has started, which is our own child."""
+    """Return the processes started by the forkserver, which is a child of this process."""
     return {process for child in psutil.Process().children() for process in child.children(recursive=True)}
 
 
@@ -409,9 +405,7 @@ def test_leaving_the_block_leaves_no_process(tmp_path: Path, toxiproxy: Path) ->
     assert forked() <= before
 
 
-def test_clients_and_faults_that_a_scenario_has_left_behind_end_with_the_cluster(
-    tmp_path: Path, toxiproxy: Path
-) -> None:
+def test_leftover_clients_and_faults_end_with_the_cluster(tmp_path: Path, toxiproxy: Path) -> None:
     threads, before = set(threading.enumerate()), forked()
     with unopened(plan(2), tmp_path, toxiproxy) as cluster, ExitStack() as pause, ExitStack() as cut:
         with cluster:
@@ -438,22 +432,22 @@ def test_clients_and_faults_that_a_scenario_has_left_behind_end_with_the_cluster
         assert forked() <= before
 
 
-# What the bench itself does
+# Bench failures
 
 
 def test_a_suspended_toxiproxy_makes_the_run_unknown(cluster: LiveCluster) -> None:
-    (server,) = (one for one in psutil.Process().children(recursive=True) if "toxiproxy" in one.name())
+    (server,) = (child for child in psutil.Process().children(recursive=True) if "toxiproxy" in child.name())
     server.suspend()
     cluster.wait_until(lambda: "suspended Toxiproxy" in str(cluster.timeline), "the bench has noticed")
     assert no_bench_failure(Evidence((), {}, tuple(cluster.timeline))).verdict is Verdict.UNKNOWN
 
 
-def test_a_toxiproxy_that_dies_is_started_again_and_noted_although_no_link_changes(cluster: LiveCluster) -> None:
-    (server,) = (one for one in psutil.Process().children(recursive=True) if "toxiproxy" in one.name())
+def test_dead_toxiproxy_is_restarted_and_reported_without_a_link_change(cluster: LiveCluster) -> None:
+    (server,) = (child for child in psutil.Process().children(recursive=True) if "toxiproxy" in child.name())
     server.kill()
     cluster.wait_until(lambda: cluster.warnings, "the bench has noticed")
-    told = [record for record in cluster.timeline if record["event"] == RESTARTED]
-    assert len(told) == len(cluster.warnings) == 1
+    restarts = [record for record in cluster.timeline if record["event"] == RESTARTED]
+    assert len(restarts) == len(cluster.warnings) == 1
     assert cluster.warnings[0] in cluster.recording.log.read_text()
     assert no_bench_failure(Evidence((), {}, tuple(cluster.timeline))).verdict is Verdict.UNKNOWN
 
@@ -461,8 +455,8 @@ def test_a_toxiproxy_that_dies_is_started_again_and_noted_although_no_link_chang
 @pytest.mark.parametrize("end", ["kill", "stop", "die"])
 def test_links_to_a_node_refuse_connections_until_it_listens_again(cluster: LiveCluster, end: str) -> None:
     victim, leader = follower_of(cluster), cluster.wait_for_leader()
-    found = cluster.node_plan(victim)
-    listeners = [found.client, cluster.node_plan(leader).dial[found.raft]]
+    node_plan = cluster.node_plan(victim)
+    listeners = [node_plan.client, cluster.node_plan(leader).dial[node_plan.raft]]
 
     def refuses(listener: Address) -> bool:
         try:
@@ -494,20 +488,18 @@ def test_a_leader_keeps_its_links_until_it_has_handed_over(cluster: LiveCluster)
     assert leadership_transfer_is_prompt(cluster.recording.evidence()).verdict is Verdict.VALID
 
 
-def test_a_node_that_refuses_to_start_is_not_taken_for_started(cluster: LiveCluster) -> None:
+def test_restart_raises_if_the_node_refuses_to_start(cluster: LiveCluster) -> None:
     victim = follower_of(cluster)
     cluster.kill(victim)
     for file in cluster.node_plan(victim).data.glob("raft.db*"):
         file.write_bytes(b"no database")
-    with pytest.raises(
-        DidNotStartError, match=f"{victim} did not start; the end of what it said: konsul: .*raft.db is damaged"
-    ):
+    with pytest.raises(DidNotStartError, match=f"{victim} did not start; last output: konsul: .*raft.db is damaged"):
         cluster.restart(victim)
     cluster.restart(victim, wipe=True)
     cluster.wait_until_converged()
 
 
-def test_a_node_whose_port_was_taken_while_it_was_down_has_not_failed_by_itself(cluster: LiveCluster) -> None:
+def test_stolen_port_is_a_bench_failure_not_a_node_crash(cluster: LiveCluster) -> None:
     victim = follower_of(cluster)
     cluster.kill(victim)
     with (
@@ -518,6 +510,6 @@ def test_a_node_whose_port_was_taken_while_it_was_down_has_not_failed_by_itself(
     cluster.restart(victim)
     cluster.wait_until_converged()
     assert cluster.violation is None
-    found = no_bench_failure(Evidence((), {}, tuple(cluster.timeline)))
-    assert (found.verdict, f"(pid {os.getpid()})" in found.reason) == (Verdict.UNKNOWN, True)
-    assert "cannot be listened on" in "".join(found.details)
+    finding = no_bench_failure(Evidence((), {}, tuple(cluster.timeline)))
+    assert (finding.verdict, f"(pid {os.getpid()})" in finding.reason) == (Verdict.UNKNOWN, True)
+    assert "cannot be listened on" in "".join(finding.details)

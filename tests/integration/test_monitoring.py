@@ -1,4 +1,4 @@
-"""The alerts and panels in a real Prometheus. What it makes of clusters in trouble, scenarios tell (`alert_*`)."""
+"""Alerts and panels in a real Prometheus. The `alert_*` scenarios cover alerts under faults."""
 
 from __future__ import annotations
 
@@ -33,67 +33,65 @@ CASES = Path(__file__).parents[1] / "unit/testdata/konsul-alerts.test.yml"
 FASTER = 20
 
 
-def checked(promtool: str, *arguments: str, said: bytes = b"") -> subprocess.CompletedProcess[bytes]:
-    return subprocess.run([promtool, *arguments], input=said, capture_output=True, timeout=60, check=False)
+def run_promtool(promtool: str, *arguments: str, stdin: bytes = b"") -> subprocess.CompletedProcess[bytes]:
+    return subprocess.run([promtool, *arguments], input=stdin, capture_output=True, timeout=60, check=False)
 
 
 # The files
 
 
 @pytest.mark.parametrize("times", [1, FASTER])
-def test_each_alert_fires_when_it_should_and_stays_silent_when_not(promtool: str, tmp_path: Path, times: int) -> None:
+def test_alert_rules_pass_their_promtool_cases(promtool: str, tmp_path: Path, times: int) -> None:
     write(contents(tmp_path, times_faster=times))
     cases = tmp_path / CASES.name
     (named,) = (line for line in CASES.read_text().splitlines() if line.endswith(ALERTS.name))
     cases.write_text(faster(CASES.read_text().replace(named, f"  - {ALERTS.name}"), times))
-    done = checked(promtool, "test", "rules", str(cases))
-    assert done.returncode == 0, done.stdout.decode()
+    result = run_promtool(promtool, "test", "rules", str(cases))
+    assert result.returncode == 0, result.stdout.decode()
 
 
-def test_prometheus_takes_the_files(promtool: str, tmp_path: Path) -> None:
+def test_promtool_accepts_the_configuration(promtool: str, tmp_path: Path) -> None:
     write(contents(tmp_path, times_faster=FASTER))
-    done = checked(promtool, "check", "config", str(tmp_path / CONFIGURATION))
-    assert (done.returncode, b"4 rules found" in done.stdout) == (0, True), done.stderr.decode()
+    result = run_promtool(promtool, "check", "config", str(tmp_path / CONFIGURATION))
+    assert (result.returncode, b"4 rules found" in result.stdout) == (0, True), result.stderr.decode()
 
 
-# A cluster that is watched
+# A monitored cluster
 
 
 @pytest.fixture
 def cluster(tmp_path_factory: pytest.TempPathFactory, toxiproxy: Path, prometheus: Path) -> Iterator[LiveCluster]:
-    """Three members and one node to spare."""
+    """Start three members and one spare node."""
     planned = plan(3, spare=1, profile="low-latency")
-    with unopened(planned, tmp_path_factory.mktemp("watched"), toxiproxy) as found, found:
-        found.monitor(FASTER)
-        yield found
+    with unopened(planned, tmp_path_factory.mktemp("watched"), toxiproxy) as live, live:
+        live.monitor(FASTER)
+        yield live
 
 
-def watching(cluster: LiveCluster) -> Prometheus:
+def prometheus_of(cluster: LiveCluster) -> Prometheus:
     assert cluster.prometheus is not None
     return cluster.prometheus
 
 
-def seen(cluster: LiveCluster, query: str) -> dict[str, float]:
-    """What a query gives for each node, or for whatever else its labels tell apart."""
+def run_query(cluster: LiveCluster, query: str) -> dict[str, float]:
+    """Run a query and return its values by node, state or instance."""
     labels = ("node_id", "state", "instance")
-    response = requests.get(f"{watching(cluster).url}/api/v1/query", {"query": faster(query, FASTER)}, timeout=10)
+    response = requests.get(f"{prometheus_of(cluster).url}/api/v1/query", {"query": faster(query, FASTER)}, timeout=10)
     return {
-        next((one["metric"][label] for label in labels if label in one["metric"]), ""): float(one["value"][1])
-        for one in response.json()["data"]["result"]
+        next((series["metric"][label] for label in labels if label in series["metric"]), ""): float(series["value"][1])
+        for series in response.json()["data"]["result"]
     }
 
 
-def test_a_node_says_its_metrics_as_prometheus_wants_them_but_for_a_name_that_is_konsuls(
-    promtool: str, cluster: LiveCluster
-) -> None:
-    said = requests.get(f"http://{cluster.node_plan('n1').http}/metrics", timeout=10).content
-    done = checked(promtool, "check", "metrics", said=said)
-    warnings = (done.stdout + done.stderr).decode().splitlines()
+def test_metrics_pass_promtool_except_for_one_konsul_name(promtool: str, cluster: LiveCluster) -> None:
+    stdin = requests.get(f"http://{cluster.node_plan('n1').http}/metrics", timeout=10).content
+    result = run_promtool(promtool, "check", "metrics", stdin=stdin)
+    warnings = (result.stdout + result.stderr).decode().splitlines()
     assert warnings == ['konsul_raft_peers_total non-counter metrics should not have "_total" suffix']
 
 
 def panels() -> dict[str, list[str]]:
-    """The queries of each panel by its title."""
+    """Return each panel's queries by title."""
     (dashboard,) = FILES.rglob("dashboards/*.json")
     return {
         panel["title"]: [target["expr"] for target in panel["targets"]]
@@ -102,94 +100,102 @@ def panels() -> dict[str, list[str]]:
 
 
 def elections(cluster: LiveCluster) -> float:
-    """How many there were since Prometheus looked first, by what the nodes log."""
+    """Count the elections in the node logs since the first scrape."""
     before = "sum(min_over_time(ceil(konsul_raft_leader_changes_total / 2)[1h:15s]))"
-    return cluster.recording.log.read_text().count("Leader in term") - seen(cluster, before).get("", 0)
+    return cluster.recording.log.read_text().count("Leader in term") - run_query(cluster, before).get("", 0)
 
 
-def what_is_so(cluster: LiveCluster) -> dict[str, list[dict[str, float]]]:
-    """By what the nodes say, for each panel."""
+def expected_panels(cluster: LiveCluster) -> dict[str, list[dict[str, float]]]:
+    """Return the values that each panel should show, based on node statuses."""
     statuses = {node: cluster.statuses()[node] for node in cluster.plan.members}
-    said = {node: status for node, status in statuses.items() if status is not None}
-    leaders = [node for node, status in said.items() if status.role == "Leader"]
+    responding = {node: status for node, status in statuses.items() if status is not None}
+    leaders = [node for node, status in responding.items() if status.role == "Leader"]
     return {
         "Leaders": [{"": len(leaders)}],
-        "State of each node": [{node: 2 if node in leaders else 0 for node in said}],
+        "State of each node": [{node: 2 if node in leaders else 0 for node in responding}],
         "Leader changes in the last 1h": [{"": elections(cluster)}],
-        "Nodes by state": [{"0": len(said) - len(leaders), "2": len(leaders)}],
+        "Nodes by state": [{"0": len(responding) - len(leaders), "2": len(leaders)}],
         "Log of each node": [
-            {node: status.last_index for node, status in said.items()},
-            {node: status.commit_index for node, status in said.items()},
-            {node: status.applied_index for node, status in said.items()},
+            {node: status.last_index for node, status in responding.items()},
+            {node: status.commit_index for node, status in responding.items()},
+            {node: status.applied_index for node, status in responding.items()},
         ],
-        "Peers": [{node: len(status.members) for node, status in said.items()}],
+        "Peers": [{node: len(status.members) for node, status in responding.items()}],
     }
 
 
-def test_every_panel_shows_what_is_so(cluster: LiveCluster) -> None:
+def test_panels_match_the_cluster_state(cluster: LiveCluster) -> None:
     former = cluster.wait_for_leader()
-    cluster.wait_until(lambda: seen(cluster, "konsul_raft_is_leader").get(former) == 1, f"{former} is seen to lead")
+    cluster.wait_until(
+        lambda: run_query(cluster, "konsul_raft_is_leader").get(former) == 1, f"{former} is seen to lead"
+    )
     transfer_leadership(cluster, followers(cluster, former)[0])
     cluster.wait_until_converged()
-    assert list(panels()) == list(what_is_so(cluster))
+    assert list(panels()) == list(expected_panels(cluster))
 
-    def shows_it(title: str) -> bool:
-        return [seen(cluster, query) for query in panels()[title]] == what_is_so(cluster)[title]
+    def matches(title: str) -> bool:
+        return [run_query(cluster, query) for query in panels()[title]] == expected_panels(cluster)[title]
 
     for title in panels():
-        cluster.wait_until(partial(shows_it, title), f"{title} shows what is so")
+        cluster.wait_until(partial(matches, title), f"{title} matches the cluster")
 
 
 @pytest.mark.long
-def test_no_cut_blinds_the_monitor(cluster: LiveCluster) -> None:
+def test_scraping_is_unaffected_by_cuts(cluster: LiveCluster) -> None:
     leader = cluster.wait_for_leader()
     with cluster.network.isolated(leader), cluster.network.cutting([Link(CLIENT, leader)]):
         cut_s = time.time()
         cluster.wait_for_leader(other_than=leader)
         answered = f"timestamp(up == 1) > {cut_s}"
-        cluster.wait_until(lambda: len(seen(cluster, answered)) == 3, "all three are seen on both sides of the cut")
+        cluster.wait_until(
+            lambda: len(run_query(cluster, answered)) == 3, "all three are seen on both sides of the cut"
+        )
     cluster.wait_until_converged()
 
 
 @pytest.mark.long
-def test_who_joins_is_watched_who_is_down_is_seen_to_be_and_who_leaves_is_not_missed(cluster: LiveCluster) -> None:
+def test_scrape_targets_follow_membership_and_include_down_nodes(cluster: LiveCluster) -> None:
     spare = cluster.nodes[-1]
-    assert spare not in seen(cluster, "up")
+    assert spare not in run_query(cluster, "up")
     add_member(cluster, spare)
-    cluster.wait_until(lambda: seen(cluster, "up").get(spare) == 1, f"{spare} is watched")
+    cluster.wait_until(lambda: run_query(cluster, "up").get(spare) == 1, f"{spare} is watched")
     cluster.kill(spare)
-    cluster.wait_until(lambda: seen(cluster, "up").get(spare) == 0, f"{spare} is seen to be down")
+    cluster.wait_until(lambda: run_query(cluster, "up").get(spare) == 0, f"{spare} is seen to be down")
     cluster.restart(spare)
-    cluster.wait_until(lambda: seen(cluster, "up").get(spare) == 1, f"{spare} is seen again")
+    cluster.wait_until(lambda: run_query(cluster, "up").get(spare) == 1, f"{spare} is seen again")
     remove_member(cluster, spare)
-    cluster.wait_until(lambda: spare not in seen(cluster, "up"), f"{spare} is not watched any more")
+    cluster.wait_until(lambda: spare not in run_query(cluster, "up"), f"{spare} is not watched any more")
 
 
-def test_a_prometheus_that_dies_is_told_of_and_the_cluster_goes_on(cluster: LiveCluster) -> None:
-    (process,) = (one for one in psutil.Process().children(recursive=True) if one.name() == find_prometheus().name)
+def test_prometheus_exit_is_reported_and_the_cluster_keeps_running(cluster: LiveCluster) -> None:
+    (process,) = (
+        child for child in psutil.Process().children(recursive=True) if child.name() == find_prometheus().name
+    )
     process.kill()
     cluster.wait_until(lambda: cluster.warnings, "the bench has noticed")
-    assert "nothing watches the nodes any more: Prometheus has ended" in cluster.warnings[-1]
-    with pytest.raises(UserError, match="has ended"):
-        watching(cluster).fires("KonsulNoLeader")
+    assert "monitoring stopped: Prometheus exited" in cluster.warnings[-1]
+    with pytest.raises(UserError, match="exited with status"):
+        prometheus_of(cluster).fires("KonsulNoLeader")
     with cluster.writing() as load:
         write_more(cluster, load)
 
 
-def test_a_prometheus_that_cannot_start_says_why(prometheus: Path, tmp_path: Path) -> None:
+def test_prometheus_start_failure_reports_the_cause(prometheus: Path, tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as busy:
         address = Address(*busy.getsockname())
-        made = Prometheus(prometheus, address, tmp_path / "own", tmp_path / "log", watched=dict, lost=lambda _: None)
-        with pytest.raises(UserError, match=r"has ended, with exit status 1; .*address already in use"):
-            made.start()
-        made.stop()
+        server = Prometheus(
+            prometheus, address, tmp_path / "own", tmp_path / "log", get_targets=dict, on_exit=lambda _: None
+        )
+        with pytest.raises(UserError, match=r"exited with status 1; .*address already in use"):
+            server.start()
+        server.stop()
 
 
-# Nodes that lie
+# Fake nodes
 
 
-class Leads(BaseHTTPRequestHandler):
-    """A node that says it leads, whoever asks."""
+class FakeLeader(BaseHTTPRequestHandler):
+    """A fake node that always reports that it is the leader."""
 
     def do_GET(self) -> None:
         self.send_response(200)
@@ -201,32 +207,32 @@ class Leads(BaseHTTPRequestHandler):
 
 
 @contextmanager
-def leading(address: Address) -> Iterator[None]:
-    with ThreadingHTTPServer((address.host, address.port), Leads) as server:
+def fake_leader(address: Address) -> Iterator[None]:
+    with ThreadingHTTPServer((address.host, address.port), FakeLeader) as server:
         Thread(target=server.serve_forever, daemon=True).start()
         yield
         server.shutdown()
 
 
 @pytest.mark.long
-def test_two_nodes_that_both_lead_for_long_are_a_split_brain(prometheus: Path, tmp_path: Path, ports: Ports) -> None:
+def test_two_lasting_leaders_fire_the_split_brain_alert(prometheus: Path, tmp_path: Path, ports: Ports) -> None:
     own, *nodes = (ports.first_free(22000) for _ in range(3))
     targets = {str(number): address for number, address in enumerate(nodes)}
     with ExitStack() as exits:
         for address in nodes:
-            exits.enter_context(leading(address))
-        watched = Prometheus(
+            exits.enter_context(fake_leader(address))
+        server = Prometheus(
             prometheus,
             own,
             tmp_path / "prometheus",
             tmp_path / "log",
-            watched=lambda: targets,
-            lost=lambda _: None,
+            get_targets=lambda: targets,
+            on_exit=lambda _: None,
             times_faster=FASTER,
         )
-        exits.callback(watched.stop)
-        watched.start()
-        wait_until(lambda: watched.fires("KonsulSplitBrain"), "KonsulSplitBrain fires", 60)
-        answer = requests.get(f"{watched.url}/api/v1/alerts", headers={"Origin": "http://evil.example"}, timeout=10)
-        assert "Access-Control-Allow-Origin" not in answer.headers, "no website reads it"
+        exits.callback(server.stop)
+        server.start()
+        wait_until(lambda: server.fires("KonsulSplitBrain"), "KonsulSplitBrain fires", 60)
+        response = requests.get(f"{server.url}/api/v1/alerts", headers={"Origin": "http://evil.example"}, timeout=10)
+        assert "Access-Control-Allow-Origin" not in response.headers, "other origins cannot read the API"
     assert not (tmp_path / "prometheus").exists()

@@ -174,15 +174,15 @@ def left_behind(found: LiveCluster) -> list[psutil.Process]:
         (
             "./garbage",
             DidNotStartError,
-            "n1 did not start; the end of what it said: .*garbage cannot be run: Exec format",
+            "n1 did not start; last output: .*garbage cannot be run: Exec format",
         ),
-        ("sh -c 'echo no licence; exit 3'", DidNotStartError, "did not start; the end of what it said: no licence"),
-        ("sh leaves.sh", DidNotStartError, "did not start, and ended without an error, .* in the foreground"),
+        ("sh -c 'echo no licence; exit 3'", DidNotStartError, "did not start; last output: no licence"),
+        ("sh leaves.sh", DidNotStartError, "did not start: it exited with status 0, .* in the foreground"),
         ("sh silent.sh", WaitTimeoutError, r"n1: .*nothing answers at 127\.0\.0\.1:\d+; it listens at no address"),
         (
             "python3 -u -m http.server 0 --bind 127.0.0.1",
             WaitTimeoutError,
-            r"it listens at 127\.0\.0\.1:\d+; the end of what it said: Serving HTTP",
+            r"it listens at 127\.0\.0\.1:\d+; last output: Serving HTTP",
         ),
         (
             "python3 -m http.server {client.port:n1} --bind 127.0.0.1",

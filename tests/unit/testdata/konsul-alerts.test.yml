@@ -1,5 +1,5 @@
-# For `promtool test rules`: what each alert makes of what three nodes said, asked every 15s. `stale` is a node
-# that does not answer any more, `_` one that was not asked yet.
+# Cases for `promtool test rules`, with three nodes scraped every 15s. `stale` marks a node that stopped responding, and
+# `_` a node that has not been scraped yet.
 
 rule_files:
   - ../../../bench/monitoring/konsul/konsul-alerts.yml
@@ -7,7 +7,7 @@ rule_files:
 evaluation_interval: 15s
 
 tests:
-  - name: nobody leads
+  - name: no leader
     interval: 15s
     input_series:
       - {series: 'konsul_raft_is_leader{node_id="n1"}', values: '1 1 stale'}
@@ -23,11 +23,11 @@ tests:
               summary: Konsul cluster has no leader
               description: The cluster has been without a leader for 30s
               troubleshooting: &no-leader >-
-                Check that a majority of the nodes runs and that they reach one another at the addresses
-                they advertise. Their logs say PreCandidate when a node has waited in vain for a leader.
+                Check that a majority of the nodes are running and can reach each other at the addresses
+                they advertise. A node logs PreCandidate when its election timeout expires.
                 On a slow network raise KONSUL_RAFT_ELECTION_TIMEOUT
 
-  - name: nobody answers at all
+  - name: all nodes are down
     interval: 15s
     input_series:
       - {series: 'konsul_raft_is_leader{node_id="n1"}', values: '1 stale'}
@@ -44,14 +44,14 @@ tests:
               description: The cluster has been without a leader for 30s
               troubleshooting: *no-leader
 
-  - name: nobody was asked yet
+  - name: no scrape yet
     interval: 15s
     input_series:
       - {series: 'up{job="prometheus"}', values: '1x10'}
     alert_rule_test:
       - {alertname: KonsulNoLeader, eval_time: 1m}
 
-  - name: another takes over within 30s
+  - name: failover within 30s
     interval: 15s
     input_series:
       - {series: 'konsul_raft_is_leader{node_id="n1"}', values: '1 1 0 0 0x20'}
@@ -61,7 +61,7 @@ tests:
       - {alertname: KonsulNoLeader, eval_time: 45s}
       - {alertname: KonsulNoLeader, eval_time: 1m}
 
-  - name: four elections within 5m, by turns, of which no node counts more than 3 changes
+  - name: four elections within 5m, with at most 3 changes per node
     interval: 15s
     input_series:
       - {series: 'konsul_raft_leader_changes_total{node_id="n1"}', values: '0 0 1 2 2 2 3 3x20'}
@@ -92,7 +92,7 @@ tests:
       - {alertname: KonsulFrequentLeaderChanges, eval_time: 4m}
       - {alertname: KonsulFrequentLeaderChanges, eval_time: 5m}
 
-  - name: one node is cut off, and stands in vain
+  - name: an isolated node remains a candidate
     interval: 15s
     input_series:
       - {series: 'konsul_raft_state{node_id="n1"}', values: '2 2 2x10'}
@@ -107,12 +107,12 @@ tests:
           - exp_labels: {severity: warning, node_id: n2}
             exp_annotations:
               summary: Leader election taking too long
-              description: Node n2 has been standing for election for 30s
+              description: Node n2 has been a candidate for 30s
               troubleshooting: &slow >-
                 Check that the node reaches a majority of the others. On a slow network raise
                 KONSUL_RAFT_ELECTION_TIMEOUT
 
-  - name: two stand by turns, and neither wins
+  - name: two candidates alternate and neither wins
     interval: 15s
     input_series:
       - {series: 'konsul_raft_state{node_id="n1"}', values: '0 1 0 1 0 1 0 1 0 1'}
@@ -126,15 +126,15 @@ tests:
           - exp_labels: {severity: warning, node_id: n1}
             exp_annotations:
               summary: Leader election taking too long
-              description: Node n1 has been standing for election for 30s
+              description: Node n1 has been a candidate for 30s
               troubleshooting: *slow
           - exp_labels: {severity: warning, node_id: n2}
             exp_annotations:
               summary: Leader election taking too long
-              description: Node n2 has been standing for election for 30s
+              description: Node n2 has been a candidate for 30s
               troubleshooting: *slow
 
-  - name: an election is over after one look
+  - name: an election ends after one scrape
     interval: 15s
     input_series:
       - {series: 'konsul_raft_state{node_id="n1"}', values: '0 1 2 2x10'}
@@ -146,7 +146,7 @@ tests:
       - {alertname: KonsulLeaderElectionSlow, eval_time: 45s}
       - {alertname: KonsulLeaderElectionSlow, eval_time: 1m}
 
-  - name: two nodes lead
+  - name: two leaders
     interval: 15s
     input_series:
       - {series: 'konsul_raft_is_leader{node_id="n1"}', values: '1 1 1x20'}
@@ -158,13 +158,13 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: Several Konsul nodes lead at once
-              description: "2 nodes say that they lead, which Raft rules out"
+              summary: Konsul cluster has multiple leaders
+              description: "2 nodes report that they are the leader"
               troubleshooting: >-
-                Look into the logs at once, for clocks that run apart, and at who reaches whom. If need
+                Check the logs, clock drift and connectivity between the nodes immediately. If need
                 be, restart the cluster
 
-  - name: one takes over from another that is asked a little later
+  - name: the old leader is scraped later than the new one
     interval: 15s
     input_series:
       - {series: 'konsul_raft_is_leader{node_id="n1"}', values: '1 1 0 0x10'}
@@ -179,7 +179,7 @@ tests:
       - {alertname: KonsulSplitBrain, eval_time: 1m}
       - {alertname: KonsulSplitBrain, eval_time: 2m}
 
-  - name: nodes lead in quick turn, and several always seem to, but each ceases to within 45s
+  - name: leaders appear to overlap, but each steps down within 45s
     interval: 15s
     input_series:
       - {series: 'konsul_raft_is_leader{node_id="n1"}', values: '1 1 1 0 1 1 1 0 1 1 1 0 1'}

@@ -1,4 +1,4 @@
-"""What a cluster that runs is kept busy with, in virtual time."""
+"""Background workloads and scenarios, tested on a simulated cluster."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ from bench.simulated.cluster import SimulatedCluster
 
 @pytest.fixture
 def cluster() -> Iterator[SimulatedCluster]:
-    with SimulatedCluster(plan(3)) as found:
-        found.wait_for_leader()
-        yield found
+    with SimulatedCluster(plan(3)) as simulated:
+        simulated.wait_for_leader()
+        yield simulated
 
 
 def remarks(cluster: Cluster) -> list[object]:
@@ -32,7 +32,7 @@ def remarks(cluster: Cluster) -> list[object]:
 # Clients
 
 
-def test_clients_ask_at_their_rate_until_they_are_stopped_and_their_writes_are_counted(
+def test_workload_runs_at_its_rate_until_stopped(
     cluster: SimulatedCluster,
 ) -> None:
     load = BackgroundWorkload(cluster)
@@ -45,28 +45,28 @@ def test_clients_ask_at_their_rate_until_they_are_stopped_and_their_writes_are_c
     load.stop()
     cluster.pass_time(cluster.now_s + 5)
     assert load.state() == {"workload": None, "clients": 0, "acknowledged_per_s": 0}
-    assert remarks(cluster) == ["has 2 clients at work: keys", "has the clients stop"]
+    assert remarks(cluster) == ["started 2 clients: keys", "stopped the clients"]
 
 
-def test_who_reads_adds_nothing_to_the_writes_that_are_counted(cluster: SimulatedCluster) -> None:
+def test_reads_are_not_counted_as_writes(cluster: SimulatedCluster) -> None:
     client = cluster.client(cluster.wait_for_leader())
-    written = client.put("k", "v"), client.get("k"), client.get("k", consistent=True)
-    assert {one.outcome for one in written} == {Outcome.OK}
+    operations = client.put("k", "v"), client.get("k"), client.get("k", consistent=True)
+    assert {op.outcome for op in operations} == {Outcome.OK}
     assert BackgroundWorkload(cluster).state()["acknowledged_per_s"] == 1
 
 
-def test_new_clients_take_the_place_of_those_at_work(cluster: SimulatedCluster) -> None:
+def test_new_workload_replaces_the_running_one(cluster: SimulatedCluster) -> None:
     load = BackgroundWorkload(cluster)
     load.start("keys", 1, 10.0)
     cluster.pass_time(cluster.now_s + 1)
     load.start("register", 1, 10.0)
     began_s = cluster.now_s
     cluster.pass_time(began_s + 3)
-    asked = [operation for operation in cluster.history if operation.invoked_s > began_s + 1]
-    assert len({operation.client for operation in asked}) == 1
+    later = [operation for operation in cluster.history if operation.invoked_s > began_s + 1]
+    assert len({operation.client for operation in later}) == 1
 
 
-def test_there_is_no_workload_of_another_name(cluster: SimulatedCluster) -> None:
+def test_unknown_workload_is_rejected(cluster: SimulatedCluster) -> None:
     with pytest.raises(LookupError, match="there is no workload 'mixd'"):
         BackgroundWorkload(cluster).start("mixd", 1, 1.0)
 
@@ -75,75 +75,75 @@ def test_there_is_no_workload_of_another_name(cluster: SimulatedCluster) -> None
 
 
 @pytest.fixture
-def told(monkeypatch: pytest.MonkeyPatch) -> Callable[[Callable[[Cluster], None]], None]:
-    """Makes this the only story that there is, by the name of ``story``."""
+def register(monkeypatch: pytest.MonkeyPatch) -> Callable[[Callable[[Cluster], None]], None]:
+    """Return a function that registers its argument as the only scenario, named ``example``."""
 
-    def only(play: Callable[[Cluster], None]) -> None:
-        story = Scenario(name="story", family="story", description="all is well", play=play, nodes=3)
-        monkeypatch.setattr(scenarios, "SCENARIOS", {"story": story})
+    def register_only(play: Callable[[Cluster], None]) -> None:
+        example = Scenario(name="example", family="example", description="all is well", play=play, nodes=3)
+        monkeypatch.setattr(scenarios, "SCENARIOS", {"example": example})
 
-    return only
-
-
-def result(stage: BackgroundScenario) -> tuple[str, str]:
-    wait_until(lambda: stage.state()["verdict"], "the story is over")
-    return stage.state()["verdict"], stage.state()["reason"]
+    return register_only
 
 
-def test_a_scenario_is_played_on_the_cluster_that_is_there(cluster: SimulatedCluster) -> None:
-    stage = BackgroundScenario(cluster)
-    stage.play("three_nodes")
-    assert result(stage)[0] == Verdict.VALID
-    assert remarks(cluster) == ["begins to play three_nodes", "has played three_nodes: VALID"]
+def result(background: BackgroundScenario) -> tuple[str, str]:
+    wait_until(lambda: background.state()["verdict"], "the scenario ends")
+    return background.state()["verdict"], background.state()["reason"]
 
 
-def test_only_what_this_cluster_can_play_whatever_it_has_been_through_is_offered(cluster: SimulatedCluster) -> None:
-    offered = BackgroundScenario(cluster).promises()
+def test_scenario_runs_on_the_existing_cluster(cluster: SimulatedCluster) -> None:
+    background = BackgroundScenario(cluster)
+    background.start("three_nodes")
+    assert result(background)[0] == Verdict.VALID
+    assert remarks(cluster) == ["started scenario three_nodes", "finished scenario three_nodes: VALID"]
+
+
+def test_only_suitable_scenarios_are_offered(cluster: SimulatedCluster) -> None:
+    offered = BackgroundScenario(cluster).descriptions()
     assert offered["kill_leader"].startswith("kill -9 of the leader")
-    assert "cas_race" not in offered, "it needs a cluster that nobody has asked anything"
+    assert "cas_race" not in offered, "it needs a fresh cluster"
     assert "majorities_ring" not in offered, "it needs five nodes"
-    assert "join_and_leave" not in offered, "it needs one to spare"
+    assert "join_and_leave" not in offered, "it needs a spare node"
     assert "snapshots_under_writes" not in offered, "it needs other settings"
     with pytest.raises(ValueError, match="python -m bench run cas_race"):
-        BackgroundScenario(cluster).play("cas_race")
+        BackgroundScenario(cluster).start("cas_race")
 
 
-def test_no_story_begins_on_a_cluster_that_is_not_well(cluster: SimulatedCluster) -> None:
+def test_scenario_is_rejected_on_an_unhealthy_cluster(cluster: SimulatedCluster) -> None:
     cluster.kill("n1")
     cluster.slow_disk("n2", 10)
     cluster.network.delay(cluster.network.state(), 10)
     with pytest.raises(ValueError, match=r"n1 is down, .* are not up and n2 saves 10 ms late"):
-        BackgroundScenario(cluster).play("three_nodes")
+        BackgroundScenario(cluster).start("three_nodes")
 
 
-def test_a_story_that_goes_wrong_is_told_with_the_reason(
-    cluster: SimulatedCluster, told: Callable[[Callable[[Cluster], None]], None]
+def test_failed_scenario_reports_its_reason(
+    cluster: SimulatedCluster, register: Callable[[Callable[[Cluster], None]], None]
 ) -> None:
-    def wrong(_: Cluster) -> None:
+    def fail(_: Cluster) -> None:
         raise AssertionError("two lead")
 
-    told(wrong)
-    stage = BackgroundScenario(cluster)
-    stage.play("story")
-    verdict, reason = result(stage)
+    register(fail)
+    background = BackgroundScenario(cluster)
+    background.start("example")
+    verdict, reason = result(background)
     assert (verdict, "two lead" in reason) == (Verdict.INVALID, True)
 
 
-def test_one_story_is_told_at_a_time_and_who_meddles_with_it_takes_the_blame(
-    cluster: SimulatedCluster, told: Callable[[Callable[[Cluster], None]], None]
+def test_scenarios_run_one_at_a_time_and_interference_makes_failure_unknown(
+    cluster: SimulatedCluster, register: Callable[[Callable[[Cluster], None]], None]
 ) -> None:
-    go_on = threading.Event()
+    proceed = threading.Event()
 
-    def long(_: Cluster) -> None:
-        go_on.wait(30)
-        raise AssertionError("nobody leads")
+    def fail_later(_: Cluster) -> None:
+        proceed.wait(30)
+        raise AssertionError("no leader")
 
-    told(long)
-    stage = BackgroundScenario(cluster)
-    stage.play("story")
-    with pytest.raises(ValueError, match="story is still being played"):
-        stage.play("story")
-    stage.meddled("kill")
-    go_on.set()
-    verdict, reason = result(stage)
-    assert (verdict, reason.endswith("nobody leads; but meanwhile somebody asked for: kill")) == (Verdict.UNKNOWN, True)
+    register(fail_later)
+    background = BackgroundScenario(cluster)
+    background.start("example")
+    with pytest.raises(ValueError, match="example is still running"):
+        background.start("example")
+    background.record_interference("kill")
+    proceed.set()
+    verdict, reason = result(background)
+    assert (verdict, reason.endswith("no leader; but a user command interfered: kill")) == (Verdict.UNKNOWN, True)

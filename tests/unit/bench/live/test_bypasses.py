@@ -1,4 +1,4 @@
-"""Which connections of a node go past its links, and what is said when some did."""
+"""Detection and reporting of connections that bypass their link."""
 
 from __future__ import annotations
 
@@ -32,54 +32,52 @@ ROUTES = tuple(
     )
     for link, port in LISTEN.items()
 )
-NEAR = Address("127.0.0.1", 40404)
+LOCAL = Address("127.0.0.1", 40404)
 
 
 @pytest.mark.parametrize(
     ("host", "port", "target"),
     [
-        # To another node's own port, under whatever address it was dialled.
+        # A peer's real port, with any spelling of the host.
         *((host, RAFT["bo"], "bo") for host in ("127.0.0.1", "::1", "127.0.0.9", "10.1.2.3", "::ffff:127.0.0.1")),
         ("127.0.0.1", RAFT["cy"], "cy"),
-        # Over its own links, and what is no way to a node.
+        # The node's own links, and ports that lead to no peer.
         ("127.0.0.1", LISTEN[Link("ada", "bo")], None),
         ("127.0.0.1", LISTEN[Link("ada", "cy")], None),
         ("127.0.0.1", RAFT["ada"], None),
         ("127.0.0.1", 40405, None),
-        # Over another's link: a cut of its own leaves that alone.
+        # Another node's link, which a cut of this node's link does not affect.
         ("127.0.0.1", LISTEN[Link("cy", "bo")], "bo"),
         ("127.0.0.1", LISTEN[Link("bo", "cy")], "cy"),
         ("127.0.0.1", LISTEN[Link("bo", "ada")], None),
-        # Clients' ways are not between nodes.
+        # Client ports do not count.
         ("127.0.0.1", LISTEN[Link(CLIENT, "bo")], None),
         ("127.0.0.1", HTTP["bo"], None),
     ],
 )
-def test_a_connection_goes_past_a_link_if_it_leads_to_another_node_by_another_way(
-    host: str, port: int, target: str | None
-) -> None:
-    far = Address(host, port)
-    expected = [] if target is None else [Bypass(Link("ada", target), NEAR, far)]
-    assert bypasses("ada", [(NEAR, far)], ROUTES) == expected
+def test_any_other_route_to_a_peer_is_a_bypass(host: str, port: int, target: str | None) -> None:
+    remote = Address(host, port)
+    expected = [] if target is None else [Bypass(Link("ada", target), LOCAL, remote)]
+    assert bypasses("ada", [(LOCAL, remote)], ROUTES) == expected
 
 
-def test_a_connection_of_a_process_is_found_once_and_remembered_when_it_is_over() -> None:
+def test_bypass_is_reported_once_and_remembered_after_it_closes() -> None:
     with socket.create_server(("127.0.0.1", 0)) as bo:
-        there = Address(*bo.getsockname())
-        found = Bypasses([Route(Link("ada", "bo"), Address("127.0.0.1", 1), there)])
-        assert found.look("ada", os.getpid()) == []
-        with closing(socket.create_connection(there)) as connection:
-            near = Address(*connection.getsockname())
-            assert found.look("ada", os.getpid()) == [Bypass(Link("ada", "bo"), near, there)]
-            assert found.look("ada", os.getpid()) == []
-    assert found.links == {Link("ada", "bo")}
+        remote = Address(*bo.getsockname())
+        tracker = Bypasses([Route(Link("ada", "bo"), Address("127.0.0.1", 1), remote)])
+        assert tracker.scan("ada", os.getpid()) == []
+        with closing(socket.create_connection(remote)) as connection:
+            local = Address(*connection.getsockname())
+            assert tracker.scan("ada", os.getpid()) == [Bypass(Link("ada", "bo"), local, remote)]
+            assert tracker.scan("ada", os.getpid()) == []
+    assert tracker.links == {Link("ada", "bo")}
 
 
-def test_a_process_that_is_gone_has_no_connections() -> None:
-    assert Bypasses(ROUTES).look("ada", 2**22 + 1) == []
+def test_exited_process_has_no_connections() -> None:
+    assert Bypasses(ROUTES).scan("ada", 2**22 + 1) == []
 
 
-# What is said of it
+# Reporting
 
 
 def fault(at_s: float, event: str, **fields: Any) -> Record:
@@ -87,49 +85,49 @@ def fault(at_s: float, event: str, **fields: Any) -> Record:
 
 
 CUT, HEAL = fault(1, "cut"), fault(4, "heal", attempted=9)
-PAST = fault(2, BYPASS, links="cy->bo", detail="127.0.0.1:40404 to 127.0.0.1:7302")
+BYPASSED = fault(2, BYPASS, links="cy->bo", detail="127.0.0.1:40404 to 127.0.0.1:7302")
 
 
 @pytest.mark.parametrize("check", [faults_touched_traffic, some_fault_touched_traffic])
-@pytest.mark.parametrize("timeline", [(CUT, PAST, HEAL), (PAST, CUT, HEAL), (CUT, HEAL, PAST), (CUT, PAST)])
-def test_where_a_link_was_gone_past_no_fault_is_believed_and_the_connection_is_named(
-    timeline: tuple[Record, ...], check: Check
-) -> None:
-    found = check(Evidence((), {}, timeline))
-    assert found.verdict is Verdict.UNKNOWN
-    assert "cy->bo was gone past (127.0.0.1:40404 to 127.0.0.1:7302)" in found.reason
+@pytest.mark.parametrize(
+    "timeline", [(CUT, BYPASSED, HEAL), (BYPASSED, CUT, HEAL), (CUT, HEAL, BYPASSED), (CUT, BYPASSED)]
+)
+def test_bypass_makes_fault_coverage_unknown_and_is_named(timeline: tuple[Record, ...], check: Check) -> None:
+    finding = check(Evidence((), {}, timeline))
+    assert finding.verdict is Verdict.UNKNOWN
+    assert "cy->bo was gone past (127.0.0.1:40404 to 127.0.0.1:7302)" in finding.reason
     assert check(Evidence((), {}, (CUT, HEAL))).verdict is Verdict.VALID
-    assert check(Evidence((), {}, (PAST,))).verdict is Verdict.VALID, "nothing was to be cut"
+    assert check(Evidence((), {}, (BYPASSED,))).verdict is Verdict.VALID, "nothing was to be cut"
 
 
-def test_of_several_connections_one_that_went_past_a_faulty_link_is_named() -> None:
+def test_finding_prefers_the_bypass_of_a_faulty_link() -> None:
     other = fault(3, BYPASS, detail="127.0.0.1:40406 to 127.0.0.1:7302")
-    found = faults_touched_traffic(Evidence((), {}, (CUT, PAST, other, HEAL)))
-    assert "ada->bo was gone past (127.0.0.1:40406 to 127.0.0.1:7302)" in found.reason
+    finding = faults_touched_traffic(Evidence((), {}, (CUT, BYPASSED, other, HEAL)))
+    assert "ada->bo was gone past (127.0.0.1:40406 to 127.0.0.1:7302)" in finding.reason
 
 
 @pytest.mark.parametrize(
-    ("broken", "verdict"),
+    ("error", "verdict"),
     [(AssertionError("bo has heard of it"), Verdict.UNKNOWN), (ViolationError("one", "two"), Verdict.INVALID)],
 )
-def test_a_story_is_not_held_against_nodes_whose_links_were_gone_past_but_a_broken_promise_is(
-    broken: Exception, verdict: Verdict, tmp_path: Path
+def test_bypass_excuses_a_failed_assertion_but_not_a_violation(
+    error: Exception, verdict: Verdict, tmp_path: Path
 ) -> None:
     def play(cluster: Cluster) -> None:
         with cluster.network.isolated("n2"):
             cluster.note(BYPASS, links="n1->n2", detail="here to there")
-            raise broken
+            raise error
 
-    done = run_scenario(replace(SCENARIOS["three_nodes"], play=play), runs=tmp_path, world="simulated")
-    assert done.findings[0].verdict is verdict
-    assert ("n1->n2 was gone past" in done.findings[0].reason) is (verdict is Verdict.UNKNOWN)
+    run = run_scenario(replace(SCENARIOS["three_nodes"], play=play), runs=tmp_path, world="simulated")
+    assert run.findings[0].verdict is verdict
+    assert ("n1->n2 was gone past" in run.findings[0].reason) is (verdict is Verdict.UNKNOWN)
 
 
-def test_a_healing_tells_beside_a_link_that_it_was_gone_past_and_what_met_the_faults(
+def test_heal_reports_bypassed_links_and_affected_messages(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    answer = {"links": ["ada->bo", "cy->bo"], "left": {}, "bypassed": ["cy->bo"], "met": 1, "counted": "message"}
-    monkeypatch.setattr("bench.commands.faults.send_command", lambda *_, **__: answer)
+    response = {"links": ["ada->bo", "cy->bo"], "left": {}, "bypassed": ["cy->bo"], "met": 1, "counted": "message"}
+    monkeypatch.setattr("bench.commands.faults.send_command", lambda *_, **__: response)
     assert CliRunner().invoke(cli, ["heal"]).output.splitlines() == [
         "healed: ada->bo, cy->bo (bypassed)",
         "met meanwhile: 1 message between nodes",

@@ -1,4 +1,4 @@
-"""The running bench's own API, without a cluster."""
+"""The control API, tested without a cluster."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ import requests
 from flask.testing import FlaskClient
 
 from bench.core.operations import Outcome
-from bench.dashboard.cache import Shared
-from bench.dashboard.pages import MOST_STREAMS, watching
+from bench.dashboard.cache import Cache
+from bench.dashboard.pages import MAX_STREAMS, cluster_blueprint
 from bench.live import registry
 from bench.live.background import BackgroundScenario
 from bench.live.cluster import LiveCluster
-from bench.live.control import Served, control_app
+from bench.live.control import LoopbackServer, control_app
 from bench.live.control_client import send_command
 from bench.live.control_commands import Command, Commands
 from faults.links import Kind, Link, Mode
@@ -26,59 +26,59 @@ from faults.links import Kind, Link, Mode
 TOKEN = {"Authorization": "Bearer secret"}
 
 
-class NothingAsked(msgspec.Struct):
+class NoArguments(msgspec.Struct):
     pass
 
 
-class NodeAsked(msgspec.Struct, forbid_unknown_fields=True):
+class NodeArguments(msgspec.Struct, forbid_unknown_fields=True):
     node: str
 
 
-class Asked(list[NodeAsked]):
-    """What was performed."""
+class Handlers(list[NodeArguments]):
+    """Command handlers that record their successful calls."""
 
-    def kill(self, asked: NodeAsked) -> dict[str, Any]:
-        if asked.node == "n9":
+    def kill(self, arguments: NodeArguments) -> dict[str, Any]:
+        if arguments.node == "n9":
             raise ValueError("there is no n9")
-        self.append(asked)
-        return {"node": asked.node}
+        self.append(arguments)
+        return {"node": arguments.node}
 
-    def fail(self, _: NothingAsked) -> dict[str, Any]:
+    def fail(self, _: NoArguments) -> dict[str, Any]:
         raise RuntimeError("a bug")
 
-    def write(self, _: NothingAsked) -> dict[str, Any]:
+    def write(self, _: NoArguments) -> dict[str, Any]:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
 @pytest.fixture
-def asked() -> Asked:
-    return Asked()
+def handlers() -> Handlers:
+    return Handlers()
 
 
 @pytest.fixture
-def client(asked: Asked) -> FlaskClient:
+def client(handlers: Handlers) -> FlaskClient:
     commands: dict[str, Command] = {
-        "kill": (NodeAsked, asked.kill),
-        "fail": (NothingAsked, asked.fail),
-        "write": (NothingAsked, asked.write),
+        "kill": (NodeArguments, handlers.kill),
+        "fail": (NoArguments, handlers.fail),
+        "write": (NoArguments, handlers.write),
     }
     return control_app("secret", commands).test_client()
 
 
-def test_who_has_the_token_is_obeyed(client: FlaskClient, asked: Asked) -> None:
-    answer = client.post("/kill", json={"node": "n1"}, headers=TOKEN)
-    assert (answer.status_code, answer.get_json()) == (200, {"node": "n1"})
-    assert asked == [NodeAsked("n1")]
+def test_command_with_the_token_is_executed(client: FlaskClient, handlers: Handlers) -> None:
+    response = client.post("/kill", json={"node": "n1"}, headers=TOKEN)
+    assert (response.status_code, response.get_json()) == (200, {"node": "n1"})
+    assert handlers == [NodeArguments("n1")]
 
 
 @pytest.mark.parametrize("headers", [{}, {"Authorization": "Bearer other"}, {"Authorization": "Bearer secré"}])
 @pytest.mark.parametrize(("method", "path"), [("POST", "/kill"), ("GET", "/kill"), ("POST", "/x"), ("GET", "/a/b")])
-def test_who_has_no_token_is_told_nothing_else(
-    client: FlaskClient, asked: Asked, method: str, path: str, headers: dict[str, str]
+def test_request_without_the_token_gets_only_401(
+    client: FlaskClient, handlers: Handlers, method: str, path: str, headers: dict[str, str]
 ) -> None:
-    answer = client.open(path, method=method, json={"node": "n1"}, headers=headers)
-    assert (answer.status_code, answer.get_json()) == (401, {"error": "the token is wrong"})
-    assert asked == []
+    response = client.open(path, method=method, json={"node": "n1"}, headers=headers)
+    assert (response.status_code, response.get_json()) == (401, {"error": "the token is wrong"})
+    assert handlers == []
 
 
 @pytest.mark.parametrize(
@@ -98,17 +98,17 @@ def test_who_has_no_token_is_told_nothing_else(
         ({"Host": "localhost"}, 200),
     ],
 )
-def test_no_website_breaks_a_cluster_even_with_the_token(
-    client: FlaskClient, asked: Asked, headers: dict[str, str], status: int
+def test_foreign_host_or_origin_is_rejected_even_with_the_token(
+    client: FlaskClient, handlers: Handlers, headers: dict[str, str], status: int
 ) -> None:
-    answer = client.post("/kill", json={"node": "n1"}, headers=TOKEN | headers)
-    assert answer.status_code == status
-    assert set(answer.get_json()) == ({"node"} if status == 200 else {"error"})
-    assert bool(asked) == (status == 200)
+    response = client.post("/kill", json={"node": "n1"}, headers=TOKEN | headers)
+    assert response.status_code == status
+    assert set(response.get_json()) == ({"node"} if status == 200 else {"error"})
+    assert bool(handlers) == (status == 200)
 
 
 @pytest.mark.parametrize(
-    ("method", "path", "body", "status", "said"),
+    ("method", "path", "body", "status", "message"),
     [
         ("POST", "/x", b"", 404, "there is no command x"),
         ("POST", "/a/b", b"", 404, "not found"),
@@ -121,16 +121,14 @@ def test_no_website_breaks_a_cluster_even_with_the_token(
         ("POST", "/fail", b"", 500, "internal error"),
     ],
 )
-def test_whatever_is_asked_wrongly_is_answered_in_json(
-    client: FlaskClient, method: str, path: str, body: bytes, status: int, said: str
-) -> None:
-    answer: Any = client.open(path, method=method, data=body, headers=TOKEN)
-    assert answer.status_code == status
-    assert said in answer.get_json()["error"]
+def test_errors_are_json(client: FlaskClient, method: str, path: str, body: bytes, status: int, message: str) -> None:
+    response: Any = client.open(path, method=method, data=body, headers=TOKEN)
+    assert response.status_code == status
+    assert message in response.get_json()["error"]
 
 
-def test_a_key_opens_once_and_nothing_but_the_door(client: FlaskClient, asked: Asked) -> None:
-    """Others on the machine can read with which address a browser was started."""
+def test_key_is_single_use_and_only_yields_the_token(client: FlaskClient, handlers: Handlers) -> None:
+    """Other users of the machine can read the URL from the browser's command line."""
     assert client.post("/key").status_code == 401
     key = client.post("/key", headers=TOKEN).get_json()["key"]
     headers = {"Authorization": f"Bearer {key}"}
@@ -140,28 +138,28 @@ def test_a_key_opens_once_and_nothing_but_the_door(client: FlaskClient, asked: A
     headers = {"Authorization": f"Bearer {key}"}
     assert client.post("/token", headers=headers).get_json() == {"token": "secret"}
     assert client.post("/token", headers=headers).status_code == 401
-    assert asked == []
+    assert handlers == []
 
 
-def test_every_page_hears_that_the_cluster_ends() -> None:
-    """Otherwise it goes on asking."""
-    looks, nothing = Shared(lambda: {"look": 1}, lasts_s=3600.0), Shared(lambda: "", lasts_s=3600.0)
-    served = Served(control_app("secret", {}, watching(looks, nothing, lambda _: [])))
-    served.start()
-    pages = [requests.get(f"{served.url}/looks", headers=TOKEN, stream=True, timeout=10) for _ in range(MOST_STREAMS)]
-    looks.close()
-    served.stop()
-    assert [page.content.endswith(b"event: end\ndata: \n\n") for page in pages] == [True] * MOST_STREAMS
+def test_every_stream_receives_the_end_event() -> None:
+    """Otherwise the page keeps polling."""
+    statuses, picture = Cache(lambda: {"version": 1}, ttl_s=3600.0), Cache(lambda: "", ttl_s=3600.0)
+    server = LoopbackServer(control_app("secret", {}, cluster_blueprint(statuses, picture, lambda _: [])))
+    server.start()
+    pages = [requests.get(f"{server.url}/stream", headers=TOKEN, stream=True, timeout=10) for _ in range(MAX_STREAMS)]
+    statuses.close()
+    server.stop()
+    assert [page.content.endswith(b"event: end\ndata: \n\n") for page in pages] == [True] * MAX_STREAMS
 
 
-def cluster_of(**attributes: Any) -> MagicMock:
-    made = {"recording": MagicMock(), "system": MagicMock(), "warnings": [], "timeline": [], **attributes}
-    return MagicMock(spec=LiveCluster, **made)
+def mock_cluster(**attributes: Any) -> MagicMock:
+    fields = {"recording": MagicMock(), "system": MagicMock(), "warnings": [], "timeline": [], **attributes}
+    return MagicMock(spec=LiveCluster, **fields)
 
 
-def test_pages_are_told_of_a_command_that_did_something() -> None:
+def test_only_commands_that_change_the_cluster_notify_pages() -> None:
     changes: list[int] = []
-    cluster = cluster_of()
+    cluster = mock_cluster()
     commands = Commands(cluster, lambda _: None, lambda: changes.append(1))
     kind, perform = commands.table["disk"]
     perform(kind(node="n1", action="copy"))
@@ -172,7 +170,7 @@ def test_pages_are_told_of_a_command_that_did_something() -> None:
 
 
 @pytest.mark.parametrize(
-    ("command", "asked", "is_blamed"),
+    ("command", "arguments", "interferes"),
     [
         ("kill", {"node": "n1"}, True),
         ("put", {"key": "x", "value": "1"}, True),
@@ -180,45 +178,45 @@ def test_pages_are_told_of_a_command_that_did_something() -> None:
         ("get", {"key": "x"}, False),
     ],
 )
-def test_who_breaks_or_writes_something_while_a_story_is_told_meddles_with_it_and_who_reads_does_not(
-    monkeypatch: pytest.MonkeyPatch, command: str, asked: dict[str, str], is_blamed: bool
+def test_faults_and_writes_interfere_with_a_scenario_but_reads_do_not(
+    monkeypatch: pytest.MonkeyPatch, command: str, arguments: dict[str, str], interferes: bool
 ) -> None:
-    meddled: list[str] = []
-    monkeypatch.setattr(BackgroundScenario, "meddled", lambda _, command: meddled.append(command))
-    cluster = cluster_of(nodes=["n1"])
+    recorded: list[str] = []
+    monkeypatch.setattr(BackgroundScenario, "record_interference", lambda _, command: recorded.append(command))
+    cluster = mock_cluster(nodes=["n1"])
     cluster.state.return_value = "running"
     cluster.redirecting_client.return_value.call.return_value.outcome = Outcome.OK
     kind, perform = Commands(cluster, lambda _: None).table[command]
-    perform(kind(**asked))
-    assert meddled == [command] * is_blamed
+    perform(kind(**arguments))
+    assert recorded == [command] * interferes
 
 
 @pytest.mark.parametrize(
-    ("asked", "cut"),
+    ("arguments", "cut"),
     [
         (("n1", "n2", False), {Link("n1", "n2"), Link("n2", "n1")}),
         (("n1", "n2", True), {Link("n1", "n2")}),
         (("client", "n2", True), {Link("client", "n2")}),
     ],
 )
-def test_a_cut_one_way_loses_what_the_first_sends_to_the_second(asked: tuple[str, str, bool], cut: set[Link]) -> None:
-    cluster = cluster_of(network=MagicMock())
+def test_one_way_cut_affects_only_source_to_target(arguments: tuple[str, str, bool], cut: set[Link]) -> None:
+    cluster = mock_cluster(network=MagicMock())
     cluster.resolve = str
-    Commands(cluster, lambda _: None).cut(*asked, mode=Mode.HOLD)
+    Commands(cluster, lambda _: None).cut(*arguments, mode=Mode.HOLD)
     cluster.network.cut.assert_called_once_with(cut, Mode.HOLD)
 
 
 @pytest.mark.parametrize("only", [None, Kind.CUT])
-def test_only_the_faults_that_are_named_are_healed(only: Kind | None) -> None:
-    cluster = cluster_of(network=MagicMock())
+def test_heal_affects_only_the_named_faults(only: Kind | None) -> None:
+    cluster = mock_cluster(network=MagicMock())
     cluster.resolve = str
     Commands(cluster, lambda _: None).heal("n1", "n2", only)
     cluster.network.heal.assert_called_once_with({Link("n1", "n2"), Link("n2", "n1")}, only)
 
 
-def test_whoever_asks_is_told_what_the_bench_did_meanwhile_without_being_asked() -> None:
-    """Toxiproxy may have to be started again for any command, which breaks every connection."""
-    cluster = cluster_of(warnings=["long ago"], resolve=str)
+def test_response_includes_only_new_warnings() -> None:
+    """Any command may force a Toxiproxy restart, which breaks every connection."""
+    cluster = mock_cluster(warnings=["long ago"], resolve=str)
 
     def copied(node: str) -> str:
         cluster.warnings.append("it had to be started again")
@@ -231,13 +229,11 @@ def test_whoever_asks_is_told_what_the_bench_did_meanwhile_without_being_asked()
     assert perform(kind(node="n1", action="copy")) == {"node": "n1", "warnings": []}
 
 
-def test_what_was_not_asked_for_is_told_on_stderr_beside_the_answer(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_warnings_are_printed_to_stderr(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     entry = registry.Registered("http://127.0.0.1:1", "token", 1, "folder")
     monkeypatch.setattr(registry, "look_up", lambda _: entry)
-    answer = MagicMock(status_code=200)
-    answer.json.return_value = {"node": "n1", "warnings": ["it had to be started again"]}
-    monkeypatch.setattr("requests.Session.post", lambda *_, **__: answer)
+    response = MagicMock(status_code=200)
+    response.json.return_value = {"node": "n1", "warnings": ["it had to be started again"]}
+    monkeypatch.setattr("requests.Session.post", lambda *_, **__: response)
     assert send_command("default", "kill", node="n1") == {"node": "n1"}
     assert capsys.readouterr().err == "bench: it had to be started again\n"

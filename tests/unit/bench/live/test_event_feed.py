@@ -1,4 +1,4 @@
-"""What happened lately, as a page and a terminal are told it."""
+"""The merged feed of node logs and bench actions."""
 
 from __future__ import annotations
 
@@ -7,15 +7,15 @@ from typing import Any
 
 import pytest
 
-from bench.live.event_feed import MOST, TAIL_BYTES, EventFeed
+from bench.live.event_feed import MAX_EVENTS, TAIL_BYTES, EventFeed
 
-LEADS = "n1      1.5000 INFO    node.driver: Leader in term 2\n"
+LEADER_LINE = "n1      1.5000 INFO    node.driver: Leader in term 2\n"
 
 
 @pytest.fixture
 def log(tmp_path: Path) -> Path:
     file = tmp_path / "cluster.log"
-    file.write_text(LEADS)
+    file.write_text(LEADER_LINE)
     return file
 
 
@@ -24,26 +24,29 @@ def add(log: Path, text: str) -> None:
         stream.write(text)
 
 
-def test_what_nodes_log_and_what_the_bench_does_is_told_in_one_order_and_once(log: Path) -> None:
-    done: list[dict[str, Any]] = [{"at_s": 1.0, "event": "kill", "node": "n3"}, {"at_s": 2.0, "event": "scenario_end"}]
-    happenings = EventFeed(log, done)
-    assert happenings.after(0) == [(1, 1.0, "n3", "was killed"), (2, 1.5, "n1", "Leader in term 2")]
-    assert happenings.after(2) == []
+def test_log_and_timeline_are_merged_in_order_without_duplicates(log: Path) -> None:
+    timeline: list[dict[str, Any]] = [
+        {"at_s": 1.0, "event": "kill", "node": "n3"},
+        {"at_s": 2.0, "event": "scenario_end"},
+    ]
+    feed = EventFeed(log, timeline)
+    assert feed.after(0) == [(1, 1.0, "n3", "was killed"), (2, 1.5, "n1", "Leader in term 2")]
+    assert feed.after(2) == []
     add(log, "n2     12.2500 WARNING node.disk: slow <b>\n  a traceback\n")
-    assert happenings.after(2) == [(3, 12.25, "n2", "WARNING: slow <b>")]
-    assert len(happenings.after(0)) == 3, "who comes later is told of what was before"
+    assert feed.after(2) == [(3, 12.25, "n2", "WARNING: slow <b>")]
+    assert len(feed.after(0)) == 3, "a new reader gets earlier events"
 
 
-def test_a_line_that_is_being_written_is_told_when_it_is_whole(log: Path) -> None:
-    happenings = EventFeed(log, [])
-    happenings.after(0)
-    add(log, LEADS[:30])
-    assert happenings.after(1) == []
-    add(log, LEADS[30:])
-    assert [one.what for one in happenings.after(1)] == ["Leader in term 2"]
+def test_partial_line_is_reported_once_complete(log: Path) -> None:
+    feed = EventFeed(log, [])
+    feed.after(0)
+    add(log, LEADER_LINE[:30])
+    assert feed.after(1) == []
+    add(log, LEADER_LINE[30:])
+    assert [event.message for event in feed.after(1)] == ["Leader in term 2"]
 
 
-def test_of_a_log_that_nobody_has_read_for_long_the_end_is_told(log: Path) -> None:
-    add(log, LEADS * (TAIL_BYTES // len(LEADS)) + LEADS.replace("term 2", "term 3"))
-    told = EventFeed(log, []).after(0)
-    assert (len(told), told[-1].what) == (MOST, "Leader in term 3")
+def test_long_log_yields_only_its_tail(log: Path) -> None:
+    add(log, LEADER_LINE * (TAIL_BYTES // len(LEADER_LINE)) + LEADER_LINE.replace("term 2", "term 3"))
+    events = EventFeed(log, []).after(0)
+    assert (len(events), events[-1].message) == (MAX_EVENTS, "Leader in term 3")

@@ -1,4 +1,4 @@
-"""The files for a Prometheus and a Grafana, and the command that writes them."""
+"""The Prometheus and Grafana configuration files."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ import pytest
 from bench.monitoring.files import FILES, TARGETS, contents, faster
 from faults.links import Address
 
-SEEDS = ("state", "is_leader", "leader_changes_total", "peers_total", "last_index", "commit_index", "applied_index")
+METRICS = ("state", "is_leader", "leader_changes_total", "peers_total", "last_index", "commit_index", "applied_index")
 """The metrics of Konsul's document."""
 
 
 @pytest.mark.parametrize(
-    ("text", "times", "said"),
+    ("text", "times", "expected"),
     [
         ("for: 30s", 1, "for: 30s"),
         ("for: 30s", 20, "for: 1500ms"),
@@ -24,18 +24,18 @@ SEEDS = ("state", "is_leader", "leader_changes_total", "peers_total", "last_inde
         ("since 1h, by n1 at 127.0.0.1:9090", 60, "since 1m, by n1 at 127.0.0.1:9090"),
     ],
 )
-def test_every_time_is_divided_and_nothing_else(text: str, times: int, said: str) -> None:
-    assert faster(text, times) == said
+def test_faster_divides_only_durations(text: str, times: int, expected: str) -> None:
+    assert faster(text, times) == expected
 
 
 def test_every_metric_of_konsuls_document_has_a_panel() -> None:
     (dashboard,) = FILES.rglob("dashboards/*.json")
     queries = [target["expr"] for panel in json.loads(dashboard.read_text())["panels"] for target in panel["targets"]]
     shown = set(re.findall(r"konsul_raft_(\w+)", " ".join(queries)))
-    assert shown == set(SEEDS)
+    assert shown == set(METRICS)
 
 
-def test_grafana_is_told_where_the_dashboards_and_prometheus_are(tmp_path: Path) -> None:
+def test_grafana_config_has_the_dashboard_path_and_prometheus_url(tmp_path: Path) -> None:
     folder = tmp_path / 'a "$HOME" of 15s'
     files = contents(folder, url="http://127.0.0.1:9093", times_faster=15)
     provisioning = "".join(text for file, text in files.items() if "provisioning" in file.parts)
@@ -43,7 +43,7 @@ def test_grafana_is_told_where_the_dashboards_and_prometheus_are(tmp_path: Path)
     assert {f"path: {path}", 'url: "http://127.0.0.1:9093"'} <= {line.strip() for line in provisioning.splitlines()}
 
 
-def test_prometheus_is_told_where_each_node_is(tmp_path: Path) -> None:
+def test_targets_list_every_node(tmp_path: Path) -> None:
     text = contents(tmp_path, targets={"n1": Address("127.0.0.1", 1), "n2": Address("127.0.0.1", 2)})[
         tmp_path / TARGETS
     ]

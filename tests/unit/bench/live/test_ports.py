@@ -1,4 +1,4 @@
-"""Ports are held against every other process of the machine."""
+"""Port reservations across processes."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ def system(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> N
 
 @pytest.fixture
 def bench() -> Iterator[Ports]:
-    with contextlib.closing(Ports()) as found:
-        yield found
+    with contextlib.closing(Ports()) as reserved:
+        yield reserved
 
 
 @pytest.mark.usefixtures("system")
-def test_two_benches_with_temporary_folders_of_their_own_hold_different_ports(
+def test_benches_with_different_temp_folders_get_different_ports(
     bench: Ports, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     held = bench.first_free(BASE)
@@ -44,26 +44,26 @@ def test_two_benches_with_temporary_folders_of_their_own_hold_different_ports(
 
 
 @pytest.mark.usefixtures("system")
-def test_a_port_is_free_again_once_its_bench_has_closed_it(bench: Ports) -> None:
+def test_close_releases_ports(bench: Ports) -> None:
     with contextlib.closing(Ports()) as former:
         held = former.first_free(BASE)
     assert bench.first_free(held.port) == held
 
 
-def test_a_port_on_which_another_program_listens_is_passed_over(bench: Ports) -> None:
+def test_port_in_use_is_skipped(bench: Ports) -> None:
     with socket.create_server((ports.HOST, 0)) as program:
         taken = program.getsockname()[1]
         assert bench.first_free(taken).port != taken
 
 
-def test_where_no_port_is_free_the_error_says_why_and_what_to_do(bench: Ports, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_free_port_error_gives_cause_and_remedy(bench: Ports, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ports, "SPAN", 1)
     held = bench.first_free(BASE)
     with pytest.raises(UserError, match=r"in use; stop what holds them \(python -m bench down\)"):
         bench.first_free(held.port)
 
 
-def test_the_program_that_listens_on_a_port_is_named(bench: Ports, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_listener_names_the_program(bench: Ports, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ports, "CLOSING_S", 0.0)
     held = bench.first_free(BASE)
     assert listener(held) is None
@@ -71,9 +71,7 @@ def test_the_program_that_listens_on_a_port_is_named(bench: Ports, monkeypatch: 
         assert f"(pid {os.getpid()})" in str(listener(held))
 
 
-def test_a_killed_process_that_is_still_closing_its_port_has_not_taken_it(
-    bench: Ports, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_listener_waits_for_a_dying_process(bench: Ports, monkeypatch: pytest.MonkeyPatch) -> None:
     held = bench.first_free(BASE)
     with socket.create_server(held) as dying:
         monkeypatch.setattr("time.sleep", lambda _: dying.close())

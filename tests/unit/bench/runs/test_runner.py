@@ -312,7 +312,7 @@ class Poor(SimulatedCluster):
 
 class Unlicensed(SimulatedCluster):
     def start_all(self) -> None:
-        raise DidNotStartError("n1 did not start; the end of what it said: no licence")
+        raise DidNotStartError("n1 did not start; last output: no licence")
 
 
 class Leaving(SimulatedCluster):
@@ -345,7 +345,7 @@ def test_a_mistake_of_the_bench_itself_makes_a_case_unknown_and_keeps_its_traceb
     ("kind", "words"),
     [
         (Poor, "no free port"),
-        (Unlicensed, "n1 did not start; the end of what it said: no licence"),
+        (Unlicensed, "n1 did not start; last output: no licence"),
         (Leaving, "SystemExit: 3"),
         (Stuck, "the cluster did not start within 0.2 s"),
     ],
