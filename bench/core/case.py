@@ -1,10 +1,7 @@
-"""A case: everything that a run depends on, in one file that a person can read and edit. Pure.
+"""Cases: all the inputs of a run, in one editable JSON file.
 
-    Case = schedule + workload + Plan         what is done, and what clients do meanwhile
-    Plan = nodes, settings, seed, system, flaw         what the cluster is made of
-
-`bench.core.nemesis` plays a case on any cluster. In virtual time the same case is the same run, to the byte; on real
-processes it is the same story, as far as a machine can repeat it.
+A case combines a fault schedule, a workload and a cluster `Plan`. `bench.core.nemesis` runs it on any cluster. A
+simulated run is reproducible to the byte; a live run repeats the schedule as closely as the machine allows.
 """
 
 from __future__ import annotations
@@ -20,12 +17,11 @@ from faults.links import Mode
 
 VERSION = 1
 
-KNOWN = {
+VALID_VALUES = {
     "fault": [kind.__name__ for kind in get_args(AnyFault)],
     "ask": [kind.__name__.lower() for kind in get_args(AdminRequest)],
     "mode": list(Mode),
 }
-"""What may stand in the fields of these names."""
 
 Seconds = Annotated[float, msgspec.Meta(gt=0, le=86_400)]
 Count = Annotated[int, msgspec.Meta(ge=1, le=2**31)]
@@ -48,12 +44,11 @@ PROFILES = {
     "high-latency": Timings(2, 2, 1),
     "tight": Timings(0.1, 0.1, 0.05),
 }
-"""The usual timings, those for faster and for slower networks, and the shortest with which a quiet machine keeps a
-leader."""
+"""Named sets of timeouts. `tight` has the shortest that keep a stable leader on an idle machine."""
 
 
 class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """What nodes and clients are told before they start. Raises UserError for timings with which none can lead."""
+    """Node and client configuration. Raises UserError for timeouts that rule out a stable leader."""
 
     heartbeat_timeout_s: Seconds = 1.0
     """A follower suspects its leader after this long without contact."""
@@ -61,7 +56,7 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
     leader_lease_timeout_s: Seconds = 0.5
     commit_timeout_s: Seconds = 0.05
 
-    # How much a leader sends without an answer, and how much a node takes on at once
+    # Batching and flow control
     entries_per_message: Count = 64
     bytes_per_message: Count = 256 * 1024
     entries_in_flight: Count = 8192
@@ -70,24 +65,23 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
     snapshot_chunk_bytes: Count = 128 * 1024
     snapshot_bytes_in_flight: Count = 512 * 1024
     unanswered_bytes: Count = 1024 * 1024
-    """Beyond this much under way on a link, further messages wait; one message may always be under way."""
+    """Unacknowledged bytes per link above which messages are queued. One message may always be in flight."""
     waiting_messages: Count = 1024
-    """Beyond this many messages waiting for a link, further ones are lost."""
+    """Queue length per link above which messages are dropped."""
 
     snapshot_interval_s: Seconds = 120.0
     snapshot_threshold: Count = 8192
     """A snapshot is taken after this many entries."""
     trailing_logs: Annotated[int, msgspec.Meta(ge=0, le=2**31)] = 10240
-    """How many entries are kept behind a snapshot."""
+    """Number of log entries kept behind a snapshot."""
 
     client_timeout_s: Seconds = 8.0
-    """How long a client waits for an answer."""
 
-    # Only in virtual time: real processes start as fast as they can, and share one clock
+    # Simulation only: real processes start as fast as they can, and share one clock
     clock_spread: Annotated[float, msgspec.Meta(ge=0, le=0.5)] = 0.02
-    """By how much nodes' clocks may run fast or slow."""
+    """Maximum relative drift of a node's clock."""
     start_s: Annotated[float, msgspec.Meta(ge=0, le=60)] = 0.3
-    """The least time from a start to the node's first step; the most is twice that."""
+    """Minimum startup time of a node; the maximum is twice that."""
 
     def __post_init__(self) -> None:
         if not self.election_timeout_s >= self.heartbeat_timeout_s >= self.leader_lease_timeout_s:
@@ -95,28 +89,28 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
         if self.leader_lease_timeout_s <= self.heartbeat_timeout_s / 10:
             # A leader sends ten heartbeats in a heartbeat timeout: its lease would end before each of them.
             raise UserError(
-                "leader_lease_timeout_s must be more than a tenth of heartbeat_timeout_s, or none stays leader"
+                "leader_lease_timeout_s must be more than a tenth of heartbeat_timeout_s, or every lease expires"
             )
 
     def of_profile(self, name: str) -> Settings:
-        """These settings with the timings of one of `PROFILES`."""
+        """Return a copy with the timeouts of the named profile."""
         return msgspec.structs.replace(self, **PROFILES[name]._asdict())
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """What a cluster is made of."""
+    """The specification of a cluster."""
 
     nodes: tuple[Name, ...]
-    """All of them run."""
+    """All nodes to start, including non-members."""
     members: tuple[Name, ...]
-    """The members of the cluster that the first of them founds; the other nodes may be asked to join."""
+    """The initial configuration, bootstrapped by its first node. Other nodes can join later."""
     settings: Settings = Settings()
     seed: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
-    """Decides whatever is left to chance, as far as the world lets us decide it."""
+    """Seed for all the randomness that the bench controls."""
     system: str = "konsul"
-    """By the name that `bench.systems.find_system` knows."""
+    """A name for `bench.systems.find_system`."""
     flaw: str | None = None
-    """A rule that its nodes break on purpose."""
+    """The name of a bug to seed in the nodes."""
 
 
 def plan(
@@ -129,7 +123,7 @@ def plan(
     system: str = "konsul",
     flaw: str | None = None,
 ) -> Plan:
-    """Nodes n1, n2 and so on: `nodes` members, and `spare` nodes that are not members."""
+    """Return a plan with `nodes` members and `spare` non-members, named n1, n2 and so on."""
     names = tuple(f"n{number}" for number in range(1, nodes + spare + 1))
     return Plan(
         nodes=names,
@@ -142,24 +136,24 @@ def plan(
 
 
 class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Everything that a run depends on. Raises UserError."""
+    """All the inputs of a run. Raises UserError for an unsupported version."""
 
     schedule: Schedule
     settings: Settings = Settings()
     seed: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
     workload: str = "mixed"
-    """What each client does (`bench.core.workload.WORKLOADS`)."""
+    """A key of `bench.core.workload.WORKLOADS`."""
     rate_per_s: Annotated[float, msgspec.Meta(gt=0, le=10_000)] | None = None
-    """How often each client asks; without it, a quarter of a second after each answer."""
+    """Request rate per client. With None, a client pauses about 0.25 s after each response."""
     retries: bool = True
-    """Whether each question is asked until it is decided; all tries of a write take effect once."""
+    """Whether clients retry each request until it is decided. Retried writes are idempotent."""
     system: str = "konsul"
     flaw: str | None = None
     version: int = VERSION
 
     def __post_init__(self) -> None:
         if self.version != VERSION:
-            raise UserError(f"a case of version {self.version}; this program reads version {VERSION}")
+            raise UserError(f"unsupported case version {self.version}; this program reads version {VERSION}")
 
     @property
     def plan(self) -> Plan:
@@ -174,15 +168,15 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     @property
     def needs(self) -> tuple[str, ...]:
-        """What a cluster must be able to do to play this case, each need once."""
+        """The cluster capabilities that the faults require, without duplicates."""
         return tuple(dict.fromkeys(need for fault in self.schedule.faults for need in fault.needs))
 
     def on(self, system: str | None) -> Case:
-        """This case for another system, if one is named."""
+        """Return the case for `system`, or unchanged if that is None."""
         return self if system is None else msgspec.structs.replace(self, system=system)
 
     def without(self, needs: frozenset[str]) -> Case:
-        """This case without the faults that need any of these."""
+        """Return a copy without the faults that require any of these capabilities."""
         kept = tuple(fault for fault in self.schedule.faults if not needs.intersection(fault.needs))
         return msgspec.structs.replace(self, schedule=msgspec.structs.replace(self.schedule, faults=kept))
 
@@ -195,16 +189,16 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     @classmethod
     def from_json(cls, data: bytes) -> Case:
-        """Raises UserError."""
+        """Parse a case. Raises UserError."""
         try:
             return msgspec.json.decode(data, type=cls)
         except msgspec.ValidationError as error:
-            what, _, place = str(error).partition(" - at `$.")
+            problem, _, place = str(error).partition(" - at `$.")
             place = place.rstrip("`")
-            known = KNOWN.get(place.rpartition(".")[2], ()) if what.startswith("Invalid ") else ()
-            way_out = f"; there are {', '.join(known)}" if known else ""
-            raise UserError(f"at {place}: {what}{way_out}" if place else what) from error
+            known = VALID_VALUES.get(place.rpartition(".")[2], ()) if problem.startswith("Invalid ") else ()
+            hint = f"; there are {', '.join(known)}" if known else ""
+            raise UserError(f"at {place}: {problem}{hint}" if place else problem) from error
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-            raise UserError(f"this is no JSON: {error}") from error
+            raise UserError(f"invalid JSON: {error}") from error
         except RecursionError as error:
-            raise UserError("it is nested too deeply for a case") from error
+            raise UserError("the JSON is nested too deeply") from error

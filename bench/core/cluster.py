@@ -1,20 +1,16 @@
-"""``Cluster``: what scenarios and cases may say, in either world.
+"""The `Cluster` interface, shared by live and simulated clusters.
 
-A scenario is a plain function of one argument, a `Cluster`. It names nodes, asks who leads, breaks things, waits for
-conditions and writes through clients; it never mentions a process, a socket, a thread or a clock, so the same lines
-run on real processes (`bench.live`) and in virtual time. `bench.core.nemesis` plays a case in the same words. The
-rules:
+A scenario is a function that takes a `Cluster`. It never touches a process, socket, thread or clock, so the same code
+runs on real processes and in virtual time. `bench.core.nemesis` runs cases through the same interface.
 
-* Roles resolve when asked: every method of a cluster that takes a node takes ``"leader"`` and ``"follower"`` too, and
-  means a node that has the role at that instant. Links are between nodes by name.
-* A wait names its condition and has a deadline. After that it raises `WaitTimeoutError`, whose text says what was
-  awaited and what was seen last. Nothing sleeps.
-* `Cluster.history` has every question, from before it is sent, and its outcome: OK, FAILED or UNKNOWN, never a guess.
-* Faults overlap, and each ends independently of the others. Faults on links are ``with`` blocks and commands of
-  `Cluster.network`, those on nodes of `Cluster.node_faults`. `kill` and its like are commands, undone by `restart` and
-  `resume`.
-* Not every world or system can do everything. `can` takes a name from `NEEDS` and says why not; asking for it all the
-  same raises `UnsupportedError`.
+* Methods that take a node also accept ``"leader"`` and ``"follower"``, resolved at the time of the call. Links take
+  only node names.
+* Every wait has a condition and a deadline. On timeout, `WaitTimeoutError` reports the condition and the last statuses.
+* `Cluster.history` records each request before it is sent, and then its outcome: OK, FAILED or UNKNOWN.
+* Faults can overlap and end independently. `Cluster.network` has the link faults and `Cluster.node_faults` the node
+  faults, both as ``with`` blocks and as commands. `restart` undoes `kill`, and `resume` undoes `pause`.
+* The capabilities in `NEEDS` are optional. `why_unsupported` tests for one; using a missing one raises
+  `UnsupportedError`.
 """
 
 from __future__ import annotations
@@ -62,51 +58,50 @@ from faults.nodes import NodeFaults, NodeKind, NodeState
 T = TypeVar("T")
 
 ROLES = {"leader": "Leader", "follower": "Follower"}
-"""The names that stand for a node with that role, and what a status calls the role."""
+"""Maps each role alias to its `NodeStatus.role`."""
 
 NEEDS = {
-    "slow_disk": "a node's saves take longer",
-    "full_disk": "a node can save nothing more",
-    "failed_fsync": "one save of a node fails, and those after it succeed",
-    "older_disk": "a node comes back with an older copy of its disk",
-    "lost_files": "a node comes back without some of its files",
-    "torn_writes": "a node dies in the middle of a save, and part of it stays",
-    "power_loss": "a node dies and has lost what it had written and not made sure of",
-    "memory_limit": "a node gets no more memory",
+    "slow_disk": "a node's fsyncs are delayed",
+    "full_disk": "a node runs out of disk space",
+    "failed_fsync": "a single fsync fails",
+    "older_disk": "a node restarts with an older copy of its disk",
+    "lost_files": "a node restarts without some of its files",
+    "torn_writes": "a node is killed during an fsync, leaving a partial write",
+    "power_loss": "a node loses power and its unsynced writes",
+    "memory_limit": "a node runs out of memory",
     "clocks": "a node's clock runs fast or slow",
     "noise": "single messages are lost, duplicated or reordered",
-    "moves": "a node lives at another address",
+    "moves": "a node moves to another address",
     "snapshot_files": "a node's snapshots are counted, and damaged",
-    "flaws": "a node breaks a rule on purpose",
+    "flaws": "a node has a seeded bug",
     "join": "a node joins",
     "leave": "a node leaves",
-    "transfer": "the leader hands over",
-    "snapshot": "a node takes a snapshot when asked",
+    "transfer": "the leader transfers leadership",
+    "snapshot": "a node takes a snapshot on request",
     "batches": "several keys are written at once",
-    "identity": "a write that is asked for again takes effect once",
-    "prometheus": "a Prometheus watches the nodes",
+    "identity": "a retried write takes effect once",
+    "prometheus": "Prometheus monitors the nodes",
     "keys": "clients write and read keys",
-    "cas": "a key is written only if nobody else has written it",
-    "leader": "a node says who leads",
-    "terms": "a node says in which term it is",
-    "progress": "a node says how much it has applied",
-    "traces": "a node writes down each of its steps",
-    "snapshot_index": "a node says up to where its newest snapshot goes",
-    "redirects": "a node that does not lead sends clients to who does",
-    "candidates": "a node says that it stands for election",
-    "lease": "a leader ceases to lead before another one may",
+    "cas": "clients use compare-and-set",
+    "leader": "a node reports the leader",
+    "terms": "a node reports its term",
+    "progress": "a node reports its applied index",
+    "traces": "a node traces its state transitions",
+    "snapshot_index": "a node reports its snapshot index",
+    "redirects": "a follower redirects clients to the leader",
+    "candidates": "a node reports that it is a candidate",
+    "lease": "a leader steps down before another can be elected",
 }
-"""What some world or system cannot do, by the name that `Cluster.why_unsupported` is asked."""
+"""Optional capabilities of a cluster; see `Cluster.why_unsupported`."""
 
 NEEDS_INTERCEPTOR = ("slow_disk", "failed_fsync", "torn_writes", "power_loss")
-"""Which of these a real process needs a door for (`faults.syscalls`)."""
+"""Capabilities for which a live node needs the syscall interceptor (`faults.syscalls`)."""
 
 UP_DEADLINE_S = 60.0
-"""A database may be long at its start, and a busy machine makes that longer."""
-MOST_REDIRECTS = 5
-"""How many a client follows for one question."""
+"""Databases can start slowly, especially on a busy machine."""
+MAX_REDIRECTS = 5
 
-OVER_BY_RESTART = (
+ENDED_BY_RESTART = (
     NodeKind.DOWN,
     NodeKind.PAUSE,
     NodeKind.FULL_DISK,
@@ -114,7 +109,6 @@ OVER_BY_RESTART = (
     NodeKind.NO_MEMORY,
     NodeKind.STRIKE,
 )
-"""Faults that end with the process they were done to."""
 
 
 class WaitTimeoutError(UserError):
@@ -122,7 +116,7 @@ class WaitTimeoutError(UserError):
 
 
 class DidNotStartError(WaitTimeoutError):
-    """A node ended instead of answering; the text has the end of its output."""
+    """A node exited during startup. The message includes the end of its output."""
 
 
 class ViolationError(Exception):
@@ -141,18 +135,18 @@ class NoSuchNodeError(UserError):
 
 
 class UnsupportedError(UserError):
-    """This cluster cannot do what was asked of it; the text says why."""
+    """The cluster lacks a required capability."""
 
 
 @dataclass(frozen=True, repr=False)
 class NodeStatus:
-    """What a node says of itself, asked on a path that faults do not touch. Some only answer, and say nothing of it."""
+    """A node's self-reported state, fetched on a path that bypasses faults. Unreported fields keep their defaults."""
 
     name: str
     role: str = UNKNOWN_ROLE
-    """``Follower``, ``Candidate``, ``Leader``, or any other word of the system's; `UNKNOWN_ROLE` where nobody knows."""
+    """``Follower``, ``Candidate``, ``Leader``, a system-specific role, or `UNKNOWN_ROLE`."""
     term: int = 0
-    """0 if it is unknown: nobody leads in term 0."""
+    """0 if unknown; term 0 never has a leader."""
     leader: str | None = None
     last_index: int = 0
     commit_index: int = 0
@@ -167,7 +161,7 @@ class NodeStatus:
     """The last entry that its newest snapshot includes, taken or installed; 0 if it has none."""
 
     def __post_init__(self) -> None:
-        """A user's class may pass on a null or an empty text that its system returned."""
+        """Normalize the nulls and empty strings that a user's adapter may pass on."""
         object.__setattr__(self, "role", self.role or UNKNOWN_ROLE)
         object.__setattr__(self, "term", max(self.term or 0, 0))
 
@@ -180,83 +174,84 @@ class NodeStatus:
         return tuple(node for node in self.addresses if node not in self.learners)
 
     def __repr__(self) -> str:
-        """In a line, as a failed assertion shows it."""
         return f"<{self.name}: {self}>"
 
     def __str__(self) -> str:
         if self.role == UNKNOWN_ROLE:
-            return "answers, and nobody knows who leads"
+            return "responding, role unknown"
         led = "" if self.role == "Leader" else f", led by {self.leader or 'nobody'}"
         indices = f"committed {self.commit_index} and applied {self.applied_index} of {self.last_index}"
         return f"{self.role}{in_term(self.term)}{led}, has {indices}"
 
 
 def as_said(status: NodeStatus, *, always_has_term: bool) -> ReportedStatus:
-    """Return what is noted of a status. Its term is unknown if it is 0, unless the node always reports one: then it has
-    lost a former one."""
+    """Convert a status for the timeline.
+
+    Term 0 means unknown, unless the node always reports a term: then it has lost its previous one.
+    """
     term = status.term if status.term or always_has_term else None
     return ReportedStatus(status.role, term, status.applied_index, status.log_digest, status.voters, status.learners)
 
 
 def leader_among(statuses: Iterable[NodeStatus | None]) -> NodeStatus | None:
-    """Return the status of the leader; None if no node reports itself leader.
+    """Return the leader's status, or None if no node reports itself leader.
 
-    A leader that was cut off may still report itself leader beside the next one. The latest term wins, and any term
-    wins over an unknown one. Where terms are equal or unknown, the node wins that most nodes name as their leader.
+    A partitioned leader may still report itself leader alongside its successor. The highest term wins, and any term
+    beats an unknown one. Ties go to the node that most nodes name as their leader.
     """
-    said = [status for status in statuses if status is not None]
-    leaders = [status for status in said if status.role == "Leader"]
+    responding = [status for status in statuses if status is not None]
+    leaders = [status for status in responding if status.role == "Leader"]
     if len(leaders) < 2:
         return leaders[0] if leaders else None
-    return max(leaders, key=lambda leader: (leader.term, sum(status.leader == leader.name for status in said)))
+    return max(leaders, key=lambda leader: (leader.term, sum(status.leader == leader.name for status in responding)))
 
 
 def have_converged(statuses: Mapping[str, NodeStatus | None]) -> bool:
-    """Whether one of these running nodes leads, and all the members among them follow it and have applied its whole
-    log.
+    """Return whether there is a leader, and all members in `statuses` follow it and have applied its whole log.
 
-    The whole log: a new leader and its followers may all hold an acknowledged write and not yet know that it is
-    committed.
+    Equal commit indexes are not enough: after an election, an acknowledged write may lie beyond all of them.
     """
     leader = leader_among(statuses.values())
     if leader is None or leader.applied_index < leader.last_index:
         return False
     members = [status for name, status in statuses.items() if name in leader.members]
-    told = {(s.leader, s.last_index, s.commit_index, s.applied_index, s.log_digest) if s else None for s in members}
-    return None not in told and len(told) == 1
+    views = {(s.leader, s.last_index, s.commit_index, s.applied_index, s.log_digest) if s else None for s in members}
+    return None not in views and len(views) == 1
 
 
 def divergence(statuses: Iterable[NodeStatus | None]) -> str:
-    """Why these nodes do not agree, in a sentence."""
-    said = [status for status in statuses if status is not None]
+    """Explain in one sentence why the nodes have not converged."""
+    responding = [status for status in statuses if status is not None]
     digests: dict[int, set[str]] = defaultdict(set)
-    for status in said:
+    for status in responding:
         digests[status.applied_index].add(status.log_digest)
-    parted = min((index for index, found in digests.items() if len(found) > 1), default=None)
-    if parted is not None:
-        return f"different logs are applied up to index {parted}"
-    leader = leader_among(said)
+    diverged_at = min((index for index, distinct in digests.items() if len(distinct) > 1), default=None)
+    if diverged_at is not None:
+        return f"different logs are applied up to index {diverged_at}"
+    leader = leader_among(responding)
     if leader is None:
-        return "nobody leads, although every fault is over"
-    return f"not all members are where {leader.name}, which leads, takes them to be, and have applied its whole log"
+        return "there is no leader after all faults were healed"
+    return f"a member is not at its configured address, or has not applied the whole log of leader {leader.name}"
 
 
 def members_of(statuses: Iterable[NodeStatus | None]) -> dict[str, str]:
-    """Each member as ``voter`` or ``staged``, as the newest leader sees it; where nobody leads, as who has the highest
-    term and the longest log does."""
-    knowing = [status for status in statuses if status is not None and status.members]
-    if not knowing:
+    """Map each member to ``voter`` or ``staged`` (a learner).
+
+    Uses the leader's configuration or, without a leader, that of the node with the highest term and longest log.
+    """
+    configured = [status for status in statuses if status is not None and status.members]
+    if not configured:
         return {}
-    newest = leader_among(knowing) or max(knowing, key=lambda status: (status.term, status.last_index))
+    newest = leader_among(configured) or max(configured, key=lambda status: (status.term, status.last_index))
     return {node: "staged" if node in newest.learners else "voter" for node in newest.members}
 
 
 class Client:
-    """One client of one node. Each call is one recorded operation, and none follows a redirect."""
+    """A synchronous client. Every request is recorded in the history."""
 
-    def __init__(self, ask: Callable[[Request], Operation]) -> None:
-        self.call = ask
-        """Asks any question, and returns what came of it."""
+    def __init__(self, send: Callable[[Request], Operation]) -> None:
+        self.call = send
+        """Sends any request and returns the completed operation."""
 
     def put(self, key: str, value: str) -> Operation:
         return self.call(Put(key, value))
@@ -270,69 +265,69 @@ class Client:
     def cas(self, key: str, value: str, expected_index: int) -> Operation:
         return self.call(Cas(key, value, expected_index))
 
-    # Batches: all or nothing
+    # Atomic batches
 
     def set_all(self, values: Mapping[str, str], expected: Mapping[str, int] | None = None) -> Operation:
-        """With `expected`, only if each key has that modify_index; 0 means that the key is absent."""
+        """Write all keys atomically. `expected` has each key's required modify_index, 0 for an absent key."""
         return self.call(SetAll(tuple(Item(key, value, (expected or {}).get(key)) for key, value in values.items())))
 
     def delete_all(self, keys: Sequence[str], expected: Mapping[str, int] | None = None) -> Operation:
         return self.call(DeleteAll(tuple(Item(key, None, (expected or {}).get(key)) for key in keys)))
 
     def get_all(self, keys: Sequence[str]) -> Operation:
-        """A stale read of all keys at one instant; its `values` are those that exist."""
+        """Read the keys atomically; the result may be stale. Its `values` omit missing keys."""
         return self.call(GetAll(tuple(keys)))
 
-    # What an operator asks
+    # Admin requests
 
     def join(self, node: str) -> Operation:
-        """Done when the node votes."""
+        """Add a node to the cluster. Succeeds once it is a voter."""
         return self.call(Join(node))
 
     def leave(self, node: str) -> Operation:
-        """Done when the node is no member any more."""
+        """Remove a node from the cluster. Succeeds once it is no longer a member."""
         return self.call(Leave(node))
 
     def transfer(self, to: str = "") -> Operation:
-        """Done when another node leads; `to` says which, if it matters."""
+        """Transfer leadership to `to`, or to any node. Succeeds once there is a new leader."""
         return self.call(Transfer(to))
 
     def snapshot(self) -> Operation:
-        """Have this node take one."""
+        """Make the client's node take a snapshot."""
         return self.call(TakeSnapshot())
 
 
 class Workers(Protocol):
-    """Clients in the background, one for each script; see `Cluster.workers`."""
+    """Background clients, one per operation generator; see `Cluster.workers`."""
 
     @property
     def idle(self) -> bool:
-        """Whether nothing is being asked any more."""
+        """Whether all clients have finished."""
         ...
 
     def acknowledged(self) -> int:
-        """How many of their writes and operators' requests have been acknowledged so far."""
+        """Return the number of acknowledged writes and admin requests."""
         ...
 
     def start(self, *, at_once: bool = False) -> None:
-        """Begin to ask: after a pause, or `at_once`."""
+        """Start sending requests, after an initial pause unless `at_once` is set."""
         ...
 
     def stop(self) -> None:
-        """Ask nothing more; questions under way still get their answers. Returns at once."""
+        """Stop sending requests, without blocking. Requests in flight still complete."""
         ...
 
 
 class Monitor(Protocol):
-    """A Prometheus that watches the nodes by the rules of `bench/monitoring`; see `Cluster.monitor`."""
+    """A Prometheus server that evaluates the rules in `bench/monitoring`; see `Cluster.monitor`."""
 
     def fires(self, name: str) -> bool:
-        """Whether the alert of this name does, for whatever node."""
+        """Return whether the named alert is firing for any node."""
         ...
 
 
 class Recorder(Protocol):
-    """Writes down what happens, as it happens, from any thread."""
+    """A thread-safe sink for the history and the timeline."""
 
     def event(self, event: Event) -> None:
         """Write an event of the history."""
@@ -344,48 +339,44 @@ class Recorder(Protocol):
 
 
 class Cluster(abc.ABC):
-    """What differs between worlds is abstract; what follows from that is here, once for all worlds.
+    """Base class of live and simulated clusters.
 
-    Entering a cluster starts every node, and returns when each has been told of the others: a node cut off before that
-    would know of no cluster. `opened` starts no node, for callers that decide when each starts. Whatever goes wrong on
-    the way in or out, nothing stays behind.
+    Entering a cluster starts every node and waits until each has the configuration, so that an early partition cannot
+    leave a node without one. Use `opened` instead to start the nodes yourself. Both release all resources on any error.
     """
 
     network: NetworkFaults
     violation: ViolationError | None = None
-    """The first broken promise that was raised, in case a story swallows it."""
+    """The first violation raised, kept in case the scenario catches it."""
 
     def __init__(self, plan: Plan, recorder: Recorder | None) -> None:
         self.plan = plan
         self.history = History(recorder.event if recorder is not None else None)
         self.failed_s: float | None = None
-        """When an error last ended a fault's block."""
+        """The last time that an exception ended a fault's ``with`` block."""
         self.timeline: list[Record] = []
-        """What was done to the cluster, in order."""
+        """The bench's actions and observations, in order."""
         self.keep_on_failure = KeepOnFailure(self._note_error)
-        """Whether faults outlast the blocks that an error ends."""
+        """Controls whether a fault stays active when an exception ends its block."""
         self.node_faults = NodeFaults(plan.nodes, self._enforce, self.keep_on_failure)
         self._recorder = recorder
         self._exits = contextlib.ExitStack()
         self._said: dict[str, ReportedStatus] = {}
-        """What each node said of itself when it was looked at last."""
         self._wiped: set[str] = set()
         self._without_port: set[str] = set()
-        """Nodes that were started while another program listened on one of their ports. They may stop by themselves."""
+        """Nodes started while another program held one of their ports. Their exit is not a violation."""
         self._copied: set[str] = set()
-        """The nodes of whose disk there is a copy."""
         self._series = itertools.count()
         self._client_numbers = itertools.count()
 
     def __repr__(self) -> str:
-        """Short, as a failed assertion shows it."""
         return f"<cluster of {', '.join(self.plan.nodes)}>"
 
-    # From beginning to end
+    # Lifecycle
 
     @abc.abstractmethod
     def opened(self) -> AbstractContextManager[Self]:
-        """Everything is there except running nodes; at the end, everything that was started is stopped."""
+        """Set up the cluster without starting any node, and stop everything when the block ends."""
 
     def __enter__(self) -> Self:
         with contextlib.ExitStack() as exits:
@@ -398,14 +389,14 @@ class Cluster(abc.ABC):
         self._exits.__exit__(*failure)
 
     def stop(self) -> None:
-        """Stop everything; harmless when done before."""
+        """Stop everything. Idempotent."""
         self._exits.close()
 
     def start_all(self) -> None:
-        """Start every node, and wait until each has been told of the others."""
+        """Start every node and wait until each has the configuration."""
         for node in self.nodes:
             self.start(node)
-        what = "every node has been told of the others"
+        what = "every node has the cluster configuration"
         self.wait_until(lambda: all(map(self._is_up, self.nodes)), what, UP_DEADLINE_S)
 
     def start(self, node: str) -> None:
@@ -415,21 +406,21 @@ class Cluster(abc.ABC):
                 self._start(node, founds=node in self.plan.members and node not in self._wiped)
 
     def await_started(self) -> float:
-        """Called when a case has started its nodes. Waits for them, and returns for how many seconds the story stood
-        still meanwhile. In virtual time a start takes what the settings say, and is part of the story. Raises
-        WaitTimeoutError."""
+        """Wait for a case's nodes to start, and return the seconds by which to postpone its schedule.
+
+        In simulation, startup time is part of the schedule, so this returns 0. Raises WaitTimeoutError.
+        """
         return 0.0
 
     def check_final_state(self) -> None:
-        """Called at the end of a case, once all nodes agree: checks what can only be checked then. Raises
-        ViolationError."""
+        """Run the checks that need a converged cluster, at the end of a case. Raises ViolationError."""
         self.all_must_run()
 
     def all_must_run(self) -> None:
-        """To be called when every fault is over. Raises ViolationError for a node that has stopped by itself."""
+        """Raise ViolationError if a node has exited unexpectedly. Call this after all faults are healed."""
         for node in self.nodes:
             if not self.is_running(node) and node not in self._without_port:
-                raise ViolationError("no_node_crashes", f"{node} has stopped by itself", nodes=(node,))
+                raise ViolationError("no_node_crashes", f"{node} exited unexpectedly", nodes=(node,))
 
     def _is_up(self, node: str) -> bool:
         if not self._answers(node):
@@ -440,60 +431,59 @@ class Cluster(abc.ABC):
         return bool(status.members) or status.role == UNKNOWN_ROLE or node not in self.plan.members
 
     def _answers(self, node: str) -> bool:
-        """Whether the node answers by now. Raises DidNotStartError if it never will."""
+        """Return whether the node responds. Raises DidNotStartError if it never will."""
         return self.status(node) is not None
 
-    # What each world has of its own
+    # Implemented by live and simulated clusters
 
     @property
     @abc.abstractmethod
     def now_s(self) -> float:
-        """The time, on the clock of the whole run."""
+        """Seconds since the start of the run."""
 
     @abc.abstractmethod
     def pass_time(self, until_s: float) -> None:
-        """Let things happen until then. For players of cases; a scenario waits for conditions."""
+        """Let the cluster run until `until_s`. For the nemesis; scenarios wait for conditions instead."""
 
     @abc.abstractmethod
     def why_unsupported(self, need: str) -> str | None:
-        """None if the cluster can do what `need`, one of `NEEDS`, stands for; otherwise the reason why not."""
+        """Return why the cluster lacks the capability `need` (see `NEEDS`), or None if it has it."""
 
     @abc.abstractmethod
     def status(self, node: str) -> NodeStatus | None:
-        """What the node says of itself; None if it does not answer."""
+        """Return the node's status, or None if it does not respond."""
 
     @abc.abstractmethod
     def is_running(self, node: str) -> bool:
-        """Neither killed nor paused."""
+        """Return whether the node is neither down nor paused."""
 
     @abc.abstractmethod
     def address(self, node: str) -> str:
-        """Where its peers reach it, as the node itself says."""
+        """Return the address that the node advertises to its peers."""
 
     @abc.abstractmethod
-    def call(self, client: int, node: str, asked: Request) -> Operation:
-        """Have this client ask, and wait for the outcome."""
+    def call(self, client: int, node: str, request: Request) -> Operation:
+        """Send a request as `client` and wait for the outcome."""
 
     @abc.abstractmethod
     def workers(self, scripts: Sequence[OpGenerator], nodes: Sequence[str], pace: Rate = FULL_SPEED) -> Workers:
-        """One client for each script. Each asks its script's questions in turn, at this pace, until it is stopped or
-        its script ends.
+        """Create one background client per generator. Each runs until it is stopped or its generator ends.
 
-        A client that is not served goes to the next of `nodes` and asks its script's next question there: the same
-        write again if the script is `bench.core.workload.retrying`. A role means the node that has it when asked.
+        After an undecided response, a client sends its next request to the next of `nodes`. That request is a retry
+        only if the generator is `bench.core.workload.retrying`. Roles are resolved for each request.
         """
 
     @abc.abstractmethod
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
-        """The condition's first true value. Raises `WaitTimeoutError` naming `what` and the statuses seen last."""
+        """Return the condition's first truthy value. Raises `WaitTimeoutError` with `what` and the last statuses."""
 
     @abc.abstractmethod
     def _has_process(self, node: str) -> bool:
-        """Whether the node has a process, or is about to have one."""
+        """Return whether the node has a process or is about to get one."""
 
     @abc.abstractmethod
     def _start(self, node: str, *, founds: bool) -> None:
-        """Start its process; with `founds`, it is one of those who found the cluster, unless it has data."""
+        """Start the node's process. With `founds`, a node without data takes part in bootstrapping the cluster."""
 
     @abc.abstractmethod
     def _wipe(self, node: str) -> None:
@@ -504,71 +494,71 @@ class Cluster(abc.ABC):
         raise UnsupportedError(self.why_unsupported("older_disk"))
 
     def _bring_back_disk(self, node: str) -> None:
-        """Put that copy in the place of its data."""
+        """Replace the node's data with the copy."""
         raise UnsupportedError(self.why_unsupported("older_disk"))
 
     def _kinds_of_files(self, node: str) -> Collection[str]:
-        """Which kinds of files its data have."""
+        """Return the kinds of files in the node's data folder."""
         raise UnsupportedError(self.why_unsupported("lost_files"))
 
     def _lose_files(self, node: str, kind: str) -> None:
-        """Delete the files of this kind of a node that is down."""
+        """Delete one kind of files from a node that is down."""
         raise UnsupportedError(self.why_unsupported("lost_files"))
 
     @abc.abstractmethod
     def _ask_to_stop(self, node: str) -> None:
-        """Have it end by itself; returns once it has."""
+        """Shut the node down gracefully and wait for it to exit."""
 
     @abc.abstractmethod
     def _enforce(self, node: str, former: NodeState, state: NodeState) -> None:
-        """Bring into force what now lasts on the node."""
+        """Apply a change in the node's active faults."""
 
-    # What is done to nodes
+    # Node faults
 
     def kill(self, node: str) -> str:
-        """kill -9; returns the node's name once it is dead and reaped."""
+        """Kill the node with SIGKILL, wait until it is reaped, and return its name."""
         node = self.resolve(node)
         self.node_faults.command(node, NodeKind.DOWN, NodeState(down=True))
         return node
 
     def power_off(self, nodes: Iterable[str]) -> None:
-        """Take the power from all of these at once: they die, and lose what they have not synced. In virtual time every
-        death is like that."""
+        """Cut the power to all these nodes at once, discarding unsynced writes. Every simulated kill does this."""
         self._must_can("power_loss")
         for node in list(map(self.resolve, nodes)):
             self.kill(node)
 
     def restart(self, node: str, *, wipe: bool = False, older: bool = False, without: str = "") -> str:
-        """Kill the node if it runs, start it on the same data, and wait until it answers.
+        """Kill the node if it is running, start it on the same data, and wait until it responds.
 
-        With `wipe` its data are gone; with `older` they are as they were at `copy_disk`; `without` names a kind of
-        files that is gone (`log` or `snapshots` of our node). No promise that rests on stable storage (Raft, Figure 2)
-        is judged to be broken after that. Raises DidNotStartError, and ValueError if there is no copy or no such kind.
+        `wipe` deletes its data, `older` restores the copy from `copy_disk`, and `without` deletes one kind of files
+        (`log` or `snapshots` for the built-in node). After any of these, the checkers report no violation of properties
+        that rely on stable storage (Raft, Figure 2). Raises DidNotStartError, or ValueError for a missing copy or
+        unknown kind.
         """
         node = self.resolve(node)
         self._check_disk(node, wipe=wipe, older=older, without=without)
         self.kill(node)
         self._change_disk(node, wipe=wipe, older=older, without=without)
-        self.node_faults.heal(node, OVER_BY_RESTART)
+        self.node_faults.heal(node, ENDED_BY_RESTART)
         self.note("restart", node=node, wipe=wipe, older=older, without=without)
         if self.node_faults.state(node).may_start:
             self.wait_until(lambda: self._answers(node), f"{node} answers after it was started", UP_DEADLINE_S)
         return node
 
     def copy_disk(self, node: str) -> str:
-        """Keep a copy of the data of a node that is down, in place of any former copy, for `restart` with `older`."""
+        """Copy the data of a node that is down, for ``restart(older=True)``. Replaces any earlier copy."""
         self._must_can("older_disk")
         node = self.resolve(node)
         if self._has_process(node):
-            raise ValueError(f"{node} runs, and may be writing; kill it before its disk is copied")
+            raise ValueError(f"{node} is running and may be writing; kill it before copying its disk")
         self._copy_disk(node)
         self._copied.add(node)
         return node
 
     def _check_disk(self, node: str, *, wipe: bool, older: bool, without: str) -> None:
-        """Before anything is done to the node. Raises ValueError and UnsupportedError."""
+        """Validate the disk options of `restart`. Raises ValueError or UnsupportedError."""
         if wipe + older + bool(without) > 1:
-            raise ValueError("wipe, older and without exclude one another; nothing was done")
+            raise ValueError("wipe, older and without are mutually exclusive; choose one")
         if older:
             self._must_can("older_disk")
             if node not in self._copied:
@@ -589,12 +579,12 @@ class Cluster(abc.ABC):
             self._lose_files(node, without)
 
     def fail_fsync(self, node: str) -> str:
-        """The node's next save fails, and those after it succeed. Returns as `fill_disk` does."""
+        """Make only the node's next fsync fail, and wait as `fill_disk` does."""
         self._must_can("failed_fsync")
-        return self._starve(node, NodeKind.FAILED_FSYNC, NodeState(fsync_fails=True), "a save has failed")
+        return self._inject_fatal_fault(node, NodeKind.FAILED_FSYNC, NodeState(fsync_fails=True), "an fsync failed")
 
     def shut_down(self, node: str) -> str:
-        """Have the node stop by itself, as an operator would; a leader hands over first. Returns once it has ended."""
+        """Shut the node down gracefully and wait for it to exit. A leader transfers leadership first."""
         node = self._running(node)
         self._ask_to_stop(node)
         return self.kill(node)
@@ -610,18 +600,20 @@ class Cluster(abc.ABC):
         return node
 
     def fill_disk(self, node: str) -> str:
-        """From now on the node can write nothing more, until it is started again. Returns once it has stopped because
-        of that, which takes something to write; a node that goes on all the same is killed in the end."""
+        """Make the node's disk writes fail until its restart, and wait for it to exit.
+
+        The node exits only if it has something to write. If it is still running after a timeout, it is killed.
+        """
         self._must_can("full_disk")
-        return self._starve(node, NodeKind.FULL_DISK, NodeState(disk_full=True), "its disk is full")
+        return self._inject_fatal_fault(node, NodeKind.FULL_DISK, NodeState(disk_full=True), "its disk is full")
 
     def exhaust_memory(self, node: str) -> str:
-        """From now on the node gets no more memory, until it is started again. Returns as `fill_disk` does."""
+        """Make the node's allocations fail until its restart, and wait as `fill_disk` does."""
         self._must_can("memory_limit")
-        return self._starve(node, NodeKind.NO_MEMORY, NodeState(memory_full=True), "its memory is used up")
+        return self._inject_fatal_fault(node, NodeKind.NO_MEMORY, NodeState(memory_full=True), "its memory is used up")
 
     def slow_disk(self, node: str, latency_ms: float) -> str:
-        """From now on each of its saves takes this much longer; 0 ends that."""
+        """Delay each of the node's fsyncs by `latency_ms`; 0 heals the fault."""
         self._must_can("slow_disk")
         node = self.resolve(node)
         self.node_faults.command(node, NodeKind.SLOW_DISK, NodeState(disk_latency_ms=latency_ms))
@@ -629,7 +621,7 @@ class Cluster(abc.ABC):
         return node
 
     def set_clock_rate(self, node: str, rate: float) -> str:
-        """From now on its clock runs at `rate` seconds a second, in place of any earlier rate; at 0 it stands still."""
+        """Run the node's clock at `rate` times real time, replacing any earlier rate; 0 stops it."""
         self._must_can("clocks")
         node = self.resolve(node)
         self.node_faults.command(node, NodeKind.CLOCK, NodeState(clock_rate=rate))
@@ -638,26 +630,30 @@ class Cluster(abc.ABC):
     def noise(
         self, *, loss: float = 0.0, duplication: float = 0.0, reordering: float = 0.0
     ) -> AbstractContextManager[None]:
-        """Until the block ends, each message between nodes is lost, duplicated or reordered with these probabilities,
-        and each client request duplicated too. Raises ValueError for what is not a probability."""
+        """Drop, duplicate and reorder messages between nodes with these probabilities until the block ends.
+
+        Client requests are duplicated too. Raises ValueError for an invalid probability.
+        """
         self._must_can("noise")
         return self.network.noisy(loss=loss, duplication=duplication, reordering=reordering)
 
     def torn(self, node: str) -> AbstractContextManager[None]:
-        """Kills the node in the middle of its next save, part of which stays, and keeps it down until the block ends.
-        If it saves nothing by then, nothing happens."""
+        """Kill the node during its next fsync, leaving a torn write, and keep it down until the block ends.
+
+        Has no effect if the node does not fsync within the block.
+        """
         raise UnsupportedError(self.why_unsupported("torn_writes"))
 
     def moved(self, node: str) -> AbstractContextManager[None]:
-        """Stops the node and brings it back at another address. The former one leads nowhere until the block ends."""
+        """Restart the node at a new address. The old one is unreachable until the block ends."""
         raise UnsupportedError(self.why_unsupported("moves"))
 
     def wrong_address(self, node: str) -> AbstractContextManager[str]:
-        """An address that leads nowhere until the block ends, and then to the node."""
+        """Yield an address that is unreachable until the block ends, and then leads to the node."""
         raise UnsupportedError(self.why_unsupported("moves"))
 
     def snapshots(self, node: str) -> int:
-        """How many snapshots its data folder holds that are not known to be damaged."""
+        """Count the node's snapshot files, except those known to be damaged."""
         raise UnsupportedError(self.why_unsupported("snapshot_files"))
 
     def damage_snapshot(self, node: str) -> str:
@@ -665,19 +661,18 @@ class Cluster(abc.ABC):
         raise UnsupportedError(self.why_unsupported("snapshot_files"))
 
     def monitor(self, times_faster: int = 1) -> Monitor:
-        """Have a Prometheus watch the nodes until the cluster ends. All times of its rules are divided by
-        `times_faster`, so that nobody has to wait for minutes."""
+        """Run Prometheus until the cluster stops, with the durations in its rules divided by `times_faster`."""
         raise UnsupportedError(self.why_unsupported("prometheus"))
 
-    def _starve(self, node: str, kind: NodeKind, does: NodeState, reason: str) -> str:
+    def _inject_fatal_fault(self, node: str, kind: NodeKind, state: NodeState, reason: str) -> str:
         node = self._running(node)
-        self.node_faults.command(node, kind, does)
+        self.node_faults.command(node, kind, state)
         self.note(kind.value.replace(" ", "_"), node=node)
         try:
             self.wait_until(lambda: not self._has_process(node), f"{node} stops because {reason}")
         except WaitTimeoutError:
-            # It may serve reads, or refuse what it cannot keep, and do no wrong.
-            self.remark(f"{node} goes on although {reason}, and is killed")
+            # Not a violation: a correct node may keep serving reads and reject writes.
+            self.remark(f"{node} kept running although {reason}, and was killed")
         return self.kill(node)
 
     def _must_can(self, need: str) -> None:
@@ -686,13 +681,13 @@ class Cluster(abc.ABC):
             raise UnsupportedError(reason)
 
     def _running(self, node: str) -> str:
-        """Its name. Raises NoSuchNodeError if it is down."""
+        """Resolve a name or role. Raises NoSuchNodeError if the node is down."""
         node = self.resolve(node)
         if not self._has_process(node):
             raise NoSuchNodeError(f"{node} is down; start it with: restart {node}")
         return node
 
-    # What can be seen
+    # Cluster state
 
     @property
     def nodes(self) -> tuple[str, ...]:
@@ -700,7 +695,7 @@ class Cluster(abc.ABC):
         return self.plan.nodes
 
     def resolve(self, name: str) -> str:
-        """The node a name or role means now. Raises `NoSuchNodeError`."""
+        """Return the node that a name or role currently refers to. Raises `NoSuchNodeError`."""
         if name in self.nodes:
             return name
         if name in ROLES and (reason := self.why_unsupported("leader")) is not None:
@@ -709,15 +704,15 @@ class Cluster(abc.ABC):
             raise NoSuchNodeError(f"there is no node {name}; there are {', '.join(self.nodes)}, leader and follower")
         if name == "leader":
             leader = self.leader()
-            found = leader.name if leader is not None else None
+            resolved = leader.name if leader is not None else None
         else:
-            found = next((node for node in self.nodes if self.role(node) == ROLES[name]), None)
-        if found is not None:
-            return found
+            resolved = next((node for node in self.nodes if self.role(node) == ROLES[name]), None)
+        if resolved is not None:
+            return resolved
         raise NoSuchNodeError(nobody(name, self.nodes, self.blockers()))
 
     def blockers(self) -> Blockers:
-        """What keeps nodes from leading and from following: who does not run, and between whom a link is cut."""
+        """Return the faults that may prevent an election."""
         wanted = self.network.wanted()
         return Blockers(
             paused=tuple(node for node in self.nodes if self.node_faults.state(node).paused),
@@ -729,69 +724,70 @@ class Cluster(abc.ABC):
         return {node: self.status(node) for node in self.nodes}
 
     def leader(self) -> NodeStatus | None:
-        """The leader's status, if a node reports itself leader; see `leader_among`."""
+        """Return the leader's status, or None; see `leader_among`."""
         return leader_among(self.statuses().values())
 
     def leads(self, node: str) -> bool:
-        """Whether the node reports itself leader at this instant."""
+        """Return whether the node currently reports itself leader."""
         return self.role(node) == "Leader"
 
     def role(self, node: str) -> str | None:
-        """``Follower``, ``Candidate`` or ``Leader``; None when it does not answer."""
+        """Return ``Follower``, ``Candidate`` or ``Leader``, or None if the node does not respond."""
         status = self.status(node)
         return status.role if status else None
 
     def term(self, node: str) -> int | None:
-        """None when the node does not answer, or does not report it."""
+        """Return the node's term, or None if it does not respond or reports no term."""
         status = self.status(node)
         return status.term or None if status else None
 
     def caught_up(self, node: str) -> bool:
-        """Whether the node has applied everything that the leader had committed when this was asked."""
+        """Return whether the node has applied the log up to the leader's commit index."""
         leader, status = self.leader(), self.status(node)
         return bool(leader and status and status.applied_index >= leader.commit_index)
 
     # Clients
 
     def client(self, node: str) -> Client:
-        """A client that talks to this node alone, through its client link."""
+        """Return a client that uses only this node's client link and does not follow redirects."""
         number, name = self.new_client(), self.resolve(node)
-        return Client(lambda asked: self.call(number, name, asked))
+        return Client(lambda request: self.call(number, name, request))
 
     def redirecting_client(self, node: str) -> Client:
-        """A client that asks this node first, and then follows redirects. Each question on the way is an operation of
-        its own in the history, with the node that the client was sent to."""
+        """Return a client that starts at this node and follows redirects. Each hop is a separate operation."""
         number, first = self.new_client(), self.resolve(node)
 
-        def ask(asked: Request) -> Operation:
-            told = self.call(number, first, asked)
-            for _ in range(MOST_REDIRECTS):
-                if told.response.redirect_to not in self.nodes:
+        def send(request: Request) -> Operation:
+            operation = self.call(number, first, request)
+            for _ in range(MAX_REDIRECTS):
+                if operation.response.redirect_to not in self.nodes:
                     break
-                told = self.call(number, told.response.redirect_to, asked)
-            return told
+                operation = self.call(number, operation.response.redirect_to, request)
+            return operation
 
-        return Client(ask)
+        return Client(send)
 
     def new_client(self) -> int:
-        """A client number that has not been used before."""
+        """Allocate a client number."""
         return next(self._client_numbers)
 
     @contextlib.contextmanager
     def working(
         self, scripts: Sequence[OpGenerator], nodes: Collection[str] | None = None, pace: Rate = FULL_SPEED
     ) -> Iterator[Workers]:
-        """`workers` at work until the block ends, and then until each has its last answer."""
+        """Run `workers` until the block ends, then wait for their requests in flight."""
         workers = self.workers(scripts, list(nodes or self.nodes), pace)
         workers.start()
         try:
             yield workers
         finally:
             workers.stop()
-            self.wait_until(lambda: workers.idle, "the workers' last answers", self.plan.settings.client_timeout_s + 20)
+            self.wait_until(
+                lambda: workers.idle, "the workers' last responses", self.plan.settings.client_timeout_s + 20
+            )
 
     def writing(self, clients: int = 3, nodes: Collection[str] | None = None) -> AbstractContextManager[Workers]:
-        """Clients that each write distinct keys, one after another, to whichever node leads, until the block ends."""
+        """Run clients that write unique keys to the current leader until the block ends."""
         series = next(self._series)
         return self.working([distinct_writes(series, turn) for turn in range(clients)], nodes)
 
@@ -804,28 +800,34 @@ class Cluster(abc.ABC):
         retries: bool = True,
         pace: Rate = FULL_SPEED,
     ) -> AbstractContextManager[Workers]:
-        """Clients at work as a workload says (`bench.core.workload.WORKLOADS`), until the block ends. With `retries`
-        each question is asked until it is decided, and each write takes effect once. Raises LookupError for a name that
-        there is none of."""
+        """Run a workload from `bench.core.workload.WORKLOADS` until the block ends.
+
+        With `retries`, clients retry each request until it is decided, and writes are idempotent. Raises LookupError
+        for an unknown name.
+        """
         return self.working(self.scripts(name, clients, retries=retries), nodes, pace)
 
     def scripts(self, workload: str, clients: int, *, retries: bool = True) -> list[OpGenerator]:
-        """What each client of such a workload does; no two ask alike. Where a write that is asked for again may take
-        effect twice, nobody retries. Raises UnsupportedError for what clients cannot ask here."""
+        """Return an independently seeded operation generator for each client.
+
+        Disables retries if the system does not deduplicate writes. Raises UnsupportedError for an unsupported workload.
+        """
         retries = retries and self.why_unsupported("identity") is None
         for need in needs_of(workload, retries=retries):
             self._must_can(need)
         numbers = [next(self._series) for _ in range(clients)]
-        random_of = {number: random.Random(f"{self.plan.seed}/workload/{number}") for number in numbers}
-        return [script_of(workload, number, rng, retries=retries) for number, rng in random_of.items()]
+        rngs = {number: random.Random(f"{self.plan.seed}/workload/{number}") for number in numbers}
+        return [script_of(workload, number, rng, retries=retries) for number, rng in rngs.items()]
 
     # Waiting
 
     def wait_for_leader(
         self, *, other_than: str | None = None, among: Sequence[str] | None = None, timeout_s: float = 20.0
     ) -> str:
-        """The node that reports itself leader and that a majority of the members follow, each of them knowing the
-        members. Raises UnsupportedError where nobody knows who leads."""
+        """Wait for a leader that a majority follows, and return its name.
+
+        Only followers that have the configuration count. Raises UnsupportedError if nodes do not report a leader.
+        """
         self._must_can("leader")
 
         def elected() -> str | None:
@@ -833,8 +835,8 @@ class Cluster(abc.ABC):
             leader = leader_among(statuses)
             if leader is None or leader.name == other_than or leader.name not in (among or self.nodes):
                 return None
-            # A follower without a log knows no members. If the founder were killed before a majority knew them, no
-            # node left could tell what a majority is, and none would ever stand for election.
+            # A follower with an empty log has no configuration. If the bootstrap node were killed before a majority
+            # had one, the remaining nodes could never elect a leader.
             followers = [status for status in statuses if status.leader == leader.name and status.members]
             same_term = [status for status in followers if leader.term in (0, status.term) or not status.term]
             return leader.name if len(same_term) * 2 > len(leader.members) else None
@@ -842,69 +844,74 @@ class Cluster(abc.ABC):
         try:
             return self.wait_until(elected, "a leader that a majority follows", timeout_s)
         except WaitTimeoutError as error:
-            why = describe_blockers(self.blockers())
-            raise WaitTimeoutError(f"{error}\n  {why}" if why else str(error)) from None
+            blockers = describe_blockers(self.blockers())
+            raise WaitTimeoutError(f"{error}\n  {blockers}" if blockers else str(error)) from None
 
     def wait_until_converged(self, timeout_s: float = 20.0) -> None:
-        """Until every running member has applied the same log to the same index, and all name one leader; as far as
-        they say so."""
+        """Wait until all running members report the same leader and the same applied log; see `converged`."""
         self.wait_until(self.converged, "all running members have applied one log and follow one leader", timeout_s)
 
     def wait_until_faults_hit(self, links: Collection[Link] | None = None, timeout_s: float = 20.0) -> None:
-        """Until a message has gone the way of one of these links between nodes, or of all, since it became faulty: a
-        fault that meets nothing proves nothing, and a cut of half a second may fall between two elections. Raises
-        ValueError if none of them is faulty."""
+        """Wait until a fault has affected a message on one of `links` (default: all links between nodes).
+
+        A fault that affects no message tests nothing, and a short cut can fall between two elections. Raises ValueError
+        if none of the links is faulty.
+        """
         faulty = self.network.met(links)
         if not faulty:
-            raise ValueError("no link between nodes is faulty, so there is nothing that a message could meet")
-        what = f"a message goes the way of a faulty link: {', '.join(map(str, faulty))}"
+            raise ValueError("no link between nodes is faulty; inject a fault before waiting for it to hit")
+        what = f"a message hits a faulty link: {', '.join(map(str, faulty))}"
         self.wait_until(lambda: any(self.network.met(links).values()), what, timeout_s)
 
     def converged(self) -> bool:
-        """Whether that is so now. If so, all of them have everything that was acknowledged before the call, and the
-        timeline says so for the check of later reads. Where nodes do not say how much they have applied, it is enough
-        that all answer, and name one leader if they name any; then nothing is known of what they have."""
+        """Return whether all running members follow one leader and have applied its whole log.
+
+        If so, they have every write acknowledged before the call; the timeline records this for checking later reads.
+        Nodes that do not report progress only need to respond and not disagree on the leader, and nothing is recorded.
+        """
         since_s = self.now_s
         statuses = {node: self.status(node) for node in self.nodes if self.is_running(node)}
         if self.why_unsupported("leader") is not None:
             return None not in statuses.values()
-        found, leader = have_converged(statuses), leader_among(statuses.values())
-        if found and leader is not None and self.why_unsupported("progress") is None:
+        converged, leader = have_converged(statuses), leader_among(statuses.values())
+        if converged and leader is not None and self.why_unsupported("progress") is None:
             self.note("agreed", since_s=since_s, nodes=[node for node in leader.members if node in statuses])
-        return found
+        return converged
 
     def look(self) -> None:
-        """Ask each node what it says of itself, and note in the timeline what is new, and who says that it leads. Where
-        nodes do not tell their terms, that would contradict itself, and nothing is noted."""
+        """Poll every node, and record changed statuses and all leaders' statuses in the timeline.
+
+        Does nothing if nodes do not report terms, because successive leaders would appear to conflict.
+        """
         for node in self.nodes if self.why_unsupported("terms") is None else ():
-            since_s, said = self.now_s, self._says(node)
-            if said is not None and (said.role == "Leader" or self._said.get(node) != said):
-                self._said[node] = said
-                self.note(STATUS, node=node, since_s=since_s, **said._asdict())
+            since_s, status = self.now_s, self._says(node)
+            if status is not None and (status.role == "Leader" or self._said.get(node) != status):
+                self._said[node] = status
+                self.note(STATUS, node=node, since_s=since_s, **status._asdict())
 
     def _says(self, node: str) -> ReportedStatus | None:
-        """What the node says of itself; None if it does not answer."""
+        """Return the node's status for the timeline, or None if it does not respond."""
         status = self.status(node)
         # A node that traces its steps always reports its term.
         return None if status is None else as_said(status, always_has_term=self.why_unsupported("traces") is None)
 
-    # What was done
+    # Timeline
 
     def _note_error(self) -> None:
         self.failed_s = self.now_s
         self.note(ERROR, at_s=self.failed_s)
 
     def note(self, event: str, **fields: object) -> None:
-        """Write this in the timeline, now."""
+        """Append an event to the timeline at the current time."""
         record = {"at_s": self.now_s, "event": event, **fields}
         self.timeline.append(record)
         if self._recorder is not None:
             self._recorder.note(record)
 
     def note_fault(self, fault: AnyFault, *, over: bool = False) -> None:
-        """A fault of a case begins, or is over."""
+        """Record the start or end of a scheduled fault."""
         self.note("over" if over else "begins", fault=fault)
 
     def remark(self, words: str) -> None:
-        """A sentence for the reader of the timeline."""
+        """Add a free-text remark to the timeline."""
         self.note("remark", words=words)

@@ -155,7 +155,7 @@ CLAUSES: Mapping[str, str] = {
     "earlier_term": ", although it had been in term {earlier_term}",
     "earlier_commit": ", although it had committed up to {earlier_commit}",
 }
-"""By optional field, the clause that is appended to the phrase when the field is set."""
+"""Clauses appended to a phrase, keyed by the optional field that enables them."""
 LINK_FAULTS = ("cut", "delay", "limit", "noise")
 Link = tuple[str, str]
 """Source and target."""
@@ -276,7 +276,7 @@ def _restart(record: Record, term: int, vote: str | None, committed: int) -> Eve
 
 def of_states(traces: Mapping[str, Iterable[Record]], timeline: Iterable[Record] = ()) -> Iterator[Event]:
     """Yield the first divergence between the nodes' digests, if there is one."""
-    applied = [{**one, "node": node} for node, trace in traces.items() for one in trace if one["event"] == "applied"]
+    applied = [{**step, "node": node} for node, trace in traces.items() for step in trace if step["event"] == "applied"]
     reported = [record for record in timeline if record["event"] == STATE_DIGEST]
     digests: dict[int, dict[str, str]] = defaultdict(dict)
     for record in sorted([*applied, *reported], key=lambda record: (record["at_s"], record["node"])):
@@ -301,7 +301,12 @@ def of_faults(timeline: Iterable[Record]) -> Iterator[Event]:
 
 def _update_links(active: dict[Link, frozenset[str]], records: Iterable[Record]) -> dict[str, set[Link]]:
     """Apply the records of one instant to the links' `active` faults. Return the changed links by event name."""
-    touched = [(one, link) for one in records if one["event"] in (*LINK_FAULTS, "end", "heal") for link in _links(one)]
+    touched = [
+        (record, link)
+        for record in records
+        if record["event"] in (*LINK_FAULTS, "end", "heal")
+        for link in _links(record)
+    ]
     before = {link: active[link] for _, link in touched}
     for record, link in touched:
         if record["event"] in LINK_FAULTS:
@@ -311,7 +316,8 @@ def _update_links(active: dict[Link, frozenset[str]], records: Iterable[Record])
     back = {link for link in before if "cut" in before[link] - active[link]}
     return {
         **{f"links_{kind}": {link for link in before if kind in active[link] - before[link]} for kind in LINK_FAULTS},
-        "links_reset": {link for one, link in touched if one["event"] == "cut" and "cut" not in active[link]} - back,
+        "links_reset": {link for record, link in touched if record["event"] == "cut" and "cut" not in active[link]}
+        - back,
         "links_back": back,
         "links_healthy": {link for link in before if before[link] and not active[link]} - back,
     }

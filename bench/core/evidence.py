@@ -1,4 +1,4 @@
-"""What a run leaves behind for the checkers: values only, whether taken from the run or read back from the store."""
+"""The recorded data of a run, which is the input of the checkers."""
 
 from __future__ import annotations
 
@@ -11,45 +11,41 @@ from bench.core.case import Settings
 from bench.core.operations import Operation, key_by_key
 
 ERROR = "error"
-"""The event of the timeline that an error in the story ends the blocks of faults, which are in force until then."""
+"""Timeline event: an exception in the scenario ended the ``with`` blocks of its faults."""
 SCENARIO_END = "scenario_end"
-"""The event of the timeline that ends the story; what the bench does later is no part of it."""
+"""Timeline event: the scenario ended. Later events belong to the bench's own checks and cleanup."""
 FAILURE = "bench_failure"
-"""The event of the timeline that something has failed which the bench provides: the `detail` says what."""
+"""Timeline event: a component of the bench failed, as described in `detail`."""
 STATUS = "said"
-"""The event of the timeline that has what a `node` said of itself (`ReportedStatus`), having been asked at
-`since_s`."""
+"""Timeline event: the `ReportedStatus` of a `node`, requested at `since_s`."""
 
 UNKNOWN_ROLE = "Unknown"
 """The role of a node that does not report any."""
 
 STATE_DIGEST = "held"
-"""The event of the timeline that has the `digest` of what a `node` held when it had applied all up to `index`; noted
-where nodes can tell it of a state that is past."""
+"""Timeline event: the state `digest` of a `node` at log `index`, for systems that can hash a past state."""
 
 PORT_TAKEN = "port_taken"
-"""The event of the timeline that a `node` was started while another program (`detail`) listened on its port."""
+"""Timeline event: a `node` was started while another program (`detail`) listened on its port."""
 
 LAUNCHED = "launched"
-"""The event of a trace that the bench writes for a node that has none of its own, when it starts the node."""
+"""Trace event that the bench writes when it starts a node that does not trace."""
 STARTS = ("start", LAUNCHED)
-"""The events of a trace with which a life of the node begins."""
+"""Trace events that begin an incarnation."""
 
 
 class ReportedStatus(NamedTuple):
-    """What a node says of itself, as far as it is noted."""
+    """The part of a node's status that the timeline records."""
 
     role: str
     term: int | None
     """None if it is unknown."""
     applied_index: int
-    """Up to there it has applied the log."""
     digest: str
-    """Of what it has applied; empty if it does not say."""
+    """Digest of the applied log; empty if not reported."""
     voters: tuple[str, ...]
-    """In its configuration."""
     others: tuple[str, ...]
-    """Members that do not vote yet."""
+    """Learners."""
 
 
 Record = Mapping[str, Any]
@@ -58,20 +54,19 @@ Record = Mapping[str, Any]
 
 @dataclass(frozen=True)
 class Evidence:
-    """Everything on one monotonic clock, in seconds."""
+    """The history, traces and timeline of a run. All times are seconds on one monotonic clock."""
 
     history: tuple[Operation, ...]
-    """What clients asked and were told, the tries of a write as one (`bench.core.history`)."""
+    """Client operations, with the retries of each write merged."""
     traces: Mapping[str, tuple[Record, ...]]
     """Each node's own trace, over all its incarnations, in the order written."""
     timeline: tuple[Record, ...]
-    """What the bench did: kill, pause, resume, restart (with `node`), faults begun and healed."""
+    """The bench's actions and observations, such as kills, restarts and link faults."""
     settings: Settings = field(default_factory=Settings)
-    """What the nodes were told before they started."""
     leases: bool = True
-    """Whether a leader of theirs ceases to lead before another one may."""
+    """Whether a leader steps down before another can be elected."""
 
     @cached_property
     def parts(self) -> tuple[Operation, ...]:
-        """The history key by key. Several checks take it so, and to take it apart costs as much as most of them."""
+        """The history as single-key operations. Cached, because splitting costs as much as most checks."""
         return tuple(part for operation in self.history for part in key_by_key(operation))

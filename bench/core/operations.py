@@ -1,12 +1,8 @@
-"""What clients and operators ask, and what they are told, as tagged values.
+"""Requests, responses and operations, independent of any system's protocol (see `bench.systems`).
 
-A question is one value with all that its answer depends on: how fresh a read has to be, which index a compare-and-set
-expects, which client's write it is and which of that client's writes. A `Response` is what came of it; its outcome is
-OK (acknowledged), FAILED (it has not happened, and never will) or UNKNOWN (it may have happened, or may yet). A timeout
-is UNKNOWN, never FAILED: the request may still be waiting in a socket. An `Operation` is both together, with which
-client asked which node and when.
-
-How a system is asked, and what its answers mean, is known to that system alone (`bench.systems`).
+A request holds everything that its response depends on. A `Response` has one of three outcomes: OK (acknowledged),
+FAILED (did not and will not take effect) or UNKNOWN (may have taken effect, or still may). A timeout is always UNKNOWN,
+because the request may still be waiting in a socket. An `Operation` pairs a request with its response.
 """
 
 from __future__ import annotations
@@ -21,7 +17,7 @@ import msgspec
 from faults.errors import UserError
 
 DECISIONS = ("cas mismatch", "key not found")
-"""A state machine's own refusals. A client refused for any other reason may ask another node."""
+"""Final rejections by the state machine. After any other rejection, a client may try another node."""
 
 
 class Outcome(StrEnum):
@@ -31,7 +27,7 @@ class Outcome(StrEnum):
 
 
 class Freshness(StrEnum):
-    """What a read promises."""
+    """The consistency level of a read."""
 
     STALE = "stale"
     """A value that the key had at some time: any node answers from its own state."""
@@ -41,7 +37,7 @@ class Freshness(StrEnum):
     """Sees every write that was acknowledged before the read was invoked."""
 
 
-class _Question(
+class _Request(
     msgspec.Struct,
     frozen=True,
     tag_field="ask",
@@ -54,7 +50,7 @@ class _Question(
     pass
 
 
-class _Write(_Question, frozen=True, kw_only=True, gc=False):
+class _Write(_Request, frozen=True, kw_only=True, gc=False):
     """A write that is retried with the same `client_id` and `sequence` takes effect once (thesis 6.3)."""
 
     client_id: str = ""
@@ -68,7 +64,7 @@ class Put(_Write, frozen=True, gc=False):
 
 
 class Cas(_Write, frozen=True, gc=False):
-    """A put, if the key's modify_index is `expected_index`; 0 means that the key is absent."""
+    """A compare-and-set: a put that requires the key's modify_index to be `expected_index` (0 for absent)."""
 
     key: str
     value: str
@@ -76,7 +72,7 @@ class Cas(_Write, frozen=True, gc=False):
 
 
 class Delete(_Write, frozen=True, gc=False):
-    """With `expected_index`, only if that is the key's modify_index."""
+    """A delete, conditional on the key's modify_index if `expected_index` is set."""
 
     key: str
     expected_index: int | None = None
@@ -93,7 +89,7 @@ class Item(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class SetAll(_Write, frozen=True, gc=False):
-    """All of them at one instant, or none if any key is not as expected."""
+    """An atomic batch of puts. Has no effect if any expected index does not match."""
 
     items: tuple[Item, ...]
 
@@ -102,46 +98,46 @@ class DeleteAll(_Write, frozen=True, gc=False):
     items: tuple[Item, ...]
 
 
-class Get(_Question, frozen=True, gc=False):
+class Get(_Request, frozen=True, gc=False):
     key: str
     freshness: Freshness = Freshness.STALE
 
 
-class GetAll(_Question, frozen=True, gc=False):
+class GetAll(_Request, frozen=True, gc=False):
     """A stale read of all keys at one instant."""
 
     keys: tuple[str, ...]
 
 
-class Join(_Question, frozen=True, gc=False):
-    """Done when the node votes."""
+class Join(_Request, frozen=True, gc=False):
+    """A request to add a member. Succeeds once the node is a voter."""
 
     node: str
     address: str = ""
-    """The address it is said to have; empty means its real one."""
+    """The address to register; empty for the node's real one."""
 
     NEED: ClassVar[str] = "join"
 
 
-class Leave(_Question, frozen=True, gc=False):
-    """Done when the node is no member any more."""
+class Leave(_Request, frozen=True, gc=False):
+    """A request to remove a member."""
 
     node: str
 
     NEED: ClassVar[str] = "leave"
 
 
-class Transfer(_Question, frozen=True, gc=False):
-    """Done when another node leads."""
+class Transfer(_Request, frozen=True, gc=False):
+    """A leadership transfer. Succeeds once there is a new leader."""
 
     to: str = ""
-    """Which, if it matters."""
+    """The target node; empty for any."""
 
     NEED: ClassVar[str] = "transfer"
 
 
-class TakeSnapshot(_Question, frozen=True, gc=False):
-    """Done when the node that is asked has taken one."""
+class TakeSnapshot(_Request, frozen=True, gc=False):
+    """A request for the receiving node to take a snapshot."""
 
     NEED: ClassVar[str] = "snapshot"
 
@@ -150,34 +146,32 @@ WriteRequest = Put | Cas | Delete | SetAll | DeleteAll
 ReadRequest = Get | GetAll
 AdminRequest = Join | Leave | Transfer | TakeSnapshot
 Request = WriteRequest | ReadRequest | AdminRequest
-"""What one client or operator asks of one node."""
 
 
 class Response(NamedTuple):
-    """What a client is told in answer to its question."""
+    """The result of a request, as the client sees it."""
 
     outcome: Outcome
     reason: str = ""
-    """Why it is not OK: the node's word for it, or the client's own."""
+    """A short error code from the node or the client; empty if OK."""
     result: str | Mapping[str, str] | None = None
     """A read's value, None for a missing key; for a read of several keys, those that exist; for a transfer, the new
     leader."""
     modify_index: int | None = None
-    """Where a write stands in the log, or the write that left what a read of one key shows; after a CAS mismatch, the
-    key's own modify_index. None if nobody said."""
+    """The log index of the write, or of the value read. After a CAS mismatch, the key's index. None if unreported."""
     message: str = ""
-    """What else the node said about why it is not OK, for people."""
+    """The node's human-readable error message."""
     redirect_to: str = ""
-    """The node that the client was sent to instead."""
+    """The node that the client was redirected to."""
 
     @property
     def decided(self) -> bool:
-        """Whether a state machine decided this: asking again would tell nothing more."""
+        """Whether a state machine decided the request, so that a retry is pointless."""
         return self.outcome is Outcome.OK or self.reason in DECISIONS
 
 
 NO_RESPONSE = Response(Outcome.UNKNOWN, "no answer yet")
-"""For a question still under way."""
+"""Placeholder for a request in flight."""
 
 
 class Try(NamedTuple):
@@ -186,26 +180,22 @@ class Try(NamedTuple):
 
 
 class Operation(msgspec.Struct, frozen=True, gc=False):
-    """One question of one client, or all the tries of one write, and what came of it.
-
-    From `invoked_s` to `completed_s`, in seconds on the clock that the whole run is told on.
-    """
+    """A request and its response, covering all attempts of a retried write. Times are on the run's clock."""
 
     client: int
     node: str
-    """The node that the client asked last."""
+    """The node of the last attempt."""
     request: Request
     response: Response
     invoked_s: float
     completed_s: float
-    """Infinity while no answer has come."""
+    """Infinity while the request is in flight."""
     tries: tuple[Try, ...] = ()
-    """Each try of a write that was retried."""
+    """The attempts of a retried write; otherwise empty."""
 
     def __repr__(self) -> str:
-        """In a line, as a failed assertion shows it."""
-        because = f" ({self.reason})" if self.reason else ""
-        return f"<client {self.client} asked {self.node}: {self.request}: {self.outcome.value}{because}>"
+        reason = f" ({self.reason})" if self.reason else ""
+        return f"<client {self.client} asked {self.node}: {self.request}: {self.outcome.value}{reason}>"
 
     @property
     def outcome(self) -> Outcome:
@@ -217,13 +207,13 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def value(self) -> str | None:
-        """What a read of one key found."""
-        assert not isinstance(self.response.result, Mapping), "several values were found"
+        """The result of a single-key read."""
+        assert not isinstance(self.response.result, Mapping), "a multi-key read has no single value; use .values"
         return self.response.result
 
     @property
     def values(self) -> Mapping[str, str]:
-        """What a read of several keys found."""
+        """The result of a multi-key read."""
         return self.response.result if isinstance(self.response.result, Mapping) else {}
 
     @property
@@ -236,30 +226,29 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def attempts(self) -> tuple[Try, ...]:
-        """When this was sent, and to which node: each try, or the only one."""
+        """The node and time of each attempt; never empty."""
         return self.tries or (Try(self.node, self.invoked_s),)
 
 
 def key_by_key(operation: Operation) -> Iterator[Operation]:
-    """The operation as operations of one key each; none if it names no key.
+    """Split an operation into single-key operations. Yields nothing for an admin request.
 
-    A batch takes effect at one instant, so its parts are operations of their keys like any other, and a check of one
-    key need not know of batches.
+    Batches are atomic, so per-key checks can treat their parts as ordinary operations.
     """
     match operation.request:
         case Put() | Cas() | Delete() | Get():
             yield operation
         case SetAll(items=items) | DeleteAll(items=items):
-            told = operation.response
+            response = operation.response
             for item in items:
-                yield msgspec.structs.replace(operation, request=_written(item), response=told)
+                yield msgspec.structs.replace(operation, request=_single_key_write(item), response=response)
         case GetAll(keys=keys):
             for key in keys:
-                told = operation.response._replace(result=operation.values.get(key))
-                yield msgspec.structs.replace(operation, request=Get(key), response=told)
+                response = operation.response._replace(result=operation.values.get(key))
+                yield msgspec.structs.replace(operation, request=Get(key), response=response)
 
 
-def _written(item: Item) -> Put | Cas | Delete:
+def _single_key_write(item: Item) -> Put | Cas | Delete:
     if item.value is None:
         return Delete(item.key, item.expected_index)
     if item.expected_index is None:
@@ -268,38 +257,38 @@ def _written(item: Item) -> Put | Cas | Delete:
 
 
 def acknowledged_keys(operations: Iterable[Operation]) -> list[str]:
-    """Every key of an acknowledged write, each once."""
+    """Return the distinct keys of all acknowledged writes."""
     parts = (part for operation in operations if operation.outcome is Outcome.OK for part in key_by_key(operation))
     return list(dict.fromkeys(part.request.key for part in parts if isinstance(part.request, Put | Cas | Delete)))
 
 
-NO_KEYS = (".", "..")
-"""What a path of a URL does not carry as it is."""
-NO_TEXT = ("Cc", "Cs", "Zl", "Zp")
-"""Unicode's categories of what ends lines, controls terminals, or is no character."""
+RESERVED_KEYS = (".", "..")
+"""Path segments that URL normalization removes."""
+NON_TEXT_CATEGORIES = ("Cc", "Cs", "Zl", "Zp")
+"""Unicode categories of control characters, surrogates and line separators."""
 LONGEST_KEY = 4096
-"""In bytes of UTF-8. In a URL a byte may take three, and servers take URLs of some 16 KiB."""
+"""In bytes of UTF-8. Percent-encoding can triple the size, and servers accept URLs of about 16 KiB."""
 LARGEST_REQUEST = 512 * 1024
-"""In bytes of JSON. Our node takes a body of 1 MiB, in which a key may stand twice."""
+"""In bytes of JSON. The built-in node accepts a body of 1 MiB, in which a key may appear twice."""
 
 
 def check_key(key: str) -> str:
-    """Return the key. Raises UserError for one that cannot stand in a URL, or not be shown in a line."""
-    # Most keys are printable, and a look at each letter takes long.
-    if not key or key in NO_KEYS or not (key.isprintable() or all(map(_is_text, key))):
-        raise UserError(f"{key!r} is no key; a key is not empty, not . or .., and has no control character")
+    """Return the key. Raises UserError if it cannot be used in a URL or printed on one line."""
+    # isprintable() is a fast path: checking each character is slow.
+    if not key or key in RESERVED_KEYS or not (key.isprintable() or all(map(_is_text, key))):
+        raise UserError(f"invalid key {key!r}: must not be empty, . or .., or contain control characters")
     if len(key) * 4 > LONGEST_KEY and (size := len(key.encode())) > LONGEST_KEY:
-        raise UserError(f"{key[:20]!r}... is no key: it has {size} bytes; a key has at most {LONGEST_KEY}")
+        raise UserError(f"invalid key {key[:20]!r}...: it has {size} bytes; use at most {LONGEST_KEY}")
     return key
 
 
-def _is_text(letter: str) -> bool:
-    return unicodedata.category(letter) not in NO_TEXT
+def _is_text(char: str) -> bool:
+    return unicodedata.category(char) not in NON_TEXT_CATEGORIES
 
 
-def check(asked: Request) -> None:
-    """Raise UserError for a request whose keys or values some systems would take, and others refuse or misread."""
-    match asked:
+def check(request: Request) -> None:
+    """Raise UserError for keys or values that some systems would reject or misread."""
+    match request:
         case Put(key=key) | Cas(key=key) | Delete(key=key) | Get(key=key):
             check_key(key)
         case SetAll(items=items) | DeleteAll(items=items):
@@ -309,9 +298,9 @@ def check(asked: Request) -> None:
             for key in keys:
                 check_key(key)
     try:
-        size = len(msgspec.json.encode(asked))
+        size = len(msgspec.json.encode(request))
     except UnicodeEncodeError as error:
-        raise UserError(f"{error.object[error.start : error.end]!r} in a value is no text in UTF-8") from None
+        raise UserError(f"{error.object[error.start : error.end]!r} in a value is not valid UTF-8") from None
     if size > LARGEST_REQUEST:
         raise UserError(f"a request of {size} bytes is too large; write at most {LARGEST_REQUEST} at once")
 
@@ -319,6 +308,6 @@ def check(asked: Request) -> None:
 Q = TypeVar("Q", bound=msgspec.Struct)
 
 
-def with_changes(asked: Q, **changes: object) -> Q:
-    """The same question with other fields."""
-    return msgspec.structs.replace(asked, **changes)
+def with_changes(request: Q, **changes: object) -> Q:
+    """Return a copy of the request with these fields replaced."""
+    return msgspec.structs.replace(request, **changes)

@@ -1,4 +1,4 @@
-"""Questions and faults in words: one short clause each. Pure."""
+"""Short descriptions of requests, operations and faults, for display."""
 
 from __future__ import annotations
 
@@ -46,18 +46,16 @@ from bench.core.schedule import (
 from faults.links import Link
 
 SLOW_S = 0.05
-"""An answer that takes longer is told with how long it took."""
-MOST_PARTS = 4
-"""So many keys of a batch are named."""
-LONG = 20
-"""A longer text is told by its beginning and its length."""
+"""Operations that take at least this long are shown with their latency."""
+MAX_KEYS_SHOWN = 4
+MAX_VALUE_CHARS = 20
 NOT_IN_XML = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
-"""The characters that XML 1.0 has no way to write (production 2)."""
+"""Characters that XML 1.0 does not allow (production 2)."""
 
 
-def counted(number: int, one: str, several: str = "") -> str:
-    """So many of them; `several` where an s is not enough."""
-    return f"{number} {one if number == 1 else several or f'{one}s'}"
+def counted(number: int, singular: str, plural: str = "") -> str:
+    """Return a count with its noun, such as ``3 nodes``. Pass `plural` for an irregular noun."""
+    return f"{number} {singular if number == 1 else plural or f'{singular}s'}"
 
 
 def times(number: int) -> str:
@@ -65,22 +63,22 @@ def times(number: int) -> str:
 
 
 def in_term(term: int | None) -> str:
-    """To follow a role; empty for a term that is unknown."""
+    """Return the suffix " in term N", or an empty string for an unknown term."""
     return f" in term {term}" if term else ""
 
 
-def describe_request(asked: Request) -> str:
-    """What is asked, and which of its client's writes that is."""
-    sequence = getattr(asked, "sequence", 0)
-    return f"{_question(asked)}{f' (write {sequence})' if sequence else ''}"
+def describe_request(request: Request) -> str:
+    """Describe a request, including a write's sequence number."""
+    sequence = getattr(request, "sequence", 0)
+    return f"{_describe_action(request)}{f' (write {sequence})' if sequence else ''}"
 
 
-def _question(asked: Request) -> str:
-    match asked:
+def _describe_action(request: Request) -> str:
+    match request:
         case Get(key=key, freshness=freshness):
             return f"get {key}" if freshness is Freshness.STALE else f"{freshness.value} get {key}"
         case GetAll(keys=keys):
-            return f"get {_some(keys)}"
+            return f"get {_join_truncated(keys)}"
         case Put(key=key, value=value):
             return _put(Item(key, value))
         case Cas(key=key, value=value, expected_index=expected):
@@ -88,9 +86,9 @@ def _question(asked: Request) -> str:
         case Delete(key=key, expected_index=expected):
             return f"delete {key}{_if_at(expected)}"
         case SetAll(items=items):
-            return _some([_put(item) for item in items], "; ")
+            return _join_truncated([_put(item) for item in items], "; ")
         case DeleteAll(items=items):
-            return f"delete {_some([f'{item.key}{_if_at(item.expected_index)}' for item in items])}"
+            return f"delete {_join_truncated([f'{item.key}{_if_at(item.expected_index)}' for item in items])}"
         case Join(node=node, address=address):
             return f"join {node}{f' at {address}' if address else ''}"
         case Leave(node=node):
@@ -101,72 +99,72 @@ def _question(asked: Request) -> str:
             return "snapshot"
 
 
-def _some(parts: Sequence[str], between: str = ", ") -> str:
-    """The first of them, and how many more."""
-    more = f" and {len(parts) - MOST_PARTS} more" if len(parts) > MOST_PARTS else ""
-    return f"{between.join(parts[:MOST_PARTS])}{more}"
+def _join_truncated(parts: Sequence[str], separator: str = ", ") -> str:
+    more = f" and {len(parts) - MAX_KEYS_SHOWN} more" if len(parts) > MAX_KEYS_SHOWN else ""
+    return f"{separator.join(parts[:MAX_KEYS_SHOWN])}{more}"
 
 
-def operation(done: Operation) -> str:
-    """What was asked of whom, and what came of it when."""
-    tries = f", in {len(done.tries)} tries" if done.tries else ""
-    took_s = done.completed_s - done.invoked_s
+def operation(op: Operation) -> str:
+    """Describe an operation: node, request, outcome, and latency if it was slow."""
+    tries = f", in {len(op.tries)} tries" if op.tries else ""
+    took_s = op.completed_s - op.invoked_s
     took = f" after {took_s:.4f} s" if math.isfinite(took_s) and took_s >= SLOW_S else ""
-    missing = isinstance(done.request, Get) and done.outcome is Outcome.OK and done.response.result is None
-    came = "ok, no such key" if missing else outcome(done.response, found=True)
-    return f"asks {done.node}: {describe_request(done.request)}: {came}{took}{tries}"
+    missing = isinstance(op.request, Get) and op.outcome is Outcome.OK and op.response.result is None
+    result = "ok, no such key" if missing else outcome(op.response, with_result=True)
+    return f"asks {op.node}: {describe_request(op.request)}: {result}{took}{tries}"
 
 
-def outcome(told: Response, *, found: bool = False) -> str:
-    """Whether it was done, and why not; with `found`, what was read, or where a write stands in the log."""
-    if told.outcome is not Outcome.OK:
-        return f"{told.outcome.value}{f' ({told.reason})' if told.reason else ''}"
-    if not found:
+def outcome(response: Response, *, with_result: bool = False) -> str:
+    """Describe an outcome and its reason. `with_result` adds the value read and the log index."""
+    if response.outcome is not Outcome.OK:
+        return f"{response.outcome.value}{f' ({response.reason})' if response.reason else ''}"
+    if not with_result:
         return "ok"
-    values = [f"{key} = {value}" for key, value in told.result.items()] if isinstance(told.result, Mapping) else []
-    read = told.result if isinstance(told.result, str) else ", ".join(values)
-    stands = f", at index {told.modify_index}" if told.modify_index is not None else ""
-    return f"ok{f', {short(read)}' if read else ''}{stands}"
+    values = (
+        [f"{key} = {value}" for key, value in response.result.items()] if isinstance(response.result, Mapping) else []
+    )
+    text = response.result if isinstance(response.result, str) else ", ".join(values)
+    at_index = f", at index {response.modify_index}" if response.modify_index is not None else ""
+    return f"ok{f', {short(text)}' if text else ''}{at_index}"
 
 
 NO_KEY = "key not found"
-"""Why the nodes refuse to delete what is not there."""
+"""The response reason for deleting a missing key."""
 
 
 def no_key(key: str) -> str:
     return f"there is no key {key}"
 
 
-def not_served(told: Operation, why: str) -> str:
-    """What a person is to know of a get, put or delete that is not OK, and what to do; `why` is what hinders the
-    nodes."""
-    assert isinstance(told.request, Get | Put | Delete)
-    key, reads = told.request.key, isinstance(told.request, Get)
-    said = f"{(told.response.message or told.reason).rstrip('.')}{why and f' ({why})'}"
-    if told.reason == NO_KEY:
+def not_served(op: Operation, blockers: str) -> str:
+    """Return the error message for an unsuccessful get, put or delete. `blockers` describes the active faults."""
+    assert isinstance(op.request, Get | Put | Delete)
+    key, is_read = op.request.key, isinstance(op.request, Get)
+    detail = f"{(op.response.message or op.reason).rstrip('.')}{blockers and f' ({blockers})'}"
+    if op.reason == NO_KEY:
         return no_key(key)
-    if told.outcome is Outcome.FAILED:
-        way_out = "--consistency default needs no leader" if reads else "try again once a node leads"
-        return f"{told.node} refused: {said}; nothing was {'read' if reads else 'changed'}, {way_out}"
-    if reads:
-        return f"{told.node} gave no answer: {said}; nothing was read, ask another with --node"
-    way_out = f"look with: python -m bench get {key} --consistency consistent"
-    return f"{told.node} did not say: {said}; {_question(told.request)} may or may not have happened, {way_out}"
+    if op.outcome is Outcome.FAILED:
+        hint = "--consistency default needs no leader" if is_read else "try again once a node leads"
+        return f"{op.node} refused: {detail}; nothing was {'read' if is_read else 'changed'}, {hint}"
+    if is_read:
+        return f"{op.node} gave no answer: {detail}; nothing was read, ask another with --node"
+    hint = f"check with: python -m bench get {key} --consistency consistent"
+    return f"{op.node} did not confirm: {detail}; {_describe_action(op.request)} may or may not have happened, {hint}"
 
 
 def links(names: Iterable[str]) -> str:
-    """Those of both directions as one: ``n1<->n2, n3->n1``. Names of nodes stay as they are."""
-    left = dict.fromkeys(names)
-    told = []
-    for name in tuple(left):
+    """Join link names, merging opposite directions: ``n1<->n2, n3->n1``. Node names pass through."""
+    remaining = dict.fromkeys(names)
+    merged = []
+    for name in tuple(remaining):
         source, arrow, target = name.partition("->")
         back = f"{target}->{source}"
-        if name not in left:
+        if name not in remaining:
             continue
-        del left[name]
-        told.append(f"{source}<->{target}" if arrow and back in left else name)
-        left.pop(back, None)
-    return ", ".join(told)
+        del remaining[name]
+        merged.append(f"{source}<->{target}" if arrow and back in remaining else name)
+        remaining.pop(back, None)
+    return ", ".join(merged)
 
 
 def _put(item: Item) -> str:
@@ -178,45 +176,45 @@ def _if_at(expected_index: int | None) -> str:
 
 
 def short(value: str) -> str:
-    return value if len(value) <= LONG else f"{value[:LONG]}... ({len(value)} characters)"
+    return value if len(value) <= MAX_VALUE_CHARS else f"{value[:MAX_VALUE_CHARS]}... ({len(value)} characters)"
 
 
-def writable(words: str) -> str:
-    """What XML has no way to write is written as Python writes it."""
-    return NOT_IN_XML.sub(lambda found: found[0].encode("unicode_escape").decode(), words)
+def writable(text: str) -> str:
+    """Replace characters that XML does not allow with Python escapes."""
+    return NOT_IN_XML.sub(lambda match: match[0].encode("unicode_escape").decode(), text)
 
 
-def planned(done: AnyFault) -> str:
-    """When it begins, and what it is."""
-    return f"at {done.at_s:g} s {fault(done)}"
+def planned(scheduled: AnyFault) -> str:
+    """Describe a scheduled fault with its start time."""
+    return f"at {scheduled.at_s:g} s {fault(scheduled)}"
 
 
-def fault(done: AnyFault) -> str:
-    lasts = f" for {done.for_s:g} s" if done.for_s else ""
-    return f"{_fault(done)}{lasts}"
+def fault(scheduled: AnyFault) -> str:
+    duration = f" for {scheduled.for_s:g} s" if scheduled.for_s else ""
+    return f"{_fault(scheduled)}{duration}"
 
 
-def _fault(done: AnyFault) -> str:
-    match done:
+def _fault(scheduled: AnyFault) -> str:
+    match scheduled:
         case Crash(node=node, torn=torn):
-            return f"{whom(node)} is killed{' in its next save, which is torn,' if torn else ''}"
+            return f"{whom(node)} is killed{' during its next fsync (torn write)' if torn else ''}"
         case Pause(node=node):
-            return f"{whom(node)} is stopped"
+            return f"{whom(node)} is paused"
         case SlowDisk(node=node, latency_ms=latency_ms):
-            return f"each save of {whom(node)} takes {latency_ms} ms longer"
+            return f"each fsync of {whom(node)} takes {latency_ms} ms longer"
         case FullDisk(node=node):
             return f"the disk of {whom(node)} is full"
         case Drift(node=node, rate=rate):
             return f"the clock of {whom(node)} runs at {rate:g} of its rate"
         case Cut(mode=mode):
-            return f"links {_links(done)} are cut ({mode.value})"
+            return f"links {_links(scheduled)} are cut ({mode.value})"
         case Delay(latency_ms=latency_ms, jitter_ms=jitter_ms):
-            more_or_less = f", up to {jitter_ms} ms more or less" if jitter_ms else ""
-            return f"links {_links(done)} are {latency_ms} ms late{more_or_less}"
+            jitter = f" with {jitter_ms} ms jitter" if jitter_ms else ""
+            return f"links {_links(scheduled)} are delayed by {latency_ms} ms{jitter}"
         case Limit(rate_kib_s=rate_kib_s):
-            return f"links {_links(done)} carry {rate_kib_s} KiB a second"
+            return f"links {_links(scheduled)} are limited to {rate_kib_s} KiB/s"
         case Noise(loss=loss, duplication=duplication, reordering=reordering):
-            rates = {"lost": loss, "doubled": duplication, "overtaken": reordering}
+            rates = {"lost": loss, "duplicated": duplication, "reordered": reordering}
             return (
                 f"messages are {listed([f'{what} ({rate:.0%})' for what, rate in rates.items() if rate] or ['safe'])}"
             )
@@ -225,9 +223,9 @@ def _fault(done: AnyFault) -> str:
         case Ask(node=node, what=what):
             return f"{whom(node)} is asked: {describe_request(what)}"
         case JoinAtWrongAddress(node=node):
-            return f"the leader is asked: join {whom(node)} under a wrong address"
+            return f"the leader is asked: join {whom(node)} at a wrong address"
         case Move(node=node):
-            return f"{whom(node)} moves to another address, under which it is to join,"
+            return f"{whom(node)} moves to another address and tries to rejoin"
 
 
 def _links(on: Cut | Delay | Limit) -> str:
@@ -236,51 +234,50 @@ def _links(on: Cut | Delay | Limit) -> str:
 
 
 class Blockers(NamedTuple):
-    """What keeps nodes from electing a leader."""
+    """Active faults that may prevent an election."""
 
     paused: Sequence[str] = ()
     down: Sequence[str] = ()
     cut: Sequence[Link] = ()
 
 
-MENDS = {"paused": "resume", "down": "restart", "cut": "heal"}
-"""The command that undoes each."""
+HEAL_COMMANDS = {"paused": "resume", "down": "restart", "cut": "heal"}
 HAS_ROLE = {"leader": "leads", "follower": "follows"}
 
 
-def nobody(role: str, nodes: Sequence[str], why: Blockers) -> str:
-    """Why no node has the role, as far as that is known, and what to do."""
-    because = describe_blockers(why)
-    mends = [command for field, command in MENDS.items() if getattr(why, field)] or ["try again"]
-    way_out = f"{listed(mends, 'or')}, or name one of {', '.join(nodes)}"
-    return f"nobody {HAS_ROLE[role]} right now{because and f': {because}'}; {way_out}"
+def nobody(role: str, nodes: Sequence[str], blockers: Blockers) -> str:
+    """Return the error message for a role that no node has, with likely causes and remedies."""
+    because = describe_blockers(blockers)
+    commands = [command for field, command in HEAL_COMMANDS.items() if getattr(blockers, field)] or ["try again"]
+    hint = f"{listed(commands, 'or')}, or name one of {', '.join(nodes)}"
+    return f"nobody {HAS_ROLE[role]} right now{because and f': {because}'}; {hint}"
 
 
-def describe_blockers(why: Blockers) -> str:
-    """A clause for the nodes that are paused or down or cut off alike; each pair of nodes is named once."""
-    said: dict[str, list[str]] = {}
-    for word, nodes in (("paused", why.paused), ("down", why.down)):
+def describe_blockers(blockers: Blockers) -> str:
+    """Describe the paused, down and partitioned nodes, grouped by state. Each cut pair appears once."""
+    states: dict[str, list[str]] = {}
+    for state, nodes in (("paused", blockers.paused), ("down", blockers.down)):
         for node in nodes:
-            said.setdefault(node, []).append(word)
-    pairs = {frozenset((link.source, link.target)) for link in why.cut}
+            states.setdefault(node, []).append(state)
+    pairs = {frozenset((link.source, link.target)) for link in blockers.cut}
     while pairs:
         ends = [node for pair in pairs for node in pair]
-        most = min(set(ends), key=lambda node: (-ends.count(node), node))
-        others = sorted(other for pair in pairs if most in pair for other in pair - {most})
-        said.setdefault(most, []).append(f"cut off from {listed(others)}")
-        pairs = {pair for pair in pairs if most not in pair}
-    alike: dict[str, list[str]] = {}
-    for node, words in sorted(said.items()):
-        alike.setdefault(listed(words), []).append(node)
-    return ", ".join(f"{listed(nodes)} {'are' if nodes[1:] else 'is'} {words}" for words, nodes in alike.items())
+        hub = min(set(ends), key=lambda node: (-ends.count(node), node))
+        others = sorted(other for pair in pairs if hub in pair for other in pair - {hub})
+        states.setdefault(hub, []).append(f"cut off from {listed(others)}")
+        pairs = {pair for pair in pairs if hub not in pair}
+    groups: dict[str, list[str]] = {}
+    for node, labels in sorted(states.items()):
+        groups.setdefault(listed(labels), []).append(node)
+    return ", ".join(f"{listed(nodes)} {'are' if nodes[1:] else 'is'} {labels}" for labels, nodes in groups.items())
 
 
-def listed(names: Sequence[str], last_by: str = "and") -> str:
-    """``n1``, ``n1 and n2``, ``n1, n2 and n3``."""
-    *most, last = names
-    return f"{', '.join(most)} {last_by} {last}" if most else last
+def listed(names: Sequence[str], conjunction: str = "and") -> str:
+    """Join names as in ``n1, n2 and n3``."""
+    *head, last = names
+    return f"{', '.join(head)} {conjunction} {last}" if head else last
 
 
 def whom(name: str) -> str:
-    """A node, or the role in words."""
+    """Return a node name unchanged, or a role with its article."""
     return {"leader": "the leader", "follower": "a follower"}[name] if name in ROLES else name

@@ -1,20 +1,15 @@
-"""A fault schedule as a value: what is done to a cluster and when, JSON both ways. Pure.
+"""Fault schedules and their JSON format.
 
-A fault is an interval, not a pair of actions: a crash says how long the node is down, a cut how long the links are cut.
-So any subset of a schedule's faults is a schedule too, which leaves everything healed and started at its end. With
-pairs, dropping one restart to shrink a schedule would leave a node down for ever, which is a different failure.
+A fault is an interval, not a pair of actions. Any subset of a schedule's faults is therefore a schedule that ends fully
+healed, which shrinking relies on. With pairs, dropping a restart would leave a node down and cause a different failure.
 
-Faults overlap freely. What is in force on a link or a node is the sum of the faults that last there, and each ends
-independently of the others (`faults.active`): a node that is down, paused and out of disk space starts when all of
-that is over.
+Faults can overlap, and end independently (`faults.active`): a node that is down, paused and out of disk space starts
+once all three have ended.
 
-A *role* (`ROLES`) may stand in the place of a node's name; the player resolves it at the fault's first instant. So a
-generator can say "cut off the leader" without knowing which node will lead, and so can a file that knows nothing of
-what the nodes agree on.
+A fault can name a role (`ROLES`) instead of a node. The nemesis resolves it when the fault starts.
 
-Every fault is one that a correct cluster survives. So no disk here lies, that is, loses what it has reported as synced:
-Raft relies on stable storage (Figure 2, persistent state). Without it an acknowledged write may be lost, and a node
-that does nothing wrong may vote twice. A disk may be slow or full, and a save torn.
+A correct cluster survives every fault here. Disks can be slow or full and writes can be torn, but synced data is never
+lost: Raft relies on stable storage (Figure 2), and without it even a correct node can lose a write or vote twice.
 """
 
 from __future__ import annotations
@@ -31,46 +26,47 @@ from faults.links import CLIENT, Link, Mode
 
 VERSION = 1
 ROLES = ("leader", "follower")
-MOST_FAULTS = 10_000
+MAX_FAULTS = 10_000
 MAX_NODES = 9
 
 Name = Annotated[str, msgspec.Meta(pattern="^[A-Za-z0-9][A-Za-z0-9_-]{0,31}\\Z")]
-"""Also names folders."""
+"""A node name, restricted because it is also used as a folder name."""
 Seconds = Annotated[float, msgspec.Meta(ge=0, le=86_400)]
 Milliseconds = Annotated[int, msgspec.Meta(ge=0, le=600_000)]
 Probability = Annotated[float, msgspec.Meta(ge=0, le=1)]
 
 
 class Fault(msgspec.Struct, frozen=True, kw_only=True, tag_field="fault", tag=True, forbid_unknown_fields=True):
-    """In force from `at_s` to `at_s + for_s`, in seconds from the schedule's beginning."""
+    """A fault that is active from `at_s` to `at_s + for_s`, in seconds since the start of the schedule."""
 
     at_s: Seconds
     for_s: Seconds = 0.0
 
     NAMES: ClassVar[tuple[str, ...]] = ("node",)
-    """Which fields name nodes."""
+    """The fields that hold node names."""
     NEEDS: ClassVar[tuple[str, ...]] = ()
-    """What a cluster must be able to do (`bench.core.cluster.NEEDS`)."""
+    """The required cluster capabilities (`bench.core.cluster.NEEDS`)."""
 
     @property
     def needs(self) -> tuple[str, ...]:
         return self.NEEDS
 
     def named(self) -> Iterator[str]:
-        """Every name in it, as written."""
+        """Yield the node names and unresolved roles in the fault."""
         for field in self.NAMES:
             value = getattr(self, field)
             yield from value if isinstance(value, tuple) else [value]
 
 
 class Crash(Fault, frozen=True, kw_only=True):
-    """Killed, and started again on what it had synced. A crash at the schedule's beginning delays the node's first
-    start."""
+    """A kill, followed by a restart on the synced data. A crash at time 0 delays the node's first start."""
 
     node: Name
     torn: bool = False
-    """Killed in the middle of its next save instead, if there is one by then. Some of that save's entries remain, but
-    not the term and vote saved with them. Nobody has been told of any of it, so a correct node recovers from this too.
+    """Whether to kill the node during its next fsync instead, if one happens within the interval.
+
+    Some of the write's entries survive, but not its term and vote. None of it was acknowledged, so a correct node
+    recovers.
     """
 
     @property
@@ -83,7 +79,7 @@ class Pause(Fault, frozen=True, kw_only=True):
 
 
 class SlowDisk(Fault, frozen=True, kw_only=True):
-    """Every save takes this much longer."""
+    """Extra latency on every fsync."""
 
     node: Name
     latency_ms: Milliseconds
@@ -92,7 +88,7 @@ class SlowDisk(Fault, frozen=True, kw_only=True):
 
 
 class FullDisk(Fault, frozen=True, kw_only=True):
-    """No save succeeds. The node stops at the first one it tries, and is started when there is room again."""
+    """A full disk. The node exits at its first write and is restarted when the fault ends."""
 
     node: Name
 
@@ -100,7 +96,7 @@ class FullDisk(Fault, frozen=True, kw_only=True):
 
 
 class Drift(Fault, frozen=True, kw_only=True):
-    """The node's clock runs at this rate; at 0 it stands still, as in a suspended machine."""
+    """A clock that runs at `rate` times real time. At 0 it stops, as in a suspended machine."""
 
     node: Name
     rate: Annotated[float, msgspec.Meta(ge=0, le=100)]
@@ -109,7 +105,10 @@ class Drift(Fault, frozen=True, kw_only=True):
 
 
 class _OnLinks(Fault, frozen=True, kw_only=True):
-    """On all links from `sources` to `targets`, and back if `both_ways`. An empty side means all other nodes."""
+    """A fault on the links from `sources` to `targets`, and back if `both_ways`.
+
+    An empty side means all other nodes.
+    """
 
     sources: tuple[Name, ...] = ()
     targets: tuple[Name, ...] = ()
@@ -118,7 +117,7 @@ class _OnLinks(Fault, frozen=True, kw_only=True):
     NAMES: ClassVar[tuple[str, ...]] = ("sources", "targets")
 
     def links(self, nodes: Collection[str], resolve: Callable[[str], str]) -> frozenset[Link]:
-        """The links it means among `nodes`, once `resolve` has turned roles into names."""
+        """Return the affected links among `nodes`, using `resolve` to turn roles into names."""
         sources, targets = ({resolve(name) for name in side} for side in (self.sources, self.targets))
         sources, targets = sources or set(nodes) - targets, targets or set(nodes) - sources
         links = cuts.one_way(sources, targets - sources)
@@ -135,14 +134,16 @@ class Delay(_OnLinks, frozen=True, kw_only=True):
 
 
 class Limit(_OnLinks, frozen=True, kw_only=True):
-    """No more than `rate_kib_s` KiB a second."""
+    """A bandwidth limit."""
 
     rate_kib_s: Annotated[int, msgspec.Meta(ge=1, le=1_048_576)]
 
 
 class Noise(Fault, frozen=True, kw_only=True):
-    """Each message on any link between nodes is lost, duplicated or reordered with these probabilities. Client requests
-    are duplicated too, and the duplicate may arrive after the client's next request."""
+    """Random loss, duplication and reordering of messages on all links between nodes.
+
+    Client requests are duplicated too, and the duplicate may arrive after the client's next request.
+    """
 
     loss: Probability = 0.0
     duplication: Probability = 0.0
@@ -153,7 +154,7 @@ class Noise(Fault, frozen=True, kw_only=True):
 
 
 class Clients(Fault, frozen=True, kw_only=True):
-    """This many clients at work."""
+    """A group of clients that run the case's workload."""
 
     number: Annotated[int, msgspec.Meta(ge=1, le=64)]
 
@@ -161,7 +162,7 @@ class Clients(Fault, frozen=True, kw_only=True):
 
 
 class Ask(Fault, frozen=True, kw_only=True):
-    """An operator asks `node` for this at once, and again until it is done or `for_s` is over."""
+    """An admin request to `node`, retried until it succeeds or `for_s` has passed."""
 
     node: Name
     what: AdminRequest
@@ -178,16 +179,20 @@ class Ask(Fault, frozen=True, kw_only=True):
 
 
 class JoinAtWrongAddress(Fault, frozen=True, kw_only=True):
-    """The leader is asked to let the node join at an address where no node lives, until that is done or `for_s` is
-    over. After `for_s` that address leads to the node."""
+    """A join request with an unreachable address, retried for up to `for_s`.
+
+    After that the address leads to the node.
+    """
 
     node: Name
     NEEDS: ClassVar[tuple[str, ...]] = ("join", "moves")
 
 
 class Move(Fault, frozen=True, kw_only=True):
-    """The node is stopped, comes back at another address, and the leader is asked to let it join there. Its former
-    address leads nowhere until `for_s` is over; then it leads to the node too, for any configuration that still has it.
+    """A restart at a new address, followed by a join request for that address.
+
+    The old address is unreachable for `for_s`. After that it leads to the node too, for configurations that still have
+    it.
     """
 
     node: Name
@@ -212,23 +217,23 @@ AnyFault = (
 
 
 class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Faults in the order of their beginnings. Raises UserError for what makes no sense."""
+    """A list of faults, ordered by start time. Raises UserError if it is inconsistent."""
 
     nodes: Annotated[tuple[Name, ...], msgspec.Meta(min_length=1, max_length=MAX_NODES)]
     members: tuple[Name, ...]
-    """The members of the cluster that the first of them founds; the other nodes run, and may be asked to join."""
+    """The initial configuration, bootstrapped by its first node. Other nodes run and can join later."""
     length_s: Seconds
-    """When every fault is over."""
-    faults: Annotated[tuple[AnyFault, ...], msgspec.Meta(max_length=MOST_FAULTS)]
+    """The time by which all faults have ended."""
+    faults: Annotated[tuple[AnyFault, ...], msgspec.Meta(max_length=MAX_FAULTS)]
     version: int = VERSION
 
     def __post_init__(self) -> None:
         if self.version != VERSION:
-            raise UserError(f"a schedule of version {self.version}; this program reads version {VERSION}")
+            raise UserError(f"unsupported schedule version {self.version}; this program reads version {VERSION}")
         if len(set(self.nodes)) != len(self.nodes) or set(self.nodes) & {*ROLES, CLIENT}:
-            raise UserError(f"nodes {', '.join(self.nodes)}: each name once, and none of {', '.join(ROLES)}, {CLIENT}")
+            raise UserError(f"nodes {', '.join(self.nodes)}: names must be unique and not {', '.join(ROLES)}, {CLIENT}")
         if not self.members or not set(self.members) <= set(self.nodes) or len(set(self.members)) < len(self.members):
-            raise UserError("members are one node or more, out of nodes, and each once")
+            raise UserError("members must be a non-empty subset of nodes, without duplicates")
         for number, fault in enumerate(self.faults):
             self._check(f"fault {number} ({type(fault).__name__})", fault)
 
@@ -236,13 +241,11 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         unknown = sorted(set(fault.named()) - set(self.nodes) - set(ROLES))
         if unknown:
             raise UserError(f"{where} names {', '.join(unknown)}; there are {', '.join((*self.nodes, *ROLES))}")
-        # A microsecond of grace: at_s + for_s is a sum of decimals.
+        # Allow a microsecond for floating-point error.
         if fault.at_s + fault.for_s > self.length_s + 1e-6:
             raise UserError(f"{where} lasts until {fault.at_s + fault.for_s:g} s, the schedule {self.length_s:g} s")
         if isinstance(fault, Ask) and isinstance(fault.what, Join) and fault.what.address:
-            raise UserError(
-                f"{where} says where {fault.what.node} lives; write JoinAtWrongAddress for where it does not"
-            )
+            raise UserError(f"{where} sets an address for {fault.what.node}; omit it or use JoinAtWrongAddress")
         if isinstance(fault, _OnLinks):
             if not fault.sources and not fault.targets:
                 raise UserError(f"{where} needs sources or targets")
@@ -250,7 +253,7 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
                 raise UserError(f"{where} has a node on both sides")
 
     def repeated(self, times: int) -> Schedule:
-        """All of it so often, one round after another."""
+        """Return the schedule repeated `times` times in a row."""
         rounds = range(times)
         faults = [
             msgspec.structs.replace(fault, at_s=round(fault.at_s + number * self.length_s, 6))
@@ -260,14 +263,14 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         return msgspec.structs.replace(self, length_s=self.length_s * times, faults=tuple(faults))
 
     def to_json(self) -> bytes:
-        """One fault per line, for people and for diffs."""
+        """Return JSON with one fault per line, for readable diffs."""
         lines = b",\n".join(b"  " + msgspec.json.encode(fault) for fault in self.faults)
         head = {key: value for key, value in msgspec.to_builtins(self).items() if key != "faults"}
         return msgspec.json.encode(head)[:-1] + b', "faults": [\n' + lines + b"\n]}\n"
 
     @classmethod
     def from_json(cls, data: bytes) -> Schedule:
-        """Raises UserError."""
+        """Parse a schedule. Raises UserError."""
         try:
             return msgspec.json.decode(data, type=cls)
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:

@@ -16,8 +16,8 @@ from bench.core.schedule import FullDisk, JoinAtWrongAddress, Move, SlowDisk
 from faults.active import FAILED_FSYNC, FULL_DISK, NO_MEMORY, SLOW_DISK
 from faults.links import Kind, LinkState
 
-FEW = 4
-"""The most operations, of one client or in a row, that are listed one by one."""
+MAX_LISTED = 4
+"""Maximum number of operations, per client or in a row, that are listed individually."""
 LOG_LINES = 2000
 DECIMALS = 6
 """Times that are equal to this many decimals count as simultaneous, because node clocks have rounding errors."""
@@ -29,12 +29,12 @@ def lines(evidence: Evidence) -> list[str]:
     traced = (event_of(record) for record in _traced(evidence) if record["event"] in (*STARTS, "stop", "role"))
     rows: list[tuple[Event, Operation | None]] = [(event, None) for event in (*actions(evidence.timeline), *traced)]
     counts = Counter(operation.client for operation in evidence.history)
-    rows += [(_request(one), one if counts[one.client] > FEW else None) for one in evidence.history]
+    rows += [(_request(op), op if counts[op.client] > MAX_LISTED else None) for op in evidence.history]
     rows = sorted((row for row in rows if row[0].at_s <= end_s), key=lambda row: row[0].at_s)
     shown: list[Event] = []
     for _, group in itertools.groupby(rows, key=lambda row: row[1] is None):
         events, busy = zip(*group, strict=True)
-        shown += [_sum(busy)] if busy[0] is not None and len(busy) > FEW else events
+        shown += [_summarize(busy)] if busy[0] is not None and len(busy) > MAX_LISTED else events
     return [_line(event) for event in shown]
 
 
@@ -62,11 +62,11 @@ def _request(operation: Operation) -> Event:
     return Event(operation.invoked_s, (f"client {operation.client}",), phrases.operation(operation))
 
 
-def _sum(operations: Sequence[Operation]) -> Event:
+def _summarize(operations: Sequence[Operation]) -> Event:
     outcomes = Counter(phrases.outcome(operation.response) for operation in operations)
     counts = ", ".join(f"{count} {outcome}" for outcome, count in outcomes.most_common())
-    did = f"sent {len(operations)} requests until {operations[-1].invoked_s:.4f}: {counts}"
-    return Event(operations[0].invoked_s, ("clients",), did)
+    summary = f"sent {len(operations)} requests until {operations[-1].invoked_s:.4f}: {counts}"
+    return Event(operations[0].invoked_s, ("clients",), summary)
 
 
 # Active faults
@@ -85,7 +85,7 @@ STATES: Mapping[str, str] = {
     Kind.LIMIT: "limited to {}",
     Kind.NOISE: "disturbed: {}",
 }
-"""By kind of fault, the state of a node or link while the fault is active."""
+"""Descriptions of an affected node or link, by kind of fault."""
 ENDED_BY_RESTART = ("pause", "full_disk", "failed_fsync", "no_memory")
 
 
@@ -126,15 +126,15 @@ def active_faults(evidence: Evidence, at_s: float) -> list[str]:
 
 def active_faults_between(evidence: Evidence, since_s: float, until_s: float) -> list[str]:
     """Return a line for each fault that was active during that period. Links that failed together share a line."""
-    alike: dict[tuple[float, str], list[str]] = defaultdict(list)
+    groups: dict[tuple[float, str], list[str]] = defaultdict(list)
     for start, end_s in intervals(evidence, until_s):
         if end_s > since_s:
-            alike[start.at_s, start.what].append(start.whom)
-    found = []
-    for (start_s, what), names in sorted(alike.items()):
+            groups[start.at_s, start.what].append(start.whom)
+    descriptions = []
+    for (start_s, what), names in sorted(groups.items()):
         subjects = [f"{phrases.links(names)} {'are' if names[1:] else 'is'}"] if "->" in names[0] else names
-        found += [f"since {start_s:.4f} {subject} {what}" for subject in subjects]
-    return found
+        descriptions += [f"since {start_s:.4f} {subject} {what}" for subject in subjects]
+    return descriptions
 
 
 def changes(evidence: Evidence) -> Iterator[Change]:
@@ -143,16 +143,16 @@ def changes(evidence: Evidence) -> Iterator[Change]:
         if record["event"] == ERROR:
             yield Change(record["at_s"], "", ERROR)
         elif "fault" in record:
-            yield from _of_a_case(record)
+            yield from _scheduled_changes(record)
         elif "links" in record:
-            yield from _on_links(record)
+            yield from _link_changes(record)
         elif "node" in record:
-            yield from _on_a_node(record, evidence)
+            yield from _node_changes(record, evidence)
     for node, trace in evidence.traces.items():
         yield from (Change(record["at_s"], node, DOWN) for record in trace if record["event"] in STARTS)
 
 
-def _on_links(record: Record) -> Iterator[Change]:
+def _link_changes(record: Record) -> Iterator[Change]:
     at_s, event = record["at_s"], record["event"]
     for link in filter(None, record["links"].split(",")):
         if event == "heal":
@@ -164,7 +164,7 @@ def _on_links(record: Record) -> Iterator[Change]:
             yield Change(at_s, link, event, STATES[event].format(record["detail"]), late_s)
 
 
-def _on_a_node(record: Record, evidence: Evidence) -> Iterator[Change]:
+def _node_changes(record: Record, evidence: Evidence) -> Iterator[Change]:
     at_s, event, node = record["at_s"], record["event"], record["node"]
     match event:
         case "kill" | "died" | "shut_down":
@@ -185,7 +185,7 @@ def _on_a_node(record: Record, evidence: Evidence) -> Iterator[Change]:
             yield Change(at_s, node, event, STATES[event])
 
 
-def _of_a_case(record: Record) -> Iterator[Change]:
+def _scheduled_changes(record: Record) -> Iterator[Change]:
     """Yield the change for a case's fault that leaves no other record."""
     fault, late_s = fault_of(record["fault"]), 0.0
     match fault:

@@ -1,4 +1,4 @@
-"""Verdicts: VALID, INVALID or UNKNOWN, which is an answer too; SKIPPED means that nothing was tried. Pure."""
+"""Findings and verdicts: the results of checks."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from bench.core.operations import Cas, Delete, Get, Operation, Put, key_by_key
 
 
 class Verdict(StrEnum):
-    """The worst first."""
+    """The result of a check or run, ordered from worst to best."""
 
     INVALID = "INVALID"
     UNKNOWN = "UNKNOWN"
     VALID = "VALID"
     SKIPPED = "SKIPPED"
-    """It cannot be played in this world; the reason is known beforehand, so this is no failure."""
+    """The cluster lacks a required capability, so nothing ran. Not a failure."""
 
     @property
     def exit_status(self) -> int:
@@ -26,15 +26,14 @@ class Verdict(StrEnum):
 
 
 class Visibility(StrEnum):
-    """How far into the nodes the judges of a case see. Who sees further sees all that the next one does."""
+    """The level of access that checks have to the nodes. Each level includes the ones below it."""
 
     WHITE_BOX = "white-box"
-    """Each node's core, after every event, as can be done in virtual time."""
+    """Each node's internal state after every event. Simulation only."""
     TRACES = "traces"
-    """What nodes trace, which is all that real processes leave behind."""
+    """The nodes' traces, the most that a live run provides."""
     BLACK_BOX = "black-box"
-    """What clients were told, what nodes say of themselves when asked, and when each was started and stopped: what
-    anybody has who tests a system in the wild."""
+    """Client responses, status responses, and the times at which nodes started and stopped."""
 
     @property
     def description(self) -> str:
@@ -46,11 +45,11 @@ class Visibility(StrEnum):
 
 
 class Fingerprint(NamedTuple):
-    """By what one broken promise is told from another, whoever broke it and when."""
+    """The identity of a kind of violation, independent of nodes and times."""
 
     check: str
     rule: str = ""
-    """Which kind of breach, where the check knows several."""
+    """The violated rule, if the check has several."""
 
     def __str__(self) -> str:
         return f"{self.check} ({self.rule})" if self.rule else self.check
@@ -71,23 +70,22 @@ def cite(operations: Iterable[Operation]) -> tuple[Cited, ...]:
 
 @dataclass(frozen=True)
 class Finding:
-    """What one check found, with the evidence in words."""
+    """The result of one check, with its supporting evidence."""
 
     check: str
     verdict: Verdict
     reason: str
-    """In one line."""
+    """A one-line summary."""
     at_s: float | None = None
-    """When the promise was seen to be broken."""
+    """The time at which the violation was detected."""
     details: tuple[str, ...] = ()
-    """What shows it, a line each: the author's code with its values, what each node said, or the operations and records
-    that contradict one another."""
+    """Lines of evidence: the failed assertion, node statuses, or conflicting operations and records."""
     detected_by: Visibility | None = field(default=None, compare=False)
-    """None for what an author's own story or check says."""
+    """None for findings of a user's own scenario or check."""
     rule: str = field(default="", compare=False)
-    """Which kind of breach it is, where the check knows several."""
+    """The violated rule, if the check has several."""
 
-    # What the violation is about. An explanation selects its events by these fields, never by the text above.
+    # The subject of the violation. An explanation selects its events by these fields, never by the text above.
     nodes: tuple[str, ...] = field(default=(), compare=False)
     """The nodes involved, starting with the one that showed the violation."""
     terms: tuple[int, ...] = field(default=(), compare=False)
@@ -106,8 +104,8 @@ class Finding:
         return replace(
             self,
             operations=cite(operations),
-            nodes=tuple(dict.fromkeys(one.node for one in reversed(operations))),
-            indexes=tuple(one.modify_index for one in operations if one.modify_index),
+            nodes=tuple(dict.fromkeys(operation.node for operation in reversed(operations))),
+            indexes=tuple(operation.modify_index for operation in operations if operation.modify_index),
             keys=tuple(part.key for part in parts if isinstance(part, Get | Put | Cas | Delete)),
         )
 
@@ -116,22 +114,22 @@ class Finding:
         return Fingerprint(self.check, self.rule)
 
 
-def first_violation(findings: Iterable[Finding], promise: Fingerprint | None = None) -> Finding | None:
-    """The first of these by which a promise is broken; this one, if it is named."""
-    broken = (finding for finding in findings if finding.verdict is Verdict.INVALID)
-    return next((finding for finding in broken if promise in (None, finding.fingerprint)), None)
+def first_violation(findings: Iterable[Finding], fingerprint: Fingerprint | None = None) -> Finding | None:
+    """Return the first INVALID finding, considering only those with `fingerprint` if it is given."""
+    violations = (finding for finding in findings if finding.verdict is Verdict.INVALID)
+    return next((finding for finding in violations if fingerprint in (None, finding.fingerprint)), None)
 
 
 def worst(verdicts: Iterable[Verdict]) -> Verdict:
-    """The worst of these. Without any, nothing was checked, which is UNKNOWN."""
-    found = set(verdicts)
-    return next((verdict for verdict in Verdict if verdict in found), Verdict.UNKNOWN)
+    """Return the worst verdict, or UNKNOWN if there is none."""
+    present = set(verdicts)
+    return next((verdict for verdict in Verdict if verdict in present), Verdict.UNKNOWN)
 
 
 Check = Callable[[Evidence], Finding]
-"""A function that judges evidence; `bench.checkers` has ours."""
+"""A check of a run's evidence. The built-in ones are in `bench.checkers`."""
 
 
 def combined(findings: Iterable[Finding]) -> Verdict:
-    """The verdict of all these together."""
+    """Return the worst verdict of the findings."""
     return worst(finding.verdict for finding in findings)

@@ -1,6 +1,6 @@
-"""The search for failing cases: seed -> random case -> violation -> smallest case.
+"""The search for failing cases: seed -> random case -> violation -> minimal case.
 
-`random_schedules` and `kill_loops` generate schedules, and `explore` turns each seed into a case. `trial` plays one
-case in virtual time, `pool` plays many on all cores, and `live` plays them on real processes. `shrink` tries the
-smaller cases that `reductions` proposes. `explain` explains a violation.
+`explore` turns each seed into a case, using `bench.core.random_schedules` or `kill_loops`. `trial` simulates one case,
+`pool` simulates many in parallel, and `live` runs them on real processes. `shrink` tries the smaller cases that
+`reductions` proposes.
 """

@@ -1,4 +1,4 @@
-"""Walks seeds: a case is made of each, and tried."""
+"""Random search: generates a case from each seed and simulates it."""
 
 from __future__ import annotations
 
@@ -21,55 +21,53 @@ from bench.search.trial import Violation, run_trial
 from bench.systems import OURS
 
 CHUNK = 8
-"""Seeds that a worker takes at once."""
+"""Number of seeds per worker task."""
 
 LENGTHS_S = (9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 24.0)
 """Most schedules are short; some are long (`bench.core.random_schedules.LONG_S`)."""
 WORKLOADS = (("mixed", 6), ("register", 3), ("batches", 2), ("append", 2), ("counter", 1), ("set", 1), ("keys", 1))
-"""What clients do, and how often."""
+"""Workloads and their weights."""
 RATES_PER_S = (None, None, 2.0, 10.0)
-"""How often each client asks; None is a quarter of a second after each answer."""
-STORMY = 2
-"""Of a system that is not ours every so many-th case is a storm (`bench.search.kill_loops`)."""
-RETRYING = 0.75
-"""How often clients ask until each question is decided."""
+"""Choices for `Case.rate_per_s`."""
+KILL_LOOP_EVERY = 2
+"""For third-party systems, every Nth case is a series of rapid kills (`bench.search.kill_loops`)."""
+RETRY_PROBABILITY = 0.75
 
 
 class SearchSpace(NamedTuple):
-    """Which cases are made of seeds, and who judges them."""
+    """The parameters for generating and checking cases."""
 
     nodes: int = 5
     flaw: str | None = None
     length_s: float | None = None
-    """How long each schedule is; of a usual length if that is not said."""
+    """The schedule length; None draws one from `LENGTHS_S`."""
     visibility: Visibility = Visibility.WHITE_BOX
     without: frozenset[str] = frozenset()
-    """Faults that need one of these are left out (`bench.core.cluster.NEEDS`)."""
+    """Capabilities that cases must not require (`bench.core.cluster.NEEDS`)."""
     system: str = OURS
 
     def case_of(self, seed: int) -> Case:
-        if self.system != OURS and seed % STORMY == 0 and "bulk" in workloads(self.without):
+        if self.system != OURS and seed % KILL_LOOP_EVERY == 0 and "bulk" in workloads(self.without):
             return storm_of(seed, self.nodes, self.length_s, workload="bulk").without(self.without).on(self.system)
-        made = case_of(seed, self.nodes, self.flaw, self.length_s).without(self.without)
-        return made if self.system == OURS else _for_others(made, self.without).on(self.system)
+        case = case_of(seed, self.nodes, self.flaw, self.length_s).without(self.without)
+        return case if self.system == OURS else _adapt_to_third_party(case, self.without).on(self.system)
 
 
-def _for_others(made: Case, without: frozenset[str]) -> Case:
-    """The same for a system in which nobody joins, for which it makes a difference that a write comes twice, or whose
-    clients can do less."""
-    schedule, possible = made.schedule, workloads(without)
+def _adapt_to_third_party(case: Case, without: frozenset[str]) -> Case:
+    """Adapt a case to a system that lacks joins, write deduplication or some client operations."""
+    schedule, possible = case.schedule, workloads(without)
     if "join" in without:
         schedule = msgspec.structs.replace(schedule, members=schedule.nodes)
-    workload = made.workload
+    workload = case.workload
     if possible and workload not in possible:
-        workload = random.Random(f"{made.seed}/possible").choice(possible)
-    retries = made.retries and "identity" not in without
-    return msgspec.structs.replace(made, schedule=schedule, retries=retries, workload=workload)
+        workload = random.Random(f"{case.seed}/possible").choice(possible)
+    retries = case.retries and "identity" not in without
+    return msgspec.structs.replace(case, schedule=schedule, retries=retries, workload=workload)
 
 
 @dataclass(frozen=True)
 class Exploration:
-    """What came of some seeds, in order, up to the first violation."""
+    """The totals for a sequence of seeds, up to the first violation."""
 
     seeds: int = 0
     virtual_s: float = 0.0
@@ -77,18 +75,18 @@ class Exploration:
     violation: Violation | None = None
 
 
-def plus(walk: Exploration, more: Exploration) -> Exploration:
-    """Both walks, one after the other."""
+def plus(first: Exploration, second: Exploration) -> Exploration:
+    """Combine two consecutive explorations."""
     return Exploration(
-        walk.seeds + more.seeds,
-        walk.virtual_s + more.virtual_s,
-        walk.cpu_s + more.cpu_s,
-        walk.violation or more.violation,
+        first.seeds + second.seeds,
+        first.virtual_s + second.virtual_s,
+        first.cpu_s + second.cpu_s,
+        first.violation or second.violation,
     )
 
 
 def settings_of(seed: int) -> Settings:
-    """A seed's settings: small limits, so that a few seconds have snapshots, chunks and full pipes."""
+    """Return random settings with small limits, so that short runs exercise snapshots, chunking and flow control."""
     rng = random.Random(f"{seed}/settings")
     small = {
         "entries_per_message": rng.choice((1, 3, 64)),
@@ -116,29 +114,29 @@ def settings_of(seed: int) -> Settings:
 
 
 def schedule_of(seed: int, nodes: int, length_s: float | None = None) -> Schedule:
-    """A seed's schedule, of a usual length if none is asked for."""
+    """Return the seed's schedule. Its length is random unless given."""
     rng = random.Random(f"{seed}/schedule")
-    usual_s = rng.choice(LENGTHS_S)
-    return generate(rng, nodes, length_s=length_s or usual_s)
+    default_s = rng.choice(LENGTHS_S)
+    return generate(rng, nodes, length_s=length_s or default_s)
 
 
 def case_of(seed: int, nodes: int, flaw: str | None = None, length_s: float | None = None) -> Case:
-    """The case of a seed."""
+    """Return the seed's case."""
     rng = random.Random(f"{seed}/workload")
-    (workload,) = rng.choices([name for name, _ in WORKLOADS], [often for _, often in WORKLOADS])
+    (workload,) = rng.choices([name for name, _ in WORKLOADS], [weight for _, weight in WORKLOADS])
     return Case(
         schedule=schedule_of(seed, nodes, length_s),
         settings=settings_of(seed),
         seed=seed,
         workload=workload,
         rate_per_s=rng.choice(RATES_PER_S),
-        retries=rng.random() < RETRYING,
+        retries=rng.random() < RETRY_PROBABILITY,
         flaw=flaw,
     )
 
 
 def walk(seeds: Iterable[int], search: SearchSpace) -> Exploration:
-    """These seeds one after the other, up to the first violation. Raises LookupError for an unknown flaw."""
+    """Run the seeds in order, up to the first violation. Raises LookupError for an unknown flaw."""
     freeze()
     total = Exploration()
     for seed in seeds:
@@ -150,19 +148,21 @@ def walk(seeds: Iterable[int], search: SearchSpace) -> Exploration:
 
 
 def explore(seeds: Sequence[int], search: SearchSpace, jobs: int = 1) -> Iterator[Exploration]:
-    """Walk the seeds, which ascend, with `jobs` processes. The walks come in order, so that the first
-    violation is that of the lowest seed, and end with it."""
+    """Run ascending seeds in `jobs` processes and yield a result per chunk, up to the first violation.
+
+    Results are in seed order, so the violation is always that of the lowest failing seed.
+    """
     chunks = (seeds[first : first + CHUNK] for first in range(0, len(seeds), CHUNK))
-    walking = partial(walk, search=search)
+    run_chunk = partial(walk, search=search)
     if jobs == 1:
-        yield from _until_violation(map(walking, chunks))
+        yield from _until_violation(map(run_chunk, chunks))
         return
     with processes(jobs) as pool:
-        yield from _until_violation(pool.imap(walking, chunks))
+        yield from _until_violation(pool.imap(run_chunk, chunks))
 
 
-def _until_violation(walks: Iterator[Exploration]) -> Iterator[Exploration]:
-    for done in walks:
-        yield done
-        if done.violation is not None:
+def _until_violation(results: Iterator[Exploration]) -> Iterator[Exploration]:
+    for result in results:
+        yield result
+        if result.violation is not None:
             return

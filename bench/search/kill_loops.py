@@ -1,8 +1,8 @@
-"""Schedules that ask of real disks all that they can do: a node is killed again and again, and clients never rest.
+"""Crash-recovery stress cases: one node is killed repeatedly under constant write load.
 
-What a program holds on its disk at the instant of its death differs from what it was told only when it is busy. It is
-busiest when much comes at once: while it catches up after its last death, and behind a disk that is a little slow, so
-that the others are ahead. In virtual time every instant of a save can be met on purpose; here it takes many tries.
+A kill exposes storage bugs only if the node has writes in progress. That is most likely while it catches up after a
+restart, on a slightly slow disk. The simulator can hit any instant of an fsync on purpose; a live run needs many
+attempts.
 """
 
 from __future__ import annotations
@@ -16,28 +16,28 @@ from bench.core.schedule import AnyFault, Clients, Crash, Schedule, SlowDisk
 LENGTH_S = 60.0
 CLIENTS = 24
 RATE_PER_S = 1000.0
-"""For each client: none is ever answered as fast."""
+"""Per client; effectively unlimited."""
 DOWN_S = (0.3, 1.0)
 UP_S = (0.8, 1.5)
-"""Long enough to start, and not to have caught up for long."""
+"""Long enough to start, but short enough that the node is at most barely caught up."""
 LATENCY_MS = 10
 
 
 def storm_of(seed: int, nodes: int, length_s: float | None, *, workload: str) -> Case:
-    """The case of a seed."""
+    """Return the seed's kill-loop case."""
     rng = random.Random(f"{seed}/storm")
     names = tuple(f"n{number}" for number in range(1, nodes + 1))
     length_s, victim = length_s or LENGTH_S, rng.choice(names)
     faults: list[AnyFault] = [
         Clients(at_s=0.0, for_s=length_s, number=CLIENTS),
         SlowDisk(at_s=0.5, for_s=length_s - 0.5, node=victim, latency_ms=LATENCY_MS),
-        *_deaths(rng, victim, length_s),
+        *_crashes(rng, victim, length_s),
     ]
     schedule = Schedule(nodes=names, members=names, length_s=length_s, faults=tuple(faults))
     return Case(schedule=schedule, seed=seed, workload=workload, rate_per_s=RATE_PER_S, retries=False)
 
 
-def _deaths(rng: random.Random, node: str, length_s: float) -> Iterator[AnyFault]:
+def _crashes(rng: random.Random, node: str, length_s: float) -> Iterator[AnyFault]:
     at_s = 1.0
     while at_s + DOWN_S[1] < length_s:
         for_s = round(rng.uniform(*DOWN_S), 3)

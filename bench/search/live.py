@@ -1,4 +1,4 @@
-"""Plays many cases on real processes, where a failure recurs only with some probability."""
+"""Parallel runs of cases on real processes, where a failure recurs only with some probability."""
 
 from __future__ import annotations
 
@@ -65,21 +65,21 @@ def rounds_of(case: Case) -> int:
 
 
 def repeated(case: Case, rounds: int) -> Case:
-    """Return the case with its schedule played `rounds` times in a row."""
+    """Return the case with its schedule repeated `rounds` times in a row."""
     return case if rounds == 1 else msgspec.structs.replace(case, schedule=case.schedule.repeated(rounds))
 
 
-def shrink_live(found: Violation, run_cases: RunCases) -> Iterator[Shrunk]:
+def shrink_live(violation: Violation, run_cases: RunCases) -> Iterator[Shrunk]:
     """Shrink on real processes. A smaller case is accepted if one of its tries has the same violation."""
 
     def fails(case: Case) -> Violation | None:
         with closing(run_cases([repeated(case, rounds_of(case))] * TRIES_PER_CASE)) as tries:
             for run in tries:
-                if finding := first_violation(run.findings, found.fingerprint):
+                if finding := first_violation(run.findings, violation.fingerprint):
                     return Violation(case, finding, run_folder=run.folder)
         return None
 
-    return shrink(found, lambda cases: map(fails, cases), seeds=(), passes=LIVE_PASSES)
+    return shrink(violation, lambda cases: map(fails, cases), seeds=(), passes=LIVE_PASSES)
 
 
 _terminated = threading.Event()

@@ -1,4 +1,4 @@
-"""Processes that play cases in virtual time, one for each core."""
+"""A process pool for simulating cases."""
 
 from __future__ import annotations
 
@@ -16,56 +16,60 @@ from bench.search.trial import Violation, fails_with_most_seeds, run_trial
 from faults.lifeline import join_parent
 
 Tries = Callable[[Iterable[Case]], Iterator[Violation | None]]
-"""Tries each of these cases in turn, and says which promise it breaks. Cases may be tried before they are asked for,
-but what comes of them does not depend on that."""
+"""Runs cases and yields each one's violation or None, in order. It may run ahead of the consumer."""
 
 
-ALLOCATED = 100_000
-"""The garbage collector searches after so many new objects; by itself, after 700."""
+GC_THRESHOLD = 100_000
+"""Allocations between garbage collections; Python's default is 700."""
 
 
 def processes(jobs: int) -> Pool:
-    """So many, which end with the block."""
-    return multiprocessing.get_context("spawn").Pool(jobs, _ready)
+    """Return a pool of `jobs` workers, for use as a context manager."""
+    return multiprocessing.get_context("spawn").Pool(jobs, _start_worker)
 
 
-def _ready() -> None:
+def _start_worker() -> None:
     join_parent()
     freeze()
 
 
 def freeze() -> None:
-    """Keep the garbage collector from searching again and again what was there before: that belongs to no world, and is
-    5% of the time. Once only: a second freeze would keep for ever what is left of earlier worlds, 100 MB in a few
-    hundred seeds. And let it search for cycles less often: a world leaves few, and that is 8% more."""
+    """Tune the garbage collector for simulation.
+
+    Freezing the existing objects saves 5% of the time, and collecting less often another 8%. Only the first call has an
+    effect: freezing again would leak the garbage of earlier runs, 100 MB in a few hundred seeds.
+    """
     if not gc.get_freeze_count():
         gc.freeze()
-        gc.set_threshold(ALLOCATED)
+        gc.set_threshold(GC_THRESHOLD)
 
 
 @contextmanager
 def simulated_pool(visibility: Visibility, jobs: int, *, steady: bool = False) -> Iterator[Tries]:
-    """Tries cases with so many processes. If they are to be `steady`, one that fails by luck counts as one that does
-    not (`bench.search.trial.fails_with_most_seeds`)."""
-    trying = partial(_tried, visibility=visibility, steady=steady)
+    """Yield a function that simulates cases in `jobs` processes.
+
+    With `steady`, a violation counts only if most other seeds reproduce it
+    (`bench.search.trial.fails_with_most_seeds`).
+    """
+    try_case = partial(_try_case, visibility=visibility, steady=steady)
     if jobs == 1:
         freeze()
-        yield partial(map, trying)
+        yield partial(map, try_case)
         return
     with processes(jobs) as pool:
 
-        def tries(cases: Iterable[Case]) -> Iterator[Violation | None]:
-            waiting = deque[AsyncResult[Violation | None]]()
+        def try_cases(cases: Iterable[Case]) -> Iterator[Violation | None]:
+            pending = deque[AsyncResult[Violation | None]]()
             for case in cases:
-                waiting.append(pool.apply_async(trying, (case,)))
-                if len(waiting) > jobs:
-                    yield waiting.popleft().get()
-            while waiting:
-                yield waiting.popleft().get()
+                pending.append(pool.apply_async(try_case, (case,)))
+                if len(pending) > jobs:
+                    yield pending.popleft().get()
+            while pending:
+                yield pending.popleft().get()
 
-        yield tries
+        yield try_cases
 
 
-def _tried(case: Case, visibility: Visibility, steady: bool) -> Violation | None:
-    found = run_trial(case, visibility).violation
-    return None if found is not None and steady and not fails_with_most_seeds(found, visibility) else found
+def _try_case(case: Case, visibility: Visibility, steady: bool) -> Violation | None:
+    violation = run_trial(case, visibility).violation
+    return None if violation is not None and steady and not fails_with_most_seeds(violation, visibility) else violation

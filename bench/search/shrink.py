@@ -1,11 +1,10 @@
-"""Makes a case that breaks a promise small, by trying smaller ones (`bench.search.reductions`).
+"""Shrinking of a failing case, by trying the variants from `bench.search.reductions`.
 
-A step is taken only if the same promise is broken again, in the same way (`bench.core.verdict.Fingerprint`): so one bug
-never turns into another. A change may also move what is left to chance. So what cannot be left out with the case's own
-seed is tried with a few others, and the case keeps the seed with which it could.
+A variant is accepted only if its violation has the same `Fingerprint`, so one bug never turns into another. A change
+can also shift random choices, so removals that pass with the case's own seed are tried with a few other seeds.
 
-At the end nothing is left that can be taken away: no single fault, node or client, no setting, no second. Who tries
-cases is an argument (`bench.search.pool.Tries`).
+The result is a local minimum: no single reduction preserves the violation. The caller supplies the function that runs
+cases (`bench.search.pool.Tries`).
 """
 
 from __future__ import annotations
@@ -21,18 +20,18 @@ from bench.search.reductions import PASSES, Reduce, ending, size
 from bench.search.trial import Violation
 
 SEEDS = (0, 1, 2)
-"""What is tried besides a case's own seed."""
+"""Seeds to try in addition to the case's own."""
 
 
 @dataclass(frozen=True)
 class Shrunk:
-    """How far a search has come."""
+    """The progress of shrinking."""
 
     violation: Violation
-    """Of the smallest case so far."""
+    """The violation of the smallest failing case so far."""
     tries: int = 0
     minimal: bool = False
-    """Whether everything was tried that could still be taken away, every single fault, node and client among it."""
+    """Whether every remaining reduction was tried, including each single fault, node and client."""
 
     @property
     def case(self) -> Case:
@@ -40,47 +39,49 @@ class Shrunk:
 
 
 def shrink(
-    found: Violation, tries: Tries, seeds: Iterable[int] = SEEDS, passes: Mapping[Reduce, bool] = PASSES
+    original: Violation, tries: Tries, seeds: Iterable[int] = SEEDS, passes: Mapping[Reduce, bool] = PASSES
 ) -> Iterator[Shrunk]:
-    """How far it has come after each try. Whoever has no more time stops, and keeps the last."""
-    so_far, in_vain, seeds = Shrunk(found), {found.case}, tuple(seeds)
-    while not so_far.minimal:
-        before = so_far.violation
-        for reduce, is_chancy in {_until_broken(before): False, **passes}.items():
-            for step in _steps(so_far, reduce, tries, seeds if is_chancy else (), in_vain):
-                so_far = step
-                yield so_far
-        so_far = replace(so_far, minimal=so_far.violation is before)
-    yield so_far
+    """Shrink a case, yielding the progress after each try. The caller can stop at any time and keep the last result."""
+    progress, rejected, seeds = Shrunk(original), {original.case}, tuple(seeds)
+    while not progress.minimal:
+        before = progress.violation
+        for reduce, vary_seed in {_truncate_at(before): False, **passes}.items():
+            for step in _steps(progress, reduce, tries, seeds if vary_seed else (), rejected):
+                progress = step
+                yield progress
+        progress = replace(progress, minimal=progress.violation is before)
+    yield progress
 
 
-def _until_broken(violation: Violation) -> Reduce:
-    """What comes after the promise is broken is not needed, if the breach is seen at once."""
-    broken_s = violation.finding.at_s
-    return lambda case: iter(()) if broken_s is None else ending(case, round(broken_s + 0.001, 3))
+def _truncate_at(violation: Violation) -> Reduce:
+    """Return a reduction that drops everything after the time of the violation."""
+    violation_s = violation.finding.at_s
+    return lambda case: iter(()) if violation_s is None else ending(case, round(violation_s + 0.001, 3))
 
 
-def _steps(so_far: Shrunk, reduce: Reduce, tries: Tries, seeds: Iterable[int], in_vain: set[Case]) -> Iterator[Shrunk]:
-    """Reduce in this one respect as far as it goes."""
-    turn: int | None = 0
-    while turn is not None:
-        smaller = _smaller(so_far.case, reduce, seeds)
-        # What could not be left out a moment ago is tried last.
-        in_turn = [case for case in (*smaller[turn:], *smaller[:turn]) if case not in in_vain]
-        turn = None
-        for case, violation in zip(in_turn, tries(in_turn), strict=False):
-            so_far = replace(so_far, tries=so_far.tries + 1)
-            if violation is not None and violation.fingerprint == so_far.violation.fingerprint:
-                so_far, turn = replace(so_far, violation=violation), smaller.index(case)
-                yield so_far
+def _steps(
+    progress: Shrunk, reduce: Reduce, tries: Tries, seeds: Iterable[int], rejected: set[Case]
+) -> Iterator[Shrunk]:
+    """Apply one reduction until it makes no more progress."""
+    offset: int | None = 0
+    while offset is not None:
+        smaller = _smaller(progress.case, reduce, seeds)
+        # Reductions that were just rejected go last.
+        candidates = [case for case in (*smaller[offset:], *smaller[:offset]) if case not in rejected]
+        offset = None
+        for case, violation in zip(candidates, tries(candidates), strict=False):
+            progress = replace(progress, tries=progress.tries + 1)
+            if violation is not None and violation.fingerprint == progress.violation.fingerprint:
+                progress, offset = replace(progress, violation=violation), smaller.index(case)
+                yield progress
                 break
-            in_vain.add(case)
-            yield so_far
+            rejected.add(case)
+            yield progress
 
 
 def _smaller(case: Case, reduce: Reduce, seeds: Iterable[int]) -> list[Case]:
-    """Each once, and first those of the same seed."""
-    now = size(case)
-    smaller = [less for less in reduce(case) if size(less) < now]
-    anew = (msgspec.structs.replace(less, seed=seed) for seed in seeds for less in smaller)
-    return list(dict.fromkeys((*smaller, *anew)))
+    """Return the distinct smaller variants, starting with those that keep the seed."""
+    current_size = size(case)
+    smaller = [candidate for candidate in reduce(case) if size(candidate) < current_size]
+    reseeded = (msgspec.structs.replace(candidate, seed=seed) for seed in seeds for candidate in smaller)
+    return list(dict.fromkeys((*smaller, *reseeded)))

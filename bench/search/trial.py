@@ -1,4 +1,4 @@
-"""One case tried: played in virtual time, and the first promise that it breaks."""
+"""A trial: one simulated run of a case, up to its first violation."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ from bench.simulated.cluster import SimulatedCluster, observer_for
 from faults.signals import preserving_interrupt
 
 OTHER_SEEDS = range(101, 106)
-"""With which a case is tried for being steady."""
+"""Seeds for testing whether a violation reproduces reliably."""
 
 
 @dataclass(frozen=True)
 class Violation:
-    """A case that breaks a promise."""
+    """A failing case with its finding."""
 
     case: Case
     finding: Finding
     digest: str = ""
-    """A digest of all that happened until then; playing the case again gives the same."""
+    """A digest of all events up to the violation; a replay gives the same one."""
     run_folder: Path | None = None
     """The stored run that shows the violation, if there is one."""
 
@@ -39,65 +39,69 @@ class Violation:
 
 @dataclass(frozen=True)
 class Trial:
-    """What came of a case."""
+    """The result of simulating a case."""
 
     virtual_s: float
     cpu_s: float
     violation: Violation | None = None
     digest: str = ""
-    """Of all that happened."""
 
 
 def run_trial(case: Case, visibility: Visibility = Visibility.WHITE_BOX) -> Trial:
-    """Play the case from its beginning to agreement, or to the first violation. Raises LookupError for an unknown
-    flaw."""
+    """Simulate the case until it converges or violates a property. Raises LookupError for an unknown flaw."""
     began_s = time.process_time()
     cluster = SimulatedCluster(case.plan, observer=observer_for(visibility))
-    found = play(cluster, case, visibility)
+    finding = play(cluster, case, visibility)
     digest = cluster.world.run_digest.digest()
-    violation = Violation(case, found, digest) if found else None
+    violation = Violation(case, finding, digest) if finding else None
     return Trial(cluster.now_s, time.process_time() - began_s, violation, digest)
 
 
 def detect(case: Case) -> tuple[Visibility, Violation] | None:
-    """Who sees what the case breaks: the judges of real processes if they can, else those who read the core. Raises
-    LookupError for an unknown flaw."""
+    """Return the case's violation and the visibility that detects it, trying traces before white-box checks.
+
+    Raises LookupError for an unknown flaw.
+    """
     for visibility in (Visibility.TRACES, Visibility.WHITE_BOX):
         if (violation := run_trial(case, visibility).violation) is not None:
             return visibility, violation
     return None
 
 
-def fails_with_most_seeds(found: Violation, visibility: Visibility) -> bool:
-    """Whether most other seeds break the same promise with the same faults. A case that needs luck hardly ever fails on
-    real processes, where chance is another each time."""
-    again = {True: 0, False: 0}
+def fails_with_most_seeds(original: Violation, visibility: Visibility) -> bool:
+    """Return whether most other seeds reproduce the violation.
+
+    A case that depends on its seed rarely fails on a live cluster.
+    """
+    reproduced = {True: 0, False: 0}
     for seed in OTHER_SEEDS:
-        violation = run_trial(msgspec.structs.replace(found.case, seed=seed), visibility).violation
-        again[violation is not None and violation.fingerprint == found.fingerprint] += 1
-        if max(again.values()) * 2 > len(OTHER_SEEDS):
+        violation = run_trial(msgspec.structs.replace(original.case, seed=seed), visibility).violation
+        reproduced[violation is not None and violation.fingerprint == original.fingerprint] += 1
+        if max(reproduced.values()) * 2 > len(OTHER_SEEDS):
             break
-    return again[True] > again[False]
+    return reproduced[True] > reproduced[False]
 
 
 def play(cluster: SimulatedCluster, case: Case, visibility: Visibility) -> Finding | None:
-    """Play the case on a cluster of its plan. Returns the first promise that it breaks, if it breaks one; what was seen
-    broken meanwhile is `cluster.violation`."""
+    """Run the case on a cluster built from its plan, and return the first violation, if any.
+
+    A violation raised during the run is also stored in `cluster.violation`.
+    """
     try:
         with preserving_interrupt(), cluster.opened():
             Nemesis(cluster, case).play()
-    except ViolationError as last:
-        # As in `bench.runs.runner`: what a node does when it is let go says less than how it failed.
-        cluster.violation = cluster.violation or last
+    except ViolationError as error:
+        # As in `bench.runs.runner`, prefer the original violation to one raised during cleanup.
+        cluster.violation = cluster.violation or error
         return checking.finding_of(cluster.violation, cluster.now_s)
-    return _convicted(cluster, visibility)
+    return _check_evidence(cluster, visibility)
 
 
-def _convicted(cluster: SimulatedCluster, visibility: Visibility) -> Finding | None:
-    """The first finding that the evidence shows a promise to be broken."""
+def _check_evidence(cluster: SimulatedCluster, visibility: Visibility) -> Finding | None:
+    """Return the first INVALID finding of the checks on the run's evidence."""
     evidence = cluster.black_box_evidence() if visibility is Visibility.BLACK_BOX else cluster.evidence()
     checks = [check for check in checking.checks_for_case(visibility) if check in checking.CHECK_VISIBILITY]
     if visibility is Visibility.WHITE_BOX:
         checks.remove(traces_follow_raft)  # Its rules were checked during the run.
-    found = (replace(check(evidence), detected_by=checking.CHECK_VISIBILITY[check]) for check in checks)
-    return next((finding for finding in found if finding.verdict is Verdict.INVALID), None)
+    findings = (replace(check(evidence), detected_by=checking.CHECK_VISIBILITY[check]) for check in checks)
+    return next((finding for finding in findings if finding.verdict is Verdict.INVALID), None)
