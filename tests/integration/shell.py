@@ -1,4 +1,4 @@
-"""`Shell`: nodes started by hand, as an operator does with Konsul's variables, on ports that happen to be free."""
+"""Helpers that start node processes directly, with KONSUL_* variables and free ports."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Shell:
         return {**clean, "PYTHONPATH": str(ROOT), "KONSUL_METRICS_PORT": "off", **variables}
 
     def start(self, node_id: str, raft_port: int, **variables: str) -> tuple[subprocess.Popen[str], str]:
-        """A node and the address of its HTTP API, as it printed it."""
+        """Start a node, and return its process and the HTTP address that it printed."""
         environment = self.environment(
             KONSUL_RAFT_ENABLED="true",
             KONSUL_RAFT_NODE_ID=node_id,
@@ -53,14 +53,14 @@ class Shell:
             )
         self.started.append(process)
         assert process.stdout is not None
-        said = process.stdout.readline()
-        found = re.search(r"HTTP on (http://\S+?),", said)
-        assert found is not None, f"{node_id} said {said!r}"
-        return process, found.group(1)
+        line = process.stdout.readline()
+        match = re.search(r"HTTP on (http://\S+?),", line)
+        assert match is not None, f"{node_id} printed {line!r}"
+        return process, match.group(1)
 
     def refused(self, **variables: str) -> str:
-        """What a node says that will not start."""
-        done = subprocess.run(
+        """Start a node that must refuse to run, and return its error message."""
+        result = subprocess.run(
             [sys.executable, "-m", "node"],
             cwd=self.folder,
             env=self.environment(**variables),
@@ -69,12 +69,12 @@ class Shell:
             timeout=30,
             check=False,
         )
-        assert done.returncode == 2, done
-        assert len(done.stderr.splitlines()) == 1, done.stderr
-        return done.stderr
+        assert result.returncode == 2, result
+        assert len(result.stderr.splitlines()) == 1, result.stderr
+        return result.stderr
 
     def log_of(self, node_id: str) -> str:
-        """What the node has said on its standard error, in all its lives."""
+        """Return the node's standard error across all incarnations."""
         return (self.folder / f"{node_id}.log").read_text()
 
     def end(self) -> None:
@@ -86,13 +86,13 @@ class Shell:
 
 
 def leader_of(url: str) -> str | None:
-    answer = requests.get(f"{url}/cluster/leader", timeout=5)
-    found = answer.json().get("leader_id")
-    return None if found is None else str(found)
+    response = requests.get(f"{url}/cluster/leader", timeout=5)
+    leader = response.json().get("leader_id")
+    return None if leader is None else str(leader)
 
 
 class Cluster:
-    """Nodes n1, n2, ... of one cluster; n1 founds it and the others join."""
+    """A cluster of n1, n2 and so on. n1 bootstraps it and the others join."""
 
     def __init__(self, shell: Shell, size: int, **variables: str) -> None:
         self.shell = shell
@@ -107,11 +107,11 @@ class Cluster:
             assert self.join(f"n{number}").status_code == 200
 
     def start(self, name: str) -> None:
-        """Start it, or start it again."""
+        """Start or restart a node."""
         port = self.ports.setdefault(name, self.shell.free_port())
-        founds = {"KONSUL_RAFT_BOOTSTRAP": "true"} if name == "n1" else {}
+        bootstrap = {"KONSUL_RAFT_BOOTSTRAP": "true"} if name == "n1" else {}
         trace = {"KONSUL_RAFT_TRACE_FILE": f"{name}.trace"}
-        self.processes[name], self.urls[name] = self.shell.start(name, port, **self.variables, **founds, **trace)
+        self.processes[name], self.urls[name] = self.shell.start(name, port, **self.variables, **bootstrap, **trace)
 
     def kill(self, name: str) -> None:
         self.processes[name].kill()
@@ -125,7 +125,7 @@ class Cluster:
         return self.call(self.leader(), "POST", "/cluster/join", body)
 
     def leader(self) -> str:
-        """Who leads, once somebody does and says so."""
+        """Wait for a node that reports itself leader, and return its name."""
         return str(wait_until(self._leader_now, "a leader"))
 
     def _leader_now(self) -> str | None:
@@ -139,21 +139,21 @@ class Cluster:
         return None
 
     def status(self, name: str) -> dict[str, Any]:
-        found = self.call(name, "GET", "/cluster/status").json()
-        assert isinstance(found, dict)
-        return found
+        status = self.call(name, "GET", "/cluster/status").json()
+        assert isinstance(status, dict)
+        return status
 
     def members(self, name: str) -> list[str]:
         return [peer["id"] for peer in self.status(name)["peers"]]
 
     def metric(self, name: str, sample: str) -> float:
-        """Of the first sample that begins so, its value; 0 when there is none."""
+        """Return the value of the first sample with this prefix, or 0 if there is none."""
         text = self.call(name, "GET", "/metrics").text
         return next((float(line.rpartition(" ")[2]) for line in text.splitlines() if line.startswith(sample)), 0.0)
 
     def wait_until_converged(self, *names: str) -> None:
-        def agreed() -> bool:
-            found = [self.status(name) for name in names]
-            return len({(each["applied_index"], each["stats"]["log_digest"]) for each in found}) == 1
+        def converged() -> bool:
+            statuses = [self.status(name) for name in names]
+            return len({(status["applied_index"], status["stats"]["log_digest"]) for status in statuses}) == 1
 
-        wait_until(agreed, f"{names} have applied the same")
+        wait_until(converged, f"{names} have applied the same log")

@@ -1,4 +1,4 @@
-"""One case, played on real processes and in virtual time from one file."""
+"""The same case file on live and simulated clusters."""
 
 from __future__ import annotations
 
@@ -33,47 +33,48 @@ def case_of(*faults: AnyFault, length_s: float, flaw: str | None = None) -> Case
     return Case(schedule=schedule, settings=Settings().of_profile("low-latency"), flaw=flaw)
 
 
-def played(case: Case, world: str, folder: Path) -> Run:
-    """From its file, as whoever is sent one plays it."""
+def run_from_file(case: Case, world: str, folder: Path) -> Run:
     file = folder / "case.json"
     file.write_bytes(case.to_json())
     return run_case(case_file.load(file), runs=folder / "runs", world=world)
 
 
 @pytest.mark.parametrize("world", ["live", "simulated"])
-def test_what_processes_can_do_is_played_in_its_time_and_over_in_the_end(world: str, tmp_path: Path) -> None:
-    done = played(case_of(*FAULTS, length_s=4.5), world, tmp_path)
-    assert done.verdict is Verdict.VALID, done.explain()
-    evidence = read(done.folder).evidence()
-    told = [(record["event"], record["fault"]) for record in evidence.timeline if record["event"] in ("begins", "over")]
-    assert [fault["fault"] for event, fault in told if event == "begins"] == [type(fault).__name__ for fault in FAULTS]
-    assert sorted(str(fault) for event, fault in told if event == "over") == sorted(
-        str(fault) for event, fault in told if event == "begins"
+def test_faults_start_in_order_and_all_end(world: str, tmp_path: Path) -> None:
+    run = run_from_file(case_of(*FAULTS, length_s=4.5), world, tmp_path)
+    assert run.verdict is Verdict.VALID, run.explain()
+    evidence = read(run.folder).evidence()
+    events = [
+        (record["event"], record["fault"]) for record in evidence.timeline if record["event"] in ("begins", "over")
+    ]
+    assert [fault["fault"] for event, fault in events if event == "begins"] == [
+        type(fault).__name__ for fault in FAULTS
+    ]
+    assert sorted(str(fault) for event, fault in events if event == "over") == sorted(
+        str(fault) for event, fault in events if event == "begins"
     )
     over_s = next(record["at_s"] for record in evidence.timeline if record["event"] == "over")
     started_s = next(record["at_s"] for record in evidence.traces["n3"] if record["event"] == "start")
-    assert started_s >= over_s, "n3 started before the fault was over that it was to start late by"
-    assert any("n4" in record.get("voters", ()) for record in evidence.traces["n1"]), "n4 was to join"
-    again = tuple(run_check(check, evidence) for check in CASE_CHECKS)
-    assert again == done.findings[1:], "what is stored is judged as what was played"
+    assert started_s >= over_s, "n3 started before its initial crash ended"
+    assert any("n4" in record.get("voters", ()) for record in evidence.traces["n1"]), "n4 did not join"
+    rechecked = tuple(run_check(check, evidence) for check in CASE_CHECKS)
+    assert rechecked == run.findings[1:], "the stored evidence gives the same findings"
 
 
 @pytest.mark.parametrize("world", long_except(["simulated"], ["live", "simulated"]))
-def test_a_flaw_is_convicted_from_its_file(world: str, tmp_path: Path) -> None:
-    """A server that takes no later term from anybody waits for ever for a leader that it would follow."""
-    done = played(case_of(length_s=0.5, flaw="stuck_terms"), world, tmp_path)
-    convicted = [finding.check for finding in done.findings if finding.verdict is Verdict.INVALID]
-    assert convicted[:1] == ["nodes_converge"], done.explain()
-    assert set(convicted) <= {"nodes_converge", "healthy_majority_is_available"}, done.explain()
+def test_seeded_bug_in_case_file_is_detected(world: str, tmp_path: Path) -> None:
+    """A node that never adopts a higher term cannot follow any leader."""
+    run = run_from_file(case_of(length_s=0.5, flaw="stuck_terms"), world, tmp_path)
+    violated = [finding.check for finding in run.findings if finding.verdict is Verdict.INVALID]
+    assert violated[:1] == ["nodes_converge"], run.explain()
+    assert set(violated) <= {"nodes_converge", "healthy_majority_is_available"}, run.explain()
 
 
-def test_a_case_that_needs_what_processes_cannot_do_is_played_without_that_and_says_so(
-    toxiproxy: Path, tmp_path: Path
-) -> None:
+def test_live_run_drops_and_reports_unsupported_faults(toxiproxy: Path, tmp_path: Path) -> None:
     case = case_of(Clients(at_s=0, for_s=1, number=1), Noise(at_s=0.2, for_s=0.5, loss=0.5), length_s=1)
-    done = played(case, "live", tmp_path)
-    assert done.verdict is Verdict.VALID, done.explain()
-    (left_out,) = done.findings[0].details
+    run = run_from_file(case, "live", tmp_path)
+    assert run.verdict is Verdict.VALID, run.explain()
+    (left_out,) = run.findings[0].details
     assert "messages are lost (50%)" in left_out
-    stored = case_file.load(done.case_file)
-    assert stored.schedule.faults == case.schedule.faults[:1], "what is stored is what was played"
+    stored = case_file.load(run.case_file)
+    assert stored.schedule.faults == case.schedule.faults[:1], "the stored case omits the dropped fault"

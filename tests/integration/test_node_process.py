@@ -1,4 +1,4 @@
-"""`python -m node` by itself, as a manual test starts it, on ports that happen to be free."""
+"""`python -m node`, started directly without the bench."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from bench.live.waiting import wait_until
 from tests.integration.shell import ROOT, Shell, leader_of
 
 
-def test_a_cluster_grows_from_one_to_three_and_outlives_its_leader(shell: Shell) -> None:
-    """What one would try by hand: start one node, join two, write through a follower, kill the leader, read."""
+def test_cluster_grows_to_three_and_survives_leader_kill(shell: Shell) -> None:
+    """Start one node, join two, write through a follower, kill the leader, and read."""
     ports = [shell.free_port() for _ in range(3)]
     first, url1 = shell.start("node1", ports[0], KONSUL_RAFT_BOOTSTRAP="true")
     wait_until(lambda: leader_of(url1) == "node1", "node1 leads alone")
@@ -31,49 +31,49 @@ def test_a_cluster_grows_from_one_to_three_and_outlives_its_leader(shell: Shell)
         ("node3", "Voter"),
     ]
     followed = requests.put(f"{others['node2']}/kv/a", data='{"value": "1"}', timeout=10)
-    assert [answer.status_code for answer in followed.history] == [307]
+    assert [response.status_code for response in followed.history] == [307]
     assert followed.status_code == 200
     first.send_signal(signal.SIGKILL)
     wait_until(lambda: leader_of(others["node2"]) in ("node2", "node3"), "another leader")
-    # A plain read is local, and a follower hears of the commit with the next message.
+    # A default read is local, and a follower gets the commit index only with the next message.
     wait_until(lambda: requests.get(f"{others['node3']}/kv/a", timeout=5).json().get("value") == "1", "the value")
 
 
-def test_a_node_stops_on_request(shell: Shell) -> None:
+def test_node_exits_cleanly_on_sigterm(shell: Shell) -> None:
     process, _ = shell.start("node1", shell.free_port(), KONSUL_RAFT_BOOTSTRAP="true")
     process.terminate()
     assert process.wait(20) == 0
 
 
-def test_a_port_that_a_bench_holds_is_left_alone(shell: Shell) -> None:
-    """Found by two suites at once: a node that looked for its first free port took a link's before Toxiproxy did."""
+def test_node_skips_port_reserved_by_a_bench(shell: Shell) -> None:
+    """Regression: with two suites running, a node took a link's reserved port before Toxiproxy bound it."""
     held = shell.ports.first_free(8500)
     _, url = shell.start("node1", shell.free_port(), KONSUL_RAFT_BOOTSTRAP="true")
     assert url != f"http://{held}"
 
 
-def test_a_taken_port_is_told(shell: Shell) -> None:
+def test_port_in_use_is_reported(shell: Shell) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
-        said = shell.refused(KONSUL_PORT=str(port))
-    assert f"127.0.0.1:{port} cannot be listened on" in said
-    assert "KONSUL_PORT" in said
+        error = shell.refused(KONSUL_PORT=str(port))
+    assert f"127.0.0.1:{port} cannot be listened on" in error
+    assert "KONSUL_PORT" in error
 
 
-def test_every_port_of_a_node_answers_by_the_names_it_was_told_and_no_other(shell: Shell) -> None:
+def test_every_port_accepts_only_allowed_hosts(shell: Shell) -> None:
     raft, metrics = shell.free_port(), shell.free_port()
-    told = {"KONSUL_METRICS_PORT": str(metrics), "KONSUL_HTTP_ALLOWED_HOSTS": "raft.example"}
-    _, url = shell.start("node1", raft, KONSUL_RAFT_BOOTSTRAP="true", **told)
-    for there in (f"{url}/health", f"http://127.0.0.1:{raft}/raft/identity", f"http://127.0.0.1:{metrics}/metrics"):
-        assert requests.get(there, headers={"Host": "raft.example:80"}, timeout=5).status_code == 200, there
-        assert requests.get(there, headers={"Host": "evil.example:80"}, timeout=5).status_code == 421, there
+    variables = {"KONSUL_METRICS_PORT": str(metrics), "KONSUL_HTTP_ALLOWED_HOSTS": "raft.example"}
+    _, url = shell.start("node1", raft, KONSUL_RAFT_BOOTSTRAP="true", **variables)
+    for endpoint in (f"{url}/health", f"http://127.0.0.1:{raft}/raft/identity", f"http://127.0.0.1:{metrics}/metrics"):
+        assert requests.get(endpoint, headers={"Host": "raft.example:80"}, timeout=5).status_code == 200, endpoint
+        assert requests.get(endpoint, headers={"Host": "evil.example:80"}, timeout=5).status_code == 421, endpoint
 
 
-def test_a_bad_variable_is_told(shell: Shell) -> None:
+def test_missing_variable_is_reported(shell: Shell) -> None:
     assert "KONSUL_RAFT_NODE_ID" in shell.refused(KONSUL_RAFT_ENABLED="true")
 
 
-def test_damaged_and_foreign_data_are_refused_by_name(shell: Shell) -> None:
+def test_damaged_data_and_data_of_another_node_are_rejected(shell: Shell) -> None:
     process, url = shell.start("node1", shell.free_port(), KONSUL_RAFT_BOOTSTRAP="true")
     wait_until(lambda: leader_of(url), "a leader")
     process.terminate()
@@ -90,10 +90,10 @@ def test_damaged_and_foreign_data_are_refused_by_name(shell: Shell) -> None:
 
 
 @pytest.mark.parametrize(("argument", "status"), [("--help", 0), ("bogus", 2)])
-def test_a_node_that_is_given_arguments_says_how_it_is_used(argument: str, status: int) -> None:
-    """It once started, and a person who asked for help waited for ever."""
-    said = subprocess.run(
+def test_arguments_print_usage(argument: str, status: int) -> None:
+    """Regression: --help started the node instead."""
+    result = subprocess.run(
         [sys.executable, "-m", "node", argument], cwd=ROOT, capture_output=True, text=True, timeout=60, check=False
     )
-    assert said.returncode == status
-    assert "KONSUL_RAFT_NODE_ID" in said.stdout + said.stderr
+    assert result.returncode == status
+    assert "KONSUL_RAFT_NODE_ID" in result.stdout + result.stderr

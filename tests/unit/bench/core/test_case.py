@@ -1,4 +1,4 @@
-"""A case is all that a run depends on, in a file that a person can edit."""
+"""Cases, plans and settings, and their JSON format."""
 
 from __future__ import annotations
 
@@ -32,11 +32,11 @@ CASE = Case(
 
 
 @pytest.mark.parametrize("case", [CASE, *(case_of(seed, 5) for seed in range(20))])
-def test_a_case_comes_back_from_json_as_it_was(case: Case) -> None:
+def test_case_round_trips_through_json(case: Case) -> None:
     assert Case.from_json(case.to_json()) == case
 
 
-def test_a_case_has_a_line_for_changed_settings_and_for_each_fault() -> None:
+def test_json_has_one_line_for_changed_settings_and_one_per_fault() -> None:
     lines = CASE.to_json().decode().splitlines()
     assert '"trailing_logs":3' in lines[1]
     assert "commit_timeout_s" not in lines[1]
@@ -52,16 +52,16 @@ def edited(change: Callable[[dict[str, Any]], None]) -> bytes:
     return json.dumps(content).encode()
 
 
-def test_a_case_edited_by_hand_is_the_edited_case() -> None:
+def test_hand_edited_case_is_parsed() -> None:
     def edit(case: dict[str, Any]) -> None:
         del case["schedule"]["faults"][1]
         case["schedule"]["faults"][2]["at_s"] = 0.5
-        case["schedule"]["nodes"][2] = "left-of-the-door"
+        case["schedule"]["nodes"][2] = "custom-node-name"
 
-    found = Case.from_json(edited(edit))
-    assert found.schedule.faults == (FAULTS[0], FAULTS[2], Noise(at_s=0.5, for_s=1, loss=0.5), FAULTS[4])
-    assert found.plan.nodes == ("n1", "n2", "left-of-the-door")
-    assert found.plan.members == ("n1", "n2")
+    parsed = Case.from_json(edited(edit))
+    assert parsed.schedule.faults == (FAULTS[0], FAULTS[2], Noise(at_s=0.5, for_s=1, loss=0.5), FAULTS[4])
+    assert parsed.plan.nodes == ("n1", "n2", "custom-node-name")
+    assert parsed.plan.members == ("n1", "n2")
 
 
 def set_to(value: object, *path: str | int) -> Callable[[dict[str, Any]], None]:
@@ -74,7 +74,7 @@ def set_to(value: object, *path: str | int) -> Callable[[dict[str, Any]], None]:
 
 
 @pytest.mark.parametrize(
-    ("change", "place", "words"),
+    ("change", "place", "message"),
     [
         (set_to("Flood", "schedule", "faults", 1, "fault"), "schedule.faults[1].fault", "Flood"),
         (set_to(-1, "schedule", "faults", 1, "at_s"), "schedule.faults[1].at_s", ">= 0.0"),
@@ -86,7 +86,7 @@ def set_to(value: object, *path: str | int) -> Callable[[dict[str, Any]], None]:
         (set_to("../n1", "schedule", "nodes", 0), "schedule.nodes[0]", "regex"),
         (set_to("n1\n", "schedule", "nodes", 0), "schedule.nodes[0]", "regex"),
         (set_to([f"n{n}" for n in range(10)], "schedule", "nodes"), "schedule.nodes", "length"),
-        (set_to(["n1", "n1"], "schedule", "members"), "schedule", "members .* each once"),
+        (set_to(["n1", "n1"], "schedule", "members"), "schedule", "members .* without duplicates"),
         (set_to(1e9, "schedule", "length_s"), "schedule.length_s", "86400"),
         (set_to([PAUSE] * 10_001, "schedule", "faults"), "schedule.faults", "length"),
         (set_to(0, "settings", "client_timeout_s"), "settings.client_timeout_s", "> 0"),
@@ -99,60 +99,60 @@ def set_to(value: object, *path: str | int) -> Callable[[dict[str, Any]], None]:
         (set_to(2, "schedule", "version"), "schedule", "version 2"),
     ],
 )  # fmt: skip
-def test_what_is_no_case_is_refused_with_place_and_reason(
-    change: Callable[[dict[str, Any]], None], place: str, words: str
+def test_invalid_case_is_rejected_with_path_and_reason(
+    change: Callable[[dict[str, Any]], None], place: str, message: str
 ) -> None:
-    with pytest.raises(UserError, match=words) as refused:
+    with pytest.raises(UserError, match=message) as raised:
         Case.from_json(edited(change))
-    assert str(refused.value).startswith(f"at {place}: " if place else "")
+    assert str(raised.value).startswith(f"at {place}: " if place else "")
 
 
 @pytest.mark.parametrize(
     "content",
     [
         pytest.param(b"", id="nothing"),
-        pytest.param(b"{", id="half"),
-        pytest.param(b"\xff", id="no text"),
-        pytest.param(b'{"flaw": "\xff"}', id="no text in a value"),
-        pytest.param(b'{"\xff": 1}', id="no text in a name"),
+        pytest.param(b"{", id="truncated"),
+        pytest.param(b"\xff", id="invalid UTF-8"),
+        pytest.param(b'{"flaw": "\xff"}', id="invalid UTF-8 in a value"),
+        pytest.param(b'{"\xff": 1}', id="invalid UTF-8 in a name"),
         pytest.param(b"[]", id="a list"),
         pytest.param(b"null", id="null"),
-        pytest.param(b'{"schedule":' * 1000, id="half and deep"),
+        pytest.param(b'{"schedule":' * 1000, id="truncated and deep"),
         pytest.param(b"[" * 100_000, id="deep"),
     ],
 )
-def test_what_is_no_json_of_a_case_is_refused_in_a_sentence(content: bytes) -> None:
+def test_malformed_json_is_a_user_error(content: bytes) -> None:
     with pytest.raises(UserError):
         Case.from_json(content)
 
 
-def test_a_case_says_what_it_needs_and_goes_without_what_cannot_be_had() -> None:
+def test_case_lists_its_needs_and_drops_unsupported_faults() -> None:
     assert CASE.needs == ("torn_writes", "slow_disk", "noise", "leave")
     kept = CASE.without(frozenset(("slow_disk", "noise", "torn_writes")))
     assert kept.schedule.faults == (FAULTS[0], FAULTS[4])
     assert kept.plan == CASE.plan
 
 
-def test_settings_are_by_default_what_a_node_goes_by_that_is_told_nothing() -> None:
+def test_default_settings_match_node_defaults() -> None:
     settings = msgspec.structs.asdict(Settings())
-    for told in (Timing(), FlowLimits()):
-        assert {name: settings[name] for name in vars(told)} == vars(told)
+    for defaults in (Timing(), FlowLimits()):
+        assert {name: settings[name] for name in vars(defaults)} == vars(defaults)
 
 
 @pytest.mark.parametrize(
-    ("timings", "because"),
+    ("timings", "message"),
     [
         ({"heartbeat_timeout_s": 9}, "must hold"),
         ({"leader_lease_timeout_s": 2}, "must hold"),
-        ({"leader_lease_timeout_s": 0.1}, "none stays leader"),
+        ({"leader_lease_timeout_s": 0.1}, "every lease expires"),
     ],
 )
-def test_timings_with_which_none_can_lead_are_refused(timings: dict[str, float], because: str) -> None:
-    with pytest.raises(UserError, match=because):
+def test_inconsistent_timeouts_are_rejected(timings: dict[str, float], message: str) -> None:
+    with pytest.raises(UserError, match=message):
         Settings(**timings)  # type: ignore[arg-type]
 
 
-def test_a_profile_changes_the_timings_and_nothing_else() -> None:
+def test_profile_changes_only_timeouts() -> None:
     settings = Settings(trailing_logs=3)
     for name, timings in PROFILES.items():
         changed = settings.of_profile(name)
@@ -160,8 +160,8 @@ def test_a_profile_changes_the_timings_and_nothing_else() -> None:
         assert changed.trailing_logs == 3
 
 
-def test_a_plan_of_some_nodes_has_the_spare_ones_beside_the_members() -> None:
-    found = plan(3, spare=2, seed=4, profile="tight")
-    assert found.nodes == ("n1", "n2", "n3", "n4", "n5")
-    assert found.members == ("n1", "n2", "n3")
-    assert (found.seed, found.settings.election_timeout_s) == (4, 0.1)
+def test_spare_nodes_are_not_members() -> None:
+    cluster_plan = plan(3, spare=2, seed=4, profile="tight")
+    assert cluster_plan.nodes == ("n1", "n2", "n3", "n4", "n5")
+    assert cluster_plan.members == ("n1", "n2", "n3")
+    assert (cluster_plan.seed, cluster_plan.settings.election_timeout_s) == (4, 0.1)

@@ -1,4 +1,4 @@
-"""What follows, once for all worlds, from what each world can do."""
+"""Behaviour that live and simulated clusters share."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from faults.links import CLIENT, Link
 from faults.nodes import NodeKind, NodeState
 
 
-def test_a_leader_whom_no_more_than_half_can_be_seen_to_follow_is_none_to_build_on() -> None:
+def test_wait_for_leader_requires_a_strict_majority() -> None:
     with SimulatedCluster(plan(4, seed=1)) as cluster:
         leader = cluster.wait_for_leader()
         for follower in [node for node in cluster.nodes if node != leader][:2]:
@@ -27,7 +27,7 @@ def test_a_leader_whom_no_more_than_half_can_be_seen_to_follow_is_none_to_build_
         assert cluster.leads(leader)
 
 
-def test_a_node_that_is_started_again_on_its_way_up_is_up_as_late_as_that() -> None:
+def test_restart_during_startup_takes_the_full_startup_time() -> None:
     cluster = SimulatedCluster(plan(1, seed=1, settings=Settings(start_s=1.0)))
     with cluster.opened():
         cluster.start("n1")
@@ -39,7 +39,7 @@ def test_a_node_that_is_started_again_on_its_way_up_is_up_as_late_as_that() -> N
         cluster.wait_until(lambda: cluster.status("n1"), "n1 is up", timeout_s=1.2)
 
 
-def test_a_node_that_two_faults_kill_in_one_save_is_down_until_both_are_over() -> None:
+def test_node_stays_down_until_both_torn_write_faults_end() -> None:
     with SimulatedCluster(plan(3, seed=1)) as cluster:
         leader = cluster.wait_for_leader()
         with ExitStack() as first, ExitStack() as second:
@@ -52,64 +52,67 @@ def test_a_node_that_two_faults_kill_in_one_save_is_down_until_both_are_over() -
         assert cluster.is_running(leader)
 
 
-def test_a_story_can_wait_until_a_fault_has_met_traffic() -> None:
+def test_wait_until_faults_hit_requires_traffic() -> None:
     with SimulatedCluster(plan(3, seed=1)) as cluster:
         leader = cluster.wait_for_leader()
         others = followers(cluster, leader)
         silent, used = sorted(between(*others)), [Link(leader, peer) for peer in others]
         with cluster.network.delayed(silent, 1), cluster.network.delayed(used, 1):
             assert not any(cluster.network.met().values())
-            with pytest.raises(WaitTimeoutError, match=f"a message goes the way of a faulty link: {silent[0]}"):
+            with pytest.raises(WaitTimeoutError, match=f"a message hits a faulty link: {silent[0]}"):
                 cluster.wait_until_faults_hit(silent, timeout_s=5)
             cluster.wait_until_faults_hit(timeout_s=5)
             assert all(cluster.network.met(used).values())
 
 
 @pytest.mark.parametrize("source", ["n2", CLIENT])
-def test_waiting_for_traffic_on_links_that_no_fault_between_nodes_is_on_is_a_mistake(source: str) -> None:
+def test_wait_until_faults_hit_requires_a_faulty_peer_link(source: str) -> None:
     with SimulatedCluster(plan(3, seed=1)) as cluster:
         cluster.wait_for_leader()
         with cluster.network.cutting([Link(CLIENT, "n1")]), pytest.raises(ValueError, match="no link between nodes"):
             cluster.wait_until_faults_hit([Link(source, "n1")])
 
 
-def test_a_clock_that_has_drifted_runs_at_its_own_rate_again() -> None:
+def test_clock_rate_is_restored_after_drift() -> None:
     cluster = SimulatedCluster(plan(1, seed=1))
     clock = cluster.world.nodes["n1"].clock
-    own = clock.rate
+    original_rate = clock.rate
     with cluster.node_faults.lasting("n1", NodeKind.CLOCK, NodeState(clock_rate=1.5)):
         assert clock.rate == 1.5
-    assert clock.rate == own != 1.0
+    assert clock.rate == original_rate != 1.0
 
 
-def test_a_promise_that_was_broken_in_another_process_is_told_as_it_was_there() -> None:
-    told = pickle.loads(pickle.dumps(ViolationError("logs_match", "n1 and n2 differ")))
-    assert (told.finding.check, str(told)) == ("logs_match", "logs_match: n1 and n2 differ")
+def test_violation_error_survives_pickling() -> None:
+    restored = pickle.loads(pickle.dumps(ViolationError("logs_match", "n1 and n2 differ")))
+    assert (restored.finding.check, str(restored)) == ("logs_match", "logs_match: n1 and n2 differ")
 
 
-def seen(role: str, term: int, members: str, *staged: str, last_index: int = 1) -> NodeStatus:
+def member_status(role: str, term: int, members: str, *learners: str, last_index: int = 1) -> NodeStatus:
     addresses = {f"n{number}": "" for number in members}
-    return NodeStatus("n1", role, term, None, last_index, 0, 0, "", addresses, staged)
+    return NodeStatus("n1", role, term, None, last_index, 0, 0, "", addresses, learners)
 
 
 @pytest.mark.parametrize(
     ("statuses", "members"),
     [
         ([], {}),
-        ([None, seen("Follower", 0, "")], {}),
-        ([None, seen("Leader", 1, "12", "n2")], {"n1": "voter", "n2": "staged"}),
-        ([seen("Follower", 3, "123"), seen("Leader", 2, "1")], {"n1": "voter"}),
-        ([seen("Leader", 2, "123"), seen("Leader", 3, "1")], {"n1": "voter"}),
-        ([seen("Candidate", 3, "1"), seen("Follower", 3, "12", last_index=2)], {"n1": "voter", "n2": "voter"}),
+        ([None, member_status("Follower", 0, "")], {}),
+        ([None, member_status("Leader", 1, "12", "n2")], {"n1": "voter", "n2": "staged"}),
+        ([member_status("Follower", 3, "123"), member_status("Leader", 2, "1")], {"n1": "voter"}),
+        ([member_status("Leader", 2, "123"), member_status("Leader", 3, "1")], {"n1": "voter"}),
+        (
+            [member_status("Candidate", 3, "1"), member_status("Follower", 3, "12", last_index=2)],
+            {"n1": "voter", "n2": "voter"},
+        ),
     ],
 )
-def test_who_is_a_member_is_what_the_newest_leader_sees_or_else_who_knows_most(
+def test_members_come_from_newest_leader_or_most_current_node(
     statuses: list[NodeStatus | None], members: dict[str, str]
 ) -> None:
     assert members_of(statuses) == members
 
 
-def leading(node: str, term: int, leader: str | None = None, role: str = "Leader") -> NodeStatus:
+def node_status(node: str, term: int, leader: str | None = None, role: str = "Leader") -> NodeStatus:
     return NodeStatus(node, role, term, leader or node, addresses=dict.fromkeys(("n1", "n2", "n3"), ""))
 
 
@@ -117,49 +120,49 @@ def leading(node: str, term: int, leader: str | None = None, role: str = "Leader
     ("statuses", "leader"),
     [
         ([], None),
-        ([None, leading("n2", 2, "n1", "Follower")], None),
-        ([leading("n1", 1), None, leading("n3", 2)], "n3"),
-        ([leading("n1", 0), leading("n2", 1, "n1", "Follower"), leading("n3", 1)], "n3"),
-        ([leading("n1", 0), leading("n2", 0, "n3", "Follower"), leading("n3", 0)], "n3"),
-        ([leading("n1", 0), leading("n3", 0)], "n1"),
+        ([None, node_status("n2", 2, "n1", "Follower")], None),
+        ([node_status("n1", 1), None, node_status("n3", 2)], "n3"),
+        ([node_status("n1", 0), node_status("n2", 1, "n1", "Follower"), node_status("n3", 1)], "n3"),
+        ([node_status("n1", 0), node_status("n2", 0, "n3", "Follower"), node_status("n3", 0)], "n3"),
+        ([node_status("n1", 0), node_status("n3", 0)], "n1"),
     ],
 )
-def test_the_leader_is_that_of_the_latest_term_or_else_the_one_that_most_nodes_name(
-    statuses: list[NodeStatus | None], leader: str | None
-) -> None:
-    found = leader_among(statuses)
-    assert (found and found.name) == leader
+def test_leader_has_highest_term_or_most_followers(statuses: list[NodeStatus | None], leader: str | None) -> None:
+    status = leader_among(statuses)
+    assert (status and status.name) == leader
 
 
-class Reporting(SimulatedCluster):
-    """Its nodes report these statuses."""
-
+class FixedStatusCluster(SimulatedCluster):
     reports: tuple[NodeStatus, ...]
 
     def status(self, node: str) -> NodeStatus | None:
         return next(status for status in self.reports if status.name == node)
 
 
-def test_commands_and_waits_go_to_the_leader_of_the_latest_term_beside_a_former_one() -> None:
-    cluster = Reporting(plan(3, seed=1))
-    cluster.reports = leading("n1", 1), leading("n2", 2, "n3", "Follower"), leading("n3", 2)
+def test_stale_leader_is_ignored() -> None:
+    cluster = FixedStatusCluster(plan(3, seed=1))
+    cluster.reports = node_status("n1", 1), node_status("n2", 2, "n3", "Follower"), node_status("n3", 2)
     assert cluster.resolve("leader") == cluster.wait_for_leader() == "n3"
     assert followers(cluster, "n3") == ["n1", "n2"]
 
 
-def test_a_leader_of_which_some_followers_know_no_term_is_followed_by_them() -> None:
-    cluster = Reporting(plan(3, seed=1))
-    cluster.reports = leading("n1", 2), leading("n2", 0, "n1", "Follower"), leading("n3", 1, "n3", "Follower")
+def test_follower_with_unknown_term_counts_toward_majority() -> None:
+    cluster = FixedStatusCluster(plan(3, seed=1))
+    cluster.reports = (
+        node_status("n1", 2),
+        node_status("n2", 0, "n1", "Follower"),
+        node_status("n3", 1, "n3", "Follower"),
+    )
     assert cluster.wait_for_leader() == "n1"
 
 
 @pytest.mark.parametrize(("role", "term"), [(None, None), ("", 0), ("Unknown", -1)])
-def test_what_a_system_does_not_report_is_unknown(role: Any, term: Any) -> None:
+def test_unreported_role_and_term_are_unknown(role: Any, term: Any) -> None:
     assert NodeStatus("n1", role, term) == NodeStatus("n1")
 
 
-def test_a_cluster_is_at_rest_only_when_what_was_delayed_has_arrived() -> None:
-    """Found by exploring: messages behind it are late too, so a node lost sight of its leader while it was judged."""
+def test_final_check_waits_for_delayed_messages() -> None:
+    """Regression: a delayed message held up later ones, so a follower lost its leader during the final check."""
     with SimulatedCluster(plan(3, seed=1)) as cluster:
         leader = cluster.wait_for_leader()
         behind = next(node for node in cluster.nodes if node != leader)

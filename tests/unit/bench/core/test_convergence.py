@@ -1,4 +1,4 @@
-"""When a cluster is of one mind."""
+"""The definition of a converged cluster."""
 
 from __future__ import annotations
 
@@ -20,33 +20,32 @@ FOLLOWER = NodeStatus(
 LEADER = replace(FOLLOWER, name="n1", role="Leader")
 
 
-def test_members_that_follow_one_leader_and_have_applied_its_log_are_of_one_mind() -> None:
+def test_members_with_same_leader_and_log_have_converged() -> None:
     assert have_converged({"n1": LEADER, "n2": FOLLOWER})
 
 
-def test_who_is_no_member_need_not_agree() -> None:
-    stranger = replace(FOLLOWER, name="n3", leader=None, applied_index=0, addresses={})
-    assert have_converged({"n1": LEADER, "n2": FOLLOWER, "n3": stranger, "n4": None})
+def test_non_members_are_ignored() -> None:
+    non_member = replace(FOLLOWER, name="n3", leader=None, applied_index=0, addresses={})
+    assert have_converged({"n1": LEADER, "n2": FOLLOWER, "n3": non_member, "n4": None})
 
 
-def test_a_member_that_is_silent_or_behind_or_follows_nobody_does_not_agree() -> None:
+def test_silent_lagging_or_leaderless_member_prevents_convergence() -> None:
     for other in (None, replace(FOLLOWER, applied_index=8), replace(FOLLOWER, leader=None)):
         assert not have_converged({"n1": LEADER, "n2": other})
 
 
-def test_where_nobody_leads_nobody_agrees() -> None:
+def test_convergence_requires_a_leader() -> None:
     assert not have_converged({"n1": replace(LEADER, role="Follower"), "n2": FOLLOWER})
 
 
-def test_an_entry_that_all_have_and_nobody_knows_to_be_committed_is_not_agreed_on() -> None:
-    """Whoever reads now finds it nowhere, though it may have been acknowledged by the leader before this one."""
+def test_entry_beyond_commit_index_prevents_convergence() -> None:
+    """No read sees the entry yet, although the previous leader may have acknowledged it."""
     leader, follower = (replace(status, commit_index=8, applied_index=8) for status in (LEADER, FOLLOWER))
     assert not have_converged({"n1": leader, "n2": follower})
 
 
-def test_why_nodes_do_not_agree_is_said_in_a_sentence() -> None:
-    """Their numbers may be the same all the while."""
+def test_divergence_names_the_cause() -> None:
     other, behind = replace(FOLLOWER, log_digest="cd"), replace(FOLLOWER, applied_index=8)
     assert divergence([LEADER, other, None]) == "different logs are applied up to index 9"
-    assert divergence([replace(LEADER, role="Follower"), FOLLOWER]) == "nobody leads, although every fault is over"
-    assert divergence([LEADER, behind]).startswith("not all members are where n1, which leads, ")
+    assert divergence([replace(LEADER, role="Follower"), FOLLOWER]) == "there is no leader after all faults were healed"
+    assert divergence([LEADER, behind]).endswith("has not applied the whole log of leader n1")

@@ -1,4 +1,4 @@
-"""A history is what clients asked and were told, as it happened, in memory and in lines of JSON."""
+"""The history of operations, in memory and as JSON lines."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from bench.core.operations import (
     Transfer,
 )
 
-ASKED: list[tuple[Request, Response]] = [
+EXCHANGES: list[tuple[Request, Response]] = [
     (Put("k", "v"), Response(Outcome.OK, modify_index=3)),
     (
         Put("k", "v", client_id="me", sequence=4),
@@ -50,43 +50,43 @@ ASKED: list[tuple[Request, Response]] = [
 ]
 
 
-def recorded() -> tuple[History, list[Event]]:
+def recording_history() -> tuple[History, list[Event]]:
     events: list[Event] = []
     return History(events.append), events
 
 
-def test_what_is_written_makes_the_operations_that_are_in_memory() -> None:
-    history, events = recorded()
-    for at_s, (asked, told) in enumerate(ASKED):
-        number = history.invoked(at_s % 3, "n1", asked, at_s)
-        history.completed(number, told, at_s + 0.5)
+def test_history_round_trips_through_json_lines() -> None:
+    history, events = recording_history()
+    for at_s, (request, response) in enumerate(EXCHANGES):
+        number = history.invoked(at_s % 3, "n1", request, at_s)
+        history.completed(number, response, at_s + 0.5)
     lines = [encode(event) for event in events]
     assert [decode(line) for line in lines] == events
     assert operations(map(decode, lines)) == tuple(history)
-    assert [(operation.request, operation.response) for operation in history] == ASKED
+    assert [(operation.request, operation.response) for operation in history] == EXCHANGES
 
 
-def test_a_question_is_written_before_it_is_answered_and_its_answer_after() -> None:
-    history, events = recorded()
+def test_invocation_is_written_before_the_response_arrives() -> None:
+    history, events = recording_history()
     number = history.invoked(0, "n1", Put("k", "v"), 1.0)
     assert len(events) == 1
     history.completed(number, Response(Outcome.OK, modify_index=3), 2.0)
     assert [type(event).__name__ for event in events] == ["Invoked", "Completed"]
 
 
-def test_what_is_under_way_at_the_end_is_there_and_nobody_knows_what_came_of_it() -> None:
-    history, events = recorded()
+def test_operation_in_flight_has_unknown_outcome() -> None:
+    history, events = recording_history()
     first, second = (history.invoked(client, "n1", Put("k", str(client)), 1.0) for client in (0, 1))
     history.completed(second, Response(Outcome.OK, modify_index=3), 2.0)
-    for found in (tuple(history), operations(events)):
-        assert [operation.client for operation in found] == [1, 0]
-        assert (found[-1].response, found[-1].completed_s) == (NO_RESPONSE, math.inf)
+    for ops in (tuple(history), operations(events)):
+        assert [operation.client for operation in ops] == [1, 0]
+        assert (ops[-1].response, ops[-1].completed_s) == (NO_RESPONSE, math.inf)
     history.completed(first, Response(Outcome.UNKNOWN, "ReadTimeout"), 9.0)
     assert tuple(history)[-1].reason == "ReadTimeout"
 
 
-def test_a_try_that_is_under_way_leaves_a_write_that_was_acknowledged_as_it_is() -> None:
-    history, _ = recorded()
+def test_retry_in_flight_does_not_change_acknowledged_write() -> None:
+    history, _ = recording_history()
     write = Put("k", "v", client_id="me", sequence=1)
     history.completed(history.invoked(0, "n1", write, 1.0), Response(Outcome.OK, modify_index=3), 2.0)
     history.invoked(0, "n2", write, 3.0)
@@ -94,18 +94,18 @@ def test_a_try_that_is_under_way_leaves_a_write_that_was_acknowledged_as_it_is()
     assert (operation.outcome, operation.completed_s, len(operation.tries)) == (Outcome.OK, 2.0, 2)
 
 
-def test_events_of_no_one_history_are_refused() -> None:
-    history, events = recorded()
+def test_unpaired_events_are_rejected() -> None:
+    history, events = recording_history()
     number = history.invoked(0, "n1", Get("k"), 1.0)
     history.completed(number, Response(Outcome.OK), 2.0)
-    asked, answered = events
-    for wrong in ([answered], [asked, answered, answered], [asked, asked]):
-        with pytest.raises(ValueError, match="question 0"):
+    invoked, completed = events
+    for wrong in ([completed], [invoked, completed, completed], [invoked, invoked]):
+        with pytest.raises(ValueError, match="request 0"):
             operations(wrong)
 
 
-def test_a_line_has_only_what_is_not_as_usual() -> None:
-    history, events = recorded()
+def test_json_lines_omit_defaults() -> None:
+    history, events = recording_history()
     number = history.invoked(0, "n1", Put("k", "v"), 1.0)
     history.completed(number, Response(Outcome.OK, modify_index=3), 2.0)
     assert [encode(event) for event in events] == [

@@ -1,4 +1,4 @@
-"""When what of a case is played, on a cluster whose clock has run before."""
+"""The nemesis, on a cluster whose clock does not start at zero."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ THREE = ("n1", "n2", "n3")
 BEFORE_S = 3.0
 
 
-def played(*faults: AnyFault, kind: type[SimulatedCluster] = SimulatedCluster) -> SimulatedCluster:
+def run_faults(*faults: AnyFault, kind: type[SimulatedCluster] = SimulatedCluster) -> SimulatedCluster:
     schedule = Schedule(nodes=THREE, members=THREE, length_s=3.0, faults=faults)
     case = Case(schedule=schedule, settings=Settings(start_s=0.0), seed=3)
     cluster = kind(case.plan)
@@ -25,11 +25,11 @@ def played(*faults: AnyFault, kind: type[SimulatedCluster] = SimulatedCluster) -
     return cluster
 
 
-def test_a_fault_begins_and_ends_at_its_time_from_when_the_case_begins() -> None:
+def test_fault_times_are_relative_to_start_of_case() -> None:
     crash, clients = Crash(at_s=1.0, for_s=0.5, node="n2"), Clients(at_s=0.5, for_s=1.5, number=1)
-    cluster = played(crash, clients)
-    told = [(r["event"], r["fault"], r["at_s"]) for r in cluster.timeline if r["event"] in ("begins", "over")]
-    assert told == [
+    cluster = run_faults(crash, clients)
+    events = [(r["event"], r["fault"], r["at_s"]) for r in cluster.timeline if r["event"] in ("begins", "over")]
+    assert events == [
         ("begins", clients, pytest.approx(BEFORE_S + 0.5)),
         ("begins", crash, pytest.approx(BEFORE_S + 1.0)),
         ("over", crash, pytest.approx(BEFORE_S + 1.5)),
@@ -37,102 +37,102 @@ def test_a_fault_begins_and_ends_at_its_time_from_when_the_case_begins() -> None
     ]
 
 
-class Slow(SimulatedCluster):
-    """Whose nodes take two seconds to start."""
+class SlowStartCluster(SimulatedCluster):
+    """A cluster whose nodes take two seconds to start."""
 
     def await_started(self) -> float:
         self.pass_time(self.now_s + 2.0)
         return 2.0
 
 
-def test_where_nodes_take_long_to_start_faults_and_clients_wait_for_them() -> None:
-    cluster = played(Clients(at_s=0.0, for_s=1.0, number=3), Crash(at_s=1.0, for_s=0.5, node="n2"), kind=Slow)
+def test_slow_startup_postpones_faults_and_clients() -> None:
+    cluster = run_faults(
+        Clients(at_s=0.0, for_s=1.0, number=3), Crash(at_s=1.0, for_s=0.5, node="n2"), kind=SlowStartCluster
+    )
     (killed,) = [record["at_s"] for record in cluster.timeline if record["event"] == "kill"]
-    asked_s = min(one.invoked_s for one in cluster.history)
-    assert (killed, asked_s > BEFORE_S + 2.0) == (pytest.approx(BEFORE_S + 3.0), True)
+    invoked_s = min(op.invoked_s for op in cluster.history)
+    assert (killed, invoked_s > BEFORE_S + 2.0) == (pytest.approx(BEFORE_S + 3.0), True)
 
 
-def test_an_operator_asks_again_until_their_time_is_over_and_no_longer() -> None:
-    asks = Ask(at_s=0.5, for_s=1.5, node="n2", what=TakeSnapshot())
-    cluster = played(Crash(at_s=0.0, for_s=3.0, node="n2"), asks)
-    asked_s = [one.invoked_s - BEFORE_S for one in cluster.history if one.request == TakeSnapshot()]
-    assert len(asked_s) > 3
-    assert (asked_s[0], asked_s[-1] < 2.0) == (0.5, True)
+def test_admin_request_is_retried_until_its_interval_ends() -> None:
+    snapshot = Ask(at_s=0.5, for_s=1.5, node="n2", what=TakeSnapshot())
+    cluster = run_faults(Crash(at_s=0.0, for_s=3.0, node="n2"), snapshot)
+    invoked_s = [op.invoked_s - BEFORE_S for op in cluster.history if op.request == TakeSnapshot()]
+    assert len(invoked_s) > 3
+    assert (invoked_s[0], invoked_s[-1] < 2.0) == (0.5, True)
 
 
-def test_clients_ask_nothing_more_when_their_time_is_over() -> None:
-    cluster = played(Clients(at_s=0.5, for_s=1.5, number=4))
+def test_clients_stop_when_their_interval_ends() -> None:
+    cluster = run_faults(Clients(at_s=0.5, for_s=1.5, number=4))
     writes = [
-        one
-        for one in cluster.history
-        if isinstance(one.request, WriteRequest) and one.request.client_id != "last wishes"
+        op for op in cluster.history if isinstance(op.request, WriteRequest) and op.request.client_id != "last wishes"
     ]
-    of_clients = [one.invoked_s - BEFORE_S for one in writes]
-    assert 0.5 < min(of_clients) < max(of_clients) < 2.0
+    invoked_s = [op.invoked_s - BEFORE_S for op in writes]
+    assert 0.5 < min(invoked_s) < max(invoked_s) < 2.0
 
 
-def test_all_who_wish_something_in_the_end_are_served() -> None:
-    last = [one.request for one in played().history if one.outcome == "ok"][-2:]
-    assert [asked.freshness for asked in last if isinstance(asked, Get)] == ["linearizable", "lease"]
+def test_final_reads_are_served() -> None:
+    last = [op.request for op in run_faults().history if op.outcome == "ok"][-2:]
+    assert [request.freshness for request in last if isinstance(request, Get)] == ["linearizable", "lease"]
 
 
-class Starved(SimulatedCluster):
-    """Who asks it gets to see the answer eight seconds late, once all are agreed."""
+class StarvedCluster(SimulatedCluster):
+    """A cluster in which every wait overruns by eight seconds after convergence."""
 
     late_s = 0.0
 
     def converged(self) -> bool:
-        found = super().converged()
-        self.late_s = 8.0 if found else 0.0
-        return found
+        converged = super().converged()
+        self.late_s = 8.0 if converged else 0.0
+        return converged
 
     def pass_time(self, until_s: float) -> None:
         super().pass_time(until_s + self.late_s)
 
 
-def test_however_long_it_takes_to_ask_for_everything_nobody_has_waited_who_was_served() -> None:
-    cluster = played(Clients(at_s=0.5, for_s=1.5, number=1), kind=Starved)
+def test_served_requests_extend_the_recovery_deadline() -> None:
+    cluster = run_faults(Clients(at_s=0.5, for_s=1.5, number=1), kind=StarvedCluster)
     assert cluster.now_s > BEFORE_S + 40
 
 
 @pytest.mark.parametrize("what", [Leave("leader"), Leave("follower"), Join("follower"), Transfer("follower")])
-def test_whom_an_operator_names_by_a_role_is_a_node_when_it_is_asked_for(what: AdminRequest) -> None:
-    cluster = played(Ask(at_s=2.0, for_s=1.0, node="leader", what=what))
-    (asked,) = {one.request for one in cluster.history if isinstance(one.request, type(what))}
-    (named,) = {getattr(asked, field) for field in ("node", "to") if hasattr(asked, field)}
+def test_roles_in_admin_requests_are_resolved(what: AdminRequest) -> None:
+    cluster = run_faults(Ask(at_s=2.0, for_s=1.0, node="leader", what=what))
+    (request,) = {op.request for op in cluster.history if isinstance(op.request, type(what))}
+    (named,) = {getattr(request, field) for field in ("node", "to") if hasattr(request, field)}
     assert named in THREE
 
 
-def test_a_crash_at_the_beginning_is_a_node_that_starts_later() -> None:
-    cluster = played(Crash(at_s=0.0, for_s=1.0, node="n1"))
+def test_crash_at_time_zero_delays_first_start() -> None:
+    cluster = run_faults(Crash(at_s=0.0, for_s=1.0, node="n1"))
     starts_s = [record["at_s"] for record in cluster.evidence().traces["n1"] if record["event"] == "start"]
     assert len(starts_s) == 1
     assert starts_s[0] > BEFORE_S + 1.0
     assert "kill" not in [record["event"] for record in cluster.timeline]
 
 
-class Mortal(SimulatedCluster):
-    """Of which a node ends by itself once all are agreed, and clients served."""
+class LateCrashCluster(SimulatedCluster):
+    """A cluster in which a node exits just before the final check."""
 
     def check_final_state(self) -> None:
-        self.world.nodes["n2"].ended("it has had enough")
+        self.world.nodes["n2"].ended("injected exit")
         super().check_final_state()
 
 
-def test_a_node_that_has_stopped_by_itself_is_a_promise_broken() -> None:
-    with pytest.raises(ViolationError, match="no_node_crashes: n2 has stopped by itself"):
-        played(kind=Mortal)
+def test_unexpected_exit_is_a_violation() -> None:
+    with pytest.raises(ViolationError, match="no_node_crashes: n2 exited unexpectedly"):
+        run_faults(kind=LateCrashCluster)
 
 
-class Bereft(SimulatedCluster):
-    """Which loses its majority when every fault is over, without anybody noticing."""
+class LostMajorityCluster(SimulatedCluster):
+    """A cluster in which two nodes exit during recovery."""
 
     def converged(self) -> bool:
         for node in ("n2", "n3"):
-            self.world.nodes[node].ended("it has had enough")
+            self.world.nodes[node].ended("injected exit")
         return False
 
 
-def test_where_no_majority_is_left_it_is_told_who_has_stopped_and_not_that_none_agree() -> None:
-    with pytest.raises(ViolationError, match="no_node_crashes: n2 has stopped by itself"):
-        played(kind=Bereft)
+def test_crashed_majority_is_reported_as_crash_not_divergence() -> None:
+    with pytest.raises(ViolationError, match="no_node_crashes: n2 exited unexpectedly"):
+        run_faults(kind=LostMajorityCluster)

@@ -1,4 +1,4 @@
-"""What a person is told when nobody leads, or a question was not answered as hoped."""
+"""Error messages for a missing leader and for unsuccessful requests."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ NODES = ("n1", "n2", "n3", "n4", "n5")
 
 
 @pytest.mark.parametrize(
-    ("why", "said"),
+    ("blockers", "expected"),
     [
         (Blockers(), ""),
         (Blockers(paused=["n1"], down=["n2"]), "n1 is paused, n2 is down"),
@@ -33,12 +33,12 @@ NODES = ("n1", "n2", "n3", "n4", "n5")
         ),
     ],
 )
-def test_who_is_hindered_alike_is_named_together_and_each_pair_once(why: Blockers, said: str) -> None:
-    assert describe_blockers(why) == said
+def test_blockers_are_grouped_and_each_pair_appears_once(blockers: Blockers, expected: str) -> None:
+    assert describe_blockers(blockers) == expected
 
 
 @pytest.mark.parametrize(
-    ("why", "said"),
+    ("blockers", "expected"),
     [
         (Blockers(), "nobody follows right now; try again, or name one of n1, n2"),
         (Blockers(paused=["n1"]), "nobody follows right now: n1 is paused; resume, or name one of n1, n2"),
@@ -49,11 +49,11 @@ def test_who_is_hindered_alike_is_named_together_and_each_pair_once(why: Blocker
         ),
     ],
 )
-def test_what_to_do_is_what_mends_it(why: Blockers, said: str) -> None:
-    assert nobody("follower", NODES[:2], why) == said
+def test_missing_role_error_suggests_healing_commands(blockers: Blockers, expected: str) -> None:
+    assert nobody("follower", NODES[:2], blockers) == expected
 
 
-def test_who_asks_for_a_leader_that_nobody_is_hears_of_the_paused_the_dead_and_the_cut_off() -> None:
+def test_missing_leader_error_lists_active_faults() -> None:
     with SimulatedCluster(plan(5, seed=1)) as cluster:
         leader = cluster.wait_for_leader()
         first, second, third, fourth = (node for node in cluster.nodes if node != leader)
@@ -63,16 +63,16 @@ def test_who_asks_for_a_leader_that_nobody_is_hears_of_the_paused_the_dead_and_t
         cluster.kill(second)
         with pytest.raises(WaitTimeoutError, match=f"{third} is cut off from {fourth}$"):
             cluster.wait_for_leader(timeout_s=5)
-        with pytest.raises(NoSuchNodeError) as told:
+        with pytest.raises(NoSuchNodeError) as raised:
             cluster.resolve("leader")
-        said = str(told.value)
+        message = str(raised.value)
         dead = " and ".join(sorted([leader, second]))
-        assert all(words in said for words in (f"{dead} are down", f"{first} is paused")), said
-        assert f"{third} is cut off from {fourth}; resume, restart or heal, or name one of n1, n2" in said
+        assert all(part in message for part in (f"{dead} are down", f"{first} is paused")), message
+        assert f"{third} is cut off from {fourth}; resume, restart or heal, or name one of n1, n2" in message
 
 
 @pytest.mark.parametrize(
-    ("asked", "told", "said"),
+    ("sent", "response", "expected"),
     [
         (Delete("k"), Response(Outcome.FAILED, "key not found"), "there is no key k"),
         (
@@ -93,12 +93,10 @@ def test_who_asks_for_a_leader_that_nobody_is_hears_of_the_paused_the_dead_and_t
         (
             Put("k", "v"),
             Response(Outcome.UNKNOWN, "ReadTimeout"),
-            "n1 did not say: ReadTimeout (n2 is down); put k = v may or may not have happened, "
-            "look with: python -m bench get k --consistency consistent",
+            "n1 did not confirm: ReadTimeout (n2 is down); put k = v may or may not have happened, "
+            "check with: python -m bench get k --consistency consistent",
         ),
     ],
 )
-def test_a_question_that_was_not_served_leaves_no_doubt_of_what_is_known(
-    asked: Request, told: Response, said: str
-) -> None:
-    assert not_served(Operation(0, "n1", asked, told, 0, 1), "n2 is down") == said
+def test_request_error_states_whether_it_took_effect(sent: Request, response: Response, expected: str) -> None:
+    assert not_served(Operation(0, "n1", sent, response, 0, 1), "n2 is down") == expected

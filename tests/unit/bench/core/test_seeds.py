@@ -13,7 +13,7 @@ def test_seeds_are_sorted_and_unique() -> None:
 
 @pytest.mark.parametrize("text", ["", "x", "-1", "1-", "3-2", "1,,2", "²", "9" * 19])
 def test_invalid_seeds_are_refused(text: str) -> None:
-    with pytest.raises(UserError, match="is no seed"):
+    with pytest.raises(UserError, match="invalid seed"):
         parse_seeds(text)
 
 

@@ -1,4 +1,4 @@
-"""A block that runs for too long is ended, whatever it does."""
+"""Wall-clock time limits."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ LONG_S = 600.0
 
 
 @pytest.fixture(autouse=True)
-def strikes_come_quickly(monkeypatch: pytest.MonkeyPatch) -> None:
+def short_signal_interval(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bench.core.timeouts.AGAIN_S", SHORT_S)
 
 
@@ -29,7 +29,7 @@ def sleeps() -> None:
     time.sleep(LONG_S)
 
 
-def turns() -> None:
+def spins() -> None:
     while True:
         pass
 
@@ -54,7 +54,7 @@ def waits_for_a_thread() -> None:
         over.set()
 
 
-def goes_on_after_errors() -> None:
+def swallows_exceptions() -> None:
     while True:
         with suppress(Exception):
             sleeps()
@@ -68,86 +68,86 @@ def swallows_it_once() -> None:
 
 @pytest.mark.parametrize(
     "block",
-    [sleeps, turns, waits_for_an_event, waits_for_a_lock, waits_for_a_thread, goes_on_after_errors, swallows_it_once],
+    [sleeps, spins, waits_for_an_event, waits_for_a_lock, waits_for_a_thread, swallows_exceptions, swallows_it_once],
 )
-def test_a_block_that_would_not_end_is_ended(block: Callable[[], None]) -> None:
+def test_endless_block_is_interrupted(block: Callable[[], None]) -> None:
     with pytest.raises(TimeLimitError, match=r"still running after 0\.05 s"), time_limit(SHORT_S):
         block()
 
 
-def test_a_block_that_ends_in_time_is_left_alone() -> None:
+def test_fast_block_is_not_interrupted() -> None:
     with time_limit(LONG_S):
         pass
 
 
-def test_what_goes_wrong_in_time_is_told_as_it_is() -> None:
+def test_exception_within_limit_propagates() -> None:
     with pytest.raises(KeyError, match="its own"), time_limit(LONG_S):
         raise KeyError("its own")
 
 
-def test_a_block_that_swallows_it_and_ends_has_still_run_for_too_long() -> None:
+def test_swallowed_timeout_is_raised_after_the_block() -> None:
     with pytest.raises(TimeLimitError), time_limit(SHORT_S), suppress(BaseException):
         sleeps()
 
 
 @pytest.mark.parametrize("error", [ValueError("out of the way"), SystemExit(0)])
-def test_what_goes_wrong_after_the_limit_is_told_as_its_consequence(error: BaseException) -> None:
-    def fails_on_its_way_out() -> None:
+def test_exception_after_limit_is_chained_to_timeout(error: BaseException) -> None:
+    def fails_in_cleanup() -> None:
         try:
             sleeps()
         finally:
             raise error
 
-    with pytest.raises(TimeLimitError) as told, time_limit(SHORT_S):
-        fails_on_its_way_out()
-    assert told.value.__cause__ is error
+    with pytest.raises(TimeLimitError) as raised, time_limit(SHORT_S):
+        fails_in_cleanup()
+    assert raised.value.__cause__ is error
 
 
-def test_who_cleans_up_after_it_is_not_disturbed() -> None:
-    strikes = threading.Semaphore(0)
+def test_cleanup_is_not_interrupted() -> None:
+    signals = threading.Semaphore(0)
 
     def cleans_up() -> None:
         handler = signal.getsignal(SIGNAL)
         assert callable(handler)
 
-        def also_counted(number: int, frame: FrameType | None) -> None:
-            strikes.release()
+        def counting_handler(number: int, frame: FrameType | None) -> None:
+            signals.release()
             handler(number, frame)
 
         try:
             sleeps()
         finally:
-            signal.signal(SIGNAL, also_counted)
-            strikes.acquire()
+            signal.signal(SIGNAL, counting_handler)
+            signals.acquire()
 
-    with pytest.raises(TimeLimitError) as told, time_limit(SHORT_S):
+    with pytest.raises(TimeLimitError) as raised, time_limit(SHORT_S):
         cleans_up()
-    assert told.value.__context__ is None, "one strike, and no other after it"
+    assert raised.value.__context__ is None, "the block is interrupted only once"
 
 
-def test_afterwards_nothing_watches_any_more() -> None:
+def test_handler_and_watchdog_are_removed_afterwards() -> None:
     before = (signal.getsignal(SIGNAL), set(threading.enumerate()))
     with pytest.raises(TimeLimitError), time_limit(SHORT_S):
         sleeps()
     assert (signal.getsignal(SIGNAL), set(threading.enumerate())) == before
 
 
-def test_outside_of_the_main_thread_it_does_nothing() -> None:
-    told: list[str] = []
+def test_limit_has_no_effect_outside_main_thread() -> None:
+    results: list[str] = []
 
-    def play() -> None:
+    def run() -> None:
         with time_limit(0.001):
             threading.Event().wait(SHORT_S)
-        told.append("to its end")
+        results.append("finished")
 
-    beside = threading.Thread(target=play)
-    beside.start()
-    beside.join()
-    assert told == ["to its end"]
+    thread = threading.Thread(target=run)
+    thread.start()
+    thread.join()
+    assert results == ["finished"]
 
 
-def test_what_cannot_be_interrupted_is_left_to_the_last_resort(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Here that ends the command which `os.system` waits for."""
+def test_uninterruptible_block_triggers_last_resort(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The callback kills the command that `os.system` waits for."""
     monkeypatch.setattr(timeouts, "GRACE_S", SHORT_S)
 
     def end() -> None:

@@ -1,4 +1,4 @@
-"""What clients ask, and how it is written down."""
+"""Workloads, retries and pacing."""
 
 from __future__ import annotations
 
@@ -51,32 +51,31 @@ REFUSED = Response(Outcome.FAILED, "not leader")
 OVERWRITTEN = Response(Outcome.FAILED, "overwritten")
 MISMATCH = Response(Outcome.FAILED, "cas mismatch")
 
-SECOND = Put("k", "v", client_id="me", sequence=2)
-"""A client's second write."""
+SECOND_WRITE = Put("k", "v", client_id="me", sequence=2)
 
 
-class Noting:
-    """A client whose every question is answered like this, and put into a history."""
+class StubClient:
+    """A client that gets a fixed response to every request and records its history."""
 
-    def __init__(self, told: Response) -> None:
+    def __init__(self, response: Response) -> None:
         self.history = History()
-        self._told = told
-        self.client = Client(self._ask)
+        self._response = response
+        self.client = Client(self._send)
 
-    def _ask(self, asked: Request) -> Operation:
-        return self.history.completed(self.history.invoked(1, "n1", asked, 1.0), self._told, 2.0)
+    def _send(self, request: Request) -> Operation:
+        return self.history.completed(self.history.invoked(1, "n1", request, 1.0), self._response, 2.0)
 
     @property
     def parts(self) -> list[Operation]:
         return [part for operation in self.history for part in key_by_key(operation)]
 
 
-def test_of_a_batch_each_part_is_an_operation_of_its_key() -> None:
-    noting = Noting(LOST)
-    noting.client.set_all({"a": "1", "b": "2"})
-    noting.client.set_all({"a": "3", "b": "4"}, {"a": 0, "b": 7})
-    noting.client.delete_all(["a", "b"])
-    assert [part.request for part in noting.parts] == [
+def test_batch_write_splits_into_single_key_operations() -> None:
+    stub = StubClient(LOST)
+    stub.client.set_all({"a": "1", "b": "2"})
+    stub.client.set_all({"a": "3", "b": "4"}, {"a": 0, "b": 7})
+    stub.client.delete_all(["a", "b"])
+    assert [part.request for part in stub.parts] == [
         Put("a", "1"),
         Put("b", "2"),
         Cas("a", "3", 0),
@@ -84,71 +83,71 @@ def test_of_a_batch_each_part_is_an_operation_of_its_key() -> None:
         Delete("a"),
         Delete("b"),
     ]
-    assert {(part.response, part.invoked_s, part.completed_s) for part in noting.parts} == {(LOST, 1.0, 2.0)}
+    assert {(part.response, part.invoked_s, part.completed_s) for part in stub.parts} == {(LOST, 1.0, 2.0)}
 
 
-def test_what_a_read_of_several_keys_found_is_read_key_by_key() -> None:
-    noting = Noting(Response(Outcome.OK, result={"a": "1"}))
-    assert noting.client.get_all(["a", "b"]).values == {"a": "1"}
-    assert [(read.request, read.value) for read in noting.parts] == [(Get("a"), "1"), (Get("b"), None)]
+def test_batch_read_splits_into_single_key_reads() -> None:
+    stub = StubClient(Response(Outcome.OK, result={"a": "1"}))
+    assert stub.client.get_all(["a", "b"]).values == {"a": "1"}
+    assert [(read.request, read.value) for read in stub.parts] == [(Get("a"), "1"), (Get("b"), None)]
 
 
-def test_what_an_operator_asks_is_in_the_history_as_it_is_and_is_of_no_key() -> None:
-    noting = Noting(DONE)
-    noting.client.join("n4")
-    noting.client.leave("n4")
-    noting.client.transfer("n2")
-    noting.client.snapshot()
-    asked = [operation.request for operation in noting.history]
-    assert asked == [Join("n4"), Leave("n4"), Transfer("n2"), TakeSnapshot()]
-    assert not noting.parts
+def test_admin_requests_are_recorded_and_have_no_keys() -> None:
+    stub = StubClient(DONE)
+    stub.client.join("n4")
+    stub.client.leave("n4")
+    stub.client.transfer("n2")
+    stub.client.snapshot()
+    requests = [operation.request for operation in stub.history]
+    assert requests == [Join("n4"), Leave("n4"), Transfer("n2"), TakeSnapshot()]
+    assert not stub.parts
 
 
-def history_of(*answers: Response, asked: Request = SECOND) -> Operation:
-    """All tries of one write: try `n` is of node `n`, and takes a second."""
+def merged_write(*responses: Response, request: Request = SECOND_WRITE) -> Operation:
+    """Record one attempt per response and merge them. Attempt `n` goes to node `n` and takes a second."""
     history = History()
-    for number, told in enumerate(answers, 1):
-        history.completed(history.invoked(1, f"n{number}", asked, 2.0 * number), told, 2.0 * number + 1)
+    for number, response in enumerate(responses, 1):
+        history.completed(history.invoked(1, f"n{number}", request, 2.0 * number), response, 2.0 * number + 1)
     (operation,) = history
     return operation
 
 
-def test_the_tries_of_a_write_are_one_operation_from_the_first_question_to_the_last_answer() -> None:
-    write = history_of(LOST, REFUSED, DONE)
+def test_attempts_of_a_write_merge_into_one_operation() -> None:
+    write = merged_write(LOST, REFUSED, DONE)
     assert (write.outcome, write.modify_index, write.node) == (Outcome.OK, 7, "n3")
     assert (write.invoked_s, write.completed_s) == (2.0, 7.0)
     assert write.tries == (Try("n1", 2.0), Try("n2", 4.0), Try("n3", 6.0))
 
 
-def test_a_write_has_failed_only_when_none_of_its_tries_can_take_effect_any_more() -> None:
-    assert history_of(REFUSED, OVERWRITTEN).outcome is Outcome.FAILED
-    assert history_of(LOST, OVERWRITTEN).outcome is Outcome.UNKNOWN
-    assert history_of(LOST, OVERWRITTEN, REFUSED).outcome is Outcome.UNKNOWN
+def test_write_fails_only_if_every_attempt_fails() -> None:
+    assert merged_write(REFUSED, OVERWRITTEN).outcome is Outcome.FAILED
+    assert merged_write(LOST, OVERWRITTEN).outcome is Outcome.UNKNOWN
+    assert merged_write(LOST, OVERWRITTEN, REFUSED).outcome is Outcome.UNKNOWN
 
 
-def test_what_a_state_machine_said_to_one_try_holds_for_all_of_them_in_any_order() -> None:
-    assert history_of(LOST, MISMATCH).outcome is Outcome.FAILED
-    assert history_of(MISMATCH, LOST).outcome is Outcome.FAILED
-    assert history_of(DONE, LOST).outcome is Outcome.OK
+def test_decision_holds_for_all_attempts_in_any_order() -> None:
+    assert merged_write(LOST, MISMATCH).outcome is Outcome.FAILED
+    assert merged_write(MISMATCH, LOST).outcome is Outcome.FAILED
+    assert merged_write(DONE, LOST).outcome is Outcome.OK
 
 
-def test_a_try_that_is_under_way_leaves_its_write_open() -> None:
+def test_attempt_in_flight_leaves_write_unknown() -> None:
     history = History()
-    history.completed(history.invoked(1, "n1", SECOND, 1.0), REFUSED, 2.0)
-    history.invoked(1, "n2", SECOND, 3.0)
+    history.completed(history.invoked(1, "n1", SECOND_WRITE, 1.0), REFUSED, 2.0)
+    history.invoked(1, "n2", SECOND_WRITE, 3.0)
     (write,) = history
     assert (write.outcome, write.invoked_s, write.completed_s) == (Outcome.UNKNOWN, 1.0, math.inf)
 
 
 @pytest.mark.parametrize("other", [{"client_id": "you"}, {"sequence": 3}, {"key": "l"}])
-def test_writes_of_other_clients_sequences_and_keys_are_operations_of_their_own(other: dict[str, Any]) -> None:
+def test_different_writes_are_not_merged(other: dict[str, Any]) -> None:
     history = History()
-    for asked in (SECOND, with_changes(SECOND, **other)):
-        history.completed(history.invoked(1, "n1", asked, 1.0), DONE, 2.0)
+    for request in (SECOND_WRITE, with_changes(SECOND_WRITE, **other)):
+        history.completed(history.invoked(1, "n1", request, 1.0), DONE, 2.0)
     assert [operation.tries for operation in history] == [(), ()]
 
 
-def test_two_writes_that_say_not_whose_they_are_are_two() -> None:
+def test_writes_without_client_id_are_not_merged() -> None:
     history = History()
     for _ in range(2):
         history.completed(history.invoked(1, "n1", Put("k", "v"), 1.0), DONE, 2.0)
@@ -161,136 +160,136 @@ def three_puts(seen: list[Operation]) -> OpGenerator:
         seen.append((yield Put(key, "v")))
 
 
-def answered(asked: Request | None, told: Response) -> Operation:
-    assert asked is not None
-    return Operation(1, "n1", asked, told, 1.0, 2.0)
+def completed(request: Request | None, response: Response) -> Operation:
+    assert request is not None
+    return Operation(1, "n1", request, response, 1.0, 2.0)
 
 
-def test_a_write_is_asked_for_with_one_sequence_until_it_is_decided_and_a_read_without() -> None:
+def test_retries_keep_the_sequence_number_and_reads_have_none() -> None:
     seen: list[Operation] = []
-    script = retrying(three_puts(seen), "me")
-    read = next(script)
+    generator = retrying(three_puts(seen), "me")
+    read = next(generator)
     assert read == Get("a")
-    assert script.send(answered(read, LOST)) == read
-    write = script.send(answered(read, DONE))
+    assert generator.send(completed(read, LOST)) == read
+    write = generator.send(completed(read, DONE))
     assert write == Put("a", "v", client_id="me", sequence=1)
-    assert [script.send(answered(write, told)) for told in (LOST, REFUSED, OVERWRITTEN)] == [write] * 3
-    read = script.send(answered(write, DONE))
+    assert [generator.send(completed(write, response)) for response in (LOST, REFUSED, OVERWRITTEN)] == [write] * 3
+    read = generator.send(completed(write, DONE))
     assert read == Get("b")
-    assert script.send(answered(read, DONE)) == Put("b", "v", client_id="me", sequence=2)
-    assert [(one.outcome, len(one.tries)) for one in seen] == [(Outcome.OK, 4)]
+    assert generator.send(completed(read, DONE)) == Put("b", "v", client_id="me", sequence=2)
+    assert [(op.outcome, len(op.tries)) for op in seen] == [(Outcome.OK, 4)]
 
 
-def test_a_mismatch_is_no_reason_to_ask_again() -> None:
+def test_cas_mismatch_is_not_retried() -> None:
     seen: list[Operation] = []
-    script = retrying(three_puts(seen), "me")
-    refused = answered(script.send(answered(next(script), DONE)), MISMATCH)
-    assert script.send(refused) == Get("b")
+    generator = retrying(three_puts(seen), "me")
+    refused = completed(generator.send(completed(next(generator), DONE)), MISMATCH)
+    assert generator.send(refused) == Get("b")
     assert seen == [refused]
 
 
-def test_who_is_not_served_asks_the_next_node_for_the_same_write() -> None:
-    talker = ClientState(retrying(three_puts([]), "me"), ["n1", "n2", "n3"])
-    talker.on_response(answered(talker.asks, DONE))
-    asked = []
-    for told in (LOST, REFUSED, DONE):
-        asked.append((talker.node, talker.asks))
-        talker.on_response(answered(talker.asks, told))
+def test_unserved_client_retries_on_next_node() -> None:
+    client = ClientState(retrying(three_puts([]), "me"), ["n1", "n2", "n3"])
+    client.on_response(completed(client.asks, DONE))
+    attempts = []
+    for response in (LOST, REFUSED, DONE):
+        attempts.append((client.node, client.asks))
+        client.on_response(completed(client.asks, response))
     write = Put("a", "v", client_id="me", sequence=1)
-    assert asked == [("n1", write), ("n2", write), ("n3", write)]
-    assert (talker.node, talker.acknowledged) == ("n3", 1)
+    assert attempts == [("n1", write), ("n2", write), ("n3", write)]
+    assert (client.node, client.acknowledged) == ("n3", 1)
 
 
-def test_who_has_asked_everything_asks_nothing_more() -> None:
-    talker = ClientState(until_done(Put("k", "v"), may_go_on=lambda: True), ["n1", "n2"])
-    talker.on_response(answered(talker.asks, REFUSED))
-    assert talker.asks == Put("k", "v")
-    talker.on_response(answered(talker.asks, DONE))
-    assert talker.asks is None
+def test_until_done_stops_after_success() -> None:
+    client = ClientState(until_done(Put("k", "v"), may_retry=lambda: True), ["n1", "n2"])
+    client.on_response(completed(client.asks, REFUSED))
+    assert client.asks == Put("k", "v")
+    client.on_response(completed(client.asks, DONE))
+    assert client.asks is None
 
 
-def test_what_is_asked_for_until_it_is_done_is_given_up_when_whoever_asks_may_not_go_on() -> None:
-    talker = ClientState(until_done(Put("k", "v"), may_go_on=lambda: False), ["n1"])
-    talker.on_response(answered(talker.asks, LOST))
-    assert talker.asks is None
+def test_until_done_stops_when_retry_is_not_allowed() -> None:
+    client = ClientState(until_done(Put("k", "v"), may_retry=lambda: False), ["n1"])
+    client.on_response(completed(client.asks, LOST))
+    assert client.asks is None
 
 
-def test_a_batch_is_one_write_however_often_it_is_asked_for() -> None:
+def test_retried_batch_is_one_write() -> None:
     batch = SetAll((Item("a", "1"), Item("b", "2")), client_id="me", sequence=1)
-    tries = [answered(batch, LOST), answered(batch, DONE)]
+    tries = [completed(batch, LOST), completed(batch, DONE)]
     assert [part.request for part in key_by_key(as_one(*tries))] == [Put("a", "1"), Put("b", "2")]
 
 
-# The workloads by name
+# Named workloads
 
 
 def written(name: str, client: int) -> Iterator[tuple[str, str]]:
-    """What a client writes to which key if each of its questions is answered as it hopes."""
-    script = script_of(name, client, random.Random(client))
-    asked = next(script)
+    """Yield the keys and values that a client writes if every request succeeds."""
+    generator = script_of(name, client, random.Random(client))
+    request = next(generator)
     for index in range(1, 300):
-        for part in key_by_key(answered(asked, DONE)):
+        for part in key_by_key(completed(request, DONE)):
             if isinstance(part.request, Put | Cas):
                 yield part.request.key, part.request.value
-        asked = script.send(answered(asked, Response(Outcome.OK, modify_index=index)))
+        request = generator.send(completed(request, Response(Outcome.OK, modify_index=index)))
 
 
 @pytest.mark.parametrize("name", sorted(set(WORKLOADS) - {"counter"}))
-def test_no_two_writes_of_a_workload_leave_the_same_at_a_key(name: str) -> None:
-    """A read then says whose write it saw."""
+def test_written_values_are_unique_per_key(name: str) -> None:
+    """Unique values let a checker match each read to its write."""
     counted = Counter((*written(name, 1), *written(name, 2)))
     assert len(counted) > 20
     assert max(counted.values()) == 1
 
 
 @pytest.mark.parametrize("name", sorted(set(WORKLOADS) - {"counter"}))
-def test_a_client_that_retries_says_whose_each_write_is_and_another_never_asks_twice(name: str) -> None:
+def test_only_retrying_clients_number_and_repeat_writes(name: str) -> None:
     for retries in (True, False):
-        script = script_of(name, 7, random.Random(7), retries=retries)
-        asked = next(script)
-        while not isinstance(asked, Put | Cas | SetAll):
-            asked = script.send(answered(asked, DONE))
-        assert (asked.client_id, asked.sequence > 0) == (("client-7", True) if retries else ("", False))
-        assert (script.send(answered(asked, LOST)) == asked) is retries
+        generator = script_of(name, 7, random.Random(7), retries=retries)
+        request = next(generator)
+        while not isinstance(request, Put | Cas | SetAll):
+            request = generator.send(completed(request, DONE))
+        assert (request.client_id, request.sequence > 0) == (("client-7", True) if retries else ("", False))
+        assert (generator.send(completed(request, LOST)) == request) is retries
 
 
-def test_a_client_that_does_not_know_what_is_there_finds_out_before_it_changes_it() -> None:
-    script = script_of("append", 1, random.Random(3), retries=False)
-    asked = next(script)
+def test_client_reads_current_value_after_cas_mismatch() -> None:
+    generator = script_of("append", 1, random.Random(3), retries=False)
+    request = next(generator)
     seen: list[Request] = []
     while len(seen) < 40:
-        seen.append(asked)
-        match asked:
+        seen.append(request)
+        match request:
             case Cas(expected_index=0):
-                asked = script.send(answered(asked, Response(Outcome.FAILED, "cas mismatch", modify_index=9)))
+                request = generator.send(completed(request, Response(Outcome.FAILED, "cas mismatch", modify_index=9)))
             case Cas():
-                assert asked.expected_index == 9
-                assert asked.value.startswith("before 1.")
-                asked = script.send(answered(asked, LOST))
+                assert request.expected_index == 9
+                assert request.value.startswith("before 1.")
+                request = generator.send(completed(request, LOST))
             case _:
-                asked = script.send(answered(asked, Response(Outcome.OK, result="before")))
-    assert any(isinstance(one, Cas) and one.expected_index for one in seen)
+                request = generator.send(completed(request, Response(Outcome.OK, result="before")))
+    assert any(isinstance(op, Cas) and op.expected_index for op in seen)
 
 
-def test_lists_and_counters_are_begun_anew_before_they_are_long() -> None:
+def test_lists_and_counters_move_to_new_keys() -> None:
     for name, kind in (("append", LIST), ("counter", COUNTER)):
         keys = dict.fromkeys(key for key, _ in written(name, 1))
         assert len(keys) > 4
         assert all(key.startswith(kind) for key in keys)
 
 
-def test_a_closed_loop_pauses_after_each_answer_however_late_it_came() -> None:
+def test_closed_loop_pause_ignores_latency() -> None:
     pace = Rate(0.25)
-    assert [pace.wait_s(asking_s, 0.5) for asking_s in (0.0, 3.0)] == [0.25, 0.25]
+    assert [pace.wait_s(latency_s, 0.5) for latency_s in (0.0, 3.0)] == [0.25, 0.25]
 
 
-def test_a_rate_is_kept_as_long_as_answers_come_in_time() -> None:
+def test_fixed_rate_subtracts_latency_from_pause() -> None:
     pace = Rate(rate_per_s=10)
-    assert [pace.wait_s(asking_s, 0.5) for asking_s in (0.0, 0.04, 3.0)] == pytest.approx([0.1, 0.06, 0.0])
+    assert [pace.wait_s(latency_s, 0.5) for latency_s in (0.0, 0.04, 3.0)] == pytest.approx([0.1, 0.06, 0.0])
 
 
 @pytest.mark.parametrize(("pace", "least", "most"), [(Rate(rate_per_s=50), 60, 120), (Rate(1.0), 2, 20)])
-def test_clients_ask_as_often_as_their_pace_says(pace: Rate, least: int, most: int) -> None:
+def test_clients_follow_their_rate(pace: Rate, least: int, most: int) -> None:
     cluster = cluster_of_three()
     with cluster:
         cluster.wait_for_leader()
@@ -299,18 +298,18 @@ def test_clients_ask_as_often_as_their_pace_says(pace: Rate, least: int, most: i
         assert least <= len(list(cluster.history)) <= most
 
 
-def test_clients_of_several_workloads_never_take_one_another_s_names() -> None:
+def test_concurrent_workloads_write_distinct_keys() -> None:
     cluster = cluster_of_three()
     with cluster:
         cluster.wait_for_leader()
         with cluster.workload("keys", 2), cluster.workload("keys", 2), cluster.writing(2):
             cluster.pass_time(cluster.now_s + 1)
-        keys = Counter(one.request.key for one in cluster.history if isinstance(one.request, Put))
+        keys = Counter(op.request.key for op in cluster.history if isinstance(op.request, Put))
         assert len(keys) > 20
         assert max(keys.values()) == 1
 
 
-def test_there_is_no_workload_of_another_name() -> None:
+def test_unknown_workload_is_rejected() -> None:
     with (
         pytest.raises(LookupError, match="there is no workload 'mixd'; there are keys, plain, register"),
         cluster_of_three().workload("mixd"),

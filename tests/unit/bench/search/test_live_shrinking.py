@@ -18,7 +18,7 @@ CASE = Case(schedule=Schedule(nodes=NODES, members=NODES, length_s=5, faults=FAU
 LOST_WRITE, OTHER_BUG = Finding("lost_write", Verdict.INVALID, ""), Finding("other", Verdict.INVALID, "")
 
 
-def test_a_case_keeps_the_fault_that_its_bug_needs_although_only_every_second_try_shows_it() -> None:
+def test_intermittent_failure_keeps_the_fault_it_needs() -> None:
     def run_cases(cases: Iterable[Case]) -> Generator[Run, None, None]:
         for number, case in enumerate(cases):
             crashes = any(isinstance(fault, Crash) for fault in case.schedule.faults)
