@@ -48,7 +48,7 @@ from bench.core.operations import (
 from bench.core.phrases import Blockers, describe_blockers, in_term, nobody
 from bench.core.schedule import AnyFault
 from bench.core.verdict import Finding, Verdict
-from bench.core.workload import FULL_SPEED, OpGenerator, Rate, distinct_writes, needs_of, script_of
+from bench.core.workload import FULL_SPEED, OpGenerator, Rate, distinct_writes, make_generator, needs_of
 from faults.errors import UserError
 from faults.keep_on_failure import KeepOnFailure
 from faults.links import CLIENT, Link
@@ -414,9 +414,9 @@ class Cluster(abc.ABC):
 
     def check_final_state(self) -> None:
         """Run the checks that need a converged cluster, at the end of a case. Raises ViolationError."""
-        self.all_must_run()
+        self.check_all_running()
 
-    def all_must_run(self) -> None:
+    def check_all_running(self) -> None:
         """Raise ViolationError if a node has exited unexpectedly. Call this after all faults are healed."""
         for node in self.nodes:
             if not self.is_running(node) and node not in self._without_port:
@@ -817,7 +817,7 @@ class Cluster(abc.ABC):
             self._must_can(need)
         numbers = [next(self._series) for _ in range(clients)]
         rngs = {number: random.Random(f"{self.plan.seed}/workload/{number}") for number in numbers}
-        return [script_of(workload, number, rng, retries=retries) for number, rng in rngs.items()]
+        return [make_generator(workload, number, rng, retries=retries) for number, rng in rngs.items()]
 
     # Waiting
 

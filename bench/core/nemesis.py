@@ -51,7 +51,7 @@ from bench.core.schedule import (
     Pause,
     SlowDisk,
 )
-from bench.core.workload import FULL_SPEED, OpGenerator, Rate, script_of, until_done
+from bench.core.workload import FULL_SPEED, OpGenerator, Rate, make_generator, until_done
 from faults.nodes import NodeKind, NodeState
 
 PAUSE_S = 0.25
@@ -64,12 +64,12 @@ RECOVERY_POLL_S = 0.05
 STATUS_POLL_S = 0.1
 REJOIN_INTERVAL_S = 1.0
 """Interval between requests to correct a member's address."""
-PATIENCE = 20
+RECOVERY_TIMEOUTS = 20
 """Election timeouts allowed for convergence and service after the last fault."""
 READ_BATCH_SIZE = 500
 RECOVERY_CHECKS = ("nodes_converge", "service_recovers")
 """Liveness checks, which interference by the bench can cause to fail."""
-LAST_WISHES = (
+FINAL_PROBES = (
     Put("end", "1", client_id="last wishes", sequence=1),
     Get("end", Freshness.LINEARIZABLE),
     Get("end", Freshness.LEASE),
@@ -207,7 +207,7 @@ class Nemesis:
         case = self.case
         numbers = list(itertools.islice(self._clients, fault.number))
         generators = [
-            script_of(case.workload, number, self._random(f"client/{number}"), retries=case.retries)
+            make_generator(case.workload, number, self._random(f"client/{number}"), retries=case.retries)
             for number in numbers
         ]
         workers = self._workers(generators, self.cluster.nodes, Rate(PAUSE_S, case.rate_per_s))
@@ -272,13 +272,13 @@ class Nemesis:
             read_back = acknowledged
             self._wait_until_converged(deadline_s)
             deadline_s = self._read_back(deadline_s)
-        for probe in LAST_WISHES:
+        for probe in FINAL_PROBES:
             deadline_s = self._wait_until_served([probe], deadline_s)
         self.cluster.check_final_state()
 
     def _next_deadline_s(self) -> float:
         """Return the deadline for progress that is due from now on."""
-        return self.cluster.now_s + PATIENCE * self.case.settings.election_timeout_s
+        return self.cluster.now_s + RECOVERY_TIMEOUTS * self.case.settings.election_timeout_s
 
     def _residual_delay_s(self) -> float:
         """Return how long delayed messages, fsyncs and restarts can outlast the faults that caused them."""
@@ -295,7 +295,7 @@ class Nemesis:
             while self._misaddressed_members() or not cluster.converged():
                 if cluster.now_s >= deadline_s:
                     # Report a crashed node first: it may be the reason why there is no majority.
-                    cluster.all_must_run()
+                    cluster.check_all_running()
                     statuses = cluster.statuses()
                     details = tuple(f"{node}: {status or 'silent'}" for node, status in statuses.items())
                     leader = leader_among(statuses.values())

@@ -266,9 +266,9 @@ RESERVED_KEYS = (".", "..")
 """Path segments that URL normalization removes."""
 NON_TEXT_CATEGORIES = ("Cc", "Cs", "Zl", "Zp")
 """Unicode categories of control characters, surrogates and line separators."""
-LONGEST_KEY = 4096
+MAX_KEY_BYTES = 4096
 """In bytes of UTF-8. Percent-encoding can triple the size, and servers accept URLs of about 16 KiB."""
-LARGEST_REQUEST = 512 * 1024
+MAX_REQUEST_BYTES = 512 * 1024
 """In bytes of JSON. The built-in node accepts a body of 1 MiB, in which a key may appear twice."""
 
 
@@ -277,8 +277,8 @@ def check_key(key: str) -> str:
     # isprintable() is a fast path: checking each character is slow.
     if not key or key in RESERVED_KEYS or not (key.isprintable() or all(map(_is_text, key))):
         raise UserError(f"invalid key {key!r}: must not be empty, . or .., or contain control characters")
-    if len(key) * 4 > LONGEST_KEY and (size := len(key.encode())) > LONGEST_KEY:
-        raise UserError(f"invalid key {key[:20]!r}...: it has {size} bytes; use at most {LONGEST_KEY}")
+    if len(key) * 4 > MAX_KEY_BYTES and (size := len(key.encode())) > MAX_KEY_BYTES:
+        raise UserError(f"invalid key {key[:20]!r}...: it has {size} bytes; use at most {MAX_KEY_BYTES}")
     return key
 
 
@@ -301,8 +301,8 @@ def check(request: Request) -> None:
         size = len(msgspec.json.encode(request))
     except UnicodeEncodeError as error:
         raise UserError(f"{error.object[error.start : error.end]!r} in a value is not valid UTF-8") from None
-    if size > LARGEST_REQUEST:
-        raise UserError(f"a request of {size} bytes is too large; write at most {LARGEST_REQUEST} at once")
+    if size > MAX_REQUEST_BYTES:
+        raise UserError(f"a request of {size} bytes is too large; write at most {MAX_REQUEST_BYTES} at once")
 
 
 Q = TypeVar("Q", bound=msgspec.Struct)

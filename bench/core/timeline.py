@@ -16,7 +16,7 @@ from bench.core.schedule import FullDisk, JoinAtWrongAddress, Move, SlowDisk
 from faults.active import FAILED_FSYNC, FULL_DISK, NO_MEMORY, SLOW_DISK
 from faults.links import Kind, LinkState
 
-MAX_LISTED = 4
+FEW = 4
 """Maximum number of operations, per client or in a row, that are listed individually."""
 LOG_LINES = 2000
 DECIMALS = 6
@@ -29,12 +29,12 @@ def lines(evidence: Evidence) -> list[str]:
     traced = (event_of(record) for record in _traced(evidence) if record["event"] in (*STARTS, "stop", "role"))
     rows: list[tuple[Event, Operation | None]] = [(event, None) for event in (*actions(evidence.timeline), *traced)]
     counts = Counter(operation.client for operation in evidence.history)
-    rows += [(_request(op), op if counts[op.client] > MAX_LISTED else None) for op in evidence.history]
+    rows += [(_request(op), op if counts[op.client] > FEW else None) for op in evidence.history]
     rows = sorted((row for row in rows if row[0].at_s <= end_s), key=lambda row: row[0].at_s)
     shown: list[Event] = []
     for _, group in itertools.groupby(rows, key=lambda row: row[1] is None):
         events, busy = zip(*group, strict=True)
-        shown += [_summarize(busy)] if busy[0] is not None and len(busy) > MAX_LISTED else events
+        shown += [_summarize(busy)] if busy[0] is not None and len(busy) > FEW else events
     return [_line(event) for event in shown]
 
 

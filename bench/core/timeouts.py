@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator
 
 SIGNAL = signal.SIGUSR2
 """Not SIGALRM, which pytest-timeout uses."""
-AGAIN_S = 1.0
+SIGNAL_INTERVAL_S = 1.0
 """Interval between signals once the limit is reached."""
 GRACE_S = 30.0
 """Time allowed for uninterrupted cleanup, and for signals to go unhandled before the last resort."""
@@ -66,7 +66,7 @@ def time_limit(seconds: float) -> Iterator[None]:
         while not ended.is_set():
             signal.pthread_kill(main, SIGNAL)
             unhandled_s = time.monotonic() - max(began_s, _last_handled_s[0])
-            if not ended.wait(AGAIN_S) and _last_resort and unhandled_s > GRACE_S:
+            if not ended.wait(SIGNAL_INTERVAL_S) and _last_resort and unhandled_s > GRACE_S:
                 _last_resort[-1]()
 
     def on_signal(*_: object) -> None:

@@ -310,7 +310,7 @@ def workloads(without: Collection[str]) -> list[str]:
     return [name for name in WORKLOADS if not {*without}.intersection(needs_of(name, retries=False))]
 
 
-def script_of(workload: str, client: int, rng: random.Random, *, retries: bool = True) -> OpGenerator:
+def make_generator(workload: str, client: int, rng: random.Random, *, retries: bool = True) -> OpGenerator:
     """Return one client's operation generator. Raises LookupError for an unknown workload."""
     if workload not in WORKLOADS:
         raise LookupError(f"there is no workload {workload!r}; there are {', '.join(WORKLOADS)}")

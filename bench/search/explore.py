@@ -15,7 +15,7 @@ from bench.core.random_schedules import generate
 from bench.core.schedule import Schedule
 from bench.core.verdict import Visibility
 from bench.core.workload import workloads
-from bench.search.kill_loops import storm_of
+from bench.search.kill_loops import kill_loop_case
 from bench.search.pool import freeze, processes
 from bench.search.trial import Violation, run_trial
 from bench.systems import OURS
@@ -48,7 +48,9 @@ class SearchSpace(NamedTuple):
 
     def case_of(self, seed: int) -> Case:
         if self.system != OURS and seed % KILL_LOOP_EVERY == 0 and "bulk" in workloads(self.without):
-            return storm_of(seed, self.nodes, self.length_s, workload="bulk").without(self.without).on(self.system)
+            return (
+                kill_loop_case(seed, self.nodes, self.length_s, workload="bulk").without(self.without).on(self.system)
+            )
         case = case_of(seed, self.nodes, self.flaw, self.length_s).without(self.without)
         return case if self.system == OURS else _adapt_to_third_party(case, self.without).on(self.system)
 

@@ -23,7 +23,7 @@ UP_S = (0.8, 1.5)
 LATENCY_MS = 10
 
 
-def storm_of(seed: int, nodes: int, length_s: float | None, *, workload: str) -> Case:
+def kill_loop_case(seed: int, nodes: int, length_s: float | None, *, workload: str) -> Case:
     """Return the seed's kill-loop case."""
     rng = random.Random(f"{seed}/storm")
     names = tuple(f"n{number}" for number in range(1, nodes + 1))

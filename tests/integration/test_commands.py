@@ -221,7 +221,7 @@ def test_a_node_is_started_on_an_older_copy_of_its_data_or_without_some_of_them(
     assert up.run("disk", victim, "copy").stdout == f"the data of {victim} are copied\n"
     assert up.run("restart", victim).returncode == 0
     running = up.run("disk", victim, "copy")
-    assert (running.returncode, f"{victim} runs, and may be writing" in running.stderr) == (2, True)
+    assert (running.returncode, f"{victim} is running and may be writing" in running.stderr) == (2, True)
     assert up.run("restart", victim, "--older").stdout == f"{victim} is started again\n"
     unknown = up.run("restart", victim, "--without", "manners")
     assert (unknown.returncode, "there are log, snapshots" in unknown.stderr) == (2, True)

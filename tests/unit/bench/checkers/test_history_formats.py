@@ -336,11 +336,11 @@ def test_our_own_history_is_read() -> None:
 
 OURS_WRONG: dict[str, tuple[str, str]] = {
     "cut off": (OURS[:-9], "line 4: "),
-    "answered before it was asked": (OURS_TOLD % (2, 0, "null", 5) + WROTE, "line 1: question 0 is answered"),
-    "answered earlier than it was asked": (WROTE.replace('s":2', 's":0.5'), "line 2: question 0 is answered at 0.5,"),
-    "answered twice": (WROTE + OURS_TOLD % (2, 0, "null", 5), "line 3: question 0 is answered, and nobody"),
-    "asked twice": (WROTE[: WROTE.index("\n") + 1] * 2, "line 2: question 0 is asked twice"),
-    "a question that nobody asked": (WROTE + OURS_TOLD % (2, 9, "null", 5), "line 3: question 9 is answered"),
+    "answered before it was asked": (OURS_TOLD % (2, 0, "null", 5) + WROTE, "line 1: request 0 completes"),
+    "answered earlier than it was asked": (WROTE.replace('s":2', 's":0.5'), "line 2: request 0 completes at 0.5 but"),
+    "answered twice": (WROTE + OURS_TOLD % (2, 0, "null", 5), "line 3: request 0 completes but is not"),
+    "asked twice": (WROTE[: WROTE.index("\n") + 1] * 2, "line 2: request 0 is invoked twice"),
+    "a question that nobody asked": (WROTE + OURS_TOLD % (2, 9, "null", 5), "line 3: request 9 completes"),
     "an event of EDN": (WROTE + "{:process 0}\n", "line 3: JSON is malformed"),
     "an empty line": (f"{WROTE}\n{WROTE}", "line 3: "),
     "nested for ever": ('{"a":' * 100_000, "line 1: "),

@@ -106,11 +106,11 @@ def test_a_node_comes_back_as_it_was_when_its_disk_was_copied() -> None:
 
 def test_a_disk_is_copied_while_its_node_is_down_and_comes_back_if_it_was_copied() -> None:
     with cluster() as found:
-        with pytest.raises(ValueError, match="n1 runs, and may be writing; kill it"):
+        with pytest.raises(ValueError, match="n1 is running and may be writing; kill it"):
             found.copy_disk("n1")
         with pytest.raises(ValueError, match="there is no copy of the disk of n1"):
             found.restart("n1", older=True)
-        with pytest.raises(ValueError, match="exclude one another"):
+        with pytest.raises(ValueError, match="mutually exclusive"):
             found.restart("n1", older=True, wipe=True)
 
 

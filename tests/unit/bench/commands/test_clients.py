@@ -14,7 +14,7 @@ NO_KEYS = ["", ".", "..", "x" * 5000, "a\n", "\t", "a\x00b", "\x7f", "\x9b", "\u
 
 @pytest.mark.parametrize("key", NO_KEYS)
 def test_what_no_url_carries_and_no_line_shows_is_no_key(key: str) -> None:
-    with pytest.raises(ValueError, match="is no key"):
+    with pytest.raises(ValueError, match="invalid key"):
         check_key(key)
 
 
@@ -39,7 +39,7 @@ def nobody(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_wrong_key_is_refused_in_one_line_and_nothing_is_sent(command: str, key: str) -> None:
     done = CliRunner().invoke(cli, [command, "--", key, *(["v"] if command == "put" else [])])
     assert (done.exit_code, len(done.stderr.splitlines()), done.stdout) == (2, 1, "")
-    assert "is no key" in done.stderr
+    assert "invalid key" in done.stderr
 
 
 @pytest.mark.parametrize(
@@ -47,7 +47,7 @@ def test_a_wrong_key_is_refused_in_one_line_and_nothing_is_sent(command: str, ke
     [
         (["get"], "KEY"),
         (["put", "k"], "VALUE"),
-        (["put", "k", "\udcff"], "is no text in UTF-8"),
+        (["put", "k", "\udcff"], "is not valid UTF-8"),
         (["get", "k", "--consistency", "newest"], "'newest' is not one of 'default', 'leader', 'consistent'"),
         (["put", "k", "v", "w"], "unexpected extra argument"),
     ],

@@ -109,10 +109,10 @@ def test_a_flaw_is_noticed_and_kept_with_the_run(tmp_path: Path, monkeypatch: py
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
-        (["--world", "simulated", "--seed", "x"], "'x' is no seed"),
-        (["--world", "simulated", "--seeds", "9-0"], "'9-0' is no seed"),
-        (["--world", "simulated", "--seeds", "0-" + "9" * 5000], "is no seed"),
-        (["--world", "simulated", "--seeds", "0,,5"], "'' is no seed; write 7, or several as 0-99 or 0,5,7-9"),
+        (["--world", "simulated", "--seed", "x"], "invalid seed 'x'"),
+        (["--world", "simulated", "--seeds", "9-0"], "invalid seed '9-0'"),
+        (["--world", "simulated", "--seeds", "0-" + "9" * 5000], "invalid seed"),
+        (["--world", "simulated", "--seeds", "0,,5"], "invalid seed ''; write 7, or several as 0-99 or 0,5,7-9"),
         (["--world", "simulated", "--flaw", "vote_twise"], "there is no flaw 'vote_twise'; did you mean vote_twice"),
         (["--json", "--keep"], "--keep waits for somebody to look, and --json is for programs"),
         (["--world", "simulated", "--keep"], "--keep is for real processes"),

@@ -22,7 +22,7 @@ LONG_S = 600.0
 
 @pytest.fixture(autouse=True)
 def short_signal_interval(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bench.core.timeouts.AGAIN_S", SHORT_S)
+    monkeypatch.setattr("bench.core.timeouts.SIGNAL_INTERVAL_S", SHORT_S)
 
 
 def sleeps() -> None:

@@ -39,8 +39,8 @@ from bench.core.workload import (
     ClientState,
     OpGenerator,
     Rate,
+    make_generator,
     retrying,
-    script_of,
     until_done,
 )
 from bench.simulated.cluster import SimulatedCluster
@@ -225,7 +225,7 @@ def test_retried_batch_is_one_write() -> None:
 
 def written(name: str, client: int) -> Iterator[tuple[str, str]]:
     """Yield the keys and values that a client writes if every request succeeds."""
-    generator = script_of(name, client, random.Random(client))
+    generator = make_generator(name, client, random.Random(client))
     request = next(generator)
     for index in range(1, 300):
         for part in key_by_key(completed(request, DONE)):
@@ -245,7 +245,7 @@ def test_written_values_are_unique_per_key(name: str) -> None:
 @pytest.mark.parametrize("name", sorted(set(WORKLOADS) - {"counter"}))
 def test_only_retrying_clients_number_and_repeat_writes(name: str) -> None:
     for retries in (True, False):
-        generator = script_of(name, 7, random.Random(7), retries=retries)
+        generator = make_generator(name, 7, random.Random(7), retries=retries)
         request = next(generator)
         while not isinstance(request, Put | Cas | SetAll):
             request = generator.send(completed(request, DONE))
@@ -254,7 +254,7 @@ def test_only_retrying_clients_number_and_repeat_writes(name: str) -> None:
 
 
 def test_client_reads_current_value_after_cas_mismatch() -> None:
-    generator = script_of("append", 1, random.Random(3), retries=False)
+    generator = make_generator("append", 1, random.Random(3), retries=False)
     request = next(generator)
     seen: list[Request] = []
     while len(seen) < 40:

@@ -51,7 +51,7 @@ def test_a_case_is_played_from_its_file_and_stored_as_it_was_played(tmp_path: Pa
         (b'"fault":"Crash"', b'"fault":"Crush"', "'Crush'; there are Crash, Pause, SlowDisk"),
         (b'"at_s":1.0', b'"at_s":-1.0', "at schedule.faults[1].at_s: "),
         (b'"seed":4', b'"seed":4,"sead":4', "sead"),
-        (b'"version":1,\n', b'"version":7,\n', "a case of version 7; this program reads version 1"),
+        (b'"version":1,\n', b'"version":7,\n', "unsupported case version 7; this program reads version 1"),
     ],
 )
 def test_what_is_not_there_is_named_with_file_and_place_and_nothing_is_started(

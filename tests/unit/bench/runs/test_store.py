@@ -261,7 +261,7 @@ def test_an_answer_that_nobody_waits_for_is_named_by_its_line(tmp_path: Path) ->
         recording.event(Invoked(1.0, 0, 1, "n1", Get("k")))
         recording.event(Completed(1.5, 0, Outcome.OK))
         recording.event(Completed(1.5, 0, Outcome.OK))
-    with pytest.raises(UserError, match=r"history.jsonl: line 3: question 0 is answered"):
+    with pytest.raises(UserError, match=r"history.jsonl: line 3: request 0 completes"):
         store.read(recording.folder).evidence()
 
 

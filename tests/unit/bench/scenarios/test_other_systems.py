@@ -82,6 +82,6 @@ def test_a_node_that_goes_on_with_a_full_disk_is_killed_in_the_end() -> None:
         cluster.wait_until_converged()
         victim = cluster.fill_disk("follower")
         assert not cluster.is_running(victim)
-        assert f"{victim} goes on although its disk is full, and is killed" in [
+        assert f"{victim} kept running although its disk is full, and was killed" in [
             record.get("words") for record in cluster.timeline
         ]

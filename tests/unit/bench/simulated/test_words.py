@@ -63,19 +63,19 @@ def test_a_request_has_a_phrase(what: Request, said: str) -> None:
 @pytest.mark.parametrize(
     ("fault", "said"),
     [
-        (Pause(at_s=6.6, for_s=0.8, node="n2"), "n2 is stopped for 0.8 s"),
+        (Pause(at_s=6.6, for_s=0.8, node="n2"), "n2 is paused for 0.8 s"),
         (Crash(at_s=1, for_s=2, node="leader"), "the leader is killed for 2 s"),
-        (Crash(at_s=1, for_s=2, node="n1", torn=True), "n1 is killed in its next save, which is torn, for 2 s"),
+        (Crash(at_s=1, for_s=2, node="n1", torn=True), "n1 is killed during its next fsync (torn write) for 2 s"),
         (FullDisk(at_s=1, for_s=2, node="n1"), "the disk of n1 is full for 2 s"),
-        (JoinAtWrongAddress(at_s=1, for_s=2, node="n1"), "the leader is asked: join n1 under a wrong address for 2 s"),
+        (JoinAtWrongAddress(at_s=1, for_s=2, node="n1"), "the leader is asked: join n1 at a wrong address for 2 s"),
         (Ask(at_s=1, for_s=2, node="leader", what=Leave("n1")), "the leader is asked: leave n1 for 2 s"),
-        (SlowDisk(at_s=1, for_s=2, node="n1", latency_ms=30), "each save of n1 takes 30 ms longer for 2 s"),
+        (SlowDisk(at_s=1, for_s=2, node="n1", latency_ms=30), "each fsync of n1 takes 30 ms longer for 2 s"),
         (Drift(at_s=1, for_s=2, node="n1", rate=0.9), "the clock of n1 runs at 0.9 of its rate for 2 s"),
         (Noise(at_s=1, for_s=2, loss=0.5), "messages are lost (50%) for 2 s"),
-        (Move(at_s=1, for_s=2, node="n1"), "n1 moves to another address, under which it is to join, for 2 s"),
+        (Move(at_s=1, for_s=2, node="n1"), "n1 moves to another address and tries to rejoin for 2 s"),
         (
             Limit(at_s=0, for_s=1, targets=("leader",), both_ways=False, rate_kib_s=4),
-            "links from everybody else to the leader carry 4 KiB a second for 1 s",
+            "links from everybody else to the leader are limited to 4 KiB/s for 1 s",
         ),
         (Clients(at_s=0, for_s=9, number=1), "1 client writes and reads for 9 s"),
         (
@@ -84,7 +84,7 @@ def test_a_request_has_a_phrase(what: Request, said: str) -> None:
         ),
         (
             Delay(at_s=0, for_s=1, sources=("n1",), targets=("follower",), both_ways=False, latency_ms=30, jitter_ms=5),
-            "links from n1 to a follower are 30 ms late, up to 5 ms more or less for 1 s",
+            "links from n1 to a follower are delayed by 30 ms with 5 ms jitter for 1 s",
         ),
     ],
 )
