@@ -5,14 +5,14 @@ from importlib.util import find_spec
 
 if __name__ == "__main__":
     if find_spec("msgspec") is None:
-        # Whoever copies a command into another terminal may have left the virtual environment behind.
+        # A command pasted into a new terminal often runs outside the virtual environment.
         print(f"bench: {sys.executable} lacks the packages of requirements.txt", file=sys.stderr)
-        print("  where README.md has them installed: .venv/bin/python -m bench", file=sys.stderr)
+        print("  use the virtual environment from README.md: .venv/bin/python -m bench", file=sys.stderr)
         sys.exit(2)
     if sys.flags.optimize:
-        # Scenarios fail by their assertions, and get their promises from docstrings.
+        # Scenarios need assertions to fail, and docstrings for their descriptions.
         print(
-            "bench: cannot judge anything: Python runs without assertions; unset PYTHONOPTIMIZE, and leave out -O",
+            "bench: cannot check anything: Python runs without assertions; unset PYTHONOPTIMIZE, and leave out -O",
             file=sys.stderr,
         )
         sys.exit(2)

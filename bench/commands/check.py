@@ -64,14 +64,14 @@ def _check_run(run: StoredRun, scenarios: Path | None) -> Verdict:
     out = console()
     with out.status("checking"):
         result = recheck(run, own_checks)
-    for now, before in itertools.zip_longest(result.findings.all, result.said.all if result.said else ()):
+    for now, before in itertools.zip_longest(result.findings.all, result.stored.all if result.stored else ()):
         for line in terminal.finding(now):
             print_lines(out, f"  {line}")
         if before not in (None, now):
-            print_lines(out, f"          the run said {before.verdict}: {before.reason}")
+            print_lines(out, f"          originally {before.verdict}: {before.reason}")
     if run.manifest.machine.code != code_digest():
         print_lines(out, "the run was recorded by another version of the bench")
-    comparison = ", as the run said" if result.agrees else f", the run: {terminal.outcome(run)}"
+    comparison = ", same as the stored findings" if result.agrees else f", originally:{terminal.outcome(run)}"
     print_lines(out, comparison, beside=f"[{VERDICT_COLOURS[result.verdict]}]{result.verdict}[/]")
     return result.verdict
 

@@ -1,4 +1,4 @@
-"""What came of runs, for programs: as JSON, and as JUnit's XML, which CI servers read."""
+"""Machine-readable results: JSON, and JUnit XML for CI servers."""
 
 from __future__ import annotations
 
@@ -24,28 +24,27 @@ from bench.runs.runner import Run
 from bench.runs.store import write_atomically
 from bench.scenarios import Scenario
 
-ELEMENTS = {
+JUNIT_ELEMENTS = {
     Verdict.INVALID: ("failure", "failures"),
     Verdict.UNKNOWN: ("error", "errors"),
     Verdict.SKIPPED: ("skipped", "skipped"),
 }
-"""What JUnit calls one of them and how many; a test without any has passed."""
-WRONG = (Verdict.INVALID, Verdict.UNKNOWN)
-WRITABLE_ALONE = (errno.EBUSY, errno.EACCES, errno.EPERM)
-"""What replacing a file fails with that may be written all the same, such as one that is mounted into a container."""
+"""The JUnit element and counter attribute for each verdict. A test case with no such element passed."""
+FAILED = (Verdict.INVALID, Verdict.UNKNOWN)
+REPLACE_ERRNOS = (errno.EBUSY, errno.EACCES, errno.EPERM)
+"""Errors from replacing a file that may still be writable in place, such as a bind mount."""
 
 
 @dataclass(frozen=True)
-class Played:
-    """One scenario, played with one seed."""
+class Result:
+    """The result of one scenario with one seed."""
 
     scenario: Scenario
     seed: int | None
-    """None if it was not begun."""
+    """None if the scenario never started."""
     run: Run | None
-    """None if it did not come to an end."""
-    words: str = ""
-    """What a reader has to know of it, if it went wrong."""
+    """None if the run did not finish."""
+    failure_text: str = ""
 
     @property
     def verdict(self) -> Verdict:
@@ -54,72 +53,79 @@ class Played:
 
 @dataclass
 class Report:
-    """What was played, in order."""
+    """The results of a `run` command, in order."""
 
     world: str
     profile: str
     flaw: str | None
     evidence: Path
-    kept: bool
-    """Whether anybody wants it; a million runs are many."""
-    explained: bool
-    """Whether each run that went wrong is to be explained."""
+    keep_results: bool
+    """Whether to keep each result. Off unless a report is requested, to save memory."""
+    explain_failures: bool
+    """Whether to include an explanation of each failed run."""
     waiting: list[Scenario]
-    """Those not begun yet."""
-    played: list[Played] = field(default_factory=list)
+    """The scenarios that have not started yet."""
+    results: list[Result] = field(default_factory=list)
     interrupted: bool = False
     stopped_by: str = "the bench was killed"
     """Why no more scenarios are run."""
-    playing: tuple[Scenario, int] | None = None
-    """The last one that was begun, and its seed."""
+    current: tuple[Scenario, int] | None = None
+    """The most recently started scenario and its seed."""
 
-    def of(self, scenario: Scenario, seed: int, play: Callable[[], Run]) -> Run:
-        """What comes of this play, which is reported even if it is interrupted or fails."""
-        self.playing = scenario, seed
+    def record(self, scenario: Scenario, seed: int, play: Callable[[], Run]) -> Run:
+        """Call `play` and record the result, even if it raises or is interrupted."""
+        self.current = scenario, seed
         try:
             run = play()
         except KeyboardInterrupt:
-            self.played.append(Played(scenario, seed, None, "interrupted"))
+            self.results.append(Result(scenario, seed, None, "interrupted"))
             raise
         except Exception as error:
-            self.played.append(Played(scenario, seed, None, f"it could not be played: {error}"))
+            self.results.append(Result(scenario, seed, None, f"the run failed: {error}"))
             raise
-        if self.kept:
-            words = run.explain() if self.explained and run.verdict in WRONG else ""
-            self.played.append(Played(scenario, seed, run, words))
+        if self.keep_results:
+            failure_text = run.explain() if self.explain_failures and run.verdict in FAILED else ""
+            self.results.append(Result(scenario, seed, run, failure_text))
         return run
 
     @property
-    def all(self) -> list[Played]:
-        """What was played, and each scenario that was not run, with the reason."""
-        return [*self.played, *(Played(one, None, None, f"not run: {self.stopped_by}") for one in self.waiting)]
+    def all(self) -> list[Result]:
+        """The results, plus an entry for each scenario that was not run."""
+        return [
+            *self.results,
+            *(Result(scenario, None, None, f"not run: {self.stopped_by}") for scenario in self.waiting),
+        ]
 
     def as_json(self) -> dict[str, Any]:
-        verdicts = Counter(one.verdict for one in self.all)
+        verdicts = Counter(result.verdict for result in self.all)
         return {
             "world": self.world,
             "profile": self.profile,
             "flaw": self.flaw,
             "verdict": worst(verdicts),
             "totals": {verdict: verdicts[verdict] for verdict in Verdict},
-            "seconds": round(sum(one.run.seconds for one in self.played if one.run is not None), 3),
+            "seconds": round(sum(result.run.seconds for result in self.results if result.run is not None), 3),
             "interrupted": self.interrupted,
             "evidence": str(self.evidence),
             "runs": [
                 {
-                    "scenario": one.scenario.name,
-                    "family": one.scenario.family,
-                    "file": str(one.scenario.file) if one.scenario.file is not None else None,
-                    "seed": self.seed_of(one),
-                    **(as_json(one.run) if one.run is not None else {"verdict": one.verdict, "error": one.words}),
+                    "scenario": result.scenario.name,
+                    "family": result.scenario.family,
+                    "file": str(result.scenario.file) if result.scenario.file is not None else None,
+                    "seed": self.seed_of(result),
+                    **(
+                        as_json(result.run)
+                        if result.run is not None
+                        else {"verdict": result.verdict, "error": result.failure_text}
+                    ),
                 }
-                for one in self.all
+                for result in self.all
             ],
         }
 
-    def seed_of(self, one: Played) -> int | None:
-        """None on real processes, which have none."""
-        return one.seed if self.world == "simulated" else None
+    def seed_of(self, result: Result) -> int | None:
+        """Return the seed, or None for a live run."""
+        return result.seed if self.world == "simulated" else None
 
     def as_junit(self) -> bytes:
         suites = ET.Element("testsuites", name="python -m bench run")
@@ -128,12 +134,12 @@ class Report:
         for name, value in {"profile": self.profile, "flaw": self.flaw, "evidence": str(self.evidence)}.items():
             if value is not None:
                 _add(properties, "property", name=name, value=value)
-        for one in self.all:
-            _add_case(suite, one, self.world, self.seed_of(one))
-        counted = {"tests": "testcase", **{plural: name for name, plural in ELEMENTS.values()}}
+        for result in self.all:
+            _add_case(suite, result, self.world, self.seed_of(result))
+        counters = {"tests": "testcase", **{plural: name for name, plural in JUNIT_ELEMENTS.values()}}
         for element in (suites, suite):
-            element.attrib |= {plural: str(len(list(suite.iter(name)))) for plural, name in counted.items()}
-            element.set("time", _seconds(self.played))
+            element.attrib |= {plural: str(len(list(suite.iter(name)))) for plural, name in counters.items()}
+            element.set("time", _seconds(self.results))
         ET.indent(suites)
         document: bytes = ET.tostring(suites, encoding="utf-8", xml_declaration=True)
         return document
@@ -146,35 +152,37 @@ def as_json(run: Run) -> dict[str, Any]:
         "seconds": round(run.seconds, 3),
         "digest": run.digest,
         "folder": str(run.folder),
-        "again": run.again,
+        "repeat_command": run.repeat_command,
         "findings": [
             {
-                "check": one.check,
-                "verdict": one.verdict,
-                "reason": one.reason,
-                "details": one.details,
-                "detected_by": one.detected_by,
+                "check": finding.check,
+                "verdict": finding.verdict,
+                "reason": finding.reason,
+                "details": finding.details,
+                "detected_by": finding.detected_by,
             }
-            for one in run.findings
+            for finding in run.findings
         ],
     }
 
 
 @contextlib.contextmanager
-def stdout_for_json(wanted: bool) -> Iterator[TextIO]:
-    """Where the document is to be printed, and in the block nothing else: what a scenario prints goes to stderr."""
+def stdout_for_json(enabled: bool) -> Iterator[TextIO]:
+    """Yield the real stdout. If `enabled`, redirect everything else that is printed to stderr."""
     stdout = sys.stdout
-    with contextlib.redirect_stdout(sys.stderr) if wanted else contextlib.nullcontext():
+    with contextlib.redirect_stdout(sys.stderr) if enabled else contextlib.nullcontext():
         yield stdout
 
 
 @contextlib.contextmanager
-def reported(report: Report, json_to: TextIO | None, junit: Path | None) -> Iterator[None]:
-    """When the block ends, even if it is interrupted or fails, the report is written there. Raises UsageError before
-    the block for a file that cannot be written."""
+def writing_report(report: Report, json_to: TextIO | None, junit: Path | None) -> Iterator[None]:
+    """Write the report when the block ends, even if it raises or is interrupted.
+
+    Raises UsageError on entry if the JUnit file cannot be written.
+    """
     file = junit.absolute() if junit is not None else None
     if file is not None and not _is_stream(file):
-        # If the bench is killed, this remains, and not an earlier report.
+        # Overwrite any stale report now, in case the bench is killed.
         _write(file, report.as_junit())
 
     def write() -> None:
@@ -186,16 +194,16 @@ def reported(report: Report, json_to: TextIO | None, junit: Path | None) -> Iter
                 click.echo(json.dumps(report.as_json(), indent=2), file=json_to)
 
     def give_up() -> None:
-        assert report.playing is not None
-        scenario, seed = report.playing
+        assert report.current is not None
+        scenario, seed = report.current
         report.stopped_by = f"{scenario.name} is blocked in C code that no time limit can interrupt"
-        report.played.append(Played(scenario, seed, None, report.stopped_by))
+        report.results.append(Result(scenario, seed, None, report.stopped_by))
         try:
             write()
             click.echo(f"bench: {report.stopped_by}; not run after it: {len(report.waiting)}", err=True)
             sys.stdout.flush()
         finally:
-            # What the scenario waits for, as by `os.system`, would outlive us.
+            # Children of the scenario, such as those of `os.system`, would outlive this process.
             for child in psutil.Process().children():
                 child.kill()
             os._exit(Verdict.UNKNOWN.exit_status)
@@ -214,7 +222,7 @@ def reported(report: Report, json_to: TextIO | None, junit: Path | None) -> Iter
 
 
 def _is_stream(file: Path) -> bool:
-    """Whether it is a pipe or a device, such as /dev/stdout."""
+    """Return whether the file is a pipe or a device, such as /dev/stdout."""
     return file.exists() and not file.is_file() and not file.is_dir()
 
 
@@ -226,7 +234,7 @@ def _write(file: Path, content: bytes) -> None:
         try:
             write_atomically(file.resolve(), content)
         except OSError as error:
-            if error.errno not in WRITABLE_ALONE:
+            if error.errno not in REPLACE_ERRNOS:
                 raise
             file.write_bytes(content)
     except OSError as error:
@@ -234,21 +242,21 @@ def _write(file: Path, content: bytes) -> None:
 
 
 def reasons(run: Run) -> str:
-    """Why its verdict is what it is, in one line."""
-    decisive = (one for one in run.findings if one.verdict is run.verdict)
-    return "; ".join(f"{one.check}: {' '.join(one.reason.split())}" for one in decisive)
+    """Return the reasons for the run's verdict as one line."""
+    decisive = (finding for finding in run.findings if finding.verdict is run.verdict)
+    return "; ".join(f"{finding.check}: {' '.join(finding.reason.split())}" for finding in decisive)
 
 
-def _add_case(suite: ET.Element, one: Played, world: str, seed: int | None) -> None:
-    scenario = one.scenario
-    where = scenario.file.stem if scenario.file is not None else "bench"
+def _add_case(suite: ET.Element, result: Result, world: str, seed: int | None) -> None:
+    scenario = result.scenario
+    module = scenario.file.stem if scenario.file is not None else "bench"
     name = scenario.name if seed is None else f"{scenario.name}, seed {seed}"
-    case = _add(suite, "testcase", classname=f"{world}.{where}", name=name, time=_seconds([one]))
-    if one.verdict in ELEMENTS:
-        message = reasons(one.run) if one.run is not None else one.words
-        _add(case, ELEMENTS[one.verdict][0], one.words, type=one.verdict, message=message)
-    if one.run is not None:
-        _add(case, "system-out", f"evidence in {one.run.folder}")
+    case = _add(suite, "testcase", classname=f"{world}.{module}", name=name, time=_seconds([result]))
+    if result.verdict in JUNIT_ELEMENTS:
+        message = reasons(result.run) if result.run is not None else result.failure_text
+        _add(case, JUNIT_ELEMENTS[result.verdict][0], result.failure_text, type=result.verdict, message=message)
+    if result.run is not None:
+        _add(case, "system-out", f"evidence in {result.run.folder}")
 
 
 def _add(parent: ET.Element, tag: str, text: str | None = None, **attributes: str) -> ET.Element:
@@ -257,5 +265,5 @@ def _add(parent: ET.Element, tag: str, text: str | None = None, **attributes: st
     return added
 
 
-def _seconds(played: Iterable[Played]) -> str:
-    return f"{sum(one.run.seconds for one in played if one.run is not None):.3f}"
+def _seconds(results: Iterable[Result]) -> str:
+    return f"{sum(result.run.seconds for result in results if result.run is not None):.3f}"

@@ -11,11 +11,11 @@ from bench.core.workload import WORKLOADS
 from bench.live.control_client import send_command
 
 CONSISTENCIES = {"default": Freshness.STALE, "leader": Freshness.LEASE, "consistent": Freshness.LINEARIZABLE}
-"""As the nodes' own API calls them."""
+"""The read modes, by their names in the node's HTTP API."""
 
 node_option = click.option(
     "--node",
-    help="Whom to ask first: a name, leader or follower. Without it the leader, or if nobody leads any node that runs. "
+    help="The node to contact first: a name, leader or follower. Defaults to the leader, or else any running node. "
     "Redirects are followed either way.",
 )
 
@@ -28,14 +28,13 @@ node_option = click.option(
     type=click.Choice(list(CONSISTENCIES)),
     default="default",
     show_default=True,
-    help="What a node has (default), what the leader has under its lease (leader), or the newest for certain "
-    "(consistent).",
+    help="Read a node's local state (default), under the leader's lease (leader), or linearizably (consistent).",
 )
 @name_option
 def get_command(key: str, node: str | None, consistency: str, name: str) -> None:
-    """Print the value of KEY, asked for as a client.
+    """Read KEY as a client and print its value.
 
-    The question goes through the client links and their faults, and is in the history of the run.
+    The request passes through the client links, with their faults, and is recorded in the history.
     """
     click.echo(send_command(name, "get", key=check_key(key), node=node, freshness=CONSISTENCIES[consistency])["value"])
 
@@ -49,9 +48,9 @@ def get_command(key: str, node: str | None, consistency: str, name: str) -> None
 @node_option
 @name_option
 def put_command(key: str, value: str, node: str | None, name: str) -> None:
-    """Write VALUE under KEY, asked for as a client.
+    """Write VALUE to KEY as a client.
 
-    It returns once a node has acknowledged the write. A node that does not say leaves open whether it happened.
+    Returns when a node acknowledges the write. Without a response, the write may or may not have taken effect.
     """
     check(Put(key, value))
     written = send_command(name, "put", key=key, value=value, node=node)
@@ -64,9 +63,9 @@ def put_command(key: str, value: str, node: str | None, name: str) -> None:
 @node_option
 @name_option
 def delete_command(key: str, node: str | None, name: str) -> None:
-    """Delete KEY, asked for as a client.
+    """Delete KEY as a client.
 
-    It returns once a node has acknowledged that.
+    Returns when a node acknowledges the deletion.
     """
     click.echo(f"{key} is deleted, {_acknowledged(send_command(name, 'delete', key=check_key(key), node=node))}")
 
@@ -77,14 +76,14 @@ def delete_command(key: str, node: str | None, name: str) -> None:
 @click.option("--rate", type=float, default=10, show_default=True, help="Requests per second of each client.")
 @name_option
 def workload_command(workload: str, clients: int, rate: float, name: str) -> None:
-    """Start background clients in place of the present ones, or stop them."""
+    """Start, replace or stop the background clients."""
     send_command(name, "workload", workload=None if workload == "stop" else workload, clients=clients, rate_per_s=rate)
-    click.echo("no client is at work" if workload == "stop" else f"{counted(clients, 'client')} at work: {workload}")
+    click.echo("all clients stopped" if workload == "stop" else f"{counted(clients, 'client')} running: {workload}")
 
 
 MEMBER_RESULTS = {
     "join": "is a voter",
-    "leave": "is no member any more",
+    "leave": "is no longer a member",
     "transfer": "leads",
     "snapshot": "has taken a snapshot",
 }

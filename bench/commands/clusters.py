@@ -29,47 +29,46 @@ def clusters_command() -> None:
 
 
 @click.command("down", epilog="Example: python -m bench down --name other")
-@click.option("--all", "every", is_flag=True, help="End every cluster that runs; it is no mistake if none does.")
+@click.option("--all", "every", is_flag=True, help="Stop all running clusters, if there are any.")
 @name_option
 @click.pass_context
 def down_command(ctx: click.Context, every: bool, name: str) -> None:
-    """End the cluster.
+    """Stop the cluster.
 
-    It returns when nothing of the cluster is left. Exit status: 0 it has ended; 2 it has not, or there is none of this
-    name.
+    Returns when all of its processes have exited. Exit status: 0 if it stopped; 2 if it did not, or does not exist.
     """
     if not every:
         _take_down(name, name_as_typed(name))
         return
     if ctx.get_parameter_source("name") is not ParameterSource.DEFAULT:
-        raise click.UsageError("--all is every cluster and --name is one; write either")
+        raise click.UsageError("--all and --name conflict; use one of them")
     names = registry.running()
-    failed = [each for each in names if not _has_been_taken_down(each)]
+    failed = [cluster for cluster in names if not _try_take_down(cluster)]
     if not names:
         click.echo("no cluster is running")
     if failed:
         raise UserError(f"still running: {', '.join(failed)}")
 
 
-def _take_down(name: str, typed: str) -> None:
-    """Raises UserError, WaitTimeoutError, UserError."""
+def _take_down(name: str, options: str) -> None:
+    """Stop the cluster and wait until it is gone. Raises UserError and WaitTimeoutError."""
     entry = registry.look_up(name)
-    ending = send_command(name, "down", by=f"python -m bench down{typed} (pid {os.getpid()})")
-    run = store.read(Path(ending["folder"]))
+    response = send_command(name, "down", by=f"python -m bench down{options} (pid {os.getpid()})")
+    run = store.read(Path(response["folder"]))
 
-    def is_over() -> bool:
+    def has_stopped() -> bool:
         if run.manifest.kind is not RunKind.UP:
-            # A process that keeps the cluster of a scenario goes on when the cluster has ended.
+            # The process of `run --keep` outlives its cluster.
             return run.state is not RunState.RUNNING
         return not registry.is_taken(name) or registry.look_up(name) not in (entry, None)
 
-    wait_until(is_over, f"{name} has ended; kill -9 of its process is safe too", DOWN_DEADLINE_S)
-    click.echo(f"{name} is down; ended: {', '.join([*ending['nodes'], 'Toxiproxy'])}")
+    wait_until(has_stopped, f"{name} has ended; kill -9 of its process is safe too", DOWN_DEADLINE_S)
+    click.echo(f"{name} is down; ended: {', '.join([*response['nodes'], 'Toxiproxy'])}")
     click.echo(storage_summary(run))
 
 
-def _has_been_taken_down(name: str) -> bool:
-    """One that does not obey is told of, and keeps nobody from the others."""
+def _try_take_down(name: str) -> bool:
+    """Stop one cluster. Print an error instead of raising it, so that the others are still stopped."""
     try:
         _take_down(name, " --all")
     except UserError as error:

@@ -1,4 +1,4 @@
-"""doctor: what is there, what is missing, and how to get it."""
+"""The `doctor` command: checks the prerequisites."""
 
 from __future__ import annotations
 
@@ -22,51 +22,54 @@ from faults.install import VARIABLE, describe_sources, server_named
 
 @click.command("doctor", epilog="Example: python -m bench doctor")
 def doctor_command() -> None:
-    """Say what is there, what is missing, and how to get it. Exit status 2 if no cluster could be started."""
+    """Check the prerequisites and show how to get missing ones.
+
+    The exit status is 2 if a cluster cannot be started.
+    """
     table = Table(box=None, pad_edge=False)
-    for heading in ("what", "", "detail"):
+    for heading in ("item", "", "detail"):
         table.add_column(heading, overflow="fold")
-    rows = _surroundings()
+    rows = _environment()
     sources = [(f"toxiproxy-server: {name}", found, detail) for name, found, detail in describe_sources()]
-    for group, missing in ((rows, "red"), ([*sources, *_systems(), _prometheus(), _door()], "dim")):
-        for what, well, detail in group:
-            table.add_row(what, f"[{'green' if well else missing}]{'ok' if well else 'no'}[/]", escape(detail))
+    for group, missing_colour in ((rows, "red"), ([*sources, *_systems(), _prometheus(), _interceptor()], "dim")):
+        for item, ok, detail in group:
+            table.add_row(item, f"[{'green' if ok else missing_colour}]{'ok' if ok else 'no'}[/]", escape(detail))
     out = console()
     out.print(table)
     if not any(found for _, found, _ in sources):
         out.print("toxiproxy-server will be fetched at the first `up` or `run`.")
-    sys.exit(0 if all(well for _, well, _ in rows) else 2)
+    sys.exit(0 if all(ok for _, ok, _ in rows) else 2)
 
 
 def _systems() -> Iterator[tuple[str, bool, str]]:
-    """Those that can be put on the bench as they are at hand; nothing is fetched for that."""
+    """Yield the availability of each built-in system."""
     for name in SYSTEMS:
         try:
-            found = find_system(name).fetch(lambda _: None)
+            path = find_system(name).fetch(lambda _: None)
         except UserError as error:
             yield f"system {name}", False, str(error)
         else:
-            yield f"system {name}", True, str(found or "our own node")
+            yield f"system {name}", True, str(path or "built in")
 
 
 def _prometheus() -> tuple[str, bool, str]:
-    """Only alerts need it."""
+    """Look for Prometheus, which only alerts need."""
     try:
-        found = find_prometheus()
+        path = find_prometheus()
     except UserError as error:
         return "Prometheus", False, str(error)
-    return "Prometheus", True, str(found)
+    return "Prometheus", True, str(path)
 
 
-def _door() -> tuple[str, bool, str]:
-    """Only disks that are slow or fail need it, and systems that know nothing of links."""
-    why = syscalls.available()
-    return "system calls led by seccomp", why is None, why or "disks can be slow and fail; any program can be on links"
+def _interceptor() -> tuple[str, bool, str]:
+    """Probe the syscall interceptor, which disk faults and programs without configurable peer addresses need."""
+    reason = syscalls.available()
+    return "syscall interceptor (seccomp)", reason is None, reason or "disk and link faults work for any program"
 
 
-def _surroundings() -> list[tuple[str, bool, str]]:
-    """What `up` and `run` need first, tried as they do."""
-    tried: dict[str, Callable[[], object]] = {
+def _environment() -> list[tuple[str, bool, str]]:
+    """Check the folders and variables that `up` and `run` need."""
+    probes: dict[str, Callable[[], object]] = {
         "version": lambda: f"sources {code_digest()[:8]}, Python {platform.python_version()}",
         "runs folder": lambda: runs_folder().absolute(),
         "state folder": state_folder,
@@ -74,9 +77,9 @@ def _surroundings() -> list[tuple[str, bool, str]]:
         VARIABLE: server_named,
     }
     rows = []
-    for what, attempt in tried.items():
+    for item, probe in probes.items():
         try:
-            rows.append((what, True, str(attempt())))
+            rows.append((item, True, str(probe())))
         except UserError as error:
-            rows.append((what, False, str(error)))
+            rows.append((item, False, str(error)))
     return rows

@@ -50,7 +50,7 @@ Summary = dict[str, object]
 @system_option
 @flaw_option
 @visibility_options
-@click.option("--length", type=click.FloatRange(1), metavar="SECONDS", help="Of each schedule; by default 9 or 24.")
+@click.option("--length", type=click.FloatRange(1), metavar="SECONDS", help="Schedule length; by default 9 or 24.")
 @click.option("--for", "limit_ms", type=Milliseconds(), help="Stop exploring after this time, such as 10m.")
 @jobs_option
 @click.option("--no-shrink", is_flag=True, help="Report a failing case as it was found.")
@@ -77,7 +77,7 @@ def explore_command(
     system, visibility = system or OURS, visibility or Visibility.WHITE_BOX
     chosen = range(parse_seeds(seeds)[0]) if seeds.isdigit() else parse_seeds(seeds)
     if not chosen:
-        raise UserError("0 is no number of seeds; write 1000, or which as 0-999 or 0,5,7-9")
+        raise UserError("--seeds 0 selects nothing; give a count such as 1000, or seeds such as 0-999 or 0,5,7-9")
     without = (
         unsupported_here(system)
         if world == "live"
@@ -91,7 +91,9 @@ def explore_command(
     summary: Summary = {"schedules": 0, "violation": None}
     runs_folder()  # Fail now if a result could not be stored.
     try:
-        failed = (_live if world == "live" else _simulated)(out, search, chosen, deadline_s, jobs, summary)
+        failed = (_explore_live if world == "live" else _explore_simulated)(
+            out, search, chosen, deadline_s, jobs, summary
+        )
         if failed is not None:
             case = case_file.load(failed.case_file)
             file = shrink_and_print(out, failed, case, 0 if no_shrink else DEFAULT_LIMIT_S[world], jobs)
@@ -102,14 +104,14 @@ def explore_command(
     sys.exit((Verdict.INVALID if failed else Verdict.VALID if summary["schedules"] else Verdict.UNKNOWN).exit_status)
 
 
-def _simulated(
+def _explore_simulated(
     out: Console, search: SearchSpace, seeds: Sequence[int], deadline_s: float, jobs: int | None, summary: Summary
 ) -> Run | None:
     total = Exploration()
     try:
         with out.status("exploring") as progress:
-            for walk in explore(seeds, search, jobs or os.cpu_count() or 1):
-                total = plus(total, walk)
+            for batch in explore(seeds, search, jobs or os.cpu_count() or 1):
+                total = plus(total, batch)
                 progress.update(f"exploring: {total.seeds} of {len(seeds)} seeds")
                 if time.monotonic() > deadline_s:
                     break
@@ -128,7 +130,7 @@ def _simulated(
     )
 
 
-def _live(
+def _explore_live(
     out: Console, search: SearchSpace, seeds: Sequence[int], deadline_s: float, jobs: int | None, summary: Summary
 ) -> Run | None:
     if (reason := find_system(search.system).why_unsupported("keys")) is not None:

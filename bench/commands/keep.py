@@ -1,4 +1,4 @@
-"""run --keep: the cluster of a story that went wrong stays up as it was, for a look from other terminals."""
+"""`run --keep`: leaves the cluster of a failed scenario running for inspection."""
 
 from __future__ import annotations
 
@@ -28,47 +28,48 @@ from bench.scenarios import Scenario
 from faults.signals import handled
 
 SIGNALS = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "SIGHUP"}
-COMMANDS = ("status", "logs", "down")
-"""What is shown of how to look, with the cluster's name."""
+SUGGESTED_COMMANDS = ("status", "logs", "down")
 
 
-def keeping(progress: Status) -> Callable[..., Run]:
-    """`run_scenario`, which keeps the cluster of a story that went wrong until somebody has seen enough of it. Raises
-    UserError where no cluster can be registered."""
+def keeping_runner(progress: Status) -> Callable[..., Run]:
+    """Return a `run_scenario` that keeps a failed scenario's cluster until the user stops it.
+
+    Raises UserError if the state folder is not writable.
+    """
     state_folder()
 
     def play(scenario: Scenario, **options: Any) -> Run:
-        obeyed: list[int] = []
-        done = run_scenario(scenario, world="live", on_failure=partial(_look, progress, obeyed), **options)
-        if obeyed:
-            # They meant the whole program, and the run is stored by now.
-            _tell(f"{done.verdict}; evidence in\n  {done.folder}")
-            sys.exit(KILLED + obeyed[0])
-        return done
+        exit_signals: list[int] = []
+        run = run_scenario(scenario, world="live", on_failure=partial(_keep_cluster, progress, exit_signals), **options)
+        if exit_signals:
+            # Exit only now that the run is stored.
+            _print(f"{run.verdict}; evidence in\n  {run.folder}")
+            sys.exit(KILLED + exit_signals[0])
+        return run
 
     return play
 
 
-def _look(progress: Status, obeyed: list[int], cluster: Cluster, finding: Finding) -> None:
+def _keep_cluster(progress: Status, exit_signals: list[int], cluster: Cluster, finding: Finding) -> None:
     assert isinstance(cluster, LiveCluster)
     cluster.stay()
     name = f"kept-{os.getpid()}"
     ended: Ended = queue.SimpleQueue()
-    with _resting(progress), _signals(ended, obeyed), controlled(cluster, ended) as control:
+    with _paused(progress), _signals(ended, exit_signals), controlled(cluster, ended) as control:
         with registry.taken(name), registered(name, cluster, control):
-            _explain(name, control, finding, cluster)
-            why = wait_for_end(ended)
-        _tell(f"{why}; judging the run")
+            _print_instructions(name, control, finding, cluster)
+            reason = wait_for_end(ended)
+        _print(f"{reason}; checking the run")
 
 
-def _tell(words: str) -> None:
-    """After SIGHUP there is perhaps nobody to hear it."""
+def _print(text: str) -> None:
+    """Print the text, unless the terminal is gone after SIGHUP."""
     with contextlib.suppress(OSError):
-        print_lines(console(), words)
+        print_lines(console(), text)
 
 
 @contextlib.contextmanager
-def _resting(progress: Status) -> Iterator[None]:
+def _paused(progress: Status) -> Iterator[None]:
     progress.stop()
     try:
         yield
@@ -78,28 +79,28 @@ def _resting(progress: Status) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _signals(ended: Ended, obeyed: list[int]) -> Iterator[None]:
-    """They end the look. Those that mean the whole program are remembered."""
+def _signals(ended: Ended, exit_signals: list[int]) -> Iterator[None]:
+    """End the inspection on a signal. Record SIGTERM and SIGHUP, which also end the program."""
 
     def end(number: int, _: object) -> None:
         ended.put(f"ended by {SIGNALS[signal.Signals(number)]}")
         if number != signal.SIGINT:
-            obeyed.append(number)
+            exit_signals.append(number)
 
     with handled(SIGNALS, end):
         yield
 
 
-def _explain(name: str, control: Control, finding: Finding, cluster: LiveCluster) -> None:
+def _print_instructions(name: str, control: Control, finding: Finding, cluster: LiveCluster) -> None:
     out = console()
-    print_lines(out, f"{cluster.recording.manifest.name} went wrong; its cluster is kept as it was:")
+    print_lines(out, f"{cluster.recording.manifest.name} failed; its cluster is still running:")
     for line in terminal.finding(finding):
         print_lines(out, f"  {line}")
     out.print(cluster_table(control.commands.status()), soft_wrap=not out.is_terminal)
     print_lines(out, "from another terminal:")
-    for command in COMMANDS:
+    for command in SUGGESTED_COMMANDS:
         print_lines(out, f"  python -m bench {command} --name {name}")
     print_lines(out, "logs and data:")
     print_lines(out, f"  {cluster.recording.folder}")
-    print_lines(out, "it ends by Ctrl-C or down; what happens to it is no part of the run")
+    print_lines(out, "stop it with Ctrl-C or down; the run records nothing from here on")
     sys.stdout.flush()

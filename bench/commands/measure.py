@@ -46,12 +46,12 @@ def measure_command(
         for name in names or MEASUREMENTS:
             measurement = MEASUREMENTS[name]
             count = trials or measurement.default_trials
-            series = {one: Series(name, one.system, measurement.unit, []) for one in plans}
+            series = {cluster_plan: Series(name, cluster_plan.system, measurement.unit, []) for cluster_plan in plans}
             results += series.values()
             samples = by_turns(measurement, plans, FAULTS[fault], count, server)
             with closing(samples), console(stderr=True).status(name) as progress:
-                for number, (one, sample) in enumerate(samples, 1):
-                    series[one].samples.append(sample)
+                for number, (cluster_plan, sample) in enumerate(samples, 1):
+                    series[cluster_plan].samples.append(sample)
                     progress.update(f"{name}: {number} of {count * len(plans)}")
     finally:
         _print(results, picture, as_json)

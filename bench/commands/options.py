@@ -29,14 +29,14 @@ name_option = click.option(
     "--name",
     default=DEFAULT_NAME,
     show_default=True,
-    help="Which cluster, when several run.",
+    help="The cluster's name, if several are running.",
 )
 mode_option = click.option(
     "--mode",
     type=click.Choice([mode.value for mode in Mode]),
     default=Mode.BLACKHOLE.value,
     show_default=True,
-    help="Swallow the traffic, refuse it, or hold it back until healed.",
+    help="Drop the traffic, refuse it, or hold it back until healed.",
 )
 
 
@@ -47,12 +47,12 @@ def world_option(default: str) -> Callable[[F], F]:
         default=default,
         show_default=True,
         help="Live is real processes behind the real Toxiproxy. Simulated is the same node in virtual time, which is "
-        "quick, and which a seed repeats to the byte.",
+        "fast, and deterministic for a given seed.",
     )
 
 
 def name_as_typed(name: str) -> str:
-    """What makes a command mean the cluster of this name: an option after a space, or nothing."""
+    """Return the " --name NAME" suffix for a suggested command, or "" for the default cluster."""
     return "" if name == DEFAULT_NAME else f" --name {name}"
 
 
@@ -62,18 +62,18 @@ def profile_option(default: str) -> Callable[[F], F]:
         type=click.Choice(list(PROFILES)),
         default=default,
         show_default=True,
-        help="How patient the nodes are, by their heartbeat, election and lease timeouts: "
+        help="The nodes' heartbeat, election and lease timeouts: "
         f"{', '.join(f'{name} {PROFILES[name]}' for name in PROFILES)}.",
     )
 
 
 def visibility_options(command: F) -> F:
     """Add the options that restrict what the checks may read."""
-    outside = "Check only what clients and status requests can see, as for a third-party system."
+    black_box = "Check only what clients and status requests can see, as for a third-party system."
     as_live = "Use only the checks of a live run, and explore only faults that real processes can have."
-    command = click.option("--black-box", "visibility", type=Visibility, flag_value=Visibility.BLACK_BOX, help=outside)(
-        command
-    )
+    command = click.option(
+        "--black-box", "visibility", type=Visibility, flag_value=Visibility.BLACK_BOX, help=black_box
+    )(command)
     return click.option("--as-live", "visibility", type=Visibility, flag_value=Visibility.TRACES, help=as_live)(command)
 
 
@@ -94,7 +94,7 @@ jobs_option = click.option(
 
 
 def require_simulatable(world: str, system: str | None) -> None:
-    """Raises UserError if virtual time is to play another system than ours."""
+    """Raise UserError for a third-party system in the simulator."""
     if world == "simulated" and system not in (None, OURS):
         raise UserError(ONLY_OURS.format(system))
 
@@ -110,39 +110,39 @@ class Milliseconds(click.ParamType[int]):
         try:
             milliseconds = round(durationpy.from_str(str(value)).total_seconds() * 1000)
         except (durationpy.DurationError, ValueError, OverflowError):
-            self.fail(f"{value!r} is no duration; write it as 200ms or 1.5s", param, ctx)
+            self.fail(f"{value!r} is not a duration; write it as 200ms or 1.5s", param, ctx)
         if milliseconds < 0:
             self.fail(f"{value!r} is negative", param, ctx)
         return milliseconds
 
 
 def runs_folder() -> Path:
-    """Where runs are kept: BENCH_RUNS, or ./runs. Raises UserError."""
-    return usable(runs_path(), RUNS)
+    """Create and return the runs folder: BENCH_RUNS, or ./runs. Raises UserError."""
+    return _require_writable(runs_path(), RUNS)
 
 
 def runs_path() -> Path:
-    """The same folder, to be read from, whether it is there or not."""
+    """Return the runs folder without creating it."""
     return Path(os.environ.get(RUNS) or "runs")
 
 
 def state_folder() -> Path:
-    """Where running clusters are registered: BENCH_STATE_DIR, or the user's own folder. Raises UserError."""
-    return usable(registry.state_folder(), registry.STATE)
+    """Create and return the registry of running clusters: BENCH_STATE_DIR, or a per-user folder. Raises UserError."""
+    return _require_writable(registry.state_folder(), registry.STATE)
 
 
-def usable(folder: Path, variable: str) -> Path:
-    """Make the folder if it is not there, and write to it. Raises UserError.
+def _require_writable(folder: Path, variable: str) -> Path:
+    """Create the folder and test it with a write. Raises UserError.
 
-    Checking permissions is not enough: a read-only disk, or /proc, permits what it then refuses.
+    Checking permissions is not enough: writes to a read-only disk or /proc fail despite them.
     """
     try:
         folder.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryFile(dir=folder) as file:
             file.write(b"?")
     except OSError as error:
-        why = "it is no folder" if folder.exists() and not folder.is_dir() else error.strerror
+        reason = "not a folder" if folder.exists() and not folder.is_dir() else error.strerror
         raise UserError(
-            f"cannot write to {folder.absolute()} ({why}); set {variable} to a folder that can be written"
+            f"cannot write to {folder.absolute()} ({reason}); set {variable} to a folder that can be written"
         ) from error
     return folder

@@ -1,4 +1,4 @@
-"""Tables of a cluster's state."""
+"""Terminal output: wrapped lines and the cluster status table."""
 
 from __future__ import annotations
 
@@ -26,25 +26,27 @@ VERDICT_COLOURS = {
 ALERT = "bold red"
 EVENTS_SHOWN = 8
 PIPE_WIDTH = 200
-USUAL_WIDTH = 80
-COPIED = ("/", "python -m bench")
-"""What a line of its own begins with that people copy."""
+DEFAULT_WIDTH = 80
+UNWRAPPED = ("/", "python -m bench")
+"""Prefixes of lines that users copy, which are never wrapped."""
 
 
 def console(*, stderr: bool = False) -> Console:
-    """As wide as the terminal; in a pipe, wide enough for a row."""
-    found = Console(highlight=False, emoji=False, stderr=stderr)
-    return found if found.is_terminal else Console(highlight=False, emoji=False, stderr=stderr, width=PIPE_WIDTH)
+    """Return a console as wide as the terminal, or PIPE_WIDTH in a pipe."""
+    out = Console(highlight=False, emoji=False, stderr=stderr)
+    return out if out.is_terminal else Console(highlight=False, emoji=False, stderr=stderr, width=PIPE_WIDTH)
 
 
-def print_lines(out: Console, words: str, *, beside: str = "") -> None:
-    """Print the lines of `words`, the first of them `beside` something, which is markup. On a terminal a line that is
-    too wide goes on below its beginning. Paths and commands stay whole, because people copy them."""
-    for line in words.splitlines():
+def print_lines(out: Console, lines: str, *, beside: str = "") -> None:
+    """Print the lines, with the markup `beside` in front of the first.
+
+    On a terminal, long lines wrap with a hanging indent, except for paths and commands.
+    """
+    for line in lines.splitlines():
         text = line.lstrip(" ")
         head = f"{beside}{line[: len(line) - len(text)]}"
         shown = _coloured(text)
-        if not out.is_terminal or text.startswith(COPIED):
+        if not out.is_terminal or text.startswith(UNWRAPPED):
             out.print(f"{head}{shown}", soft_wrap=True)
         elif not head:
             out.print(shown)
@@ -58,7 +60,7 @@ def print_lines(out: Console, words: str, *, beside: str = "") -> None:
 
 
 def _coloured(text: str) -> str:
-    """As markup; a verdict at its beginning has its colour."""
+    """Return the text as markup, colouring a leading verdict."""
     word = text.partition(" ")[0]
     colour = VERDICT_COLOURS.get(Verdict(word)) if word in set(Verdict) else None
     return f"[{colour}]{word}[/]{escape(text[len(word) :])}" if colour else escape(text)
@@ -74,25 +76,24 @@ COLUMNS = {
     "applied": "applied_index",
     "HTTP": "http",
 }
-"""The headings, and where a row of the status has what stands below."""
-NUMBERS = ("pid", "term", "commit", "applied")
+"""The status field for each column heading."""
+NUMERIC_COLUMNS = ("pid", "term", "commit", "applied")
 
 
-def cluster_table(status: Mapping[str, Any], *, lately: bool = False) -> RenderableType:
-    """One row per node, and below it what is wrong with disks and memories, the links that are not simply up and the
-    alerts that are firing; with `lately`, what happened last too."""
+def cluster_table(status: Mapping[str, Any], *, with_events: bool = False) -> RenderableType:
+    """Render a row per node, then node faults, link faults, firing alerts and, optionally, recent events."""
     table = Table(box=None, pad_edge=False)
     for heading in COLUMNS:
-        table.add_column(heading, justify="right" if heading in NUMBERS else "left", no_wrap=True)
+        table.add_column(heading, justify="right" if heading in NUMERIC_COLUMNS else "left", no_wrap=True)
     for row in status["nodes"]:
         role = role_of(row)
         cells = {**row, "role": f"[{ROLE_COLOURS.get(role, 'white')}]{escape(role)}[/]"}
         table.add_row(*("-" if cells[field] is None else str(cells[field]) for field in COLUMNS.values()))
-    alerts = (Text.assemble((one["alert"], ALERT), f": {one['words']}") for one in status.get("alerts", ()))
-    watched = [f"Prometheus: {status['prometheus']}"] if status.get("prometheus") else []
-    happened = [_happening(*one) for one in status["happened"][-EVENTS_SHOWN:]] if lately else []
-    troubles = [f"{row['node']} {words}" for row in status["nodes"] for words in row.get("troubles", ())]
-    return Group(table, *troubles, _Links(status), *watched, *alerts, *happened)
+    alerts = (Text.assemble((item["alert"], ALERT), f": {item['words']}") for item in status.get("alerts", ()))
+    prometheus = [f"Prometheus: {status['prometheus']}"] if status.get("prometheus") else []
+    events = [_event_line(*item) for item in status["happened"][-EVENTS_SHOWN:]] if with_events else []
+    troubles = [f"{row['node']} {trouble}" for row in status["nodes"] for trouble in row.get("troubles", ())]
+    return Group(table, *troubles, _Links(status), *prometheus, *alerts, *events)
 
 
 def watch(out: Console, statuses: Iterable[Mapping[str, Any]]) -> None:
@@ -100,7 +101,7 @@ def watch(out: Console, statuses: Iterable[Mapping[str, Any]]) -> None:
     if out.is_terminal:
         with Live(console=out, auto_refresh=False) as live:
             for status in statuses:
-                live.update(cluster_table(status, lately=True), refresh=True)
+                live.update(cluster_table(status, with_events=True), refresh=True)
         return
     printed = None
     for status in statuses:
@@ -109,28 +110,27 @@ def watch(out: Console, statuses: Iterable[Mapping[str, Any]]) -> None:
         else:
             for event in status["happened"]:
                 if event not in printed:
-                    out.print(_happening(*event))
+                    out.print(_event_line(*event))
         printed = status["happened"]
 
 
-def _happening(at_s: float, who: str, what: str) -> Text:
-    """In one line, however long it is."""
-    return Text(f"{at_s:9.2f}  {who:5}  {what}", style="dim", no_wrap=True, overflow="ellipsis")
+def _event_line(at_s: float, subject: str, text: str) -> Text:
+    return Text(f"{at_s:9.2f}  {subject:5}  {text}", style="dim", no_wrap=True, overflow="ellipsis")
 
 
 def role_of(row: Mapping[str, Any]) -> str:
-    """A node's role, or why it has none."""
+    """Return the node's role, or its state if it has none."""
     return str(row["role"] or ("no answer" if row["state"] == "running" else row["state"]))
 
 
 @dataclass(frozen=True)
 class _Links:
-    """As wide as the terminal, or as most are."""
+    """The link matrix, fitted to the terminal."""
 
     status: Mapping[str, Any]
 
     def __rich_console__(self, out: Console, options: ConsoleOptions) -> RenderResult:
         nodes = [row["node"] for row in self.status["nodes"]]
-        wrong = {Link(*name.split("->")): words for name, words in self.status["short"].items()}
-        width = options.max_width if out.is_terminal else USUAL_WIDTH
-        yield from (Text(line) for line in picture(nodes, wrong, width))
+        faulty = {Link(*name.split("->")): labels for name, labels in self.status["short"].items()}
+        width = options.max_width if out.is_terminal else DEFAULT_WIDTH
+        yield from (Text(line) for line in picture(nodes, faulty, width))

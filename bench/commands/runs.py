@@ -26,10 +26,10 @@ SECONDS = {"d": 86_400, "h": 3_600, "min": 60, "s": 1}
 @click.option("--json", "as_json", is_flag=True, help="Print JSON, for programs.")
 @click.option("--prune", "keep", type=click.IntRange(0), metavar="KEEP", help="Remove all but the KEEP newest runs.")
 def runs_command(as_json: bool, keep: int | None) -> None:
-    """List the runs that are kept, newest first.
+    """List the stored runs, newest first.
 
-    "(found)" marks a run whose folder has the smallest.json of `explore` or `shrink`.
-    --prune removes no run that is still going on, and no folder that the bench did not make.
+    "(shrunk)" marks a run with a smallest.json from `explore` or `shrink`. --prune skips runs in progress and folders
+    that the bench did not create.
     """
     folder = runs_path()
     if keep is not None:
@@ -37,15 +37,15 @@ def runs_command(as_json: bool, keep: int | None) -> None:
         return
     out = console()
     with out.status("reading"):
-        found = store.runs_in(folder)
-        told = list(map(_as_json, found.runs)) if as_json else _table(found.runs)
+        listing = store.runs_in(folder)
+        output = list(map(_as_json, listing.runs)) if as_json else _table(listing.runs)
     if as_json:
-        click.echo(msgspec.json.format(msgspec.json.encode(told), indent=2).decode())
-    elif found.runs:
-        out.print(told)
+        click.echo(msgspec.json.format(msgspec.json.encode(output), indent=2).decode())
+    elif listing.runs:
+        out.print(output)
     else:
         click.echo(f"no runs in {folder.absolute()}")
-    for error in found.unreadable:
+    for error in listing.unreadable:
         click.echo(f"bench: not listed: {error}", err=True)
 
 
@@ -85,38 +85,38 @@ def _prune(folder: Path, keep: int) -> None:
 
 def _table(runs: tuple[StoredRun, ...]) -> Table:
     table = Table(box=None, pad_edge=False)
-    for heading in ("run", "what", "world", "verdict", "age", "size"):
-        # Where there is little room, the name of what was run goes on below, and never the id.
-        shrinks, right = heading == "what", heading in ("age", "size")
+    for heading in ("run", "name", "world", "verdict", "age", "size"):
+        # On a narrow terminal, wrap the name and never the ID.
+        wraps, right = heading == "name", heading in ("age", "size")
         justify: Literal["left", "right"] = "right" if right else "left"
-        table.add_column(heading, justify=justify, no_wrap=not shrinks, overflow="fold")
+        table.add_column(heading, justify=justify, no_wrap=not wraps, overflow="fold")
     for run in runs:
         verdict = run.manifest.verdict
         colour = VERDICT_COLOURS[verdict] if verdict is not None else "dim"
         outcome = f"[{colour}]{verdict or _state(run)}[/]"
-        outcome += " (found)" if (run.folder / store.SMALLEST).exists() else ""
+        outcome += " (shrunk)" if (run.folder / store.SMALLEST).exists() else ""
         cells = escape(run.id), escape(run.manifest.name), escape(run.manifest.world), outcome
         table.add_row(*cells, _age(run.manifest.began), decimal(run.size_bytes))
     return table
 
 
 def _state(run: StoredRun) -> str:
-    """In place of a verdict."""
+    """Return the text shown for a run without a verdict."""
     return "-" if run.state is RunState.ENDED else run.state
 
 
 def _as_json(run: StoredRun) -> dict[str, object]:
     manifest = run.manifest
     fields = ("kind", "name", "file", "world", "profile", "verdict", "began", "ended", "seconds", "digest")
-    told = {field: getattr(manifest, field) for field in fields}
+    values = {field: getattr(manifest, field) for field in fields}
     return {
         "id": run.id,
-        **told,
+        **values,
         "seed": manifest.plan.seed,
         "system": manifest.plan.system,
         "flaw": manifest.plan.flaw,
         "state": run.state,
-        "found": (run.folder / store.SMALLEST).exists(),
+        "shrunk": (run.folder / store.SMALLEST).exists(),
         "size_bytes": run.size_bytes,
         "folder": str(run.folder.absolute()),
     }

@@ -101,19 +101,19 @@ def shrink_and_print(out: Console, run: Run, case: Case, limit_s: float, jobs: i
         ).folder
     print_run(out, folder, best.case)
     live = ["--world", "live", "--rounds", str(rounds_of(best.case))] if manifest.world == "live" else []
-    print_lines(out, f"the smallest case, once more\n  {terminal.replay_command(file, manifest.visibility, *live)}")
+    print_lines(out, f"to reproduce the smallest case\n  {terminal.replay_command(file, manifest.visibility, *live)}")
     return file
 
 
-def _steps(found: Violation, manifest: Manifest, jobs: int | None) -> Generator[Shrunk, None, None]:
+def _steps(violation: Violation, manifest: Manifest, jobs: int | None) -> Generator[Shrunk, None, None]:
     if manifest.world == "live":
         with live_pool(runs_folder().absolute(), manifest.name, manifest.visibility, jobs) as run_cases:
-            yield from shrink_live(found, run_cases)
+            yield from shrink_live(violation, run_cases)
     else:
         # A case that is meant for real processes must not depend on a lucky seed.
-        steady = manifest.visibility is Visibility.TRACES and fails_with_most_seeds(found, manifest.visibility)
+        steady = manifest.visibility is Visibility.TRACES and fails_with_most_seeds(violation, manifest.visibility)
         with simulated_pool(manifest.visibility, jobs or os.cpu_count() or 1, steady=steady) as tries:
-            yield from shrink(found, tries)
+            yield from shrink(violation, tries)
 
 
 def _extent(case: Case) -> str:

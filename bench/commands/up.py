@@ -1,4 +1,4 @@
-"""up: start a cluster, show it, and leave nothing behind."""
+"""The `up` command: starts a cluster, shows its status, and cleans up on exit."""
 
 from __future__ import annotations
 
@@ -49,35 +49,34 @@ from faults.errors import UserError
 from faults.processes import redirect_output
 
 SIGNALS = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "SIGHUP"}
-"""What ends the cluster in good order, and what it is called."""
-UNHEARD = "ended, because nobody reads any more what it prints"
-FIRST = "bench-first"
-"""The key of the first write."""
+"""The signals that stop the cluster gracefully."""
+OUTPUT_CLOSED = "ended because its output was closed"
+FIRST_WRITE_KEY = "bench-first"
 REFRESH_S = 0.3
 DETACH_DEADLINE_S = 600
-AT_ONCE_BYTES = 64 * 1024 * 1024
-"""A run of this size, such as some minutes of ten clients, has its report within two seconds."""
+MAX_AUTO_REPORT_BYTES = 64 * 1024 * 1024
+"""The largest run whose report is written on exit. That takes up to two seconds."""
 
 
-class Wanted(NamedTuple):
-    """What of a cluster and its surroundings was asked for."""
+class UpOptions(NamedTuple):
+    """The options of `up` that are not part of the plan."""
 
     name: str
     detached: bool
     alerts_faster: int | None
-    """A Prometheus is to watch the nodes, all times of its rules divided by that; None means that none watches."""
+    """The divisor for the delays of Prometheus alerts, or None to run without Prometheus."""
 
 
 @click.command("up", epilog="Example: python -m bench up 3 --profile low-latency")
 @click.argument("nodes", type=click.IntRange(1, 9))
 @profile_option("default")
-@click.option("--spare", type=click.IntRange(0, 6), default=0, help="How many more nodes run and may join.")
-@click.option("--prometheus", is_flag=True, help="Have a Prometheus watch the nodes, with alerts, until they end.")
+@click.option("--spare", type=click.IntRange(0, 6), default=0, help="Extra nodes that can join later.")
+@click.option("--prometheus", is_flag=True, help="Monitor the nodes with Prometheus and its alerts.")
 @click.option("--alerts-faster", type=click.IntRange(1, FASTEST), default=1, help="Divide the alerts' delays by this.")
 @click.option(
     "--detach", is_flag=True, help="Return once the first write is acknowledged; end it with: python -m bench down."
 )
-@click.option("--detached", is_flag=True, hidden=True, help="What --detach runs: what it says goes to its run.")
+@click.option("--detached", is_flag=True, hidden=True, help="Internal: the background process of --detach.")
 @system_option
 @click.option("--command", help="Instead of --system: the command of one node, such as './mydb {node} {peer} {peers}'.")
 @name_option
@@ -102,10 +101,10 @@ def up_command(
     runs = runs_folder()
     state_folder()
     if alerts_faster != 1 and not prometheus:
-        raise click.UsageError("--alerts-faster is for the alerts of a Prometheus; add --prometheus")
+        raise click.UsageError("--alerts-faster needs Prometheus; add --prometheus")
     if prometheus and (missing := why_no_prometheus()) is not None:
-        # Said here, where somebody reads it, also with --detach.
-        print_lines(console(stderr=True), f"bench: nothing will watch the nodes: {missing}")
+        # Warn before detaching, while the user still sees stderr.
+        print_lines(console(stderr=True), f"bench: running without Prometheus: {missing}")
         prometheus = False
     if spare and (reason := find_system(system or OURS).why_unsupported("join")) is not None:
         raise click.UsageError(f"--spare is for nodes that may join: {reason}")
@@ -114,113 +113,117 @@ def up_command(
         _detach(name, planned.system)
         return
     with registry.taken(name):
-        _run(planned, profile, runs, Wanted(name, detached, alerts_faster if prometheus else None))
+        _run(planned, profile, runs, UpOptions(name, detached, alerts_faster if prometheus else None))
 
 
-def _run(planned: Plan, profile: str, runs: Path, wanted: Wanted) -> None:
+def _run(planned: Plan, profile: str, runs: Path, options: UpOptions) -> None:
     ended: Ended = queue.SimpleQueue()
     out = console()
     before_s = time.monotonic()
     server = fetch_programs(system=planned.system)
-    got_s = time.monotonic() - before_s
-    # Only now: getting Toxiproxy can take a minute, and Ctrl-C must end that at once.
-    for number, words in SIGNALS.items():
+    fetch_s = time.monotonic() - before_s
+    # Install the handlers only now: fetching Toxiproxy can take a minute, and Ctrl-C must abort it.
+    for number, text in SIGNALS.items():
         if signal.getsignal(number) is signal.SIG_IGN:
             continue  # Started with nohup.
-        signal.signal(number, lambda *_, words=words: ended.put(f"ended by {words}"))
-    begun = store.Recording(
+        signal.signal(number, lambda *_, text=text: ended.put(f"ended by {text}"))
+    new_recording = store.Recording(
         runs,
         Manifest(
             kind=RunKind.UP,
-            name=f"up-{wanted.name}",
+            name=f"up-{options.name}",
             world="live",
             plan=planned,
             profile=profile,
-            # The run is not judged when it ends, since that must be quick; `check` judges it later.
+            # Stopping must be fast, so these run only in a later `check`.
             checks=tuple(map(name_of, (*SAFETY, *CONSISTENCY, no_bench_failure))),
         ),
     )
-    with begun as recording:
+    with new_recording as recording:
         cluster = LiveCluster(planned, recording, system=find_system(planned.system), server=server)
         with contextlib.ExitStack() as exits:
             with out.status(f"starting {len(planned.nodes)} nodes and Toxiproxy"):
                 exits.enter_context(cluster)
-            _say(out, _serve(cluster, wanted, ended, out, got_s))
+            _print(out, _serve(cluster, options, ended, out, fetch_s))
         recording.finish(store.Findings())
     run = store.read(recording.folder)
-    _report(run, out)
-    _say(out, storage_summary(run))
+    _write_report(run, out)
+    _print(out, storage_summary(run))
 
 
-def _report(run: StoredRun, out: Console) -> None:
-    """Leave it a page, unless whoever ended the cluster would have to wait for that."""
-    # Only now: a cluster is up sooner without these imports.
+def _write_report(run: StoredRun, out: Console) -> None:
+    """Write the report, unless the run is so large that it would delay the exit."""
+    # Imported late to speed up the start.
     from bench.report.writer import try_write_report
 
-    why = (
+    message = (
         try_write_report(run.folder)
-        if run.size_bytes <= AT_ONCE_BYTES
+        if run.size_bytes <= MAX_AUTO_REPORT_BYTES
         else f"to see it: {PROGRAM} show {run.id} --open"
     )
-    if why:
-        _say(out, why)
+    if message:
+        _print(out, message)
 
 
-def _serve(cluster: LiveCluster, wanted: Wanted, ended: Ended, out: Console, got_s: float) -> str:
-    """Show the cluster until it is to end; returns why. It took `got_s` before to get Toxiproxy."""
+def _serve(cluster: LiveCluster, options: UpOptions, ended: Ended, out: Console, fetch_s: float) -> str:
+    """Show the cluster until it is stopped, and return the reason. The start time shown excludes `fetch_s`."""
     with controlled(cluster, ended) as control:
         leader = cluster.wait_until(lambda: _first_write(cluster), "a first write") or ""
-        seconds = time.time() - psutil.Process().create_time() - got_s
-        if wanted.detached:
-            # Whoever started it has been told until now what goes wrong.
+        seconds = time.time() - psutil.Process().create_time() - fetch_s
+        if options.detached:
+            # Until now, errors went to the parent process.
             redirect_output(cluster.recording.output)
-        if wanted.alerts_faster is not None:
-            _watch(cluster, wanted.alerts_faster, out)
-        with registered(wanted.name, cluster, control):
+        if options.alerts_faster is not None:
+            _start_prometheus(cluster, options.alerts_faster, out)
+        with registered(options.name, cluster, control):
             try:
-                _explain(cluster, wanted.name, leader, seconds, out)
-                # Without a terminal the table is printed once, so that the nodes are not polled for nobody.
+                _print_instructions(cluster, options.name, leader, seconds, out)
+                # Without a terminal, print the table once and do not poll the nodes.
                 watch(out, _statuses_until(ended, control) if out.is_terminal else [control.commands.status()])
                 return wait_for_end(ended)
             except (BrokenPipeError, SystemExit):  # rich ends the program when its reader is gone.
-                return UNHEARD
+                return OUTPUT_CLOSED
             except OSError as error:
                 if error.errno != errno.EIO:  # The terminal is gone.
                     raise
-                return UNHEARD
+                return OUTPUT_CLOSED
 
 
-def _watch(cluster: LiveCluster, alerts_faster: int, out: Console) -> None:
-    """Have a Prometheus watch the nodes, or say why none does."""
+def _start_prometheus(cluster: LiveCluster, alerts_faster: int, out: Console) -> None:
     try:
         cluster.monitor(alerts_faster)
     except UserError as error:
-        print_lines(out, f"nothing watches the nodes: {error}")
+        print_lines(out, f"running without Prometheus: {error}")
 
 
-def _say(out: Console, words: str) -> None:
-    """Say it, if there is anybody to hear: after SIGHUP the terminal is gone."""
+def _print(out: Console, text: str) -> None:
+    """Print the text, unless the terminal is gone after SIGHUP."""
     with contextlib.suppress(OSError):
-        out.print(words, markup=False, soft_wrap=True)
+        out.print(text, markup=False, soft_wrap=True)
 
 
 def _first_write(cluster: LiveCluster) -> str | None:
-    """The node that acknowledged it. This is not always the first leader, which on a busy machine may have lost its
-    lease. Where nobody knows who leads, any node may; where nobody knows how to write, they need not."""
+    """Try a write, and return the node that acknowledged it, or None.
+
+    On a busy machine the first leader may already have lost its lease. If the system reports no leader, every node is
+    tried. If it supports no writes, the first node is returned.
+    """
     if cluster.why_unsupported("keys") is not None:
         return cluster.nodes[0]
-    asked = cluster.nodes if cluster.why_unsupported("leader") is not None else [cluster.wait_for_leader()]
-    return next((node for node in asked if cluster.client(node).put(FIRST, "write").outcome is Outcome.OK), None)
+    candidates = cluster.nodes if cluster.why_unsupported("leader") is not None else [cluster.wait_for_leader()]
+    return next(
+        (node for node in candidates if cluster.client(node).put(FIRST_WRITE_KEY, "write").outcome is Outcome.OK), None
+    )
 
 
-def _explain(cluster: LiveCluster, name: str, leader: str, seconds: float, out: Console) -> None:
-    what = "first write acknowledged" if cluster.why_unsupported("keys") is None else "all of them ready"
-    out.print(f"[bold]{len(cluster.nodes)} nodes, {what} after {seconds:.2f} s[/]")
+def _print_instructions(cluster: LiveCluster, name: str, leader: str, seconds: float, out: Console) -> None:
+    milestone = "first write acknowledged" if cluster.why_unsupported("keys") is None else "all of them ready"
+    out.print(f"[bold]{len(cluster.nodes)} nodes, {milestone} after {seconds:.2f} s[/]")
     for example in cluster.system.examples(cluster.node_plan(leader)):
         out.print(f"  {example}", soft_wrap=True)
-    whom = "leader" if cluster.why_unsupported("leader") is None else leader
-    print_lines(out, "from another terminal, beside kill: split, cut, delay, limit, heal, member, status --open, down")
-    print_lines(out, f"  python -m bench kill {whom}{name_as_typed(name)}")
+    target = "leader" if cluster.why_unsupported("leader") is None else leader
+    print_lines(out, "from another terminal (also: split, cut, delay, limit, heal, member, status --open, down)")
+    print_lines(out, f"  python -m bench kill {target}{name_as_typed(name)}")
     out.print(f"logs and data: {cluster.recording.folder}", soft_wrap=True)
 
 
@@ -231,13 +234,13 @@ def _statuses_until(ended: Ended, control: Control) -> Iterator[dict[str, Any]]:
 
 
 def _detach(name: str, system: str) -> None:
-    """Run the same command in a session of its own; returns once that is registered, which is after its first write."""
-    # Here, where somebody sees how far that is.
+    """Run this command again in a new session, and return once its cluster is registered, after the first write."""
+    # Fetch in the foreground, where the user sees the progress.
     fetch_programs(system=system)
     argv = [sys.executable, "-m", "bench", *("--detached" if word == "--detach" else word for word in sys.argv[1:])]
-    # A file without a name: it is gone when the last has closed it, however that one ends.
-    with tempfile.TemporaryFile() as said:
-        child = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=said, stderr=said, start_new_session=True)
+    # An unlinked file needs no cleanup, however the processes end.
+    with tempfile.TemporaryFile() as output:
+        child = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True)
         try:
             with console().status("starting"):
                 folder = _wait_for(child, name)
@@ -246,24 +249,24 @@ def _detach(name: str, system: str) -> None:
             child.wait()
             raise
         if folder is None:
-            said.seek(0)
+            output.seek(0)
             status = child.wait()
-            words = said.read().decode(errors="replace").strip()
-            click.echo(words or f"bench: what was to run in the background ended with exit status {status}", err=True)
+            text = output.read().decode(errors="replace").strip()
+            click.echo(text or f"bench: the background process ended with exit status {status}", err=True)
             sys.exit(2)
 
     out = console()
     out.print(cluster_table(send_command(name, "status")), soft_wrap=True)
     out.print(f"running in the background (pid {child.pid}); end it with: python -m bench down{name_as_typed(name)}")
-    out.print(f"what it says goes to {folder / store.OUTPUT}", soft_wrap=True)
+    out.print(f"its output goes to {folder / store.OUTPUT}", soft_wrap=True)
 
 
 def _wait_for(child: subprocess.Popen[bytes], name: str) -> Path | None:
-    """The folder of its run once its cluster is registered; None if it has ended instead."""
+    """Wait until the child registers its cluster, and return the run's folder, or None if the child exits."""
     deadline_s = time.monotonic() + DETACH_DEADLINE_S
     while child.poll() is None:
         entry = registry.look_up(name)
-        # Another cluster may have got the name meanwhile.
+        # Another cluster may have taken the name meanwhile.
         if entry is not None and entry.pid == child.pid:
             return Path(entry.folder)
         if time.monotonic() > deadline_s:

@@ -1,7 +1,7 @@
-"""From evidence to what is drawn on the one axis of time. Pure, and quick enough to be made anew each second.
+"""Conversion of evidence into shapes on the time axis. Pure, and fast enough to repeat every second.
 
-Of a large run not all can be drawn. What is drawn one by one lies closest to a broken promise or, where none was
-broken, to where something changed: a fault began or ended, or a node took another role. The rest is drawn in sums.
+In a large run, only the operations closest to a violation are drawn individually, or else those closest to a fault or a
+role change. The rest are aggregated.
 """
 
 from __future__ import annotations
@@ -20,13 +20,12 @@ from bench.report import node_lanes
 from bench.report.client_lanes import Clients
 from bench.report.shapes import Axis, Lane, Message, Pin, Span
 
-MOST_OPERATIONS = 1500
-MOST_MESSAGES = 800
-"""So many are drawn one by one."""
-MOST_FAULTS = 5
-"""So many faults of a band are told."""
+MAX_OPERATIONS = 1500
+MAX_MESSAGES = 800
+MAX_FAULTS = 5
+"""The maximum number of faults in a band's tooltip."""
 MARGIN = 0.2
-"""Is left free beside where it broke, as a part of it."""
+"""The padding on each side of the violation window, as a fraction of its length."""
 
 
 def axis_of(
@@ -38,88 +37,90 @@ def axis_of(
     decisive_s: tuple[float, float] | None = None,
     from_s: float = 0.0,
     now_s: float | None = None,
-    most: int = MOST_OPERATIONS,
+    most: int = MAX_OPERATIONS,
 ) -> Axis:
-    """Everything that `evidence` tells since `from_s` of a cluster with these nodes.
+    """Build the axis for the evidence since `from_s`.
 
-    `messages` are those that nodes sent, if they are known. `decisive_s` is from when to when it was decided that the
-    first broken promise would be, and `now_s` the present of a run that still goes on. At the `most` so many operations
-    are drawn one by one.
+    `messages` are the messages between nodes, if known. `decisive_s` is the period that led to the first violation.
+    `now_s` is the current time of a run in progress. `most` limits the operations drawn individually.
     """
-    broken = [found for found in findings if found.verdict is Verdict.INVALID]
-    pins = [Pin(found.at_s, f"{found.check}: {found.reason}") for found in broken if found.at_s is not None]
+    violations = [finding for finding in findings if finding.verdict is Verdict.INVALID]
+    pins = [
+        Pin(finding.at_s, f"{finding.check}: {finding.reason}") for finding in violations if finding.at_s is not None
+    ]
     to_s = now_s if now_s is not None else max([end_of(evidence), *(pin.at_s for pin in pins)]) or 1.0
     faults = node_lanes.faults(evidence, to_s)
-    of_nodes = [node_lanes.lane(node, evidence, faults.get(node, ()), from_s, to_s) for node in members]
-    spans = itertools.chain(*faults.values(), *(lane.spans for lane in of_nodes))
+    member_lanes = [node_lanes.lane(node, evidence, faults.get(node, ()), from_s, to_s) for node in members]
+    spans = itertools.chain(*faults.values(), *(lane.spans for lane in member_lanes))
     instants = sorted([pin.at_s for pin in pins] or {span.from_s for span in spans})
-    clients = Clients(evidence, broken, from_s, to_s)
-    asked = closest([done.invoked_s for done in clients.others], instants, most)
+    clients = Clients(evidence, violations, from_s, to_s)
+    selected = closest([op.invoked_s for op in clients.others], instants, most)
     sent = messages or tuple(node_lanes.votes(evidence.traces))
-    drawn = closest([message.sent_s for message in sent], instants, MOST_MESSAGES)
-    lanes = (*of_nodes, *node_lanes.elsewhere(faults, members), *clients.lanes(asked))
+    drawn = closest([message.sent_s for message in sent], instants, MAX_MESSAGES)
+    lanes = (*member_lanes, *node_lanes.link_lanes(faults, members), *clients.lanes(selected))
     return Axis(
         from_s=from_s,
         to_s=to_s,
-        broke=_broke(pins, [done.invoked_s for done, _ in clients.shown], decisive_s, from_s, to_s),
+        violation_window=_violation_window(pins, [op.invoked_s for op, _ in clients.cited], decisive_s, from_s, to_s),
         lanes=tuple(_since(lane, from_s) for lane in lanes),
         bands=tuple(_bands(itertools.chain(*faults.values()))),
-        messages=tuple(sent[turn] for turn in sorted(drawn)),
+        messages=tuple(sent[index] for index in sorted(drawn)),
         pins=tuple(pins),
-        thinned=tuple(_thinned((len(asked), len(clients.others)), (len(drawn), len(sent)), bool(messages))),
+        omissions=tuple(_omissions((len(selected), len(clients.others)), (len(drawn), len(sent)), bool(messages))),
     )
 
 
-def closest(times: Sequence[float], instants: Sequence[float], most: int) -> frozenset[int]:
-    """Which of these times, at the most so many, lie closest to one of the instants, which are in order."""
-    if len(times) <= most:
+def closest(times: Sequence[float], instants: Sequence[float], limit: int) -> frozenset[int]:
+    """Return the indexes of up to `limit` times that are closest to any of the sorted `instants`."""
+    if len(times) <= limit:
         return frozenset(range(len(times)))
 
-    def distance(turn: int) -> float:
-        after = bisect.bisect(instants, times[turn])
-        return min((abs(times[turn] - near_s) for near_s in instants[max(0, after - 1) : after + 1]), default=0.0)
+    def distance(index: int) -> float:
+        after = bisect.bisect(instants, times[index])
+        return min((abs(times[index] - near_s) for near_s in instants[max(0, after - 1) : after + 1]), default=0.0)
 
-    return frozenset(heapq.nsmallest(most, range(len(times)), key=distance))
+    return frozenset(heapq.nsmallest(limit, range(len(times)), key=distance))
 
 
-def _broke(
+def _violation_window(
     pins: Sequence[Pin],
-    asked_s: Sequence[float],
+    invoked_s: Sequence[float],
     decisive_s: tuple[float, float] | None,
     from_s: float,
     to_s: float,
 ) -> tuple[float, float] | None:
-    """Where to look closer: from the first of the operations that contradict one another until that was seen; without
-    any, where it was decided."""
-    if not pins or not (asked_s or decisive_s):
+    """Return the period to zoom to: from the first cited operation to the violation, or else `decisive_s`."""
+    if not pins or not (invoked_s or decisive_s):
         return None
-    broken_s = min(pin.at_s for pin in pins)
-    since_s, until_s = (min(*asked_s, broken_s), broken_s) if asked_s else decisive_s or (broken_s, broken_s)
+    violation_s = min(pin.at_s for pin in pins)
+    since_s, until_s = (
+        (min(*invoked_s, violation_s), violation_s) if invoked_s else decisive_s or (violation_s, violation_s)
+    )
     margin_s = max((until_s - since_s) * MARGIN, (to_s - from_s) / 10_000)
     return max(from_s, since_s - margin_s), min(to_s, until_s + margin_s)
 
 
 def _bands(faults: Iterable[Span]) -> Iterator[Span]:
-    """The time in which there was any fault, without gaps."""
-    together: list[Span] = []
+    """Merge overlapping faults into bands."""
+    overlapping: list[Span] = []
     for span in sorted(faults, key=lambda span: span.from_s):
-        if together and span.from_s > max(one.to_s for one in together):
-            yield _band(together)
-            together = []
-        together.append(span)
-    if together:
-        yield _band(together)
+        if overlapping and span.from_s > max(other.to_s for other in overlapping):
+            yield _band(overlapping)
+            overlapping = []
+        overlapping.append(span)
+    if overlapping:
+        yield _band(overlapping)
 
 
-def _band(together: Sequence[Span]) -> Span:
-    told = list(dict.fromkeys(span.text for span in together))
-    more = [f"and {len(told) - MOST_FAULTS} more"] if len(told) > MOST_FAULTS else []
-    until_s = max(span.to_s for span in together)
-    return Span(together[0].from_s, until_s, "band", "; ".join([*told[:MOST_FAULTS], *more]))
+def _band(overlapping: Sequence[Span]) -> Span:
+    texts = list(dict.fromkeys(span.text for span in overlapping))
+    more = [f"and {len(texts) - MAX_FAULTS} more"] if len(texts) > MAX_FAULTS else []
+    until_s = max(span.to_s for span in overlapping)
+    return Span(overlapping[0].from_s, until_s, "band", "; ".join([*texts[:MAX_FAULTS], *more]))
 
 
 def _since(lane: Lane, from_s: float) -> Lane:
-    """Without what was over by then."""
+    """Drop the shapes that ended before `from_s`."""
     if not from_s:
         return lane
     return msgspec.structs.replace(
@@ -130,12 +131,12 @@ def _since(lane: Lane, from_s: float) -> Lane:
     )
 
 
-def _thinned(operations: tuple[int, int], messages: tuple[int, int], all_known: bool) -> Iterator[str]:
-    """How many are drawn, and of how many. Unless `all_known`, the messages are the votes in the traces."""
+def _omissions(operations: tuple[int, int], messages: tuple[int, int], all_known: bool) -> Iterator[str]:
+    """Yield notes on omitted shapes. Each pair is (drawn, total); unless `all_known`, the messages are only votes."""
     if operations[0] < operations[1]:
-        most = "{:,} of {:,} operations".format(*operations)
-        yield f"{most} are drawn, those closest to what happened; pale bars are sums of the others"
+        share = "{:,} of {:,} operations".format(*operations)
+        yield f"{share} are drawn, those closest to key events; pale bars aggregate the rest"
     if messages[0] < messages[1]:
-        yield "{:,} of {:,} messages are drawn, those closest to what happened".format(*messages)
+        yield "{:,} of {:,} messages are drawn, those closest to key events".format(*messages)
     if messages[1] and not all_known:
-        yield "of messages only the votes that made a leader are known"
+        yield "the only known messages are the votes that elected a leader"

@@ -23,13 +23,12 @@ from bench.core.timeline import DECIMALS, DOWN, intervals
 from bench.core.verdict import Finding
 
 WIDTH = 100
-MOST_LINES = 4
-"""Per event."""
+MAX_LINES_PER_EVENT = 4
 ELECTIONS = (Kind.STANDS, Kind.VOTE, Kind.LEADS, Kind.OVER)
 ALWAYS_SHOWN = (Kind.MEMBERS, Kind.APART, Kind.REFUSED, Kind.MEANWHILE)
 BEGINS, ENDS = (Kind.DOWN, Kind.FAULT), (Kind.UP, Kind.HEALED)
 LATER = (Kind.STANDS, Kind.LEADS, Kind.SAVE, Kind.MEMBERS, Kind.COMMIT, Kind.OVER, Kind.APART, Kind.ANSWER)
-ORDER = {Kind.DOWN: -1, **{kind: place for place, kind in enumerate((*LATER, Kind.MEANWHILE), start=1)}}
+ORDER = {Kind.DOWN: -1, **{kind: position for position, kind in enumerate((*LATER, Kind.MEANWHILE), start=1)}}
 """The order of simultaneous events, in which a crash precedes the restart and a write precedes its commit."""
 
 
@@ -48,12 +47,14 @@ class Explanation:
         instants = instants or [self.events[-1].at_s]
         pauses_s = [after_s - before_s for before_s, after_s in itertools.pairwise(instants[:-1])]
         long_s = max(pauses_s, default=0.0) / 2
-        first = max((place for place, pause_s in enumerate(pauses_s, 1) if pause_s >= long_s), default=0)
+        first = max((position for position, pause_s in enumerate(pauses_s, 1) if pause_s >= long_s), default=0)
         return instants[first], instants[-1]
 
     def lines(self, width: int = WIDTH) -> list[str]:
         """Return the events as wrapped text, with the seconds since the start of the run."""
-        wrapper = textwrap.TextWrapper(width, subsequent_indent=" " * 10, max_lines=MOST_LINES, placeholder=" ...")
+        wrapper = textwrap.TextWrapper(
+            width, subsequent_indent=" " * 10, max_lines=MAX_LINES_PER_EVENT, placeholder=" ..."
+        )
         return [line for event in self.events for line in wrapper.wrap(f"{event.at_s:8.4f}  {event}")]
 
 
@@ -118,8 +119,8 @@ def _with_faults(events: Sequence[Event], kept: Sequence[Event]) -> Iterator[Eve
 def _merged(events: Iterable[Event]) -> Iterator[Event]:
     """Merge consecutive events that differ only in their node and time."""
     for _, group in itertools.groupby(events, key=lambda event: event._replace(at_s=0.0, who=())):
-        alike = list(group)
-        yield alike[0]._replace(who=tuple(dict.fromkeys(node for event in alike for node in event.who)))
+        similar = list(group)
+        yield similar[0]._replace(who=tuple(dict.fromkeys(node for event in similar for node in event.who)))
 
 
 # Liveness violations
@@ -138,14 +139,16 @@ def _with_summary(events: Iterable[Event], evidence: Evidence, due_s: float, now
         summarised = event.kind in ELECTIONS and since_s < event.at_s <= until_s
         if not summarised or term <= first_terms.setdefault(node, term):
             yield event
-    traced = {node: trace for node, trace in evidence.traces.items() if any(one["event"] != LAUNCHED for one in trace)}
+    traced = {
+        node: trace for node, trace in evidence.traces.items() if any(item["event"] != LAUNCHED for item in trace)
+    }
     summaries = {node: _activity(trace, since_s, until_s, leaders) for node, trace in traced.items()}
     for kind, state in (("pause", "paused"), (DOWN, "down")):
         for start, end_s in intervals(evidence, until_s):
             if start.kind == kind and start.at_s < until_s <= end_s:
                 summaries[start.whom] = f"had been {state} for {until_s - max(since_s, start.at_s):.1f} s"
     yield from (Event(until_s, (node,), summaries[node], Kind.MEANWHILE) for node in sorted(summaries))
-    yield from _unserved([one for one in evidence.history if since_s <= one.invoked_s <= now_s])
+    yield from _unserved([item for item in evidence.history if since_s <= item.invoked_s <= now_s])
 
 
 def _activity(trace: Iterable[Record], since_s: float, until_s: float, leaders: Mapping[int, str]) -> str:
@@ -172,8 +175,8 @@ def _unserved(history: Sequence[Operation]) -> Iterator[Event]:
     if not history:
         return
     last = max(history, key=lambda operation: operation.invoked_s)
-    tries = [one for one in history if (one.client, one.request) == (last.client, last.request)]
-    if all(one.outcome is not Outcome.OK for one in tries):
+    tries = [op for op in history if (op.client, op.request) == (last.client, last.request)]
+    if all(op.outcome is not Outcome.OK for op in tries):
         request = describe_request(last.request)
-        did = f"failed to serve client {last.client}'s {request} {times(len(tries))}: {tries[0].reason}"
-        yield Event(tries[0].invoked_s, tuple(dict.fromkeys(one.node for one in tries)), did, Kind.MEANWHILE)
+        text = f"failed to serve client {last.client}'s {request} {times(len(tries))}: {tries[0].reason}"
+        yield Event(tries[0].invoked_s, tuple(dict.fromkeys(op.node for op in tries)), text, Kind.MEANWHILE)

@@ -1,8 +1,7 @@
-"""The lanes of clients: what each asked, what contradicts itself, how many were served, and how quickly. Pure.
+"""The lanes for client operations, throughput and latency. Pure.
 
-A finding cites the operations that show it. These have a
-lane each, with their words, and so have the few that a scenario asks one by one. All others share rows: a client stays
-in its row, which it leaves to another when it asks nothing more.
+An operation gets its own labelled lane if a finding cites it or a scenario issues it directly. All others share rows:
+a client keeps its row until its last operation, and then another client reuses it.
 """
 
 from __future__ import annotations
@@ -24,171 +23,174 @@ from bench.core.timeline import FEW
 from bench.core.verdict import Cited, Finding
 from bench.report.shapes import Column, Group, Lane, Level, Span
 
-MOST_SHOWN = 8
-"""So many operations have a lane each."""
+MAX_OWN_LANES = 8
 COLUMNS = 160
-"""Into so many times of equal length figures are parted."""
-MOST_NAMED = 2
-"""So many clients of a row are named beside it."""
-FASTEST_S = 1e-5
-"""What took less is drawn as if it took this."""
+"""The number of time buckets for throughput and latency."""
+MAX_NAMES_PER_ROW = 2
+MIN_LATENCY_S = 1e-5
+"""The lower end of the latency scale."""
 
 
 class Clients:
-    def __init__(self, evidence: Evidence, broken: Iterable[Finding], from_s: float, to_s: float) -> None:
+    def __init__(self, evidence: Evidence, violations: Iterable[Finding], from_s: float, to_s: float) -> None:
         self._evidence = evidence
         self._from_s, self._to_s = from_s, to_s
-        could_see: dict[tuple[int, float], str] = {}
-        for cited in (one for finding in broken for one in finding.operations):
-            if len(could_see) < MOST_SHOWN or _key(cited) in could_see:
-                could_see[_key(cited)] = cited.note or could_see.get(_key(cited), "")
-        asked = [done for done in evidence.history if done.invoked_s < to_s and done.completed_s > from_s]
-        self.shown = [(done, could_see[_key(done)]) for done in asked if _key(done) in could_see] if could_see else []
-        """Those that show what is broken, each with what it could have been told."""
-        rest = [done for done in asked if _key(done) not in could_see] if could_see else asked
-        self.explanation = _of_the_story(rest)
-        """Those that a scenario has its clients do one by one."""
-        few = {done.client for done in self.explanation}
-        self.others = [done for done in rest if done.client not in few]
-        """In the order in which they were asked."""
+        notes: dict[tuple[int, float], str] = {}
+        for cited in (op for finding in violations for op in finding.operations):
+            if len(notes) < MAX_OWN_LANES or _key(cited) in notes:
+                notes[_key(cited)] = cited.note or notes.get(_key(cited), "")
+        operations = [op for op in evidence.history if op.invoked_s < to_s and op.completed_s > from_s]
+        self.cited = [(op, notes[_key(op)]) for op in operations if _key(op) in notes] if notes else []
+        """The operations that violations cite, each with a note on its legal results."""
+        rest = [op for op in operations if _key(op) not in notes] if notes else operations
+        self.scripted = _scripted(rest)
+        """The operations that the scenario issued directly."""
+        scripted_clients = {op.client for op in self.scripted}
+        self.others = [op for op in rest if op.client not in scripted_clients]
+        """The remaining operations, in invocation order."""
 
     def lanes(self, single: Collection[int]) -> Iterator[Lane]:
-        """Of the others, those at these places are drawn one by one."""
-        for done, could_see in self.shown:
-            yield from self._drawn_out(done, Group.EVIDENCE, could_see)
-        for done in self.explanation:
-            yield from self._drawn_out(done, Group.STORY)
-        chosen = {id(self.others[turn]) for turn in single}
+        """Yield all lanes. `single` holds the indexes into `others` to draw individually."""
+        for op, note in self.cited:
+            yield from self._own_lane(op, Group.EVIDENCE, note)
+        for op in self.scripted:
+            yield from self._own_lane(op, Group.SCENARIO)
+        chosen = {id(self.others[index]) for index in single}
         for row in _rows(self.others):
             yield Lane(group=Group.CLIENTS, name=_names(row), spans=tuple(self._bars(row, chosen)))
-        yield from self._figures()
+        yield from self._charts()
 
-    def _drawn_out(self, done: Operation, group: Group, could_see: str = "") -> Iterator[Lane]:
-        bar = self._bar(done)
-        bar = msgspec.structs.replace(bar, kind=f"{bar.kind} alone", label=phrases.operation(done))
-        yield Lane(group=group, name=f"client {done.client}", spans=(bar,))
-        if could_see:
-            instead = msgspec.structs.replace(bar, kind="could-see", label=could_see)
-            yield Lane(group=group, spans=(instead,))
+    def _own_lane(self, op: Operation, group: Group, note: str = "") -> Iterator[Lane]:
+        bar = self._bar(op)
+        bar = msgspec.structs.replace(bar, kind=f"{bar.kind} alone", label=phrases.operation(op))
+        yield Lane(group=group, name=f"client {op.client}", spans=(bar,))
+        if note:
+            note_bar = msgspec.structs.replace(bar, kind="could-see", label=note)
+            yield Lane(group=group, spans=(note_bar,))
 
     def _bars(self, row: Iterable[Operation], chosen: Collection[int]) -> Iterator[Span]:
-        """Of one row. Those that are not chosen are summed up as long as the client is served, or is not."""
-        for (alone, _), some in itertools.groupby(row, key=lambda done: (id(done) in chosen, done.decided)):
+        """Yield a row's bars. Consecutive operations outside `chosen` merge while `decided` stays the same."""
+        for (alone, _), group in itertools.groupby(row, key=lambda op: (id(op) in chosen, op.decided)):
             if alone:
-                yield from map(self._bar, some)
+                yield from map(self._bar, group)
             else:
-                yield self._sum(list(some))
+                yield self._aggregate(list(group))
 
-    def _bar(self, done: Operation) -> Span:
-        text = f"client {done.client} {phrases.operation(done)}, {done.invoked_s:.4f} to {done.completed_s:.4f}"
-        return Span(done.invoked_s, min(done.completed_s, self._to_s), _look(done.response), text)
+    def _bar(self, op: Operation) -> Span:
+        text = f"client {op.client} {phrases.operation(op)}, {op.invoked_s:.4f} to {op.completed_s:.4f}"
+        return Span(op.invoked_s, min(op.completed_s, self._to_s), _style(op.response), text)
 
-    def _sum(self, together: Sequence[Operation]) -> Span:
-        came = Counter(phrases.outcome(done.response) for done in together)
-        told = ", ".join(f"{count} {outcome}" for outcome, count in came.most_common())
-        until_s = min(max(done.completed_s for done in together), self._to_s)
-        text = f"{phrases.counted(len(together), 'operation')}: {told}"
-        ((look, _),) = Counter(_look(done.response) for done in together).most_common(1)
-        return Span(together[0].invoked_s, until_s, f"{look} many", text)
+    def _aggregate(self, operations: Sequence[Operation]) -> Span:
+        outcomes = Counter(phrases.outcome(op.response) for op in operations)
+        summary = ", ".join(f"{count} {outcome}" for outcome, count in outcomes.most_common())
+        until_s = min(max(op.completed_s for op in operations), self._to_s)
+        text = f"{phrases.counted(len(operations), 'operation')}: {summary}"
+        ((style, _),) = Counter(_style(op.response) for op in operations).most_common(1)
+        return Span(operations[0].invoked_s, until_s, f"{style} many", text)
 
-    def _figures(self) -> Iterator[Lane]:
-        """How many were acknowledged in each short time, and how long that took."""
-        since_s, wide_s = self._from_s, (self._to_s - self._from_s) / COLUMNS
-        took: dict[int, list[float]] = defaultdict(list)
-        for done in self._evidence.history:
-            if done.outcome is Outcome.OK and since_s <= done.completed_s < self._to_s:
-                took[int((done.completed_s - since_s) / wide_s)].append(done.completed_s - done.invoked_s)
-        if took:
-            times = {(since_s + turn * wide_s, since_s + (turn + 1) * wide_s): took[turn] for turn in sorted(took)}
-            yield _rate(times, self._gap())
-            yield _latency(times)
+    def _charts(self) -> Iterator[Lane]:
+        """Yield the throughput and latency lanes."""
+        since_s, bucket_s = self._from_s, (self._to_s - self._from_s) / COLUMNS
+        latencies: dict[int, list[float]] = defaultdict(list)
+        for op in self._evidence.history:
+            if op.outcome is Outcome.OK and since_s <= op.completed_s < self._to_s:
+                latencies[int((op.completed_s - since_s) / bucket_s)].append(op.completed_s - op.invoked_s)
+        if latencies:
+            buckets = {
+                (since_s + index * bucket_s, since_s + (index + 1) * bucket_s): latencies[index]
+                for index in sorted(latencies)
+            }
+            yield _rate(buckets, self._gap())
+            yield _latency(buckets)
 
     def _gap(self) -> tuple[Span, ...]:
-        """The longest time without an acknowledged write, if somebody would notice it."""
+        """Return the longest period without an acknowledged write, unless it is short."""
         gap = next(iter(gaps_of(self._evidence)), None)
         if gap is None or gap.lasted_s < phrases.SLOW_S:
             return ()
-        told = f"{gap.lasted_s:.2f} s without an acknowledged write"
-        return (Span(gap.since_s, gap.until_s, "gap", f"the longest time: {told}, from {gap.since_s:.4f}", told),)
+        summary = f"{gap.lasted_s:.2f} s without an acknowledged write"
+        return (Span(gap.since_s, gap.until_s, "gap", f"longest gap: {summary}, from {gap.since_s:.4f}", summary),)
 
 
-Times = Mapping[tuple[float, float], Sequence[float]]
-"""From when to when, and how long each operation took that was acknowledged then."""
+Buckets = Mapping[tuple[float, float], Sequence[float]]
+"""The latencies of the operations acknowledged in each (from_s, to_s) bucket."""
 
 
-def _rate(times: Times, gap: tuple[Span, ...]) -> Lane:
-    rates = {(from_s, to_s): len(took) / (to_s - from_s) for (from_s, to_s), took in times.items()}
-    most = max(rates.values())
-    columns = [Column(*span, 0.0, rate / most, f"{rate:.3g} acknowledged a second") for span, rate in rates.items()]
-    return Lane(group=Group.RATE, columns=tuple(columns), spans=gap, levels=(Level(1.0, f"{most:.3g}/s"),))
+def _rate(buckets: Buckets, gap: tuple[Span, ...]) -> Lane:
+    rates = {(from_s, to_s): len(latencies) / (to_s - from_s) for (from_s, to_s), latencies in buckets.items()}
+    peak = max(rates.values())
+    columns = [Column(*span, 0.0, rate / peak, f"{rate:.3g} acknowledged per second") for span, rate in rates.items()]
+    return Lane(group=Group.RATE, columns=tuple(columns), spans=gap, levels=(Level(1.0, f"{peak:.3g}/s"),))
 
 
-def _latency(times: Times) -> Lane:
-    """On a scale of powers of ten, since an outage takes a thousand times as long as an answer."""
-    longest = [max(took) for took in times.values()]
-    low, high = _decade(min(map(min, times.values()))), _decade(max(longest)) + 1
+def _latency(buckets: Buckets) -> Lane:
+    """Build the latency lane. The scale is logarithmic, since an outage lasts a thousand times a normal response."""
+    longest = [max(latencies) for latencies in buckets.values()]
+    low, high = _decade(min(map(min, buckets.values()))), _decade(max(longest)) + 1
 
     def height(seconds: float) -> float:
-        return (math.log10(max(seconds, FASTEST_S)) - low) / (high - low)
+        return (math.log10(max(seconds, MIN_LATENCY_S)) - low) / (high - low)
 
-    columns = [Column(*span, height(median(took)), height(max(took)), _told(took)) for span, took in times.items()]
+    columns = [
+        Column(*span, height(median(latencies)), height(max(latencies)), _latency_tooltip(latencies))
+        for span, latencies in buckets.items()
+    ]
     levels = [Level((power - low) / (high - low), _in_units(10.0**power)) for power in range(low, high + 1)]
     return Lane(group=Group.LATENCY, columns=tuple(columns), levels=tuple(levels))
 
 
 def _decade(seconds: float) -> int:
-    """The power of ten that is not above it."""
-    return math.floor(math.log10(max(seconds, FASTEST_S)))
+    """Return the base-10 exponent, rounded down."""
+    return math.floor(math.log10(max(seconds, MIN_LATENCY_S)))
 
 
-def _told(took: Sequence[float]) -> str:
-    half, all_ = _in_units(median(took)), _in_units(max(took))
-    return f"{phrases.counted(len(took), 'answer')}, half of them within {half}, all within {all_}"
+def _latency_tooltip(latencies: Sequence[float]) -> str:
+    half, all_ = _in_units(median(latencies)), _in_units(max(latencies))
+    return f"{phrases.counted(len(latencies), 'response')}, half of them within {half}, all within {all_}"
 
 
 def _in_units(seconds: float) -> str:
     return f"{seconds:.3g} s" if seconds >= 1 else f"{seconds * 1000:.3g} ms"
 
 
-def _of_the_story(asked: Sequence[Operation]) -> list[Operation]:
-    """Those of clients that ask little, of whom `bench.core.timeline` tells in full; none if they are many all the
-    same."""
-    times = Counter(done.client for done in asked)
-    found = [done for done in asked if times[done.client] <= FEW]
-    return found if len(found) <= MOST_SHOWN else []
+def _scripted(operations: Sequence[Operation]) -> list[Operation]:
+    """Return the operations of clients that issue only a few, or none if they need too many lanes."""
+    counts = Counter(op.client for op in operations)
+    scripted = [op for op in operations if counts[op.client] <= FEW]
+    return scripted if len(scripted) <= MAX_OWN_LANES else []
 
 
-def _key(done: Operation | Cited) -> tuple[int, float]:
-    return done.client, round(done.invoked_s, 4)
+def _key(op: Operation | Cited) -> tuple[int, float]:
+    return op.client, round(op.invoked_s, 4)
 
 
-def _look(told: Response) -> str:
-    """A state machine's own refusal is an answer like any other."""
-    return "refused" if told.outcome is Outcome.FAILED and told.decided else told.outcome.value
+def _style(response: Response) -> str:
+    """Return the CSS class for a response. A refusal by the state machine is not drawn as a failure."""
+    return "refused" if response.outcome is Outcome.FAILED and response.decided else response.outcome.value
 
 
 def _names(row: Iterable[Operation]) -> str:
-    """Of its clients, if they fit there."""
-    clients = sorted({done.client for done in row})
-    if len(clients) > MOST_NAMED:
+    """Return the row's label, or "" if it has too many clients."""
+    clients = sorted({op.client for op in row})
+    if len(clients) > MAX_NAMES_PER_ROW:
         return ""
     return f"client{'s' if clients[1:] else ''} {', '.join(map(str, clients))}"
 
 
-def _rows(asked: Iterable[Operation]) -> Iterator[list[Operation]]:
-    """As few rows as there were clients at once."""
-    lives: dict[int, list[Operation]] = defaultdict(list)
-    for done in asked:
-        lives[done.client].append(done)
+def _rows(operations: Iterable[Operation]) -> Iterator[list[Operation]]:
+    """Pack the clients into as few rows as possible."""
+    by_client: dict[int, list[Operation]] = defaultdict(list)
+    for op in operations:
+        by_client[op.client].append(op)
     rows: list[list[Operation]] = []
     free: list[tuple[float, int]] = []
-    """From when on, and which."""
-    for life in sorted(lives.values(), key=lambda life: life[0].invoked_s):
-        if free and free[0][0] < life[0].invoked_s:
+    """A heap of (free since, row index)."""
+    for client_ops in sorted(by_client.values(), key=lambda client_ops: client_ops[0].invoked_s):
+        if free and free[0][0] < client_ops[0].invoked_s:
             _, row = heapq.heappop(free)
-            rows[row] += life
+            rows[row] += client_ops
         else:
             row = len(rows)
-            rows.append(life)
-        heapq.heappush(free, (max(done.completed_s for done in life), row))
+            rows.append(client_ops)
+        heapq.heappush(free, (max(op.completed_s for op in client_ops), row))
     yield from rows

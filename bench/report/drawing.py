@@ -1,7 +1,7 @@
-"""An axis as a picture: SVG that reads well as it is, and that static/axis.js stretches along its time. Pure.
+"""Rendering of an axis as SVG, which static/axis.js can zoom. Pure.
 
-The plot is `WIDE` units wide, however long the run was and however wide the page is. What lies in `g.time` may be
-stretched. Words may not: they lie in `g.words`, and each says from where to where it has room.
+The plot is always `WIDTH` units wide. Zooming stretches the shapes in `g.time`. Labels are in `g.words`, which is not
+stretched; each carries the range in which it may be placed.
 """
 
 from __future__ import annotations
@@ -15,113 +15,108 @@ from typing import NamedTuple
 from bench.core.phrases import writable
 from bench.report.shapes import Axis, Column, Group, Lane, Message, Span, Step
 
-WIDE, LEFT, RIGHT = 1000, 96, 10
-"""The widths of the plot, of the names beside it, and of what is left free on its other side."""
-LETTER = 6.1
-"""The width of one, about; axis.js has the same."""
-LINE = 15
-"""The height of a line of words."""
-LONGEST = 110
-"""So many letters of a finding are written into the picture."""
+WIDTH, LEFT, RIGHT = 1000, 96, 10
+"""The widths of the plot, the lane names and the right margin."""
+CHAR_WIDTH = 6.1
+"""Approximate; must match axis.js."""
+LINE_HEIGHT = 15
+MAX_LABEL_CHARS = 110
 TICKS = 10
-LEGEND = 680
-"""How wide it may be, so that it fits on small screens."""
-SLANT = 3
-"""A message that goes on by less while it goes down is no arrow: it is drawn when somebody looks closer."""
-FEW = 150
-"""So many messages at once can be told apart."""
+LEGEND_WIDTH = 680
+"""Narrow enough for small screens."""
+MIN_ARROW_WIDTH = 3
+"""Messages are hidden until the zoom makes a typical arrow this wide."""
+MAX_VISIBLE_MESSAGES = 150
 
 
-class Look(NamedTuple):
+class LaneStyle(NamedTuple):
     title: str
     height: int
-    """Of each lane."""
     above: int = 0
-    """What of that is for words above the bars, which then need no room in them."""
+    """The part of the height reserved for labels above the bars."""
 
 
-LOOKS = {
-    Group.NODES: Look("nodes", 36),
-    Group.FAULTS: Look("links with faults", 16),
-    Group.EVIDENCE: Look("what shows that a promise is broken", 28, LINE),
-    Group.STORY: Look("what was asked one by one", 28, LINE),
-    Group.CLIENTS: Look("what clients asked", 11),
-    Group.RATE: Look("acknowledged reads and writes", 54, LINE),
-    Group.LATENCY: Look("how long an answer took", 50),
+LANE_STYLES = {
+    Group.NODES: LaneStyle("nodes", 36),
+    Group.FAULTS: LaneStyle("links with faults", 16),
+    Group.EVIDENCE: LaneStyle("operations that show the violation", 28, LINE_HEIGHT),
+    Group.SCENARIO: LaneStyle("scenario operations", 28, LINE_HEIGHT),
+    Group.CLIENTS: LaneStyle("client operations", 11),
+    Group.RATE: LaneStyle("acknowledged reads and writes", 54, LINE_HEIGHT),
+    Group.LATENCY: LaneStyle("latency", 50),
 }
 KINDS = {
     "leader": "leader",
     "follower": "follower",
-    "candidate": "stands for election",
+    "candidate": "candidate",
     "role": "another role, or none",
     "down": "down",
     "pause": "paused",
     "cut": "cut",
     "fault": "another fault",
     "ok": "acknowledged",
-    "refused": "refused, as its condition did not hold",
+    "refused": "refused: condition not met",
     "failed": "failed",
-    "unknown": "no answer: may have happened",
+    "unknown": "no response: outcome unknown",
     "vote": "a vote",
-    "start": "a new start",
-    "order": "members, snapshot or handing over",
+    "start": "a restart",
+    "order": "membership change, snapshot or transfer",
     "commits": "commit index",
-    "message": "a message, seen from close up; the dot is where it arrived",
+    "message": "a message (zoom in); the dot marks its arrival",
     "lost": "a lost message",
 }
-"""What is told of the colours at the end of the picture, as far as they are in it."""
+"""The legend text for each CSS class."""
 LINES = {"vote": 0, "start": 0, "order": 0, "message": 10, "lost": 10}
-"""Of these, what is no area, and how long it is."""
+"""The classes whose legend key is a dot or a line, with its length."""
 
 
 def svg(axis: Axis, styles: str = "") -> str:
-    """The picture. A file of its own needs the `styles` of axis.css in it."""
+    """Render the axis. For a standalone file, pass the contents of axis.css as `styles`."""
     return "".join(_Drawing(axis).document(styles))
 
 
 def ticks(from_s: float, to_s: float) -> Iterator[float]:
-    """Round instants, at the most `TICKS`."""
+    """Yield round times that divide the period into at most `TICKS` steps."""
     rough = (to_s - from_s) / TICKS
     power = 10.0 ** math.floor(math.log10(rough))
     step = next(step for step in (power, 2 * power, 5 * power, 10 * power) if step >= rough * 0.999)
-    for turn in range(math.ceil(from_s / step), math.floor(to_s / step + 1e-9) + 1):
-        yield turn * step
+    for index in range(math.ceil(from_s / step), math.floor(to_s / step + 1e-9) + 1):
+        yield index * step
 
 
 FREE, HIDDEN = ' data-free=""', ' display="none"'
 BELOW = ("pause", "fault", "cut")
-"""Faults of a node that leave it its role."""
+"""Faults during which a node keeps its role. They are drawn below the role."""
 
 
 class _Drawing:
     def __init__(self, axis: Axis) -> None:
         self.axis = axis
-        self.scale = WIDE / (axis.to_s - axis.from_s)
-        self.top = LINE * (len(axis.pins) + 1) + 6
+        self.scale = WIDTH / (axis.to_s - axis.from_s)
+        self.top = LINE_HEIGHT * (len(axis.pins) + 1) + 6
         self.tops: list[int] = []
-        """Of each lane."""
         self.titles: dict[Group, int] = {}
         y = self.top
         for lane in axis.lanes:
             if lane.group not in self.titles:
-                self.titles[lane.group] = y + LINE
-                y += LINE + 5
+                self.titles[lane.group] = y + LINE_HEIGHT
+                y += LINE_HEIGHT + 5
             self.tops.append(y)
-            y += LOOKS[lane.group].height
+            y += LANE_STYLES[lane.group].height
         self.bottom = y + 4
         self.kinds: dict[str, None] = {}
-        """Those that are in the picture."""
+        """The CSS classes used so far, for the legend."""
 
     def document(self, styles: str) -> Iterator[str]:
         axis = self.axis
-        broke = f' data-broke="{axis.broke[0]:.6f} {axis.broke[1]:.6f}"' if axis.broke else ""
+        window = ' data-broke="{:.6f} {:.6f}"'.format(*axis.violation_window) if axis.violation_window else ""
         plot = "".join(self._plot())
         legend, height = self._legend()
-        size = f'width="{LEFT + WIDE + RIGHT}" height="{height}" viewBox="0 0 {LEFT + WIDE + RIGHT} {height}"'
+        size = f'width="{LEFT + WIDTH + RIGHT}" height="{height}" viewBox="0 0 {LEFT + WIDTH + RIGHT} {height}"'
         yield f'<svg xmlns="http://www.w3.org/2000/svg" class="axis" {size} data-from="{axis.from_s:.6f}" '
-        yield f'data-to="{axis.to_s:.6f}"{broke}>'
+        yield f'data-to="{axis.to_s:.6f}"{window}>'
         yield f'<style>{styles}</style><rect class="ground" width="100%" height="100%"/>' if styles else ""
-        yield f'<svg class="plot" x="{LEFT}" width="{WIDE}" height="{self.bottom}">{plot}</svg>'
+        yield f'<svg class="plot" x="{LEFT}" width="{WIDTH}" height="{self.bottom}">{plot}</svg>'
         yield from self._names()
         yield f"{legend}</svg>"
 
@@ -132,9 +127,9 @@ class _Drawing:
 
     def _names(self) -> Iterator[str]:
         for group, below in self.titles.items():
-            yield f'<text class="title" x="{LEFT}" y="{below}">{LOOKS[group].title}</text>'
+            yield f'<text class="title" x="{LEFT}" y="{below}">{LANE_STYLES[group].title}</text>'
         for lane, top in self._lanes():
-            _, height, above = LOOKS[lane.group]
+            _, height, above = LANE_STYLES[lane.group]
             if lane.name:
                 middle = top + (15 if lane.group is Group.NODES else height // 2 + 4)
                 yield f'<text class="name" x="{LEFT - 8}" y="{middle}">{_text(lane.name)}</text>'
@@ -143,19 +138,19 @@ class _Drawing:
                 yield f'<text class="level" x="{LEFT - 8}" y="{y:g}">{level.label}</text>'
 
     def _legend(self) -> tuple[str, int]:
-        """With the height of the whole picture."""
-        drawn, x, y = [], float(LEFT), self.bottom + LINE
+        """Return the legend and the total height of the picture."""
+        drawn, x, y = [], float(LEFT), self.bottom + LINE_HEIGHT
         for kind in (kind for kind in KINDS if kind in self.kinds):
-            long = len(KINDS[kind]) * LETTER + 32
-            if x + long > LEFT + LEGEND:
-                x, y = float(LEFT), y + LINE
+            width = len(KINDS[kind]) * CHAR_WIDTH + 32
+            if x + width > LEFT + LEGEND_WIDTH:
+                x, y = float(LEFT), y + LINE_HEIGHT
             key = f'<rect class="{kind}" x="{x:g}" y="{y - 9}" width="10" height="10"/>'
             if kind in LINES:
                 key = f'<path class="{kind}" d="M{x + 5 - LINES[kind] / 2:g} {y - 4}h{LINES[kind]}"/>'
             drawn.append(f'{key}<text x="{x + 15:g}" y="{y}">{KINDS[kind]}</text>')
-            x += long
-        for sentence in self.axis.thinned:
-            y += LINE
+            x += width
+        for sentence in self.axis.omissions:
+            y += LINE_HEIGHT
             drawn.append(f'<text x="{LEFT}" y="{y}">{sentence}</text>')
         return "".join(drawn), y + 8
 
@@ -170,15 +165,17 @@ class _Drawing:
         for band in self.axis.bands:
             yield self._rect(band, self.top, self.bottom - self.top)
         for lane, top in self._lanes():
-            yield from self._of_node(lane, top) if lane.group is Group.NODES else self._of_lane(lane, top)
+            yield from self._node_lane(lane, top) if lane.group is Group.NODES else self._plain_lane(lane, top)
         yield from self._messages()
         for number, pin in enumerate(self.axis.pins):
-            x, y = self.x(pin.at_s), LINE * (number + 1) + 2
+            x, y = self.x(pin.at_s), LINE_HEIGHT * (number + 1) + 2
             yield f'<path class="pin" d="M{x} {y}V{self.bottom}">{_title(pin.text)}</path>'
         yield '</g><g class="words">'
         for number, pin in enumerate(self.axis.pins):
-            label = pin.text if len(pin.text) <= LONGEST else f"{pin.text[:LONGEST]}..."
-            yield self._word(Span(pin.at_s, pin.at_s, "broken", label=label), LINE * (number + 1) - 2, free=True)
+            label = pin.text if len(pin.text) <= MAX_LABEL_CHARS else f"{pin.text[:MAX_LABEL_CHARS]}..."
+            yield self._label(
+                Span(pin.at_s, pin.at_s, "broken", label=label), LINE_HEIGHT * (number + 1) - 2, free=True
+            )
         for lane, top in self._lanes():
             yield from self._labels(lane, top)
         yield "</g>"
@@ -186,8 +183,8 @@ class _Drawing:
     def _lanes(self) -> Iterator[tuple[Lane, int]]:
         return zip(self.axis.lanes, self.tops, strict=True)
 
-    def _of_node(self, lane: Lane, top: int) -> Iterator[str]:
-        """Its roles above; below them commits, and faults that leave it its role."""
+    def _node_lane(self, lane: Lane, top: int) -> Iterator[str]:
+        """Draw a node's roles, with its commits and faults below."""
         if lane.steps:
             yield self._commits(lane.steps, top + 33)
         for span in lane.spans:
@@ -199,36 +196,36 @@ class _Drawing:
 
     def _commits(self, steps: Iterable[Step], bottom: int) -> str:
         self.kinds["commits"] = None
-        most = max((step.commit_index for lane in self.axis.lanes for step in lane.steps), default=1)
-        ways = [f"H{self.x(step.at_s)}V{_number(bottom - 10 * step.commit_index / most)}" for step in steps]
-        return f'<path class="commits" d="M0 {bottom}{"".join(ways)}H{WIDE}V{bottom}z"/>'
+        highest = max((step.commit_index for lane in self.axis.lanes for step in lane.steps), default=1)
+        segments = [f"H{self.x(step.at_s)}V{_number(bottom - 10 * step.commit_index / highest)}" for step in steps]
+        return f'<path class="commits" d="M0 {bottom}{"".join(segments)}H{WIDTH}V{bottom}z"/>'
 
-    def _of_lane(self, lane: Lane, top: int) -> Iterator[str]:
-        _, height, above = LOOKS[lane.group]
+    def _plain_lane(self, lane: Lane, top: int) -> Iterator[str]:
+        _, height, above = LANE_STYLES[lane.group]
         yield from (self._column(column, top + above, height - above) for column in lane.columns)
         yield from (self._rect(span, top + above + 1, height - above - 2) for span in lane.spans)
 
     def _column(self, column: Column, top: int, height: int) -> str:
-        high = max(column.high - column.low, 2 / height) * height
-        y = top + height - column.low * height - high
-        wide = _number((column.to_s - column.from_s) * self.scale)
-        place = f'x="{self.x(column.from_s)}" y="{_number(y)}" width="{wide}" height="{_number(high)}"'
+        bar_height = max(column.high - column.low, 2 / height) * height
+        y = top + height - column.low * height - bar_height
+        width = _number((column.to_s - column.from_s) * self.scale)
+        place = f'x="{self.x(column.from_s)}" y="{_number(y)}" width="{width}" height="{_number(bar_height)}"'
         return f'<rect class="column" {place}>{_title(column.text)}</rect>'
 
     def _rect(self, span: Span, y: int, height: int) -> str:
         self.kinds[span.kind.partition(" ")[0]] = None
-        wide = _number((span.to_s - span.from_s) * self.scale)
-        place = f'x="{self.x(span.from_s)}" y="{y}" width="{wide}" height="{height}"'
+        width = _number((span.to_s - span.from_s) * self.scale)
+        place = f'x="{self.x(span.from_s)}" y="{y}" width="{width}" height="{height}"'
         return f'<rect class="{span.kind}" {place}>{_title(span.text)}</rect>'
 
     def _messages(self) -> Iterator[str]:
         tops = {lane.name: top for lane, top in self._lanes() if lane.group is Group.NODES}
-        heads, closer_s = [], self._closer_s()
-        hidden = HIDDEN if closer_s < self.axis.to_s - self.axis.from_s else ""
-        yield f'<g class="messages" data-closer="{closer_s:.6f}"{hidden}>'
+        heads, window_s = [], self._message_window_s()
+        hidden = HIDDEN if window_s < self.axis.to_s - self.axis.from_s else ""
+        yield f'<g class="messages" data-closer="{window_s:.6f}"{hidden}>'
         for message in self.axis.messages:
             if message.source in tops and message.target in tops:
-                # From bar to bar, between which there are no words.
+                # Connect the facing edges of the bars, to keep clear of their labels.
                 down = tops[message.source] < tops[message.target]
                 from_y, to_y = tops[message.source] + (20 if down else 2), tops[message.target] + (2 if down else 20)
                 yield self._message(message, from_y, to_y)
@@ -236,48 +233,52 @@ class _Drawing:
                     heads.append(f"M{self.x(message.arrived_s)} {to_y}h0")
         yield f'<path class="heads" d="{"".join(heads)}"/></g>' if heads else "</g>"
 
-    def _closer_s(self) -> float:
-        """How much time one may see at once, at the most, to see messages."""
-        flights = [one.arrived_s - one.sent_s for one in self.axis.messages if one.arrived_s is not None]
+    def _message_window_s(self) -> float:
+        """Return the longest visible period at which messages are still shown."""
+        flights = [
+            message.arrived_s - message.sent_s for message in self.axis.messages if message.arrived_s is not None
+        ]
         if not flights:
             return 0.0
-        return min(median(flights) * WIDE / SLANT, (self.axis.to_s - self.axis.from_s) * FEW / len(self.axis.messages))
+        return min(
+            median(flights) * WIDTH / MIN_ARROW_WIDTH,
+            (self.axis.to_s - self.axis.from_s) * MAX_VISIBLE_MESSAGES / len(self.axis.messages),
+        )
 
     def _message(self, message: Message, from_y: int, to_y: int) -> str:
         sent = self.x(message.sent_s)
         if message.arrived_s is None:
-            kind, way = "lost", f"V{from_y + (to_y - from_y) * 0.4:g}"
+            kind, segment = "lost", f"V{from_y + (to_y - from_y) * 0.4:g}"
         else:
-            kind, way = "message", f"L{self.x(message.arrived_s)} {to_y}"
+            kind, segment = "message", f"L{self.x(message.arrived_s)} {to_y}"
         self.kinds[kind] = None
-        return f'<path class="{kind}" d="M{sent} {from_y}{way}">{_title(message.text)}</path>'
+        return f'<path class="{kind}" d="M{sent} {from_y}{segment}">{_title(message.text)}</path>'
 
-    # Words
+    # Labels
 
     def _labels(self, lane: Lane, top: int) -> Iterator[str]:
         for span in lane.spans:
             if span.label:
                 y = 12 if lane.group is not Group.NODES else 32 if span.kind in BELOW else 15
-                yield self._word(span, top + y, free=LOOKS[lane.group].above > 0)
+                yield self._label(span, top + y, free=LANE_STYLES[lane.group].above > 0)
 
-    def _word(self, span: Span, y: int, *, free: bool) -> str:
-        """Its label, where the span begins or, at the right edge, where it fits. It is shown only if it fits into the
-        span, unless it is `free` to go on beyond."""
-        x, long = (span.from_s - self.axis.from_s) * self.scale, len(span.label) * LETTER + 6
-        fits = free or (span.to_s - self.axis.from_s) * self.scale - max(x, 0) >= long
-        place = f'x="{_number(max(0.0, min(x, WIDE - long)) + 3)}" y="{y}"'
-        room = f'data-x="{_number(x)}" data-to="{self.x(span.to_s)}"{FREE if free else ""}{"" if fits else HIDDEN}'
-        return f'<text class="{span.kind}" {place} {room}>{_text(span.label)}</text>'
+    def _label(self, span: Span, y: int, *, free: bool) -> str:
+        """Draw the span's label at its start, within the plot. Unless `free`, hide a label wider than its span."""
+        x, width = (span.from_s - self.axis.from_s) * self.scale, len(span.label) * CHAR_WIDTH + 6
+        fits = free or (span.to_s - self.axis.from_s) * self.scale - max(x, 0) >= width
+        place = f'x="{_number(max(0.0, min(x, WIDTH - width)) + 3)}" y="{y}"'
+        bounds = f'data-x="{_number(x)}" data-to="{self.x(span.to_s)}"{FREE if free else ""}{"" if fits else HIDDEN}'
+        return f'<text class="{span.kind}" {place} {bounds}>{_text(span.label)}</text>'
 
 
 def _number(value: float) -> str:
-    """To a ten-thousandth, so that one may look a thousand times closer."""
+    """Format with four decimals, enough for a thousandfold zoom."""
     return f"{value:.4f}".rstrip("0").rstrip(".")
 
 
-def _text(words: str) -> str:
-    return escape(writable(words), quote=False)
+def _text(text: str) -> str:
+    return escape(writable(text), quote=False)
 
 
-def _title(words: str) -> str:
-    return f"<title>{_text(words)}</title>" if words else ""
+def _title(text: str) -> str:
+    return f"<title>{_text(text)}</title>" if text else ""

@@ -29,18 +29,18 @@ class Replay(NamedTuple):
 
 def replay_with_causes(case: Case, visibility: Visibility = Visibility.WHITE_BOX) -> Replay:
     """Replay a case and record its events. Raises LookupError for an unknown flaw."""
-    scribe, explanation = CausalRecorder(), None
-    cluster = SimulatedCluster(case.plan, observer=Both(scribe, observer_for(visibility)))
-    if (found := play(cluster, case, visibility)) is not None:
-        at_s = cluster.now_s if found.at_s is None else found.at_s
-        if found.check in RECOVERY_CHECKS:
-            found = replace(found, indexes=scribe.parted())
-        if found.check == "no_node_crashes":
-            scribe.add_unprocessed(cluster.world.run_digest.last)
-        if found.keys:
-            scribe.add_state(found.nodes[0], found.keys, at_s)
-        explanation = select_causes(found, cluster.evidence(), scribe.events(cluster.timeline), at_s)
-    return Replay(explanation, tuple(scribe.messages.values()), scribe.traces)
+    recorder, explanation = CausalRecorder(), None
+    cluster = SimulatedCluster(case.plan, observer=Both(recorder, observer_for(visibility)))
+    if (finding := play(cluster, case, visibility)) is not None:
+        at_s = cluster.now_s if finding.at_s is None else finding.at_s
+        if finding.check in RECOVERY_CHECKS:
+            finding = replace(finding, indexes=recorder.parted())
+        if finding.check == "no_node_crashes":
+            recorder.add_unprocessed(cluster.world.run_digest.last)
+        if finding.keys:
+            recorder.add_state(finding.nodes[0], finding.keys, at_s)
+        explanation = select_causes(finding, cluster.evidence(), recorder.events(cluster.timeline), at_s)
+    return Replay(explanation, tuple(recorder.messages.values()), recorder.traces)
 
 
 def explain_case(case: Case, visibility: Visibility = Visibility.WHITE_BOX) -> Explanation | None:
@@ -48,10 +48,10 @@ def explain_case(case: Case, visibility: Visibility = Visibility.WHITE_BOX) -> E
     return replay_with_causes(case, visibility).explanation
 
 
-def explain_stored_run(evidence: Evidence, manifest: Manifest, found: Finding) -> Explanation:
+def explain_stored_run(evidence: Evidence, manifest: Manifest, finding: Finding) -> Explanation:
     """Explain a violation from the traces and timeline of a stored run."""
-    diverged = list(of_states(evidence.traces, evidence.timeline)) if found.check in RECOVERY_CHECKS else []
+    diverged = list(of_states(evidence.traces, evidence.timeline)) if finding.check in RECOVERY_CHECKS else []
     if diverged:
-        found = replace(found, indexes=tuple(diverged[0].entries))
-    at_s = manifest.seconds or 0.0 if found.at_s is None else found.at_s
-    return select_causes(found, evidence, [*of_traces(evidence.traces), *diverged], at_s)
+        finding = replace(finding, indexes=tuple(diverged[0].entries))
+    at_s = manifest.seconds or 0.0 if finding.at_s is None else finding.at_s
+    return select_causes(finding, evidence, [*of_traces(evidence.traces), *diverged], at_s)

@@ -1,4 +1,4 @@
-"""The links of a cluster in a few short lines: who is cut off from whom, and a matrix of what else is wrong. Pure."""
+"""A text summary of link faults: the partition, and a matrix of the other faults. Pure."""
 
 from __future__ import annotations
 
@@ -10,70 +10,67 @@ from faults.links import CLIENT, Link, LinkState, Mode
 
 CUTS = {Mode.BLACKHOLE: "cut", Mode.HOLD: "hold", Mode.REFUSE: "refuse"}
 PAST = "past"
-"""Something went past the link."""
+"""The label of a link that traffic bypassed."""
 UP, SELF = ".", ""
 GAP = "  "
 CORNER = "from/to"
 
 
 def groups_of(nodes: Sequence[str], cut: Collection[Link]) -> tuple[tuple[str, ...], ...]:
-    """The groups of nodes that these cut links part from one another, each whole within itself; none where the links
-    do not do exactly that. Links of clients do not count."""
+    """Return the sides of the partition, or () unless the cuts form exactly a partition. Ignores client links."""
     between = {link for link in cut if link.source != CLIENT}
-    left, groups = list(nodes), []
-    while left:
-        group = tuple(node for node in left if Link(left[0], node) not in between)
+    remaining, groups = list(nodes), []
+    while remaining:
+        group = tuple(node for node in remaining if Link(remaining[0], node) not in between)
         groups.append(group)
-        left = [node for node in left if node not in group]
+        remaining = [node for node in remaining if node not in group]
     return tuple(groups) if between and split(*groups) == between else ()
 
 
 def link_label(state: LinkState, *, bypassed: bool = False) -> list[str]:
-    """What is wrong with a link, a short word for each, the cut first."""
-    words = [CUTS[state.cut]] if state.cut else []
+    """Return a short label for each of the link's faults, the cut first."""
+    labels = [CUTS[state.cut]] if state.cut else []
     if state.latency_ms or state.jitter_ms:
-        words.append(f"{state.latency_ms}{f'±{state.jitter_ms}' if state.jitter_ms else ''}ms")
+        labels.append(f"{state.latency_ms}{f'±{state.jitter_ms}' if state.jitter_ms else ''}ms")
     if state.rate_kib_s is not None:
-        words.append(f"{state.rate_kib_s}K")
-    return [*words, *["noise"] * state.noisy, *[PAST] * bypassed]
+        labels.append(f"{state.rate_kib_s}K")
+    return [*labels, *["noise"] * state.noisy, *[PAST] * bypassed]
 
 
-def picture(nodes: Sequence[str], wrong: Mapping[Link, Sequence[str]], width: int) -> Iterator[str]:
-    """The partition, if the cuts are one, and a matrix of the rest. `wrong` has the `link_label` each link that is not
-    simply up."""
-    cuts = {link: words[0] for link, words in wrong.items() if words[0] in CUTS.values()}
+def picture(nodes: Sequence[str], faulty: Mapping[Link, Sequence[str]], width: int) -> Iterator[str]:
+    """Yield the partition, if any, and a matrix of the rest. `faulty` has the `link_label` of each faulty link."""
+    cuts = {link: labels[0] for link, labels in faulty.items() if labels[0] in CUTS.values()}
     groups = groups_of(nodes, cuts)
-    parted = split(*groups)
-    modes = sorted({cuts[link] for link in parted})
+    partition = split(*groups)
+    modes = sorted({cuts[link] for link in partition})
     if groups:
         yield from textwrap.wrap(_partition(groups, modes), width, subsequent_indent=GAP)
-    # Where the line says it all, the matrix need not say it again.
-    said = parted if len(modes) == 1 else ()
-    rest = {link: words[1:] if link in said else words for link, words in wrong.items()}
-    yield from _matrix(nodes, {link: "+".join(words) for link, words in rest.items() if words}, width)
+    # Omit cuts that the partition line describes fully.
+    covered = partition if len(modes) == 1 else ()
+    rest = {link: labels[1:] if link in covered else labels for link, labels in faulty.items()}
+    yield from _matrix(nodes, {link: "+".join(labels) for link, labels in rest.items() if labels}, width)
 
 
 def _partition(groups: Sequence[Sequence[str]], modes: Sequence[str]) -> str:
-    how = "" if modes == [CUTS[Mode.BLACKHOLE]] else f" ({', '.join(modes)})"
+    suffix = "" if modes == [CUTS[Mode.BLACKHOLE]] else f" ({', '.join(modes)})"
     sides = [" ".join(group) for group in groups]
-    return f"partition{how}: {' | '.join(f'{{{side}}}' for side in sides)}"
+    return f"partition{suffix}: {' | '.join(f'{{{side}}}' for side in sides)}"
 
 
 def _matrix(nodes: Sequence[str], cells: Mapping[Link, str], width: int) -> Iterator[str]:
-    """A row for who sends, a column for who receives, of those with a link in `cells`. Columns for which there is no
-    room go on below."""
+    """Yield a matrix with senders as rows and receivers as columns. Columns beyond `width` continue below."""
     rows = [name for name in (*nodes, CLIENT) if any(link.source == name for link in cells)]
     columns = [
         [node, *(SELF if row == node else cells.get(Link(row, node), UP) for row in rows)]
         for node in nodes
         if any(link.target == node for link in cells)
     ]
-    margin, left = _padded([CORNER, *rows]), [_padded(column) for column in columns]
-    while left:
-        fits = max(1, sum(1 for end in range(len(left)) if _width([margin, *left[: end + 1]]) <= width))
-        for line in zip(margin, *left[:fits], strict=True):
+    margin, remaining = _padded([CORNER, *rows]), [_padded(column) for column in columns]
+    while remaining:
+        fits = max(1, sum(1 for end in range(len(remaining)) if _width([margin, *remaining[: end + 1]]) <= width))
+        for line in zip(margin, *remaining[:fits], strict=True):
             yield GAP.join(line).rstrip()
-        left = left[fits:]
+        remaining = remaining[fits:]
 
 
 def _padded(column: Sequence[str]) -> list[str]:

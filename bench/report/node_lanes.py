@@ -1,4 +1,4 @@
-"""The lanes of nodes and links: roles and terms, votes, commits, and every fault with what it did. Pure."""
+"""The lanes of nodes and links: roles, terms, votes, commits and faults. Pure."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from bench.report.shapes import Group, Lane, Mark, Message, Span, Step
 from faults.links import Kind
 
 STEPS = 400
-"""So many steps of a commit index are drawn; those between them would lie in the same place."""
-LOOKS = {DOWN: "down", "pause": "pause", Kind.CUT: "cut"}
-"""How faults look; others look alike."""
+"""The number of time buckets for the commit index."""
+FAULT_STYLES = {DOWN: "down", "pause": "pause", Kind.CUT: "cut"}
+"""The CSS class for each kind of fault; the default is "fault"."""
 Faults = Mapping[str, Sequence[Span]]
-"""By the node or link that they were on."""
+"""Fault spans by node or link."""
 
 
 # Faults
@@ -28,32 +28,31 @@ Faults = Mapping[str, Sequence[Span]]
 
 def faults(evidence: Evidence, to_s: float) -> Faults:
     """Return the span of each fault, cut off at `to_s`."""
-    found: dict[str, list[Span]] = {}
+    spans: dict[str, list[Span]] = {}
     for start, end_s in intervals(evidence, to_s):
         if start.at_s < min(end_s, to_s):
-            found.setdefault(start.whom, []).append(_fault(start, min(end_s, to_s)))
-    return found
+            spans.setdefault(start.whom, []).append(_fault(start, min(end_s, to_s)))
+    return spans
 
 
-def _fault(began: Change, until_s: float) -> Span:
-    text = f"{began.whom} {began.what}" if "->" not in began.whom else f"{began.whom} is {began.what}"
-    return Span(began.at_s, until_s, LOOKS.get(began.kind, "fault"), text, began.what)
+def _fault(start: Change, until_s: float) -> Span:
+    text = f"{start.whom} {start.what}" if "->" not in start.whom else f"{start.whom} is {start.what}"
+    return Span(start.at_s, until_s, FAULT_STYLES.get(start.kind, "fault"), text, start.what)
 
 
-def elsewhere(faults: Faults, members: Collection[str]) -> Iterator[Lane]:
-    """A lane for each link that had faults, or more if some were there at once. Both directions of a link share one if
-    they had the same."""
-    alike: dict[object, list[tuple[str, Sequence[Span]]]] = defaultdict(list)
-    for whom, spans in faults.items():
-        for layer in _layers(spans) if whom not in members else ():
-            same = tuple((span.from_s, span.to_s, span.label) for span in layer)
-            alike[frozenset(whom.split("->")), same].append((whom, layer))
-    for shared in alike.values():
-        yield Lane(group=Group.FAULTS, name=links(whom for whom, _ in shared), spans=tuple(shared[0][1]))
+def link_lanes(faults: Faults, members: Collection[str]) -> Iterator[Lane]:
+    """Yield a lane for each faulty link, or several if faults overlap. Directions with equal faults share a lane."""
+    groups: dict[object, list[tuple[str, Sequence[Span]]]] = defaultdict(list)
+    for target, spans in faults.items():
+        for layer in _layers(spans) if target not in members else ():
+            signature = tuple((span.from_s, span.to_s, span.label) for span in layer)
+            groups[frozenset(target.split("->")), signature].append((target, layer))
+    for shared in groups.values():
+        yield Lane(group=Group.FAULTS, name=links(target for target, _ in shared), spans=tuple(shared[0][1]))
 
 
 def _layers(spans: Iterable[Span]) -> list[list[Span]]:
-    """So that in none of them two overlap."""
+    """Distribute the spans over layers without overlaps."""
     layers: list[list[Span]] = []
     for span in sorted(spans, key=lambda span: span.from_s):
         free = next((layer for layer in layers if layer[-1].to_s <= span.from_s), None)
@@ -68,20 +67,22 @@ def _layers(spans: Iterable[Span]) -> list[list[Span]]:
 
 
 def lane(node: str, evidence: Evidence, faults: Sequence[Span], from_s: float, to_s: float) -> Lane:
-    """Its roles as its trace has them, or as it said when it was asked, with its faults."""
+    """Build a node's lane from its faults and its trace, or its status responses if it has no trace."""
     trace = [record for record in evidence.traces.get(node, ()) if record["at_s"] <= to_s]
     traced = [record for record in trace if record["event"] != LAUNCHED]
-    told = traced or [record for record in evidence.timeline if record["event"] == STATUS and record["node"] == node]
-    # A leader that hangs, or was stopped, cannot write down that it leads no more; its last lease says when.
-    reigns = elections.leaderships(replace(evidence, traces={node: tuple(trace)}))
-    over = [
-        _Reign(reign.until_s, "Former", reign.term, LEASE_OVER) for reign in reigns if reign.until_s > reign.since_s
+    records = traced or [record for record in evidence.timeline if record["event"] == STATUS and record["node"] == node]
+    # A hung or paused leader cannot trace the end of its leadership, so use the expiry of its last lease.
+    leaderships = elections.leaderships(replace(evidence, traces={node: tuple(trace)}))
+    expired = [
+        _RoleChange(held.until_s, "Former", held.term, LEASE_OVER)
+        for held in leaderships
+        if held.until_s > held.since_s
     ]
-    down = [_Reign(fault.from_s) for fault in faults if fault.kind == "down"]
+    down = [_RoleChange(fault.from_s) for fault in faults if fault.kind == "down"]
     return Lane(
         group=Group.NODES,
         name=node,
-        spans=(*_reigns(node, [*over, *_changes(told), *down], to_s), *faults),
+        spans=(*_role_spans(node, [*expired, *_changes(records), *down], to_s), *faults),
         marks=tuple(_marks(trace)),
         steps=tuple(_steps(trace, from_s, to_s)),
     )
@@ -92,15 +93,15 @@ ROLES = {
     "Follower": ("follower", "follower"),
     "Candidate": ("candidate", "candidate"),
     "PreCandidate": ("candidate", "pre-candidate"),
-    "Former": ("follower", "leads no more"),
+    "Former": ("follower", "former leader"),
     UNKNOWN_ROLE: ("role", "no known leader"),
 }
-"""How they look, and what they are called. A third-party system may have other roles, called by its own words."""
-LEASE_OVER = "leads no more, as its lease is over, and does not know it yet"
+"""The CSS class and label of each role. Other roles of third-party systems keep their own names."""
+LEASE_OVER = "its lease has expired, but it has not stepped down yet"
 
 
-class _Reign(NamedTuple):
-    """A role in a term, from an instant on."""
+class _RoleChange(NamedTuple):
+    """A node's role and term from `at_s` on."""
 
     at_s: float
     role: str = ""
@@ -109,32 +110,32 @@ class _Reign(NamedTuple):
     text: str = ""
 
 
-def _reigns(node: str, changes: Iterable[_Reign], to_s: float) -> Iterator[Span]:
-    """One span for each role in each term."""
-    now = _Reign(0.0)
+def _role_spans(node: str, changes: Iterable[_RoleChange], to_s: float) -> Iterator[Span]:
+    """Yield one span for each role in each term."""
+    current = _RoleChange(0.0)
     before = (change for change in changes if change.at_s < to_s)
-    for change in (*sorted(before, key=lambda change: change.at_s), _Reign(to_s)):
-        if (change.role, change.term) == (now.role, now.term):
+    for change in (*sorted(before, key=lambda change: change.at_s), _RoleChange(to_s)):
+        if (change.role, change.term) == (current.role, current.term):
             continue
-        if now.role and change.at_s > now.at_s:
-            text = f"{node}: {now.text}, from {now.at_s:.4f} to {change.at_s:.4f}"
-            kind, name = ROLES.get(now.role, ("role", now.role))
-            yield Span(now.at_s, change.at_s, kind, text, f"{name}, term {now.term}" if now.term else name)
-        now = change
+        if current.role and change.at_s > current.at_s:
+            text = f"{node}: {current.text}, from {current.at_s:.4f} to {change.at_s:.4f}"
+            kind, name = ROLES.get(current.role, ("role", current.role))
+            yield Span(current.at_s, change.at_s, kind, text, f"{name}, term {current.term}" if current.term else name)
+        current = change
 
 
-def _changes(told: Iterable[Record]) -> Iterator[_Reign]:
+def _changes(records: Iterable[Record]) -> Iterator[_RoleChange]:
     role = ""
-    for record in told:
+    for record in records:
         if record["event"] in ("start", "stop", "term", "role", STATUS):
             role = {"start": "Follower", "stop": ""}.get(record["event"], str(record.get("role", role)))
-            yield _Reign(record["at_s"], role, record["term"] if role else 0, phrase(record))
+            yield _RoleChange(record["at_s"], role, record["term"] if role else 0, phrase(record))
 
 
 def _marks(trace: Sequence[Record]) -> Iterator[Mark]:
-    """Without the first start, with which each trace begins."""
+    """Yield the marks, skipping the initial start."""
     for record in trace[1:]:
-        # A node that starts says once more which configuration it has.
+        # A starting node traces its initial configuration again.
         if record["event"] in MARKS and (record["event"] != "membership" or record["index"] > 1):
             yield Mark(record["at_s"], MARKS[record["event"]], phrase(record))
 
@@ -145,7 +146,7 @@ MARKS |= dict.fromkeys(("transfer", "membership", "snapshot_taken", "snapshot_in
 
 
 def _steps(trace: Iterable[Record], from_s: float, to_s: float) -> Iterator[Step]:
-    """The last commit of each short time, and the last one before."""
+    """Yield the last commit in each time bucket. Commits before `from_s` fall into the first."""
     last: dict[int, Step] = {}
     for record in trace:
         if record["event"] == "commit":
@@ -155,7 +156,7 @@ def _steps(trace: Iterable[Record], from_s: float, to_s: float) -> Iterator[Step
 
 
 def votes(traces: Mapping[str, Iterable[Record]]) -> Iterator[Message]:
-    """The votes that made a leader. Traces tell of no other messages, nor when these arrived: by then at the latest."""
+    """Yield the votes that elected a leader. Traces have no arrival times, so the election is the upper bound."""
     cast = [
         (node, record)
         for node, trace in traces.items()
@@ -168,5 +169,5 @@ def votes(traces: Mapping[str, Iterable[Record]]) -> Iterator[Message]:
                 continue
             for node, vote in cast:
                 if (vote["candidate"], vote["term"]) == (leader, won["term"]) and vote["at_s"] <= won["at_s"]:
-                    text = f"the vote of {node} for {leader} in term {won['term']}, there by {won['at_s']:.4f}"
+                    text = f"the vote of {node} for {leader} in term {won['term']}, arrived by {won['at_s']:.4f}"
                     yield Message(node, vote["at_s"], leader, won["at_s"], text)

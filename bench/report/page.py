@@ -1,7 +1,6 @@
-"""The page of a run: its verdict in sentences, its picture, how it came about, and how to have it again; one file.
+"""The HTML report of a run: verdict, picture, explanation and commands to reproduce it.
 
-Whatever keys, values and cases are called is text: it is escaped where it is put into the page, and the page lets no
-script run but its own.
+Keys, values and names are escaped, and only the page's own script may run.
 """
 
 from __future__ import annotations
@@ -34,117 +33,117 @@ from bench.simulated.flaws import about
 STATIC = Path(__file__).with_name("static")
 LOG_TAIL = 20
 SENTENCES = {
-    None: "Nobody has judged it yet.",
-    Verdict.INVALID: "A promise was broken.",
-    Verdict.UNKNOWN: "No promise was seen to be broken, but not all could be judged.",
-    Verdict.VALID: "Every promise that was asked for was kept.",
-    Verdict.SKIPPED: "It was not played.",
+    None: "The run has not been checked yet.",
+    Verdict.INVALID: "A property was violated.",
+    Verdict.UNKNOWN: "No violation was found, but some checks were inconclusive.",
+    Verdict.VALID: "All checks passed.",
+    Verdict.SKIPPED: "The run was skipped.",
 }
-OWED = {
-    "no_node_crashes": "A node runs until it is told to stop, or until its disk fails.",
-    "nodes_converge": "Once every fault is over, all nodes have the same log.",
-    "service_recovers": "Once every fault is over, clients are served.",
+DESCRIPTIONS = {
+    "no_node_crashes": "A node runs until it is stopped, or until its disk fails.",
+    "nodes_converge": "After all faults heal, all nodes have the same log.",
+    "service_recovers": "After all faults heal, clients are served.",
 }
-"""The promises that have no function of their own."""
+"""Descriptions of the properties that have no check function."""
 
 
 class FindingView(NamedTuple):
-    """A finding, and what helps to understand it."""
+    """A finding with its context."""
 
     finding: Finding
-    promise: str
+    description: str
     risk: str
-    """What may follow, where that is known."""
+    """The possible consequence, if known."""
     active_faults: list[str]
-    """The faults when the promise was seen to be broken."""
+    """The faults active at the time of the violation."""
 
 
 class Attached(NamedTuple):
-    """The case, for whoever was sent the page and has nothing else."""
+    """The case, embedded so that the page alone is enough to reproduce the run."""
 
     file: Path
     """The name under which the browser saves it."""
     address: str
-    """All of it, as a link."""
+    """The content as a data URL."""
 
 
-def page(seen: RunView) -> str:
-    """The whole document."""
-    manifest = seen.run.manifest
+def page(view: RunView) -> str:
+    """Render the report."""
+    manifest = view.run.manifest
     decisive = manifest.verdict if manifest.verdict in (Verdict.INVALID, Verdict.UNKNOWN) else None
-    in_time = sorted(seen.findings, key=lambda finding: finding.at_s if finding.at_s is not None else math.inf)
-    told = [_told(finding, seen) for finding in in_time]
-    attached = _attached(seen)
+    by_time = sorted(view.findings, key=lambda finding: finding.at_s if finding.at_s is not None else math.inf)
+    findings = [_finding_view(finding, view) for finding in by_time]
+    attached = _attached(view)
     return document(
         "run.html",
         manifest=manifest,
-        outcome=terminal.outcome(seen.run),
+        outcome=terminal.outcome(view.run),
         sentence=SENTENCES[manifest.verdict],
         header=terminal.header(manifest),
-        wrong=[one for one in told if one.finding.verdict is decisive],
-        others=[one for one in told if one.finding.verdict is not decisive],
+        failures=[item for item in findings if item.finding.verdict is decisive],
+        others=[item for item in findings if item.finding.verdict is not decisive],
         flaw=about(manifest.plan.flaw) if manifest.plan.flaw is not None else "",
-        exhibit=BUGS.get(manifest.plan.flaw or ""),
-        picture=Markup(svg(seen.axis)),
-        explanation=seen.explanation.events if seen.explanation is not None else (),
-        faults=terminal.faults(seen.case.schedule).splitlines() if seen.case is not None else [],
+        bug=BUGS.get(manifest.plan.flaw or ""),
+        picture=Markup(svg(view.axis)),
+        explanation=view.explanation.events if view.explanation is not None else (),
+        faults=terminal.faults(view.case.schedule).splitlines() if view.case is not None else [],
         attached=attached,
-        again=dict(_again(seen, attached)),
-        log=seen.run.log_tail(LOG_TAIL),
+        commands=dict(_next_commands(view, attached)),
+        log=view.run.log_tail(LOG_TAIL),
     )
 
 
-def _attached(seen: RunView) -> Attached | None:
-    if seen.case is None:
+def _attached(view: RunView) -> Attached | None:
+    if view.case is None:
         return None
-    file = Path(f"{seen.run.manifest.name}.json")
-    return Attached(file, f"data:application/json;base64,{base64.b64encode(seen.case.to_json()).decode()}")
+    file = Path(f"{view.run.manifest.name}.json")
+    return Attached(file, f"data:application/json;base64,{base64.b64encode(view.case.to_json()).decode()}")
 
 
-def _again(seen: RunView, attached: Attached | None) -> Iterator[tuple[str, str]]:
-    """Commands, by what one wants to know."""
-    run, manifest = seen.run, seen.run.manifest
+def _next_commands(view: RunView, attached: Attached | None) -> Iterator[tuple[str, str]]:
+    """Yield (purpose, command) pairs."""
+    run, manifest = view.run, view.run.manifest
     live = ["--world", "live"] if manifest.world == "live" else []
-    once_more = (
+    repeat = (
         terminal.repeat_commands(run) if attached is None else [terminal.replay_command_for(attached.file, manifest)]
     )
-    yield from (("once more", command) for command in once_more)
+    yield from (("to reproduce", command) for command in repeat)
     if run.state is RunState.ENDED and manifest.verdict is None:
-        yield "whether it kept its promises", terminal.command("check", run.folder)
+        yield "to check the run", terminal.command("check", run.folder)
     if attached is not None and manifest.verdict is Verdict.INVALID:
-        yield "a smaller case that fails alike", terminal.command("shrink", attached.file, *live)
+        yield "to shrink the case", terminal.command("shrink", attached.file, *live)
 
 
-def _told(finding: Finding, seen: RunView) -> FindingView:
-    broken_s = finding.at_s if finding.verdict is Verdict.INVALID else None
-    active_faults = timeline.active_faults(seen.evidence, broken_s) if broken_s is not None else []
+def _finding_view(finding: Finding, view: RunView) -> FindingView:
+    violation_s = finding.at_s if finding.verdict is Verdict.INVALID else None
+    active_faults = timeline.active_faults(view.evidence, violation_s) if violation_s is not None else []
     rule = BY_NAME.get(finding.rule) if finding.check == traces.CHECK else None
-    return FindingView(finding, promise(finding.check), rule.risk if rule is not None else "", active_faults)
+    return FindingView(finding, describe_check(finding.check), rule.risk if rule is not None else "", active_faults)
 
 
-def promise(check: str) -> str:
-    """What it asks for, as its function says; empty for what an author's own story or check asks for."""
-    if check in OWED:
-        return OWED[check]
-    places = [checking.OURS, *(vars(module) for module in vars(invariants).values() if inspect.ismodule(module))]
-    found = next((place[check] for place in places if check in place), None)
-    return " ".join((inspect.getdoc(found) or "").partition("\n\n")[0].split())
+def describe_check(check: str) -> str:
+    """Return the first paragraph of a built-in check's docstring, or "" for other names."""
+    if check in DESCRIPTIONS:
+        return DESCRIPTIONS[check]
+    namespaces = [checking.OURS, *(vars(module) for module in vars(invariants).values() if inspect.ismodule(module))]
+    function = next((namespace[check] for namespace in namespaces if check in namespace), None)
+    return " ".join((inspect.getdoc(function) or "").partition("\n\n")[0].split())
 
 
 @cache
 def styles() -> str:
-    """Of the picture."""
+    """Return the CSS of the picture."""
     return (STATIC / "axis.css").read_text(encoding="utf-8")
 
 
 def document(template: str, **values: object) -> str:
-    """A page by one of the templates beside this file."""
+    """Render a template from this folder."""
     return _templates().get_template(template).render(values)
 
 
 @cache
 def _templates() -> jinja2.Environment:
-    """With the parts that are the same in every page. No script runs whose digest the page does not name."""
+    """Return the template environment, with the CSS, the script, and its digest for the content security policy."""
     script = "\n".join((STATIC / file).read_text(encoding="utf-8") for file in ("axis.js", "page.js"))
     digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
     environment = jinja2.Environment(

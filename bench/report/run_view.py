@@ -1,4 +1,4 @@
-"""All that is known of a run, for whoever draws it or writes a page of it."""
+"""The data behind a run's report."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ from bench.report.shapes import Axis, Message
 from bench.runs.manifest import Manifest, code_digest
 from bench.runs.store import StoredRun
 
-MOST_AGAIN = 10_000
-"""A run with more operations is not played once more: that takes a second for each thousand or two."""
-AGAIN_S = 30.0
-"""No other run goes on for longer: the first one may have been ended because it would never have."""
+MAX_REPLAY_OPERATIONS = 10_000
+"""Larger runs are not replayed: a replay takes a second per 1,000 to 2,000 operations."""
+REPLAY_LIMIT_S = 30.0
+"""Needed because the original run may have been stopped in an endless loop."""
 
 Traces = Mapping[str, Sequence[Record]]
 
@@ -32,54 +32,59 @@ class RunView:
     run: StoredRun
     evidence: Evidence
     findings: tuple[Finding, ...]
-    """None if the run did not end."""
+    """Empty if the run did not finish."""
     case: Case | None
     explanation: Explanation | None
-    """How the first broken promise came to be broken."""
+    """The explanation of the first violation."""
     axis: Axis
 
 
 def view_of(run: StoredRun) -> RunView:
-    """Raises UserError if the manifest, the case or the findings cannot be read."""
+    """Load the run and build its axis. Raises UserError if its files cannot be read."""
     evidence = run.evidence()
-    findings = said.all if (said := run.findings()) is not None else ()
-    case, broken = run.case(), first_violation(findings)
-    again = _again(case, run.manifest, len(evidence.history))
-    story = again.explanation
-    if broken is None or story is None or story.finding.fingerprint != broken.fingerprint:
-        story = explain_stored_run(evidence, run.manifest, broken) if broken is not None else None
+    findings = stored.all if (stored := run.findings()) is not None else ()
+    case, violation = run.case(), first_violation(findings)
+    replay = _replay(case, run.manifest, len(evidence.history))
+    explanation = replay.explanation
+    if violation is None or explanation is None or explanation.finding.fingerprint != violation.fingerprint:
+        explanation = explain_stored_run(evidence, run.manifest, violation) if violation is not None else None
     axis = axis_of(
-        replace(evidence, traces={**evidence.traces, **dict(_to_the_end(evidence.traces, again.traces))}),
+        replace(evidence, traces={**evidence.traces, **dict(_complete_traces(evidence.traces, replay.traces))}),
         run.manifest.plan.nodes,
         findings,
-        messages=tuple(_messages(again)),
-        decisive_s=story.decisive_s if story is not None else None,
+        messages=tuple(_messages(replay)),
+        decisive_s=explanation.decisive_s if explanation is not None else None,
     )
-    return RunView(run, evidence, findings, case, story, axis)
+    return RunView(run, evidence, findings, case, explanation, axis)
 
 
-def _again(case: Case | None, manifest: Manifest, operations: int) -> Replay:
-    """A case is the same run each time in virtual time, as long as the program is the same."""
-    if case is None or manifest.world == "live" or manifest.machine.code != code_digest() or operations > MOST_AGAIN:
+def _replay(case: Case | None, manifest: Manifest, operations: int) -> Replay:
+    """Replay a short simulated case, if the code is unchanged and so gives the same run."""
+    if (
+        case is None
+        or manifest.world == "live"
+        or manifest.machine.code != code_digest()
+        or operations > MAX_REPLAY_OPERATIONS
+    ):
         return Replay(None)
     try:
-        with time_limit(AGAIN_S):
+        with time_limit(REPLAY_LIMIT_S):
             return replay_with_causes(case, manifest.visibility)
     except TimeLimitError:
         return Replay(None)
 
 
-def _to_the_end(left: Traces, again: Traces) -> Iterator[tuple[str, tuple[Record, ...]]]:
-    """What nodes did in the round that broke the promise stands only in the traces of the other run."""
-    for node, trace in again.items():
-        own = left.get(node, ())
-        last_s = own[-1]["at_s"] if own else -1.0
-        yield node, (*own, *(record for record in trace if record["at_s"] > last_s))
+def _complete_traces(stored: Traces, replay: Traces) -> Iterator[tuple[str, tuple[Record, ...]]]:
+    """Add the records of the step that caused the violation, which only the replay has."""
+    for node, trace in replay.items():
+        original = stored.get(node, ())
+        last_s = original[-1]["at_s"] if original else -1.0
+        yield node, (*original, *(record for record in trace if record["at_s"] > last_s))
 
 
-def _messages(again: Replay) -> Iterator[Message]:
+def _messages(replay: Replay) -> Iterator[Message]:
     """Yield the messages to draw, which exclude heartbeats and plain acknowledgements."""
-    for message, sent_s, arrived_s in again.messages:
+    for message, sent_s, arrived_s in replay.messages:
         name, fields = type(message).__name__, msgspec.structs.asdict(message)
         if name in ("Heartbeat", "HeartbeatResponse") or fields.get("success") or fields.get("entries") == ():
             continue

@@ -1,4 +1,4 @@
-"""What stands on the one axis of time, as values: seconds and words, no pixels. Plain JSON, and pure."""
+"""The shapes on the time axis, in seconds rather than pixels. All are serialisable as JSON."""
 
 from __future__ import annotations
 
@@ -12,20 +12,20 @@ class _Shape(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Span(_Shape, frozen=True):
-    """Something that lasted, as a bar."""
+    """A period, drawn as a bar."""
 
     from_s: float
     to_s: float
     kind: str
-    """How it looks: classes of axis.css, such as ``leader``, ``down``, ``cut`` or ``ok``."""
+    """CSS classes from axis.css, such as ``leader``, ``down``, ``cut`` or ``ok``."""
     text: str = ""
-    """What is told of it when it is pointed at."""
+    """The tooltip."""
     label: str = ""
-    """Written there if it has room."""
+    """Shown on the bar if it fits."""
 
 
 class Mark(_Shape, frozen=True):
-    """Something that happened at an instant, as a dot."""
+    """An instant, drawn as a dot."""
 
     at_s: float
     kind: str
@@ -33,7 +33,7 @@ class Mark(_Shape, frozen=True):
 
 
 class Column(_Shape, frozen=True):
-    """A figure of a short time, as a column; `low` and `high` are parts of the height of its lane."""
+    """A chart column for one time bucket. `low` and `high` are fractions of the lane's height."""
 
     from_s: float
     to_s: float
@@ -43,26 +43,26 @@ class Column(_Shape, frozen=True):
 
 
 class Level(_Shape, frozen=True):
-    """What a height in a lane of columns stands for."""
+    """A label on a chart's vertical scale."""
 
     height: float
     label: str
 
 
 class Step(_Shape, frozen=True):
-    """From then on a node's commit index was this."""
+    """A change of a node's commit index."""
 
     at_s: float
     commit_index: int
 
 
 class Group(StrEnum):
-    """The kinds of lanes, from the top of the picture to its end."""
+    """The kinds of lanes, from top to bottom."""
 
     NODES = "nodes"
     FAULTS = "faults"
     EVIDENCE = "evidence"
-    STORY = "story"
+    SCENARIO = "scenario"
     CLIENTS = "clients"
     RATE = "rate"
     LATENCY = "latency"
@@ -90,23 +90,23 @@ class Message(_Shape, frozen=True):
 
 
 class Pin(_Shape, frozen=True):
-    """A broken promise, as a line across all lanes."""
+    """A violation, drawn as a line across all lanes."""
 
     at_s: float
     text: str
 
 
 class Axis(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Everything that is drawn of a run, in seconds since it began."""
+    """All shapes of a run, in seconds since its start."""
 
     from_s: float = 0.0
     to_s: float
-    broke: tuple[float, float] | None = None
-    """Where to look closer, if a promise was broken."""
+    violation_window: tuple[float, float] | None = None
+    """The period to zoom to, if there is a violation."""
     lanes: tuple[Lane, ...]
     bands: tuple[Span, ...] = ()
-    """While any fault was in force, across all lanes."""
+    """The periods with an active fault, shaded across all lanes."""
     messages: tuple[Message, ...] = ()
     pins: tuple[Pin, ...] = ()
-    thinned: tuple[str, ...] = ()
-    """What is not drawn one by one, in sentences."""
+    omissions: tuple[str, ...] = ()
+    """Notes on the shapes that are omitted or aggregated."""

@@ -1,4 +1,4 @@
-"""Leaves a run its page, in its folder."""
+"""Writing of report.html into a run's folder."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ from bench.runs.store import StoredRun, write_atomically
 
 
 def write(run: StoredRun) -> RunView:
-    """Write the page, and return what is known of the run. Raises UserError and OSError."""
-    known = view_of(run)
-    write_atomically(run.report, page(known).encode())
-    return known
+    """Write the report and return its data. Raises UserError and OSError."""
+    view = view_of(run)
+    write_atomically(run.report, page(view).encode())
+    return view
 
 
 def try_write_report(folder: Path) -> str:
-    """The same for a run that has just ended. Returns why it has no page, in a sentence; empty if it has one."""
+    """Write the report of a finished run. Return an error message, or "" on success."""
     try:
         write(store.read(folder))
-    except Exception as error:  # noqa: BLE001  What is wrong with a picture must not cost anybody a verdict.
-        why = f"{type(error).__name__}: {error}"
-        return f"the run has no report ({why}); to see what hinders it: python -m bench show {folder.name} --open"
+    except Exception as error:  # noqa: BLE001  A bug in the report must not lose the verdict.
+        reason = f"{type(error).__name__}: {error}"
+        return f"the run has no report ({reason}); for the traceback: python -m bench show {folder.name} --open"
     return ""

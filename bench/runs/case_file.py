@@ -12,7 +12,7 @@ from faults.errors import UserError, require_known
 
 
 def load(file: Path) -> Case:
-    """Return the case, after checking that all it names exists. Raises UserError and OSError."""
+    """Load the case, and check that its system, workload and flaw exist. Raises UserError and OSError."""
     try:
         case = Case.from_json(file.read_bytes())
         if not is_file(case.system):  # A system's file may have moved; --system can still name it.

@@ -1,7 +1,7 @@
-"""Judges evidence by checks, which are known by name, after a run and whenever it is judged again.
+"""Selection and execution of checks, at the end of a run or on a stored run.
 
-A check is a function from evidence to a finding. Those of `bench.checkers` are known by their names alone. Those of a
-user's own are found only in the file that the user gives: nothing that a stored run names is ever executed.
+A check is a function from evidence to a finding. A run stores only the names of its checks. User checks are looked up
+only in a file that the user passes, so a stored run can never cause code to be executed.
 """
 
 from __future__ import annotations
@@ -49,61 +49,65 @@ CASE_CHECKS: tuple[Check, ...] = (
     no_bench_failure,
     availability,
 )
-"""A case has no checks of its own."""
-BY_NODES: tuple[Check, ...] = (*SAFETY, leadership_transfer_is_prompt, no_disruptive_elections)
-"""The checks of ours that rest on the nodes' traces."""
+TRACE_CHECKS: tuple[Check, ...] = (*SAFETY, leadership_transfer_is_prompt, no_disruptive_elections)
 CHECK_VISIBILITY: Mapping[Check, Visibility] = {
-    **dict.fromkeys(BY_NODES, Visibility.TRACES),
+    **dict.fromkeys(TRACE_CHECKS, Visibility.TRACES),
     **dict.fromkeys((*CLIENTS, healthy_majority_is_available, statuses_are_consistent), Visibility.BLACK_BOX),
 }
-"""What the checks of ours rest on that can find a promise broken."""
+"""The visibility that each built-in check needs to detect a violation."""
 LIMIT_S = 120.0
-"""How long one check may take."""
-OWN = "own:"
-"""Stands before the name of a user's own check."""
+"""The time limit for one check."""
+USER_PREFIX = "own:"
 OUTCOME = "outcome"
-"""The name of the finding that says how the scenario itself ended."""
+"""The name of the finding for the scenario's own result."""
 DID_NOT_END = Finding(OUTCOME, Verdict.UNKNOWN, "the run did not end")
 
 
 def checks_for_case(visibility: Visibility) -> tuple[Check, ...]:
-    """From outside, those that read no trace, except for when each node started and stopped."""
-    return tuple(check for check in CASE_CHECKS if visibility is not Visibility.BLACK_BOX or check not in BY_NODES)
+    """Return the checks for a case. Black-box checks use traces only for the nodes' start and stop times."""
+    return tuple(check for check in CASE_CHECKS if visibility is not Visibility.BLACK_BOX or check not in TRACE_CHECKS)
 
 
 def checks_for_scenario(own: Iterable[Check], visibility: Visibility = Visibility.WHITE_BOX) -> tuple[Check, ...]:
-    """A scenario's own checks, and those of every scenario. Where faults fall where they may, not each is asked to have
-    met something. From outside, what clients were told has to stand in for the nodes' traces."""
+    """Return the scenario's own checks plus the common ones.
+
+    Random faults need not all affect traffic. In black-box mode, consistency checks replace those that read traces.
+    """
     own = tuple(own)
     if visibility is Visibility.BLACK_BOX:
-        own = tuple(dict.fromkeys((*(check for check in own if check not in BY_NODES), *CONSISTENCY)))
-    met = () if some_fault_touched_traffic in own else (faults_touched_traffic,)
-    return (*own, healthy_majority_is_available, *met, no_bench_failure, availability)
+        own = tuple(dict.fromkeys((*(check for check in own if check not in TRACE_CHECKS), *CONSISTENCY)))
+    coverage = () if some_fault_touched_traffic in own else (faults_touched_traffic,)
+    return (*own, healthy_majority_is_available, *coverage, no_bench_failure, availability)
 
 
 def name_of(check: Check) -> str:
-    """The name that a run keeps the check by. A user's own check cannot be taken for one of ours, whatever it is
-    called. Two of a user's own may have the same name, as those that one function makes; their order tells them apart.
+    """Return the name under which a run stores the check.
+
+    User checks get a prefix, so they cannot shadow built-in ones. Those that share a name are matched by order.
     """
     name = getattr(check, "__name__", type(check).__name__)
-    return name if OURS.get(name) is check else f"{OWN}{name}"
+    return name if OURS.get(name) is check else f"{USER_PREFIX}{name}"
 
 
 def find(name: str, own: Iterable[Check] = ()) -> Check | None:
-    """The check of this name, among ours or `own`; None if there is none."""
+    """Return the built-in or user check with this name, or None."""
     return OURS.get(name) or next((check for check in own if name_of(check) == name), None)
 
 
 def finding_of(error: ViolationError, now_s: float) -> Finding:
-    """The finding of a promise that was seen to be broken while a run was played."""
-    found = error.finding
-    detected_by = Visibility.BLACK_BOX if found.check in ("no_node_crashes", *RECOVERY_CHECKS) else Visibility.WHITE_BOX
-    return replace(found, at_s=now_s if found.at_s is None else found.at_s, detected_by=detected_by)
+    """Return the finding for a violation detected during the run."""
+    finding = error.finding
+    detected_by = (
+        Visibility.BLACK_BOX if finding.check in ("no_node_crashes", *RECOVERY_CHECKS) else Visibility.WHITE_BOX
+    )
+    return replace(finding, at_s=now_s if finding.at_s is None else finding.at_s, detected_by=detected_by)
 
 
 def excused(finding: Finding, evidence: Evidence) -> Finding:
-    """Return UNKNOWN for a violation that something else than the nodes may explain: a failure of the bench, links that
-    were faulty and bypassed, a client that hung, or a disk that forgot what it had saved."""
+    """Downgrade a violation to UNKNOWN if the nodes may not be its cause.
+
+    Other causes are a failure of the bench, bypassed faulty links, a hung client, and a disk that lost fsynced data.
+    """
     if finding.check != OUTCOME:
         finding = stable_storage.excused(finding, evidence)
     if finding.check == "no_node_crashes":
@@ -117,11 +121,11 @@ def excused(finding: Finding, evidence: Evidence) -> Finding:
 
 
 def run_check(check: Check, evidence: Evidence) -> Finding:
-    """What the check finds; UNKNOWN if it fails or does not end."""
-    name = name_of(check).removeprefix(OWN)
+    """Run the check. The finding is UNKNOWN if it raises or times out."""
+    name = name_of(check).removeprefix(USER_PREFIX)
     try:
         with time_limit(LIMIT_S):
-            found: object = check(evidence)
+            finding: object = check(evidence)
     except TimeLimitError:
         return Finding(name, Verdict.UNKNOWN, f"the check did not end within {LIMIT_S:g} s")
     except KeyboardInterrupt:
@@ -129,20 +133,20 @@ def run_check(check: Check, evidence: Evidence) -> Finding:
     except BaseException as error:  # noqa: BLE001
         *traceback, last = user_traceback(error).splitlines()
         return Finding(name, Verdict.UNKNOWN, f"the check failed: {last}", details=tuple(traceback))
-    if not isinstance(found, Finding):
-        return Finding(name, Verdict.UNKNOWN, f"the check returned {found!r}, which is no Finding")
-    if name_of(check).startswith(OWN):
-        # Nobody knows what it rests on.
-        found = interference.excused(found, evidence)
-    return replace(found, detected_by=CHECK_VISIBILITY.get(check))
+    if not isinstance(finding, Finding):
+        return Finding(name, Verdict.UNKNOWN, f"the check returned {finding!r}, which is not a Finding")
+    if name_of(check).startswith(USER_PREFIX):
+        # A user check may depend on anything that interference affects.
+        finding = interference.excused(finding, evidence)
+    return replace(finding, detected_by=CHECK_VISIBILITY.get(check))
 
 
 @dataclass(frozen=True)
 class Recheck:
-    """A stored run judged again, beside its stored findings."""
+    """The findings from checking a stored run again, and the original ones."""
 
     findings: Findings
-    said: Findings | None
+    stored: Findings | None
     """None if the run did not end."""
 
     @property
@@ -151,29 +155,30 @@ class Recheck:
 
     @property
     def agrees(self) -> bool:
-        """Whether judging again gives the stored findings."""
-        return self.findings == self.said
+        """Whether the new findings equal the stored ones."""
+        return self.findings == self.stored
 
 
 def recheck(run: StoredRun, own: Iterable[Check] = ()) -> Recheck:
-    """Judge a run from its evidence, by the checks it was judged by, some of which may be in `own`. What was told while
-    it was played stays as it is. Raises UserError."""
-    said = run.findings()
-    told = (DID_NOT_END,) if said is None else said.online
-    played = said is None or not said.all or combined(said.all) is not Verdict.SKIPPED
+    """Repeat a stored run's offline checks, taking user checks from `own`. Raises UserError."""
+    stored = run.findings()
+    online = (DID_NOT_END,) if stored is None else stored.online
+    played = stored is None or not stored.all or combined(stored.all) is not Verdict.SKIPPED
     names = run.manifest.checks if played else ()
     evidence = run.evidence()
-    left = list(own)
-    return Recheck(Findings(online=told, offline=tuple(_by_name(name, left, evidence) for name in names)), said)
+    unused = list(own)
+    return Recheck(
+        Findings(online=online, offline=tuple(_run_by_name(name, unused, evidence) for name in names)), stored
+    )
 
 
-def _by_name(name: str, left: list[Check], evidence: Evidence) -> Finding:
-    """Judge by the check of this name, which is taken out of `left` if it is there."""
-    check = find(name, left)
-    if check in left:
-        left.remove(check)
+def _run_by_name(name: str, unused: list[Check], evidence: Evidence) -> Finding:
+    """Run the named check, and remove it from `unused` if it is there."""
+    check = find(name, unused)
+    if check in unused:
+        unused.remove(check)
     if check is None:
-        known = name.removeprefix(OWN)
-        where = "say with --scenarios in which file it is" if known != name else "this bench has none of this name"
-        return Finding(known, Verdict.UNKNOWN, f"there is no such check; {where}")
+        bare_name = name.removeprefix(USER_PREFIX)
+        hint = "pass its file with --scenarios" if bare_name != name else "this version of the bench lacks it"
+        return Finding(bare_name, Verdict.UNKNOWN, f"there is no such check; {hint}")
     return run_check(check, evidence)

@@ -1,4 +1,4 @@
-"""What a run says of itself: what was run on which cluster, by which program on which machine, and what came of it."""
+"""The manifest of a run: its parameters, machine, code version and verdict."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class RunKind(StrEnum):
 
 
 class Machine(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Where the run was made, and with what."""
+    """The machine and software that produced a run."""
 
     platform: str
     cpus: int
@@ -53,48 +53,45 @@ def this_machine() -> Machine:
 
 
 class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Written when the run begins, and again when it ends."""
+    """A run's metadata, written at its start and updated at its end."""
 
     format: int = FORMAT
     kind: RunKind
     name: str
     """The name of the scenario, the case or the cluster."""
     file: str | None = None
-    """The user's own file in which the scenario or the case was found."""
+    """The user's file that defines the scenario or the case."""
     world: str
     plan: Plan
     profile: str | None = None
     nodes: int | None = None
-    """The size of cluster that was asked for, in place of the scenario's own."""
+    """The cluster size, if overridden."""
     limit_s: float | None = None
-    """How long it might take, if another limit than the scenario's own was asked for."""
+    """The time limit, if overridden."""
     checks: tuple[str, ...] = ()
-    """The checks that judge its evidence (`bench.runs.checking`)."""
+    """The names of the offline checks (`bench.runs.checking`)."""
     visibility: Visibility = Visibility.WHITE_BOX
-    """How far into the nodes its judges see."""
     machine: Machine = msgspec.field(default_factory=this_machine)
     pid: int = msgspec.field(default_factory=os.getpid)
-    """The process of the bench that wrote it."""
     began: Instant = msgspec.field(default_factory=lambda: datetime.now(UTC))
     zero_s: float | None = None
-    """What the monotonic clock of the machine read then. All times of the run are counted from there; in virtual time,
-    from 0."""
+    """The monotonic clock at the start of a live run. All times in the run are relative to it."""
     ended: Instant | None = None
     seconds: float | None = None
-    """How long it took, in wall-clock time."""
+    """The wall-clock duration."""
     verdict: Verdict | None = None
     digest: str | None = None
-    """A digest of everything that happened, if the run can be repeated to the byte."""
+    """A digest of all events, for simulated runs."""
     checksums: dict[str, int] = {}
     """The CRC32 of each file of evidence."""
 
 
 @cache
 def code_digest() -> str:
-    """Two runs with the same digest were made by the same program."""
+    """Return a digest of the sources, which identifies the version of the bench."""
     digest = hashlib.blake2b(digest_size=8)
-    for room in SOURCES:
-        for file in sorted((ROOT / room).rglob("*.py")):
+    for package in SOURCES:
+        for file in sorted((ROOT / package).rglob("*.py")):
             content = file.read_bytes()
             digest.update(f"{file.relative_to(ROOT)} {len(content)}\n".encode() + content)
     return digest.hexdigest()

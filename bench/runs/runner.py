@@ -33,7 +33,7 @@ from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import Findings, Recording
-from bench.runs.tracebacks import headline, line_of, shown, user_traceback
+from bench.runs.tracebacks import error_details, headline, line_of, user_traceback
 from bench.scenarios.registry import LIMIT_S, Scenario
 from bench.simulated.cluster import SimulatedCluster, observer_for
 from bench.systems import OURS, find_system
@@ -50,16 +50,16 @@ OnFailure = Callable[[Cluster, Finding], None]
 
 @dataclass(frozen=True)
 class Run:
-    """What came of a run; the rest is in its folder."""
+    """The result of a run. The evidence is in `folder`."""
 
     name: str
     folder: Path
     findings: tuple[Finding, ...]
     seconds: float
     digest: str | None
-    """A digest of everything that happened, if the run can be repeated to the byte."""
+    """A digest of all events, for simulated runs."""
     report_error: str = ""
-    """Why it has no report, in a sentence; empty if it has one."""
+    """The reason why the report could not be written, or empty."""
 
     @property
     def verdict(self) -> Verdict:
@@ -73,9 +73,9 @@ class Run:
 
     @property
     def fingerprint(self) -> Fingerprint | None:
-        """That of the first promise that was found broken, if one was."""
-        broken = first_violation(self.findings)
-        return None if broken is None else broken.fingerprint
+        """The fingerprint of the first violation, if any."""
+        violation = first_violation(self.findings)
+        return None if violation is None else violation.fingerprint
 
     @property
     def case_file(self) -> Path:
@@ -83,12 +83,12 @@ class Run:
         return self.folder / store.CASE
 
     @property
-    def again(self) -> str:
-        """The command that repeats it; empty if none does."""
+    def repeat_command(self) -> str:
+        """The command that repeats the run, or empty."""
         return next(terminal.repeat_commands(store.read(self.folder)), "") if self.folder.exists() else ""
 
     def explain(self) -> str:
-        """The findings, what happened when, and the end of the log: what a reader needs before opening the folder."""
+        """Return the findings, the timeline and the end of the log as text."""
         return terminal.explain(store.read(self.folder))
 
 
@@ -166,7 +166,7 @@ def _run(
     skipped: Sequence[Finding],
     on_failure: OnFailure | None = None,
 ) -> Run:
-    """The pipeline. `skipped` lists the checks and faults that this run goes without."""
+    """Run the pipeline. `skipped` lists the checks and faults that this run omits."""
     if unmet := _unmet(cluster, [*scenario.needs, *(["flaws"] if cluster.plan.flaw else [])]):
         reasons = tuple(Finding(need, Verdict.SKIPPED, reason) for need, reason in unmet.items())
         return _store(recording, Findings(online=reasons))
@@ -240,7 +240,7 @@ def play(scenario: Scenario, cluster: Cluster) -> Finding:
         # Time passes while the `with` blocks around the failure heal their faults.
         failed_s = cluster.failed_s if cluster.keep_on_failure.last is error else None
         at_s = cluster.now_s if failed_s is None else failed_s
-        return Finding(OUTCOME, Verdict.INVALID, headline(error), at_s, shown(error))
+        return Finding(OUTCOME, Verdict.INVALID, headline(error), at_s, error_details(error))
     except UnsupportedError as error:
         return Finding(OUTCOME, Verdict.SKIPPED, str(error))
     except TimeLimitError as error:
@@ -272,7 +272,7 @@ def _store(recording: Recording, findings: Findings, digest: str | None = None) 
 
 def _as_scenario(case: Case, name: str, visibility: Visibility) -> Scenario:
     def play_case(cluster: Cluster) -> None:
-        # The player raises a violation for everything that it requires of the nodes. So these two are not INVALID.
+        # The nemesis raises ViolationError for every failure of the nodes, so these two are not INVALID.
         try:
             Nemesis(cluster, case).play()
         except WaitTimeoutError as error:
@@ -283,7 +283,7 @@ def _as_scenario(case: Case, name: str, visibility: Visibility) -> Scenario:
     return Scenario(
         name=name,
         family=name,
-        description="with every fault over all nodes agree, and clients are served",
+        description="after all faults heal, the nodes converge and serve clients",
         play=play_case,
         nodes=len(case.plan.members),
         checks=checking.checks_for_case(visibility),
@@ -311,16 +311,16 @@ def _ends_all_runs(error: BaseException) -> bool:
 
 
 def _timed_out(cluster: Cluster, error: TimeLimitError, reason: str) -> Finding:
-    return Finding(OUTCOME, Verdict.UNKNOWN, f"{line_of(error)} {reason}".strip(), cluster.now_s, shown(error))
+    return Finding(OUTCOME, Verdict.UNKNOWN, f"{line_of(error)} {reason}".strip(), cluster.now_s, error_details(error))
 
 
 def _crashed(cluster: Cluster, error: BaseException) -> Finding:
     if type(error).__module__.startswith(("bench.", "faults.")):
-        return Finding(OUTCOME, Verdict.UNKNOWN, headline(error), cluster.now_s, shown(error))
-    where = line_of(error)
+        return Finding(OUTCOME, Verdict.UNKNOWN, headline(error), cluster.now_s, error_details(error))
+    location = line_of(error)
     # A bug in the bench keeps its whole traceback.
-    *frames, last = (user_traceback(error) if where else "".join(traceback.format_exception(error))).splitlines()
-    return Finding(OUTCOME, Verdict.UNKNOWN, f"{where} {last}".strip(), cluster.now_s, tuple(frames))
+    *frames, last = (user_traceback(error) if location else "".join(traceback.format_exception(error))).splitlines()
+    return Finding(OUTCOME, Verdict.UNKNOWN, f"{location} {last}".strip(), cluster.now_s, tuple(frames))
 
 
 def _violation(cluster: Cluster, error: ViolationError) -> Finding:

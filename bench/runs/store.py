@@ -216,9 +216,9 @@ def write_atomically(file: Path, content: bytes) -> None:
 
 
 class RunState(StrEnum):
-    RUNNING = "going on"
+    RUNNING = "running"
     ENDED = "ended"
-    ABORTED = "cut off"
+    ABORTED = "aborted"
     """The bench died before it finished the run."""
 
 

@@ -1,4 +1,4 @@
-"""What an author's code did wrong, shown with the author's own lines and without the bench's."""
+"""Tracebacks that show the user's frames and hide the bench's."""
 
 from __future__ import annotations
 
@@ -10,50 +10,45 @@ import traceback
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-OURS = (ROOT / "bench", ROOT / "faults", ROOT / "node")
-STORIES = ROOT / "bench" / "scenarios"
-"""Ours, but shown like any author's."""
-NO_STORIES = ("asserts.py", "files.py", "registry.py", "steps.py")
-"""Except how scenarios are found, and the steps that stories share: what matters is the line of the story that called
-them."""
-BETWEEN = (contextlib.__file__, "<string>")
-"""Files whose frames stand between an author's and ours: code that enters our blocks, and code that dataclasses
-generate."""
+BENCH_PACKAGES = (ROOT / "bench", ROOT / "faults", ROOT / "node")
+SCENARIOS_FOLDER = ROOT / "bench" / "scenarios"
+"""Built-in scenarios count as user code."""
+SCENARIO_HELPERS = ("asserts.py", "files.py", "registry.py", "steps.py")
+"""Hidden, because the useful frame is the scenario's line that called them."""
+GLUE_FILES = (contextlib.__file__, "<string>")
+"""Frames of context managers and generated dataclass methods."""
 LIBRARIES = {Path(sysconfig.get_path(name)).resolve() for name in ("stdlib", "platstdlib", "purelib", "platlib")}
-"""Code that an author calls but did not write."""
 
 
 def line_of(error: BaseException) -> str:
-    """Where in the author's code it came up: the file and the innermost line; empty if the author has no part in it."""
-    frames = _authors_frames(error)
+    """Return "file:line" of the innermost user frame, or "" if there is none."""
+    frames = _user_frames(error)
     return f"{Path(frames[-1].filename).name}:{frames[-1].lineno}" if frames else ""
 
 
 def headline(error: BaseException) -> str:
-    """Where it came up in the author's code, and the first line of what it says; what stands there, if it says
-    nothing."""
+    """Return the error's location and the first line of its message, or else of its source."""
     code = [line.strip() for line in _code_of(error)]
-    said = _said_by(error) or code or [type(error).__name__]
-    return f"{line_of(error)} {said[0]}".strip()
+    lines = _message_lines(error) or code or [type(error).__name__]
+    return f"{line_of(error)} {lines[0]}".strip()
 
 
-def shown(error: BaseException) -> tuple[str, ...]:
-    """The author's code there, and the rest of what it says: for a failed assertion, both values (`bench.scenarios.
-    asserts`)."""
-    return (*(f">   {line}" for line in _code_of(error)), *(f"    {line}" for line in _said_by(error)[1:]))
+def error_details(error: BaseException) -> tuple[str, ...]:
+    """Return the failing source and the rest of the message, such as both values of a failed assertion."""
+    return (*(f">   {line}" for line in _code_of(error)), *(f"    {line}" for line in _message_lines(error)[1:]))
 
 
-def _said_by(error: BaseException) -> list[str]:
+def _message_lines(error: BaseException) -> list[str]:
     return _writable(str(error)).splitlines()
 
 
-def _writable(said: str) -> str:
-    """Half a surrogate pair can stand in a string of Python's, and in no file."""
-    return said.encode(errors="backslashreplace").decode()
+def _writable(text: str) -> str:
+    """Escape lone surrogates, which UTF-8 cannot encode."""
+    return text.encode(errors="backslashreplace").decode()
 
 
 def _code_of(error: BaseException) -> list[str]:
-    frames = _authors_frames(error)
+    frames = _user_frames(error)
     if not frames or frames[-1].lineno is None:
         return []
     first, last = frames[-1].lineno, frames[-1].end_lineno or frames[-1].lineno
@@ -61,26 +56,26 @@ def _code_of(error: BaseException) -> list[str]:
     return textwrap.dedent("".join(lines)).splitlines()
 
 
-def _authors_frames(error: BaseException) -> list[traceback.FrameSummary]:
-    told = [frame for frame in traceback.extract_tb(error.__traceback__) if _is_authors(frame)]
-    return [frame for frame in told if LIBRARIES.isdisjoint(Path(frame.filename).resolve().parents)]
+def _user_frames(error: BaseException) -> list[traceback.FrameSummary]:
+    frames = [frame for frame in traceback.extract_tb(error.__traceback__) if _is_user_frame(frame)]
+    return [frame for frame in frames if LIBRARIES.isdisjoint(Path(frame.filename).resolve().parents)]
 
 
 def user_traceback(error: BaseException) -> str:
-    """The author's part of the traceback, with the errors that led to this one; its last line says what is wrong."""
-    told = traceback.TracebackException.from_exception(error)
-    chain: list[traceback.TracebackException | None] = [told]
-    for one in chain:
-        if one is not None:
-            one.stack = traceback.StackSummary.from_list([frame for frame in one.stack if _is_authors(frame)])
-            chain += [one.__cause__, one.__context__, *(one.exceptions or ())]
-    return _writable("".join(told.format()).rstrip())
+    """Format the traceback, including chained errors, with only the user's frames."""
+    summary = traceback.TracebackException.from_exception(error)
+    chain: list[traceback.TracebackException | None] = [summary]
+    for link in chain:
+        if link is not None:
+            link.stack = traceback.StackSummary.from_list([frame for frame in link.stack if _is_user_frame(frame)])
+            chain += [link.__cause__, link.__context__, *(link.exceptions or ())]
+    return _writable("".join(summary.format()).rstrip())
 
 
-def _is_authors(frame: traceback.FrameSummary) -> bool:
-    if frame.filename in BETWEEN:
+def _is_user_frame(frame: traceback.FrameSummary) -> bool:
+    if frame.filename in GLUE_FILES:
         return False
     file = Path(frame.filename).resolve()
-    if STORIES in file.parents:
-        return file.name not in NO_STORIES
-    return not any(room in file.parents for room in OURS)
+    if SCENARIOS_FOLDER in file.parents:
+        return file.name not in SCENARIO_HELPERS
+    return not any(package in file.parents for package in BENCH_PACKAGES)

@@ -1,22 +1,22 @@
-// Zoom, pan, keys and an exact cursor for the picture of a run, which bench/report/drawing.py has drawn.
+// Zoom, pan, keyboard control and a cursor for the SVG from bench/report/drawing.py.
 //
-// Nothing is drawn anew here: what lies in `g.time` is stretched along its time, and words go where they have room. So a
-// newer picture of a run that goes on simply takes the place of the last one.
+// This script only stretches `g.time` and repositions the labels, so a newer SVG of a run in progress can simply
+// replace the old one.
 
-const RIGHT = 10, LETTER = 6.1, TICKS = 10; // As in drawing.py.
-const CLOSEST = 2e-5; // Seconds that can be looked at, at the least.
-const KEYS = "Drag to move; Ctrl and wheel, or + and −, to zoom; arrow keys to move; 0 for all of it.";
+const RIGHT = 10, CHAR_WIDTH = 6.1, TICKS = 10; // As in drawing.py.
+const MIN_VIEW_S = 2e-5;
+const KEYS = "Drag to move; Ctrl and wheel, or + and −, to zoom; arrow keys to move; 0 to reset.";
 
 /**
- * Make the picture in `element` zoom and pan; with `svg`, that picture is put there first.
+ * Add zoom and pan to the picture in `element`. If `svg` is given, insert it first.
  *
- * `update(svg)` takes a newer picture and keeps what is looked at; who looks at the end of a run goes on with it.
- * `show(from_s, to_s)` goes there, and `look(at_s)` to an instant. All are seconds since the run began.
+ * `update(svg)` replaces the picture and keeps the view; a view at the end of the run follows the end.
+ * `show(from_s, to_s)` zooms to a period, and `look(at_s)` to an instant. Times are seconds since the run's start.
  */
 export function draw(element, svg) {
   let picture, plot, from, to, broke, view, pointer;
 
-  const take = (newer) => {
+  const load = (newer) => {
     if (newer !== undefined) {
       element.querySelector("svg.axis")?.remove();
       element.insertAdjacentHTML("beforeend", newer);
@@ -30,26 +30,26 @@ export function draw(element, svg) {
     plot.insertAdjacentHTML("beforeend", '<path class="cursor"/>');
   };
 
-  // Where things are. The picture was drawn `wide` units wide, and is shown `room()` pixels wide.
+  // Coordinates. The plot is drawn `drawnWidth` units wide, and shown `plotWidth()` pixels wide.
   const left = () => Number(plot.getAttribute("x"));
-  const room = () => Math.max(element.clientWidth - left() - RIGHT, 100);
-  const wide = 1000;
-  const pixel = (at) => ((at - view[0]) / (view[1] - view[0])) * room();
-  const instant = (x) => view[0] + (x / room()) * (view[1] - view[0]);
+  const plotWidth = () => Math.max(element.clientWidth - left() - RIGHT, 100);
+  const drawnWidth = 1000;
+  const pixel = (at) => ((at - view[0]) / (view[1] - view[0])) * plotWidth();
+  const instant = (x) => view[0] + (x / plotWidth()) * (view[1] - view[0]);
 
   const place = () => {
-    const height = picture.getAttribute("height"), width = left() + room() + RIGHT;
+    const height = picture.getAttribute("height"), width = left() + plotWidth() + RIGHT;
     picture.setAttribute("width", width);
     picture.setAttribute("viewBox", `0 0 ${width} ${height}`);
-    plot.setAttribute("width", room());
-    const stretch = (pixel(to) - pixel(from)) / wide, shift = pixel(from);
+    plot.setAttribute("width", plotWidth());
+    const stretch = (pixel(to) - pixel(from)) / drawnWidth, shift = pixel(from);
     plot.querySelector(".time").setAttribute("transform", `matrix(${stretch} 0 0 1 ${shift} 0)`);
-    for (const word of plot.querySelectorAll(".words text")) {
-      const begins = word.dataset.x * stretch + shift, long = word.textContent.length * LETTER + 6;
-      const ends = word.dataset.to * stretch + shift, free = word.dataset.free !== undefined;
-      const fits = free ? ends >= 0 && begins <= room() : Math.min(ends, room()) - Math.max(begins, 0) >= long;
-      word.setAttribute("display", fits ? "inline" : "none");
-      word.setAttribute("x", Math.max(0, Math.min(begins, room() - long)) + 3);
+    for (const label of plot.querySelectorAll(".words text")) {
+      const begins = label.dataset.x * stretch + shift, length = label.textContent.length * CHAR_WIDTH + 6;
+      const ends = label.dataset.to * stretch + shift, free = label.dataset.free !== undefined;
+      const fits = free ? ends >= 0 && begins <= plotWidth() : Math.min(ends, plotWidth()) - Math.max(begins, 0) >= length;
+      label.setAttribute("display", fits ? "inline" : "none");
+      label.setAttribute("x", Math.max(0, Math.min(begins, plotWidth() - length)) + 3);
     }
     const messages = plot.querySelector(".messages"), close = view[1] - view[0] <= messages.dataset.closer;
     messages.setAttribute("display", close ? "inline" : "none");
@@ -58,34 +58,34 @@ export function draw(element, svg) {
   };
 
   const tick = () => {
-    const rough = (view[1] - view[0]) / Math.min(TICKS, room() / 80), power = 10 ** Math.floor(Math.log10(rough));
+    const rough = (view[1] - view[0]) / Math.min(TICKS, plotWidth() / 80), power = 10 ** Math.floor(Math.log10(rough));
     const step = [1, 2, 5, 10].map((times) => times * power).find((one) => one >= rough * 0.999);
-    const [line, word] = ["path", "text"].map((kind) => plot.querySelector(`.ticks ${kind}`));
+    const [line, label] = ["path", "text"].map((kind) => plot.querySelector(`.ticks ${kind}`));
     const ticks = [];
-    for (let turn = Math.ceil(view[0] / step); turn * step <= view[1]; turn++) {
-      const [a, b] = [line.cloneNode(), word.cloneNode()], x = pixel(turn * step);
+    for (let index = Math.ceil(view[0] / step); index * step <= view[1]; index++) {
+      const [a, b] = [line.cloneNode(), label.cloneNode()], x = pixel(index * step);
       a.setAttribute("d", line.getAttribute("d").replace(/^M\S+/, `M${x}`));
       b.setAttribute("x", x);
-      b.textContent = x + 50 > room() ? "" : `${(turn * step).toFixed(decimals(step))} s`;
+      b.textContent = x + 50 > plotWidth() ? "" : `${(index * step).toFixed(decimals(step))} s`;
       ticks.push(a, b);
     }
     plot.querySelector(".ticks").replaceChildren(...ticks);
   };
   const decimals = (step) => Math.max(0, -Math.floor(Math.log10(step) + 1e-9));
 
-  // The cursor, and what is told there.
+  // The cursor and its readout.
   const point = (target) => {
     const x = pointer === undefined ? -9 : pixel(pointer);
     plot.querySelector(".cursor").setAttribute("d", `M${x} 0V${plot.getAttribute("height")}`);
     const text = target?.closest(".time *")?.querySelector("title")?.textContent;
-    const at = pointer === undefined ? "" : `${pointer.toFixed(decimals((view[1] - view[0]) / room()))} s`;
-    told.textContent = at ? [at, text].filter(Boolean).join("  ") : KEYS;
+    const at = pointer === undefined ? "" : `${pointer.toFixed(decimals((view[1] - view[0]) / plotWidth()))} s`;
+    readout.textContent = at ? [at, text].filter(Boolean).join("  ") : KEYS;
   };
 
   const show = (begins, ends) => {
-    const long = Math.min(Math.max(ends - begins, CLOSEST), to - from);
-    const first = Math.min(Math.max(begins, from), to - long);
-    view = [first, first + long];
+    const length = Math.min(Math.max(ends - begins, MIN_VIEW_S), to - from);
+    const first = Math.min(Math.max(begins, from), to - length);
+    view = [first, first + length];
     place();
   };
   const zoom = (by, around = (view[0] + view[1]) / 2) =>
@@ -99,24 +99,24 @@ export function draw(element, svg) {
     show(at - half, at + half);
   };
   const update = (newer) => {
-    const follows = view[1] >= to, all = follows && view[0] <= from, long = view[1] - view[0];
-    take(newer);
-    all ? whole() : follows ? show(to - long, to) : show(...view);
+    const follows = view[1] >= to, all = follows && view[0] <= from, length = view[1] - view[0];
+    load(newer);
+    all ? whole() : follows ? show(to - length, to) : show(...view);
   };
 
-  const tools = document.createElement("div"), told = document.createElement("output");
-  const button = (label, about, does) => {
-    const made = Object.assign(document.createElement("button"), { type: "button", textContent: label, title: about });
-    made.addEventListener("click", does);
-    tools.append(made);
+  const tools = document.createElement("div"), readout = document.createElement("output");
+  const button = (label, tooltip, onClick) => {
+    const control = Object.assign(document.createElement("button"), { type: "button", textContent: label, title: tooltip });
+    control.addEventListener("click", onClick);
+    tools.append(control);
   };
-  take(svg);
+  load(svg);
   tools.className = "axis-tools";
-  button("−", "Look from further away", () => zoom(1 / 2));
-  button("+", "Look closer", () => zoom(2));
+  button("−", "Zoom out", () => zoom(1 / 2));
+  button("+", "Zoom in", () => zoom(2));
   button("all", "The whole run", whole);
-  if (broke) button("where it broke", "The moments in which the promise came to be broken", () => show(...broke));
-  tools.append(told);
+  if (broke) button("where it broke", "Zoom to the violation", () => show(...broke));
+  tools.append(readout);
   element.prepend(tools);
 
   const keys = {
@@ -130,22 +130,22 @@ export function draw(element, svg) {
     keys[event.key]();
   });
   const at = (event) => instant(event.clientX - picture.getBoundingClientRect().left - left());
-  let held;
+  let dragStart;
   element.addEventListener("pointerdown", (event) => {
-    if (event.button === 0 && event.target.closest(".plot")) held = at(event);
+    if (event.button === 0 && event.target.closest(".plot")) dragStart = at(event);
   });
   element.addEventListener("pointermove", (event) => {
     if (!event.target.closest("svg.axis")) return;
-    if (held !== undefined && event.buttons) show(view[0] + held - at(event), view[1] + held - at(event));
+    if (dragStart !== undefined && event.buttons) show(view[0] + dragStart - at(event), view[1] + dragStart - at(event));
     pointer = Math.min(Math.max(at(event), view[0]), view[1]);
     point(event.target);
   });
-  addEventListener("pointerup", () => (held = undefined));
+  addEventListener("pointerup", () => (dragStart = undefined));
   element.addEventListener("dblclick", (event) => event.target.closest(".plot") && zoom(2, at(event)));
   element.addEventListener("wheel", (event) => {
     if (!event.ctrlKey && !event.metaKey && Math.abs(event.deltaX) <= Math.abs(event.deltaY)) return;
     event.preventDefault();
-    event.ctrlKey || event.metaKey ? zoom(2 ** (-event.deltaY / 200), at(event)) : move(event.deltaX / room());
+    event.ctrlKey || event.metaKey ? zoom(2 ** (-event.deltaY / 200), at(event)) : move(event.deltaX / plotWidth());
   }, { passive: false });
 
   whole();

@@ -1,14 +1,14 @@
 
-// The page of a run: its sentences and its story lead to their places in the picture.
+// Clicking a finding or an event zooms the picture to its time.
 const picture = draw(document.getElementById("picture"));
 const look = (at) => {
   picture.look(Number(at));
   document.getElementById("axis").scrollIntoView({ behavior: "smooth" });
 };
-for (const sentence of document.querySelectorAll("[data-at]")) {
-  sentence.addEventListener("click", (event) => {
+for (const link of document.querySelectorAll("[data-at]")) {
+  link.addEventListener("click", (event) => {
     event.preventDefault();
-    look(sentence.dataset.at);
+    look(link.dataset.at);
   });
 }
-for (const time of document.querySelectorAll("#story .time")) time.addEventListener("click", () => look(time.textContent));
+for (const time of document.querySelectorAll("#explanation .time")) time.addEventListener("click", () => look(time.textContent));
