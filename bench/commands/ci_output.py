@@ -36,7 +36,7 @@ REPLACE_ERRNOS = (errno.EBUSY, errno.EACCES, errno.EPERM)
 
 
 @dataclass(frozen=True)
-class Result:
+class ScenarioResult:
     """The result of one scenario with one seed."""
 
     scenario: Scenario
@@ -65,7 +65,7 @@ class Report:
     """Whether to include an explanation of each failed run."""
     waiting: list[Scenario]
     """The scenarios that have not started yet."""
-    results: list[Result] = field(default_factory=list)
+    results: list[ScenarioResult] = field(default_factory=list)
     interrupted: bool = False
     stopped_by: str = "the bench was killed"
     """Why no more scenarios are run."""
@@ -78,22 +78,22 @@ class Report:
         try:
             run = play()
         except KeyboardInterrupt:
-            self.results.append(Result(scenario, seed, None, "interrupted"))
+            self.results.append(ScenarioResult(scenario, seed, None, "interrupted"))
             raise
         except Exception as error:
-            self.results.append(Result(scenario, seed, None, f"the run failed: {error}"))
+            self.results.append(ScenarioResult(scenario, seed, None, f"the run failed: {error}"))
             raise
         if self.keep_results:
             failure_text = run.explain() if self.explain_failures and run.verdict in FAILED else ""
-            self.results.append(Result(scenario, seed, run, failure_text))
+            self.results.append(ScenarioResult(scenario, seed, run, failure_text))
         return run
 
     @property
-    def all(self) -> list[Result]:
+    def all(self) -> list[ScenarioResult]:
         """The results, plus an entry for each scenario that was not run."""
         return [
             *self.results,
-            *(Result(scenario, None, None, f"not run: {self.stopped_by}") for scenario in self.waiting),
+            *(ScenarioResult(scenario, None, None, f"not run: {self.stopped_by}") for scenario in self.waiting),
         ]
 
     def as_json(self) -> dict[str, Any]:
@@ -123,7 +123,7 @@ class Report:
             ],
         }
 
-    def seed_of(self, result: Result) -> int | None:
+    def seed_of(self, result: ScenarioResult) -> int | None:
         """Return the seed, or None for a live run."""
         return result.seed if self.world == "simulated" else None
 
@@ -197,7 +197,7 @@ def writing_report(report: Report, json_to: TextIO | None, junit: Path | None) -
         assert report.current is not None
         scenario, seed = report.current
         report.stopped_by = f"{scenario.name} is blocked in C code that no time limit can interrupt"
-        report.results.append(Result(scenario, seed, None, report.stopped_by))
+        report.results.append(ScenarioResult(scenario, seed, None, report.stopped_by))
         try:
             write()
             click.echo(f"bench: {report.stopped_by}; not run after it: {len(report.waiting)}", err=True)
@@ -247,7 +247,7 @@ def reasons(run: Run) -> str:
     return "; ".join(f"{finding.check}: {' '.join(finding.reason.split())}" for finding in decisive)
 
 
-def _add_case(suite: ET.Element, result: Result, world: str, seed: int | None) -> None:
+def _add_case(suite: ET.Element, result: ScenarioResult, world: str, seed: int | None) -> None:
     scenario = result.scenario
     module = scenario.file.stem if scenario.file is not None else "bench"
     name = scenario.name if seed is None else f"{scenario.name}, seed {seed}"
@@ -265,5 +265,5 @@ def _add(parent: ET.Element, tag: str, text: str | None = None, **attributes: st
     return added
 
 
-def _seconds(results: Iterable[Result]) -> str:
+def _seconds(results: Iterable[ScenarioResult]) -> str:
     return f"{sum(result.run.seconds for result in results if result.run is not None):.3f}"

@@ -1,4 +1,4 @@
-"""`python -m bench` as a person uses it: in one terminal, from another, and killed."""
+"""End-to-end tests of `python -m bench`: in the foreground, from a second terminal, and killed."""
 
 from __future__ import annotations
 
@@ -25,12 +25,11 @@ from bench.live.waiting import wait_until
 from bench.runs.store import RunState, StoredRun, read
 
 ROOT = Path(__file__).parents[2]
-FIRST = Put("bench-first", "write")
-"""What `up` writes."""
+FIRST_WRITE = Put("bench-first", "write")
 
 
 class Terminal:
-    """Runs commands with a state folder and a runs folder of its own."""
+    """A command runner with private state and runs folders."""
 
     def __init__(self, folder: Path, toxiproxy: Path) -> None:
         self.folder = folder
@@ -42,7 +41,7 @@ class Terminal:
         }
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        """Run a command to its end; in this process, unless it leaves a cluster running."""
+        """Run a command to completion, in this process unless it detaches."""
         if "--detach" not in arguments:
             done = CliRunner().invoke(cli, arguments, env=self.environment, catch_exceptions=False)
             return subprocess.CompletedProcess(arguments, done.exit_code, done.stdout, done.stderr)
@@ -57,7 +56,7 @@ class Terminal:
         )
 
     def start(self, *arguments: str, after: Path | None = None) -> subprocess.Popen[str]:
-        """The command, which goes on; `after` is a file that has to be there first."""
+        """Start a command in the background, once the file `after` exists."""
         if after is not None:
             wait_until(after.exists, f"{after} is there")
         return subprocess.Popen(
@@ -71,15 +70,15 @@ class Terminal:
         )
 
     def status(self) -> dict[str, Any]:
-        answer = self.run("status", "--json")
-        assert answer.returncode == 0, answer.stderr
-        return dict(json.loads(answer.stdout))
+        result = self.run("status", "--json")
+        assert result.returncode == 0, result.stderr
+        return dict(json.loads(result.stdout))
 
     def control_file(self) -> Path:
         return self.folder / "state" / "clusters" / "default.json"
 
-    def kept(self) -> StoredRun:
-        """The only run there is."""
+    def stored_run(self) -> StoredRun:
+        """Return the only stored run."""
         (folder,) = self.folder.glob("runs/up-default/*")
         return read(folder)
 
@@ -89,16 +88,16 @@ class Terminal:
 
 @contextmanager
 def terminal_in(folder: Path, toxiproxy: Path) -> Iterator[Terminal]:
-    found = Terminal(folder, toxiproxy)
-    yield found
-    if found.control_file().exists():
-        found.run("down")
+    terminal = Terminal(folder, toxiproxy)
+    yield terminal
+    if terminal.control_file().exists():
+        terminal.run("down")
 
 
 @pytest.fixture
 def terminal(tmp_path: Path, toxiproxy: Path) -> Iterator[Terminal]:
-    with terminal_in(tmp_path, toxiproxy) as found:
-        yield found
+    with terminal_in(tmp_path, toxiproxy) as terminal:
+        yield terminal
 
 
 def with_cluster(terminal: Terminal) -> Terminal:
@@ -113,22 +112,22 @@ def up(terminal: Terminal) -> Terminal:
 
 
 @pytest.fixture(scope="module")
-def unchanged(tmp_path_factory: pytest.TempPathFactory, toxiproxy: Path) -> Iterator[Terminal]:
-    """One cluster for all that changes nothing."""
-    with terminal_in(tmp_path_factory.mktemp("unchanged"), toxiproxy) as found:
-        yield with_cluster(found)
+def shared(tmp_path_factory: pytest.TempPathFactory, toxiproxy: Path) -> Iterator[Terminal]:
+    """Share one cluster among the tests that leave it unchanged."""
+    with terminal_in(tmp_path_factory.mktemp("unchanged"), toxiproxy) as terminal:
+        yield with_cluster(terminal)
 
 
-def family(process: psutil.Process) -> list[psutil.Process]:
-    """The bench and everything it started: forkserver, nodes, Toxiproxy."""
+def process_tree(process: psutil.Process) -> list[psutil.Process]:
+    """Return the process and all its descendants."""
     return [process, *process.children(recursive=True)]
 
 
-def left(processes: list[psutil.Process]) -> list[psutil.Process]:
-    return [process for process in processes if runs(process)]
+def survivors(processes: list[psutil.Process]) -> list[psutil.Process]:
+    return [process for process in processes if is_alive(process)]
 
 
-def runs(process: psutil.Process) -> bool:
+def is_alive(process: psutil.Process) -> bool:
     try:
         return bool(process.is_running() and process.status() != psutil.STATUS_ZOMBIE)
     except psutil.NoSuchProcess:
@@ -139,12 +138,12 @@ def ports(status: dict[str, Any]) -> list[int]:
     return [int(row["http"].rpartition(":")[2]) for row in status["nodes"]]
 
 
-def test_what_operators_ask_is_asked_from_another_terminal(terminal: Terminal) -> None:
+def test_member_and_limit_commands_change_the_cluster(terminal: Terminal) -> None:
     assert terminal.run("up", "3", "--spare", "1", "--detach", "--profile", "low-latency").returncode == 0
     assert terminal.run("member", "join", "n4").stdout == "n4 is a voter\n"
     assert terminal.run("member", "transfer", "n4").stdout == "n4 leads\n"
     assert terminal.run("status", "--leader").stdout == "n4\n"
-    assert terminal.run("member", "leave", "n1").stdout == "n1 is no member any more\n"
+    assert terminal.run("member", "leave", "n1").stdout == "n1 is no longer a member\n"
     again = terminal.run("member", "leave", "n1")
     assert (again.returncode, "n1 is no member; there are n2, n3, n4" in again.stderr) == (2, True)
     assert terminal.run("member", "snapshot", "n4").stdout == "n4 has taken a snapshot\n"
@@ -153,7 +152,7 @@ def test_what_operators_ask_is_asked_from_another_terminal(terminal: Terminal) -
     assert terminal.run("heal", "--only", "limit").stdout.splitlines()[0] == "healed: n2->n3, n3->n2"
 
 
-def test_what_clients_ask_is_asked_through_their_links_and_is_in_the_history_of_the_run(up: Terminal) -> None:
+def test_client_commands_use_client_links_and_are_recorded(up: Terminal) -> None:
     leader = up.run("status", "--leader").stdout.strip()
     other = next(str(row["node"]) for row in up.status()["nodes"] if row["node"] != leader)
     assert up.run("put", "k", "-1", "--node", other).stdout.startswith(f"k = -1, acknowledged by {leader} (index ")
@@ -164,21 +163,21 @@ def test_what_clients_ask_is_asked_through_their_links_and_is_in_the_history_of_
         missing = up.run(command, "k")
         assert (missing.returncode, missing.stdout, missing.stderr) == (2, "", "bench: there is no key k\n")
     assert up.run("cut", "client", leader, "--mode", "refuse").returncode == 0
-    unsaid = up.run("put", "k", "v")
-    assert (unsaid.returncode, unsaid.stdout) == (2, "")
-    assert "put k = v may or may not have happened" in unsaid.stderr
+    unanswered = up.run("put", "k", "v")
+    assert (unanswered.returncode, unanswered.stdout) == (2, "")
+    assert "put k = v may or may not have happened" in unanswered.stderr
     assert up.run("kill", other).returncode == 0
     assert f"{other} is down, so no request was sent" in up.run("get", "k", "--node", other).stderr
     assert up.run("down").returncode == 0
-    history = [(done.request, done.node, done.outcome) for done in up.kept().evidence().history]
-    assert (Put("k", "-1"), other, Outcome.FAILED) in history, "who was asked first sent the client on"
+    history = [(done.request, done.node, done.outcome) for done in up.stored_run().evidence().history]
+    assert (Put("k", "-1"), other, Outcome.FAILED) in history, "the follower redirected the client"
     assert (Put("k", "-1"), leader, Outcome.OK) in history
     assert (Put("k", "v"), leader, Outcome.UNKNOWN) in history
-    assert len(history) == 11, "the first write, 3 that were sent on, and 4 that were not"
+    assert len(history) == 11, "the first write, 3 that were redirected, and 4 that were not"
 
 
-def test_a_node_that_can_write_nothing_more_stops_at_the_next_write_and_has_room_after_a_restart(up: Terminal) -> None:
-    victim = up.run("disk", "follower", "full").stdout.split()[0]
+def test_full_disk_stops_node_until_restart(up: Terminal) -> None:
+    victim = up.run("disk", "follower", "full").stdout.split()[3]
     leader = up.run("status", "--leader").stdout.strip()
     url = next(row["http"] for row in up.status()["nodes"] if row["node"] == leader)
 
@@ -195,10 +194,10 @@ def test_a_node_that_can_write_nothing_more_stops_at_the_next_write_and_has_room
 
 
 @pytest.mark.usefixtures("interceptor")
-def test_the_disk_of_one_node_is_slow_fails_and_is_its_end(up: Terminal) -> None:
+def test_disk_can_be_slow_or_fail_or_kill_during_fsync(up: Terminal) -> None:
     victim = up.run("disk", "follower", "slow", "20ms").stdout.split()[3]
     assert up.run("status").stdout.endswith(f"\n{victim} saves 20 ms late\n")
-    assert up.run("disk", victim, "slow", "0s").stdout == f"{victim} saves as fast as it can\n"
+    assert up.run("disk", victim, "slow", "0s").stdout == f"the disk of {victim} is fast again\n"
 
     def row() -> dict[str, Any]:
         return next(row for row in up.status()["nodes"] if row["node"] == victim)
@@ -216,13 +215,13 @@ def test_the_disk_of_one_node_is_slow_fails_and_is_its_end(up: Terminal) -> None
         assert (row()["state"], row()["troubles"]) == ("running", [])
 
 
-def test_a_node_is_started_on_an_older_copy_of_its_data_or_without_some_of_them(up: Terminal) -> None:
+def test_node_restarts_on_older_or_partial_data(up: Terminal) -> None:
     victim = up.run("kill", "follower").stdout.split()[0]
     assert up.run("disk", victim, "copy").stdout == f"the data of {victim} are copied\n"
     assert up.run("restart", victim).returncode == 0
     running = up.run("disk", victim, "copy")
     assert (running.returncode, f"{victim} is running and may be writing" in running.stderr) == (2, True)
-    assert up.run("restart", victim, "--older").stdout == f"{victim} is started again\n"
+    assert up.run("restart", victim, "--older").stdout == f"{victim} is restarted\n"
     unknown = up.run("restart", victim, "--without", "manners")
     assert (unknown.returncode, "there are log, snapshots" in unknown.stderr) == (2, True)
     assert up.run("restart", victim).returncode == 0
@@ -232,7 +231,7 @@ def test_a_node_is_started_on_an_older_copy_of_its_data_or_without_some_of_them(
     assert up.run("restart", victim, "--wipe").returncode == 0
 
 
-def test_a_cluster_is_broken_and_healed_from_another_terminal(up: Terminal) -> None:
+def test_faults_are_injected_and_healed_from_another_terminal(up: Terminal) -> None:
     old = up.run("status", "--leader").stdout.strip()
     assert up.run("isolate", "leader").returncode == 0
     status = up.status()
@@ -241,7 +240,7 @@ def test_a_cluster_is_broken_and_healed_from_another_terminal(up: Terminal) -> N
     first, second = map(" ".join, status["groups"])
     assert up.run("status").stdout.endswith(f"\npartition: {{{first}}} | {{{second}}}\n")
     wait_until(lambda: up.run("status", "--leader").stdout.strip() not in ("", old), "another leader")
-    assert "met meanwhile: " in up.run("heal").stdout
+    assert "affected by the faults: " in up.run("heal").stdout
     assert up.status()["links"] == {}
     assert len({line.split()[0] for line in up.run("logs", "follower").stdout.splitlines()}) == 1
     done = up.run("kill", "follower")
@@ -261,8 +260,8 @@ def test_a_cluster_is_broken_and_healed_from_another_terminal(up: Terminal) -> N
     assert (back_to_clients.returncode, "cut client n1" in back_to_clients.stderr) == (2, True)
     assert up.run("cut", "n1", "n2", "--one-way", "--mode", "hold").returncode == 0
     assert up.run("cut", "client", "n3", "--mode", "refuse").returncode == 0
-    told = up.run("heal", "n1", "n2", "--only", "delay").stdout.splitlines()
-    assert (told[0], told[-1]) == ("healed: n1->n2, n2->n1", "still on n1->n2: cut (hold)")
+    lines = up.run("heal", "n1", "n2", "--only", "delay").stdout.splitlines()
+    assert (lines[0], lines[-1]) == ("healed: n1->n2, n2->n1", "still on n1->n2: cut (hold)")
     assert up.status()["links"] == {"n1->n2": "cut (hold)", "client->n3": "cut (refuse)"}
     assert up.run("heal", "client", "n3").stdout.splitlines()[0] == "healed: client->n3"
     assert up.run("heal", "n2", "n3").stdout.startswith("nothing to heal there;")
@@ -270,7 +269,7 @@ def test_a_cluster_is_broken_and_healed_from_another_terminal(up: Terminal) -> N
     assert "Leader in term" in up.run("logs").stdout
 
 
-def test_who_watches_through_a_pipe_reads_each_change_as_it_happens_until_the_cluster_ends(up: Terminal) -> None:
+def test_watch_in_a_pipe_prints_events_until_cluster_stops(up: Terminal) -> None:
     argv = [sys.executable, "-m", "bench", "status", "--watch"]
     with subprocess.Popen(argv, cwd=ROOT, env=up.environment, stdout=subprocess.PIPE, text=True) as watching:
         assert watching.stdout is not None
@@ -283,56 +282,56 @@ def test_who_watches_through_a_pipe_reads_each_change_as_it_happens_until_the_cl
     assert watching.returncode == 0
 
 
-def test_who_is_paused_need_not_be_named_to_go_on_and_is_named_where_a_leader_is_missed(up: Terminal) -> None:
+def test_missing_leader_error_lists_paused_nodes_and_resume_resumes_all(up: Terminal) -> None:
     leader = up.run("status", "--leader").stdout.strip()
     first, second = (row["node"] for row in up.status()["nodes"] if row["node"] != leader)
     assert [up.run("pause", node).returncode for node in (first, second)] == [0, 0]
-    wait_until(lambda: up.run("status", "--leader").returncode == 2, f"{leader} leads nobody any more")
-    said = up.run("isolate", "leader").stderr
-    assert said.startswith(f"bench: nobody leads right now: {first} and {second} are paused; resume, or name")
-    assert up.run("resume").stdout == f"{first} goes on\n{second} goes on\n"
+    wait_until(lambda: up.run("status", "--leader").returncode == 2, f"{leader} has stepped down")
+    message = up.run("isolate", "leader").stderr
+    assert message.startswith(f"bench: nobody leads right now: {first} and {second} are paused; resume, or name")
+    assert up.run("resume").stdout == f"{first} is resumed\n{second} is resumed\n"
     assert {row["state"] for row in up.status()["nodes"]} == {"running"}
 
 
-def test_a_cut_of_the_client_is_felt_by_the_persons_own_curl(unchanged: Terminal) -> None:
-    url = unchanged.status()["nodes"][0]["http"]
+def test_client_cut_affects_external_http_clients(shared: Terminal) -> None:
+    url = shared.status()["nodes"][0]["http"]
     assert requests.get(f"{url}/health", timeout=5).status_code == 200
-    assert unchanged.run("cut", "client", "n1", "--mode", "refuse").returncode == 0
+    assert shared.run("cut", "client", "n1", "--mode", "refuse").returncode == 0
     with pytest.raises(requests.ConnectionError):
         requests.get(f"{url}/health", timeout=5)
-    unchanged.run("heal")
+    shared.run("heal")
     assert requests.get(f"{url}/health", timeout=5).status_code == 200
 
 
-def test_down_leaves_nothing_but_its_run_and_says_so(up: Terminal) -> None:
-    processes = family(up.bench())
+def test_down_leaves_only_the_stored_run(up: Terminal) -> None:
+    processes = process_tree(up.bench())
     up.run("kill", "n2")
     down = up.run("down")
     assert down.returncode == 0
-    ended, kept = down.stdout.splitlines()
+    ended, stored = down.stdout.splitlines()
     assert ended == "default is down; ended: n1, n3, Toxiproxy"
-    assert kept.startswith(f"its run is kept in {up.kept().folder} (")
-    assert up.kept().state is RunState.ENDED
-    assert "taken down by: python -m bench down (pid " in (up.kept().folder / "up.log").read_text()
-    wait_until(lambda: not left(processes), f"{processes} are gone")
+    assert stored.startswith(f"its run is kept in {up.stored_run().folder} (")
+    assert up.stored_run().state is RunState.ENDED
+    assert "taken down by: python -m bench down (pid " in (up.stored_run().folder / "up.log").read_text()
+    wait_until(lambda: not survivors(processes), f"{processes} are gone")
     assert up.run("status").returncode == 2
 
 
 @pytest.mark.parametrize("lifeline", ["pdeathsig", "pipe"])
-def test_a_bench_killed_with_9_leaves_nothing(terminal: Terminal, lifeline: str) -> None:
+def test_sigkill_of_bench_leaves_no_processes(terminal: Terminal, lifeline: str) -> None:
     if lifeline == "pdeathsig" and sys.platform != "linux":
         pytest.skip("PR_SET_PDEATHSIG is Linux's")
     terminal.environment["BENCH_LIFELINE"] = lifeline
     assert terminal.run("up", "3", "--detach").returncode == 0
     assert terminal.run("pause", "n2").returncode == 0
     bench = terminal.bench()
-    processes = family(bench)
+    processes = process_tree(bench)
     assert len(processes) >= 6, "the bench, its forkserver, three nodes and Toxiproxy"
     bench.kill()
-    wait_until(lambda: not left(processes), f"{left(processes)} are gone")
-    kept = terminal.kept()
-    assert kept.state is RunState.ABORTED
-    assert [(done.request, done.outcome) for done in kept.evidence().history] == [(FIRST, Outcome.OK)]
+    wait_until(lambda: not survivors(processes), f"{survivors(processes)} are gone")
+    stored = terminal.stored_run()
+    assert stored.state is RunState.ABORTED
+    assert [(done.request, done.outcome) for done in stored.evidence().history] == [(FIRST_WRITE, Outcome.OK)]
 
 
 SCRIPT = """
@@ -342,92 +341,94 @@ python3 -m http.server $1 --bind 127.0.0.1
 
 
 @pytest.mark.parametrize("lifeline", ["pdeathsig", "pipe"])
-def test_nor_does_it_leave_what_a_script_has_started(terminal: Terminal, lifeline: str, interceptor: None) -> None:
-    """The death of a parent reaches the script, and nobody below."""
+def test_sigkill_of_bench_also_kills_children_of_node_scripts(
+    terminal: Terminal, lifeline: str, interceptor: None
+) -> None:
+    """The parent-death signal reaches only the script, not its children."""
     terminal.environment["BENCH_LIFELINE"] = lifeline
     script = terminal.folder / "run.sh"
     script.write_text(SCRIPT)
     started = terminal.run("up", "2", "--detach", "--command", f"sh {script} {{client.port}}")
     assert started.returncode == 0, started.stderr
     bench = terminal.bench()
-    processes = family(bench)
+    processes = process_tree(bench)
     assert [process.name() for process in processes].count("sleep") == 2
     bench.kill()
-    wait_until(lambda: not left(processes), f"{left(processes)} are gone")
+    wait_until(lambda: not survivors(processes), f"{survivors(processes)} are gone")
 
 
 @pytest.mark.parametrize("killed", [pytest.param(False, marks=pytest.mark.long), True])
-def test_a_prometheus_goes_with_its_bench_however_that_ends(terminal: Terminal, prometheus: Path, killed: bool) -> None:
+def test_prometheus_exits_with_the_bench(terminal: Terminal, prometheus: Path, killed: bool) -> None:
     assert terminal.run("up", "1", "--detach", "--prometheus").returncode == 0
     bench = terminal.bench()
-    processes = family(bench)
+    processes = process_tree(bench)
     assert prometheus.name in {process.name() for process in processes}
     assert requests.get(f"{terminal.status()['prometheus']}/-/healthy", timeout=10).ok
     if killed:
         bench.kill()
     else:
         terminal.run("down")
-    wait_until(lambda: not left(processes), f"{left(processes)} are gone")
+    wait_until(lambda: not survivors(processes), f"{survivors(processes)} are gone")
 
 
-def test_a_cluster_that_no_prometheus_can_watch_is_there_all_the_same(terminal: Terminal) -> None:
+def test_cluster_starts_without_prometheus(terminal: Terminal) -> None:
     terminal.environment["PROMETHEUS"] = "/nowhere/prometheus"
-    answer = terminal.run("up", "1", "--detach", "--prometheus")
-    assert (answer.returncode, len(answer.stderr.splitlines())) == (0, 1)
-    assert "nothing will watch the nodes: PROMETHEUS is /nowhere/prometheus" in answer.stderr
+    result = terminal.run("up", "1", "--detach", "--prometheus")
+    assert (result.returncode, len(result.stderr.splitlines())) == (0, 1)
+    assert "running without Prometheus: PROMETHEUS is /nowhere/prometheus" in result.stderr
     assert terminal.status()["prometheus"] is None
 
 
 @pytest.mark.parametrize(("number", "said"), [("INT", "ended by Ctrl-C"), ("TERM", "ended by SIGTERM")])
-def test_a_signal_leaves_nothing_but_the_run_and_is_told(terminal: Terminal, number: str, said: str) -> None:
-    """Terminals and some CI servers send it to the whole process group; it is still the bench that ends the nodes."""
+def test_signal_stops_cluster_and_stores_run(terminal: Terminal, number: str, message: str) -> None:
+    """Terminals and some CI servers signal the whole process group. The bench must still stop the nodes itself."""
     with terminal.start("up", "3") as bench:
         wait_until(terminal.control_file().exists, "the cluster is there")
-        processes = family(psutil.Process(bench.pid))
+        processes = process_tree(psutil.Process(bench.pid))
         os.killpg(bench.pid, signal.Signals[f"SIG{number}"])
-        *_, why, kept = bench.communicate(timeout=60)[0].splitlines()
-    assert (bench.returncode, why) == (0, said)
-    assert [one["event"] for one in terminal.kept().evidence().timeline][-3:] == ["kill"] * 3
-    assert kept.startswith(f"its run is kept in {terminal.kept().folder} (")
-    assert terminal.kept().state is RunState.ENDED
-    wait_until(lambda: not left(processes), f"{left(processes)} are gone")
+        *_, why, stored = bench.communicate(timeout=60)[0].splitlines()
+    assert (bench.returncode, why) == (0, message)
+    assert [record["event"] for record in terminal.stored_run().evidence().timeline][-3:] == ["kill"] * 3
+    assert stored.startswith(f"its run is kept in {terminal.stored_run().folder} (")
+    assert terminal.stored_run().state is RunState.ENDED
+    wait_until(lambda: not survivors(processes), f"{survivors(processes)} are gone")
     assert not terminal.control_file().exists()
 
 
-def test_who_takes_a_cluster_down_is_told_in_its_own_terminal(terminal: Terminal) -> None:
+def test_up_reports_the_process_that_stopped_it(terminal: Terminal) -> None:
     with terminal.start("up", "1") as bench, terminal.start("down", after=terminal.control_file()) as down:
-        *_, why, kept = bench.communicate(timeout=60)[0].splitlines()
-        assert down.communicate(timeout=60)[0].splitlines()[-1] == kept
+        *_, why, stored = bench.communicate(timeout=60)[0].splitlines()
+        assert down.communicate(timeout=60)[0].splitlines()[-1] == stored
     assert why == f"taken down by: python -m bench down (pid {down.pid})"
 
 
-def test_what_cannot_start_in_the_background_says_why_and_leaves_no_run(terminal: Terminal) -> None:
+def test_failed_detach_reports_error_and_leaves_no_run(terminal: Terminal) -> None:
     terminal.environment["TOXIPROXY_SERVER"] = str(terminal.folder / "gone")
-    answer = terminal.run("up", "1", "--detach")
-    assert (answer.returncode, len(answer.stderr.splitlines())) == (2, 1), answer.stderr
-    assert "no executable file" in answer.stderr
+    result = terminal.run("up", "1", "--detach")
+    assert (result.returncode, len(result.stderr.splitlines())) == (2, 1), result.stderr
+    assert "no executable file" in result.stderr
     assert list((terminal.folder / "runs").iterdir()) == []
 
 
-def test_a_cluster_whose_output_nobody_reads_any_more_ends_in_good_order(terminal: Terminal) -> None:
+def test_closed_output_stops_cluster_gracefully(terminal: Terminal) -> None:
     with terminal.start("up", "1") as bench:
         assert bench.stdout is not None
         bench.stdout.readline()
         bench.stdout.close()
         bench.wait(timeout=60)
-    assert terminal.kept().state is RunState.ENDED
+    assert terminal.stored_run().state is RunState.ENDED
     assert not terminal.control_file().exists()
 
 
-def test_only_the_owner_may_read_the_token_and_only_it_opens_the_api(unchanged: Terminal) -> None:
-    assert stat.S_IMODE(unchanged.control_file().stat().st_mode) == 0o600
-    url = json.loads(unchanged.control_file().read_text())["url"]
+def test_control_token_is_private_and_required(shared: Terminal) -> None:
+    assert stat.S_IMODE(shared.control_file().stat().st_mode) == 0o600
+    url = json.loads(shared.control_file().read_text())["url"]
     assert requests.post(f"{url}/down", json={}, timeout=5).status_code == 401
     assert requests.post(f"{url}/down", json={}, headers={"Authorization": "Bearer x"}, timeout=5).status_code == 401
-    assert unchanged.run("status").returncode == 0
+    assert shared.run("status").returncode == 0
 
 
-def test_two_clusters_run_at_once_and_a_name_is_taken_once(up: Terminal) -> None:
+def test_clusters_with_different_names_run_together(up: Terminal) -> None:
     assert up.run("up", "1", "--detach", "--name", "other").returncode == 0
     first, other = up.status(), json.loads(up.run("status", "--json", "--name", "other").stdout)
     assert not set(ports(first)) & set(ports(other))
@@ -443,7 +444,7 @@ def test_two_clusters_run_at_once_and_a_name_is_taken_once(up: Terminal) -> None
     assert "no cluster is running" in up.run("clusters").stdout
 
 
-def test_of_two_that_start_under_one_name_at_once_one_runs_and_the_other_says_so(terminal: Terminal) -> None:
+def test_only_one_concurrent_up_gets_a_name(terminal: Terminal) -> None:
     arguments = ("up", "1", "--detach", "--profile", "low-latency", "--name", "twice")
     with ThreadPoolExecutor() as threads:
         first, second = sorted(threads.map(lambda _: terminal.run(*arguments), range(2)), key=lambda a: a.returncode)
@@ -469,7 +470,7 @@ def test_of_two_that_start_under_one_name_at_once_one_runs_and_the_other_says_so
         (["heal", "n1", "n9"], "there is no node n9"),
         (["heal", "n1", "n1"], "there is no link from n1 to itself"),
         (["heal", "n1", "n2", "--only", "cuts"], "'cuts'"),
-        (["delay", "n1", "n2", "fast"], "no duration"),
+        (["delay", "n1", "n2", "fast"], "not a duration"),
         (["resume", "n1"], "cannot resume n1: it is running"),
         (["resume"], "no node is paused"),
         (["logs", "n9"], "there is no node n9"),
@@ -478,13 +479,13 @@ def test_of_two_that_start_under_one_name_at_once_one_runs_and_the_other_says_so
         (["resume", "nobody"], "there is no node nobody"),
     ],
 )
-def test_what_cannot_be_done_is_told_in_one_line_and_nothing_changes(
-    unchanged: Terminal, arguments: list[str], said: str
+def test_invalid_command_prints_one_line_and_changes_nothing(
+    shared: Terminal, arguments: list[str], message: str
 ) -> None:
-    answer = unchanged.run(*arguments)
-    assert (answer.returncode, said in answer.stderr) == (2, True), answer.stderr
-    assert len(answer.stderr.splitlines()) == 1
-    status = unchanged.status()
+    result = shared.run(*arguments)
+    assert (result.returncode, message in result.stderr) == (2, True), result.stderr
+    assert len(result.stderr.splitlines()) == 1
+    status = shared.status()
     assert status["links"] == {}
     assert {row["state"] for row in status["nodes"]} == {"running"}
 
@@ -509,10 +510,10 @@ def test_what_cannot_be_done_is_told_in_one_line_and_nothing_changes(
         ["resume"],
     ],
 )
-def test_bad_input_ends_with_2_and_one_clear_sentence(terminal: Terminal, arguments: list[str]) -> None:
-    answer = terminal.run(*arguments)
-    assert answer.returncode == 2
-    assert len(answer.stderr.splitlines()) == 1, answer.stderr
+def test_bad_input_exits_with_2_and_one_line(terminal: Terminal, arguments: list[str]) -> None:
+    result = terminal.run(*arguments)
+    assert result.returncode == 2
+    assert len(result.stderr.splitlines()) == 1, result.stderr
 
 
 @pytest.mark.parametrize(
@@ -526,19 +527,17 @@ def test_bad_input_ends_with_2_and_one_clear_sentence(terminal: Terminal, argume
         ("run three_nodes", "BENCH_LIFELINE", "none"),
     ],
 )
-def test_a_variable_that_cannot_be_followed_is_named_before_anything_starts(
-    terminal: Terminal, command: str, variable: str, value: str
-) -> None:
+def test_invalid_variable_is_reported_before_start(terminal: Terminal, command: str, variable: str, value: str) -> None:
     terminal.environment[variable] = value
-    answer = terminal.run(*command.split())
-    assert (answer.returncode, len(answer.stderr.splitlines())) == (2, 1), answer.stderr
-    assert variable in answer.stderr
+    result = terminal.run(*command.split())
+    assert (result.returncode, len(result.stderr.splitlines())) == (2, 1), result.stderr
+    assert variable in result.stderr
     assert not list(terminal.folder.glob("runs/*"))
     doctor = terminal.run("doctor")
     assert (doctor.returncode, variable in doctor.stdout) == (2, True), doctor.stdout
 
 
-def test_a_python_without_the_packages_says_which_one_has_them() -> None:
+def test_missing_packages_error_points_to_the_venv() -> None:
     command = [sys.executable, "-S", "-m", "bench", "up", "3"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 2

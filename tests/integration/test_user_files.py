@@ -1,4 +1,4 @@
-"""A user's own file against real nodes: played, failing, hanging, and what it leaves behind."""
+"""User scenario files on live clusters: passing, failing, hanging, and cleanup."""
 
 from __future__ import annotations
 
@@ -77,18 +77,18 @@ def comes_right(cluster: Cluster) -> None:
     "It goes on."
     cluster.wait_until_converged()
 """
-"""The first keeps its cluster; the second shows that the program goes on."""
+"""The first scenario fails and keeps its cluster. The second shows that `run` continues."""
 
 
 class Kept:
-    """`run --keep` in a pipe, and other terminals."""
+    """A `run --keep` process, and commands for its cluster."""
 
     def __init__(self, folder: Path, toxiproxy: Path) -> None:
-        (folder / "stories.py").write_text(KEPT)
+        (folder / "mine.py").write_text(KEPT)
         variables = {"BENCH_STATE_DIR": str(folder / "state"), "BENCH_RUNS": str(folder / "runs")}
         self.folder = folder
         self.environment = {**os.environ, "PYTHONPATH": str(ROOT), "TOXIPROXY_SERVER": str(toxiproxy), **variables}
-        self.program = self.start("run", "stories.py", "--keep")
+        self.program = self.start("run", "mine.py", "--keep")
 
     def start(self, *arguments: str) -> subprocess.Popen[str]:
         argv = [sys.executable, "-m", "bench", *arguments]
@@ -97,22 +97,22 @@ class Kept:
             argv, cwd=self.folder, env=self.environment, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, text=True
         )
 
-    def said(self, *arguments: str) -> str:
-        done = self.start(*arguments, "--name", f"kept-{self.program.pid}")
-        said, _ = done.communicate(timeout=60)
-        assert done.returncode == 0, said
-        return said
+    def output(self, *arguments: str) -> str:
+        result = self.start(*arguments, "--name", f"kept-{self.program.pid}")
+        output, _ = result.communicate(timeout=60)
+        assert result.returncode == 0, output
+        return output
 
     def status(self) -> dict[str, Any]:
-        return dict(json.loads(self.said("status", "--json")))
+        return dict(json.loads(self.output("status", "--json")))
 
-    def read_until(self, words: str) -> str:
+    def read_until(self, text: str) -> str:
         assert self.program.stdout is not None
         lines = iter(self.program.stdout.readline, "")
         read = []
         for line in lines:
             read.append(line)
-            if words in line:
+            if text in line:
                 break
         return "".join(read)
 
@@ -123,26 +123,26 @@ class Kept:
 
 @pytest.fixture
 def kept(tmp_path: Path, toxiproxy: Path) -> Iterator[Kept]:
-    found = Kept(tmp_path, toxiproxy)
-    yield found
-    found.program.kill()
-    found.program.communicate()
+    session = Kept(tmp_path, toxiproxy)
+    yield session
+    session.program.kill()
+    session.program.communicate()
 
 
-def test_the_cluster_of_a_story_that_went_wrong_is_kept_as_it_was_until_it_is_taken_down(kept: Kept) -> None:
-    said = kept.read_until("no part of the run")
-    assert "stories.py:13 cut off is n" in said
-    assert f"python -m bench status --name kept-{kept.program.pid}" in said
-    old, second = said.partition("cut off is ")[2].partition("\n")[0].split(", and paused ")
+def test_keep_leaves_failed_cluster_running_until_down(kept: Kept) -> None:
+    output = kept.read_until("records nothing from here on")
+    assert "mine.py:13 cut off is n" in output
+    assert f"python -m bench status --name kept-{kept.program.pid}" in output
+    old, second = output.partition("cut off is ")[2].partition("\n")[0].split(", and paused ")
     status = kept.status()
     assert {row["node"]: row["state"] for row in status["nodes"]}[second] == "paused"
     assert {link for link, state in status["links"].items() if state == "cut (blackhole)"} == {
         link for link in status["links"] if old in link.split("->")
     }
-    assert kept.said("heal").startswith("healed: ")
-    kept.said("kill", old)
-    kept.said("restart", old, "--wipe")
-    assert kept.said("down").startswith(f"kept-{kept.program.pid} is down; ended: n1, n2, n3, Toxiproxy\n")
+    assert kept.output("heal").startswith("healed: ")
+    kept.output("kill", old)
+    kept.output("restart", old, "--wipe")
+    assert kept.output("down").startswith(f"kept-{kept.program.pid} is down; ended: n1, n2, n3, Toxiproxy\n")
     assert kept.run().state is RunState.ENDED, "down returns when the run is stored"
     rest, _ = kept.program.communicate(timeout=60)
     assert rest.startswith(f"taken down by: python -m bench down --name kept-{kept.program.pid} (pid ")
@@ -162,12 +162,12 @@ def test_the_cluster_of_a_story_that_went_wrong_is_kept_as_it_was_until_it_is_ta
         pytest.param("HUP", 129, "INVALID; ", marks=pytest.mark.long),
     ],
 )
-def test_a_signal_ends_the_look_and_the_run_is_stored(kept: Kept, number: str, status: int, words: str) -> None:
-    kept.read_until("no part of the run")
+def test_signal_stops_kept_cluster_and_stores_run(kept: Kept, number: str, status: int, text: str) -> None:
+    kept.read_until("records nothing from here on")
     processes = psutil.Process(kept.program.pid).children(recursive=True)
     kept.program.send_signal(signal.Signals[f"SIG{number}"])
     rest, _ = kept.program.communicate(timeout=60)
-    assert (kept.program.returncode, words in rest) == (status, True), rest
+    assert (kept.program.returncode, text in rest) == (status, True), rest
     assert kept.run().manifest.verdict is Verdict.INVALID
     wait_until(lambda: not any(process.is_running() for process in processes), "all of it has ended")
 
@@ -178,14 +178,14 @@ def test_a_signal_ends_the_look_and_the_run_is_stored(kept: Kept, number: str, s
         ("kept", 0, "1 of 1 VALID"),
         ("hangs", 2, "my_scenarios.py:17 it did not end within 1 s"),
         ("leaves_clients", 0, "1 of 1 VALID"),
-        ("leaves_a_thread", 0, "still at work: the_left_one"),
+        ("leaves_a_thread", 0, "left threads running: the_left_one"),
     ],
 )
-def test_a_file_from_anywhere_is_played_and_nothing_of_it_is_left(
-    name: str, status: int, words: str, tmp_path: Path, toxiproxy: Path
+def test_user_file_runs_and_leaves_no_processes(
+    name: str, status: int, text: str, tmp_path: Path, toxiproxy: Path
 ) -> None:
     (tmp_path / "my_scenarios.py").write_text(CONTENT)
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-m", "bench", "run", f"my_scenarios.py::{name}"],
         cwd=tmp_path,
         env={**os.environ, "PYTHONPATH": str(ROOT), "TOXIPROXY_SERVER": str(toxiproxy)},
@@ -194,6 +194,6 @@ def test_a_file_from_anywhere_is_played_and_nothing_of_it_is_left(
         timeout=60,
         check=False,
     )
-    assert (done.returncode, words in done.stdout) == (status, True), done.stdout + done.stderr
-    assert done.stderr == ""
-    assert not [one for one in psutil.process_iter(["cwd"]) if one.info["cwd"] == str(tmp_path)]
+    assert (result.returncode, text in result.stdout) == (status, True), result.stdout + result.stderr
+    assert result.stderr == ""
+    assert not [process for process in psutil.process_iter(["cwd"]) if process.info["cwd"] == str(tmp_path)]

@@ -75,5 +75,5 @@ def test_the_evidence_of_200_stored_runs_gets_its_recorded_verdict(tmp_path: Pat
     assert len(runs) == 200
     for run in runs:
         again = recheck(run)
-        assert again.said is not None
-        assert combined(again.findings.offline) is combined(again.said.offline), run.folder
+        assert again.stored is not None
+        assert combined(again.findings.offline) is combined(again.stored.offline), run.folder

@@ -1,4 +1,4 @@
-"""What `run` and `play` tell programs."""
+"""The JSON and JUnit output of `run` and `replay`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from bench.cli import cli
-from bench.commands.ci_output import Played, Report
+from bench.commands.ci_output import Report, ScenarioResult
 from bench.scenarios import SCENARIOS
 from bench.search.explore import case_of
 
@@ -76,52 +76,50 @@ def cases_in(file: Path) -> dict[str, ET.Element]:
     return {case.get("name", ""): case for case in ET.parse(file).getroot().iter("testcase")}
 
 
-def test_a_run_as_json_is_one_document_with_every_scenario_and_seed(run_file: RunFile, tmp_path: Path) -> None:
-    done = run_file("holds breaks starves", "--seeds", "0,7", "--json")
-    told: dict[str, Any] = json.loads(done.stdout)
-    assert done.exit_code == 1
-    assert (told["verdict"], told["interrupted"], told["world"]) == ("INVALID", False, "simulated")
-    assert told["totals"] == {"VALID": 2, "INVALID": 2, "UNKNOWN": 0, "SKIPPED": 1}
-    assert [(one["scenario"], one["seed"], one["verdict"]) for one in told["runs"]] == [
+def test_json_lists_every_scenario_and_seed(run_file: RunFile, tmp_path: Path) -> None:
+    result = run_file("holds breaks starves", "--seeds", "0,7", "--json")
+    document: dict[str, Any] = json.loads(result.stdout)
+    assert result.exit_code == 1
+    assert (document["verdict"], document["interrupted"], document["world"]) == ("INVALID", False, "simulated")
+    assert document["totals"] == {"VALID": 2, "INVALID": 2, "UNKNOWN": 0, "SKIPPED": 1}
+    assert [(item["scenario"], item["seed"], item["verdict"]) for item in document["runs"]] == [
         ("holds", 0, "VALID"),
         ("holds", 7, "VALID"),
         ("breaks", 0, "INVALID"),
         ("breaks", 7, "INVALID"),
         ("starves", 0, "SKIPPED"),
     ]
-    first = told["runs"][0]
+    first = document["runs"][0]
     assert first["file"] == str(tmp_path / "mine.py")
     manifest = json.loads((Path(first["folder"]) / "manifest.json").read_text())
     assert (first["digest"], first["seconds"]) == (manifest["digest"], round(manifest["seconds"], 3))
     outcome: dict[str, Any] = {"check": "outcome", "verdict": "VALID", "reason": "It holds.", "details": []}
     outcome["detected_by"] = None
     assert outcome in first["findings"]
-    witnesses = {one["check"]: one["detected_by"] for one in first["findings"]}
-    assert witnesses["one_leader_at_a_time"] == "traces"
+    detected_by = {item["check"]: item["detected_by"] for item in first["findings"]}
+    assert detected_by["one_leader_at_a_time"] == "traces"
 
 
-def test_what_a_scenario_prints_and_how_far_the_run_is_stay_out_of_the_document(run_file: RunFile) -> None:
-    done = run_file("holds", "--json")
-    assert done.stdout.startswith("{")
-    assert all(words in done.stderr for words in ("loading", "playing", "1 of 1 VALID"))
+def test_scenario_output_and_progress_go_to_stderr(run_file: RunFile) -> None:
+    result = run_file("holds", "--json")
+    assert result.stdout.startswith("{")
+    assert all(text in result.stderr for text in ("loading", "playing", "1 of 1 VALID"))
 
 
-def test_a_played_case_as_json_is_what_came_of_its_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_replay_prints_its_run_as_json(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("BENCH_RUNS", str(tmp_path / "runs"))
     file = tmp_path / "case.json"
     file.write_bytes(case_of(0, 5, "commit_old_term").to_json())
-    done = CliRunner().invoke(cli, ["replay", str(file), "--json"])
-    told = json.loads(done.stdout)
-    assert (done.exit_code, told["verdict"]) == (1, "INVALID")
-    assert told["digest"] in CliRunner().invoke(cli, ["replay", str(file)]).output
-    assert [one["verdict"] for one in told["findings"] if one["check"] == "traces_follow_raft"]
+    result = CliRunner().invoke(cli, ["replay", str(file), "--json"])
+    document = json.loads(result.stdout)
+    assert (result.exit_code, document["verdict"]) == (1, "INVALID")
+    assert document["digest"] in CliRunner().invoke(cli, ["replay", str(file)]).output
+    assert [item["verdict"] for item in document["findings"] if item["check"] == "traces_follow_raft"]
 
 
-def test_junits_file_has_each_scenario_and_seed_as_a_test_and_says_what_went_wrong(
-    run_file: RunFile, tmp_path: Path
-) -> None:
-    done = run_file("holds breaks raises starves", "--seeds", "3-4", "--junit", "junit.xml")
-    assert done.exit_code == 1
+def test_junit_has_a_test_case_per_scenario_and_seed(run_file: RunFile, tmp_path: Path) -> None:
+    result = run_file("holds breaks raises starves", "--seeds", "3-4", "--junit", "junit.xml")
+    assert result.exit_code == 1
     (suite,) = ET.parse(tmp_path / "junit.xml").getroot()
     counted = {name: suite.get(name) for name in ("name", "tests", "failures", "errors", "skipped")}
     assert counted == {"name": "simulated", "tests": "7", "failures": "2", "errors": "2", "skipped": "1"}
@@ -129,31 +127,31 @@ def test_junits_file_has_each_scenario_and_seed_as_a_test_and_says_what_went_wro
     assert [element.tag for element in cases["holds, seed 3"]] == ["system-out"]
     failure, error, skipped = (cases[name][0] for name in ("breaks, seed 4", "raises, seed 3", "starves, seed 3"))
     assert (failure.tag, error.tag, skipped.tag) == ("failure", "error", "skipped")
-    assert "what happened" in (failure.text or "")
+    assert "timeline, in seconds" in (failure.text or "")
     assert "ZeroDivisionError" in (error.text or "")
     assert "simulated nodes share the memory of one process" in skipped.get("message", "")
     folder = (cases["breaks, seed 4"].findtext("system-out") or "").removeprefix("evidence in ")
     assert json.loads((Path(folder) / "manifest.json").read_text())["plan"]["seed"] == 4
 
 
-def test_what_xml_cannot_write_is_written_as_python_writes_it(run_file: RunFile, tmp_path: Path) -> None:
+def test_junit_escapes_characters_invalid_in_xml(run_file: RunFile, tmp_path: Path) -> None:
     run_file("breaks", "--junit", "junit.xml")
     (case,) = cases_in(tmp_path / "junit.xml").values()
     assert r"\x00 \x1b[31mred <&> ]]> \ufffe 😀" in (case[0].get("message") or "")
     assert r"\x00 \x1b[31mred <&> ]]> \ufffe 😀" in (case[0].text or "")
 
 
-def test_half_a_character_spoils_no_report(tmp_path: Path) -> None:
-    report = Report("live", "default", None, tmp_path, kept=True, explained=True, waiting=[])
-    report.played.append(Played(SCENARIOS["kill_leader"], 0, None, "half: \ud800"))
+def test_junit_escapes_lone_surrogates(tmp_path: Path) -> None:
+    report = Report("live", "default", None, tmp_path, keep_results=True, explain_failures=True, waiting=[])
+    report.results.append(ScenarioResult(SCENARIOS["kill_leader"], 0, None, "half: \ud800"))
     assert rb'message="half: \ud800"' in report.as_junit()
 
 
-def test_an_interrupted_run_is_reported_as_far_as_it_came(run_file: RunFile, tmp_path: Path) -> None:
-    done = run_file("holds stopped after", "--junit", "junit.xml", "--json")
-    told = json.loads(done.stdout)
-    assert (done.exit_code, told["interrupted"], told["verdict"]) == (130, True, "UNKNOWN")
-    assert [(one["scenario"], one["verdict"], one.get("error")) for one in told["runs"]] == [
+def test_interrupted_run_reports_partial_results(run_file: RunFile, tmp_path: Path) -> None:
+    result = run_file("holds stopped after", "--junit", "junit.xml", "--json")
+    document = json.loads(result.stdout)
+    assert (result.exit_code, document["interrupted"], document["verdict"]) == (130, True, "UNKNOWN")
+    assert [(item["scenario"], item["verdict"], item.get("error")) for item in document["runs"]] == [
         ("holds", "VALID", None),
         ("stopped", "UNKNOWN", "interrupted"),
         ("after", "UNKNOWN", "not run: interrupted"),
@@ -161,64 +159,58 @@ def test_an_interrupted_run_is_reported_as_far_as_it_came(run_file: RunFile, tmp
     cases = cases_in(tmp_path / "junit.xml")
     errors = {name: error.get("message") for name, case in cases.items() for error in case.iter("error")}
     assert errors == {"stopped, seed 0": "interrupted", "after": "not run: interrupted"}
-    assert "1 of 1 VALID" in done.stderr
-    assert "not run: after" in done.stderr
+    assert "1 of 1 VALID" in result.stderr
+    assert "not run: after" in result.stderr
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
-def test_a_signal_that_ends_a_job_is_handled_as_ctrl_c(
-    number: signal.Signals, run_file: RunFile, tmp_path: Path
-) -> None:
+def test_sigterm_and_sighup_act_like_ctrl_c(number: signal.Signals, run_file: RunFile, tmp_path: Path) -> None:
     raised = f"__import__('signal').raise_signal({int(number)})"
     (tmp_path / "mine.py").write_text(FILE.replace("raise KeyboardInterrupt", raised))
-    done = run_file("holds stopped after", "--junit", "junit.xml", "--json")
-    assert (done.exit_code, json.loads(done.stdout)["interrupted"]) == (128 + number, True)
+    result = run_file("holds stopped after", "--junit", "junit.xml", "--json")
+    assert (result.exit_code, json.loads(result.stdout)["interrupted"]) == (128 + number, True)
     assert cases_in(tmp_path / "junit.xml").keys() == {"holds, seed 0", "stopped, seed 0", "after"}
-    assert done.stderr.endswith(f"bench: interrupted by {number.name}\n")
+    assert result.stderr.endswith(f"bench: interrupted by {number.name}\n")
 
 
-@pytest.mark.parametrize("made_of_it", ["pass", "raise AssertionError", "raise ViolationError('x', 'y')"])
-def test_a_signal_ends_the_run_whatever_the_scenario_makes_of_the_interruption(
-    made_of_it: str, run_file: RunFile, tmp_path: Path
-) -> None:
-    swallows = f"try:\n        import signal; signal.raise_signal(15)\n    except BaseException:\n        {made_of_it}"
+@pytest.mark.parametrize("handler", ["pass", "raise AssertionError", "raise ViolationError('x', 'y')"])
+def test_scenario_cannot_swallow_a_signal(handler: str, run_file: RunFile, tmp_path: Path) -> None:
+    swallows = f"try:\n        import signal; signal.raise_signal(15)\n    except BaseException:\n        {handler}"
     imported = "from bench.core.cluster import ViolationError\n"
     (tmp_path / "mine.py").write_text(imported + FILE.replace("raise KeyboardInterrupt", swallows))
-    done = run_file("stopped after", "--json")
-    assert (done.exit_code, json.loads(done.stdout)["verdict"]) == (143, "UNKNOWN")
+    result = run_file("stopped after", "--json")
+    assert (result.exit_code, json.loads(result.stdout)["verdict"]) == (143, "UNKNOWN")
 
 
-def test_a_run_that_cannot_begin_is_no_report_of_tests_that_passed(
+def test_failure_to_start_is_reported_as_an_error(
     run_file: RunFile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("TOXIPROXY_SERVER", str(tmp_path / "nowhere"))
-    done = CliRunner().invoke(cli, ["run", "three_nodes", "--junit", "junit.xml", "--json"])
-    assert (done.exit_code, len(done.stderr.splitlines())) == (2, 1), done.stderr
-    told = json.loads(done.stdout)
-    (only,) = told["runs"]
-    assert (told["verdict"], only["scenario"]) == ("UNKNOWN", "three_nodes")
+    result = CliRunner().invoke(cli, ["run", "three_nodes", "--junit", "junit.xml", "--json"])
+    assert (result.exit_code, len(result.stderr.splitlines())) == (2, 1), result.stderr
+    document = json.loads(result.stdout)
+    (only,) = document["runs"]
+    assert (document["verdict"], only["scenario"]) == ("UNKNOWN", "three_nodes")
     assert "nowhere" in only["error"]
     assert ET.parse(tmp_path / "junit.xml").getroot().get("errors") == "1"
 
 
 @pytest.mark.parametrize("file", ["no/such/folder/junit.xml", ".", "mine.py/junit.xml", ""])
-def test_a_report_that_cannot_be_written_is_said_so_before_anything_is_run(
-    file: str, run_file: RunFile, tmp_path: Path
-) -> None:
-    done = run_file("holds", "--junit", file)
-    assert (done.exit_code, len(done.stderr.splitlines())) == (2, 1), done.output
-    assert "cannot be written" in done.stderr
+def test_unwritable_junit_file_is_refused_before_running(file: str, run_file: RunFile, tmp_path: Path) -> None:
+    result = run_file("holds", "--junit", file)
+    assert (result.exit_code, len(result.stderr.splitlines())) == (2, 1), result.output
+    assert "cannot be written" in result.stderr
     assert not list(tmp_path.glob("runs/*/*"))
 
 
-def test_a_report_on_a_pipe_is_one_document(run_file: RunFile, tmp_path: Path) -> None:
+def test_junit_to_a_pipe_is_one_document(run_file: RunFile, tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")
     with subprocess.Popen(["cat", tmp_path / "pipe"], stdout=subprocess.PIPE) as reader:
         assert run_file("holds", "--junit", "pipe").exit_code == 0
         assert ET.fromstring(reader.communicate()[0]).get("tests") == "1"
 
 
-def test_from_the_beginning_the_report_names_each_scenario_as_not_run(run_file: RunFile, tmp_path: Path) -> None:
+def test_initial_junit_file_marks_scenarios_as_not_run(run_file: RunFile, tmp_path: Path) -> None:
     """If the bench is killed, this is what remains."""
     (tmp_path / "junit.xml").write_text("all is well")
     (tmp_path / "mine.py").write_text(

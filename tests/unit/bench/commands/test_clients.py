@@ -1,4 +1,4 @@
-"""get, put and delete, before anybody is asked."""
+"""Argument validation of `get`, `put` and `delete`."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from bench.cli import cli
 from bench.commands import clients
 from bench.core.operations import check_key
 
-NO_KEYS = ["", ".", "..", "x" * 5000, "a\n", "\t", "a\x00b", "\x7f", "\x9b", "\u2028", "\udcff"]
+INVALID_KEYS = ["", ".", "..", "x" * 5000, "a\n", "\t", "a\x00b", "\x7f", "\x9b", "\u2028", "\udcff"]
 
 
-@pytest.mark.parametrize("key", NO_KEYS)
-def test_what_no_url_carries_and_no_line_shows_is_no_key(key: str) -> None:
+@pytest.mark.parametrize("key", INVALID_KEYS)
+def test_invalid_keys_are_rejected(key: str) -> None:
     with pytest.raises(ValueError, match="invalid key"):
         check_key(key)
 
@@ -22,28 +22,28 @@ def test_what_no_url_carries_and_no_line_shows_is_no_key(key: str) -> None:
     "key",
     ["a", " ", "...", "/", "/etc/hosts", "a//b", "a/../b", "a.b", "ключ", "a%2Fb", "?", "#", "\N{ZERO WIDTH JOINER}"],
 )
-def test_everything_else_is_a_key(key: str) -> None:
+def test_unusual_keys_are_accepted(key: str) -> None:
     assert check_key(key) == key
 
 
 @pytest.fixture(autouse=True)
-def nobody(monkeypatch: pytest.MonkeyPatch) -> None:
-    def asked(*_: object, **__: object) -> None:
-        raise AssertionError("the bench was asked")
+def forbid_requests(monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*_: object, **__: object) -> None:
+        raise AssertionError("a request was sent")
 
-    monkeypatch.setattr(clients, "send_command", asked)
+    monkeypatch.setattr(clients, "send_command", fail)
 
 
-@pytest.mark.parametrize("key", NO_KEYS)
+@pytest.mark.parametrize("key", INVALID_KEYS)
 @pytest.mark.parametrize("command", ["get", "put", "delete"])
-def test_a_wrong_key_is_refused_in_one_line_and_nothing_is_sent(command: str, key: str) -> None:
-    done = CliRunner().invoke(cli, [command, "--", key, *(["v"] if command == "put" else [])])
-    assert (done.exit_code, len(done.stderr.splitlines()), done.stdout) == (2, 1, "")
-    assert "invalid key" in done.stderr
+def test_invalid_key_is_refused_before_sending(command: str, key: str) -> None:
+    result = CliRunner().invoke(cli, [command, "--", key, *(["v"] if command == "put" else [])])
+    assert (result.exit_code, len(result.stderr.splitlines()), result.stdout) == (2, 1, "")
+    assert "invalid key" in result.stderr
 
 
 @pytest.mark.parametrize(
-    ("arguments", "said"),
+    ("arguments", "message"),
     [
         (["get"], "KEY"),
         (["put", "k"], "VALUE"),
@@ -52,6 +52,6 @@ def test_a_wrong_key_is_refused_in_one_line_and_nothing_is_sent(command: str, ke
         (["put", "k", "v", "w"], "unexpected extra argument"),
     ],
 )
-def test_a_wrong_command_is_refused_in_one_line_and_nothing_is_sent(arguments: list[str], said: str) -> None:
-    done = CliRunner().invoke(cli, arguments)
-    assert (done.exit_code, len(done.stderr.splitlines()), said in done.stderr) == (2, 1, True), done.stderr
+def test_invalid_arguments_are_refused_before_sending(arguments: list[str], message: str) -> None:
+    result = CliRunner().invoke(cli, arguments)
+    assert (result.exit_code, len(result.stderr.splitlines()), message in result.stderr) == (2, 1, True), result.stderr

@@ -1,4 +1,4 @@
-"""Which clusters are listed, and what is said where there is none; the clusters are entries of this process's own."""
+"""`clusters` and `down`, with fake registry entries."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from bench.runs import store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import Recording
 
-LONGEST = "a" * 32
+LONG_NAME = "a" * 32
 ROOT = Path(__file__).parents[4]
 
 
@@ -28,31 +28,31 @@ def runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "runs"
 
 
-def said(*arguments: str) -> Result:
+def bench(*arguments: str) -> Result:
     return CliRunner().invoke(cli, arguments, terminal_width=80)
 
 
 @pytest.fixture
 def clusters(runs: Path) -> Iterator[dict[str, Recording]]:
-    """One of `up`, and one that is kept."""
+    """Register one cluster from `up` and one from `run --keep`."""
     with (
         store.Recording(
-            runs, Manifest(kind=RunKind.UP, name=f"up-{LONGEST}", world="live", plan=plan(3), profile="tight")
+            runs, Manifest(kind=RunKind.UP, name=f"up-{LONG_NAME}", world="live", plan=plan(3), profile="tight")
         ) as up,
         store.Recording(
             runs, Manifest(kind=RunKind.SCENARIO, name="doomed[leader]", world="live", plan=plan(2, spare=1))
         ) as kept,
     ):
-        found = {LONGEST: up, "doomed": kept}
-        with registry.taken(LONGEST), registry.taken("doomed"):
-            for name, recording in found.items():
+        recordings = {LONG_NAME: up, "doomed": kept}
+        with registry.taken(LONG_NAME), registry.taken("doomed"):
+            for name, recording in recordings.items():
                 entry = registry.Registered("http://127.0.0.1:9", "x", os.getpid(), str(recording.folder))
                 registry.register(name, entry)
-            yield found
+            yield recordings
 
 
-def test_where_no_cluster_runs_a_sentence_says_so() -> None:
-    listed, ended = said("clusters"), said("down", "--all")
+def test_commands_report_that_no_cluster_is_running() -> None:
+    listed, ended = bench("clusters"), bench("down", "--all")
     assert (listed.exit_code, listed.output) == (
         0,
         "no cluster is running; start one with: python -m bench up 3\n",
@@ -60,16 +60,16 @@ def test_where_no_cluster_runs_a_sentence_says_so() -> None:
     assert (ended.exit_code, ended.output) == (0, "no cluster is running\n")
 
 
-def test_who_ends_all_clusters_names_none() -> None:
-    done = said("down", "--all", "--name", "default")
-    assert (done.exit_code, "write either" in done.output, len(done.output.splitlines())) == (2, True, 1)
+def test_down_refuses_all_with_name() -> None:
+    result = bench("down", "--all", "--name", "default")
+    assert (result.exit_code, "use one of them" in result.output, len(result.output.splitlines())) == (2, True, 1)
 
 
-def test_a_cluster_that_does_not_obey_keeps_nobody_from_the_others(clusters: dict[str, Recording]) -> None:
-    done = said("down", "--all")
-    *each, summary = done.output.splitlines()
-    assert (done.exit_code, summary) == (2, f"bench: still running: {LONGEST}, doomed")
-    assert [line.partition(" (")[0] for line in each] == [f"bench: the bench of {name}" for name in clusters]
+def test_down_all_continues_after_a_failure(clusters: dict[str, Recording]) -> None:
+    result = bench("down", "--all")
+    *errors, summary = result.output.splitlines()
+    assert (result.exit_code, summary) == (2, f"bench: still running: {LONG_NAME}, doomed")
+    assert [line.partition(" (")[0] for line in errors] == [f"bench: the bench of {name}" for name in clusters]
 
 
 HOLDER = """
@@ -82,7 +82,7 @@ with registry.taken("default"):
 """
 
 
-def test_a_killed_bench_does_not_run_though_another_process_has_its_id_now() -> None:
+def test_killed_bench_is_not_listed_when_its_pid_is_reused() -> None:
     with subprocess.Popen(
         [sys.executable, "-c", HOLDER, str(os.getpid())], stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=ROOT
     ) as bench:
@@ -111,7 +111,7 @@ def _is_a_folder(file: Path) -> None:
         _is_a_folder,
     ],
 )
-def test_a_damaged_state_file_hides_no_other_cluster_and_its_name_can_be_used_again(
+def test_damaged_state_file_is_ignored_and_replaceable(
     damage: Callable[[Path], object], clusters: dict[str, Recording], runs: Path
 ) -> None:
     damage(runs.parent / "state" / "clusters" / "default.json")
@@ -123,5 +123,5 @@ def test_a_damaged_state_file_hides_no_other_cluster_and_its_name_can_be_used_ag
 
 
 def test_each_cluster_is_listed_with_its_folder(clusters: dict[str, Recording]) -> None:
-    rows = map(str.split, said("clusters").output.splitlines())
+    rows = map(str.split, bench("clusters").output.splitlines())
     assert {name: folder for name, _, folder in rows} == {name: str(run.folder) for name, run in clusters.items()}

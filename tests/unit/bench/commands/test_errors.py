@@ -1,4 +1,4 @@
-"""What the machine refuses is said in one line, with what to do about it."""
+"""Environment errors are reported in one line, with a remedy."""
 
 from __future__ import annotations
 
@@ -15,25 +15,25 @@ from bench.cli import cli
 ROOT = Path(__file__).parents[4]
 
 
-def said(*arguments: str) -> str:
-    """The one line that the command ends with."""
-    done = CliRunner().invoke(cli, arguments)
-    (line,) = done.output.splitlines()
-    assert done.exit_code == 2, done.output
+def error_of(*arguments: str) -> str:
+    """Run a failing command and return its only line."""
+    result = CliRunner().invoke(cli, arguments)
+    (line,) = result.output.splitlines()
+    assert result.exit_code == 2, result.output
     return line
 
 
 @pytest.mark.parametrize("option", ["-O", "-OO"])
-def test_without_assertions_nothing_is_judged(option: str) -> None:
-    done = subprocess.run(
+def test_bench_refuses_to_run_without_assertions(option: str) -> None:
+    result = subprocess.run(
         [sys.executable, option, "-m", "bench", "list"], cwd=ROOT, capture_output=True, text=True, check=False
     )
-    assert (done.returncode, done.stdout, len(done.stderr.splitlines())) == (2, "", 1), done.stderr
-    assert "without assertions; unset PYTHONOPTIMIZE" in done.stderr
+    assert (result.returncode, result.stdout, len(result.stderr.splitlines())) == (2, "", 1), result.stderr
+    assert "without assertions; unset PYTHONOPTIMIZE" in result.stderr
 
 
 @pytest.mark.parametrize("command", [("clusters",), ("status",), ("up", "1"), ("doctor",), ("run", "three_nodes")])
-def test_a_user_without_a_home_folder_is_told_to_set_one(
+def test_missing_home_suggests_setting_home(
     command: tuple[str, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def unknown(uid: int) -> None:
@@ -44,21 +44,21 @@ def test_a_user_without_a_home_folder_is_told_to_set_one(
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setenv("BENCH_RUNS", str(tmp_path / "runs"))
     monkeypatch.setattr("pwd.getpwuid", unknown)
-    assert said(*command).endswith("; set HOME to a folder that can be written")
+    assert error_of(*command).endswith("; set HOME to a folder that can be written")
 
 
-def test_runs_are_not_kept_in_a_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_runs_folder_must_not_be_a_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     file = tmp_path / "runs"
     file.touch()
     monkeypatch.setenv("BENCH_RUNS", str(file))
-    assert said("run", "three_nodes", "--world", "simulated") == (
-        f"bench: cannot write to {file} (it is no folder); set BENCH_RUNS to a folder that can be written"
+    assert error_of("run", "three_nodes", "--world", "simulated") == (
+        f"bench: cannot write to {file} (not a folder); set BENCH_RUNS to a folder that can be written"
     )
 
 
-def test_where_no_temporary_file_can_be_written_the_variable_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unusable_temp_folder_suggests_tmpdir(monkeypatch: pytest.MonkeyPatch) -> None:
     def none_usable(_: Path) -> str:
         raise FileNotFoundError(errno.ENOENT, "No usable temporary directory found")
 
     monkeypatch.setattr("bench.runs.store.runs_in", none_usable)
-    assert said("runs").endswith("; set TMPDIR to a folder that can be written")
+    assert error_of("runs").endswith("; set TMPDIR to a folder that can be written")

@@ -1,4 +1,4 @@
-"""What `--help` says, and how it looks in 80 columns."""
+"""The content and layout of `--help`."""
 
 from __future__ import annotations
 
@@ -17,40 +17,42 @@ WIDTH = 80
 ALL = ["", *COMMANDS]
 
 
-def helped(command: str, option: str = "--help") -> str:
-    done = CliRunner(env={"COLUMNS": str(WIDTH)}).invoke(cli, [*filter(None, [command]), option])
-    assert done.exit_code == 0
-    return done.output
+def help_of(command: str, option: str = "--help") -> str:
+    result = CliRunner(env={"COLUMNS": str(WIDTH)}).invoke(cli, [*filter(None, [command]), option])
+    assert result.exit_code == 0
+    return result.output
 
 
 def options_of(command: str) -> list[click.Option]:
-    found = cli.get_command(click.Context(cli), command)
-    assert found is not None
-    return [param for param in found.params if isinstance(param, click.Option)]
+    loaded = cli.get_command(click.Context(cli), command)
+    assert loaded is not None
+    return [param for param in loaded.params if isinstance(param, click.Option)]
 
 
 @pytest.mark.parametrize("command", ALL)
-def test_help_is_had_by_two_options_and_fits_80_columns_without_being_cut(command: str) -> None:
-    said = helped(command)
-    assert helped(command, "-h") == said
-    assert [line for line in said.splitlines() if len(line) > WIDTH] == []
-    _usage, _, rest = said.partition("\n\n")
+def test_help_fits_80_columns_untruncated(command: str) -> None:
+    text = help_of(command)
+    assert help_of(command, "-h") == text
+    assert [line for line in text.splitlines() if len(line) > WIDTH] == []
+    _usage, _, rest = text.partition("\n\n")
     assert [line for line in rest.splitlines() if line.endswith("...")] == []
 
 
 @pytest.mark.parametrize("command", COMMANDS)
 def test_each_option_is_explained_in_a_sentence(command: str) -> None:
-    unsaid = [option.name for option in options_of(command) if not re.fullmatch(r"(?s)[A-Z].*\.", option.help or "")]
-    assert unsaid == []
+    undocumented = [
+        option.name for option in options_of(command) if not re.fullmatch(r"(?s)[A-Z].*\.", option.help or "")
+    ]
+    assert undocumented == []
 
 
 @pytest.mark.parametrize("command", ALL)
-def test_help_ends_with_an_example_that_can_be_copied(command: str) -> None:
-    assert re.search(rf"Examples?:\s.*python -m bench {command}", helped(command), re.DOTALL)
+def test_help_has_an_example(command: str) -> None:
+    assert re.search(rf"Examples?:\s.*python -m bench {command}", help_of(command), re.DOTALL)
 
 
 @pytest.mark.parametrize("argv", ["run -h", "run kill_leader --help", "measure -h", "up -h", "list"])
-def test_who_asks_for_words_starts_no_process(argv: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_help_and_list_start_no_forkserver(argv: str, monkeypatch: pytest.MonkeyPatch) -> None:
     preloaded: list[str] = []
     monkeypatch.setattr("bench.systems.forkserver.preload", lambda: preloaded.append(argv))
     monkeypatch.setattr("sys.argv", ["bench", *argv.split()])
@@ -60,7 +62,7 @@ def test_who_asks_for_words_starts_no_process(argv: str, monkeypatch: pytest.Mon
 
 
 def test_every_command_is_listed_in_a_group() -> None:
-    listed = helped("").partition("Cluster:")[2].partition("Exit status")[0]
+    listed = help_of("").partition("Cluster:")[2].partition("Exit status")[0]
     assert re.findall(r"(?m)^  (\S+)", listed) == list(COMMANDS)
 
 

@@ -1,4 +1,4 @@
-"""What is shown of a cluster on a terminal."""
+"""The status table and line wrapping."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from bench.commands.output import cluster_table, print_lines
 from faults.links import peer_links
 
 
-def shown(nodes: int, short: dict[str, list[str]], width: int = 80, *, terminal: bool = True) -> list[str]:
+def render(nodes: int, short: dict[str, list[str]], width: int = 80, *, terminal: bool = True) -> list[str]:
     row = {"state": "running", "role": "Candidate", "member": "staged", "term": 12345, "http": "http://127.0.0.1:12345"}
     row |= {"pid": 12345, "commit_index": 123456, "applied_index": 1234567}
     rows = [row | {"node": f"n{number}"} for number in range(1, nodes + 1)]
@@ -26,24 +26,22 @@ ALL_CUT = {str(link): ["cut", "200±20ms"] for link in peer_links([f"n{number}" 
 
 @pytest.mark.parametrize(("width", "terminal"), [(80, True), (200, False)])
 @pytest.mark.parametrize("nodes", [1, 9, 15])
-def test_nodes_and_links_fit_the_terminal_or_the_usual_one_and_nothing_is_cut_short(
-    nodes: int, width: int, terminal: bool
-) -> None:
-    links = {name: words for name, words in ALL_CUT.items() if all(int(end[1:]) <= nodes for end in name.split("->"))}
-    lines = shown(nodes, links, width, terminal=terminal)
+def test_status_fits_80_columns_untruncated(nodes: int, width: int, terminal: bool) -> None:
+    links = {name: labels for name, labels in ALL_CUT.items() if all(int(end[1:]) <= nodes for end in name.split("->"))}
+    lines = render(nodes, links, width, terminal=terminal)
     assert [line for line in lines if len(line) > 80 or "…" in line] == []
     row = "  ".join(["n1  ", "12345", "Candidate", "staged", "12345", "123456", "1234567"])
     assert f"{row}  http://127.0.0.1:12345" in lines
     assert len(lines) >= 1 + nodes
 
 
-def test_a_partition_is_told_below_the_nodes() -> None:
-    parted = {"n1->n2": ["cut"], "n2->n1": ["cut"], "client->n1": ["refuse"]}
-    *_, partition, heading, row = shown(2, parted)
+def test_partition_is_shown_below_nodes() -> None:
+    cuts = {"n1->n2": ["cut"], "n2->n1": ["cut"], "client->n1": ["refuse"]}
+    *_, partition, heading, row = render(2, cuts)
     assert (partition, heading, row) == ("partition: {n1} | {n2}", "from/to  n1", "client   refuse")
 
 
-def test_what_is_wrong_with_a_disk_is_told_below_the_nodes() -> None:
+def test_disk_fault_is_shown_below_nodes() -> None:
     out = io.StringIO()
     row = {"node": "n1", "pid": 1, "role": "Leader", "state": "running", "member": "voter", "term": 1}
     row |= {"commit_index": 1, "applied_index": 1, "http": "h", "troubles": ["saves 100 ms late"]}
@@ -51,7 +49,7 @@ def test_what_is_wrong_with_a_disk_is_told_below_the_nodes() -> None:
     assert out.getvalue().splitlines()[-1] == "n1 saves 100 ms late"
 
 
-def test_a_role_that_looks_like_markup_is_shown_as_it_is() -> None:
+def test_markup_in_role_is_escaped() -> None:
     row: dict[str, object] = {
         "node": "n1",
         "state": "running",
@@ -66,39 +64,39 @@ def test_a_role_that_looks_like_markup_is_shown_as_it_is() -> None:
     assert out.getvalue().splitlines()[1].split() == ["n1", "1", "[standby]", "voter", "-", "-", "-", "x"]
 
 
-def test_what_watches_the_nodes_and_what_it_warns_of_stand_last() -> None:
+def test_prometheus_and_alerts_come_last() -> None:
     alert = {"alert": "KonsulNoLeader", "severity": "critical", "words": "nobody leads"}
-    watched = {"nodes": [], "short": {}, "prometheus": "http://127.0.0.1:9090", "alerts": [alert]}
+    status = {"nodes": [], "short": {}, "prometheus": "http://127.0.0.1:9090", "alerts": [alert]}
     out = io.StringIO()
-    Console(file=out, width=80).print(cluster_table(watched))
+    Console(file=out, width=80).print(cluster_table(status))
     assert out.getvalue().splitlines()[-2:] == ["Prometheus: http://127.0.0.1:9090", "KonsulNoLeader: nobody leads"]
 
 
-def test_what_is_not_known_of_a_node_is_a_dash_and_its_state_stands_for_its_role() -> None:
+def test_unresponsive_node_shows_state_and_dashes() -> None:
     silent = {"node": "n1", "pid": None, "role": None, "member": None, "term": None}
     silent |= {"commit_index": None, "applied_index": None, "http": "h"}
     out = io.StringIO()
     rows = [{**silent, "state": state} for state in ("running", "paused", "down")]
     Console(file=out, width=80).print(cluster_table({"nodes": rows, "short": {}}))
-    said = [line.split() for line in out.getvalue().splitlines()[1:]]
+    cells = [line.split() for line in out.getvalue().splitlines()[1:]]
     dashes = ["-"] * 4
-    assert said == [["n1", "-", *role.split(), *dashes, "h"] for role in ("no answer", "paused", "down")]
+    assert cells == [["n1", "-", *role.split(), *dashes, "h"] for role in ("no answer", "paused", "down")]
 
 
-def told(words: str, beside: str = "", *, terminal: bool = True) -> list[str]:
+def printed(text: str, beside: str = "", *, terminal: bool = True) -> list[str]:
     out = io.StringIO()
-    print_lines(Console(file=out, width=20, force_terminal=terminal, color_system=None), words, beside=beside)
+    print_lines(Console(file=out, width=20, force_terminal=terminal, color_system=None), text, beside=beside)
     return [line.rstrip() for line in out.getvalue().splitlines()]
 
 
-def test_a_line_that_is_too_wide_for_the_terminal_goes_on_below_its_beginning() -> None:
-    assert told("one two three four five six") == ["one two three four", "five six"]
-    assert told("  one two three four five\nend") == ["  one two three four", "  five", "end"]
-    assert told("one two three four", "[bold]VALID[/]  ") == ["VALID  one two three", "       four"]
-    assert told("[not] markup") == ["[not] markup"]
+def test_long_lines_wrap_with_hanging_indent() -> None:
+    assert printed("one two three four five six") == ["one two three four", "five six"]
+    assert printed("  one two three four five\nend") == ["  one two three four", "  five", "end"]
+    assert printed("one two three four", "[bold]VALID[/]  ") == ["VALID  one two three", "       four"]
+    assert printed("[not] markup") == ["[not] markup"]
 
 
-def test_what_people_copy_and_what_goes_through_a_pipe_stays_in_one_line() -> None:
+def test_paths_commands_and_piped_lines_do_not_wrap() -> None:
     path, command = f"/a/{'very/' * 5}long/path", "python -m bench run kill_leader --seed 7"
-    assert told(f"  {path}\n  {command}") == [f"  {path}", f"  {command}"]
-    assert told("one two three four five six", "VALID  ", terminal=False) == ["VALID  one two three four five six"]
+    assert printed(f"  {path}\n  {command}") == [f"  {path}", f"  {command}"]
+    assert printed("one two three four five six", "VALID  ", terminal=False) == ["VALID  one two three four five six"]

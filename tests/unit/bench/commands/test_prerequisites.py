@@ -1,4 +1,4 @@
-"""What a command says while toxiproxy-server is being got, by a `go` that is a script."""
+"""Progress output while toxiproxy-server is built by a fake `go`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ echo built > "$GOBIN/server"
 
 @pytest.fixture
 def go(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """The only program on PATH, with an empty cache."""
+    """Make a fake `go` the only program on PATH, and empty the cache."""
     monkeypatch.delenv("TOXIPROXY_SERVER", raising=False)
     monkeypatch.setenv("PATH", str(tmp_path / "path"))
     for home in ("HOME", "XDG_CACHE_HOME"):
@@ -29,9 +29,7 @@ def go(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return script
 
 
-def test_elsewhere_than_on_a_terminal_a_way_is_told_where_it_begins_and_where_it_ends(
-    go: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_piped_progress_shows_only_start_and_end(go: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert fetch_programs("konsul").read_text() == "built\n"
     out, err = capsys.readouterr()
     began, ended = err.splitlines()
@@ -39,7 +37,7 @@ def test_elsewhere_than_on_a_terminal_a_way_is_told_where_it_begins_and_where_it
     assert ended.startswith("go install: toxiproxy-server 2.12.0 is in the cache after ")
 
 
-def test_what_is_there_is_not_worth_a_word(go: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_cached_program_prints_nothing(go: Path, capsys: pytest.CaptureFixture[str]) -> None:
     fetch_programs("konsul")
     capsys.readouterr()
     fetch_programs("konsul")

@@ -40,23 +40,23 @@ def bench(*arguments: str | Path) -> Result:
     return CliRunner().invoke(cli, list(map(str, arguments)))
 
 
-def written(case: Case, folder: Path) -> Path:
+def write_case(case: Case, folder: Path) -> Path:
     file = folder / "mine.json"
     file.write_bytes(case.to_json())
     return file
 
 
 def test_a_failure_is_explained_and_recurs_with_the_same_digest(tmp_path: Path, runs: Path) -> None:
-    for source in (written(CASE, tmp_path), "last"):
-        done = bench("replay", source)
-        assert (done.exit_code, "BROKEN" in done.output) == (1, True)
+    for source in (write_case(CASE, tmp_path), "last"):
+        result = bench("replay", source)
+        assert (result.exit_code, "BROKEN" in result.output) == (1, True)
     first, second = store.runs_in(runs).runs
     assert first.manifest.digest == second.manifest.digest
-    assert f"digest {first.manifest.digest}" in done.output
+    assert f"digest {first.manifest.digest}" in result.output
 
 
-def test_a_run_is_replayed_with_the_checks_that_it_had(tmp_path: Path, runs: Path) -> None:
-    bench("replay", written(CASE, tmp_path), "--as-live")
+def test_replay_keeps_the_original_visibility(tmp_path: Path, runs: Path) -> None:
+    bench("replay", write_case(CASE, tmp_path), "--as-live")
     assert json.loads(bench("replay", "last", "--json").stdout)["verdict"] == "INVALID"
     assert {(run.manifest.name, run.manifest.visibility) for run in store.runs_in(runs).runs} == {
         ("mine", Visibility.TRACES)
@@ -64,17 +64,17 @@ def test_a_run_is_replayed_with_the_checks_that_it_had(tmp_path: Path, runs: Pat
 
 
 def test_rounds_repeat_the_schedule(tmp_path: Path) -> None:
-    done = bench("replay", written(CORRECT, tmp_path), "--rounds", "2")
-    assert (done.exit_code, "4 faults in 8 s" in done.output) == (0, True)
+    result = bench("replay", write_case(CORRECT, tmp_path), "--rounds", "2")
+    assert (result.exit_code, "4 faults in 8 s" in result.output) == (0, True)
 
 
-def test_shrink_writes_the_smallest_case_into_a_run_that_runs_marks(tmp_path: Path, runs: Path) -> None:
-    done = bench("shrink", written(CASE, tmp_path), "--jobs", "1")
+def test_shrink_stores_smallest_case_and_marks_the_run(tmp_path: Path, runs: Path) -> None:
+    result = bench("shrink", write_case(CASE, tmp_path), "--jobs", "1")
     (file,) = runs.glob("*/*/smallest.json")
-    assert (done.exit_code, str(file) in done.output) == (0, True)
+    assert (result.exit_code, str(file) in result.output) == (0, True)
     assert len(case_file.load(file).schedule.faults) < len(CASE.schedule.faults)
     assert bench("replay", file).exit_code == 1
-    assert [line.split()[0] for line in bench("runs").output.splitlines() if "(found)" in line] == [file.parent.name]
+    assert [line.split()[0] for line in bench("runs").output.splitlines() if "(shrunk)" in line] == [file.parent.name]
 
 
 @pytest.mark.parametrize(
@@ -88,5 +88,5 @@ def test_shrink_writes_the_smallest_case_into_a_run_that_runs_marks(tmp_path: Pa
     ],
 )
 def test_bad_input_is_refused_in_one_line(arguments: str, message: str, tmp_path: Path) -> None:
-    done = bench(*arguments.replace("CASE", str(written(CORRECT, tmp_path))).split())
-    assert (done.exit_code, len(done.output.splitlines()), message in done.output) == (2, 1, True)
+    result = bench(*arguments.replace("CASE", str(write_case(CORRECT, tmp_path))).split())
+    assert (result.exit_code, len(result.output.splitlines()), message in result.output) == (2, 1, True)

@@ -1,4 +1,4 @@
-"""A user's own scenarios, run: whatever they do, the run ends, nothing is left, and what came of it is stored."""
+"""Misbehaving user scenarios: the run always ends, cleans up, and is stored."""
 
 from __future__ import annotations
 
@@ -18,20 +18,20 @@ HEADING = """
 import sys, threading, time
 from bench.scenarios import *
 
-story = scenario(nodes=3, checks=SAFETY)
+basic = scenario(nodes=3, checks=SAFETY)
 """
 
 LIMIT = "300ms"
 ENDLESS = "it did not end within 0.3 s"
 
 LINE = 5 + len(HEADING.splitlines())
-"""In which the first story of a file does what it does."""
+"""The line number of the first scenario's body."""
 
-STORIES = {
+BODIES = {
     "sleeps": ("time.sleep(600)", Verdict.UNKNOWN, ENDLESS),
-    "turns_in_a_loop": ("while True: pass", Verdict.UNKNOWN, ENDLESS),
+    "spins": ("while True: pass", Verdict.UNKNOWN, ENDLESS),
     "waits_for_ever": ("threading.Event().wait()", Verdict.UNKNOWN, ENDLESS),
-    "goes_on_in_virtual_time": (
+    "spins_in_virtual_time": (
         "while True: cluster.wait_for_leader()",
         Verdict.UNKNOWN,
         ENDLESS,
@@ -45,18 +45,18 @@ STORIES = {
     "exits": ("sys.exit(0)", Verdict.UNKNOWN, "SystemExit: 0"),
     "is_cancelled": ("import asyncio; raise asyncio.CancelledError", Verdict.UNKNOWN, "CancelledError"),
     "mistypes": ("cluster.kil('n1')", Verdict.UNKNOWN, "no attribute 'kil'"),
-    "names_nobody": ("cluster.kill('n9')", Verdict.UNKNOWN, "there is no node n9"),
-    "asserts_in_vain": ("assert cluster.wait_for_leader() == 'n9', 'n9 leads'", Verdict.INVALID, "n9 leads"),
-    "asserts_what_no_file_can_hold": ("assert not cluster.nodes, 'half \\ud800'", Verdict.INVALID, "half \\ud800"),
-    "fails_with_what_no_file_can_hold": ("raise ValueError('half \\ud800')", Verdict.UNKNOWN, "half \\ud800"),
-    "asserts_without_words": ("assert not cluster.nodes", Verdict.INVALID, "assert not cluster.nodes"),
-    "waits_in_vain": (
+    "names_unknown_node": ("cluster.kill('n9')", Verdict.UNKNOWN, "there is no node n9"),
+    "fails_assertion": ("assert cluster.wait_for_leader() == 'n9', 'n9 leads'", Verdict.INVALID, "n9 leads"),
+    "asserts_with_surrogate": ("assert not cluster.nodes, 'half \\ud800'", Verdict.INVALID, "half \\ud800"),
+    "raises_with_surrogate": ("raise ValueError('half \\ud800')", Verdict.UNKNOWN, "half \\ud800"),
+    "asserts_without_message": ("assert not cluster.nodes", Verdict.INVALID, "assert not cluster.nodes"),
+    "wait_times_out": (
         "cluster.wait_until(lambda: cluster.leads('n1') and cluster.leads('n2'), 'two lead')",
         Verdict.INVALID,
         "not within 20 s: two lead",
     ),
 }
-"""By name: what a story does, and what is to come of it."""
+"""Each scenario's body, expected verdict and expected message."""
 
 RunFile = Callable[..., Result]
 
@@ -75,27 +75,27 @@ def run_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> RunFile:
 
 @pytest.fixture
 def runs(tmp_path: Path) -> Callable[[], list[store.StoredRun]]:
-    """The runs that are stored, oldest first."""
+    """Return a function that lists the stored runs, oldest first."""
     return lambda: [store.read(run.folder) for run in reversed(store.runs_in(tmp_path / "runs").runs)]
 
 
 def own_threads() -> set[threading.Thread]:
-    """Those that somebody has to end; the spinner on the terminal ends by itself."""
+    """Return the non-daemon threads, which excludes the terminal's spinner."""
     return {thread for thread in threading.enumerate() if not thread.daemon}
 
 
-def told(name: str, does: str) -> str:
-    return f"\n@story\ndef {name}(cluster):\n    'It ends.'\n    {does}\n"
+def source_of(name: str, body: str) -> str:
+    return f"\n@basic\ndef {name}(cluster):\n    'It ends.'\n    {body}\n"
 
 
-@pytest.mark.parametrize("name", STORIES)
-def test_whatever_a_story_does_the_run_ends_and_says_what_it_did(
+@pytest.mark.parametrize("name", BODIES)
+def test_misbehaving_scenario_ends_with_a_verdict(
     name: str, run_file: RunFile, runs: Callable[[], list[store.StoredRun]]
 ) -> None:
-    does, verdict, words = STORIES[name]
+    body, verdict, text = BODIES[name]
     threads = own_threads()
-    done = run_file(told(name, does), *(["--limit", LIMIT] if words == ENDLESS else []))
-    assert (done.exit_code, words in done.output) == (verdict.exit_status, True), done.output
+    result = run_file(source_of(name, body), *(["--limit", LIMIT] if text == ENDLESS else []))
+    assert (result.exit_code, text in result.output) == (verdict.exit_status, True), result.output
     (run,) = runs()
     assert run.manifest.verdict is verdict
     findings = run.findings()
@@ -137,7 +137,7 @@ SHOWN = {
     ),
     "the faults that were in force": (
         "cluster.wait_for_leader()\n    with cluster.network.isolated('n2'): assert cluster.leads('n2') is None",
-        ["in force then: since ", "n1<->n2, n2<->n3 are cut (blackhole)"],
+        ["active fault: since ", "n1<->n2, n2<->n3 are cut (blackhole)"],
     ),
     "where it was when its time was up": ("while True: pass", [">   while True: pass"]),
     "the traceback of a mistake": (
@@ -145,24 +145,26 @@ SHOWN = {
         ["Traceback (most recent call last):", f", line {LINE}, in fails", "    cluster.kil('n1')"],
     ),
 }
-"""What a story that fails does, and what is shown of it."""
+"""Each failing body, and fragments of its expected output."""
 
 
 @pytest.mark.parametrize("what", SHOWN)
-def test_a_failure_shows_the_authors_line_and_the_values_there(what: str, run_file: RunFile) -> None:
-    does, shown = SHOWN[what]
-    output = run_file(told("fails", does), *(["--limit", LIMIT] if "while True" in does else [])).output
-    assert [words for words in shown if words not in output] == [], output
+def test_failure_shows_source_line_and_values(what: str, run_file: RunFile) -> None:
+    body, shown = SHOWN[what]
+    output = run_file(source_of("fails", body), *(["--limit", LIMIT] if "while True" in body else [])).output
+    assert [text for text in shown if text not in output] == [], output
 
 
 def test_a_failure_ends_with_the_command_that_repeats_it(run_file: RunFile, tmp_path: Path) -> None:
     options = ["--seed", "7", "--nodes", "5", "--profile", "default", "--limit", "90s", "--flaw", "forget_vote"]
-    done = run_file(told("fails", "assert not cluster.nodes"), *options, name="::fails")
-    lines = done.output.splitlines()
-    again = lines[lines.index("once more") + 1].strip()
+    result = run_file(source_of("fails", "assert not cluster.nodes"), *options, name="::fails")
+    lines = result.output.splitlines()
+    command = lines[lines.index("to reproduce") + 1].strip()
     file = tmp_path / "my_scenarios.py"
-    assert again == f"python -m bench run {file}::fails --world simulated {' '.join(options)}"
-    first, second = (run_file(told("fails", "assert not cluster.nodes"), *options, name="::fails") for _ in range(2))
+    assert command == f"python -m bench run {file}::fails --world simulated {' '.join(options)}"
+    first, second = (
+        run_file(source_of("fails", "assert not cluster.nodes"), *options, name="::fails") for _ in range(2)
+    )
     assert [line for line in first.output.splitlines() if "digest" in line] == [
         line for line in second.output.splitlines() if "digest" in line
     ]
@@ -177,37 +179,43 @@ def test_a_failure_ends_with_the_command_that_repeats_it(run_file: RunFile, tmp_
         "cluster.pause('n1')",
     ],
 )
-def test_what_a_story_leaves_behind_is_gone_with_its_cluster(leaves: str, run_file: RunFile) -> None:
+def test_scenario_leftovers_end_with_the_cluster(leaves: str, run_file: RunFile) -> None:
     threads = own_threads()
-    done = run_file(told("leaves", f"cluster.wait_until_converged(); {leaves}"))
-    assert done.exit_code == 0, done.output
+    result = run_file(source_of("leaves", f"cluster.wait_until_converged(); {leaves}"))
+    assert result.exit_code == 0, result.output
     assert own_threads() == threads
 
 
-def test_a_story_that_fails_keeps_none_after_it_from_being_played(run_file: RunFile) -> None:
-    stories = [told("first", "sys.exit(1)"), told("second", "1 / 0"), told("third", "write(cluster, 'x')")]
-    done = run_file("".join(stories))
-    lines = [line.split() for line in done.output.splitlines() if line.endswith(("s  first", "s  second", "s  third"))]
-    assert [(words[0], words[-1]) for words in lines] == [
+def test_failing_scenario_does_not_stop_later_ones(run_file: RunFile) -> None:
+    sources = [
+        source_of("first", "sys.exit(1)"),
+        source_of("second", "1 / 0"),
+        source_of("third", "write(cluster, 'x')"),
+    ]
+    result = run_file("".join(sources))
+    lines = [
+        line.split() for line in result.output.splitlines() if line.endswith(("s  first", "s  second", "s  third"))
+    ]
+    assert [(text[0], text[-1]) for text in lines] == [
         ("UNKNOWN", "first"),
         ("UNKNOWN", "second"),
         ("VALID", "third"),
     ]
-    assert done.exit_code == 2
+    assert result.exit_code == 2
 
 
-def test_a_story_alone_of_a_file_is_played_alone(run_file: RunFile) -> None:
-    done = run_file(told("first", "1 / 0") + told("second", "write(cluster, 'x')"), name="::second")
-    assert (done.exit_code, "1 of 1 VALID" in done.output) == (0, True)
+def test_one_scenario_of_a_file_can_be_selected(run_file: RunFile) -> None:
+    result = run_file(source_of("first", "1 / 0") + source_of("second", "write(cluster, 'x')"), name="::second")
+    assert (result.exit_code, "1 of 1 VALID" in result.output) == (0, True)
 
 
-def test_a_story_may_be_given_another_limit(run_file: RunFile) -> None:
-    done = run_file(told("sleeps", "time.sleep(600)"), "--limit", "50ms")
-    assert (done.exit_code, "it did not end within 0.05 s" in done.output) == (2, True)
+def test_limit_option_overrides_time_limit(run_file: RunFile) -> None:
+    result = run_file(source_of("sleeps", "time.sleep(600)"), "--limit", "50ms")
+    assert (result.exit_code, "it did not end within 0.05 s" in result.output) == (2, True)
 
 
-def test_a_check_of_ones_own_judges_as_the_benchs_do(run_file: RunFile) -> None:
-    own = """
+def test_user_check_decides_verdict(run_file: RunFile) -> None:
+    source = """
 def somebody_wrote(evidence):
     wrote = [one for one in evidence.history if isinstance(one.request, Put)]
     return Finding("somebody_wrote", Verdict.VALID if wrote else Verdict.INVALID, f"{len(wrote)} writes")
@@ -218,14 +226,14 @@ def writes(cluster, how_often):
     for number in range(how_often):
         write(cluster, f"k{number}")
 """
-    done = run_file(own)
-    assert done.exit_code == 1
-    assert "INVALID somebody_wrote: 0 writes" in done.output
-    assert "1 of 2 VALID" in done.output
+    result = run_file(source)
+    assert result.exit_code == 1
+    assert "INVALID somebody_wrote: 0 writes" in result.output
+    assert "1 of 2 VALID" in result.output
 
 
-def test_a_check_that_fails_in_whatever_way_has_found_nothing_out(run_file: RunFile) -> None:
-    own = """
+def test_check_that_raises_base_exception_is_unknown(run_file: RunFile) -> None:
+    source = """
 def cancelled(evidence):
     import asyncio
     raise asyncio.CancelledError
@@ -235,34 +243,37 @@ def waits(cluster):
     "It waits."
     cluster.wait_for_leader()
 """
-    done = run_file(own)
-    assert (done.exit_code, "UNKNOWN cancelled: the check failed:" in done.output) == (2, True)
+    result = run_file(source)
+    assert (result.exit_code, "UNKNOWN cancelled: the check failed:" in result.output) == (2, True)
 
 
-def test_a_story_that_needs_what_its_world_cannot_do_is_skipped_with_the_reason(run_file: RunFile) -> None:
+def test_unsupported_scenario_is_skipped_with_reason(run_file: RunFile) -> None:
     marked = "@scenario(nodes=3, checks=SAFETY, needs=['memory_limit'])\n"
-    done = run_file(marked + "def starves(cluster):\n    'It starves.'\n    1 / 0\n", "--seeds", "0-99999999")
-    assert (done.exit_code, "0 of 1 VALID, 1 SKIPPED" in done.output) == (0, True)
-    assert "memory_limit: simulated nodes share the memory of one process" in done.output
+    result = run_file(marked + "def starves(cluster):\n    'It starves.'\n    1 / 0\n", "--seeds", "0-99999999")
+    assert (result.exit_code, "0 of 1 VALID, 1 SKIPPED" in result.output) == (0, True)
+    assert "memory_limit: simulated nodes share the memory of one process" in result.output
 
 
-def test_a_mistake_in_the_file_is_told_as_pythons_and_nothing_is_started(
+def test_error_in_file_shows_traceback_and_starts_nothing(
     run_file: RunFile, runs: Callable[[], list[store.StoredRun]]
 ) -> None:
-    done = run_file("import no_such_thing\n")
-    assert (done.exit_code, done.output.splitlines()[-1]) == (2, "ModuleNotFoundError: No module named 'no_such_thing'")
-    assert done.output.startswith("Traceback (most recent call last):\n")
+    result = run_file("import no_such_thing\n")
+    assert (result.exit_code, result.output.splitlines()[-1]) == (
+        2,
+        "ModuleNotFoundError: No module named 'no_such_thing'",
+    )
+    assert result.output.startswith("Traceback (most recent call last):\n")
     assert runs() == []
 
 
-def test_the_scenarios_of_a_file_are_listed_with_what_they_promise(run_file: RunFile, tmp_path: Path) -> None:
-    run_file(told("first", "pass") + told("second", "pass"), name="::first")
-    done = CliRunner().invoke(cli, ["list", str(tmp_path / "my_scenarios.py")])
-    assert [line.split()[:2] for line in done.output.splitlines()[1:]] == [["first", "3"], ["second", "3"]]
-    assert "It ends." in done.output
+def test_list_shows_scenarios_of_a_file(run_file: RunFile, tmp_path: Path) -> None:
+    run_file(source_of("first", "pass") + source_of("second", "pass"), name="::first")
+    result = CliRunner().invoke(cli, ["list", str(tmp_path / "my_scenarios.py")])
+    assert [line.split()[:2] for line in result.output.splitlines()[1:]] == [["first", "3"], ["second", "3"]]
+    assert "It ends." in result.output
 
 
-def test_a_run_says_where_its_scenario_is_from(run_file: RunFile, tmp_path: Path) -> None:
-    run_file(told("first", "pass"))
+def test_manifest_records_scenario_file(run_file: RunFile, tmp_path: Path) -> None:
+    run_file(source_of("first", "pass"))
     (manifest,) = (tmp_path / "runs").glob("*/*/manifest.json")
     assert json.loads(manifest.read_text())["file"] == str(tmp_path / "my_scenarios.py")

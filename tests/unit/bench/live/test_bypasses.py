@@ -130,5 +130,5 @@ def test_heal_reports_bypassed_links_and_affected_messages(
     monkeypatch.setattr("bench.commands.faults.send_command", lambda *_, **__: response)
     assert CliRunner().invoke(cli, ["heal"]).output.splitlines() == [
         "healed: ada->bo, cy->bo (bypassed)",
-        "met meanwhile: 1 message between nodes",
+        "affected by the faults: 1 message between nodes",
     ]

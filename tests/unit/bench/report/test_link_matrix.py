@@ -1,4 +1,4 @@
-"""The links of a cluster in a few lines."""
+"""The text summary of link faults."""
 
 from __future__ import annotations
 
@@ -18,25 +18,25 @@ WIDTH = 80
 
 
 def partitions(nodes: tuple[str, ...]) -> list[tuple[tuple[str, ...], ...]]:
-    """Every way to part the nodes into groups, in the order of their first nodes."""
+    """Return all partitions of the nodes, with groups ordered by their first node."""
     if not nodes:
         return [()]
     *most, last = nodes
-    found = []
+    result = []
     for groups in partitions(tuple(most)):
-        found += [(*groups[:i], (*groups[i], last), *groups[i + 1 :]) for i in range(len(groups))]
-        found.append((*groups, (last,)))
-    return found
+        result += [(*groups[:i], (*groups[i], last), *groups[i + 1 :]) for i in range(len(groups))]
+        result.append((*groups, (last,)))
+    return result
 
 
-def test_every_partition_is_seen_as_its_groups() -> None:
-    found = {groups: groups_of(FIVE, split(*groups)) for groups in partitions(FIVE) if len(groups) > 1}
-    assert len(found) == 51
-    assert [groups for groups, seen in found.items() if seen != groups] == []
+def test_every_partition_is_recognised() -> None:
+    result = {groups: groups_of(FIVE, split(*groups)) for groups in partitions(FIVE) if len(groups) > 1}
+    assert len(result) == 51
+    assert [groups for groups, seen in result.items() if seen != groups] == []
 
 
-def test_whatever_groups_are_seen_part_exactly_the_links_that_are_cut() -> None:
-    """All sets of links between three nodes, and of five nodes those a link away from a partition, and others."""
+def test_groups_match_the_cut_links_exactly() -> None:
+    """Covers all cuts of three nodes, and near-partitions and random cuts of five."""
     three, rng = FIVE[:3], random.Random(1)
     sets: list[tuple[tuple[str, ...], Collection[Link]]] = []
     sets += [(three, cut) for size in range(7) for cut in itertools.combinations(peer_links(three), size)]
@@ -46,8 +46,8 @@ def test_whatever_groups_are_seen_part_exactly_the_links_that_are_cut() -> None:
         sets.append((FIVE, rng.sample(links, rng.randrange(len(links)))))
     for nodes, cut in sets:
         groups = groups_of(nodes, cut)
-        parted = {split(*sides): sides for sides in partitions(nodes) if len(sides) > 1}
-        assert groups == parted.get(frozenset(cut), ())
+        by_cut = {split(*sides): sides for sides in partitions(nodes) if len(sides) > 1}
+        assert groups == by_cut.get(frozenset(cut), ())
 
 
 @pytest.mark.parametrize(
@@ -62,17 +62,17 @@ def test_whatever_groups_are_seen_part_exactly_the_links_that_are_cut() -> None:
         frozenset(client_links(FIVE)),
     ],
 )
-def test_what_is_no_partition_has_no_groups(cut: frozenset[Link]) -> None:
+def test_other_cuts_have_no_groups(cut: frozenset[Link]) -> None:
     assert groups_of(FIVE, cut) == ()
 
 
-def test_a_client_that_is_cut_off_is_in_no_group() -> None:
+def test_client_cuts_do_not_affect_groups() -> None:
     cut = split(FIVE[:2], FIVE[2:]) | {Link(CLIENT, "n1")}
     assert groups_of(FIVE, cut) == (FIVE[:2], FIVE[2:])
 
 
 @pytest.mark.parametrize(
-    ("state", "bypassed", "words"),
+    ("state", "bypassed", "labels"),
     [
         (LinkState(), False, []),
         (LinkState(), True, ["past"]),
@@ -83,29 +83,27 @@ def test_a_client_that_is_cut_off_is_in_no_group() -> None:
         (LinkState(loss=0.5), False, ["noise"]),
     ],
 )
-def test_a_link_has_a_short_word_for_each_thing_that_is_wrong(
-    state: LinkState, bypassed: bool, words: list[str]
-) -> None:
-    assert link_label(state, bypassed=bypassed) == words
+def test_link_has_a_label_per_fault(state: LinkState, bypassed: bool, labels: list[str]) -> None:
+    assert link_label(state, bypassed=bypassed) == labels
 
 
-def drawn(nodes: tuple[str, ...], wrong: dict[Link, list[str]], width: int = WIDTH) -> list[str]:
-    return list(picture(nodes, wrong, width))
+def render(nodes: tuple[str, ...], faulty: dict[Link, list[str]], width: int = WIDTH) -> list[str]:
+    return list(picture(nodes, faulty, width))
 
 
-def test_nothing_is_drawn_of_links_that_are_up() -> None:
-    assert drawn(FIVE, {}) == []
+def test_healthy_links_print_nothing() -> None:
+    assert render(FIVE, {}) == []
 
 
-def test_a_partition_is_one_line_with_its_mode_where_that_is_not_the_usual_one() -> None:
+def test_partition_is_one_line_with_non_default_mode() -> None:
     cut = split(FIVE[:2], FIVE[2:])
-    assert drawn(FIVE, {link: ["cut"] for link in cut}) == ["partition: {n1 n2} | {n3 n4 n5}"]
-    assert drawn(FIVE, {link: ["hold"] for link in cut}) == ["partition (hold): {n1 n2} | {n3 n4 n5}"]
+    assert render(FIVE, {link: ["cut"] for link in cut}) == ["partition: {n1 n2} | {n3 n4 n5}"]
+    assert render(FIVE, {link: ["hold"] for link in cut}) == ["partition (hold): {n1 n2} | {n3 n4 n5}"]
 
 
-def test_a_partition_of_two_modes_is_drawn_as_well() -> None:
-    wrong = {Link("n1", "n2"): ["cut"], Link("n2", "n1"): ["refuse"]}
-    assert drawn(FIVE[:2], wrong) == [
+def test_mixed_mode_partition_adds_a_matrix() -> None:
+    faulty = {Link("n1", "n2"): ["cut"], Link("n2", "n1"): ["refuse"]}
+    assert render(FIVE[:2], faulty) == [
         "partition (cut, refuse): {n1} | {n2}",
         "from/to  n1      n2",
         "n1               cut",
@@ -113,10 +111,10 @@ def test_a_partition_of_two_modes_is_drawn_as_well() -> None:
     ]
 
 
-def test_what_is_wrong_beside_a_partition_is_drawn_below_it() -> None:
-    wrong = {link: ["cut"] for link in split(["n1"], ["n2", "n3"])}
-    wrong |= {Link("n1", "n2"): ["cut", "200ms"], Link("n2", "n3"): ["16K"], Link(CLIENT, "n1"): ["cut"]}
-    assert drawn(FIVE[:3], wrong) == [
+def test_other_faults_are_shown_below_partition() -> None:
+    faulty = {link: ["cut"] for link in split(["n1"], ["n2", "n3"])}
+    faulty |= {Link("n1", "n2"): ["cut", "200ms"], Link("n2", "n3"): ["16K"], Link(CLIENT, "n1"): ["cut"]}
+    assert render(FIVE[:3], faulty) == [
         "partition: {n1} | {n2 n3}",
         "from/to  n1   n2     n3",
         "n1            200ms  .",
@@ -125,21 +123,19 @@ def test_what_is_wrong_beside_a_partition_is_drawn_below_it() -> None:
     ]
 
 
-def test_single_links_are_drawn_from_row_to_column_and_nodes_without_any_are_left_out() -> None:
-    wrong = {Link("n1", "n2"): ["hold", "past"], Link("n4", "n1"): ["50ms"]}
-    assert drawn(FIVE, wrong) == ["from/to  n1    n2", "n1             hold+past", "n4       50ms  ."]
+def test_matrix_omits_nodes_without_faulty_links() -> None:
+    faulty = {Link("n1", "n2"): ["hold", "past"], Link("n4", "n1"): ["50ms"]}
+    assert render(FIVE, faulty) == ["from/to  n1    n2", "n1             hold+past", "n4       50ms  ."]
 
 
 @pytest.mark.parametrize("nodes", [FIFTEEN[:9], FIFTEEN])
-@pytest.mark.parametrize("words", [["cut"], ["refuse", "10000±1000ms", "1048576K", "past"]])
+@pytest.mark.parametrize("labels", [["cut"], ["refuse", "10000±1000ms", "1048576K", "past"]])
 @pytest.mark.parametrize("less", [0, 1])
-def test_no_line_is_wider_than_the_terminal_and_no_link_is_lost(
-    nodes: tuple[str, ...], words: list[str], less: int
-) -> None:
-    wrong = dict.fromkeys([*peer_links(nodes), *client_links(nodes)][less:], words)
-    lines = drawn(nodes, wrong)
+def test_matrix_wraps_without_losing_links(nodes: tuple[str, ...], labels: list[str], less: int) -> None:
+    faulty = dict.fromkeys([*peer_links(nodes), *client_links(nodes)][less:], labels)
+    lines = render(nodes, faulty)
     assert [line for line in lines if len(line) > WIDTH] == []
-    said_by_the_partition = len(peer_links(nodes)) if words == ["cut"] and not less else 0
-    assert "\n".join(lines).count("+".join(words[1:] or words)) == len(wrong) - said_by_the_partition
+    in_partition_line = len(peer_links(nodes)) if labels == ["cut"] and not less else 0
+    assert "\n".join(lines).count("+".join(labels[1:] or labels)) == len(faulty) - in_partition_line
     named = set(" ".join(lines).replace("{", " ").replace("}", " ").split())
     assert named >= set(nodes)

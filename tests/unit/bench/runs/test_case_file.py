@@ -1,4 +1,4 @@
-"""A case's file is held against what there is before anything is started."""
+"""Loading and validation of case files."""
 
 from __future__ import annotations
 
@@ -29,20 +29,20 @@ def runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "runs"
 
 
-def play(file: Path) -> Result:
+def replay(file: Path) -> Result:
     return CliRunner().invoke(cli, ["replay", str(file)])
 
 
-def test_a_case_is_played_from_its_file_and_stored_as_it_was_played(tmp_path: Path, runs: Path) -> None:
+def test_replayed_case_is_stored_unchanged(tmp_path: Path, runs: Path) -> None:
     file = tmp_path / "mine.json"
     file.write_bytes(CASE.to_json())
-    assert play(file).exit_code == 0
+    assert replay(file).exit_code == 0
     (run,) = store.runs_in(runs).runs
     assert (run.case(), run.manifest.name) == (CASE, "mine")
 
 
 @pytest.mark.parametrize(
-    ("was", "becomes", "words"),
+    ("was", "becomes", "message"),
     [
         (b'"konsul"', b'"paxos"', "there is no system 'paxos'; there are konsul"),
         (b'"mixed"', b'"mixd"', "there is no workload 'mixd'; did you mean mixed?"),
@@ -54,14 +54,18 @@ def test_a_case_is_played_from_its_file_and_stored_as_it_was_played(tmp_path: Pa
         (b'"version":1,\n', b'"version":7,\n', "unsupported case version 7; this program reads version 1"),
     ],
 )
-def test_what_is_not_there_is_named_with_file_and_place_and_nothing_is_started(
-    was: bytes, becomes: bytes, words: str, tmp_path: Path, runs: Path
+def test_invalid_case_is_refused_with_file_and_location(
+    was: bytes, becomes: bytes, message: str, tmp_path: Path, runs: Path
 ) -> None:
     file = tmp_path / "mine.json"
     content = CASE.to_json()
     assert was in content
     file.write_bytes(content.replace(was, becomes))
-    done = play(file)
-    assert (done.exit_code, done.output.startswith(f"bench: {file}: "), len(done.output.splitlines())) == (2, True, 1)
-    assert words in done.output
+    result = replay(file)
+    assert (result.exit_code, result.output.startswith(f"bench: {file}: "), len(result.output.splitlines())) == (
+        2,
+        True,
+        1,
+    )
+    assert message in result.output
     assert not runs.exists()

@@ -1,4 +1,4 @@
-"""What is kept of a run, what is refused, and what is thrown away."""
+"""Writing, reading and pruning of stored runs."""
 
 from __future__ import annotations
 
@@ -45,8 +45,8 @@ def new(runs: Path, name: str = "kill_leader[n1-both_ways]", world: str = "simul
     return recording
 
 
-def written(runs: Path, world: str = "simulated") -> Recording:
-    """A run with something in each of its files, and not ended."""
+def unfinished_run(runs: Path, world: str = "simulated") -> Recording:
+    """Return an unfinished run with content in every file."""
     recording = new(runs, world=world)
     history = History(recording.event)
     number = history.invoked(1, "n1", Put("k", "v"), 1.0)
@@ -59,13 +59,13 @@ def written(runs: Path, world: str = "simulated") -> Recording:
     return recording
 
 
-def ended(runs: Path) -> Path:
-    with written(runs) as recording:
+def finished_run(runs: Path) -> Path:
+    with unfinished_run(runs) as recording:
         recording.finish(FINDINGS, digest="00ff")
     return recording.folder
 
 
-def everything(folder: Path) -> tuple[object, ...]:
+def read_all(folder: Path) -> tuple[object, ...]:
     run = store.read(folder)
     return run.evidence(), run.findings(), run.case()
 
@@ -74,8 +74,8 @@ def edit(file: Path, change: Callable[[list[bytes]], list[bytes]]) -> None:
     file.write_bytes(b"".join(change(file.read_bytes().splitlines(keepends=True))))
 
 
-def test_what_was_recorded_is_read_back(tmp_path: Path) -> None:
-    run = store.read(ended(tmp_path))
+def test_recording_round_trips(tmp_path: Path) -> None:
+    run = store.read(finished_run(tmp_path))
     evidence = run.evidence()
     read, write = sorted(evidence.history, key=lambda operation: operation.completed_s, reverse=True)
     assert (write.request, write.response, write.completed_s) == (
@@ -91,15 +91,15 @@ def test_what_was_recorded_is_read_back(tmp_path: Path) -> None:
     assert run.log_tail(2) == ["second", "third"]
 
 
-def test_whoever_judges_before_the_end_finds_what_is_found_afterwards(tmp_path: Path) -> None:
-    with written(tmp_path) as recording:
+def test_evidence_is_equal_before_and_after_finish(tmp_path: Path) -> None:
+    with unfinished_run(tmp_path) as recording:
         before = recording.evidence()
         recording.finish(FINDINGS)
     assert store.read(recording.folder).evidence() == before
 
 
-def test_what_happens_after_a_run_was_set_aside_goes_on_and_is_no_part_of_it(tmp_path: Path) -> None:
-    with written(tmp_path) as recording:
+def test_events_after_stop_recording_are_excluded(tmp_path: Path) -> None:
+    with unfinished_run(tmp_path) as recording:
         before = recording.evidence()
         recording.stop_recording()
         recording.note({"event": "kill", "at_s": 3.0, "node": "n1"})
@@ -113,14 +113,14 @@ def test_what_happens_after_a_run_was_set_aside_goes_on_and_is_no_part_of_it(tmp
     assert (recording.folder / "kept.log").read_text() == "fourth\n"
 
 
-def test_events_of_many_threads_are_whole_lines(tmp_path: Path) -> None:
+def test_concurrent_events_do_not_interleave(tmp_path: Path) -> None:
     recording = new(tmp_path)
     history = History(recording.event)
 
     def ask(client: int) -> None:
-        for turn in range(200):
-            number = history.invoked(client, "n1", Put(f"{client}-{turn}", "v" * client), turn)
-            history.completed(number, Response(Outcome.OK), turn + 0.5)
+        for index in range(200):
+            number = history.invoked(client, "n1", Put(f"{client}-{index}", "v" * client), index)
+            history.completed(number, Response(Outcome.OK), index + 0.5)
 
     threads = [threading.Thread(target=ask, args=(client,)) for client in range(4)]
     for thread in threads:
@@ -130,7 +130,7 @@ def test_events_of_many_threads_are_whole_lines(tmp_path: Path) -> None:
     assert len(recording.evidence().history) == 800
 
 
-# What was changed afterwards
+# Modified files
 
 EVIDENCE = ["history.jsonl", "timeline.jsonl", "nodes/n1/trace.jsonl"]
 CHANGES: dict[str, Callable[[list[bytes]], list[bytes]]] = {
@@ -143,57 +143,57 @@ CHANGES: dict[str, Callable[[list[bytes]], list[bytes]]] = {
 @pytest.mark.parametrize("change", CHANGES)
 @pytest.mark.parametrize("file", EVIDENCE)
 def test_evidence_that_changed_after_the_run_is_refused(file: str, change: str, tmp_path: Path) -> None:
-    folder = ended(tmp_path)
+    folder = finished_run(tmp_path)
     edit(folder / file, CHANGES[change])
     with pytest.raises(UserError, match=f"{file}: changed after the run ended"):
-        everything(folder)
+        read_all(folder)
 
 
 @pytest.mark.parametrize("content", [b"", b"\xff", b"[]", b'{"a":' * 9999, b'{"format": 2, "kind": "x"}'], ids=range(5))
 @pytest.mark.parametrize("file", ["manifest.json", "case.json", "verdict.json"])
 def test_a_damaged_file_is_named(file: str, content: bytes, tmp_path: Path) -> None:
-    folder = ended(tmp_path)
+    folder = finished_run(tmp_path)
     (folder / file).write_bytes(content)
     with pytest.raises(UserError, match=f"{file}: "):
-        everything(folder)
+        read_all(folder)
 
 
 @pytest.mark.parametrize("file", [*EVIDENCE, "manifest.json", "verdict.json"])
-def test_a_file_that_is_gone_is_named(file: str, tmp_path: Path) -> None:
-    folder = ended(tmp_path)
+def test_missing_file_is_named(file: str, tmp_path: Path) -> None:
+    folder = finished_run(tmp_path)
     (folder / file).unlink()
     with pytest.raises(UserError, match=rf"{file}: No such file"):
-        everything(folder)
+        read_all(folder)
 
 
-def test_a_log_may_be_changed_because_nothing_is_judged_by_it(tmp_path: Path) -> None:
-    folder = ended(tmp_path)
+def test_log_may_change_after_the_run(tmp_path: Path) -> None:
+    folder = finished_run(tmp_path)
     (folder / "cluster.log").write_text("tidied\n")
     assert store.read(folder).log_tail(5) == ["tidied"]
     (folder / "cluster.log").unlink()
     assert store.read(folder).log_tail(5) == []
 
 
-# What is no run of ours
+# Invalid manifests
 
 
-def test_a_run_of_another_format_is_refused_by_its_number(tmp_path: Path) -> None:
-    folder = ended(tmp_path)
+def test_other_format_version_is_refused(tmp_path: Path) -> None:
+    folder = finished_run(tmp_path)
     edit(folder / "manifest.json", lambda lines: [b'{"format": 1, "whatever": "else"}'])
     with pytest.raises(UserError, match=r"manifest.json: a run of format 1; this program reads format 2"):
         store.read(folder)
 
 
-def test_a_node_that_could_lead_out_of_the_folder_is_refused(tmp_path: Path) -> None:
-    folder = ended(tmp_path)
+def test_path_traversal_in_node_name_is_refused(tmp_path: Path) -> None:
+    folder = finished_run(tmp_path)
     edit(folder / "manifest.json", lambda lines: [line.replace(b'"n1"', b'"../n1"') for line in lines])
     with pytest.raises(UserError, match=r"manifest.json: Expected `str` matching regex .* at `\$\.plan\.nodes"):
         store.read(folder)
 
 
-# What did not end
+# Unfinished runs
 
-GOES_ON = """
+ENDLESS_WRITER = """
 import sys
 from pathlib import Path
 from bench.core.history import History
@@ -212,8 +212,8 @@ for count in range(10**9):
 
 
 def killed_bench(runs: Path) -> tuple[StoredRun, StoredRun]:
-    """A run as it is found while it goes on, and once its bench was killed in the middle of it."""
-    argv = [sys.executable, "-c", GOES_ON, str(runs)]
+    """Return a run as read before and after its bench is killed."""
+    argv = [sys.executable, "-c", ENDLESS_WRITER, str(runs)]
     with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as bench:
         assert bench.stdout is not None
         folder = Path(bench.stdout.readline().strip())
@@ -226,7 +226,7 @@ def killed_bench(runs: Path) -> tuple[StoredRun, StoredRun]:
     return while_it_runs[0], store.read(folder)
 
 
-def test_a_bench_that_is_killed_loses_at_most_the_line_it_was_writing(tmp_path: Path) -> None:
+def test_killed_bench_loses_at_most_one_line(tmp_path: Path) -> None:
     _, run = killed_bench(tmp_path)
     assert run.state is RunState.ABORTED
     assert (run.findings(), run.manifest.verdict) == (None, None)
@@ -239,8 +239,8 @@ def test_a_bench_that_is_killed_loses_at_most_the_line_it_was_writing(tmp_path: 
 
 
 @pytest.mark.parametrize("file", ["history.jsonl", "timeline.jsonl", "nodes/n1/trace.jsonl"])
-def test_of_a_run_that_did_not_end_half_a_last_line_is_left_out(file: str, tmp_path: Path) -> None:
-    with written(tmp_path) as recording:
+def test_torn_last_line_is_ignored(file: str, tmp_path: Path) -> None:
+    with unfinished_run(tmp_path) as recording:
         whole = recording.evidence()
     edit(recording.folder / file, lambda lines: [*lines, lines[-1][:20]])
     assert store.read(recording.folder).evidence() == whole
@@ -248,15 +248,15 @@ def test_of_a_run_that_did_not_end_half_a_last_line_is_left_out(file: str, tmp_p
 
 @pytest.mark.parametrize("file", ["history.jsonl", "timeline.jsonl", "nodes/n1/trace.jsonl"])
 @pytest.mark.parametrize("damage", [b"nonsense\n", b"\n", b"[]\n", b'{"event": "role"}\n', b'{"at_s": 1}\n', b"\xff\n"])
-def test_of_a_run_that_did_not_end_a_damaged_line_is_named(file: str, damage: bytes, tmp_path: Path) -> None:
-    with written(tmp_path) as recording:
+def test_damaged_line_is_reported_by_number(file: str, damage: bytes, tmp_path: Path) -> None:
+    with unfinished_run(tmp_path) as recording:
         pass
     edit(recording.folder / file, lambda lines: [lines[0], damage, *lines[1:]])
     with pytest.raises(UserError, match=rf"{file}: line 2: "):
         store.read(recording.folder).evidence()
 
 
-def test_an_answer_that_nobody_waits_for_is_named_by_its_line(tmp_path: Path) -> None:
+def test_duplicate_completion_is_reported_by_line(tmp_path: Path) -> None:
     with new(tmp_path) as recording:
         recording.event(Invoked(1.0, 0, 1, "n1", Get("k")))
         recording.event(Completed(1.5, 0, Outcome.OK))
@@ -265,31 +265,31 @@ def test_an_answer_that_nobody_waits_for_is_named_by_its_line(tmp_path: Path) ->
         store.read(recording.folder).evidence()
 
 
-# What a node could not write to its end
+# Torn traces
 
 
 @pytest.mark.parametrize("torn", [b'{"event":"ro', b'{"event":"ro\n{"ev'])
-def test_a_line_that_its_node_could_not_write_to_its_end_is_no_fault_of_the_folder(torn: bytes, tmp_path: Path) -> None:
-    """Behind it is its next life, which may have come to grief as early; or nothing."""
-    with written(tmp_path) as recording:
+def test_torn_line_at_end_of_incarnation_is_skipped(torn: bytes, tmp_path: Path) -> None:
+    """The next incarnation may also die during its first write."""
+    with unfinished_run(tmp_path) as recording:
         first, second = recording.trace_file("n1").read_bytes().splitlines(keepends=True)
         recording.trace_file("n1").write_bytes(first + second + torn + b"\n" + first + torn)
         recording.finish(FINDINGS)
     assert store.read(recording.folder).evidence().traces["n1"] == (START, LED, START)
 
 
-def test_such_a_line_in_the_middle_of_a_life_is_a_fault(tmp_path: Path) -> None:
-    with written(tmp_path) as recording:
+def test_torn_line_within_incarnation_is_refused(tmp_path: Path) -> None:
+    with unfinished_run(tmp_path) as recording:
         first, second = recording.trace_file("n1").read_bytes().splitlines(keepends=True)
         recording.trace_file("n1").write_bytes(first + b'{"event":"ro\n' + second)
         with pytest.raises(UserError, match=r"trace.jsonl: line 2: "):
             recording.evidence()
 
 
-# Where it is kept
+# Folders and IDs
 
 
-def test_two_runs_of_one_instant_are_told_apart_by_their_ids_alone(tmp_path: Path) -> None:
+def test_simultaneous_runs_get_distinct_ids(tmp_path: Path) -> None:
     runs = [new(tmp_path, name) for name in ("a", "a", "b", "a", "b")]
     assert len({run.folder.name for run in runs}) == 5
     assert {store.find(tmp_path, run.folder.name).folder for run in runs} == {run.folder for run in runs}
@@ -298,7 +298,7 @@ def test_two_runs_of_one_instant_are_told_apart_by_their_ids_alone(tmp_path: Pat
 @pytest.mark.parametrize(
     "name", ["../../out", "/etc", "..", ".hidden", "", "a/b", "x" * 500, "tab\there", "split[a-b]"]
 )
-def test_whatever_a_scenario_is_called_it_is_kept_two_levels_below(name: str, tmp_path: Path) -> None:
+def test_any_name_is_stored_two_levels_deep(name: str, tmp_path: Path) -> None:
     runs = tmp_path / "runs"
     with new(runs, name) as recording:
         assert recording.folder.resolve().parent.parent == runs
@@ -307,18 +307,18 @@ def test_whatever_a_scenario_is_called_it_is_kept_two_levels_below(name: str, tm
     assert list(tmp_path.iterdir()) == [runs]
 
 
-def test_brackets_stay_as_they_are(tmp_path: Path) -> None:
+def test_brackets_are_kept_in_folder_names(tmp_path: Path) -> None:
     assert new(tmp_path, "split_brain[leader_alone-hold]").folder.parent.name == "split_brain[leader_alone-hold]"
 
 
 @pytest.mark.parametrize("name", ["../n1", "", "n1/n2", ".", "n" * 33, "n1\n"])
-def test_what_cannot_name_a_node_gets_no_folder(name: str, tmp_path: Path) -> None:
+def test_invalid_node_name_gets_no_folder(name: str, tmp_path: Path) -> None:
     with pytest.raises(ValueError, match="Expected `str`"):
         new(tmp_path).node_folder(name)
 
 
-def test_a_run_is_found_by_its_id_its_folder_and_as_the_last(tmp_path: Path) -> None:
-    first, second = ended(tmp_path), ended(tmp_path)
+def test_run_is_found_by_id_folder_or_last(tmp_path: Path) -> None:
+    first, second = finished_run(tmp_path), finished_run(tmp_path)
     assert store.find(tmp_path, first.name).folder == first
     assert store.find(tmp_path / "no such folder", str(first)).folder == first
     assert store.find(tmp_path, "last").folder == second
@@ -327,8 +327,8 @@ def test_a_run_is_found_by_its_id_its_folder_and_as_the_last(tmp_path: Path) -> 
             store.find(tmp_path, name)
 
 
-def test_an_id_that_two_runs_have_is_asked_back(tmp_path: Path) -> None:
-    folder = ended(tmp_path)
+def test_ambiguous_id_is_refused(tmp_path: Path) -> None:
+    folder = finished_run(tmp_path)
     twin = tmp_path / "other"
     twin.mkdir()
     (twin / folder.name).mkdir()
@@ -339,21 +339,21 @@ def test_an_id_that_two_runs_have_is_asked_back(tmp_path: Path) -> None:
     assert store.find(tmp_path, str(twin / folder.name)).folder == twin / folder.name
 
 
-def test_runs_are_listed_newest_first_and_what_cannot_be_read_beside_them(tmp_path: Path) -> None:
-    folders = [ended(tmp_path) for _ in range(3)]
+def test_listing_is_newest_first_and_reports_unreadable_runs(tmp_path: Path) -> None:
+    folders = [finished_run(tmp_path) for _ in range(3)]
     (folders[1] / "manifest.json").write_text("{}")
     (tmp_path / "notes" / "of mine").mkdir(parents=True)
-    found = store.runs_in(tmp_path)
-    assert [run.folder for run in found.runs] == [folders[2], folders[0]]
-    assert [str(folders[1]) in str(error) for error in found.unreadable] == [True]
+    listing = store.runs_in(tmp_path)
+    assert [run.folder for run in listing.runs] == [folders[2], folders[0]]
+    assert [str(folders[1]) in str(error) for error in listing.unreadable] == [True]
     assert store.runs_in(tmp_path / "nothing here") == ((), ())
 
 
-# What is thrown away
+# Pruning
 
 
 def test_pruning_keeps_the_newest(tmp_path: Path) -> None:
-    folders = [ended(tmp_path) for _ in range(4)]
+    folders = [finished_run(tmp_path) for _ in range(4)]
     removed = list(store.prune(tmp_path, 2))
     assert [gone.folder for gone, _ in removed] == [folders[1], folders[0]]
     assert all(size_bytes > 1000 for _, size_bytes in removed)
@@ -362,31 +362,31 @@ def test_pruning_keeps_the_newest(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_pruning_touches_neither_what_is_going_on_nor_what_is_not_ours(tmp_path: Path) -> None:
-    with written(tmp_path) as going_on:
-        foreign, newer, other = tmp_path / "mine" / "letters", ended(tmp_path), ended(tmp_path)
-        foreign.mkdir(parents=True)
-        (foreign / "manifest.json").write_text('{"dear": "reader"}')
+def test_pruning_skips_running_runs_and_unrelated_folders(tmp_path: Path) -> None:
+    with unfinished_run(tmp_path) as running:
+        unrelated, newer, other = tmp_path / "mine" / "letters", finished_run(tmp_path), finished_run(tmp_path)
+        unrelated.mkdir(parents=True)
+        (unrelated / "manifest.json").write_text('{"dear": "reader"}')
         (newer / "manifest.json").write_text('{"format": 2}')
         assert [gone.folder for gone, _ in store.prune(tmp_path, 0)] == [other]
-        assert [path.exists() for path in (going_on.folder, foreign, newer)] == [True, True, True]
-    assert [gone.folder for gone, _ in store.prune(tmp_path, 0)] == [going_on.folder]
+        assert [path.exists() for path in (running.folder, unrelated, newer)] == [True, True, True]
+    assert [gone.folder for gone, _ in store.prune(tmp_path, 0)] == [running.folder]
 
 
-def test_pruning_goes_through_no_link(tmp_path: Path) -> None:
-    outside = ended(tmp_path / "outside")
+def test_pruning_follows_no_symlinks(tmp_path: Path) -> None:
+    outside = finished_run(tmp_path / "outside")
     runs = tmp_path / "runs"
     (runs / "a").mkdir(parents=True)
     (runs / "a" / "linked").symlink_to(outside)
     (runs / "b").symlink_to(outside.parent)
-    run = ended(runs)
+    run = finished_run(runs)
     (run / "nodes" / "linked").symlink_to(outside)
     assert [gone.folder for gone, _ in store.prune(runs, 0)] == [run]
     assert store.read(outside).findings() == FINDINGS
 
 
-def test_a_line_for_which_there_is_no_room_fails_whoever_writes_it(tmp_path: Path) -> None:
-    """The disk may take half of it without a word."""
+def test_short_write_raises_enospc(tmp_path: Path) -> None:
+    """A full disk can accept part of a line without an error."""
     program = (
         "import resource, signal, sys; from pathlib import Path; from tests.unit.bench.runs.test_store import *\n"
         "signal.signal(signal.SIGXFSZ, signal.SIG_IGN)\n"
@@ -397,5 +397,5 @@ def test_a_line_for_which_there_is_no_room_fails_whoever_writes_it(tmp_path: Pat
         "except OSError as error:\n"
         "    print(error.strerror, Path(error.filename).name)\n"
     )
-    done = subprocess.run([sys.executable, "-c", program, str(tmp_path)], capture_output=True, text=True, check=True)
-    assert done.stdout.strip() == "No space left on device timeline.jsonl"
+    result = subprocess.run([sys.executable, "-c", program, str(tmp_path)], capture_output=True, text=True, check=True)
+    assert result.stdout.strip() == "No space left on device timeline.jsonl"

@@ -415,7 +415,7 @@ def test_json_output_names_the_case_file() -> None:
     [
         (["--flaw", "os"], "'os'"),
         (["--nodes", "1"], "2<=x<=9"),
-        (["--seeds", "0"], "0 is no number of seeds"),
+        (["--seeds", "0"], "--seeds 0 selects nothing"),
         (["--seeds", "9-0"], "invalid seed '9-0'"),
         (["--seeds", "9" * 30], "invalid seed"),
     ],
