@@ -71,7 +71,7 @@ def _check_run(run: StoredRun, scenarios: Path | None) -> Verdict:
             print_lines(out, f"          originally {before.verdict}: {before.reason}")
     if run.manifest.machine.code != code_digest():
         print_lines(out, "the run was recorded by another version of the bench")
-    comparison = ", same as the stored findings" if result.agrees else f", originally:{terminal.outcome(run)}"
+    comparison = ", same as the stored findings" if result.agrees else f", originally: {terminal.outcome(run)}"
     print_lines(out, comparison, beside=f"[{VERDICT_COLOURS[result.verdict]}]{result.verdict}[/]")
     return result.verdict
 
