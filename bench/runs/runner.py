@@ -155,7 +155,7 @@ def run_case(
         unmet = _unmet(cluster, case.needs)
         skipped = [_left_out(case, need, reason) for need, reason in unmet.items()]
         case = case.without(frozenset(unmet))
-        recording.plays(case)
+        recording.store_case(case)
         return _run(_as_scenario(case, name, visibility), cluster, recording, skipped)
 
 
@@ -256,7 +256,7 @@ def play(scenario: Scenario, cluster: Cluster) -> Finding:
 
 def _collect(cluster: Cluster, recording: Recording) -> str | None:
     """Complete the evidence on disk, and return the digest of a simulated run. Live nodes write their own files."""
-    recording.over()
+    recording.end_writes()
     if not isinstance(cluster, SimulatedCluster):
         return None
     for node, trace in cluster.evidence().traces.items():

@@ -108,16 +108,15 @@ class Recording:
         self._history.close()
         self._timeline.close()
 
-    def plays(self, case: Case) -> None:
-        """Store the case."""
+    def store_case(self, case: Case) -> None:
         (self.folder / CASE).write_bytes(case.to_json())
 
     def event(self, event: history.Event) -> None:
-        """Append to the history. Raises RunOverError after `over`."""
+        """Append to the history. Raises RunOverError after `end_writes`."""
         self._append(self._history, event)
 
     def note(self, record: Record) -> None:
-        """Append to the timeline. Raises RunOverError after `over`."""
+        """Append to the timeline. Raises RunOverError after `end_writes`."""
         self._append(self._timeline, record)
 
     def node_folder(self, node: str) -> Path:
@@ -142,7 +141,7 @@ class Recording:
             self._final_sizes = {file: file.stat().st_size for file in (*traces, self.log) if file.exists()}
             self._ended_s = time.monotonic()
 
-    def over(self) -> None:
+    def end_writes(self) -> None:
         """Refuse further records, for example from a thread that a scenario left running."""
         with self._lock:
             self._over = True
@@ -158,7 +157,7 @@ class Recording:
 
     def finish(self, findings: Findings, digest: str | None = None) -> None:
         """Store the findings and mark the run as finished."""
-        self.over()
+        self.end_writes()
         _write_json(self.folder / VERDICT, findings)
         names = (HISTORY, TIMELINE, *map(TRACE.format, self.manifest.plan.nodes))
         files = {name: self.folder / name for name in names}

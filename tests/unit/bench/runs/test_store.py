@@ -41,7 +41,7 @@ def new(runs: Path, name: str = "kill_leader[n1-both_ways]", world: str = "simul
     recording = store.Recording(
         runs, Manifest(kind=RunKind.CASE, name=name, world=world, plan=CASE.plan, checks=("logs_agree",))
     )
-    recording.plays(CASE)
+    recording.store_case(CASE)
     return recording
 
 
