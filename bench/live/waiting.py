@@ -11,18 +11,22 @@ from bench.core.cluster import WaitTimeoutError
 T = TypeVar("T")
 
 FIRST_PAUSE_S, MAX_PAUSE_S = 0.001, 0.02
+MAX_SLOW_PAUSE_S = 0.1
 
 
 def wait_until(
     condition: Callable[[], T | None], what: str, timeout_s: float = 30.0, *, seen: Callable[[], str] | None = None
 ) -> T:
     """Poll `condition` and return its first truthy value. Raises WaitTimeoutError with `what` and `seen()`."""
-    deadline = time.monotonic() + timeout_s
+    polled_s = time.monotonic()
+    deadline = polled_s + timeout_s
     pause_s = FIRST_PAUSE_S
     while not (result := condition()):
         if time.monotonic() > deadline:
             details = f". Seen last:{seen()}" if seen is not None else ""
             raise WaitTimeoutError(f"not within {timeout_s:g} s: {what}{details}")
-        time.sleep(pause_s)
+        # Requesting every node's status is expensive. Polled without rest, it takes the CPU from the nodes.
+        time.sleep(max(pause_s, min(4 * (time.monotonic() - polled_s), MAX_SLOW_PAUSE_S)))
+        polled_s = time.monotonic()
         pause_s = min(2 * pause_s, MAX_PAUSE_S)
     return result

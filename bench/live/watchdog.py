@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
-POLL_S = 0.01
+POLL_S = 0.03
 STARVED_S = 1.0
 """A wake-up this late means that the bench was starved of CPU or suspended."""
 CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
