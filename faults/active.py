@@ -1,9 +1,7 @@
-"""Faults that last, and their sum: the one record of which faults are on which link or node. Pure.
+"""Bookkeeping for overlapping faults. No I/O.
 
-Each fault is a thing of its own from its beginning to its end. Each link and each node has a list of the faults that
-last there, oldest first, and what is in force there is their sum. When a fault ends, it is left out and the sum is
-taken anew. So it takes nothing from another fault, not even from one that does the same, in whatever order they began
-and end.
+Each link and node has a list of active faults, oldest first, and its state is their sum. Ending a fault recomputes the
+sum, so it never undoes another fault, even an identical one.
 """
 
 from __future__ import annotations
@@ -20,7 +18,7 @@ FAILED_FSYNC = "fails in one save"
 
 
 class Summable(Protocol):
-    """What a fault does. The sum of two is both at once."""
+    """The effect of a fault. Adding two effects combines them."""
 
     def __add__(self: S, other: S, /) -> S: ...
 
@@ -30,7 +28,7 @@ S = TypeVar("S", bound=Summable)
 
 @dataclass(frozen=True, eq=False)
 class ActiveFault(Generic[S]):
-    """A fault that has begun. Two faults that do the same are still two."""
+    """An injected fault, compared by identity."""
 
     kind: str
     does: S
@@ -39,16 +37,16 @@ class ActiveFault(Generic[S]):
 
 
 Change = Callable[[tuple[ActiveFault[S], ...]], tuple[ActiveFault[S], ...]]
-"""From the faults that lasted on a link or node to those that last there now."""
+"""An update to the active faults of a link or node."""
 
 
-def total(faults: Iterable[ActiveFault[S]], nothing: S) -> S:
-    """What all of these do together; `nothing` is what no fault does."""
-    return sum((fault.does for fault in faults), nothing)
+def total(faults: Iterable[ActiveFault[S]], healthy: S) -> S:
+    """Return the combined effect of the faults, starting from `healthy`."""
+    return sum((fault.does for fault in faults), healthy)
 
 
 def with_also(fault: ActiveFault[S]) -> Change[S]:
-    """Add a fault. A command's fault replaces that of the former command of its kind."""
+    """Return a change that adds the fault. A command's fault replaces the previous command's of the same kind."""
 
     def change(faults: tuple[ActiveFault[S], ...]) -> tuple[ActiveFault[S], ...]:
         kept = (other for other in faults if not (fault.by_command and other.by_command and other.kind == fault.kind))
@@ -57,11 +55,11 @@ def with_also(fault: ActiveFault[S]) -> Change[S]:
     return change
 
 
-def without(over: ActiveFault[S]) -> Change[S]:
-    return lambda faults: tuple(fault for fault in faults if fault is not over)
+def without(ended: ActiveFault[S]) -> Change[S]:
+    return lambda faults: tuple(fault for fault in faults if fault is not ended)
 
 
 def without_kinds(kinds: Iterable[str]) -> Change[S]:
-    """Drop every fault of these kinds, whoever began it."""
-    over = frozenset(kinds)
-    return lambda faults: tuple(fault for fault in faults if fault.kind not in over)
+    """Return a change that removes all faults of these kinds."""
+    ended = frozenset(kinds)
+    return lambda faults: tuple(fault for fault in faults if fault.kind not in ended)

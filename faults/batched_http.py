@@ -1,8 +1,7 @@
-"""What toxiproxy-python calls of `requests`, for calls that leave together.
+"""A replacement for `requests` inside toxiproxy-python, with HTTP pipelining.
 
-Cutting one node off takes up to 32 calls. When each waited for the answer to the one before, the last link was cut 10
-to 40 ms after the first. So what belongs together is written at once on one connection, and Toxiproxy carries it out in
-order: 8 calls take 1 ms.
+Isolating a node takes up to 32 calls. Sent one by one, they cut the last link 10 to 40 ms after the first. Pipelined on
+one connection, 8 calls take 1 ms.
 """
 
 from __future__ import annotations
@@ -22,15 +21,14 @@ from faults.links import Address
 
 CONNECT_TIMEOUT_S = 2.5
 RESPONSE_TIMEOUT_S = 11.0
-"""A server that lives may take so long: to take a toxic away from a connection that is broken, it waits five seconds
-for each piece that the toxic still has, and meanwhile keeps others waiting."""
+"""Long because a healthy Toxiproxy blocks for 5 s per buffered chunk to remove a toxic from a broken connection."""
 
 NO_RESPONSE = (OSError, HTTPException, HttpParserError)
-"""What is raised where a server does not answer, or not as it should."""
+"""Exceptions for a missing or malformed response."""
 
 
-class Answer(NamedTuple):
-    """What the library reads of a `requests.Response`."""
+class HttpResponse(NamedTuple):
+    """The subset of `requests.Response` that toxiproxy-python uses."""
 
     status_code: int
     content: bytes
@@ -39,59 +37,60 @@ class Answer(NamedTuple):
         try:
             return json.loads(self.content)
         except ValueError as error:
-            raise HTTPException(f"an answer that is no JSON: {error}") from error
+            raise HTTPException(f"the response is not JSON: {error}") from error
 
 
-NOT_YET = Answer(200, b"{}")
+PLACEHOLDER = HttpResponse(200, b"{}")
 
 
 class Requests:
-    """To be used by one thread at a time. Each method raises one of `NO_RESPONSE`."""
+    """The subset of `requests` that toxiproxy-python uses. Not thread-safe. Methods raise one of `NO_RESPONSE`."""
 
     def __init__(self) -> None:
-        self._waiting: list[bytes] | None = None
-        """What was called in the block of `together`."""
+        self._batch: list[bytes] | None = None
 
-    def get(self, url: str, params: None = None) -> Answer:
-        return self._ask("GET", url)
+    def get(self, url: str, params: None = None) -> HttpResponse:
+        return self._request("GET", url)
 
-    def delete(self, url: str) -> Answer:
-        return self._ask("DELETE", url)
+    def delete(self, url: str) -> HttpResponse:
+        return self._request("DELETE", url)
 
-    def post(self, url: str, data: None = None, json: object = None) -> Answer:
-        return self._ask("POST", url, json)
+    def post(self, url: str, data: None = None, json: object = None) -> HttpResponse:
+        return self._request("POST", url, json)
 
     @contextlib.contextmanager
     def together(self, server: Address) -> Iterator[None]:
-        """What is called in the block leaves at its end, and has no answer before. Raises what the library raises for
-        an answer that is a refusal, too."""
-        waiting: list[bytes] = []
-        self._waiting = waiting
+        """Queue the block's requests and send them when it ends.
+
+        Calls in the block return a placeholder. An error response raises toxiproxy-python's exception.
+        """
+        batch: list[bytes] = []
+        self._batch = batch
         try:
             yield
         finally:
-            self._waiting = None
-        for answer in _exchange(server, waiting):
-            validate_response(answer)
+            self._batch = None
+        for response in _exchange(server, batch):
+            validate_response(response)
 
-    def _ask(self, method: str, url: str, body: object = None) -> Answer:
-        to = urlsplit(url)
+    def _request(self, method: str, url: str, body: object = None) -> HttpResponse:
+        parts = urlsplit(url)
         content = b"" if body is None else json.dumps(body).encode()
-        head = f"{method} {to.path} HTTP/1.1\r\nHost: {to.netloc}\r\nContent-Length: {len(content)}\r\n\r\n"
+        head = f"{method} {parts.path} HTTP/1.1\r\nHost: {parts.netloc}\r\nContent-Length: {len(content)}\r\n\r\n"
         request = head.encode() + content
-        if self._waiting is not None:
-            self._waiting.append(request)
-            return NOT_YET
-        host, _, port = to.netloc.rpartition(":")
-        (answer,) = _exchange(Address(host, int(port)), [request])
-        return answer
+        if self._batch is not None:
+            self._batch.append(request)
+            return PLACEHOLDER
+        host, _, port = parts.netloc.rpartition(":")
+        (response,) = _exchange(Address(host, int(port)), [request])
+        return response
 
 
 class _Reader:
-    """Answers, as they arrive one behind the other."""
+    """A parser for pipelined responses."""
 
     def __init__(self) -> None:
-        self.answers: list[Answer] = []
+        self.responses: list[HttpResponse] = []
         self._parser = HttpResponseParser(self)
         self._content = b""
 
@@ -102,21 +101,21 @@ class _Reader:
         self._content += part
 
     def on_message_complete(self) -> None:
-        self.answers.append(Answer(self._parser.get_status_code(), self._content))
+        self.responses.append(HttpResponse(self._parser.get_status_code(), self._content))
         self._content = b""
 
 
-def _exchange(server: Address, requests: Sequence[bytes]) -> Sequence[Answer]:
+def _exchange(server: Address, requests: Sequence[bytes]) -> Sequence[HttpResponse]:
     reader = _Reader()
     with socket.create_connection(server, CONNECT_TIMEOUT_S) as connection:
         connection.settimeout(RESPONSE_TIMEOUT_S)
         connection.sendall(b"".join(requests))
-        while len(reader.answers) < len(requests):
+        while len(reader.responses) < len(requests):
             data = connection.recv(65536)
             if not data:
                 raise ConnectionError("it closed the connection instead of answering")
             reader.feed(data)
-    for answer in reader.answers:
-        if answer.status_code >= 500 or answer.status_code == 403:
-            raise HTTPException(f"{answer.status_code} {answer.content.decode(errors='replace').strip()}")
-    return reader.answers
+    for response in reader.responses:
+        if response.status_code >= 500 or response.status_code == 403:
+            raise HTTPException(f"{response.status_code} {response.content.decode(errors='replace').strip()}")
+    return reader.responses

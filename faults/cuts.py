@@ -1,6 +1,6 @@
-"""Cuts by name: pure functions from nodes' names to the set of directed links that the cut takes away.
+"""Partition shapes: pure functions from node names to the directed links to cut.
 
-What a cut does to the traffic (swallow, refuse, hold) is not its business; see `faults.network`.
+`faults.network` decides what happens to the traffic.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from faults.links import CLIENT, Link
 
 
 def isolate(node: str, nodes: Iterable[str]) -> frozenset[Link]:
-    """`node` from every other, both ways. Its clients still reach it. Raises ValueError when there is no other."""
+    """Return all links between `node` and its peers, but not its client link. Raises ValueError without peers."""
     others = [other for other in nodes if other != node]
     if not others:
         raise ValueError(f"{node} is alone; there is nobody to isolate it from")
@@ -20,25 +20,25 @@ def isolate(node: str, nodes: Iterable[str]) -> frozenset[Link]:
 
 
 def split(*groups: Collection[str]) -> frozenset[Link]:
-    """Every group from every other, both ways. Raises ValueError for a node in two groups."""
-    named = list(itertools.chain.from_iterable(groups))
-    twice = sorted({node for node in named if named.count(node) > 1})
-    if twice:
-        raise ValueError(f"{', '.join(twice)} cannot be on two sides of one split")
+    """Return all links between different groups. Raises ValueError if a node is in two groups."""
+    names = list(itertools.chain.from_iterable(groups))
+    duplicates = sorted({node for node in names if names.count(node) > 1})
+    if duplicates:
+        raise ValueError(f"{', '.join(duplicates)} cannot be on two sides of one split")
     return frozenset(
         Link(source, target) for near, far in itertools.permutations(groups, 2) for source in near for target in far
     )
 
 
 def between(a: str, b: str) -> frozenset[Link]:
-    """Both directions between two nodes; a client's link has one."""
+    """Return the links between two nodes, or the single link between the client and a node."""
     if a == b:
         raise ValueError(f"there is no link from {a} to itself")
     return frozenset({Link(a, b), Link(b, a)} if CLIENT not in (a, b) else {Link(CLIENT, b if a == CLIENT else a)})
 
 
 def one_way(sources: Collection[str], targets: Collection[str]) -> frozenset[Link]:
-    """What `sources` send to `targets` is lost; the other direction is untouched."""
+    """Return the links from `sources` to `targets`."""
     both = sorted(set(sources) & set(targets))
     if both:
         raise ValueError(f"{', '.join(both)} cannot be cut off from itself")
@@ -46,16 +46,16 @@ def one_way(sources: Collection[str], targets: Collection[str]) -> frozenset[Lin
 
 
 def bridge(left: Collection[str], middle: str, right: Collection[str]) -> frozenset[Link]:
-    """Two sides that see each other only through `middle`, which sees both."""
+    """Return the links to cut so that only `middle` reaches both sides."""
     if middle in left or middle in right:
         raise ValueError(f"{middle} is the bridge and cannot be on a side")
     return split(left, right)
 
 
 def majorities_ring(nodes: Sequence[str]) -> frozenset[Link]:
-    """Each node sees a majority, itself included, and no two see the same one (Jepsen's idea).
+    """Return the links to cut so that each node sees a different majority, as in Jepsen.
 
-    The nodes stand in a ring and each sees the nearest, so with an odd number each majority is another.
+    The nodes form a ring, and each keeps the links to its nearest neighbours.
     """
     size = len(nodes)
     reach = (size // 2 + 1) // 2

@@ -35,11 +35,11 @@ def require_known(kind: str, name: str, known: Collection[str]) -> str:
 
 
 def describe_os_error(error: OSError) -> str | None:
-    """Say in one line what the machine refused, and what to do. None if the error names no file: it may be a bug."""
+    """Describe an OS error and its remedy in one line. Return None if it names no file, since it may be a bug."""
     if error.errno == errno.EMFILE:
         return "too many open files; raise the limit with ulimit -n, or use fewer nodes and clients"
     if error.errno in FULL:
-        return f"{error.strerror}; make room, or set BENCH_RUNS to another folder; what was kept before still is"
+        return f"{error.strerror}; make room, or set BENCH_RUNS to another folder; earlier runs are intact"
     if isinstance(error, FileNotFoundError) and error.filename is None:
         # Only tempfile raises one without a file's name.
         return f"{error.strerror}; set TMPDIR to a folder that can be written"

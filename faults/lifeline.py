@@ -1,17 +1,14 @@
-"""Nothing outlives the bench: how a child dies with it, even by kill -9, even while it is stopped.
+"""Mechanisms that kill all children when the bench dies, even by kill -9 and even if they are paused.
 
-* `ParentDeathSignal`: Linux sends a child SIGKILL when the process that forked it ends (PR_SET_PDEATHSIG). Children are
-  forked by the forkserver, which ends when the last writer of a pipe is gone. A child inherits the write end of that
-  pipe and closes it first; otherwise the children would keep the forkserver alive, and the forkserver the children. The
-  signal survives an exec.
-* `Announcement`: one small process, the reaper, reads a pipe. Only the bench keeps the pipe's write end. Each child
-  announces its pid through a copy of that end before it does anything else, and then closes the copy. So the end of the
-  pipe, which means that the bench is gone, comes only after every child that must die has been announced.
+* `ParentDeathSignal`: Linux sends SIGKILL when the parent exits (PR_SET_PDEATHSIG, which survives exec). The parent is
+  the forkserver, which exits when its pipe has no writers. Each child closes its inherited write end first, or the two
+  would keep each other alive.
+* `Announcement`: a reaper process reads a pipe that only the bench keeps open. Each child first writes its pid to a
+  copy of the write end and closes it. EOF thus means that the bench is gone and all children are registered.
 
-The signal reaches a child alone, and not what that child has started: a shell script dies, and the server that it
-started lives on. So every child is announced, too. The reaper kills a program with its whole process group, and then
-whoever has the bench's mark in its environment, because a server may have gone into a session of its own. What does
-both, leaves the group and clears its environment, is found by nobody.
+The signal misses grandchildren, such as a server started by a shell script, so the reaper always runs. It kills each
+child's process group, then every process with `MARK` in its environment. A process escapes only if it both leaves the
+group and clears its environment.
 """
 
 from __future__ import annotations
@@ -32,14 +29,14 @@ from faults.errors import UserError
 from faults.private_api import written_for
 
 PR_SET_PDEATHSIG = 1
-AGAIN_S = 0.01
+POLL_S = 0.01
 VARIABLE = "BENCH_LIFELINE"
 MARK = "RAFT_BENCH_LIFELINE"
-"""The variable by which all that a program has started is known to be of one bench."""
+"""The environment variable that identifies all descendants of one bench."""
 
 
 class Lifeline(Protocol):
-    """Handed to a child, which calls `hold` before anything else."""
+    """A tie between a child's life and the bench's. The child calls `hold` first."""
 
     def hold(self) -> None: ...
 
@@ -66,8 +63,10 @@ def let_forkserver_end() -> None:
 
 
 def join_parent() -> None:
-    """Have this worker process end with its parent, and by its parent alone: it leaves the process group, which Ctrl-C
-    and CI servers signal. A worker that died holding a queue's lock would keep its parent waiting for ever."""
+    """Make this worker die with its parent, and leave the process group that Ctrl-C and CI servers signal.
+
+    A worker killed while it holds a queue's lock would block its parent forever.
+    """
     os.setpgid(0, 0)
     if wanted() == "pdeathsig":
         ParentDeathSignal().hold()
@@ -85,74 +84,71 @@ class Announcement:
 
 
 def reap_at_end(reader: Connection, mark: str) -> None:
-    """The reaper: remembers which children were announced, and at the pipe's end kills those that are left, with all
-    that they have started."""
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, signal.SIG_IGN)
+    """Run the reaper: track registered children, and kill them and their descendants at EOF."""
+    for signum in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(signum, signal.SIG_IGN)
     os.setsid()
     alive: set[int] = set()
     with contextlib.suppress(EOFError):
         while True:
-            word = reader.recv_bytes()
-            change = alive.add if word.startswith(b"+") else alive.discard
-            change(int(word[1:]))
+            message = reader.recv_bytes()
+            change = alive.add if message.startswith(b"+") else alive.discard
+            change(int(message[1:]))
     for pid in alive:
         with contextlib.suppress(ProcessLookupError):
             end(pid, signal.SIGKILL)
-    while alive and (left := marked(MARK, mark)):
-        for process in left:
+    while alive and (survivors := marked(MARK, mark)):
+        for process in survivors:
             with contextlib.suppress(psutil.Error):
                 process.kill()
-        time.sleep(AGAIN_S)
+        time.sleep(POLL_S)
 
 
-def end(pid: int, number: signal.Signals) -> None:
-    """Send this signal to a program and its whole tree, or to a child that is no program, or none yet. Raises
-    ProcessLookupError."""
-    # Found before the signal: once a parent has ended, nothing shows whose child a process was.
+def end(pid: int, signum: signal.Signals) -> None:
+    """Send a signal to a process, its group and its descendants. Raises ProcessLookupError."""
+    # List descendants first: they are reparented once their parent dies.
     others = [process for process in tree(pid) if process.pid != pid]
     try:
-        os.killpg(pid, number)
+        os.killpg(pid, signum)
     except ProcessLookupError:
-        os.kill(pid, number)
+        os.kill(pid, signum)
     for process in others:
         with contextlib.suppress(ProcessLookupError, psutil.NoSuchProcess):
             if os.getpgid(process.pid) != pid:
-                process.send_signal(number)
+                process.send_signal(signum)
 
 
 def tree(pid: int) -> list[psutil.Process]:
-    """A program, the rest of its process group, and all that it has started. A shell script and the server that it
-    starts are such a tree."""
-    found = set(group(pid))
+    """Return a process, its group and its descendants."""
+    processes = set(group(pid))
     with contextlib.suppress(psutil.NoSuchProcess):
         program = psutil.Process(pid)
-        found |= {program, *program.children(recursive=True)}
-    return list(found)
+        processes |= {program, *program.children(recursive=True)}
+    return list(processes)
 
 
 def group(pid: int) -> list[psutil.Process]:
-    """The process group that this program leads, also after it has ended itself."""
-    found = []
-    for each in psutil.pids():
+    """Return the members of process group `pid`, even if its leader has exited."""
+    processes = []
+    for candidate in psutil.pids():
         with contextlib.suppress(OSError, psutil.NoSuchProcess):
-            if os.getpgid(each) == pid:
-                found.append(psutil.Process(each))
-    return found
+            if os.getpgid(candidate) == pid:
+                processes.append(psutil.Process(candidate))
+    return processes
 
 
 def marked(variable: str, value: str) -> list[psutil.Process]:
-    """The processes that run with this in their environment."""
-    found = []
+    """Return the live processes whose environment has `variable=value`."""
+    processes = []
     for process in psutil.process_iter():
         with contextlib.suppress(psutil.Error):
             if process.environ().get(variable) == value and process.status() != psutil.STATUS_ZOMBIE:
-                found.append(process)
-    return found
+                processes.append(process)
+    return processes
 
 
 def wanted() -> str:
-    """``pdeathsig`` or ``pipe``: what BENCH_LIFELINE says, else what this system can do. Raises UserError."""
+    """Return ``pdeathsig`` or ``pipe``, from BENCH_LIFELINE or the platform. Raises UserError."""
     kind = os.environ.get(VARIABLE) or ("pdeathsig" if sys.platform == "linux" else "pipe")
     if kind not in ("pdeathsig", "pipe"):
         raise UserError(f"{VARIABLE} is {kind!r}; it must be pdeathsig or pipe")

@@ -1,4 +1,4 @@
-"""Directed links, their addresses, and what can be wrong with a link."""
+"""Directed links, their addresses and their fault states."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 CLIENT = "client"
-"""The name of what is at the other end of a node's client link."""
+"""The source of every client link."""
 
 
 class Address(NamedTuple):
@@ -19,10 +19,10 @@ class Address(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Address:
-        """From host:port. Raises ValueError."""
+        """Parse host:port. Raises ValueError."""
         host, _, port = text.rpartition(":")
         if not host or not port.isascii() or not port.isdigit() or not 0 < int(port) < 65536:
-            raise ValueError(f"{text!r} is no address; an address is host:port, such as 127.0.0.1:7001")
+            raise ValueError(f"{text!r} is not an address; use host:port, such as 127.0.0.1:7001")
         return cls(host, int(port))
 
     def __str__(self) -> str:
@@ -31,7 +31,7 @@ class Address(NamedTuple):
 
 @dataclass(frozen=True, order=True)
 class Link:
-    """What `source` sends to `target`. The other direction is another link."""
+    """A directed network link."""
 
     source: str
     target: str
@@ -42,7 +42,7 @@ class Link:
 
 @dataclass(frozen=True)
 class Route:
-    """Where a link takes its traffic in, and where it passes the traffic on to."""
+    """The listen and upstream addresses of a link's proxy."""
 
     link: Link
     listen: Address
@@ -53,15 +53,15 @@ class Mode(StrEnum):
     """How a cut link treats its traffic."""
 
     BLACKHOLE = "blackhole"
-    """Traffic is taken in and dropped; the sender sees nothing wrong. Healing closes the link's connections."""
+    """Traffic is dropped silently. Healing closes the link's connections."""
     REFUSE = "refuse"
     """Connections are closed and new ones refused."""
     HOLD = "hold"
     """Traffic is held back, and delivered after healing: late, not lost."""
 
 
-STRICTER = (None, Mode.HOLD, Mode.BLACKHOLE, Mode.REFUSE)
-"""Each lets less through than the one before: what is held arrives in the end, what is refused does not even leave."""
+STRICTNESS = (None, Mode.HOLD, Mode.BLACKHOLE, Mode.REFUSE)
+"""Cut modes, from least to most strict."""
 
 
 class Kind(StrEnum):
@@ -74,20 +74,19 @@ class Kind(StrEnum):
 
 
 KEPT = "keep"
-"""The event of links that stay faulty although the blocks of their faults are over, since an error ended those."""
+"""Event: a fault stays active after an exception ended its block."""
 ONE_OVER = "one_over"
-"""The event of links on which a fault is over while another of its kind lasts there, so that they are as they were."""
+"""Event: a fault ended, but another of the same kind is still active on the link."""
 RESTARTED = "toxiproxy_restarted"
-"""What is told of links that nobody asked to be touched: their proxies did not answer and were started again, so that
-every connection broke."""
+"""Event: Toxiproxy stopped responding and was restarted, which broke every connection."""
 
 BYPASS = "bypass"
-"""What is told of a link when somebody was seen to go past it, which no fault on it can hinder."""
+"""Event: traffic bypassed a link, and therefore its faults."""
 
 
 @dataclass(frozen=True)
 class LinkState:
-    """What one fault does to a link, or what several do together. Raises ValueError for what no fault can do."""
+    """The effect of one or more faults on a link. Raises ValueError for values out of range."""
 
     cut: Mode | None = None
     latency_ms: int = 0
@@ -96,7 +95,7 @@ class LinkState:
     loss: float = 0.0
     duplication: float = 0.0
     reordering: float = 0.0
-    """Probabilities, for each message. A TCP proxy does not know messages, so noise exists in virtual time only."""
+    """Per-message probabilities. Simulation only, since a TCP proxy sees no message boundaries."""
 
     def __post_init__(self) -> None:
         if self.latency_ms < 0 or self.jitter_ms < 0:
@@ -105,14 +104,13 @@ class LinkState:
             raise ValueError("a bandwidth is at least 1 KiB/s; to hold everything back, cut with mode hold")
         for probability in (self.loss, self.duplication, self.reordering):
             if not 0 <= probability <= 1:
-                raise ValueError(f"{probability} is no probability; it is between 0 and 1")
+                raise ValueError(f"{probability} is not a probability; use a value between 0 and 1")
 
     def __add__(self, other: LinkState) -> LinkState:
-        """Both at once, as if one stood behind the other on the link: the stricter cut, the narrower limit, the sums of
-        latencies and of jitters. A message meets each noise by itself."""
+        """Combine two states: the stricter cut, the lower limit, summed delays and independent noise."""
         rates = [rate for rate in (self.rate_kib_s, other.rate_kib_s) if rate is not None]
         return LinkState(
-            cut=max(self.cut, other.cut, key=STRICTER.index),
+            cut=max(self.cut, other.cut, key=STRICTNESS.index),
             latency_ms=self.latency_ms + other.latency_ms,
             jitter_ms=self.jitter_ms + other.jitter_ms,
             rate_kib_s=min(rates, default=None),
@@ -136,14 +134,14 @@ class LinkState:
         return ", ".join(parts) or "up"
 
     @staticmethod
-    def latest_s(told: str) -> float:
-        """By how many seconds a message is late at most, of a state as `__str__` tells it."""
-        return sum(int(ms) for ms in re.findall(r"(\d+)ms", told)) / 1000
+    def latest_s(description: str) -> float:
+        """Return the maximum delay in seconds, given a state formatted by `__str__`."""
+        return sum(int(ms) for ms in re.findall(r"(\d+)ms", description)) / 1000
 
 
-def _either(one: float, other: float) -> float:
-    """The probability that at least one of two happens, when neither depends on the other."""
-    return one + other - one * other
+def _either(p: float, q: float) -> float:
+    """Return the probability that at least one of two independent events occurs."""
+    return p + q - p * q
 
 
 UP = LinkState()
@@ -151,7 +149,7 @@ UP = LinkState()
 
 
 def peer_links(nodes: Iterable[str]) -> tuple[Link, ...]:
-    """A link for every ordered pair of nodes."""
+    """Return a link for every ordered pair of nodes."""
     return tuple(itertools.starmap(Link, itertools.permutations(nodes, 2)))
 
 

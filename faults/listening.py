@@ -1,4 +1,4 @@
-"""Whether a program listens at an address, and a server that listens and drops all that it is sent."""
+"""A check for listening ports, and a discard server."""
 
 from __future__ import annotations
 
@@ -13,9 +13,11 @@ BACKLOG = 1024
 
 
 def listens(address: Address) -> bool:
-    """Report whether a program accepts connections at `address`, without opening one: many log each that is cut short.
+    """Return whether a program listens at `address`.
 
-    A socket can be bound beside others that are only bound, such as those by which the bench holds its ports."""
+    Binds instead of connecting, because many servers log aborted connections. The bench's port reservations are bound
+    but not listening, so they do not count.
+    """
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
@@ -28,7 +30,7 @@ def listens(address: Address) -> bool:
 
 
 class DiscardServer:
-    """A TCP server that reads what comes and never answers (RFC 863)."""
+    """A TCP server that discards all input (RFC 863)."""
 
     def __init__(self) -> None:
         self._listener = socket.create_server(("127.0.0.1", 0), backlog=BACKLOG)
@@ -36,8 +38,8 @@ class DiscardServer:
         threading.Thread(target=self._accept, name="discard", daemon=True).start()
 
     def close(self) -> None:
-        """Accept no further connection."""
-        # Wakes the thread that accepts, as closing alone does not.
+        """Stop accepting connections."""
+        # Unlike close(), shutdown() wakes the thread blocked in accept().
         self._listener.shutdown(socket.SHUT_RDWR)
 
     def _accept(self) -> None:

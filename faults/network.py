@@ -1,19 +1,11 @@
-"""Faults on links: what is wanted, what is in force, and healing on every way out.
+"""Network faults: the scenario interface (`NetworkFaults`) and its Toxiproxy implementation.
 
-`NetworkFaults` is what a scenario may say. `ToxiproxyNetwork` does it to TCP. A directed link is one proxy, so cutting
-A->B loses A's requests to B and their answers on the same connection, but nothing that B sends on its own link.
+A directed link is one proxy. Cutting A->B drops A's requests and the responses on the same connections, but nothing on
+connections that B opened. Some systems, such as etcd, also send on connections that the peer opened. For them
+(`both_ways`), A->B is one stream of each of the two proxies.
 
-Other systems send to a peer on connections that the peer has opened, too: etcd sends most of its messages so. There
-(`both_ways`) the link A->B is what A sends to B on either's connections: one stream of each of the two proxies.
-
-Faults overlap, and each ends by itself (`faults.active`). The fault of a `with` block ends with the block. The fault
-of a command ends when it is healed or when another command of its kind replaces it. What is in force on a link is the
-sum of the faults that last, as if one stood behind the other on the link (`LinkState.__add__`). `heal` ends them all,
-whoever began them; the end of a block whose fault was healed before does nothing more.
-
-What is wanted is kept here, because a server that was restarted knows nothing. What is shown is read back from the
-server, because the server may not have done what it was told. A server that stops answering is restarted once, with all
-that is wanted, and asked again.
+The desired state is kept here, so that an unresponsive Toxiproxy can be restarted with all active faults. The reported
+state is read back from Toxiproxy, which may have failed to apply a change.
 """
 
 from __future__ import annotations
@@ -54,48 +46,49 @@ from faults.toxiproxy import ToxiproxyError, ToxiproxyServer
 T = TypeVar("T")
 
 DELIVERY_S = 0.05
-"""The moment that held bytes are given. They need less than a millisecond where Toxiproxy gets a processor at once."""
+"""Time allowed for held bytes to drain. An idle machine needs under a millisecond."""
 
 Meter = Callable[[Collection[Link]], Mapping[Link, int]]
-"""How many messages ever went the way of each of these links, whatever became of them. Their senders count them."""
+"""A function that returns the total number of messages sent on each link, delivered or not."""
 
 
 @dataclass(frozen=True)
 class FaultEvent:
-    """A fault begun or ended, stamped with the machine's monotonic clock once it is in force."""
+    """The start or end of a fault, with the monotonic time at which it took effect."""
 
     at_s: float
     action: str
-    """The `Kind` that began; ``heal`` for links that are up now; ``end`` for links on which only faults of other kinds
-    last; `ONE_OVER` if one of the same kind does; `KEPT` for links whose faults outlast their blocks; `RESTARTED`."""
+    """The `Kind` injected, ``heal`` (links are up), ``end`` (other kinds remain), `ONE_OVER`, `KEPT` or `RESTARTED`."""
     links: tuple[Link, ...]
     detail: str
     attempted: int | None = None
-    """For a healing, or in its place: how many messages went the way of the healed links while those were faulty."""
+    """For ``heal`` and `KEPT`: the number of messages sent while the links were faulty."""
 
 
 class NetworkFaults(Protocol):
-    """Raises ValueError for a name that is not a node's. The fault of a command (`cut`, `delay`, `limit`) replaces that
-    of the former command of its kind. Each context manager has a fault of its own, which ends on every way out."""
+    """The network faults available to a scenario.
+
+    A command (`cut`, `delay`, `limit`) replaces the previous command of its kind. A context manager injects an
+    independent fault and ends it on exit. Unknown node names raise ValueError.
+    """
 
     def cut(self, links: Collection[Link], mode: Mode = Mode.BLACKHOLE) -> None: ...
     def delay(self, links: Collection[Link], latency_ms: int, jitter_ms: int = 0) -> None: ...
     def limit(self, links: Collection[Link], rate_kib_s: int) -> None: ...
     def heal(self, links: Collection[Link] | None = None, only: Kind | None = None) -> None:
-        """End all faults, or all of one kind, on these links, or on all links; those of context managers too."""
+        """End all faults, or those of one kind, on these links (default: all), including faults of open blocks."""
         ...
 
     def state(self) -> Mapping[Link, LinkState]:
-        """What is in force on each link."""
+        """Return the actual state of each link."""
         ...
 
     def wanted(self) -> Mapping[Link, LinkState]:
-        """What is meant to be in force on each link. This asks nobody, and always succeeds."""
+        """Return the desired state of each link. Does no I/O and cannot fail."""
         ...
 
     def met(self, links: Collection[Link] | None = None) -> Mapping[Link, int]:
-        """How many messages have gone the way of each of these links between nodes, or of all, since it became faulty;
-        links that are up are not in it, nor are those of clients, whose operations the history has."""
+        """Return the number of messages sent on each faulty peer link since it became faulty."""
         ...
 
     def cutting(self, links: Collection[Link], mode: Mode = Mode.BLACKHOLE) -> AbstractContextManager[None]: ...
@@ -106,33 +99,32 @@ class NetworkFaults(Protocol):
     def noisy(
         self, *, loss: float = 0.0, duplication: float = 0.0, reordering: float = 0.0
     ) -> AbstractContextManager[None]:
-        """Until the block ends, each message between nodes is lost, duplicated or overtaken with these probabilities.
-        Clients' requests are duplicated too, as by a proxy or a library that retries by itself."""
+        """Drop, duplicate and reorder peer messages with these probabilities during the block.
+
+        Client requests are duplicated too, as by a retrying proxy or library.
+        """
         ...
 
 
 class LinkFaults(abc.ABC):
-    """`NetworkFaults` over the faults that last on each link; a subclass brings their sum into force. Safe to use from
-    several threads."""
+    """A thread-safe base for `NetworkFaults` that tracks active faults. Subclasses apply them."""
 
     def __init__(self, links: Collection[Link], meter: Meter, still: KeepOnFailure | None = None) -> None:
-        self._lasting: dict[Link, tuple[ActiveFault[LinkState], ...]] = dict.fromkeys(links, ())
+        self._active: dict[Link, tuple[ActiveFault[LinkState], ...]] = dict.fromkeys(links, ())
         self._wanted = dict.fromkeys(links, UP)
-        """The sum of the faults that last, and nothing else."""
         self._meter = meter
-        self._before: dict[Link, int] = {}
+        self._sent_before_fault: dict[Link, int] = {}
         self.keep_on_failure = still or KeepOnFailure()
-        """What becomes of a block that an error ends."""
         self._kept: set[ActiveFault[LinkState]] = set()
         self._lock = threading.RLock()
 
     @abc.abstractmethod
     def _enforce(self, links: tuple[Link, ...]) -> None:
-        """Bring `self._wanted` into force; `links` are those that were named."""
+        """Apply `self._wanted` after a change to `links`."""
 
     @abc.abstractmethod
     def _changed(self, action: str, links: tuple[Link, ...], detail: str, attempted: int | None) -> None:
-        """The change is in force; `action` and `attempted` are those of `FaultEvent`."""
+        """Report an applied change. See `FaultEvent` for the arguments."""
 
     def wanted(self) -> Mapping[Link, LinkState]:
         with self._lock:
@@ -153,12 +145,12 @@ class LinkFaults(abc.ABC):
 
     def met(self, links: Collection[Link] | None = None) -> Mapping[Link, int]:
         with self._lock:
-            asked = self._known(tuple(self._wanted) if links is None else links)
-            now = self._meter([link for link in asked if self._wanted[link] != UP])
-            return {link: count - self._before.get(link, count) for link, count in now.items()}
+            selected = self._validate(tuple(self._wanted) if links is None else links)
+            now = self._meter([link for link in selected if self._wanted[link] != UP])
+            return {link: count - self._sent_before_fault.get(link, count) for link, count in now.items()}
 
     def cutting(self, links: Collection[Link], mode: Mode = Mode.BLACKHOLE) -> AbstractContextManager[None]:
-        return self._while(Kind.CUT, links, LinkState(cut=mode))
+        return self._inject_during(Kind.CUT, links, LinkState(cut=mode))
 
     def isolated(self, node: str, mode: Mode = Mode.BLACKHOLE) -> AbstractContextManager[None]:
         return self.cutting(cuts.isolate(node, self._nodes()), mode)
@@ -167,91 +159,90 @@ class LinkFaults(abc.ABC):
         return self.cutting(cuts.split(*groups), mode)
 
     def delayed(self, links: Collection[Link], latency_ms: int, jitter_ms: int = 0) -> AbstractContextManager[None]:
-        return self._while(Kind.DELAY, links, LinkState(latency_ms=latency_ms, jitter_ms=jitter_ms))
+        return self._inject_during(Kind.DELAY, links, LinkState(latency_ms=latency_ms, jitter_ms=jitter_ms))
 
     def limited(self, links: Collection[Link], rate_kib_s: int) -> AbstractContextManager[None]:
-        return self._while(Kind.LIMIT, links, LinkState(rate_kib_s=rate_kib_s))
+        return self._inject_during(Kind.LIMIT, links, LinkState(rate_kib_s=rate_kib_s))
 
     def noisy(
         self, *, loss: float = 0.0, duplication: float = 0.0, reordering: float = 0.0
     ) -> AbstractContextManager[None]:
-        does = LinkState(loss=loss, duplication=duplication, reordering=reordering)
-        return self._while(Kind.NOISE, tuple(self._wanted), does)
+        effect = LinkState(loss=loss, duplication=duplication, reordering=reordering)
+        return self._inject_during(Kind.NOISE, tuple(self._wanted), effect)
 
-    def _command(self, kind: Kind, links: Collection[Link], does: LinkState) -> None:
-        self._begin(ActiveFault(kind, does, by_command=True), links)
+    def _command(self, kind: Kind, links: Collection[Link], effect: LinkState) -> None:
+        self._begin(ActiveFault(kind, effect, by_command=True), links)
 
     @contextlib.contextmanager
-    def _while(self, kind: Kind, links: Collection[Link], does: LinkState) -> Iterator[None]:
-        fault = ActiveFault(kind, does)
-        with self.keep_on_failure.until_over(partial(self._over, fault), partial(self._keep, fault)):
+    def _inject_during(self, kind: Kind, links: Collection[Link], effect: LinkState) -> Iterator[None]:
+        fault = ActiveFault(kind, effect)
+        with self.keep_on_failure.until_over(partial(self._end_fault, fault), partial(self._keep, fault)):
             self._begin(fault, links)
             yield
 
-    def _over(self, fault: ActiveFault[LinkState]) -> None:
-        self._end(self._under(fault), without(fault), fault.kind)
+    def _end_fault(self, fault: ActiveFault[LinkState]) -> None:
+        self._end(self._links_with(fault), without(fault), fault.kind)
 
     def _keep(self, fault: ActiveFault[LinkState]) -> None:
-        """The block of this fault is over, and the fault stays. What it has met is told as if it was healed."""
+        """Leave a fault active after its block, and report its message count as healing would."""
         with self._lock:
             self._kept.add(fault)
-            links = tuple(link for link in self._under(fault) if self._kept.issuperset(self._lasting[link]))
+            links = tuple(link for link in self._links_with(fault) if self._kept.issuperset(self._active[link]))
             if links:
                 self._changed(KEPT, links, fault.kind, self._attempted(links))
 
-    def _under(self, fault: ActiveFault[LinkState]) -> list[Link]:
-        """The links on which the fault lasts; none once they are healed."""
-        return [link for link, faults in self._lasting.items() if fault in faults]
+    def _links_with(self, fault: ActiveFault[LinkState]) -> list[Link]:
+        return [link for link, faults in self._active.items() if fault in faults]
 
     def _begin(self, fault: ActiveFault[LinkState], links: Collection[Link]) -> None:
         self.keep_on_failure.goes_on()
         with self._lock:
-            ordered = self._known(links)
+            ordered = self._validate(links)
             attempted = self._change(ordered, with_also(fault))
             self._changed(fault.kind, ordered, str(fault.does.cut or fault.does), attempted)
 
     def _end(self, links: Collection[Link], change: Change[LinkState], kinds: str) -> None:
         self.keep_on_failure.goes_on()
         with self._lock:
-            ordered, former, was = self._known(links), self._lasting, self._wanted
+            ordered, previous, previous_states = self._validate(links), self._active, self._wanted
             attempted = self._change(ordered, change)
-            up = tuple(link for link in ordered if was[link] != UP == self._wanted[link])
-            left = [link for link in ordered if link not in up and self._lasting[link] != former[link]]
-            like_before = tuple(link for link in left if _kinds(self._lasting[link]) == _kinds(former[link]))
+            up = tuple(link for link in ordered if previous_states[link] != UP == self._wanted[link])
+            still_faulty = [link for link in ordered if link not in up and self._active[link] != previous[link]]
+            same_kinds = tuple(link for link in still_faulty if _kinds(self._active[link]) == _kinds(previous[link]))
             if up:
                 self._changed("heal", up, "", attempted)
-            if ended := tuple(link for link in left if link not in like_before):
+            if ended := tuple(link for link in still_faulty if link not in same_kinds):
                 self._changed("end", ended, kinds, None)
-            if like_before:
-                self._changed(ONE_OVER, like_before, kinds, None)
+            if same_kinds:
+                self._changed(ONE_OVER, same_kinds, kinds, None)
 
     def _nodes(self) -> list[str]:
         return sorted({link.target for link in self._wanted})
 
-    def _known(self, links: Collection[Link]) -> tuple[Link, ...]:
-        """The same links, in order. Raises ValueError for a link that does not exist."""
-        strange = {name for link in set(links) - set(self._wanted) for name in (link.source, link.target)}
-        unknown = sorted(strange - {*self._nodes(), CLIENT}) or sorted(strange)
+    def _validate(self, links: Collection[Link]) -> tuple[Link, ...]:
+        """Return the links sorted. Raises ValueError for an unknown link."""
+        names = {name for link in set(links) - set(self._wanted) for name in (link.source, link.target)}
+        unknown = sorted(names - {*self._nodes(), CLIENT}) or sorted(names)
         if unknown:
             known = ", ".join([*self._nodes(), CLIENT])
             raise ValueError(f"no link leads to or from {' or '.join(unknown)}; there are {known}")
         return tuple(sorted(links))
 
     def _change(self, links: tuple[Link, ...], change: Change[LinkState]) -> int | None:
-        """Change which faults last on these links, and bring their sum into force; returns `FaultEvent.attempted`."""
-        former = self._wanted
-        self._lasting = self._lasting | {link: change(self._lasting[link]) for link in links}
-        self._wanted = former | {link: total(self._lasting[link], UP) for link in links}
-        attempted = self._attempted([link for link in links if former[link] != UP == self._wanted[link]])
+        """Update and apply the active faults of these links. Return `FaultEvent.attempted`."""
+        previous = self._wanted
+        self._active = self._active | {link: change(self._active[link]) for link in links}
+        self._wanted = previous | {link: total(self._active[link], UP) for link in links}
+        attempted = self._attempted([link for link in links if previous[link] != UP == self._wanted[link]])
         self._enforce(links)
-        self._before |= self._meter([link for link in links if former[link] == UP != self._wanted[link]])
+        self._sent_before_fault |= self._meter([link for link in links if previous[link] == UP != self._wanted[link]])
         return attempted
 
     def _attempted(self, healed: Collection[Link]) -> int | None:
-        """Counted before the links are healed, as `_before` was after they broke, so all between met the fault."""
+        """Count the messages sent during the fault. Call this before healing, so that no later message counts."""
         if not healed:
             return None
-        return sum(now - self._before.pop(link, now) for link, now in self._meter(healed).items())
+        return sum(now - self._sent_before_fault.pop(link, now) for link, now in self._meter(healed).items())
 
 
 def _kinds(faults: Iterable[ActiveFault[LinkState]]) -> set[str]:
@@ -279,129 +270,132 @@ class ToxiproxyNetwork(LinkFaults):
         self._server = server
         self._routes = {route.link: route for route in routes}
         self._on_change = on_change
-        self._ask_down = down
+        self._get_down_nodes = down
         self._both_ways = both_ways
         self._down = frozenset[str]()
         self._ended = frozenset[str]()
-        """Nodes whose connections have ended since links were changed last."""
+        """Nodes that have exited since the last update of the proxies."""
         self._closed = frozenset[Link]()
         """Links whose target does not listen."""
         self._discarded = frozenset[Link]()
-        """Those of them that lead to `ToxiproxyServer.nowhere`, because they swallow or hold what is sent."""
-        self._in_force = self._streams()
+        """Closed links that blackhole or hold traffic, and therefore point to the discard server."""
+        self._applied = self._streams()
 
     def state(self) -> Mapping[Link, LinkState]:
         with self._lock:
-            proxies = self._insist(self._server.proxies)
-            return {link: self._shown(link, read_back(proxies[str(link)])) for link in self._wanted}
+            proxies = self._call_with_restart(self._server.proxies)
+            return {link: self._reported_state(link, read_back(proxies[str(link)])) for link in self._wanted}
 
-    def _shown(self, link: Link, found: LinkState) -> LinkState:
-        """What waits for a cut to end, or for a node to listen, makes no difference to anybody yet."""
-        return self._wanted[link] if found == self._in_force[link].up else found
+    def _reported_state(self, link: Link, actual: LinkState) -> LinkState:
+        """Return the desired state if the proxy is as configured, else the actual one.
+
+        Deferred toxics have no visible effect, so they count as applied.
+        """
+        return self._wanted[link] if actual == self._applied[link].up else actual
 
     def _streams(self) -> dict[Link, Streams]:
-        """What is wanted on both streams of each proxy."""
+        """Return the desired state of both streams of each proxy."""
         if self._both_ways:
             back = {link: self._wanted.get(Link(link.target, link.source)) for link in self._wanted}
-            found = {
+            streams = {
                 link: alone(state) if (other := back[link]) is None else both(state, other)
                 for link, state in self._wanted.items()
             }
         else:
-            found = {link: alone(state) for link, state in self._wanted.items()}
-        return found | {link: REFUSED for link in self._closed if not is_silent(found[link])}
+            streams = {link: alone(state) for link, state in self._wanted.items()}
+        return streams | {link: REFUSED for link in self._closed if not is_silent(streams[link])}
 
     def follow_nodes(self) -> None:
-        """Have links refuse connections to nodes whose process has ended, and accept them once the next one listens.
-        Start Toxiproxy again if it has ended.
+        """Close links to dead nodes, reopen links to nodes that listen again, and restart Toxiproxy if it died.
 
-        Call this when a process has ended, and regularly to notice all else."""
+        Call this periodically and whenever a process exits.
+        """
         with self._lock:
             if self._server.has_ended:
-                self._insist(self._server.proxies)
-            if not self._server.is_over and self._look_at_nodes():
-                self._insist(self._bring_into_force)
+                self._call_with_restart(self._server.proxies)
+            if not self._server.is_over and self._poll_nodes():
+                self._call_with_restart(self._apply)
 
     def is_closed(self, node: str) -> bool:
-        """Whether links to this node still refuse because it did not listen when it was looked at last."""
+        """Return whether links to the node are closed because it was not listening at the last poll."""
         return any(link.target == node for link in self._closed)
 
-    def _look_at_nodes(self) -> bool:
-        """Note which nodes are down or do not listen yet; returns whether that has changed."""
-        former = self._down, self._closed
-        self._down = frozenset(self._ask_down())
-        self._ended |= self._down - former[0]
+    def _poll_nodes(self) -> bool:
+        """Record which nodes are down or not yet listening. Return whether that changed."""
+        previous = self._down, self._closed
+        self._down = frozenset(self._get_down_nodes())
+        self._ended |= self._down - previous[0]
         self._closed = frozenset(
             link
             for link, route in self._routes.items()
             if link.target in self._down or (link in self._closed and not listens(route.upstream))
         )
-        return former != (self._down, self._closed)
+        return previous != (self._down, self._closed)
 
     def _enforce(self, links: tuple[Link, ...]) -> None:
-        self._look_at_nodes()
-        self._insist(self._bring_into_force)
+        self._poll_nodes()
+        self._call_with_restart(self._apply)
 
     def _changed(self, action: str, links: tuple[Link, ...], detail: str, attempted: int | None) -> None:
         self._on_change(FaultEvent(time.monotonic(), action, links, detail, attempted))
 
-    def _insist(self, request: Callable[[], T]) -> T:
-        """Make the request; if the server does not answer, ask a fresh one once more, with everything in force."""
+    def _call_with_restart(self, request: Callable[[], T]) -> T:
+        """Make the request. On failure, restart Toxiproxy, restore the faults and retry once."""
         try:
             return request()
         except ToxiproxyError as error:
             self._server.restart()
-            self._in_force, self._discarded = dict.fromkeys(self._wanted, CLEAR), frozenset()
-            self._bring_into_force()
+            self._applied, self._discarded = dict.fromkeys(self._wanted, CLEAR), frozenset()
+            self._apply()
             self._changed(RESTARTED, tuple(self._wanted), str(error).partition(": ")[0], None)
             return request()
 
-    def _bring_into_force(self) -> None:
+    def _apply(self) -> None:
         wanted = self._streams()
         self._renew(wanted)
-        streams = {link: for_now(self._in_force[link], state) for link, state in wanted.items()}
-        self._deliver(streams)
-        if streams != self._in_force and all(now == CLEAR for now in streams.values()):
-            # The usual way to heal, in a third of the time that it takes link by link.
+        streams = {link: for_now(self._applied[link], state) for link, state in wanted.items()}
+        self._release_held(streams)
+        if streams != self._applied and all(now == CLEAR for now in streams.values()):
+            # Fast path: a reset is three times faster than healing link by link.
             self._server.reset()
-            self._in_force = streams
+            self._applied = streams
         changes = {
-            link: ProxyChange(_proxy(link), self._in_force[link], now)
+            link: ProxyChange(_proxy(link), self._applied[link], now)
             for link, now in streams.items()
-            if now != self._in_force[link]
+            if now != self._applied[link]
         }
         if cuts_now := new_cuts(changes.values()):
-            # Noted before: whoever is interrupted meanwhile has something to heal.
-            self._in_force |= {link: change.wanted for link, change in changes.items()}
+            # Record the cuts first, so that they are healed even if this call is interrupted.
+            self._applied |= {link: change.wanted for link, change in changes.items()}
             self._server.call_ahead(cuts_now)
         for link, change in changes.items():
             for call in what_else(*change):
                 self._server.call(call)
-            self._in_force[link] = change.wanted
+            self._applied[link] = change.wanted
 
     def _renew(self, wanted: Mapping[Link, Streams]) -> None:
-        """Replace the proxies whose toxics hold bytes of connections that are over, and those that must lead elsewhere.
+        """Recreate proxies that need a new upstream or that buffer bytes of dead connections.
 
-        Such bytes have nowhere to go: Toxiproxy 2.12.0 waits for them, five seconds for each piece, when the toxic is
-        taken away."""
+        Removing a toxic with such bytes would block Toxiproxy 2.12.0 for five seconds per chunk.
+        """
         discarded = frozenset(link for link in self._closed if wanted[link] != REFUSED)
-        over = [
+        stale = [
             link
-            for link, former in self._in_force.items()
-            if former != CLEAR
-            and former.up.cut is not Mode.REFUSE
+            for link, previous in self._applied.items()
+            if previous != CLEAR
+            and previous.up.cut is not Mode.REFUSE
             and (wanted[link].up.cut is Mode.REFUSE or link.source in self._ended)
         ]
-        renewed = {*over, *(discarded ^ self._discarded)}
+        renewed = {*stale, *(discarded ^ self._discarded)}
         if renewed:
-            elsewhere = {link: replace(self._routes[link], upstream=self._server.nowhere) for link in discarded}
-            self._server.renew([(self._routes | elsewhere)[link] for link in renewed])
-            self._in_force |= dict.fromkeys(renewed, REFUSED)
+            redirected = {link: replace(self._routes[link], upstream=self._server.nowhere) for link in discarded}
+            self._server.renew([(self._routes | redirected)[link] for link in renewed])
+            self._applied |= dict.fromkeys(renewed, REFUSED)
         self._discarded, self._ended = discarded, frozenset()
 
-    def _deliver(self, streams: Mapping[Link, Streams]) -> None:
-        """Let go what these links have held until now. All of them do so before anything else changes on any."""
-        held = [(link, toxic) for link, now in streams.items() for toxic in held_until_now(self._in_force[link], now)]
+    def _release_held(self, streams: Mapping[Link, Streams]) -> None:
+        """Release held bytes on all links before any other change."""
+        held = [(link, toxic) for link, now in streams.items() for toxic in held_until_now(self._applied[link], now)]
         for link, toxic in held:
             self._server.call(partial(_proxy(link).destroy_toxic, toxic))
         if held:

@@ -1,8 +1,7 @@
-"""Faults on nodes: which ones last on each (`faults.active`), and bringing their sum into force.
+"""The active faults of each node.
 
-A fault is on a node, not on one process of that node. A node that starts again while its disk is slow has a slow disk,
-and a node that a crash and a pause keep from running starts when both are over. The owner of the processes brings into
-force what is wanted, and nothing else.
+Faults outlive incarnations: a node that restarts with a slow disk still has a slow disk, and a node that is both
+crashed and paused starts only when both faults end.
 """
 
 from __future__ import annotations
@@ -43,29 +42,29 @@ class NodeKind(StrEnum):
 
 @dataclass(frozen=True)
 class NodeState:
-    """What one fault does to a node, or what several do together. Raises ValueError for what no fault can do."""
+    """The effect of one or more faults on a node. Raises ValueError for values out of range."""
 
     down: bool = False
     paused: bool = False
     disk_full: bool = False
     fsync_fails: bool = False
-    """The next save fails, and the disk is well again after it."""
+    """Only the next fsync fails."""
     disk_latency_ms: float = 0.0
-    """Every save takes this much longer."""
+    """Extra latency of each fsync."""
     memory_full: bool = False
     clock_rate: float | None = None
     """None means the clock's own rate."""
     strikes: tuple[Callable[[], None], ...] = ()
-    """What happens in the middle of the next save."""
+    """Callbacks to run during the next fsync."""
 
     def __post_init__(self) -> None:
         if self.disk_latency_ms < 0:
-            raise ValueError("a disk cannot be slowed down by less than nothing")
+            raise ValueError("disk latency cannot be negative")
         if self.clock_rate is not None and self.clock_rate < 0:
-            raise ValueError(f"no clock runs at a rate of {self.clock_rate}; 1 is as fast as the world's")
+            raise ValueError(f"clock rate {self.clock_rate} is negative; 1 is normal speed")
 
     def __add__(self, other: NodeState) -> NodeState:
-        """Both at once: latencies add, a clock runs at the newer rate, and whatever else either does is done."""
+        """Combine two states: latencies add, flags are ORed, and the newer clock rate wins."""
         return NodeState(
             down=self.down or other.down,
             paused=self.paused or other.paused,
@@ -83,34 +82,34 @@ class NodeState:
 
     @property
     def may_stop_node(self) -> bool:
-        """Whether a node may stop by itself because of this."""
+        """Whether these faults may make the node exit."""
         return self.disk_full or self.fsync_fails or self.memory_full
 
     @property
     def troubles(self) -> list[str]:
-        """What is wrong with the disk and the memory of the node, in words that go on after its name."""
-        said = {
+        """Descriptions of the disk and memory faults, to follow the node's name."""
+        descriptions = {
             SLOW_DISK.format(self.disk_latency_ms): self.disk_latency_ms > 0,
             FULL_DISK: self.disk_full,
             NO_MEMORY: self.memory_full,
         }
-        return [words for words, so in said.items() if so]
+        return [text for text, active in descriptions.items() if active]
 
     @property
     def awaits(self) -> list[str]:
-        """What its next save brings, in such words."""
-        said = {FAILED_FSYNC: self.fsync_fails, "dies in its next save": bool(self.strikes)}
-        return [words for words, so in said.items() if so]
+        """Descriptions of the faults that the next fsync triggers."""
+        descriptions = {FAILED_FSYNC: self.fsync_fails, "dies in its next save": bool(self.strikes)}
+        return [text for text, active in descriptions.items() if active]
 
     @property
     def at_next_fsync(self) -> Callable[[], None] | None:
-        """What happens then, as one; None if nothing does."""
+        """One function that runs all fsync callbacks, or None if there are none."""
 
-        def strike() -> None:
-            for each in self.strikes:
-                each()
+        def run_all() -> None:
+            for callback in self.strikes:
+                callback()
 
-        return strike if self.strikes else None
+        return run_all if self.strikes else None
 
 
 HEALTHY = NodeState()
@@ -118,8 +117,10 @@ HEALTHY = NodeState()
 
 
 class NodeFaults:
-    """The faults that last on each of `nodes`. `enforce` is told a node, the state in force on it and the state to
-    bring into force. It may be called from any thread, but by only one at a time."""
+    """The active faults of each node.
+
+    `enforce(node, old_state, new_state)` applies a change. It may run on any thread, but never concurrently.
+    """
 
     def __init__(
         self,
@@ -128,34 +129,34 @@ class NodeFaults:
         still: KeepOnFailure | None = None,
     ) -> None:
         self._enforce = enforce
-        self._still = still or KeepOnFailure()
-        self._lasting: dict[str, tuple[ActiveFault[NodeState], ...]] = dict.fromkeys(nodes, ())
+        self._keep_on_failure = still or KeepOnFailure()
+        self._active: dict[str, tuple[ActiveFault[NodeState], ...]] = dict.fromkeys(nodes, ())
         self.lock = threading.RLock()
-        """Held while something is being brought into force."""
+        """Held while a change is applied."""
 
     def state(self, node: str) -> NodeState:
-        """The sum of the faults that last on the node."""
-        return total(self._lasting[node], HEALTHY)
+        """Return the combined effect of the node's active faults."""
+        return total(self._active[node], HEALTHY)
 
     @contextlib.contextmanager
-    def lasting(self, node: str, kind: NodeKind, does: NodeState) -> Iterator[None]:
-        """The fault lasts until the block ends."""
-        fault = ActiveFault(kind, does)
-        with self._still.until_over(lambda: self._change(node, without(fault)), lambda: None):
+    def lasting(self, node: str, kind: NodeKind, effect: NodeState) -> Iterator[None]:
+        """Inject a fault for the duration of the block."""
+        fault = ActiveFault(kind, effect)
+        with self._keep_on_failure.until_over(lambda: self._change(node, without(fault)), lambda: None):
             self._change(node, with_also(fault))
             yield
 
-    def command(self, node: str, kind: NodeKind, does: NodeState) -> None:
-        """The fault lasts from now on, in place of the former command's of this kind."""
-        self._change(node, with_also(ActiveFault(kind, does, by_command=True)))
+    def command(self, node: str, kind: NodeKind, effect: NodeState) -> None:
+        """Inject a fault that replaces the previous command's fault of this kind."""
+        self._change(node, with_also(ActiveFault(kind, effect, by_command=True)))
 
     def heal(self, node: str, kinds: Collection[NodeKind]) -> None:
-        """End every fault of these kinds on the node, whoever began it."""
+        """End all faults of these kinds on the node."""
         self._change(node, without_kinds(kinds))
 
     def _change(self, node: str, change: Change[NodeState]) -> None:
-        self._still.goes_on()
+        self._keep_on_failure.goes_on()
         with self.lock:
-            former = self.state(node)
-            self._lasting[node] = change(self._lasting[node])
-            self._enforce(node, former, self.state(node))
+            previous = self.state(node)
+            self._active[node] = change(self._active[node])
+            self._enforce(node, previous, self.state(node))

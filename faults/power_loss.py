@@ -1,22 +1,18 @@
-"""What of its files a process has made sure of, and taking the rest away: a loss of power, as far as it can be had.
+"""Power loss emulation: discards the data that a process has not synced.
 
-kill -9 loses nothing that was written, because the kernel still has it. So it never shows a server that acknowledges
-first and syncs later. What a loss of power may leave of a file is whatever was synced, and any part of what was written
-after that. Here it leaves none of the latter, in each file that was only appended to.
+kill -9 leaves the page cache intact, so it cannot expose a server that acknowledges before it syncs. This module
+truncates append-only files to their synced length:
 
-* Each true sync of a file notes how long the file is, and goes on with a checksum over what was added. If the checksum
-  still fits when the power goes, nothing of all that was written over, and the file is cut back to that length.
-* If it does not fit, the file was written in place, as databases do with their pages. Nobody here knows what it was
-  like when it was synced, so it is left as it is, and so is one that grows too fast to be followed.
+* Each sync records the file's length and extends a checksum. If the checksum still matches at power loss, the file is
+  truncated to that length.
+* A file that was overwritten in place, or grew too fast to track, is left alone: its synced content is unknown.
 * A file that was never synced is emptied.
-* A file that was ever opened with O_SYNC or O_DSYNC, or written to by `pwritev2` with RWF_SYNC or RWF_DSYNC, is left as
-  it is: what was written so is durable without a sync, and nobody here knows which part of the file that is.
-* After `sync` and `syncfs` all files count as synced. `sync_file_range` and O_DIRECT promise nothing of that kind.
+* A file ever written with O_SYNC, O_DSYNC, RWF_SYNC or RWF_DSYNC is left alone: an unknown part of it is durable.
+* `sync` and `syncfs` sync all files. `sync_file_range` and O_DIRECT guarantee nothing.
 
-Whatever is left after that could have been left by a real loss of power, so a server that forgets what it acknowledged
-is convicted rightly. (nats-server keeps all acknowledged messages after kill -9. After this it has lost them, unless it
-runs with `sync_interval: always`.) The reverse is not true: a server that passes may still rely on an order in which
-the kernel happens to write, on a name that it never synced in its folder, or on files that are left as they are.
+A real power loss could produce every such result, so a lost acknowledged write is a real bug. (nats-server survives
+kill -9 but loses messages here, unless it runs with `sync_interval: always`.) A server that passes may still depend on
+writeback order, on an unsynced directory entry, or on a file that is left alone.
 """
 
 from __future__ import annotations
@@ -31,103 +27,106 @@ from pathlib import Path
 from typing import NamedTuple
 
 FASTEST_BYTES = 16 << 20
-"""A file that has grown by more between two syncs is not followed: reading it would hold up who waits for the sync."""
+"""A file that grows by more between two syncs is not tracked, because reading it would stall the process."""
 CHUNK_BYTES = 1 << 20
 
 
 GET_GENERATION = 0x80087601
 Identity = tuple[int, int, bytes]
-"""Of a file: its device, its inode, and which file that inode is by now: a new file may get that of a deleted one."""
+"""Device, inode and inode generation. The generation distinguishes files that reuse an inode."""
 
 
-class Known(NamedTuple):
-    """A file when it was last synced."""
+class SyncedState(NamedTuple):
+    """The state of a file at its last sync."""
 
     length: int
     checksum: int | None
-    """Of all of it; None if it is not followed."""
+    """None if the file is not tracked."""
 
 
 class Lost(NamedTuple):
-    """What a loss of power has done to a folder."""
+    """The effect of a power loss on a folder."""
 
     bytes_of: dict[Path, int]
-    """How many each file has lost."""
+    """Bytes lost per file."""
     left: list[Path]
     """Files that were left as they were: written in place, or durable without a sync."""
 
 
 class SyncTracker:
-    """What is known of the files that one process has synced."""
+    """A record of the files that one process has synced."""
 
     def __init__(self) -> None:
-        self.files: dict[Identity, Known] = {}
+        self.files: dict[Identity, SyncedState] = {}
         self.written_durably: set[Identity] = set()
-        """Files of which some writes were durable without a sync."""
-        self.others = False
-        """Whether other files are durable, and nobody knows which. Then none is cut."""
+        """Files with synchronous writes, such as by O_SYNC."""
+        self.unknown_file_synced = False
+        """Whether an unidentified file was synced. If so, no file is truncated."""
 
     def outlived(self, newer: SyncTracker) -> None:
-        """The process has ended, and another has gone on with its files."""
+        """Merge the record of a later incarnation into this one."""
         self.files |= newer.files
         self.written_durably |= newer.written_durably
-        self.others |= newer.others
+        self.unknown_file_synced |= newer.unknown_file_synced
 
     def settle(self, folder: Path) -> None:
-        """All that is in this folder has been there for long."""
+        """Mark all files in the folder as synced."""
         for path in _files(folder):
             with contextlib.suppress(FileNotFoundError), path.open("rb", buffering=0) as file:
                 self.note(file.fileno())
 
     def note_written_durably(self, file: int) -> None:
-        """What is written to this open file may be durable without a sync. Raises OSError."""
+        """Record that the file may receive synchronous writes. Raises OSError."""
         self.written_durably.add(_identity(file))
 
     def note(self, file: int | None) -> None:
-        """This open file is being synced; None is one that nobody could see. Raises OSError."""
+        """Record a sync of this descriptor, or of an unidentified file if None. Raises OSError."""
         if file is None:
-            self.others = True
+            self.unknown_file_synced = True
             return
-        found = os.fstat(file)
-        if not stat.S_ISREG(found.st_mode):
+        info = os.fstat(file)
+        if not stat.S_ISREG(info.st_mode):
             return
-        key, length = _identity(file), found.st_size
-        former = self.files.get(key, Known(0, 0))
-        if length < former.length:
-            former = Known(0, 0)
-        followed = former.checksum is not None and length - former.length <= FASTEST_BYTES
-        self.files[key] = Known(length, _checksum(file, former, length) if followed else None)
+        key, length = _identity(file), info.st_size
+        previous = self.files.get(key, SyncedState(0, 0))
+        if length < previous.length:
+            previous = SyncedState(0, 0)
+        tracked = previous.checksum is not None and length - previous.length <= FASTEST_BYTES
+        self.files[key] = SyncedState(length, _checksum(file, previous, length) if tracked else None)
 
     def discard_unsynced(self, folder: Path) -> Lost:
-        """Take from the files in this folder what was not synced. Nobody may be writing there."""
+        """Truncate the folder's files to their synced length. No process may be writing to them."""
         lost = Lost({}, [])
         for path in _files(folder):
             with path.open("r+b", buffering=0) as file:
-                found, key = os.fstat(file.fileno()), _identity(file.fileno())
-                followed = not self.others and key not in self.written_durably
-                known = self.files.get(key, Known(0, 0)) if followed else Known(0, None)
-                if known.checksum is None or _checksum(file.fileno(), Known(0, 0), known.length) != known.checksum:
+                info, key = os.fstat(file.fileno()), _identity(file.fileno())
+                tracked = not self.unknown_file_synced and key not in self.written_durably
+                synced = self.files.get(key, SyncedState(0, 0)) if tracked else SyncedState(0, None)
+                if (
+                    synced.checksum is None
+                    or _checksum(file.fileno(), SyncedState(0, 0), synced.length) != synced.checksum
+                ):
                     lost.left.append(path)
-                elif found.st_size > known.length:
-                    file.truncate(known.length)
-                    lost.bytes_of[path] = found.st_size - known.length
+                elif info.st_size > synced.length:
+                    file.truncate(synced.length)
+                    lost.bytes_of[path] = info.st_size - synced.length
         return lost
 
 
 def _identity(file: int) -> Identity:
-    found, generation = os.fstat(file), bytearray(8)
-    with contextlib.suppress(OSError):  # Where a file system counts none, it gives each file another inode.
+    info, generation = os.fstat(file), bytearray(8)
+    with contextlib.suppress(OSError):  # File systems without generations do not reuse inodes.
         fcntl.ioctl(file, GET_GENERATION, generation)
-    return found.st_dev, found.st_ino, bytes(generation)
+    return info.st_dev, info.st_ino, bytes(generation)
 
 
 def _files(folder: Path) -> Iterator[Path]:
     return (path for path in sorted(folder.rglob("*")) if path.is_file() and not path.is_symlink())
 
 
-def _checksum(file: int, known: Known, length: int) -> int:
-    """Of the file's first `length` bytes, of which some are `known`."""
-    at, checksum = known.length, known.checksum or 0
-    while at < length and (read := os.pread(file, min(CHUNK_BYTES, length - at), at)):
-        at, checksum = at + len(read), zlib.crc32(read, checksum)
+def _checksum(file: int, synced: SyncedState, length: int) -> int:
+    """Return the checksum of the first `length` bytes, continuing from `synced`."""
+    offset, checksum = synced.length, synced.checksum or 0
+    while offset < length and (chunk := os.pread(file, min(CHUNK_BYTES, length - offset), offset)):
+        offset, checksum = offset + len(chunk), zlib.crc32(chunk, checksum)
     return checksum

@@ -1,7 +1,6 @@
-"""Names used from other projects' code that those projects never promised to keep.
+"""Guards for uses of other projects' private APIs.
 
-Each such name is used in one place, which says for which version it was written, and a unit test checks that against
-what is installed. After a change of version that test fails; without the test, an error says what to do.
+Each use names the version it was written for, and a unit test checks it against the installed version.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ from typing import Any
 
 @contextlib.contextmanager
 def written_for(version: str) -> Iterator[None]:
-    """The block looks up a name that `version` has. Raises ImportError when the name is not there."""
+    """Turn an AttributeError in the block into an ImportError that names the supported version."""
     try:
         yield
     except AttributeError as error:
@@ -21,7 +20,7 @@ def written_for(version: str) -> Iterator[None]:
 
 
 def replace(module: Any, name: str, replacement: object, *, version: str) -> None:
-    """Make `module`, as of `version`, use `replacement` under `name`. Raises ImportError."""
+    """Replace an existing attribute of `module`. Raises ImportError if it is missing."""
     with written_for(version):
         getattr(module, name)
     setattr(module, name, replacement)

@@ -1,11 +1,10 @@
-"""Child processes, one incarnation each: started through a preloaded forkserver, killed, stopped, continued.
+"""Child processes that can be started, killed, paused and resumed.
 
-The forkserver has imported what a node needs before the first node starts, so a node costs a fork. Terminals and CI
-servers signal whole process groups, but the bench decides how a node dies: so each child has a group of its own, and
-the forkserver blocks those signals.
+A forkserver preloads the node's modules, so a start costs only a fork. Terminals and CI servers signal whole process
+groups, so each child gets its own group and the forkserver blocks those signals.
 
-A program may start others, as a shell script does. They are one node (`faults.lifeline.tree`): whatever is done to a
-program is done to all of them, and who is left of its group when the program has ended is killed.
+A program and its descendants count as one node: signals go to all of them, and the rest of the group is killed when the
+program exits.
 """
 
 from __future__ import annotations
@@ -37,33 +36,31 @@ if TYPE_CHECKING:
 
 CONTEXT = multiprocessing.get_context("forkserver")
 SPAWN_LOCK = threading.RLock()
-"""Held while a child is started, so that no other child inherits what is opened for it."""
+"""Held during a start, so that no other child inherits the new child's descriptors."""
 
 STOP_DEADLINE_S = 5.0
-AGAIN_S = 0.001
-USUAL_FILES = 1024
-"""The usual soft limit on open files. Nodes get no higher one: some programs go through all descriptors that they may
-have when they start."""
-NO_PROGRAM = 126
-"""The exit status of what cannot be run, as in shells."""
+POLL_S = 0.001
+DEFAULT_OPEN_FILES = 1024
+"""The usual soft limit on open files. Not higher, because some programs scan all possible descriptors at startup."""
+EXIT_CANNOT_EXECUTE = 126
+"""The shell's exit status for a command that cannot be executed."""
 DEAD = (psutil.STATUS_ZOMBIE, psutil.STATUS_DEAD)
 HALTED = (psutil.STATUS_STOPPED, *DEAD)
-FROM_TERMINALS = (signal.SIGINT, signal.SIGHUP)
-"""What a terminal sends to its whole foreground group."""
+TERMINAL_SIGNALS = (signal.SIGINT, signal.SIGHUP)
 
 
 def allow_open_files(number: int) -> None:
     """Raise this process's soft limit on open files to this number, or as far as its hard limit allows."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    most = number if hard == resource.RLIM_INFINITY else min(number, hard)
-    if soft != resource.RLIM_INFINITY and soft < most:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (most, hard))
+    limit = number if hard == resource.RLIM_INFINITY else min(number, hard)
+    if soft != resource.RLIM_INFINITY and soft < limit:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
 
 
 def preload(modules: Sequence[str]) -> None:
     """Start the forkserver now, importing `modules`; does not wait for it."""
-    # The forkserver hands its limit on to all that it starts.
-    allow_open_files(USUAL_FILES)
+    # Children inherit the forkserver's limit.
+    allow_open_files(DEFAULT_OPEN_FILES)
     CONTEXT.set_forkserver_preload(["faults.processes", "faults.syscalls", *modules])
     _start_forkserver()
 
@@ -71,14 +68,16 @@ def preload(modules: Sequence[str]) -> None:
 def launch(
     target: Callable[..., None], args: tuple[Any, ...], *, name: str, door: SyscallInterceptor | None = None
 ) -> ManagedProcess:
-    """Run `target(*args)`, an importable function, in a child of its own that dies with this process. With a `door`, a
-    new one for each child, all that the child does goes through it (`faults.syscalls`)."""
-    with SPAWN_LOCK, postponed(), door.entrance() if door else contextlib.nullcontext() as entrance:
+    """Run the importable function `target(*args)` in a child that dies with this process.
+
+    A syscall interceptor cannot be shared between children.
+    """
+    with SPAWN_LOCK, postponed(), door.entrance() if door else contextlib.nullcontext() as installer:
         _start_forkserver()
-        held, announced = _lifeline()
-        process = CONTEXT.Process(target=_child, args=(held, entrance, target, args), name=name, daemon=True)
+        lifelines, reaper_pipe = _lifeline()
+        process = CONTEXT.Process(target=_child, args=(lifelines, installer, target, args), name=name, daemon=True)
         process.start()
-        return ManagedProcess(process, announced, door)
+        return ManagedProcess(process, reaper_pipe, door)
 
 
 def launch_program(
@@ -90,23 +89,20 @@ def launch_program(
     door: SyscallInterceptor | None = None,
     folder: Path | None = None,
 ) -> ManagedProcess:
-    """Run a program with this environment and the bench's mark (`faults.lifeline`), its output appended to `output`, in
-    `folder` or in ours."""
-    marked = {**env, lifeline.MARK: _MARK}
-    return launch(_execute, (list(argv), marked, output, folder or Path.cwd()), name=name, door=door)
+    """Run a program in `folder` (default: the current one) and append its output to `output`."""
+    marked_env = {**env, lifeline.MARK: _MARK}
+    return launch(_execute, (list(argv), marked_env, output, folder or Path.cwd()), name=name, door=door)
 
 
 class ManagedProcess:
     """One incarnation of a child."""
 
-    def __init__(self, process: Any, announced: Connection, door: SyscallInterceptor | None = None) -> None:
+    def __init__(self, process: Any, reaper_pipe: Connection, door: SyscallInterceptor | None = None) -> None:
         self.door = door
-        """What its system calls go through, if they do."""
         self._process = process
-        self._announced = announced
-        self._reading = threading.Lock()
-        """Held to look whether the process has ended. `multiprocessing` reads the exit status from a pipe, once: of two
-        threads that read at once, one gets a wrong status."""
+        self._reaper_pipe = reaper_pipe
+        self._status_lock = threading.Lock()
+        """`multiprocessing` reads the exit status from a pipe once, so a concurrent reader would get a wrong status."""
         self._reaped = False
 
     @property
@@ -117,12 +113,12 @@ class ManagedProcess:
 
     @property
     def alive(self) -> bool:
-        with self._reading:
+        with self._status_lock:
             return bool(self._process.is_alive())
 
     @property
     def exit_code(self) -> int | None:
-        with self._reading:
+        with self._status_lock:
             code = self._process.exitcode
         return None if code is None else int(code)
 
@@ -134,24 +130,24 @@ class ManagedProcess:
             return False
 
     def kill(self) -> None:
-        """kill -9; the process is dead and reaped on return, and its group dead, even if it was stopped."""
+        """Send SIGKILL and wait until the process is reaped and its group is dead."""
         self._signal(signal.SIGKILL)
         self.join()
 
     def pause(self) -> None:
-        """SIGSTOP; neither the process nor anything that it has started runs on return."""
+        """Send SIGSTOP and wait until the process and its descendants have stopped."""
         self._signal(signal.SIGSTOP)
         deadline = time.monotonic() + STOP_DEADLINE_S
         while not (self.paused and _all_are(HALTED, lifeline.tree(self.pid))):
             if not self.alive or time.monotonic() > deadline:
                 raise ProcessLookupError(f"{self._process.name} is not running, so it cannot be paused")
-            time.sleep(AGAIN_S)
+            time.sleep(POLL_S)
 
     def resume(self) -> None:
         self._signal(signal.SIGCONT)
 
     def stop(self, grace_s: float = STOP_DEADLINE_S) -> None:
-        """SIGTERM, and after `grace_s` SIGKILL."""
+        """Send SIGTERM, then SIGKILL after `grace_s`."""
         self._signal(signal.SIGTERM)
         self._signal(signal.SIGCONT)
         self._wait(grace_s)
@@ -166,14 +162,14 @@ class ManagedProcess:
             # A dying process keeps its ports and its files for a while.
             deadline = time.monotonic() + STOP_DEADLINE_S
             while not _all_are(DEAD, lifeline.group(self.pid)) and time.monotonic() < deadline:
-                time.sleep(AGAIN_S)
-        self._announced.send_bytes(b"-%d" % self.pid)
+                time.sleep(POLL_S)
+        self._reaper_pipe.send_bytes(b"-%d" % self.pid)
         if self.door is not None:
             self.door.close()
         self._reaped = True
 
     def _wait(self, timeout_s: float | None) -> None:
-        """Return once the process has ended, without reading how."""
+        """Wait for the process to exit, without reading its status."""
         wait([self._process.sentinel], timeout_s)
 
     def _signal(self, number: signal.Signals) -> None:
@@ -183,7 +179,7 @@ class ManagedProcess:
 
 
 def _all_are(states: Collection[str], processes: Iterable[psutil.Process]) -> bool:
-    """Whether each of these processes is in one of these states, or gone."""
+    """Return whether every process is gone or in one of these states."""
     for process in processes:
         with contextlib.suppress(psutil.NoSuchProcess):
             if process.status() not in states:
@@ -192,7 +188,7 @@ def _all_are(states: Collection[str], processes: Iterable[psutil.Process]) -> bo
 
 
 def wipe(folder: Path, root: Path) -> None:
-    """Delete `folder` and all in it. Raises ValueError unless it lies inside `root`."""
+    """Delete `folder` recursively. Raises ValueError unless it is inside `root`."""
     if root.resolve() not in folder.resolve().parents:
         raise ValueError(f"{folder} is not inside {root}, so it is not wiped")
     if folder.exists():
@@ -200,21 +196,24 @@ def wipe(folder: Path, root: Path) -> None:
 
 
 def copy(folder: Path, to: Path, root: Path) -> None:
-    """Make `to` a copy of `folder`, whatever it was before. Raises ValueError unless it lies inside `root`."""
+    """Replace `to` with a copy of `folder`. Raises ValueError unless `to` is inside `root`."""
     wipe(to, root)
     shutil.copytree(folder, to, symlinks=True)
 
 
 def _child(
-    held: Sequence[Lifeline], entrance: InterceptorInstaller | None, target: Callable[..., None], args: tuple[Any, ...]
+    lifelines: Sequence[Lifeline],
+    installer: InterceptorInstaller | None,
+    target: Callable[..., None],
+    args: tuple[Any, ...],
 ) -> None:
-    for each in held:
-        each.hold()
+    for line in lifelines:
+        line.hold()
     os.setpgid(0, 0)
-    if entrance is not None:
-        entrance.enter()
+    if installer is not None:
+        installer.enter()
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
-    for number in FROM_TERMINALS:
+    for number in TERMINAL_SIGNALS:
         signal.signal(number, signal.SIG_IGN)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, ENDING)
     target(*args)
@@ -223,13 +222,13 @@ def _child(
 def _execute(argv: list[str], env: dict[str, str], output: Path, folder: Path) -> None:
     redirect_output(output)
     os.chdir(folder)
-    # What the forkserver has open is not for strangers.
+    # Do not leak the forkserver's descriptors to the program.
     os.closerange(3, os.sysconf("SC_OPEN_MAX"))
     try:
         os.execve(argv[0], argv, env)
     except OSError as error:
         print(f"{argv[0]} cannot be run: {error.strerror}", flush=True)
-        sys.exit(NO_PROGRAM)
+        sys.exit(EXIT_CANNOT_EXECUTE)
 
 
 def redirect_output(output: Path) -> None:
@@ -245,7 +244,7 @@ _reaper: list[Connection] = []
 
 
 def _lifeline() -> tuple[Sequence[Lifeline], Connection]:
-    """What holds a child, and where to announce the child's end."""
+    """Return a child's lifelines and the pipe to the reaper, starting the reaper if necessary."""
     signals = [ParentDeathSignal()] if lifeline.wanted() == "pdeathsig" else []
     if not _reaper:
         reader, writer = CONTEXT.Pipe(duplex=False)
@@ -253,17 +252,17 @@ def _lifeline() -> tuple[Sequence[Lifeline], Connection]:
         process.start()
         reader.close()
         _reaper.append(writer)
-        # Before multiprocessing waits for the reaper, which waits for this.
+        # Close the pipe before multiprocessing joins the reaper, which waits for EOF.
         Finalize(None, writer.close, exitpriority=0)
     return [Announcement(_reaper[0]), *signals], _reaper[0]
 
 
 def _start_forkserver() -> None:
-    """Start it unless it runs, with the signals of ENDING blocked."""
+    """Start the forkserver if necessary, with termination signals blocked."""
     # Starting the resource tracker unblocks them in this thread, so it must run before.
     resource_tracker.ensure_running()
-    former = signal.pthread_sigmask(signal.SIG_BLOCK, ENDING)
+    previous = signal.pthread_sigmask(signal.SIG_BLOCK, ENDING)
     try:
         forkserver.ensure_running()
     finally:
-        signal.pthread_sigmask(signal.SIG_SETMASK, former)
+        signal.pthread_sigmask(signal.SIG_SETMASK, previous)

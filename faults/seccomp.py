@@ -1,6 +1,6 @@
-"""The kernel's part of a door (`faults.syscalls`): chosen system calls of a process wait for another process to decide.
+"""Bindings for seccomp user notification (Linux 5.9 or newer), the basis of `faults.syscalls`.
 
-That is seccomp user notification, Linux 5.9 or newer, by ctypes and ioctl alone.
+Selected system calls of a process block until another process responds.
 """
 
 from __future__ import annotations
@@ -32,47 +32,46 @@ CALLS: Mapping[str, tuple[int, int | None]] = {
     "link": (86, None),
     "linkat": (265, 37),
 }
-"""The calls that wait, with their numbers on x86_64 and on aarch64."""
+"""The intercepted calls, with their numbers on x86_64 and aarch64."""
 MACHINES: Mapping[str, tuple[int, int, Mapping[int, str]]] = {
     "x86_64": (0xC000003E, 317, {number: name for name, (number, _) in CALLS.items()}),
     "aarch64": (0xC00000B7, 277, {number: name for name, (_, number) in CALLS.items() if number is not None}),
 }
-"""For each machine: what the kernel calls it, the number of the system call `seccomp`, and those that wait."""
+"""Per architecture: its AUDIT_ARCH value, the number of `seccomp`, and the intercepted calls by number."""
 O_DSYNC, MS_SYNC, RWF_DSYNC, RWF_SYNC = 0o10000, 4, 2, 4
 """O_SYNC includes O_DSYNC."""
-ONLY_WITH: Mapping[str, tuple[int, int]] = {
+FLAG_CONDITIONS: Mapping[str, tuple[int, int]] = {
     "open": (1, O_DSYNC),
     "openat": (2, O_DSYNC),
     "pwritev2": (5, RWF_DSYNC | RWF_SYNC),
     "msync": (2, MS_SYNC),
 }
-"""Calls that wait only if this argument has one of these flags. All others cost nothing."""
+"""Calls that are intercepted only if a flag is set, as (argument index, flag mask)."""
 IO_URING_SETUP = 425
-"""On either. It is refused, as it is in most containers."""
+"""The same number on both architectures. The call is refused, as in most containers."""
 
 PR_SET_NO_NEW_PRIVS = 38
 SECCOMP_SET_MODE_FILTER = 1
 NEW_LISTENER = 1 << 3
 LOAD, JUMP_IF_EQUAL, JUMP_IF_ANY, RETURN = 0x20, 0x15, 0x45, 0x06
-"""The instructions of the filter: load 4 bytes of the call's description, compare them, test their bits, decide."""
+"""BPF opcodes."""
 NUMBER_AT, MACHINE_AT, ARGUMENTS_AT = 0, 4, 16
-"""Where these are in the description."""
+"""Offsets in `struct seccomp_data`."""
 ALLOW, NOTIFY, REFUSE = 0x7FFF0000, 0x7FC00000, 0x00050000 | errno.EPERM
 INSTRUCTION = struct.Struct("=HBBI")
 
 RECEIVE, SEND, IS_VALID = 0xC0502100, 0xC0182101, 0x40082102
 SET_FLAGS, WAKE_SYNC = 0x40082104, 1
-NOTICE = struct.Struct("=QII iIQ 6Q")
-ANSWER = struct.Struct("=QqiI")
-GO_ON = 1
+NOTIFICATION = struct.Struct("=QII iIQ 6Q")
+RESPONSE = struct.Struct("=QqiI")
+FLAG_CONTINUE = 1
 
 
 class Call(NamedTuple):
-    """A system call that waits."""
+    """An intercepted system call that awaits a response."""
 
     id: int
     thread: int
-    """Who calls, by its thread id."""
     name: str
     arguments: tuple[int, ...]
 
@@ -82,23 +81,25 @@ class _Program(ctypes.Structure):
 
 
 def instructions() -> bytes:
-    """The filter: the calls of this machine wait, others pass, and so do all of a program for another machine."""
+    """Return the BPF filter. It allows all calls made for another architecture."""
     machine, _, names = MACHINES[platform.machine()]
     steps = [(LOAD, 0, 0, NUMBER_AT), (JUMP_IF_EQUAL, 0, 1, IO_URING_SETUP), (RETURN, 0, 0, REFUSE)]
     for number, name in names.items():
         decision = [(RETURN, 0, 0, NOTIFY)]
-        if name in ONLY_WITH:
-            argument, flags = ONLY_WITH[name]
-            asked = [(LOAD, 0, 0, ARGUMENTS_AT + 8 * argument), (JUMP_IF_ANY, 0, 1, flags)]
-            decision = [*asked, *decision, (RETURN, 0, 0, ALLOW)]
+        if name in FLAG_CONDITIONS:
+            argument, flags = FLAG_CONDITIONS[name]
+            flag_test = [(LOAD, 0, 0, ARGUMENTS_AT + 8 * argument), (JUMP_IF_ANY, 0, 1, flags)]
+            decision = [*flag_test, *decision, (RETURN, 0, 0, ALLOW)]
         steps += [(JUMP_IF_EQUAL, 0, len(decision), number), *decision]
     steps = [(LOAD, 0, 0, MACHINE_AT), (JUMP_IF_EQUAL, 0, len(steps), machine), *steps]
     return b"".join(INSTRUCTION.pack(*step) for step in [*steps, (RETURN, 0, 0, ALLOW)])
 
 
 def install() -> int:
-    """Have the chosen calls of this thread, and of all that it starts from now on, wait for whoever listens on the
-    descriptor that this returns. It cannot be undone. Raises OSError."""
+    """Install the filter permanently on this thread and its future children.
+
+    Return the listener descriptor. Raises OSError.
+    """
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0:
         raise OSError(ctypes.get_errno(), "prctl(PR_SET_NO_NEW_PRIVS) failed")
@@ -112,24 +113,24 @@ def install() -> int:
 
 
 def expect_prompt_answers(listener: int) -> None:
-    """Have the kernel wake whoever waits for the other side on the same processor, where it can (Linux 6.6)."""
+    """Enable faster, same-CPU wakeups if the kernel supports them (Linux 6.6)."""
     with contextlib.suppress(OSError):
         fcntl.ioctl(listener, SET_FLAGS, WAKE_SYNC)
 
 
 def receive(listener: int) -> Call | None:
-    """The next call that waits, once the listener is readable; None if its process was killed meanwhile."""
-    notice = bytearray(NOTICE.size)
+    """Return the next call from a readable listener, or None if the caller was killed."""
+    notification = bytearray(NOTIFICATION.size)
     try:
-        fcntl.ioctl(listener, RECEIVE, notice)
+        fcntl.ioctl(listener, RECEIVE, notification)
     except FileNotFoundError:
         return None
-    number, thread, _, call, _, _, *arguments = NOTICE.unpack(notice)
+    number, thread, _, call, _, _, *arguments = NOTIFICATION.unpack(notification)
     return Call(number, thread, MACHINES[platform.machine()][2][call], tuple(arguments))
 
 
 def still_waits(listener: int, call: Call) -> bool:
-    """Whether the call does. If not, its thread may have ended, and another thread may have its id."""
+    """Return whether the call is still pending. If not, its thread ID may have been reused."""
     try:
         fcntl.ioctl(listener, IS_VALID, struct.pack("=Q", call.id))
     except FileNotFoundError:
@@ -138,10 +139,9 @@ def still_waits(listener: int, call: Call) -> bool:
 
 
 def answer(listener: int, call: Call, error: int = 0) -> bool:
-    """Have the kernel do what was called for; or not, and have it return this error. Returns False if nobody waits any
-    more, because the call was interrupted by a signal or its process killed."""
+    """Let the call proceed, or fail it with `error`. Return False if the caller was interrupted or killed."""
     try:
-        fcntl.ioctl(listener, SEND, ANSWER.pack(call.id, 0, -error, 0 if error else GO_ON))
+        fcntl.ioctl(listener, SEND, RESPONSE.pack(call.id, 0, -error, 0 if error else FLAG_CONTINUE))
     except FileNotFoundError:
         return False
     return True

@@ -1,4 +1,4 @@
-"""Handling signals in another way for as long as a block lasts. Only the main thread may do so."""
+"""Context managers that change signal handling. Main thread only."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 """Ctrl-C, the end of a CI job, and a closed terminal."""
-TOGETHER_S = 1.0
+DEBOUNCE_S = 1.0
 """Signals within this time count as one: `timeout` signals its command and then its whole process group."""
 _raised: list[int] = []
 """The signals for which `interrupting` has raised KeyboardInterrupt."""
@@ -23,35 +23,36 @@ Handler = Callable[[int, Any], Any] | signal.Handlers
 
 
 @contextlib.contextmanager
-def handled(numbers: Iterable[signal.Signals], handler: Handler) -> Iterator[None]:
-    """These signals are handled so until the block ends."""
-    former = {number: signal.signal(number, handler) for number in numbers}
+def handled(signums: Iterable[signal.Signals], handler: Handler) -> Iterator[None]:
+    """Install a handler for these signals during the block."""
+    previous = {signum: signal.signal(signum, handler) for signum in signums}
     try:
         yield
     finally:
-        for number, before in former.items():
-            signal.signal(number, before)
+        for signum, before in previous.items():
+            signal.signal(signum, before)
 
 
 def interrupting() -> AbstractContextManager[None]:
-    """In the block, each signal of ENDING raises KeyboardInterrupt with its number, unless it is ignored, as SIGHUP is
-    under nohup. Another signal within TOGETHER_S does not interrupt the cleanup that the first one began."""
+    """Raise KeyboardInterrupt(signum) on termination signals during the block.
+
+    Ignored signals, such as SIGHUP under nohup, stay ignored. A quick second signal does not interrupt the cleanup.
+    """
     raised_s = -math.inf
 
-    def interrupt(number: int, _: object) -> None:
+    def interrupt(signum: int, _: object) -> None:
         nonlocal raised_s
-        if time.monotonic() - raised_s > TOGETHER_S:
+        if time.monotonic() - raised_s > DEBOUNCE_S:
             raised_s = time.monotonic()
-            _raised.append(number)
-            raise KeyboardInterrupt(number)
+            _raised.append(signum)
+            raise KeyboardInterrupt(signum)
 
-    return handled([number for number in ENDING if signal.getsignal(number) is not signal.SIG_IGN], interrupt)
+    return handled([signum for signum in ENDING if signal.getsignal(signum) is not signal.SIG_IGN], interrupt)
 
 
 @contextlib.contextmanager
 def preserving_interrupt() -> Iterator[None]:
-    """If `interrupting` raises KeyboardInterrupt in the block, the block ends with it, whatever its code makes of it: a
-    story may swallow it, and what is undone on the way out may fail in turn."""
+    """Re-raise an interrupt from `interrupting`, even if the block swallowed it or its cleanup failed."""
     before = len(_raised)
     try:
         yield
@@ -62,15 +63,14 @@ def preserving_interrupt() -> Iterator[None]:
 
 @contextlib.contextmanager
 def postponed() -> Iterator[None]:
-    """Signals of ENDING that arrive in the block take effect after it. Outside the main thread, which is the one that
-    handles them, this does nothing."""
+    """Defer termination signals until the block ends. Does nothing outside the main thread."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return
     arrived: list[int] = []
     try:
-        with handled(ENDING, lambda number, _: arrived.append(number)):
+        with handled(ENDING, lambda signum, _: arrived.append(signum)):
             yield
     finally:
-        for number in arrived:
-            signal.raise_signal(number)
+        for signum in arrived:
+            signal.raise_signal(signum)

@@ -1,6 +1,6 @@
-"""How much the programs of this machine have sent to an address, as the kernel counts it (Linux, sock_diag(7)).
+"""Kernel counters of bytes sent over TCP (Linux, sock_diag(7)).
 
-So nobody has to ask a program how much it has sent, and one that says nothing of itself is seen to meet a fault.
+They show that a fault affected traffic even if the program exposes no metrics.
 """
 
 from __future__ import annotations
@@ -14,27 +14,26 @@ from faults.links import Address
 
 SOCK_DIAG, BY_FAMILY, DUMP, DONE = 4, 20, 0x301, (2, 3)
 HEADER = struct.Struct("=IHHII")
-WITH_NUMBERS = 1 << 1
-"""Asks for the numbers that belong to each connection."""
-IN_USE = 1 << 1 | 1 << 2 | 1 << 8
-"""Connections that are open, that are about to be, and those whose other end alone is closed. A program that has ended
-has none of these."""
-NUMBERS, NUMBERS_AT = 2, 72
-SENT_AT = 200
-"""Where the number of sent bytes stands among them, in Linux 4.19 and newer."""
-LARGEST = 1 << 16
+WITH_TCP_INFO = 1 << 1
+"""Request flag for each connection's `tcp_info`."""
+OPEN_STATES = 1 << 1 | 1 << 2 | 1 << 8
+"""ESTABLISHED, SYN_SENT and CLOSE_WAIT. A dead program has no connections in these states."""
+TCP_INFO, ATTRIBUTES_OFFSET = 2, 72
+BYTES_SENT_OFFSET = 200
+"""The offset of `tcpi_bytes_sent` (Linux 4.19 or newer)."""
+RECV_BYTES = 1 << 16
 
 
 class Sent:
-    """By one program, on all its connections to each of these `listeners`, to whom nobody else connects."""
+    """A counter of bytes sent to `listeners`, which only one program may connect to."""
 
     def __init__(self, listeners: Collection[Address]) -> None:
         self._listeners = {listener.port: listener for listener in listeners}
         self._connections: dict[bytes, tuple[Address, int]] = {}
-        """All that were ever seen, by what the kernel knows them by."""
+        """All connections seen so far, by socket cookie."""
 
     def count(self) -> Mapping[Address, int]:
-        """In bytes. What was sent on a connection since it was seen last, it takes with it when it closes."""
+        """Return the bytes sent per listener. Misses bytes sent between the last call and a connection's close."""
         for connection, port, sent in _connections():
             if port in self._listeners:
                 self._connections[connection] = (self._listeners[port], sent)
@@ -45,36 +44,36 @@ class Sent:
 
 
 def _connections() -> Iterator[tuple[bytes, int, int]]:
-    """Each open one on this machine, to which port it leads, and how many bytes were sent on it."""
+    """Yield (cookie, destination port, bytes sent) for each open connection on this machine."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, SOCK_DIAG) as kernel:
         for family in (socket.AF_INET, socket.AF_INET6):
-            asked = struct.pack("=BBBxI48x", family, socket.IPPROTO_TCP, WITH_NUMBERS, IN_USE)
-            kernel.send(HEADER.pack(HEADER.size + len(asked), BY_FAMILY, DUMP, 0, 0) + asked)
+            request = struct.pack("=BBBxI48x", family, socket.IPPROTO_TCP, WITH_TCP_INFO, OPEN_STATES)
+            kernel.send(HEADER.pack(HEADER.size + len(request), BY_FAMILY, DUMP, 0, 0) + request)
             for message in _messages(kernel):
                 (port,) = struct.unpack_from("!H", message, 6)
                 yield message[44:52], port, _sent(message)
 
 
 def _messages(kernel: socket.socket) -> Iterator[bytes]:
-    """The answers to one question."""
+    """Yield the netlink messages of one response."""
     while True:
-        data, at = kernel.recv(LARGEST), 0
-        while at < len(data):
-            length, kind, *_ = HEADER.unpack_from(data, at)
+        data, offset = kernel.recv(RECV_BYTES), 0
+        while offset < len(data):
+            length, kind, *_ = HEADER.unpack_from(data, offset)
             if kind in DONE:
                 return
-            yield data[at + HEADER.size : at + length]
-            at += _aligned(length)
+            yield data[offset + HEADER.size : offset + length]
+            offset += _aligned(length)
 
 
 def _sent(message: bytes) -> int:
-    at = NUMBERS_AT
-    while at < len(message):
-        length, kind = struct.unpack_from("=HH", message, at)
-        if kind == NUMBERS and length >= 4 + SENT_AT + 8:
-            (sent,) = struct.unpack_from("=Q", message, at + 4 + SENT_AT)
+    offset = ATTRIBUTES_OFFSET
+    while offset < len(message):
+        length, kind = struct.unpack_from("=HH", message, offset)
+        if kind == TCP_INFO and length >= 4 + BYTES_SENT_OFFSET + 8:
+            (sent,) = struct.unpack_from("=Q", message, offset + 4 + BYTES_SENT_OFFSET)
             return int(sent)
-        at += _aligned(length)
+        offset += _aligned(length)
     return 0
 
 

@@ -1,5 +1,4 @@
-"""Room on a disk that files take and do not use: a program may fill with zeros what it may once need. etcd does so with
-64 MB at a time, twice for each member."""
+"""Recovery of disk space that programs preallocate with zeros. etcd preallocates 2 x 64 MB per member."""
 
 from __future__ import annotations
 
@@ -11,12 +10,12 @@ from pathlib import Path
 from typing import BinaryIO
 
 KEEP_SIZE, PUNCH_HOLE = 1, 2
-"""What fallocate(2) calls them."""
+"""Flags of fallocate(2)."""
 ZEROS = bytes(1024 * 1024)
 
 
 def punch_holes(folder: Path) -> None:
-    """Free what has nothing but zeros in the files below `folder`, where the file system can. They read as before."""
+    """Deallocate all-zero blocks in the files under `folder`, where supported. Contents do not change."""
     if sys.platform != "linux":
         return
     fallocate = ctypes.CDLL(None).fallocate
@@ -24,12 +23,12 @@ def punch_holes(folder: Path) -> None:
     for path in folder.rglob("*"):
         if path.is_file() and not path.is_symlink() and path.stat().st_size > len(ZEROS):
             with contextlib.suppress(OSError), path.open("r+b", buffering=0) as file:
-                _give_back(file, fallocate)
+                _punch_file(file, fallocate)
 
 
-def _give_back(file: BinaryIO, fallocate: Callable[..., int]) -> None:
-    at = 0
-    while piece := file.read(len(ZEROS)):
-        if piece == ZEROS[: len(piece)]:
-            fallocate(file.fileno(), PUNCH_HOLE | KEEP_SIZE, at, len(piece))
-        at += len(piece)
+def _punch_file(file: BinaryIO, fallocate: Callable[..., int]) -> None:
+    offset = 0
+    while chunk := file.read(len(ZEROS)):
+        if chunk == ZEROS[: len(chunk)]:
+            fallocate(file.fileno(), PUNCH_HOLE | KEEP_SIZE, offset, len(chunk))
+        offset += len(chunk)

@@ -1,4 +1,4 @@
-"""Which files a waiting system call is about (`faults.seccomp`), looked up through /proc while its caller waits."""
+"""Lookup, through /proc, of the files that an intercepted system call refers to."""
 
 from __future__ import annotations
 
@@ -12,26 +12,26 @@ from faults.seccomp import O_DSYNC, Call
 
 AT_FDCWD = -100 & 0xFFFFFFFF
 O_TMPFILE = 0o20000000
-LONGEST_PATH = 4096
+PATH_MAX = 4096
 
 
 class Name(NamedTuple):
-    """A name in an open folder. A file of this name may not exist yet."""
+    """A file name relative to a directory descriptor. The file may not exist yet."""
 
     folder: int
     name: str
 
 
 def written_durably(call: Call) -> Name | None:
-    """The name that this call opens with O_SYNC or O_DSYNC; None if it opens without. Raises OSError."""
-    folder, at, flags, *_ = call.arguments if call.name != "open" else (AT_FDCWD, *call.arguments)
+    """Return the name that the call opens, if it uses O_SYNC or O_DSYNC. Raises OSError."""
+    folder, pointer, flags, *_ = call.arguments if call.name != "open" else (AT_FDCWD, *call.arguments)
     if call.name == "openat2":
-        flags = int.from_bytes(_memory(call, flags, 8), "little")
+        flags = int.from_bytes(_read_memory(call, flags, 8), "little")
     if not flags & O_DSYNC:
         return None
     if flags & O_TMPFILE:
-        raise OSError("it gets a name later, or never")
-    name = os.fsdecode(_memory(call, at, LONGEST_PATH).partition(b"\0")[0])
+        raise OSError("an O_TMPFILE file has no name")
+    name = os.fsdecode(_read_memory(call, pointer, PATH_MAX).partition(b"\0")[0])
     folder &= 0xFFFFFFFF
     start = "root" if name.startswith("/") else "cwd" if folder == AT_FDCWD else f"fd/{folder}"
     parent, name = os.path.split(f"/proc/{call.thread}/{start}/{name}")
@@ -39,7 +39,7 @@ def written_durably(call: Call) -> Name | None:
 
 
 def saved(call: Call) -> Iterator[int]:
-    """Open each file that this call makes durable, or writes to. Raises OSError."""
+    """Yield a new descriptor for each file that the call syncs or writes. Raises OSError."""
     if call.name != "msync":
         yield _open(f"/proc/{call.thread}/fd/{call.arguments[0]}")
         return
@@ -55,17 +55,17 @@ def saved(call: Call) -> Iterator[int]:
 
 
 def look_up(name: Name) -> int | None:
-    """Open the file of this name; None if there is none. Raises OSError."""
+    """Open the named file, or return None if it does not exist. Raises OSError."""
     with contextlib.suppress(FileNotFoundError):
         return _open(name.name, name.folder)
     return None
 
 
 def _open(path: str, folder: int | None = None) -> int:
-    # Not to wait for the other end of a pipe.
+    # Without O_NONBLOCK, opening a FIFO would wait for a writer.
     return os.open(path, os.O_RDONLY | os.O_NONBLOCK, dir_fd=folder)
 
 
-def _memory(call: Call, at: int, length: int) -> bytes:
+def _read_memory(call: Call, pointer: int, length: int) -> bytes:
     with Path(f"/proc/{call.thread}/mem").open("rb", buffering=0) as memory:
-        return os.pread(memory.fileno(), length, at)
+        return os.pread(memory.fileno(), length, pointer)

@@ -1,4 +1,4 @@
-"""The toxics by which Toxiproxy does to the streams of one proxy what faults do to links. Written for 2.12.0."""
+"""Translation of link states into Toxiproxy toxics. Written for Toxiproxy 2.12.0."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class Streams(NamedTuple):
     """The state of each stream of a proxy."""
 
     up: LinkState
-    """From who opened the connection."""
+    """The stream from the side that opened the connection."""
     down: LinkState
 
 
@@ -24,43 +24,42 @@ REFUSED = Streams(LinkState(cut=Mode.REFUSE), UP)
 
 
 def alone(state: LinkState) -> Streams:
-    """For a link over which only requests go: their answers are cut with them, and neither delayed nor limited."""
+    """Return the streams of a request-response link. Responses are cut too, but not delayed or limited."""
     return both(state, LinkState(cut=state.cut))
 
 
-def both(there: LinkState, back: LinkState) -> Streams:
-    """For a proxy on whose connections both ends send what they like. A refused link has no connections; who is refused
-    only on the other's, is not heard there."""
-    if there.cut is Mode.REFUSE:
-        return Streams(there, UP)
-    return Streams(there, replace(back, cut=Mode.BLACKHOLE) if back.cut is Mode.REFUSE else back)
+def both(forward: LinkState, reverse: LinkState) -> Streams:
+    """Return the streams of a proxy that carries both links. A refused reverse link becomes a blackhole here."""
+    if forward.cut is Mode.REFUSE:
+        return Streams(forward, UP)
+    return Streams(forward, replace(reverse, cut=Mode.BLACKHOLE) if reverse.cut is Mode.REFUSE else reverse)
 
 
 def is_silent(streams: Streams) -> bool:
-    """Whether who connects there hears nothing, not even a refusal."""
+    """Return whether either stream blackholes or holds traffic."""
     return any(state.cut in CUTS for state in streams)
 
 
-def held_until_now(former: Streams, wanted: Streams) -> list[str]:
-    """The names of the toxics whose bytes are to arrive now. These toxics are taken away first, and the bytes are given
-    a moment, before `what_else` is done.
+def held_until_now(previous: Streams, wanted: Streams) -> list[str]:
+    """Return the names of the hold toxics to remove. Let their bytes drain before calling `what_else`.
 
-    A program may have given up on a connection that was silent for so long. Toxiproxy 2.12.0 notices that when it
-    delivers the second piece of what was held. If it is told in that moment to take away the toxic behind, it waits for
-    good until somebody takes the third."""
+    A program may have closed the silent connection. Toxiproxy notices that on the second held chunk, and deadlocks on
+    the third if the next toxic is being removed at that moment.
+    """
     if wanted.up.cut is Mode.REFUSE:
         return []
-    states = zip(STREAMS, former, wanted, strict=True)
+    states = zip(STREAMS, previous, wanted, strict=True)
     return [f"{Mode.HOLD}_{stream}" for stream, was, now in states if was.cut is Mode.HOLD and now.cut is None]
 
 
-def for_now(former: Streams, wanted: Streams) -> Streams:
-    """What of it is brought into force at once. While a cut stands on the link, delays and limits stay as they are:
-    nothing gets through anyway, and Toxiproxy 2.12.0 is easily confused then. A toxic hands on what it has when it or
-    its neighbour is taken away, and waits for seconds for one that takes nothing; and from a connection that ends
-    meanwhile it takes away nothing, and ends itself at the next toxic that is added."""
+def for_now(previous: Streams, wanted: Streams) -> Streams:
+    """Return the state to apply now, deferring changes to delays and limits while a stream is cut.
+
+    Nothing passes anyway, and Toxiproxy is fragile then. Removing a toxic flushes it and its neighbour, which blocks
+    for seconds behind a cut. If a connection closes meanwhile, Toxiproxy crashes when the next toxic is added.
+    """
     return Streams(
-        *(new if new.cut not in CUTS else replace(old, cut=new.cut) for old, new in zip(former, wanted, strict=True))
+        *(new if new.cut not in CUTS else replace(old, cut=new.cut) for old, new in zip(previous, wanted, strict=True))
     )
 
 
@@ -68,62 +67,62 @@ Call = Callable[[], object]
 
 
 class ProxyChange(NamedTuple):
-    """Of a proxy, from one state to another."""
+    """A state transition of one proxy."""
 
     proxy: Any
-    former: Streams
+    previous: Streams
     wanted: Streams
 
 
 def new_cuts(changes: Iterable[ProxyChange]) -> list[Call]:
-    """The first calls, which may be made without waiting for answers: where one cut replaces another, nothing slips
-    through. Proxies are cut by turns, so that the first is not cut for long before the last."""
+    """Return the calls that add cuts. They may be pipelined.
+
+    They go first so that nothing leaks when one cut replaces another, and are interleaved so that all proxies are cut
+    at nearly the same time.
+    """
     turns = zip_longest(*(_new_cuts(*change) for change in changes))
     return [call for turn in turns for call in turn if call is not None]
 
 
-def _new_cuts(proxy: Any, former: Streams, wanted: Streams) -> list[Call]:
-    refuses = [proxy.disable] if wanted.up.cut is Mode.REFUSE is not former.up.cut else []
+def _new_cuts(proxy: Any, previous: Streams, wanted: Streams) -> list[Call]:
+    refuses = [proxy.disable] if wanted.up.cut is Mode.REFUSE is not previous.up.cut else []
     new = _toxics(wanted)
-    return refuses + [_adding(proxy, name, new[name]) for name in _cuts_of(wanted) if name not in _cuts_of(former)]
+    return refuses + [_add_call(proxy, name, new[name]) for name in _cuts_of(wanted) if name not in _cuts_of(previous)]
 
 
-def what_else(proxy: Any, former: Streams, wanted: Streams) -> Iterator[Call]:
-    """The calls that bring a proxy the rest of the way, once its new cuts are there and the toxics of `held_until_now`
-    gone. A toxic that differs is deleted and added, never changed in place.
+def what_else(proxy: Any, previous: Streams, wanted: Streams) -> Iterator[Call]:
+    """Yield the calls that remain after `held_until_now` and `new_cuts`.
 
-    Each has to wait for the answer to the one before. Told within microseconds of the end of a blackhole to take away
-    the toxic behind it, Toxiproxy 2.12.0 waited for longer than the bench does."""
-    old, new, cuts = _toxics(former), _toxics(wanted), _cuts_of(wanted)
-    for name in held_until_now(former, wanted):
+    A changed toxic is deleted and re-added, because an update in place corrupts the stream. Do not pipeline these
+    calls: Toxiproxy hangs if a toxic is removed microseconds after the blackhole in front of it.
+    """
+    old, new, cuts = _toxics(previous), _toxics(wanted), _cuts_of(wanted)
+    for name in held_until_now(previous, wanted):
         del old[name]
-    # In order, cuts first, since only they are on the link from the beginning of a cut to its end, and of these
-    # upstream first: a connection ends with the first of a blackhole's toxics, and what is sent at once on the next
-    # connection must find the way upstream open.
+    # Remove cuts first, upstream before downstream: removing a blackhole's first toxic closes the connection, and an
+    # immediate reconnect must find the upstream open.
     yield from (partial(proxy.destroy_toxic, name) for name, toxic in old.items() if new.get(name) != toxic)
     others = {name: toxic for name, toxic in new.items() if name not in cuts and old.get(name) != toxic}
-    yield from (_adding(proxy, name, toxic) for name, toxic in others.items())
-    if former.up.cut is Mode.REFUSE is not wanted.up.cut:
+    yield from (_add_call(proxy, name, toxic) for name, toxic in others.items())
+    if previous.up.cut is Mode.REFUSE is not wanted.up.cut:
         yield proxy.enable
 
 
-def _adding(proxy: Any, name: str, toxic: Mapping[str, Any]) -> Call:
+def _add_call(proxy: Any, name: str, toxic: Mapping[str, Any]) -> Call:
     return partial(proxy.add_toxic, name=name, toxicity=1.0, **toxic)
 
 
 CUTS: dict[Mode | None, tuple[tuple[str, str, dict[str, int]], ...]] = {
     Mode.BLACKHOLE: (("timeout", "blackhole", {"timeout": 0}),),
-    # A toxic that is put behind another, or removed from there, makes that other one release the chunk that it has. So
-    # behind the toxic that holds stands one that does nothing and has no chunk.
+    # Adding or removing a toxic flushes a chunk from the one in front of it. A no-op guard shields the hold from that.
     Mode.HOLD: (("bandwidth", "hold", {"rate": 0}), ("latency", "hold_guard", {"latency": 0, "jitter": 0})),
 }
 """The toxics of a cut, on each stream."""
 STREAMS = ("upstream", "downstream")
-"""As Toxiproxy calls them."""
 
 
 def _cuts_of(streams: Streams) -> list[str]:
-    """The names of the toxics that cut them. Those of one kind stand side by side, upstream first."""
+    """Return the names of the cut toxics, grouped by kind, upstream first."""
     both = list(zip(STREAMS, streams, strict=True))
     return [
         f"{name}_{stream}"
@@ -135,25 +134,29 @@ def _cuts_of(streams: Streams) -> list[str]:
 
 
 def _toxics(streams: Streams) -> dict[str, dict[str, Any]]:
-    """The toxics that make up the states of both streams, by name: cuts first."""
+    """Return the toxics of both streams by name, cuts first."""
     kinds = {name: (type, attributes) for toxics in CUTS.values() for type, name, attributes in toxics}
-    made: dict[str, dict[str, Any]] = {}
-    for full in _cuts_of(streams):
-        name, _, stream = full.rpartition("_")
+    by_name: dict[str, dict[str, Any]] = {}
+    for full_name in _cuts_of(streams):
+        name, _, stream = full_name.rpartition("_")
         type, attributes = kinds[name]
-        made[full] = {"type": type, "stream": stream, "attributes": attributes}
+        by_name[full_name] = {"type": type, "stream": stream, "attributes": attributes}
     for stream, state in zip(STREAMS, streams, strict=True):
-        assert not state.noisy, "a proxy of TCP streams knows no messages"
+        assert not state.noisy, "a TCP proxy cannot inject per-message noise"
         if state.latency_ms or state.jitter_ms:
             attributes = {"latency": state.latency_ms, "jitter": state.jitter_ms}
-            made[f"delay_{stream}"] = {"type": "latency", "stream": stream, "attributes": attributes}
+            by_name[f"delay_{stream}"] = {"type": "latency", "stream": stream, "attributes": attributes}
         if state.rate_kib_s is not None:
-            made[f"limit_{stream}"] = {"type": "bandwidth", "stream": stream, "attributes": {"rate": state.rate_kib_s}}
-    return made
+            by_name[f"limit_{stream}"] = {
+                "type": "bandwidth",
+                "stream": stream,
+                "attributes": {"rate": state.rate_kib_s},
+            }
+    return by_name
 
 
 def read_back(proxy: Mapping[str, Any]) -> LinkState:
-    """A link's state from what the server says of its proxy: that of the stream up."""
+    """Parse the upstream link state from Toxiproxy's description of a proxy."""
     toxics = {toxic["name"]: toxic["attributes"] for toxic in proxy["toxics"]}
     cut = next((mode for mode in (Mode.BLACKHOLE, Mode.HOLD) if f"{mode}_upstream" in toxics), None)
     return LinkState(

@@ -1,8 +1,7 @@
-"""One Toxiproxy server of our own, and how to speak to it through toxiproxy-python.
+"""A managed Toxiproxy server, controlled through toxiproxy-python 0.1.1.
 
-The library keeps host and port on a class, has no timeout and takes a 5xx for a success. All three are mended here and
-nowhere else. `faults.batched_http`, which times out and raises, replaces the library's module-level `requests`. A lock
-ties the class to one server during a call. Written for toxiproxy-python 0.1.1.
+The library has no timeout and treats 5xx as success, so `faults.batched_http` replaces its `requests`. It also stores
+the server address on a class, so a lock guards each call.
 """
 
 from __future__ import annotations
@@ -36,10 +35,10 @@ T = TypeVar("T")
 
 
 class ToxiproxyError(UserError):
-    """The server does not answer, or refuses what it is asked."""
+    """Toxiproxy did not respond, or rejected a request."""
 
 
-_ADDRESSING = threading.RLock()
+_ADDRESS_LOCK = threading.RLock()
 _REQUESTS = Requests()
 replace(toxiproxy.api, "requests", _REQUESTS, version="toxiproxy-python 0.1.1")
 
@@ -63,9 +62,8 @@ class ToxiproxyServer:
         self._start_deadline_s = start_deadline_s
         self._process: ManagedProcess | None = None
         self._discard: DiscardServer | None = None
-        self._read_bytes = 0
-        """Up to there `ran_out_of_files` has read the log."""
-        self._over = False
+        self._log_offset = 0
+        self._stopped = False
 
     @property
     def pid(self) -> int | None:
@@ -73,50 +71,52 @@ class ToxiproxyServer:
 
     @property
     def is_over(self) -> bool:
-        """Whether it was stopped for good."""
-        return self._over
+        """Whether `stop` was called."""
+        return self._stopped
 
     @property
     def has_ended(self) -> bool:
-        """Whether its process has, although nobody stopped it."""
-        return self._process is not None and not self._process.alive and not self._over
+        """Whether the process exited unexpectedly."""
+        return self._process is not None and not self._process.alive and not self._stopped
 
     def ran_out_of_files(self) -> bool:
-        """Whether it has logged that since this was last called. A link that could not accept for that never does
-        again, and its proxy still counts as enabled."""
-        if self._log.stat().st_size == self._read_bytes:
+        """Return whether Toxiproxy logged "too many open files" since the last call.
+
+        The affected proxy never accepts again, although it still shows as enabled.
+        """
+        if self._log.stat().st_size == self._log_offset:
             return False
         with self._log.open("rb") as log:
-            log.seek(self._read_bytes)
-            said = log.read()
-            self._read_bytes = log.tell()
-        return b"too many open files" in said
+            log.seek(self._log_offset)
+            output = log.read()
+            self._log_offset = log.tell()
+        return b"too many open files" in output
 
     @property
     def nowhere(self) -> Address:
-        """An upstream that accepts connections and drops what it is sent, in place of a node that is down."""
+        """The address of a discard server that stands in for a dead node."""
         self._discard = self._discard or DiscardServer()
         return self._discard.address
 
     def start(self) -> None:
         argv = [str(self._binary), "-host", self._api.host, "-port", str(self._api.port)]
         self._process = launch_program(argv, env={"LOG_LEVEL": "warn"}, output=self._log, name="toxiproxy")
-        self._wait_until_ours_answers(self._process)
+        self._wait_until_listening(self._process)
         self._populate(self._routes)
         missing = {str(route.link) for route in self._routes} - set(self.proxies())
         if missing:
             raise ToxiproxyError(f"Toxiproxy did not create {', '.join(sorted(missing))}; see {self._log}")
 
     def stop(self) -> None:
-        """Stop for good: healing a link afterwards does not bring the server back."""
-        self._over = True
+        """Stop the server permanently. Later healing does not restart it."""
+        self._stopped = True
         self._kill()
         if self._discard is not None:
             self._discard.close()
 
     def restart(self) -> None:
-        """A new process on the same port with the same routes and no toxics."""
-        if self._over:
+        """Start a new process with the same port and routes, and no toxics."""
+        if self._stopped:
             raise ToxiproxyError(f"Toxiproxy at {self._api} was stopped")
         self._kill()
         self.start()
@@ -136,11 +136,11 @@ class ToxiproxyServer:
             try:
                 return request()
             except NO_RESPONSE as error:
-                why = str(error).partition("\n")[0]
-                raise ToxiproxyError(f"Toxiproxy at {self._api} does not answer as it should: {why}") from error
+                reason = str(error).partition("\n")[0]
+                raise ToxiproxyError(f"Toxiproxy at {self._api} does not answer as it should: {reason}") from error
 
     def call_ahead(self, requests: Iterable[Callable[[], object]]) -> None:
-        """Make these calls in order, without waiting for the answers in between. Raises ToxiproxyError."""
+        """Pipeline these calls in order. Raises ToxiproxyError."""
 
         def together() -> None:
             with _REQUESTS.together(self._api):
@@ -150,15 +150,15 @@ class ToxiproxyServer:
         self.call(together)
 
     def proxies(self) -> dict[str, dict[str, Any]]:
-        """Every proxy with its toxics, as the server has them now."""
+        """Fetch all proxies with their toxics."""
         return dict(self.call(lambda: APIConsumer.get("/proxies").json()))
 
     def reset(self) -> None:
-        """Enable every proxy and take away all toxics, in one call."""
+        """Enable all proxies and remove all toxics in one call."""
         self.call(Toxiproxy().reset)
 
     def renew(self, routes: Collection[Route]) -> None:
-        """Replace the proxies of these links by new ones, which have no toxics and refuse connections."""
+        """Recreate these proxies, disabled and without toxics."""
         self.call_ahead(partial(APIConsumer.delete, f"/proxies/{route.link}") for route in routes)
         self._populate(routes, enabled=False)
 
@@ -171,23 +171,26 @@ class ToxiproxyServer:
         self.call(lambda: APIConsumer.post("/populate", json=proxies))
 
     def is_suspended(self) -> bool:
-        """Whether a signal such as SIGSTOP has suspended the process."""
+        """Return whether a signal such as SIGSTOP has suspended the process."""
         try:
             return self.pid is not None and psutil.Process(self.pid).status() == psutil.STATUS_STOPPED
         except psutil.Error:
             return False
 
-    def _wait_until_ours_answers(self, process: ManagedProcess) -> None:
-        """A server whose API port is taken only logs that and lives on, so an answer may come from another process."""
+    def _wait_until_listening(self, process: ManagedProcess) -> None:
+        """Wait until this process listens on the API port.
+
+        An HTTP check could reach another process: if the port is taken, Toxiproxy only logs that.
+        """
         deadline = time.monotonic() + self._start_deadline_s
         while process.alive and time.monotonic() < deadline:
             if self._listens(process):
                 return
             time.sleep(0.002)
         process.kill()
-        said = self._log.read_text(errors="replace").splitlines()[-1:] if self._log.exists() else []
-        why = "".join(said) or "it printed nothing"
-        raise ToxiproxyError(f"{self._binary} did not start on {self._api}: {why}; see {self._log}")
+        output = self._log.read_text(errors="replace").splitlines()[-1:] if self._log.exists() else []
+        reason = "".join(output) or "it printed nothing"
+        raise ToxiproxyError(f"{self._binary} did not start on {self._api}: {reason}; see {self._log}")
 
     def _listens(self, process: ManagedProcess) -> bool:
         try:
@@ -198,6 +201,6 @@ class ToxiproxyServer:
 
     @contextlib.contextmanager
     def _addressed(self) -> Iterator[None]:
-        with _ADDRESSING:
+        with _ADDRESS_LOCK:
             Toxiproxy().update_api_consumer(*self._api)
             yield

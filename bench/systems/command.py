@@ -1,12 +1,7 @@
-"""Any program on the bench, by a command that starts a node of it, and by what a description says of it.
+"""The adapter for any program that a TOML file or `--command` describes.
 
-The description is a file like ``mydb.toml`` (`bench.systems.description`), or `--command` with `--env` and `--ready`. A
-node listens at the addresses that the command is given as {peer} and {client}. Nobody else learns of them: what it
-sends to a peer's {peer} is led over the link to that peer, and clients reach {client} through the client link, whose
-address is {public}. So every cut is between the same two as with any other system.
-
-A node that has started is known by an address that listens, a URL that answers, or words of its log. What the
-description does not say, nobody knows: such a node has no role, no term and no log, and what needs them is SKIPPED.
+A node listens at {peer} and {client}. The syscall interceptor routes its peer connections through the links, and
+clients connect through the client link at {public}. Scenarios that need something the description omits are SKIPPED.
 """
 
 from __future__ import annotations
@@ -45,135 +40,134 @@ from faults.lifeline import marked, tree
 from faults.links import Address
 from faults.syscalls import available
 
-ASK_TIMEOUT_S = 1.0
-LEFT_DEADLINE_S = 5.0
+QUERY_TIMEOUT_S = 1.0
+CLEANUP_TIMEOUT_S = 5.0
 ADDRESS = re.compile(r"[\w.-]+:\d+")
-OF_A_NODE = "RAFT_BENCH_NODE"
-"""A variable of its environment, by which what a node has left behind is found."""
+NODE_MARK = "RAFT_BENCH_NODE"
+"""The environment variable that identifies a node's descendants."""
 
-CANNOT = {
-    "traces": "it writes down no steps that the bench could read, so it is judged from outside",
-    "lease": "nobody has said that its leaders have leases",
-    "flaws": "nobody has broken a rule of it on purpose",
-    "identity": "nobody has said how a write is asked for again so that it takes effect once",
-    "progress": "nobody has said how a node tells how much it has applied",
-    "batches": "nobody has said how several keys are written at once",
-    "snapshot": "nobody has said how it takes a snapshot",
-    "snapshot_files": "nobody has said which of its files are a snapshot",
-    "lost_files": "nobody has said which kinds of files it has",
-    "join": "nobody has said how a node joins",
-    "leave": "nobody has said how a node leaves",
-    "transfer": "nobody has said how its leader hands over",
-    "redirects": "nobody has said where a node that does not lead sends its clients",
-    "candidates": "nobody has said how a node tells that it stands for election",
-    "snapshot_index": "nobody has said how a node tells which snapshots it has taken",
-    "prometheus": "the alerts are for what Konsul measures",
+UNSUPPORTED = {
+    "traces": "it writes no trace, so only black-box checks apply",
+    "lease": "the description does not cover leader leases",
+    "flaws": "it has no seeded bugs",
+    "identity": "the description does not cover idempotent retries",
+    "progress": "the description does not cover the applied index",
+    "batches": "the description does not cover multi-key writes",
+    "snapshot": "the description does not cover taking snapshots",
+    "snapshot_files": "the description does not cover snapshot files",
+    "lost_files": "the description does not cover data files",
+    "join": "the description does not cover adding nodes",
+    "leave": "the description does not cover removing nodes",
+    "transfer": "the description does not cover leadership transfer",
+    "redirects": "the description does not cover redirects to the leader",
+    "candidates": "the description does not cover the candidate role",
+    "snapshot_index": "the description does not cover the snapshot index",
+    "prometheus": "the alerts need Konsul's metrics",
 }
-UNTOLD_BY_FILES = {
-    "keys": "how a key is written and read; add [put] and [get]",
-    "cas": "how a key is written if nobody else has written it; add [cas]",
-    "leader": "how a node tells who leads; add [leader]",
-    "terms": "how a node tells in which term it is; add term to [leader]",
+HINTS = {
+    "keys": "reads and writes; add [put] and [get]",
+    "cas": "compare-and-set; add [cas]",
+    "leader": "finding the leader; add [leader]",
+    "terms": "terms; add term to [leader]",
 }
-"""What a description may say, and does not."""
 
 
 class CommandSystem(System):
-    """`description` is of nodes that run in `folder`."""
+    """A system defined by a `Description`, whose nodes run in `folder`."""
 
     counts = "byte"
 
     def __init__(self, name: str, description: Description, folder: Path) -> None:
         self.name = name
-        self._described = description
+        self._description = description
         self._folder = folder
         self._session = OwnSession()
         self._nodes: dict[str, _Incarnation] = {}
         self._peers: Mapping[str, NodePlan] = {}
-        self._known_as: dict[str, str] = {}
-        """Which node names itself so."""
+        self._names_by_id: dict[str, str] = {}
+        """Node names by the ID that each node reports for itself."""
 
     def why_unsupported(self, need: str) -> str | None:
-        described = self._described
-        told = {
-            "keys": described.put,
-            "cas": described.cas,
-            "leader": described.leader,
-            "terms": described.leader and described.leader.term,
+        description = self._description
+        configured = {
+            "keys": description.put,
+            "cas": description.cas,
+            "leader": description.leader,
+            "terms": description.leader and description.leader.term,
         }
-        if need in told:
-            return None if told[need] else f"nobody has said {UNTOLD_BY_FILES[need]} to a file for --system"
-        return CANNOT.get(need)
+        if need in configured:
+            return None if configured[need] else f"the description does not cover {HINTS[need]} to a file for --system"
+        return UNSUPPORTED.get(need)
 
     # Processes
 
     def fetch(self, progress: Progress) -> Path:
-        """Its program, if the command names one that is there. Raises UserError."""
-        if (barred := available()) is not None:
-            raise UserError(f"a command cannot be led over links here: {barred}")
-        named = shlex.split(self._described.command)[0]
-        found = shutil.which(self._folder / named if "/" in named else named)
-        if found is None and "/" not in named:
-            raise UserError(f"there is no program {named} on PATH")
-        if found is None:
-            what = "is no program that may be run" if (self._folder / named).exists() else "is not there"
-            raise UserError(f"{self._folder / named} {what}")
-        return Path(found).absolute()
+        """Return the path of the command's executable. Raises UserError."""
+        if (reason := available()) is not None:
+            raise UserError(f"cannot intercept the command's system calls: {reason}")
+        program = shlex.split(self._description.command)[0]
+        executable = shutil.which(self._folder / program if "/" in program else program)
+        if executable is None and "/" not in program:
+            raise UserError(f"there is no program {program} on PATH")
+        if executable is None:
+            problem = "is not executable" if (self._folder / program).exists() else "is not there"
+            raise UserError(f"{self._folder / program} {problem}")
+        return Path(executable).absolute()
 
     def start(
         self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], founds: bool, stream: logging.Handler
     ) -> ProgramProcess:
-        described, program = self._described, self.fetch(lambda _: None)
+        description, program = self._description, self.fetch(lambda _: None)
         node.data.mkdir(parents=True, exist_ok=True)
         try:
-            fields = fields_of(node, peers, described)
-            argv = [str(program), *(filled(word, fields) for word in shlex.split(described.command)[1:])]
-            env = {name: filled(value, fields) for name, value in described.env.items()}
-            usual = "{client}" if "{client" in f"{described.command}{described.env}" else "{peer}"
-            ready = filled(described.ready or usual, fields)
+            fields = fields_of(node, peers, description)
+            argv = [str(program), *(filled(word, fields) for word in shlex.split(description.command)[1:])]
+            env = {name: filled(value, fields) for name, value in description.env.items()}
+            default_ready = "{client}" if "{client" in f"{description.command}{description.env}" else "{peer}"
+            ready = filled(description.ready or default_ready, fields)
         except UserError as error:
             raise UserError(f"{self.name}: {error}") from None
-        told = {**os.environ, **env, OF_A_NODE: str(node.folder)}
-        found = _Incarnation(argv, node, told, self._folder, stream, ready)
-        self._nodes[node.name] = found
+        full_env = {**os.environ, **env, NODE_MARK: str(node.folder)}
+        incarnation = _Incarnation(argv, node, full_env, self._folder, stream, ready)
+        self._nodes[node.name] = incarnation
         self._peers = peers
-        return found
+        return incarnation
 
     def answers(self, node: NodePlan) -> bool:
-        found = self._nodes.get(node.name)
-        return found is not None and found.is_ready(self._session.requests)
+        incarnation = self._nodes.get(node.name)
+        return incarnation is not None and incarnation.is_ready(self._session.requests)
 
     def silence(self, node: NodePlan) -> str:
-        found = self._nodes.get(node.name)
-        return "" if found is None else found.silence()
+        incarnation = self._nodes.get(node.name)
+        return "" if incarnation is None else incarnation.silence()
 
-    # What clients ask
+    # Client requests
 
     def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> CommandConnection:
-        return CommandConnection(self._described, node.client, timeout_s)
+        return CommandConnection(self._description, node.client, timeout_s)
 
     def examples(self, node: NodePlan) -> Sequence[str]:
-        if self._described.put is None:
+        if self._description.put is None:
             return (f"clients reach {node.name} at {node.client}",)
-        return tuple(self._curl(node, asked) for asked in (Put("greeting", "hello"), Get("greeting")))
+        return tuple(self._curl(node, request) for request in (Put("greeting", "hello"), Get("greeting")))
 
-    def _curl(self, node: NodePlan, asked: Request) -> str:
-        request = request_of(self._described, asked)
-        method = ["-X", request.method] if request.method != "GET" else []
-        headers = [word for name, value in request.headers.items() for word in ("-H", f"{name}: {value}")]
-        body = ["-d", request.body.decode()] if request.body else []
-        return shlex.join(["curl", *method, *headers, *body, f"http://{node.client}{request.path}"])
+    def _curl(self, node: NodePlan, request: Request) -> str:
+        http = request_of(self._description, request)
+        method = ["-X", http.method] if http.method != "GET" else []
+        headers = [word for name, value in http.headers.items() for word in ("-H", f"{name}: {value}")]
+        body = ["-d", http.body.decode()] if http.body else []
+        return shlex.join(["curl", *method, *headers, *body, f"http://{node.client}{http.path}"])
 
     def put_request(self, key: str, value: str) -> bytes:
-        return as_bytes(request_of(self._described, Put(key, value)))
+        return as_bytes(request_of(self._description, Put(key, value)))
 
-    # What a node says of itself
+    # Node status
 
     def status(self, node: NodePlan) -> NodeStatus | None:
-        """Its members are those that it was started with: nobody can change them."""
+        """Return the node's status. Membership is fixed at startup."""
         if not self.answers(node):
             return None
-        leader = self._leader(node) if self._described.leader is not None else Leader()
+        leader = self._leader(node) if self._description.leader is not None else Leader()
         if leader is None:
             return None
         return NodeStatus(
@@ -185,48 +179,52 @@ class CommandSystem(System):
         )
 
     def _leader(self, node: NodePlan) -> Leader | None:
-        """As the node says; None if it says nothing that can be read."""
-        asked = self._described.leader
-        assert asked is not None
+        """Query the node for its leader. Return None without a valid response."""
+        query = self._description.leader
+        assert query is not None
         try:
-            said = self._answer(node, asked)
-            name, me, term = (found_in(said, place) if place else None for place in (asked.name, asked.me, asked.term))
-            name = said.decode().strip() if not asked.name else name
+            content = self._query(node, query)
+            name, me, term = (found_in(content, path) if path else None for path in (query.name, query.me, query.term))
+            name = content.decode().strip() if not query.name else name
             if me is not None:
-                self._known_as[str(me)] = node.name
-            return Leader(self._named(str(name or "")), int(term or 0))
+                self._names_by_id[str(me)] = node.name
+            return Leader(self._resolve_name(str(name or "")), int(term or 0))
         except (requests.RequestException, OSError, subprocess.SubprocessError, msgspec.MsgspecError, ValueError):
             return None
 
-    def _answer(self, node: NodePlan, asked: LeaderRequest) -> bytes:
-        if not asked.command:
-            url = f"http://{node.http}{asked.path}"
-            answer = self._session.requests.request(asked.method, url, json=asked.body, timeout=ASK_TIMEOUT_S)
-            return answer.content
-        fields = fields_of(node, self._peers, self._described)
-        argv = [filled(word, fields) for word in shlex.split(asked.command)]
-        return subprocess.run(argv, cwd=self._folder, capture_output=True, timeout=ASK_TIMEOUT_S, check=True).stdout
+    def _query(self, node: NodePlan, query: LeaderRequest) -> bytes:
+        if not query.command:
+            url = f"http://{node.http}{query.path}"
+            response = self._session.requests.request(query.method, url, json=query.body, timeout=QUERY_TIMEOUT_S)
+            return response.content
+        fields = fields_of(node, self._peers, self._description)
+        argv = [filled(word, fields) for word in shlex.split(query.command)]
+        return subprocess.run(argv, cwd=self._folder, capture_output=True, timeout=QUERY_TIMEOUT_S, check=True).stdout
 
-    def _named(self, said: str) -> str | None:
-        """The node that is called so, or that lives there."""
-        if said in self._peers:
-            return said
-        at = {str(address): name for name, peer in self._peers.items() for address in addresses_of(peer).values()}
-        return self._known_as.get(said) or next((at[each] for each in ADDRESS.findall(said) if each in at), None)
+    def _resolve_name(self, identifier: str) -> str | None:
+        """Resolve a name, ID or address to a node name."""
+        if identifier in self._peers:
+            return identifier
+        by_address = {
+            str(address): name for name, peer in self._peers.items() for address in addresses_of(peer).values()
+        }
+        return self._names_by_id.get(identifier) or next(
+            (by_address[each] for each in ADDRESS.findall(identifier) if each in by_address), None
+        )
 
     def messages_sent(self, node: NodePlan) -> Mapping[Address, int] | None:
-        found = self._nodes.get(node.name)
-        return None if found is None else found.sent()
+        incarnation = self._nodes.get(node.name)
+        return None if incarnation is None else incarnation.sent()
 
 
 class Leader(NamedTuple):
     name: str | None = None
-    """None if there is none, or nobody knows."""
+    """None if there is no known leader."""
     term: int = 0
 
 
 class _Incarnation(ProgramProcess):
-    """One incarnation of a node; `ready` is what tells that it has started."""
+    """One incarnation of a node. `ready` is the address, URL or log text that signals readiness."""
 
     def __init__(
         self,
@@ -239,51 +237,51 @@ class _Incarnation(ProgramProcess):
     ) -> None:
         self._ready, self._is_ready = ready, False
         self._folder = node.folder
-        super().__init__(argv, node=node, stream=stream, env=env, read=self._heard, folder=folder)
+        super().__init__(argv, node=node, stream=stream, env=env, read=self._parse_line, folder=folder)
 
-    def _heard(self, line: str) -> Line:
-        self._is_ready = self._is_ready or (self._ready in line and not self._asked)
+    def _parse_line(self, line: str) -> Line:
+        self._is_ready = self._is_ready or (self._ready in line and not self._is_polled)
         return Line(line)
 
     @property
-    def _asked(self) -> bool:
-        """Whether it is asked if it is ready, and does not say so by itself."""
+    def _is_polled(self) -> bool:
+        """Whether readiness is polled over the network instead of read from the log."""
         return self._ready.startswith("http://") or ADDRESS.fullmatch(self._ready) is not None
 
     def is_ready(self, session: requests.Session) -> bool:
-        if not self._is_ready and self._asked:
-            self._is_ready = self._answers(session)
+        if not self._is_ready and self._is_polled:
+            self._is_ready = self._poll(session)
         return self._is_ready
 
-    def _answers(self, session: requests.Session) -> bool:
+    def _poll(self, session: requests.Session) -> bool:
         try:
             if self._ready.startswith("http://"):
-                return session.get(self._ready, timeout=ASK_TIMEOUT_S).ok
-            with socket.create_connection(Address.parse(self._ready), timeout=ASK_TIMEOUT_S):
+                return session.get(self._ready, timeout=QUERY_TIMEOUT_S).ok
+            with socket.create_connection(Address.parse(self._ready), timeout=QUERY_TIMEOUT_S):
                 return True
         except (OSError, requests.RequestException):
             return False
 
     def silence(self) -> str:
-        """What it has not done so far that it was waited for, and what it did instead."""
-        if not self._asked:
+        """Describe the unmet readiness condition."""
+        if not self._is_polled:
             return f"it has not written {self._ready!r}"
-        listens = ", ".join(sorted(self._listens())) or "no address"
+        listens = ", ".join(sorted(self._listen_addresses())) or "no address"
         return f"nothing answers at {self._ready}; it listens at {listens}"
 
-    def _listens(self) -> set[str]:
-        found = set()
+    def _listen_addresses(self) -> set[str]:
+        addresses = set()
         for process in tree(self.process.pid):
             with contextlib.suppress(psutil.Error):
                 connections = process.net_connections("tcp")
-                found |= {str(Address(*each.laddr)) for each in connections if each.status == psutil.CONN_LISTEN}
-        return found
+                addresses |= {str(Address(*tcp.laddr)) for tcp in connections if tcp.status == psutil.CONN_LISTEN}
+        return addresses
 
     def ended(self) -> None:
-        """Ends what it has started and left behind, in whatever process group that is."""
-        deadline_s = time.monotonic() + LEFT_DEADLINE_S
-        while (left := started_by(self._folder)) and time.monotonic() < deadline_s:
-            for process in left:
+        """Kill the node's remaining descendants, in any process group."""
+        deadline_s = time.monotonic() + CLEANUP_TIMEOUT_S
+        while (survivors := started_by(self._folder)) and time.monotonic() < deadline_s:
+            for process in survivors:
                 with contextlib.suppress(psutil.Error):
                     process.kill()
             time.sleep(0.01)
@@ -291,58 +289,58 @@ class _Incarnation(ProgramProcess):
 
 
 def started_by(folder: Path) -> list[psutil.Process]:
-    """What a node whose folder this is has started, and still runs."""
-    return marked(OF_A_NODE, str(folder))
+    """Return the live processes started by the node that owns this folder."""
+    return marked(NODE_MARK, str(folder))
 
 
 class CommandConnection:
     """A `bench.systems.protocol.Connection`. It follows no redirect."""
 
-    def __init__(self, described: Description, client: Address, timeout_s: float) -> None:
-        self._described, self._client, self._timeout_s = described, client, timeout_s
+    def __init__(self, description: Description, client: Address, timeout_s: float) -> None:
+        self._description, self._client, self._timeout_s = description, client, timeout_s
         self._session = new_session()
 
-    def call(self, asked: Request) -> Response:
-        """Raises UnsupportedError for what nobody has said how to ask."""
-        request = request_of(self._described, asked)
+    def call(self, request: Request) -> Response:
+        """Send the request. Raises UnsupportedError if the description has no template for it."""
+        http = request_of(self._description, request)
         try:
-            answer = self._session.request(
-                request.method,
-                f"http://{self._client}{request.path}",
-                # As text a header could have no letter beyond Latin-1, and a value may stand there.
-                headers={name: value.encode() for name, value in request.headers.items()},
-                data=request.body,
+            response = self._session.request(
+                http.method,
+                f"http://{self._client}{http.path}",
+                # Encode here: a header may contain the value, and str headers are limited to Latin-1.
+                headers={name: value.encode() for name, value in http.headers.items()},
+                data=http.body,
                 timeout=self._timeout_s,
                 allow_redirects=False,
             )
         except requests.RequestException as error:
-            # Through a proxy a dead node looks like one that took the request and fell silent: nothing is certain.
+            # Behind a proxy, a dead node looks like one that received the request and never responded.
             return Response(Outcome.UNKNOWN, type(error).__name__)
-        return parse_response(self._described, asked, answer.status_code, answer.content)
+        return parse_response(self._description, request, response.status_code, response.content)
 
     def close(self) -> None:
         self._session.close()
 
 
-# The fields of a command
+# Template fields
 
 
 def addresses_of(node: NodePlan) -> dict[str, Address]:
     return {"peer": node.raft, "client": node.http, "public": node.client}
 
 
-def fields_of(node: NodePlan, peers: Mapping[str, NodePlan], described: Description) -> dict[str, str]:
-    """What stands for each field (`bench.systems.description.FIELDS`), asked of this node or of another."""
-    fields = _own(node, peers)
+def fields_of(node: NodePlan, peers: Mapping[str, NodePlan], description: Description) -> dict[str, str]:
+    """Return the values of the template fields (`bench.systems.description.FIELDS`) for this node."""
+    fields = _node_fields(node, peers)
     for name, peer in peers.items():
-        fields |= {f"{field}:{name}": value for field, value in _own(peer, peers).items()}
-    each = {name: filled(described.each, _own(peer, peers)) for name, peer in peers.items()}
-    fields["members"] = described.separator.join(each.values())
-    fields["peers"] = described.separator.join(words for name, words in each.items() if name != node.name)
+        fields |= {f"{field}:{name}": value for field, value in _node_fields(peer, peers).items()}
+    each = {name: filled(description.each, _node_fields(peer, peers)) for name, peer in peers.items()}
+    fields["members"] = description.separator.join(each.values())
+    fields["peers"] = description.separator.join(text for name, text in each.items() if name != node.name)
     return fields
 
 
-def _own(node: NodePlan, peers: Mapping[str, NodePlan]) -> dict[str, str]:
+def _node_fields(node: NodePlan, peers: Mapping[str, NodePlan]) -> dict[str, str]:
     fields = {"node": node.name, "n": str(list(peers).index(node.name) + 1), "data": str(node.data)}
     for name, address in addresses_of(node).items():
         fields |= {name: str(address), f"{name}.host": address.host, f"{name}.port": str(address.port)}
@@ -350,6 +348,6 @@ def _own(node: NodePlan, peers: Mapping[str, NodePlan]) -> dict[str, str]:
 
 
 def command_system_name(command: str, env: Mapping[str, str], ready: str) -> str:
-    """The name of a system that was described on the command line, from here."""
-    told = Typed(command=command, env=dict(env), ready=ready, folder=str(Path.cwd()))
-    return f"{COMMAND}{WHICH}{msgspec.json.encode(told).decode()}"
+    """Encode the command-line options and the current folder as a system name."""
+    options = Typed(command=command, env=dict(env), ready=ready, folder=str(Path.cwd()))
+    return f"{COMMAND}{WHICH}{msgspec.json.encode(options).decode()}"

@@ -1,7 +1,6 @@
-"""What a described system is asked over HTTP, and what its answers mean to a client. Pure.
+"""HTTP requests and response parsing for a described system. No I/O.
 
-The description has a template for each question (`bench.systems.description`). Whatever an answer does not say for
-certain is UNKNOWN.
+An ambiguous response has the outcome UNKNOWN.
 """
 
 from __future__ import annotations
@@ -19,7 +18,6 @@ from bench.systems.description import CasRequest, Description, GetRequest, Reque
 from bench.systems.templates import filled, filled_table
 
 MISMATCH = "cas mismatch"
-"""What the bench calls a refusal by the store itself."""
 SUCCESSFUL, REDIRECTIONS = range(200, 300), range(300, 400)
 JSON = {"Content-Type": "application/json"}
 
@@ -31,20 +29,20 @@ class HttpRequest(NamedTuple):
     body: bytes
 
 
-def template_of(described: Description, asked: Request) -> RequestSpec:
-    """Raises UnsupportedError for a question that the description has no words for."""
-    found = {Get: described.get, Put: described.put, Cas: described.cas}.get(type(asked))
-    if found is None:
-        raise UnsupportedError(f"nobody has said by which request it is asked: {asked}")
-    return found
+def template_of(description: Description, request: Request) -> RequestSpec:
+    """Return the request's template. Raises UnsupportedError if there is none."""
+    template = {Get: description.get, Put: description.put, Cas: description.cas}.get(type(request))
+    if template is None:
+        raise UnsupportedError(f"the description has no template for {request}")
+    return template
 
 
-def request_of(described: Description, asked: Request) -> HttpRequest:
-    """Raises UnsupportedError."""
-    template = template_of(described, asked)
-    texts: dict[str, object] = {"key": getattr(asked, "key", ""), "value": getattr(asked, "value", "")}
+def request_of(description: Description, request: Request) -> HttpRequest:
+    """Build the HTTP request from its template. Raises UnsupportedError."""
+    template = template_of(description, request)
+    texts: dict[str, object] = {"key": getattr(request, "key", ""), "value": getattr(request, "value", "")}
     fields = texts | {f"{name}:base64": b64encode(str(text).encode()).decode() for name, text in texts.items()}
-    fields["expected"] = getattr(asked, "expected_index", 0)
+    fields["expected"] = getattr(request, "expected_index", 0)
     path = filled(template.path, {name: quote(str(value), safe="") for name, value in fields.items()})
     headers = {name: filled(value, fields) for name, value in template.headers.items()}
     if template.body is None or isinstance(template.body, str):
@@ -54,30 +52,30 @@ def request_of(described: Description, asked: Request) -> HttpRequest:
 
 
 def as_bytes(request: HttpRequest) -> bytes:
-    """The whole request, for a caller that writes it to a socket."""
+    """Serialize the request as HTTP/1.1."""
     headers = {"Host": "localhost", "Content-Length": len(request.body), **request.headers}
     lines = (f"{request.method} {request.path} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items()))
     return "\r\n".join((*lines, "", "")).encode() + request.body
 
 
-def parse_response(described: Description, asked: Request, status: int, content: bytes) -> Response:
-    """What an answer tells the client about its question."""
-    template = template_of(described, asked)
+def parse_response(description: Description, request: Request, status: int, content: bytes) -> Response:
+    """Convert an HTTP response to the operation's outcome."""
+    template = template_of(description, request)
     if isinstance(template, GetRequest) and status in template.absent:
         return Response(Outcome.OK)
     if isinstance(template, CasRequest) and status in template.mismatch:
         return Response(Outcome.FAILED, MISMATCH)
     if status not in (template.done or SUCCESSFUL):
-        surely_not = status in template.never or status in REDIRECTIONS
-        return Response(Outcome.FAILED if surely_not else Outcome.UNKNOWN, f"status {status}")
+        rejected = status in template.never or status in REDIRECTIONS
+        return Response(Outcome.FAILED if rejected else Outcome.UNKNOWN, f"status {status}")
     try:
-        return _done(template, content)
+        return _parse_success(template, content)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
         return Response(Outcome.UNKNOWN, f"status {status}, and an answer that cannot be read: {error}")
 
 
-def _done(template: RequestSpec, content: bytes) -> Response:
-    """Raises ValueError and its like."""
+def _parse_success(template: RequestSpec, content: bytes) -> Response:
+    """Parse the body of a successful response. Raises ValueError or a decoding error."""
     if isinstance(template, CasRequest) and template.succeeded and not found_in(content, template.succeeded):
         return Response(Outcome.FAILED, MISMATCH)
     index = found_in(content, template.index) if template.index else None
@@ -90,17 +88,19 @@ def _done(template: RequestSpec, content: bytes) -> Response:
     )
 
 
-def found_in(content: bytes, place: str) -> Any:
-    """What stands there in an answer of JSON, None if nothing does; without a place the whole answer as a text. Raises
-    ValueError and its like."""
-    if not place:
+def found_in(content: bytes, json_path: str) -> Any:
+    """Return the JSON value at a dotted path, or None if it is missing.
+
+    An empty path selects the whole body as text. Raises ValueError or a decoding error.
+    """
+    if not json_path:
         return content.decode()
-    found = msgspec.json.decode(content)
-    for step in place.split("."):
-        if isinstance(found, dict):
-            found = found.get(step)
-        elif isinstance(found, list) and step.isdigit():
-            found = found[int(step)] if int(step) < len(found) else None
+    element = msgspec.json.decode(content)
+    for step in json_path.split("."):
+        if isinstance(element, dict):
+            element = element.get(step)
+        elif isinstance(element, list) and step.isdigit():
+            element = element[int(step)] if int(step) < len(element) else None
         else:
             return None
-    return found
+    return element

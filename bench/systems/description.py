@@ -1,7 +1,7 @@
-"""What a file like ``mydb.toml`` says of a system. Only `command` has to be there.
+"""The schema of a system's TOML file.
 
-What is not said is not pretended: without `[leader]` nobody knows who leads, and without `[put]` and `[get]` clients
-have nothing to ask. Each mistake is told in a sentence, with its place.
+Only `command` is required. Without `[leader]` the leader is unknown, and without `[put]` and `[get]` there is no
+workload. JSON paths are dotted, as in ``kvs.0.value``.
 """
 
 from __future__ import annotations
@@ -18,23 +18,23 @@ from faults.errors import UserError
 
 D = TypeVar("D", bound="Description")
 
-LARGEST_BYTES = 1024 * 1024
+MAX_FILE_BYTES = 1024 * 1024
 ADDRESSES = {
-    "peer": "where it has to listen for the other nodes",
-    "client": "where it has to listen for clients",
-    "public": "where clients reach it, to be told to them: its client link, which leads to {client}",
+    "peer": "the listen address for peers",
+    "client": "the listen address for clients",
+    "public": "the address to advertise to clients: the client link, which forwards to {client}",
 }
-"""Each also as `.host` and `.port`, and of another node, as in {peer:n2}."""
+"""Address fields. Each also has `.host` and `.port`, and can refer to another node, as in {peer:n2}."""
 FIELDS = {
     "node": "the node's name",
     "n": "its number, from 1",
-    "data": "a folder of its own, which is there, and which lasts when it is killed",
-    "peers": "the other nodes, each as `each` says",
+    "data": "its data folder, which the bench creates and keeps across restarts",
+    "peers": "the other nodes, formatted by `each`",
     "members": "all nodes, in the same way",
     **ADDRESSES,
     **{f"{name}.{part}": part for name in ADDRESSES for part in ("host", "port")},
 }
-"""What may stand in braces in the command and its environment."""
+"""The template fields of the command and its environment."""
 Statuses = tuple[Annotated[int, msgspec.Meta(ge=100, le=599)], ...]
 
 
@@ -43,49 +43,49 @@ class _Table(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
 
 class RequestSpec(_Table, frozen=True, kw_only=True):
-    """One HTTP request, sent to {public}, and what its answer means."""
+    """The template of an HTTP request to {public}, and the rules for parsing its response."""
 
     path: str
     method: str = "GET"
     body: str | dict[str, Any] | None = None
-    """A text is sent as it is, a table as JSON."""
+    """A string is sent verbatim, a table as JSON."""
     headers: dict[str, str] = {}
     done: Statuses = ()
-    """Which statuses say that it was done; without them, 200 to 299."""
+    """Statuses that mean success. Default: 200 to 299."""
     never: Statuses = ()
-    """Which say that it was not done and never will be. Redirects say so anyway, and all others leave it open."""
+    """Statuses that mean definite failure, in addition to redirects. All others mean UNKNOWN."""
     index: str = ""
-    """Where in the answer the number stands that grows with each write, of whatever key: an index or a revision."""
+    """The JSON path of the index or revision, which grows with each write to any key."""
 
 
 class PutRequest(RequestSpec, frozen=True, kw_only=True):
-    """Writes {value} under {key}."""
+    """A write of {value} to {key}."""
 
     method: str = "PUT"
 
 
 class CasRequest(PutRequest, frozen=True, kw_only=True):
-    """The same, if the index of the key is still {expected}; 0 means that there is no such key."""
+    """A write that requires the key's index to be {expected}. 0 means that the key must not exist."""
 
     mismatch: Statuses = (409, 412)
-    """Which statuses say that it is not."""
+    """Statuses that mean the comparison failed."""
     succeeded: str = ""
-    """Or where in the answer it stands whether it was."""
+    """Alternatively, the JSON path of a success flag."""
 
 
 class GetRequest(RequestSpec, frozen=True, kw_only=True):
-    """Reads {key}, and promises to see every write that was acknowledged before."""
+    """A linearizable read of {key}."""
 
     value: str = ""
-    """Where in the answer the value stands, as in ``kvs.0.value``; without it the whole answer is the value."""
+    """The JSON path of the value. Default: the whole body."""
     base64: bool = False
-    """Whether it is coded so."""
+    """Whether the value is base64-encoded."""
     absent: Statuses = (404,)
-    """Which statuses say that there is no such key."""
+    """Statuses that mean the key does not exist."""
 
 
 class LeaderRequest(_Table, frozen=True, kw_only=True):
-    """How a node is asked who leads: by HTTP at {client}, or by a command that prints the answer."""
+    """The query for a node's leader: an HTTP request to {client}, or a command that prints the response."""
 
     path: str = ""
     method: str = "GET"
@@ -93,25 +93,24 @@ class LeaderRequest(_Table, frozen=True, kw_only=True):
     """Sent as JSON."""
     command: str = ""
     name: str = ""
-    """Where in the answer the leader is named: as its node, by one of its addresses, or as `me` names it."""
+    """The JSON path of the leader's name, address or ID (see `me`)."""
     me: str = ""
-    """Where the node names itself, if it has a name of its own choice."""
+    """The JSON path of the node's own ID, if the system assigns IDs."""
     term: str = ""
-    """Where the term stands in which it follows that leader. Leave it out if it may be that of another."""
+    """The JSON path of that leader's term. Omit it if the term may belong to another leader."""
 
 
 class Description(_Table, frozen=True, kw_only=True):
-    """Raises UserError for what contradicts itself."""
+    """The top-level table. Raises UserError if it is inconsistent."""
 
     command: str
-    """It is split as a shell does it, and no shell runs it."""
+    """Split by shell rules, but not run by a shell."""
     env: dict[str, str] = {}
     """Added to the environment of the bench."""
     ready: str = ""
-    """What tells that a node has started: an address that listens, a URL that answers, or words of its log. Without it
-    the address where it listens for clients, or for its peers if it has none for clients."""
+    """The readiness check: an address, a URL or log text. Default: {client} if it is used, else {peer}."""
     each: str = "{peer}"
-    """How {peers} and {members} name a node, as in ``{node}=http://{peer}``."""
+    """The format of one node in {peers} and {members}, as in ``{node}=http://{peer}``."""
     separator: str = ","
     put: PutRequest | None = None
     get: GetRequest | None = None
@@ -119,35 +118,35 @@ class Description(_Table, frozen=True, kw_only=True):
     leader: LeaderRequest | None = None
 
     def __post_init__(self) -> None:
-        for place, template, known in self._templates():
+        for location, template, known in self._templates():
             try:
                 check(template, known)
             except UserError as error:
-                raise UserError(f"at {place}: {error}") from None
+                raise UserError(f"at {location}: {error}") from None
         try:
-            words = shlex.split(self.command)
+            argv = shlex.split(self.command)
         except ValueError as error:
             raise UserError(f"at command: {error}") from None
-        if not words:
-            raise UserError("at command: there is none")
+        if not argv:
+            raise UserError("at command: the command is empty")
         for first, other in (("put", "get"), ("get", "put"), ("cas", "get")):
             if getattr(self, first) is not None and getattr(self, other) is None:
-                raise UserError(f"at {first}: there is no [{other}], without which nothing can be judged")
+                raise UserError(f"at {first}: there is no [{other}], which the checks need; add it")
         if self.cas is not None and self.get is not None and not self.get.index:
-            raise UserError("at get: a [cas] needs the index of a key; say where it stands in the answer")
+            raise UserError("at get: a [cas] needs the index of a key; set index to its JSON path")
         if self.leader is not None and bool(self.leader.path) == bool(self.leader.command):
-            raise UserError("at leader: say either the path or the command by which a node is asked")
+            raise UserError("at leader: set either path or command")
 
     def _templates(self) -> Iterator[tuple[str, object, Sequence[str]]]:
-        nodes = list(FIELDS)
-        yield "command", self.command, nodes
-        yield "ready", self.ready, nodes
-        yield "env", self.env, nodes
-        yield "each", self.each, [name for name in nodes if name not in ("peers", "members")]
+        node_fields = list(FIELDS)
+        yield "command", self.command, node_fields
+        yield "ready", self.ready, node_fields
+        yield "env", self.env, node_fields
+        yield "each", self.each, [name for name in node_fields if name not in ("peers", "members")]
         if self.leader is not None:
-            yield "leader.command", self.leader.command, nodes
-        asked = {"get": ["key"], "put": ["key", "value"], "cas": ["key", "value", "expected"]}
-        for name, known in asked.items():
+            yield "leader.command", self.leader.command, node_fields
+        request_fields = {"get": ["key"], "put": ["key", "value"], "cas": ["key", "value", "expected"]}
+        for name, known in request_fields.items():
             request = getattr(self, name)
             if request is not None:
                 yield f"{name}.path", request.path, known
@@ -156,23 +155,23 @@ class Description(_Table, frozen=True, kw_only=True):
 
 
 class Typed(Description, frozen=True, kw_only=True):
-    """What was said on the command line instead of in a file."""
+    """A description given on the command line."""
 
     folder: str
-    """In which the command runs."""
+    """The command's working directory."""
 
 
 def read(file: Path) -> Description:
-    """Raises UserError."""
+    """Load a TOML description. Raises UserError."""
     if not file.is_file():
-        what = "no file" if file.exists() else "not there"
-        raise UserError(f"{file} is {what}; --system names another file, also for a case")
+        problem = "not a file" if file.exists() else "not there"
+        raise UserError(f"{file} is {problem}; --system names another file, also for a case")
     try:
         with file.open("rb") as stream:
-            content = stream.read(LARGEST_BYTES + 1)
-        if len(content) > LARGEST_BYTES:
-            raise UserError(f"{file} has more than {LARGEST_BYTES} bytes, and describes no system")
-        return _as_told(lambda: msgspec.toml.decode(content, type=Description), "TOML")
+            content = stream.read(MAX_FILE_BYTES + 1)
+        if len(content) > MAX_FILE_BYTES:
+            raise UserError(f"{file} has more than {MAX_FILE_BYTES} bytes, too many for a description")
+        return _decode(lambda: msgspec.toml.decode(content, type=Description), "TOML")
     except OSError as error:
         raise UserError(f"{file} cannot be read: {error.strerror}") from error
     except UserError as error:
@@ -180,15 +179,15 @@ def read(file: Path) -> Description:
 
 
 def typed(text: str) -> Typed:
-    """What `Typed` was encoded to. Raises UserError."""
-    return _as_told(lambda: msgspec.json.decode(text, type=Typed), "JSON")
+    """Decode a command-line description from JSON. Raises UserError."""
+    return _decode(lambda: msgspec.json.decode(text, type=Typed), "JSON")
 
 
-def _as_told(decode: Callable[[], D], form: str) -> D:
+def _decode(decode: Callable[[], D], form: str) -> D:
     try:
         return decode()
     except msgspec.ValidationError as error:
-        what, _, place = str(error).partition(" - at `$.")
-        raise UserError(f"at {place.rstrip('`')}: {what}" if place else what) from None
+        problem, _, location = str(error).partition(" - at `$.")
+        raise UserError(f"at {location.rstrip('`')}: {problem}" if location else problem) from None
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise UserError(f"this is no {form}: {error}") from None
+        raise UserError(f"invalid {form}: {error}") from None

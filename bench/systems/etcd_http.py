@@ -1,7 +1,6 @@
-"""What etcd is asked over HTTP, what its answers mean to a client, and what the lines of its log say.
+"""The formats of etcd's HTTP requests, responses and log lines.
 
-Where a write stands is its *revision*, which etcd counts over all keys, and tells with every answer. It is what the
-bench calls an index.
+The bench uses etcd's store-wide *revision* as the index of a write.
 """
 
 from __future__ import annotations
@@ -33,18 +32,17 @@ from bench.core.operations import (
 from bench.systems.program import Line
 
 MISMATCH, NO_KEY = "cas mismatch", "key not found"
-"""What the bench calls a refusal by the store itself."""
-NEVER_DONE = (3, 5, 6, 7, 9, 11, 12, 16)
-"""The codes of gRPC that etcd answers with only when nothing has happened: invalid argument, not found, and so on.
+DEFINITE_FAILURE_CODES = (3, 5, 6, 7, 9, 11, 12, 16)
+"""gRPC codes that guarantee the request had no effect, such as invalid argument and not found.
 
-Not 8, resource exhausted: with "database space exceeded" a member answers a write that it has carried out."""
+Excludes 8 (resource exhausted): etcd can return "database space exceeded" for a write that it applied.
+"""
 
 LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warn": logging.WARNING}
-"""Of its log; any other is an error."""
-USUAL = ("ts", "level", "msg", "caller")
-"""The fields of every line of its log."""
+"""Log levels. All others map to ERROR."""
+STANDARD_LOG_FIELDS = ("ts", "level", "msg", "caller")
 
-# What it is asked
+# Requests
 
 
 class HttpRequest(NamedTuple):
@@ -52,20 +50,20 @@ class HttpRequest(NamedTuple):
     body: Mapping[str, Any]
 
 
-def request_of(asked: WriteRequest | ReadRequest) -> HttpRequest:
-    match asked:
+def request_of(request: WriteRequest | ReadRequest) -> HttpRequest:
+    match request:
         case Put(key=key, value=value):
-            return HttpRequest("/v3/kv/put", {"key": _coded(key), "value": _coded(value)})
+            return HttpRequest("/v3/kv/put", {"key": _base64(key), "value": _base64(value)})
         case Cas(key=key, value=value, expected_index=expected):
-            return _together([Item(key, value, expected)])
+            return _transaction([Item(key, value, expected)])
         case Delete(key=key, expected_index=expected):
-            return _together([Item(key, None, expected)])
+            return _transaction([Item(key, None, expected)])
         case SetAll(items=items):
-            return _together(items)
+            return _transaction(items)
         case DeleteAll(items=items):
-            return _together(items)
+            return _transaction(items)
         case Get(key=key, freshness=freshness):
-            # By a lease nobody reads here: such a read is as good as a linearizable one.
+            # etcd has no lease reads, so they are sent as linearizable reads.
             return HttpRequest("/v3/kv/range", _range(key, serializable=freshness is Freshness.STALE))
         case GetAll(keys=keys):
             return HttpRequest(
@@ -73,11 +71,11 @@ def request_of(asked: WriteRequest | ReadRequest) -> HttpRequest:
             )
 
 
-def _together(items: Sequence[Item]) -> HttpRequest:
-    """All of them in one transaction, if each key is as expected; otherwise it says how the keys are."""
+def _transaction(items: Sequence[Item]) -> HttpRequest:
+    """Build a transaction that writes all items if their revisions match, and otherwise reads the keys."""
     expected = [item for item in items if item.expected_index is not None]
     compare = [
-        {"key": _coded(item.key), "target": "MOD", "result": "EQUAL", "mod_revision": str(item.expected_index)}
+        {"key": _base64(item.key), "target": "MOD", "result": "EQUAL", "mod_revision": str(item.expected_index)}
         for item in expected
     ]
     failure = [{"request_range": _range(item.key, serializable=False)} for item in expected]
@@ -86,20 +84,20 @@ def _together(items: Sequence[Item]) -> HttpRequest:
 
 def _write(item: Item) -> Mapping[str, Any]:
     if item.value is None:
-        return {"request_delete_range": {"key": _coded(item.key)}}
-    return {"request_put": {"key": _coded(item.key), "value": _coded(item.value)}}
+        return {"request_delete_range": {"key": _base64(item.key)}}
+    return {"request_put": {"key": _base64(item.key), "value": _base64(item.value)}}
 
 
 def _range(key: str, *, serializable: bool) -> Mapping[str, Any]:
-    return {"key": _coded(key), **({"serializable": True} if serializable else {})}
+    return {"key": _base64(key), **({"serializable": True} if serializable else {})}
 
 
-def _coded(text: str) -> str:
+def _base64(text: str) -> str:
     return b64encode(text.encode()).decode()
 
 
 def as_bytes(request: HttpRequest) -> bytes:
-    """The whole request, for a caller that writes it to a socket."""
+    """Serialize the request as HTTP/1.1."""
     body = msgspec.json.encode(request.body)
     return b"POST %s HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s" % (
         request.path.encode(),
@@ -108,7 +106,7 @@ def as_bytes(request: HttpRequest) -> bytes:
     )
 
 
-# What it answers. It leaves out whatever is 0, false or empty, and writes large numbers as text
+# Responses. etcd omits zero, false and empty fields, and encodes 64-bit integers as strings.
 
 
 class Header(msgspec.Struct, frozen=True):
@@ -131,8 +129,8 @@ class DeletedBody(msgspec.Struct, frozen=True):
     deleted: int = 0
 
 
-class AnswerBody(msgspec.Struct, frozen=True):
-    """Of one request of a transaction; which it was, its field says."""
+class ResponseOp(msgspec.Struct, frozen=True):
+    """The response to one operation of a transaction. Only one field is set."""
 
     response_range: RangeBody = RangeBody()
     response_put: Mapping[str, Any] | None = None
@@ -144,15 +142,15 @@ class AnswerBody(msgspec.Struct, frozen=True):
 
 
 class Body(msgspec.Struct, frozen=True):
-    """Of any answer to what `request_of` makes."""
+    """The body of a successful key-value response."""
 
     header: Header
     kvs: tuple[KeyValue, ...] = ()
     succeeded: bool = False
-    responses: tuple[AnswerBody, ...] = ()
+    responses: tuple[ResponseOp, ...] = ()
 
 
-class RefusedBody(msgspec.Struct, frozen=True):
+class ErrorBody(msgspec.Struct, frozen=True):
     code: int
     message: str = ""
 
@@ -160,19 +158,19 @@ class RefusedBody(msgspec.Struct, frozen=True):
 class Status(msgspec.Struct, frozen=True):
     header: Header
     leader: int = 0
-    """Its id; 0 if it follows nobody."""
+    """The leader's member ID, or 0 without a leader."""
     committed: int = msgspec.field(name="raftIndex", default=0)
     applied: int = msgspec.field(name="raftAppliedIndex", default=0)
 
 
 class Member(msgspec.Struct, frozen=True):
-    """As peers tell of it."""
+    """A member in the peer API."""
 
     id: int
     urls: list[str] = msgspec.field(name="peerURLs")
     name: str = ""
     """Empty until it has been started."""
-    learns: bool = msgspec.field(name="isLearner", default=False)
+    is_learner: bool = msgspec.field(name="isLearner", default=False)
 
     @property
     def address(self) -> str:
@@ -180,7 +178,7 @@ class Member(msgspec.Struct, frozen=True):
 
 
 class ListedMember(msgspec.Struct, frozen=True):
-    """As clients are told of it."""
+    """A member in the client API."""
 
     id: int = msgspec.field(name="ID")
     name: str = ""
@@ -195,62 +193,60 @@ class Hash(msgspec.Struct, frozen=True):
     compact_revision: int = 0
 
 
-# Made before any thread: msgspec prepares a type at its first use, and crashes if two threads do that at once.
-DONE = msgspec.json.Decoder(Body, strict=False)
-REFUSED = msgspec.json.Decoder(RefusedBody)
+# Created at import: msgspec prepares a type on first use, and crashes if two threads do that at once.
+SUCCESS = msgspec.json.Decoder(Body, strict=False)
+ERROR = msgspec.json.Decoder(ErrorBody)
 STATUS = msgspec.json.Decoder(Status, strict=False)
 MEMBERS = msgspec.json.Decoder(list[Member], strict=False)
 LISTED = msgspec.json.Decoder(Listed, strict=False)
 HASH = msgspec.json.Decoder(Hash, strict=False)
 UNREADABLE = (msgspec.MsgspecError, ValueError, RecursionError)
-"""What is raised for a body that cannot be read."""
 
 
-def parse_response(asked: WriteRequest | ReadRequest, status: int, content: bytes) -> Response:
-    """What an answer tells the client about its question."""
+def parse_response(request: WriteRequest | ReadRequest, status: int, content: bytes) -> Response:
+    """Convert an HTTP response to the operation's outcome."""
     try:
-        return _done(asked, DONE.decode(content)) if status == HTTPStatus.OK else refused(content)
+        return _parse_success(request, SUCCESS.decode(content)) if status == HTTPStatus.OK else refused(content)
     except UNREADABLE as error:
         return Response(Outcome.UNKNOWN, f"status {status}, and a body that cannot be read: {error}")
 
 
 def refused(content: bytes) -> Response:
-    """Raises what `UNREADABLE` has."""
-    body = REFUSED.decode(content)
-    outcome = Outcome.FAILED if body.code in NEVER_DONE else Outcome.UNKNOWN
+    """Parse an error response. Raises one of `UNREADABLE`."""
+    body = ERROR.decode(content)
+    outcome = Outcome.FAILED if body.code in DEFINITE_FAILURE_CODES else Outcome.UNKNOWN
     return Response(outcome, body.message.removeprefix("etcdserver: "))
 
 
-def _done(asked: WriteRequest | ReadRequest, body: Body) -> Response:
-    match asked:
+def _parse_success(request: WriteRequest | ReadRequest, body: Body) -> Response:
+    match request:
         case Get():
-            return _found(body.kvs)
+            return _parse_range(body.kvs)
         case GetAll(keys=keys):
-            found = {key: _found(each.response_range.kvs) for key, each in zip(keys, body.responses, strict=True)}
+            reads = {key: _parse_range(op.response_range.kvs) for key, op in zip(keys, body.responses, strict=True)}
             return Response(
-                Outcome.OK, result={key: str(one.result) for key, one in found.items() if one.result is not None}
+                Outcome.OK, result={key: str(read.result) for key, read in reads.items() if read.result is not None}
             )
         case Put():
             return Response(Outcome.OK, modify_index=body.header.revision)
-        case _ if body.succeeded and not any(each.wrote for each in body.responses):
-            # Where nothing is deleted there is no new revision: the one in the header is another write's.
-            return Response(Outcome.FAILED, NO_KEY if isinstance(asked, Delete) else "nothing to delete")
+        case _ if body.succeeded and not any(op.wrote for op in body.responses):
+            # An empty delete creates no revision, so the header has that of another write.
+            return Response(Outcome.FAILED, NO_KEY if isinstance(request, Delete) else "nothing to delete")
         case _ if body.succeeded:
             return Response(Outcome.OK, modify_index=body.header.revision)
         case _:
-            # Of several keys nobody says which was not as expected.
-            (index, *others) = [_found(each.response_range.kvs).modify_index or 0 for each in body.responses]
+            # The current index is reported only for a single key.
+            (index, *others) = [_parse_range(op.response_range.kvs).modify_index or 0 for op in body.responses]
             return Response(Outcome.FAILED, MISMATCH, modify_index=None if others else index)
 
 
-def _found(kvs: Sequence[KeyValue]) -> Response:
-    """Of one key."""
+def _parse_range(kvs: Sequence[KeyValue]) -> Response:
     if not kvs:
         return Response(Outcome.OK)
     return Response(Outcome.OK, result=b64decode(kvs[0].value).decode(), modify_index=kvs[0].mod_revision)
 
 
-# What it logs
+# Logs
 
 
 class Logged(msgspec.Struct, frozen=True):
@@ -264,11 +260,11 @@ FIELDS = msgspec.json.Decoder(dict[str, Any])
 
 
 def line_of(text: str) -> Line:
-    """What a line of its log says; whatever it is not able to write as JSON, as a panic, is an error."""
+    """Parse a log line. Lines that are not JSON, such as panics, count as errors."""
     try:
         logged, fields = LOGGED.decode(text), FIELDS.decode(text)
     except UNREADABLE:
         return Line(text, logging.ERROR)
-    more = " ".join(f"{name}={value}" for name, value in fields.items() if name not in USUAL)
+    extra = " ".join(f"{name}={value}" for name, value in fields.items() if name not in STANDARD_LOG_FIELDS)
     level = LEVELS.get(logged.level, logging.ERROR)
-    return Line(f"{logged.msg} {more}".rstrip(), level, logged.ts.timestamp())
+    return Line(f"{logged.msg} {extra}".rstrip(), level, logged.ts.timestamp())

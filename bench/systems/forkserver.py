@@ -1,14 +1,13 @@
-"""What a command that starts nodes does before it imports anything heavy: start the forkserver that nodes are forked
-from."""
+"""Early start of the forkserver, before a command imports anything heavy."""
 
 from __future__ import annotations
 
 from faults import processes
 
 PRELOADED = ["bench.systems.module", "node.__main__"]
-"""Named, never imported here: the bench knows the node as a command line."""
+"""Module names only: the bench runs the node as a program and does not import it here."""
 
 
 def preload() -> None:
-    """Takes no time when called early, and a third of a second when called late."""
+    """Start the forkserver. Calling this early hides its startup time of about 0.3 s."""
     processes.preload(PRELOADED)

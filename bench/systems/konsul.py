@@ -1,4 +1,4 @@
-"""Our node on the bench: how it is started, what it says of itself, and how a client reaches it."""
+"""The adapter for the built-in node."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ STATUS_TIMEOUT_S = 1.0
 
 
 class KonsulApiSystem(System):
-    """What Konsul and our node have in common: how they are asked, and how their data lie on the disk."""
+    """The HTTP API and data layout that Konsul and the built-in node share."""
 
     def __init__(self) -> None:
         self._session = OwnSession()
@@ -53,34 +53,30 @@ class KonsulApiSystem(System):
         return None if body is None else status_of(node.name, body)
 
     def data_files(self, node: NodePlan) -> Mapping[str, list[Path]]:
-        """The log is the database with its journal; snapshots have a folder of their own."""
-        found = {"log": node.data.glob("*"), "snapshots": (node.data / "snapshots").rglob("*")}
-        return {kind: [path for path in paths if path.is_file()] for kind, paths in found.items()}
+        """Return the data files by kind. The log is the database and its journal."""
+        paths_by_kind = {"log": node.data.glob("*"), "snapshots": (node.data / "snapshots").rglob("*")}
+        return {kind: [path for path in paths if path.is_file()] for kind, paths in paths_by_kind.items()}
 
 
 class KonsulSystem(KonsulApiSystem):
-    """`which` is empty, or LED: nodes are told nothing of links, as a stranger's would be, and led over them; or BARE:
-    nodes have no door. Raises UserError for anything else."""
+    """The built-in node, which by default dials its links directly.
+
+    Variant ``led`` is routed by the syscall interceptor, like a third-party system. Variant ``bare`` runs without the
+    interceptor. Other variants raise UserError.
+    """
 
     both_ways = False
 
-    def __init__(self, which: str = "") -> None:
+    def __init__(self, variant: str = "") -> None:
         super().__init__()
-        if which not in ("", LED, BARE):
-            raise UserError(
-                f"konsul is the node of these sources; there is no {which} of it to choose, but {LED} and {BARE}"
-            )
-        self.name = f"{OURS}{WHICH}{which}" if which else OURS
-        self._led, self._bare = which == LED, which == BARE
+        if variant not in ("", LED, BARE):
+            raise UserError(f"konsul has no variant {variant}; use {LED} or {BARE}")
+        self.name = f"{OURS}{WHICH}{variant}" if variant else OURS
+        self._redirected, self._bare = variant == LED, variant == BARE
 
     def why_unsupported(self, need: str) -> str | None:
-        """Everything that can be done to a process and its links, and everything that can be asked."""
-        why_no_interceptor = self._bare and need in NEEDS_INTERCEPTOR
-        return (
-            f"the saves of {self.name} are not watched, so its disk cannot be broken; take {OURS}"
-            if why_no_interceptor
-            else None
-        )
+        unsupported = self._bare and need in NEEDS_INTERCEPTOR
+        return f"{self.name} has no syscall interceptor, which disk faults need; use {OURS}" if unsupported else None
 
     # Processes
 
@@ -90,26 +86,28 @@ class KonsulSystem(KonsulApiSystem):
     def start(
         self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], founds: bool, stream: logging.Handler
     ) -> NodeProcess:
-        barred = syscalls.available()
-        if barred is not None and self._led:
-            raise UserError(f"{self.name} cannot be led over links here: {barred}; take {OURS}")
-        # One founds it for all; from that one the others hear of the cluster.
+        reason = syscalls.available()
+        if reason is not None and self._redirected:
+            raise UserError(f"cannot intercept the system calls of {self.name}: {reason}; use {OURS}")
+        # Only the first member bootstraps. The others receive the configuration from it.
         founds = founds and node.name == cluster.members[0]
         env = environment(node, cluster, [peers[member] for member in cluster.members] if founds else [])
-        if self._led:
+        if self._redirected:
             del env["KONSUL_RAFT_DIAL"]
         door = (
-            None if self._bare or barred is not None else SyscallInterceptor(node.dial if self._led else {}, node.data)
+            None
+            if self._bare or reason is not None
+            else SyscallInterceptor(node.dial if self._redirected else {}, node.data)
         )
         return NodeProcess(MODULE, node.name, env=env, folder=node.folder, stream=stream, zero_s=node.zero_s, door=door)
 
-    # What clients ask
+    # Client requests
 
     def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> KonsulConnection:
         return KonsulConnection(node, peers, timeout_s)
 
     def examples(self, node: NodePlan) -> Sequence[str]:
-        # With -L they go on working once another node leads. A redirected PUT stays one because -X says so each time.
+        # -L follows redirects after a leader change, and -X keeps the method.
         url = f"http://{node.client}"
         return (
             f'curl -L -X PUT {url}/kv/greeting -d \'{{"value": "hello"}}\'',
@@ -117,33 +115,33 @@ class KonsulSystem(KonsulApiSystem):
             f"curl -L {url}/cluster/leader",
         )
 
-    # What a node says of itself
+    # Node status
 
     def messages_sent(self, node: NodePlan) -> Mapping[Address, int] | None:
         body = read_status(self._session.requests, node)
         if body is None:
             return None
         sent = {Address.parse(to): count for to, count in body.stats.messages_sent.items()}
-        if not self._led:
+        if not self._redirected:
             return sent
-        # Under whatever name it dialled a peer, it was led to the peer's link. No two nodes have one port.
+        # Match by port, which is unique per node: the node may have dialled any alias of the host.
         listeners = {peer.port: listener for peer, listener in node.dial.items()}
         counts: Counter[Address] = Counter()
         for to, count in sent.items():
             counts[listeners.get(to.port, to)] += count
         return counts
 
-    # What a node has on its disk
+    # Data files
 
     def snapshot_files(self, node: NodePlan) -> list[Path]:
         return sorted((node.data / "snapshots").glob("*.snap"), key=lambda path: int(path.stem.partition("-")[2]))
 
 
 def read_status(session: requests.Session, node: NodePlan) -> StatusBody | None:
-    """None if it says nothing in time."""
+    """Fetch the node's status. Return None on errors and timeouts."""
     try:
-        answer = session.get(f"http://{node.http}/cluster/status", timeout=STATUS_TIMEOUT_S)
-        return STATUS.decode(answer.content)
+        response = session.get(f"http://{node.http}/cluster/status", timeout=STATUS_TIMEOUT_S)
+        return STATUS.decode(response.content)
     except (requests.RequestException, *UNREADABLE):
         return None
 
@@ -165,7 +163,7 @@ def status_of(name: str, body: StatusBody) -> NodeStatus:
     )
 
 
-# A client
+# Client
 
 
 class KonsulConnection:
@@ -174,31 +172,30 @@ class KonsulConnection:
     def __init__(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> None:
         self._url = f"http://{node.client}"
         self._addresses = {peer: plan.raft for peer, plan in peers.items()}
-        self._served_at = {str(plan.client): peer for peer, plan in peers.items()}
-        """The node of each client link's address."""
+        self._nodes_by_address = {str(plan.client): peer for peer, plan in peers.items()}
         self._timeout_s = timeout_s
         self._session = new_session()
 
-    def call(self, asked: Request) -> Response:
+    def call(self, request: Request) -> Response:
         try:
-            answer = self._send(request_of(asked, self._addresses))
+            response = self._send(request_of(request, self._addresses))
         except requests.RequestException as error:
-            # Through a proxy a dead node looks like one that took the request and fell silent: nothing is certain.
+            # Behind a proxy, a dead node looks like one that received the request and never responded.
             return Response(Outcome.UNKNOWN, type(error).__name__)
-        return self._told(asked, answer)
+        return self._parse(request, response)
 
     def close(self) -> None:
         self._session.close()
 
-    def _told(self, asked: Request, answer: requests.Response) -> Response:
-        elsewhere = sent_to(answer.headers.get("Location", ""), self._served_at)
-        return parse_response(asked, answer.status_code, answer.content, elsewhere)
+    def _parse(self, request: Request, response: requests.Response) -> Response:
+        redirect = sent_to(response.headers.get("Location", ""), self._nodes_by_address)
+        return parse_response(request, response.status_code, response.content, redirect)
 
     def _send(self, request: HttpRequest) -> requests.Response:
         return self._session.request(
             request.method,
             f"{self._url}{request.path}",
-            # In UTF-8. With `json=` each letter that is not ASCII takes six bytes or twelve.
+            # Send UTF-8: `json=` would escape each non-ASCII character to 6 or 12 bytes.
             data=None if request.body is None else msgspec.json.encode(request.body),
             headers=None if request.body is None else {"Content-Type": "application/json"},
             timeout=self._timeout_s,
@@ -206,12 +203,11 @@ class KonsulConnection:
         )
 
 
-# Its environment
+# Environment
 
 
 def environment(node: NodePlan, cluster: Plan, founders: Sequence[NodePlan]) -> dict[str, str]:
-    """The variables for ``python -m node``; `founders` are the first configuration, for the node that founds the
-    cluster."""
+    """Return the node's environment. `founders` is the initial configuration, or empty unless it bootstraps."""
     variables = {
         "KONSUL_HOST": node.http.host,
         "KONSUL_PORT": str(node.http.port),
@@ -224,7 +220,7 @@ def environment(node: NodePlan, cluster: Plan, founders: Sequence[NodePlan]) -> 
         "KONSUL_RAFT_DATA_DIR": str(node.data),
         "KONSUL_RAFT_TRACE_FILE": str(node.trace),
         "KONSUL_RAFT_TRACE_ZERO": _duration(node.zero_s),
-        "KONSUL_RAFT_DIAL": ",".join(f"{meant}={dialled}" for meant, dialled in node.dial.items()),
+        "KONSUL_RAFT_DIAL": ",".join(f"{peer}={listener}" for peer, listener in node.dial.items()),
         **_settings(cluster.settings),
     }
     if cluster.flaw is not None:
@@ -245,7 +241,7 @@ LIMITS = (
     "unanswered_bytes",
     "waiting_messages",
 )
-"""The settings that a node knows by the same names."""
+"""Settings passed by name in KONSUL_RAFT_LIMITS."""
 
 
 def _settings(settings: Settings) -> dict[str, str]:
@@ -263,5 +259,5 @@ def _settings(settings: Settings) -> dict[str, str]:
 
 
 def _duration(seconds: float) -> str:
-    """As Go writes a duration, to the microsecond."""
+    """Format seconds as a Go duration with microsecond precision."""
     return f"{seconds:.6f}s"

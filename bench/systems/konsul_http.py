@@ -1,7 +1,6 @@
-"""What our node is asked over HTTP, and what its answers mean to a client.
+"""HTTP requests and response parsing for the built-in node.
 
-`request_of` makes one request of a question, and `told` makes of its answer what a client may believe. An answer that
-cannot be read is UNKNOWN, whatever its status says.
+An unparsable response has the outcome UNKNOWN, regardless of its status.
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ from faults.links import Address
 
 T = TypeVar("T")
 
-DEFINITELY_NOT = {
+DEFINITE_FAILURES = {
     "not leader",
     "no leader",
     "clustering not enabled",
@@ -44,9 +43,9 @@ DEFINITELY_NOT = {
     "cas mismatch",
     "transferring",
 }
-"""Errors that say that nothing happened, nor ever will."""
+"""Errors that guarantee the request never takes effect."""
 
-# What it is asked
+# Requests
 
 
 class HttpRequest(NamedTuple):
@@ -60,23 +59,23 @@ READS = {
     Freshness.LEASE: "?consistency=leader&metadata=true",
     Freshness.LINEARIZABLE: "?consistent=true&metadata=true",
 }
-"""With its metadata a value tells where in the log it was written."""
+"""The query string for each read mode. The metadata contains the modify index."""
 
 
-def request_of(asked: Request, addresses: Mapping[str, Address]) -> HttpRequest:
-    """`addresses` says where each node lives, for a node that is to join."""
-    match asked:
+def request_of(request: Request, addresses: Mapping[str, Address]) -> HttpRequest:
+    """Build the HTTP request. `addresses` supplies the Raft address for a `Join`."""
+    match request:
         case Put(key=key, value=value):
-            return HttpRequest("PUT", _path(key), {"value": value, **_identity(asked)})
+            return HttpRequest("PUT", _path(key), {"value": value, **_request_id(request)})
         case Cas(key=key, value=value, expected_index=expected):
-            return HttpRequest("PUT", _path(key), {"value": value, "cas": expected, **_identity(asked)})
+            return HttpRequest("PUT", _path(key), {"value": value, "cas": expected, **_request_id(request)})
         case Delete(key=key, expected_index=expected):
-            query = urlencode({**({} if expected is None else {"cas": expected}), **_identity(asked)})
+            query = urlencode({**({} if expected is None else {"cas": expected}), **_request_id(request)})
             return HttpRequest("DELETE", f"{_path(key)}{'?' if query else ''}{query}")
         case SetAll(items=items):
-            return _batch("set", asked, {"items": {item.key: item.value for item in items}})
+            return _batch("set", request, {"items": {item.key: item.value for item in items}})
         case DeleteAll(items=items):
-            return _batch("delete", asked, {"keys": [item.key for item in items]})
+            return _batch("delete", request, {"keys": [item.key for item in items]})
         case Get(key=key, freshness=freshness):
             return HttpRequest("GET", f"{_path(key)}{READS[freshness]}")
         case GetAll(keys=keys):
@@ -95,22 +94,22 @@ def _path(key: str) -> str:
     return f"/kv/{quote(key, safe='')}"
 
 
-def _batch(what: str, asked: SetAll | DeleteAll, body: Mapping[str, Any]) -> HttpRequest:
-    """Either no key has an expected index, or all have."""
-    body = {**body, **_identity(asked)}
-    expected = {item.key: item.expected_index for item in asked.items if item.expected_index is not None}
+def _batch(action: str, request: SetAll | DeleteAll, body: Mapping[str, Any]) -> HttpRequest:
+    """Build a batch request. Either all keys have an expected index, or none has."""
+    body = {**body, **_request_id(request)}
+    expected = {item.key: item.expected_index for item in request.items if item.expected_index is not None}
     if not expected:
-        return HttpRequest("POST", f"/batch/kv/{what}", body)
-    return HttpRequest("POST", f"/batch/kv/{what}-cas", {**body, "expected_indices": expected})
+        return HttpRequest("POST", f"/batch/kv/{action}", body)
+    return HttpRequest("POST", f"/batch/kv/{action}-cas", {**body, "expected_indices": expected})
 
 
-def _identity(asked: WriteRequest) -> dict[str, Any]:
-    """What makes the node take all tries of a write as one write."""
-    return {"client_id": asked.client_id, "sequence": asked.sequence} if asked.sequence else {}
+def _request_id(request: WriteRequest) -> dict[str, Any]:
+    """Return the request ID that makes retries of a write idempotent."""
+    return {"client_id": request.client_id, "sequence": request.sequence} if request.sequence else {}
 
 
 def as_bytes(request: HttpRequest) -> bytes:
-    """The whole request, for a caller that writes it to a socket."""
+    """Serialize the request as HTTP/1.1."""
     head = f"{request.method} {request.path} HTTP/1.1\r\nHost: localhost\r\n".encode()
     if request.body is None:
         return head + b"\r\n"
@@ -118,7 +117,7 @@ def as_bytes(request: HttpRequest) -> bytes:
     return b"%sContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s" % (head, len(body), body)
 
 
-# What it answers
+# Responses
 
 
 class StoredBody(msgspec.Struct):
@@ -134,7 +133,7 @@ class AllFoundBody(msgspec.Struct):
     found: dict[str, str]
 
 
-class LedBody(msgspec.Struct):
+class LeaderBody(msgspec.Struct):
     leader_id: str
 
 
@@ -142,7 +141,7 @@ class DoneBody(msgspec.Struct):
     status: Literal["ok"]
 
 
-class RefusedBody(msgspec.Struct):
+class ErrorBody(msgspec.Struct):
     error: str
     message: str = ""
     modify_index: int | None = None
@@ -155,7 +154,7 @@ class PeerBody(msgspec.Struct):
 
 
 class StatsBody(msgspec.Struct):
-    """Konsul itself does not say what has a default."""
+    """Raft statistics. The original Konsul omits the fields that have defaults."""
 
     term: int
     last_snapshot_index: int
@@ -173,60 +172,63 @@ class StatusBody(msgspec.Struct):
     stats: StatsBody
 
 
-# Made before any thread: msgspec prepares a type at its first use, and crashes if two threads do that at once.
+# Created at import: msgspec prepares a type on first use, and crashes if two threads do that at once.
 STORED = msgspec.json.Decoder(StoredBody)
 FOUND = msgspec.json.Decoder(FoundBody)
 ALL_FOUND = msgspec.json.Decoder(AllFoundBody)
-LED = msgspec.json.Decoder(LedBody)
+LEADER = msgspec.json.Decoder(LeaderBody)
 DONE = msgspec.json.Decoder(DoneBody)
-REFUSED = msgspec.json.Decoder(RefusedBody)
+ERROR = msgspec.json.Decoder(ErrorBody)
 STATUS = msgspec.json.Decoder(StatusBody)
-Answers = tuple[msgspec.json.Decoder[Any], Callable[[Any], Response]]
-WRITTEN: Answers = STORED, lambda body: Response(Outcome.OK, modify_index=body.modify_index)
-CHANGED: Answers = DONE, lambda body: Response(Outcome.OK)
-ANSWERS: Mapping[type, Answers] = {
+Parser = tuple[msgspec.json.Decoder[Any], Callable[[Any], Response]]
+WRITTEN: Parser = STORED, lambda body: Response(Outcome.OK, modify_index=body.modify_index)
+CHANGED: Parser = DONE, lambda body: Response(Outcome.OK)
+PARSERS: Mapping[type, Parser] = {
     Get: (FOUND, lambda body: Response(Outcome.OK, result=body.value, modify_index=body.modify_index)),
     GetAll: (ALL_FOUND, lambda body: Response(Outcome.OK, result=body.found)),
-    Transfer: (LED, lambda body: Response(Outcome.OK, result=body.leader_id)),
+    Transfer: (LEADER, lambda body: Response(Outcome.OK, result=body.leader_id)),
     **dict.fromkeys((Join, Leave, TakeSnapshot), CHANGED),
     **dict.fromkeys((Put, Cas, Delete, SetAll, DeleteAll), WRITTEN),
 }
-"""For each question, the body of a success and what it tells."""
+"""The decoder and converter of a successful response, by request type."""
 UNREADABLE = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
-"""What a decoder raises for a body that it cannot read."""
 
 
 Body = bytes | Mapping[str, object]
-"""As it came, or as what JSON would make of it."""
+"""A raw or already decoded JSON body."""
 
 
-def parse_response(asked: Request, status: int, body: Body, elsewhere: str = "") -> Response:
-    """What an answer tells the client about its question; `elsewhere` is where it sends the client."""
+def parse_response(request: Request, status: int, body: Body, redirect: str = "") -> Response:
+    """Convert an HTTP response to the operation's outcome. `redirect` is the redirect target, if any."""
     try:
-        return _done(asked, body) if status < HTTPStatus.MULTIPLE_CHOICES else _refused(asked, status, body, elsewhere)
+        return (
+            _parse_success(request, body)
+            if status < HTTPStatus.MULTIPLE_CHOICES
+            else _parse_error(request, status, body, redirect)
+        )
     except UNREADABLE as error:
         return Response(Outcome.UNKNOWN, f"status {status}, and a body that cannot be read: {error}")
 
 
-def _done(asked: Request, body: Body) -> Response:
-    decoder, what_it_tells = ANSWERS[type(asked)]
-    return what_it_tells(_read(decoder, body))
+def _parse_success(request: Request, body: Body) -> Response:
+    decoder, convert = PARSERS[type(request)]
+    return convert(_decode(decoder, body))
 
 
-def _refused(asked: Request, status: int, body: Body, elsewhere: str) -> Response:
-    refused = _read(REFUSED, body)
-    if isinstance(asked, Get) and refused.error == "key not found":
+def _parse_error(request: Request, status: int, body: Body, redirect: str) -> Response:
+    failure = _decode(ERROR, body)
+    if isinstance(request, Get) and failure.error == "key not found":
         return Response(Outcome.OK)
-    of_the_question = status < HTTPStatus.INTERNAL_SERVER_ERROR and refused.error != "superseded"
-    outcome = Outcome.FAILED if of_the_question or refused.error in DEFINITELY_NOT else Outcome.UNKNOWN
-    return Response(outcome, refused.error, None, refused.modify_index, refused.message, elsewhere)
+    rejected = status < HTTPStatus.INTERNAL_SERVER_ERROR and failure.error != "superseded"
+    outcome = Outcome.FAILED if rejected or failure.error in DEFINITE_FAILURES else Outcome.UNKNOWN
+    return Response(outcome, failure.error, None, failure.modify_index, failure.message, redirect)
 
 
-def _read(decoder: msgspec.json.Decoder[T], body: Body) -> T:
+def _decode(decoder: msgspec.json.Decoder[T], body: Body) -> T:
     return decoder.decode(body) if isinstance(body, bytes) else msgspec.convert(body, decoder.type)
 
 
-def sent_to(location: str, served_at: Mapping[str, str]) -> str:
-    """Where a `Location` sends a client: the node that `served_at` has at the address, else the address."""
+def sent_to(location: str, nodes_by_address: Mapping[str, str]) -> str:
+    """Return the node that a `Location` header points to, or the address if it is unknown."""
     address = urlsplit(location).netloc
-    return served_at.get(address, address)
+    return nodes_by_address.get(address, address)

@@ -1,7 +1,6 @@
-"""One incarnation of a node that is a program of its own, unmodified: behind a door, with its output in its folder.
+"""Node processes that run an unmodified program under the syscall interceptor.
 
-What it connects to at a peer's address is led over the link to that peer (`faults.syscalls`). What it prints is its
-log, and goes line by line into the cluster's one stream too.
+The program's output goes to its folder and, line by line, to the cluster log.
 """
 
 from __future__ import annotations
@@ -24,26 +23,25 @@ from faults.processes import ManagedProcess, launch_program
 from faults.sockets import Sent
 from faults.syscalls import SyscallInterceptor
 
-LOOK_S = 0.05
-"""Between two looks for new lines."""
-END_BYTES = 64 * 1024
-LONGEST = 2000
-"""No more of a line is told in the stream; the node's own file has all of it."""
-MOST_AT_ONCE = 1 << 20
-"""No more bytes are read between two looks, so that one that prints without end holds nobody up."""
+POLL_S = 0.05
+TAIL_BYTES = 64 * 1024
+MAX_LINE_CHARS = 2000
+"""Longer lines are truncated in the cluster log, but not in the node's own file."""
+MAX_BYTES_PER_POLL = 1 << 20
+"""Keeps a program that floods its output from stalling the bench."""
 
 
 class Line(NamedTuple):
-    """What a line of a program's log says."""
+    """A parsed log line."""
 
     words: str
     level: int = logging.INFO
     at_s: float | None = None
-    """The time of the day; None means when it was read."""
+    """Wall-clock time. None means the time of reading."""
 
 
 class ProgramProcess:
-    """A `bench.systems.protocol.RunningNode`; `read` makes of a line what it says."""
+    """A `bench.systems.protocol.RunningNode` that runs a program. `read` parses its log lines."""
 
     def __init__(
         self,
@@ -58,12 +56,12 @@ class ProgramProcess:
         self._output = node.folder / "stdout.log"
         self._output.touch(mode=0o600)
         self._printed_before = self._output.stat().st_size
-        """How many bytes earlier incarnations printed."""
+        """The size in bytes of earlier incarnations' output."""
         self._node, self._stream, self._read = node.name, stream, read
         self._listeners = tuple(node.dial.values())
         self._sent = Sent(self._listeners)
         self._trace, self._zero_s = node.trace, node.zero_s
-        self._tell(Line(f"runs as: {shlex.join(argv)}"))
+        self._log(Line(f"runs as: {shlex.join(argv)}"))
         self.process: ManagedProcess = launch_program(
             argv,
             env=env or {},
@@ -72,68 +70,66 @@ class ProgramProcess:
             door=SyscallInterceptor(node.dial, node.data),
             folder=folder,
         )
-        self._note_start()
-        self._over = threading.Event()
-        self._reader = threading.Thread(target=self._pass_on, name=f"log-of-{node.name}", daemon=True)
+        self._record_launch()
+        self._exited = threading.Event()
+        self._reader = threading.Thread(target=self._forward_output, name=f"log-of-{node.name}", daemon=True)
         self._reader.start()
 
-    def _note_start(self) -> None:
-        """It has no trace, so the bench writes there when it was started, which every judge goes by."""
+    def _record_launch(self) -> None:
+        """Write the launch event, which the checkers need, since the program writes no trace itself."""
         now_s = time.monotonic()
         with self._trace.open("ab") as trace:
             record = {"event": LAUNCHED, "at_s": now_s - self._zero_s, "node": self._node, "monotonic_s": now_s}
             trace.write(msgspec.json.encode(record) + b"\n")
 
     def dump_stacks(self) -> None:
-        """Nobody knows how to ask a program for them without ending it."""
+        """Do nothing: there is no general way to dump a program's stacks without killing it."""
 
     def sent(self) -> Mapping[Address, int]:
-        """How many bytes it has sent to the listener of each of its links. A connection counts as one more: it may have
-        been refused."""
+        """Return the bytes sent to each link, plus one per connection attempt so that refused attempts count."""
         sent, door = self._sent.count(), self.process.door
         assert door is not None
         return {listener: sent.get(listener, 0) + door.led[listener.port] for listener in self._listeners}
 
     def printed(self) -> str:
-        """The end of it, where a program says why it ends."""
+        """Return the tail of this incarnation's output."""
         with self._output.open("rb") as output:
             size = output.seek(0, os.SEEK_END)
-            output.seek(max(self._printed_before, size - END_BYTES))
+            output.seek(max(self._printed_before, size - TAIL_BYTES))
             return output.read().decode(errors="replace")
 
     def ended(self) -> None:
-        self._over.set()
+        self._exited.set()
         self._reader.join()
 
-    def _pass_on(self) -> None:
+    def _forward_output(self) -> None:
         with self._output.open("rb") as output:
             output.seek(self._printed_before)
-            begun = b""
+            pending = b""
             while True:
-                # Before reading: what is printed in between is read in the next round.
-                is_over = self._over.wait(LOOK_S)
-                if skipped := skip(output, MOST_AT_ONCE):
-                    self._tell(Line(f"printed {skipped} bytes that are in {self._output} alone", logging.WARNING))
-                    begun = b""
+                # Check before reading, so that the final output is not missed.
+                exited = self._exited.wait(POLL_S)
+                if skipped := skip_backlog(output, MAX_BYTES_PER_POLL):
+                    self._log(Line(f"printed {skipped} bytes that are in {self._output} alone", logging.WARNING))
+                    pending = b""
                 for line in output:
-                    begun = begun[:MOST_AT_ONCE] + line
-                    if begun.endswith(b"\n"):
-                        self._tell(self._read(begun.decode(errors="replace").rstrip()))
-                        begun = b""
-                if is_over:
+                    pending = pending[:MAX_BYTES_PER_POLL] + line
+                    if pending.endswith(b"\n"):
+                        self._log(self._read(pending.decode(errors="replace").rstrip()))
+                        pending = b""
+                if exited:
                     return
 
-    def _tell(self, line: Line) -> None:
-        record = logging.LogRecord("log", line.level, __file__, 0, line.words[:LONGEST], None, None)
+    def _log(self, line: Line) -> None:
+        record = logging.LogRecord("log", line.level, __file__, 0, line.words[:MAX_LINE_CHARS], None, None)
         record.created = record.created if line.at_s is None else line.at_s
         record.node = self._node
         self._stream.handle(record)
 
 
-def skip(output: BinaryIO, most: int) -> int:
-    """Go on in `output` so that no more than `most` bytes are left to be read; returns how many bytes that leaves
-    out."""
-    here = output.tell()
-    left_out = max(0, output.seek(0, os.SEEK_END) - here - most)
-    output.seek(here + left_out)
-    return left_out
+def skip_backlog(output: BinaryIO, max_bytes: int) -> int:
+    """Seek forward until at most `max_bytes` remain. Return the number of bytes skipped."""
+    position = output.tell()
+    skipped = max(0, output.seek(0, os.SEEK_END) - position - max_bytes)
+    output.seek(position + skipped)
+    return skipped

@@ -1,11 +1,10 @@
-"""All that the bench knows of a system, and needs to know to put it on the bench.
+"""The interface between the bench and a system under test.
 
-A system is known by what its nodes are started with, where they listen, what they can be asked, and what they say of
-themselves; never by its code. `bench.live` and `bench.measure` use this and name no system.
+`bench.live` and `bench.measure` start and query nodes only through this interface.
 
-A database of your own needs a few lines in a file like ``mydb.toml`` (`bench.systems.command`). What these cannot say,
-a class can. This is a whole one, `my_system.py`, for a database that is started as ``mydb.py``. It is put on the bench
-by ``python -m bench up 3 --system my_system.py``::
+Most databases need only a short file like ``mydb.toml`` (`bench.systems.command`). For more control, subclass
+`System`. This complete example adapts a database that runs as ``mydb.py``. Save it as `my_system.py` and
+run ``python -m bench up 3 --system my_system.py``::
 
     import sys
     from pathlib import Path
@@ -18,7 +17,7 @@ by ``python -m bench up 3 --system my_system.py``::
     from bench.systems.protocol import System
 
     PROGRAM = Path(__file__).with_name("mydb.py")
-    CAN = ("keys", "slow_disk", "full_disk", "failed_fsync", "older_disk")
+    SUPPORTED = ("keys", "slow_disk", "full_disk", "failed_fsync", "older_disk")
 
 
     class MyDb(System):
@@ -26,7 +25,7 @@ by ``python -m bench up 3 --system my_system.py``::
             self.running = {}
 
         def why_unsupported(self, need):
-            return None if need in CAN else "nobody has said how to do that to mydb"
+            return None if need in SUPPORTED else "mydb does not support this"
 
         def start(self, node, cluster, *, peers, founds, stream):
             node.data.mkdir(exist_ok=True)
@@ -53,15 +52,15 @@ by ``python -m bench up 3 --system my_system.py``::
         def __init__(self, url, timeout_s):
             self.url, self.timeout_s = url, timeout_s
 
-        def call(self, asked):
-            method, value = ("PUT", asked.value) if isinstance(asked, Put) else ("GET", None)
+        def call(self, request):
+            method, value = ("PUT", request.value) if isinstance(request, Put) else ("GET", None)
             try:
-                answer = requests.request(method, f"{self.url}/{asked.key}", data=value, timeout=self.timeout_s)
+                response = requests.request(method, f"{self.url}/{request.key}", data=value, timeout=self.timeout_s)
             except requests.RequestException as error:
                 return Response(Outcome.UNKNOWN, type(error).__name__)
-            if answer.status_code == 404 and isinstance(asked, Get):
+            if response.status_code == 404 and isinstance(request, Get):
                 return Response(Outcome.OK)
-            return Response(Outcome.OK if answer.ok else Outcome.UNKNOWN, result=answer.text)
+            return Response(Outcome.OK if response.ok else Outcome.UNKNOWN, result=response.text)
 
         def close(self):
             pass
@@ -88,20 +87,19 @@ from faults.processes import ManagedProcess
 
 @dataclass(frozen=True)
 class NodePlan:
-    """Where a node lives."""
+    """The addresses and paths of one node."""
 
     name: str
     http: Address
-    """The node's own port for clients; only the bench asks there, past the links and their faults."""
+    """The node's own client port. Only the bench connects here, bypassing the links."""
     client: Address
-    """Its client link, which is the address that people and clients are given."""
+    """The address of the client link, which users and workloads connect to."""
     raft: Address
     folder: Path
-    """The node's own folder, in the run's folder."""
     trace: Path
-    """Where it writes its trace, if the system knows of one."""
+    """The trace file, for systems that write one."""
     zero_s: float
-    """The reading of the monotonic clock that the times of this run are counted from."""
+    """The run's time origin on the monotonic clock."""
     dial: Mapping[Address, Address]
     """For each peer's address, the listener of this node's link to it."""
 
@@ -116,113 +114,110 @@ class RunningNode(Protocol):
     process: ManagedProcess
 
     def dump_stacks(self) -> None:
-        """Have it write down what it is doing, to show why it says nothing."""
+        """Make the node print its stacks, to diagnose a hang."""
         ...
 
     def printed(self) -> str:
-        """What it has printed since it was started: why it does not start, for example."""
+        """Return this incarnation's output."""
         ...
 
     def ended(self) -> None:
-        """Call this once the process is dead: takes in the rest of its log."""
+        """Collect the rest of the log once the process is dead."""
         ...
 
 
 class Connection(Protocol):
     """One client's connection to one node, for one thread at a time."""
 
-    def call(self, asked: Request) -> Response:
-        """The node's answer. Whatever is not certain is UNKNOWN, and so is a broken connection. Never raises for what
-        the node or the network does."""
+    def call(self, request: Request) -> Response:
+        """Send a request. Node and network failures never raise; an uncertain outcome is UNKNOWN."""
         ...
 
     def close(self) -> None: ...
 
 
 class System(abc.ABC):
-    """A kind of node. What is abstract has to be told. All else says by itself that it is not known, and then nobody
-    pretends that it is."""
+    """An adapter for a system under test. Optional methods default to "unknown" or "unsupported"."""
 
     name: str
-    """The name that a case gives it."""
+    """The name stored in cases."""
     both_ways = True
-    """Whether a node sends to a peer on connections that the peer has opened, too, as far as anybody knows."""
+    """Whether a node may also send on connections that its peer opened."""
 
     @abc.abstractmethod
     def why_unsupported(self, need: str) -> str | None:
-        """None if its real nodes can do what `need`, one of `bench.core.cluster.NEEDS`, stands for; otherwise the
-        reason why not."""
+        """Return why live nodes lack `need` (see `bench.core.cluster.NEEDS`), or None if they support it."""
 
     # Processes
 
     def fetch(self, progress: Progress) -> Path | None:
-        """The program that its nodes are, got first if it is not here; `progress` is told what takes time. None if they
-        are no program of their own. Raises UserError."""
+        """Return the node binary, installing it if necessary, or None if the system needs none. Raises UserError."""
         return None
 
     def prepare(self) -> None:
-        """Prepare so that nodes start quickly. Must be called before any other process is started."""
+        """Start the forkserver. Call this before starting any other process."""
         processes.preload([])
 
     @abc.abstractmethod
     def start(
         self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], founds: bool, stream: logging.Handler
     ) -> RunningNode:
-        """Start the node on its data, if it has any. Without data it founds the cluster with the other first members if
-        it `founds`; otherwise it has lost what it had, or is yet to join. Its log goes to `stream` too."""
+        """Start the node, and copy its log to `stream`.
+
+        A node without data bootstraps the cluster with the other initial members if `founds` is set. Otherwise it has
+        lost its data or has yet to join.
+        """
 
     def answers(self, node: NodePlan) -> bool:
-        """Whether it has started, as far as it can by itself."""
+        """Return whether the node has started, with or without a quorum."""
         return self.status(node) is not None
 
     def silence(self, node: NodePlan) -> str:
-        """Why a node that runs does not count as started, in a clause; empty if nobody knows."""
+        """Return why a running node is not ready, or "" if unknown."""
         return ""
 
-    # What clients ask
+    # Client requests
 
     @abc.abstractmethod
     def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> Connection:
-        """A connection to the node's client link. `peers` has every node, for one that is to join."""
+        """Connect to the node's client link. `peers` contains all nodes, for join requests."""
 
     def examples(self, node: NodePlan) -> Sequence[str]:
-        """Commands with which a person may try a node, through its client link."""
+        """Return example shell commands for trying the node."""
         return ()
 
-    # What a node says of itself, asked past the links and their faults
+    # Node status. These queries bypass the links.
 
     @abc.abstractmethod
     def status(self, node: NodePlan) -> NodeStatus | None:
-        """None if it says nothing in time."""
+        """Return the node's status, or None if it does not respond in time."""
 
     def digest(self, node: NodePlan, index: int) -> str | None:
-        """Of what the node held when it had applied all up to this index: the same on all nodes that agree. None if it
-        does not tell that of a state that is past."""
+        """Return a digest of the node's state at this index, for comparison between nodes, or None if unavailable."""
         return None
 
     counts = "message"
-    """What `messages_sent` counts."""
+    """The unit of `messages_sent`."""
 
     def messages_sent(self, node: NodePlan) -> Mapping[Address, int] | None:
-        """How many this incarnation has sent to each address that it dialled, those included that were refused there;
-        None when it does not say so in time."""
+        """Return this incarnation's send count per dialled address, refused attempts included, or None if unknown."""
         return None
 
-    # What it has on its disk
+    # Data files
 
     def snapshot_files(self, node: NodePlan) -> list[Path]:
-        """Oldest first, without those that the node knows to be damaged."""
+        """Return the snapshot files, oldest first, except those that the node has marked as corrupt."""
         return []
 
     def data_files(self, node: NodePlan) -> Mapping[str, list[Path]]:
-        """The files of its data by kind, such as ``log`` and ``snapshots``."""
+        """Return the data files by kind, such as ``log`` and ``snapshots``."""
         return {}
 
-    # For the load generator: whole HTTP/1.1 requests, answered with a Content-Length. Raises UnsupportedError
+    # Load generator: raw HTTP/1.1 requests. Responses must have a Content-Length.
 
     def put_request(self, key: str, value: str) -> bytes:
-        raise UnsupportedError(f"nobody has said by which request a key of {self.name} is written")
+        raise UnsupportedError(f"{self.name} defines no HTTP request for writes")
 
     def is_acknowledged(self, status: int) -> bool:
-        """Whether an answer with this HTTP status says that the request was done."""
+        """Return whether this HTTP status means success."""
         return status == HTTPStatus.OK

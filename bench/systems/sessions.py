@@ -1,4 +1,4 @@
-"""Sessions of `requests` for asking nodes, which are all on this machine."""
+"""HTTP sessions for local nodes."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ import requests
 
 
 def new_session() -> requests.Session:
-    """It uses no proxy of the environment."""
+    """Return a session that ignores proxy environment variables."""
     session = requests.Session()
     session.trust_env = False
     return session
 
 
 class OwnSession(threading.local):
-    """One for each thread: `requests` does not promise that a session can be shared."""
+    """A session per thread, because `requests` sessions are not thread-safe."""
 
     def __init__(self) -> None:
         self.requests = new_session()

@@ -1,7 +1,7 @@
-"""Texts with fields: in ``--listen {peer}`` stands ``{peer}`` for an address. Pure.
+"""String templates such as ``--listen {peer}``.
 
-A field is a word in braces, with a colon before what it is asked of, as in ``{peer:n2}``. Any other brace stands for
-itself, so a template may be JSON.
+A field is a name in braces, with an optional argument, as in ``{peer:n2}``. Other braces are literal, so a template may
+be JSON.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ FIELD = re.compile(r"\{(\w[\w.-]*(?::[\w.-]+)?)\}")
 
 
 def fields_in(template: object) -> set[str]:
-    """The fields that a text has, or the texts in a table."""
+    """Return the fields used in a string, list or table."""
     match template:
         case str():
             return set(FIELD.findall(template))
@@ -29,32 +29,32 @@ def fields_in(template: object) -> set[str]:
 
 
 def check(template: object, known: Collection[str]) -> None:
-    """Raises UserError unless it knows every field, by the part before the colon."""
+    """Raise UserError if the template uses an unknown field name."""
     for field in sorted(fields_in(template)):
         if field.partition(":")[0] not in known:
             raise UserError(f"there is no field {{{field}}}; there are {', '.join(f'{{{name}}}' for name in known)}")
 
 
 def filled(template: str, fields: Mapping[str, object]) -> str:
-    """Raises UserError."""
-    return FIELD.sub(lambda found: str(_value(found[1], fields)), template)
+    """Substitute the fields. Raises UserError if one has no value."""
+    return FIELD.sub(lambda field_match: str(_value(field_match[1], fields)), template)
 
 
 def filled_table(template: Any, fields: Mapping[str, object]) -> Any:
-    """The same for all texts of a table. One that is a field and nothing else is what the field is, as a number."""
+    """Substitute fields recursively. A string that is exactly one field takes the value's type, such as int."""
     match template:
         case str():
             whole = FIELD.fullmatch(template)
             return _value(whole[1], fields) if whole else filled(template, fields)
         case Mapping():
-            return {name: filled_table(each, fields) for name, each in template.items()}
+            return {name: filled_table(item, fields) for name, item in template.items()}
         case list():
-            return [filled_table(each, fields) for each in template]
+            return [filled_table(item, fields) for item in template]
         case _:
             return template
 
 
 def _value(field: str, fields: Mapping[str, object]) -> object:
     if field not in fields:
-        raise UserError(f"there is nothing that {{{field}}} could stand for")
+        raise UserError(f"the field {{{field}}} has no value")
     return fields[field]

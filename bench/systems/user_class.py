@@ -1,5 +1,4 @@
-"""A class in a user's own file, for what a file like ``mydb.toml`` cannot say of a system. It is loaded as a user's
-scenarios are."""
+"""The loader for a `System` subclass in a user's Python file."""
 
 from __future__ import annotations
 
@@ -11,22 +10,24 @@ from faults.errors import UserError
 
 
 def system_of(file: Path) -> System:
-    """The one system whose class the file has. Raises UserError, and UserCodeError for a mistake in it."""
-    # Only now: it takes a moment to import, and few have a system of their own.
+    """Instantiate the file's only `System` subclass. Raises UserError, or UserCodeError if the file raises."""
+    # Imported lazily: it is slow and rarely needed.
     from bench.scenarios.files import execute_file
 
     try:
         module = execute_file(file)
     except UserError as error:
         raise UserError(f"{error}; --system names another file, also for a case") from error
-    defined = [one for one in vars(module).values() if inspect.isclass(one) and one.__module__ == module.__name__]
-    found = [one for one in defined if issubclass(one, System)]
-    if len(found) != 1:
-        names = f": {', '.join(one.__name__ for one in found)}" if found else ""
-        raise UserError(f"{file} has {len(found)} classes of a System of bench.systems.protocol{names}; write one")
-    untold = sorted(found[0].__abstractmethods__)
-    if untold:
-        raise UserError(f"{file}: {found[0].__name__} does not say {', '.join(untold)}")
-    system: System = found[0]()
+    defined = [cls for cls in vars(module).values() if inspect.isclass(cls) and cls.__module__ == module.__name__]
+    subclasses = [cls for cls in defined if issubclass(cls, System)]
+    if len(subclasses) != 1:
+        names = f": {', '.join(cls.__name__ for cls in subclasses)}" if subclasses else ""
+        raise UserError(
+            f"{file} has {len(subclasses)} subclasses of bench.systems.protocol.System{names}; define exactly one"
+        )
+    missing = sorted(subclasses[0].__abstractmethods__)
+    if missing:
+        raise UserError(f"{file}: {subclasses[0].__name__} does not implement {', '.join(missing)}")
+    system: System = subclasses[0]()
     system.name = str(file)
     return system

@@ -85,7 +85,7 @@ def test_members_are_compared_at_the_same_revision(cluster: LiveCluster) -> None
 
 
 def test_an_unsupported_admin_request_gives_the_reason(cluster: LiveCluster) -> None:
-    with pytest.raises(ValueError, match="by itself, and not when it is asked"):
+    with pytest.raises(ValueError, match="takes no snapshots on request"):
         Commands(cluster, lambda _: None).member("snapshot", "leader")
 
 
@@ -107,7 +107,7 @@ def test_an_unsupported_scenario_is_skipped_with_the_reason(tmp_path: Path, toxi
     scenario = next(one for one in SCENARIOS.values() if "join" in one.needs)
     done = run_scenario(scenario, runs=tmp_path, world="live", system=SYSTEM)
     assert done.verdict is Verdict.SKIPPED
-    assert "an etcd runs only once it is a member" in [finding.reason for finding in done.findings]
+    assert "an etcd node cannot run before it is a member" in [finding.reason for finding in done.findings]
 
 
 AT_RANDOM: tuple[Callable[[random.Random, dict[str, Any]], AnyFault], ...] = (

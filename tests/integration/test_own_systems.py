@@ -88,7 +88,7 @@ def test_a_scenario_that_needs_the_leader_is_skipped_without_a_leader_section(tm
     system, world = str(TOYS / "register.toml"), "live"
     done = run_scenario(SCENARIOS["kill_leader"], runs=tmp_path, world=world, system=system)
     assert done.verdict is Verdict.SKIPPED, done.explain()
-    assert any("nobody has said how a node tells who leads" in finding.reason for finding in done.findings)
+    assert any("does not cover finding the leader" in finding.reason for finding in done.findings)
 
 
 def test_etcd_described_in_toml_passes_kill_leader(tmp_path: Path, toxiproxy: Path) -> None:
@@ -170,7 +170,7 @@ def left_behind(found: LiveCluster) -> list[psutil.Process]:
     [
         ("./nothing", UserError, "nothing is not there"),
         ("no-such-program", UserError, "there is no program no-such-program on PATH"),
-        ("./text", UserError, "text is no program that may be run"),
+        ("./text", UserError, "text is not executable"),
         (
             "./garbage",
             DidNotStartError,
@@ -189,7 +189,7 @@ def left_behind(found: LiveCluster) -> list[psutil.Process]:
             DidNotStartError,
             "n[12] did .*Address already in use",
         ),
-        ("mydb {peer:n9}", UserError, r"nothing that \{peer:n9\} could stand for"),
+        ("mydb {peer:n9}", UserError, r"field \{peer:n9\} has no value"),
     ],
 )
 def test_a_failed_start_gives_the_reason_and_leaves_no_process(
@@ -215,7 +215,7 @@ def test_nothing_starts_without_the_syscall_interceptor(
     planned = plan(2, system=command_system_name("sh silent.sh", {}, ""))
     with (
         unopened(planned, here, toxiproxy) as found,
-        pytest.raises(UserError, match="cannot be led over links here: a container forbids it"),
+        pytest.raises(UserError, match="cannot intercept the command's system calls: a container forbids it"),
         found,
     ):
         pass

@@ -93,7 +93,7 @@ def test_a_kind_ends_whoever_began_it_and_the_others_stay() -> None:
         ({"latency_ms": -1}, "a delay cannot be negative"),
         ({"jitter_ms": -1}, "a delay cannot be negative"),
         ({"rate_kib_s": 0}, "cut with mode hold"),
-        ({"loss": 1.5}, r"1\.5 is no probability"),
+        ({"loss": 1.5}, r"1\.5 is not a probability"),
     ],
 )
 def test_what_nothing_can_do_to_a_link_is_refused(state: dict[str, float], words: str) -> None:

@@ -98,7 +98,7 @@ def test_an_environment_that_names_nothing_is_an_error_at_once(
 ) -> None:
     executable(bare / "toxiproxy-server")
     monkeypatch.setenv("TOXIPROXY_SERVER", str(bare / "gone"))
-    with pytest.raises(UserError, match="no executable file"):
+    with pytest.raises(UserError, match="not an executable file"):
         find_server(silent, nowhere)
 
 
@@ -173,7 +173,7 @@ def test_a_go_that_takes_too_long_is_told_from_one_that_fails(
     told: list[Step] = []
     find_server(told.append, Place(tmp_path / "cache", url))
     (failed,) = (step.words for step in told if step.stage is Stage.FAILED)
-    assert failed.startswith("go was killed, as it is after ")
+    assert failed.startswith("go was killed (the time limit is ")
 
 
 def test_who_is_interrupted_while_go_builds_leaves_nothing_of_it(bare: Path, nowhere: Place) -> None:

@@ -213,7 +213,7 @@ def test_noise_ends_with_its_block() -> None:
 
 
 def test_what_is_no_probability_is_refused() -> None:
-    with pytest.raises(ValueError, match=r"1\.5 is no probability"), Wire().network.noisy(loss=1.5):
+    with pytest.raises(ValueError, match=r"1\.5 is not a probability"), Wire().network.noisy(loss=1.5):
         pass
 
 

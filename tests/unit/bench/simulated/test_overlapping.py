@@ -385,5 +385,5 @@ def test_a_founder_whose_data_are_gone_founds_no_second_cluster(cluster: Simulat
 
 @pytest.mark.parametrize("does", [{"disk_latency_ms": -1}, {"clock_rate": -1}])
 def test_what_nothing_can_do_to_a_node_is_refused(does: dict[str, float]) -> None:
-    with pytest.raises(ValueError, match=r"less than nothing|no clock runs"):
+    with pytest.raises(ValueError, match=r"latency cannot be negative|clock rate .* is negative"):
         NodeState(**does)  # type: ignore[arg-type]

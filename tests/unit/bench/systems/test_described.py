@@ -55,17 +55,17 @@ def described(tmp_path: Path, text: str = CONSUL_LIKE) -> Description:
     ("text", "reason"),
     [
         ("", "Object missing required field `command`"),
-        ("command = ", "this is no TOML"),
+        ("command = ", "invalid TOML"),
         ("command = 7", "at command: Expected `str`, got `int`"),
-        ("command = ''", "at command: there is none"),
+        ("command = ''", "at command: the command is empty"),
         ("command = 'mydb \"'", "at command: No closing quotation"),
         ("command = 'mydb {dta}'", r"at command: there is no field \{dta\}; there are \{node\}, .*\{data\}"),
         ("command = 'mydb'\nport = 1", "unknown field `port`"),
         ("command = 'mydb'\n[put]\npath = '/{kee}'", r"at put.path: there is no field \{kee\}; there are \{key\}"),
         ("command = 'mydb'\n[put]\npath = '/{key}'", r"at put: there is no \[get\]"),
         ("command = 'mydb'\n[get]\npath = '/'\nabsent = [4]", "at get.absent.*Expected `int` >= 100"),
-        ("command = 'mydb'\n[leader]\nname = 'x'", "at leader: say either the path or the command"),
-        ("command = 'mydb'\n[leader]\npath = '/'\ncommand = 'x'", "at leader: say either the path or the command"),
+        ("command = 'mydb'\n[leader]\nname = 'x'", "at leader: set either path or command"),
+        ("command = 'mydb'\n[leader]\npath = '/'\ncommand = 'x'", "at leader: set either path or command"),
     ],
 )
 def test_a_mistake_in_the_file_is_told_with_its_place(tmp_path: Path, text: str, reason: str) -> None:
@@ -76,7 +76,7 @@ def test_a_mistake_in_the_file_is_told_with_its_place(tmp_path: Path, text: str,
 def test_what_is_no_text_is_no_system(tmp_path: Path) -> None:
     file = tmp_path / "mydb.toml"
     file.write_bytes(b"\xff\x00" * 100)
-    with pytest.raises(UserError, match="this is no TOML"):
+    with pytest.raises(UserError, match="invalid TOML"):
         read(file)
 
 
@@ -84,7 +84,7 @@ def test_a_field_stands_for_something_and_any_other_brace_for_itself() -> None:
     fields = {"node": "n1", "peer:n2": "127.0.0.1:7002", "expected": 5}
     assert filled('{"id": "{node}", "to": "{peer:n2}"}', fields) == '{"id": "n1", "to": "127.0.0.1:7002"}'
     assert filled_table({"cas": "{expected}", "all": ["{node}!"]}, fields) == {"cas": 5, "all": ["n1!"]}
-    with pytest.raises(UserError, match=r"nothing that \{peer:n9\} could stand for"):
+    with pytest.raises(UserError, match=r"field \{peer:n9\} has no value"):
         filled("{peer:n9}", fields)
 
 
@@ -97,7 +97,7 @@ def test_a_question_is_asked_as_its_template_has_it(tmp_path: Path) -> None:
     assert put.body == b'{"value":"say \\"hi\\"","note":["for a/b"]}'
     assert request_of(described(tmp_path), Cas("k", "v", 7)).body == b'{"value":"v","cas":7}'
     assert as_bytes(request_of(described(tmp_path), Get("k"))).startswith(b"GET /kv/k?fresh HTTP/1.1\r\n")
-    with pytest.raises(UnsupportedError, match="nobody has said"):
+    with pytest.raises(UnsupportedError, match="has no template"):
         request_of(described(tmp_path), Delete("k"))
 
 
@@ -158,10 +158,10 @@ def test_a_case_whose_file_has_moved_can_still_be_read(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("source", "reason"),
     [
-        ("x = 1", "has 0 classes of a System"),
+        ("x = 1", "has 0 subclasses of .*System"),
         (
             "from bench.systems.protocol import System\nclass A(System): pass",
-            "A does not say connect, start, status, why_unsupported",
+            "A does not implement connect, start, status, why_unsupported",
         ),
     ],
 )

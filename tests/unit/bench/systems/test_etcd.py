@@ -124,7 +124,7 @@ def test_a_follower_is_as_patient_as_the_profile_says(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "words"), [("etcd@3", "no release of etcd"), ("etcd@/nowhere/etcd", "there is no program /nowhere")]
+    ("name", "words"), [("etcd@3", "neither an etcd release"), ("etcd@/nowhere/etcd", "there is no program /nowhere")]
 )
 def test_what_is_no_etcd_is_told_in_a_sentence(name: str, words: str) -> None:
     with pytest.raises(UserError, match=words):

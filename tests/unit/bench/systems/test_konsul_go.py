@@ -74,5 +74,5 @@ def test_a_warning_in_its_log_is_a_warning() -> None:
 
 
 def test_a_release_is_refused_since_a_binary_is_to_be_named() -> None:
-    with pytest.raises(UserError, match="name Konsul's own as konsul-go@"):
+    with pytest.raises(UserError, match="name the binary as in konsul-go@"):
         find_system("konsul-go@1.0")
