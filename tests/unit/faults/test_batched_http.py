@@ -1,4 +1,4 @@
-"""Calls that leave together, and a server that takes them."""
+"""Tests for pipelined HTTP requests."""
 
 from __future__ import annotations
 
@@ -20,22 +20,22 @@ BROKEN = b"HTTP/1.1 500 Internal Server Error\r\nContent-Length: 4\r\n\r\noops"
 
 
 class Server:
-    """Answers nothing before everything is there that it is to be asked."""
+    """A server that responds only after the last expected request arrives."""
 
     def __init__(self) -> None:
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.address = Address(*self._listener.getsockname()[:2])
-        self.heard = b""
+        self.received = b""
 
-    def expect(self, last: bytes, answer: bytes) -> None:
-        threading.Thread(target=self._serve, args=(last, answer)).start()
+    def expect(self, last: bytes, response: bytes) -> None:
+        threading.Thread(target=self._serve, args=(last, response)).start()
 
-    def _serve(self, last: bytes, answer: bytes) -> None:
+    def _serve(self, last: bytes, response: bytes) -> None:
         accepted, _ = self._listener.accept()
         with accepted:
-            while not self.heard.endswith(last):
-                self.heard += accepted.recv(65536)
-            accepted.sendall(answer)
+            while not self.received.endswith(last):
+                self.received += accepted.recv(65536)
+            accepted.sendall(response)
 
     def close(self) -> None:
         self._listener.close()
@@ -48,15 +48,15 @@ def server() -> Iterator[Server]:
     server.close()
 
 
-def test_calls_of_one_block_wait_for_no_answer_and_leave_in_order(server: Server) -> None:
+def test_batch_is_pipelined_in_order(server: Server) -> None:
     server.expect(json.dumps({"last": True}).encode(), OK + GONE + OK)
     requests, url = Requests(), f"http://{server.address}"
     with requests.together(server.address):
         assert requests.post(f"{url}/proxies/a", json={"enabled": False}).json() == {}
         requests.delete(f"{url}/proxies/b")
         requests.post(f"{url}/proxies/c", json={"last": True})
-    asked = [line for line in server.heard.decode().splitlines() if "HTTP/1.1" in line]
-    assert [line.partition(" HTTP")[0].rpartition("}")[2] for line in asked] == [
+    request_lines = [line for line in server.received.decode().splitlines() if "HTTP/1.1" in line]
+    assert [line.partition(" HTTP")[0].rpartition("}")[2] for line in request_lines] == [
         "POST /proxies/a",
         "DELETE /proxies/b",
         "POST /proxies/c",
@@ -64,15 +64,15 @@ def test_calls_of_one_block_wait_for_no_answer_and_leave_in_order(server: Server
 
 
 @pytest.mark.parametrize(
-    ("answer", "error"),
+    ("response", "error"),
     [(MISSING, (NotFound,)), (BROKEN, NO_RESPONSE), (b"", NO_RESPONSE), (b"what?\r\n\r\n", NO_RESPONSE)],
 )
-def test_a_call_that_failed_is_told_once_all_are_answered(
-    server: Server, answer: bytes, error: tuple[type[Exception], ...]
+def test_failed_request_raises_when_batch_ends(
+    server: Server, response: bytes, error: tuple[type[Exception], ...]
 ) -> None:
-    server.expect(b"\r\n\r\n", answer)
+    server.expect(b"\r\n\r\n", response)
     requests = Requests()
     with pytest.raises(error), requests.together(server.address):
         requests.delete(f"http://{server.address}/proxies/b")
     server.expect(b"\r\n\r\n", OK)
-    assert requests.get(f"http://{server.address}/proxies").json() == {}, "a later call leaves at once"
+    assert requests.get(f"http://{server.address}/proxies").json() == {}, "a later request is not batched"

@@ -1,4 +1,4 @@
-"""Faults that outlast the blocks that an error ends, and what becomes of them when the error was none."""
+"""Tests for leaving faults active after an exception."""
 
 from __future__ import annotations
 
@@ -17,109 +17,109 @@ LINK, OTHER = Link("n1", "n2"), Link("n2", "n1")
 
 
 class Network(LinkFaults):
-    """Each link is asked for one message more each time that somebody counts."""
+    """A fake network whose message count grows with each reading."""
 
-    def __init__(self, still: KeepOnFailure) -> None:
-        self.response: list[tuple[str, tuple[Link, ...], int | None]] = []
+    def __init__(self, policy: KeepOnFailure) -> None:
+        self.events: list[tuple[str, tuple[Link, ...], int | None]] = []
         self.count = 0
-        super().__init__([LINK, OTHER], self.counted, still)
+        super().__init__([LINK, OTHER], self.meter, policy)
 
-    def counted(self, links: Collection[Link]) -> Mapping[Link, int]:
+    def meter(self, links: Collection[Link]) -> Mapping[Link, int]:
         self.count += 1
         return dict.fromkeys(links, self.count)
 
-    def active_faults(self, link: Link) -> LinkState:
+    def state_of(self, link: Link) -> LinkState:
         return self._wanted[link]
 
     def _enforce(self, links: tuple[Link, ...]) -> None:
         pass
 
     def _changed(self, action: str, links: tuple[Link, ...], detail: str, attempted: int | None) -> None:
-        self.response.append((action, links, attempted))
+        self.events.append((action, links, attempted))
 
 
 @pytest.fixture
-def still() -> KeepOnFailure:
-    found = KeepOnFailure()
-    found.wanted = True
-    return found
+def policy() -> KeepOnFailure:
+    policy = KeepOnFailure()
+    policy.wanted = True
+    return policy
 
 
 @pytest.fixture
-def network(still: KeepOnFailure) -> Network:
-    return Network(still)
+def network(policy: KeepOnFailure) -> Network:
+    return Network(policy)
 
 
 @contextmanager
-def gone_wrong() -> Iterator[None]:
+def expect_failure() -> Iterator[None]:
     with pytest.raises(AssertionError):
         yield
 
 
-def test_a_fault_is_over_with_its_block_unless_stillness_is_wanted() -> None:
+def test_error_heals_fault_by_default() -> None:
     network = Network(KeepOnFailure())
-    with gone_wrong(), network.cutting([LINK]):
+    with expect_failure(), network.cutting([LINK]):
         raise AssertionError
-    assert network.active_faults(LINK) == UP
-    assert [action for action, *_ in network.response] == [Kind.CUT, "heal"]
+    assert network.state_of(LINK) == UP
+    assert [action for action, *_ in network.events] == [Kind.CUT, "heal"]
 
 
-def test_a_block_that_ends_well_ends_its_fault(network: Network) -> None:
+def test_normal_exit_heals_fault(network: Network) -> None:
     with network.cutting([LINK]):
         pass
-    assert network.active_faults(LINK) == UP
+    assert network.state_of(LINK) == UP
 
 
-def test_a_fault_outlasts_the_block_that_an_error_ends_and_what_it_has_met_is_told(network: Network) -> None:
-    with gone_wrong(), network.cutting([LINK]), network.delayed([LINK, OTHER], 5):
+def test_error_keeps_link_fault_and_reports_message_count(network: Network) -> None:
+    with expect_failure(), network.cutting([LINK]), network.delayed([LINK, OTHER], 5):
         raise AssertionError
-    assert (network.active_faults(LINK).cut is not None, network.active_faults(OTHER).latency_ms) == (True, 5)
-    kept = [(links, attempted) for action, links, attempted in network.response if action == KEPT]
-    assert [links for links, _ in kept] == [(OTHER,), (LINK,)], "a link counts once nothing would be on it any more"
+    assert (network.state_of(LINK).cut is not None, network.state_of(OTHER).latency_ms) == (True, 5)
+    kept = [(links, attempted) for action, links, attempted in network.events if action == KEPT]
+    assert [links for links, _ in kept] == [(OTHER,), (LINK,)], "a link is reported once all its faults are kept"
     assert all(attempted for _, attempted in kept)
 
 
-def test_a_fault_on_a_node_outlasts_the_block_that_an_error_ends(still: KeepOnFailure) -> None:
-    nodes = NodeFaults(["n1"], lambda *_: None, still)
-    with gone_wrong(), nodes.lasting("n1", NodeKind.PAUSE, NodeState(paused=True)):
+def test_error_keeps_node_fault(policy: KeepOnFailure) -> None:
+    nodes = NodeFaults(["n1"], lambda *_: None, policy)
+    with expect_failure(), nodes.lasting("n1", NodeKind.PAUSE, NodeState(paused=True)):
         raise AssertionError
     assert nodes.state("n1").paused
-    still.stay()
+    policy.stay()
     nodes.heal("n1", [NodeKind.PAUSE])
     assert nodes.state("n1") == HEALTHY
 
 
-def test_a_story_that_handles_its_error_goes_on_without_the_fault(network: Network) -> None:
-    with gone_wrong(), network.cutting([LINK]):
+def test_handled_error_heals_fault_before_next_action(network: Network) -> None:
+    with expect_failure(), network.cutting([LINK]):
         raise AssertionError
     with network.cutting([OTHER]):
-        assert (network.active_faults(LINK), network.active_faults(OTHER).cut is not None) == (UP, True)
+        assert (network.state_of(LINK), network.state_of(OTHER).cut is not None) == (UP, True)
 
 
-def test_what_is_done_while_the_error_is_on_its_way_out_ends_nothing(network: Network) -> None:
-    with gone_wrong():
+def test_action_during_unwinding_keeps_fault(network: Network) -> None:
+    with expect_failure():
         try:
             with network.cutting([LINK]):
                 raise AssertionError
         finally:
             network.delay([OTHER], 5)
-            assert network.active_faults(LINK).cut is not None
+            assert network.state_of(LINK).cut is not None
 
 
-def test_what_others_do_meanwhile_ends_nothing(network: Network, still: KeepOnFailure) -> None:
-    with gone_wrong(), network.cutting([LINK]):
+def test_action_on_another_thread_keeps_fault(network: Network, policy: KeepOnFailure) -> None:
+    with expect_failure(), network.cutting([LINK]):
         raise AssertionError
-    thread = threading.Thread(target=still.goes_on)
+    thread = threading.Thread(target=policy.goes_on)
     thread.start()
     thread.join()
-    assert network.active_faults(LINK).cut is not None
+    assert network.state_of(LINK).cut is not None
 
 
-def test_when_the_story_is_over_a_fault_ends_only_by_a_command(network: Network, still: KeepOnFailure) -> None:
-    with gone_wrong(), network.cutting([LINK]):
+def test_kept_fault_outlives_scenario_until_healed(network: Network, policy: KeepOnFailure) -> None:
+    with expect_failure(), network.cutting([LINK]):
         raise AssertionError
-    still.stay()
+    policy.stay()
     network.delay([OTHER], 5)
-    assert network.active_faults(LINK).cut is not None
+    assert network.state_of(LINK).cut is not None
     network.heal()
-    assert network.active_faults(LINK) == UP
+    assert network.state_of(LINK) == UP

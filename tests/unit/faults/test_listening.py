@@ -1,4 +1,4 @@
-"""Whether somebody listens is seen without a connection."""
+"""Tests for the listening check and the discard server."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from faults.links import Address
 from faults.listening import DiscardServer, listens
 
 
-def test_a_port_that_is_only_held_has_no_listener() -> None:
+def test_bound_port_is_not_listening() -> None:
     with socket.socket() as holder:
         holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         holder.bind(("127.0.0.1", 0))
@@ -21,10 +21,10 @@ def test_a_port_that_is_only_held_has_no_listener() -> None:
                 server.accept()
             except BlockingIOError:
                 return
-    raise AssertionError("to look opened a connection")
+    raise AssertionError("the check opened a connection")
 
 
-def test_what_is_discarded_gets_no_answer_and_the_server_ends() -> None:
+def test_discard_server_sends_nothing_and_closes() -> None:
     server = DiscardServer()
     with socket.create_connection(server.address) as connection:
         connection.sendall(b"?")

@@ -1,4 +1,4 @@
-"""What lasts on nodes, and who brings it into force."""
+"""Tests for node faults."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from faults.nodes import HEALTHY, NodeFaults, NodeKind, NodeState
 DOWN = NodeState(down=True)
 
 
-def test_a_fault_that_cannot_be_brought_into_force_is_none() -> None:
-    told: list[tuple[NodeState, NodeState]] = []
+def test_failed_injection_is_rolled_back() -> None:
+    changes: list[tuple[NodeState, NodeState]] = []
 
-    def enforce(node: str, former: NodeState, state: NodeState) -> None:
-        told.append((former, state))
+    def enforce(node: str, previous: NodeState, state: NodeState) -> None:
+        changes.append((previous, state))
         if state == DOWN:
             raise OSError("no way")
 
@@ -21,10 +21,10 @@ def test_a_fault_that_cannot_be_brought_into_force_is_none() -> None:
     with pytest.raises(OSError, match="no way"), faults.lasting("n1", NodeKind.DOWN, DOWN):
         pytest.fail("it never began")
     assert faults.state("n1") == HEALTHY
-    assert told == [(HEALTHY, DOWN), (DOWN, HEALTHY)]
+    assert changes == [(HEALTHY, DOWN), (DOWN, HEALTHY)]
 
 
-def test_each_trouble_of_a_disk_is_told() -> None:
+def test_disk_faults_are_described() -> None:
     both = NodeState(disk_latency_ms=20) + NodeState(disk_latency_ms=30, fsync_fails=True)
     assert (both.troubles, both.awaits) == (["saves 50 ms late"], ["fails in one save"])
     assert HEALTHY.troubles == DOWN.troubles == HEALTHY.awaits == []

@@ -1,4 +1,4 @@
-"""What is taken from other people's code, held against what is installed."""
+"""Tests that the installed libraries have the private APIs that the bench uses."""
 
 from __future__ import annotations
 
@@ -16,34 +16,30 @@ from faults.private_api import replace
 from faults.toxiproxy import ToxiproxyError, ToxiproxyServer
 
 
-def test_the_forkserver_still_has_the_pipe_that_keeps_it_alive() -> None:
-    """In a process without a forkserver there is none to let go of; what it is called is looked up all the same. The
-    forkserver of this process may be needed by other tests."""
+def test_forkserver_has_alive_pipe_attribute() -> None:
+    """Use a subprocess, because other tests may need this process's forkserver."""
     code = "from faults.lifeline import let_forkserver_end; let_forkserver_end()"
     subprocess.run([sys.executable, "-c", code], cwd=Path(__file__).parents[3], check=True)
 
 
-def test_a_forkserver_without_it_is_told_with_the_version(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_forkserver_attribute_names_supported_version(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("faults.lifeline.forkserver", SimpleNamespace())
     with pytest.raises(ImportError, match=r"written for the forkserver of Python 3\.11 to 3\.13; install that"):
         let_forkserver_end()
 
 
-def test_a_name_that_nobody_looks_up_any_more_is_not_replaced() -> None:
+def test_missing_attribute_is_not_replaced() -> None:
     module = SimpleNamespace(other=1)
     with pytest.raises(ImportError, match=r"no attribute 'requests': this was written for library 1\.0"):
         replace(module, "requests", 2, version="library 1.0")
     assert module == SimpleNamespace(other=1)
 
 
-def test_the_library_asks_the_server_it_is_told_with_our_time_limit(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
-    """By what is in the place of its `requests`."""
-    asked = []
+def test_toxiproxy_client_uses_our_address_and_timeout(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    attempts = []
 
     def refuse(address: Address, timeout_s: float) -> None:
-        asked.append((address, timeout_s))
+        attempts.append((address, timeout_s))
         raise ConnectionRefusedError("nobody there")
 
     monkeypatch.setattr("faults.batched_http.socket.create_connection", refuse)
@@ -51,4 +47,4 @@ def test_the_library_asks_the_server_it_is_told_with_our_time_limit(
     for call in (server.proxies, server.reset, lambda: server.call(lambda: APIConsumer.delete("/proxies/x"))):
         with pytest.raises(ToxiproxyError, match=r"127\.0\.0\.7:7 does not answer"):
             call()
-    assert asked == 3 * [(("127.0.0.7", 7), 2.5)]
+    assert attempts == 3 * [(("127.0.0.7", 7), 2.5)]

@@ -1,4 +1,4 @@
-"""Ctrl-C while something ends."""
+"""Tests for termination signals."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from faults.signals import ENDING, handled, interrupting
 
 
 @pytest.mark.parametrize("number", ENDING)
-def test_each_signal_that_ends_a_program_raises_keyboard_interrupt_with_its_number(number: signal.Signals) -> None:
+def test_termination_signal_raises_keyboard_interrupt(number: signal.Signals) -> None:
     with handled(ENDING, signal.SIG_DFL), interrupting(), pytest.raises(KeyboardInterrupt) as raised:
         signal.raise_signal(number)
     assert raised.value.args == (number,)
 
 
-def test_a_second_signal_at_once_leaves_the_cleanup_whole() -> None:
+def test_quick_second_signal_does_not_interrupt_cleanup() -> None:
     """`timeout` sends one to its command, and one to the whole process group."""
     cleaned: list[str] = []
 
@@ -35,7 +35,7 @@ def test_a_second_signal_at_once_leaves_the_cleanup_whole() -> None:
     assert cleaned == ["whole"]
 
 
-def test_a_signal_that_is_ignored_stays_ignored() -> None:
-    """Under nohup, closing the terminal ends nothing."""
+def test_ignored_signal_stays_ignored() -> None:
+    """Under nohup, closing the terminal must not stop the bench."""
     with handled([signal.SIGHUP], signal.SIG_IGN), interrupting():
         signal.raise_signal(signal.SIGHUP)

@@ -1,4 +1,4 @@
-"""What a file has reserved and not used is given back, and it reads as before."""
+"""Tests for hole punching."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from faults.sparse_files import ZEROS, punch_holes
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux frees parts of a file")
-def test_a_file_says_what_it_did_and_takes_less_room(tmp_path: Path) -> None:
+def test_punching_holes_frees_space_and_keeps_content(tmp_path: Path) -> None:
     content = b"written" + ZEROS * 3 + b"the end"
     file = tmp_path / "member" / "log"
     file.parent.mkdir()

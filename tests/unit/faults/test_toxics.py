@@ -1,4 +1,4 @@
-"""In which order toxics come and go."""
+"""Tests for the order of toxic changes."""
 
 from __future__ import annotations
 
@@ -9,30 +9,30 @@ BLACKHOLE, HOLD = (alone(LinkState(cut=mode)) for mode in (Mode.BLACKHOLE, Mode.
 
 
 class Proxy:
-    """Writes down what is asked of it."""
+    """A fake proxy that records calls."""
 
-    def __init__(self, name: str, asked: list[str]) -> None:
+    def __init__(self, name: str, calls: list[str]) -> None:
         self.name = name
-        self.request = asked
+        self.calls = calls
 
     def add_toxic(self, name: str, **_: object) -> None:
-        self.request.append(f"{self.name} + {name}")
+        self.calls.append(f"{self.name} + {name}")
 
     def destroy_toxic(self, name: str) -> None:
-        self.request.append(f"{self.name} - {name}")
+        self.calls.append(f"{self.name} - {name}")
 
 
-def test_links_are_cut_by_turns_so_that_none_is_cut_long_before_the_last() -> None:
-    asked: list[str] = []
-    for call in new_cuts([ProxyChange(Proxy(name, asked), CLEAR, BLACKHOLE) for name in "ab"]):
+def test_cuts_are_interleaved_across_proxies() -> None:
+    calls: list[str] = []
+    for call in new_cuts([ProxyChange(Proxy(name, calls), CLEAR, BLACKHOLE) for name in "ab"]):
         call()
     up, down = "blackhole_upstream", "blackhole_downstream"
-    assert asked == [f"a + {up}", f"b + {up}", f"a + {down}", f"b + {down}"]
+    assert calls == [f"a + {up}", f"b + {up}", f"a + {down}", f"b + {down}"]
 
 
-def test_where_one_cut_replaces_another_nothing_slips_through() -> None:
-    asked: list[str] = []
-    change = ProxyChange(Proxy("a", asked), BLACKHOLE, HOLD)
+def test_new_cut_is_added_before_old_cut_is_removed() -> None:
+    calls: list[str] = []
+    change = ProxyChange(Proxy("a", calls), BLACKHOLE, HOLD)
     for call in (*new_cuts([change]), *what_else(*change)):
         call()
-    assert asked.index("a + hold_upstream") < asked.index("a - blackhole_upstream")
+    assert calls.index("a + hold_upstream") < calls.index("a - blackhole_upstream")

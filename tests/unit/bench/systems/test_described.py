@@ -1,4 +1,4 @@
-"""A system that a file describes: what may stand there, what clients ask by it, and what an answer tells them."""
+"""Tests for systems defined by a TOML or Python file."""
 
 from __future__ import annotations
 
@@ -42,13 +42,13 @@ succeeded = "done"
 """
 
 
-def described(tmp_path: Path, text: str = CONSUL_LIKE) -> Description:
+def load_description(tmp_path: Path, text: str = CONSUL_LIKE) -> Description:
     file = tmp_path / "mydb.toml"
     file.write_text(text)
     return read(file)
 
 
-# What may stand there
+# Validation
 
 
 @pytest.mark.parametrize(
@@ -68,19 +68,19 @@ def described(tmp_path: Path, text: str = CONSUL_LIKE) -> Description:
         ("command = 'mydb'\n[leader]\npath = '/'\ncommand = 'x'", "at leader: set either path or command"),
     ],
 )
-def test_a_mistake_in_the_file_is_told_with_its_place(tmp_path: Path, text: str, reason: str) -> None:
+def test_invalid_description_reports_location(tmp_path: Path, text: str, reason: str) -> None:
     with pytest.raises(UserError, match=rf"mydb\.toml: .*{reason}"):
-        described(tmp_path, text)
+        load_description(tmp_path, text)
 
 
-def test_what_is_no_text_is_no_system(tmp_path: Path) -> None:
+def test_binary_file_is_rejected(tmp_path: Path) -> None:
     file = tmp_path / "mydb.toml"
     file.write_bytes(b"\xff\x00" * 100)
     with pytest.raises(UserError, match="invalid TOML"):
         read(file)
 
 
-def test_a_field_stands_for_something_and_any_other_brace_for_itself() -> None:
+def test_template_fills_fields_and_keeps_other_braces() -> None:
     fields = {"node": "n1", "peer:n2": "127.0.0.1:7002", "expected": 5}
     assert filled('{"id": "{node}", "to": "{peer:n2}"}', fields) == '{"id": "n1", "to": "127.0.0.1:7002"}'
     assert filled_table({"cas": "{expected}", "all": ["{node}!"]}, fields) == {"cas": 5, "all": ["n1!"]}
@@ -88,21 +88,21 @@ def test_a_field_stands_for_something_and_any_other_brace_for_itself() -> None:
         filled("{peer:n9}", fields)
 
 
-# What clients ask, and are told
+# Requests and responses
 
 
-def test_a_question_is_asked_as_its_template_has_it(tmp_path: Path) -> None:
-    put = request_of(described(tmp_path), Put("a/b", 'say "hi"'))
+def test_request_follows_template(tmp_path: Path) -> None:
+    put = request_of(load_description(tmp_path), Put("a/b", 'say "hi"'))
     assert put[:2] == ("PUT", "/kv/a%2Fb")
     assert put.body == b'{"value":"say \\"hi\\"","note":["for a/b"]}'
-    assert request_of(described(tmp_path), Cas("k", "v", 7)).body == b'{"value":"v","cas":7}'
-    assert as_bytes(request_of(described(tmp_path), Get("k"))).startswith(b"GET /kv/k?fresh HTTP/1.1\r\n")
+    assert request_of(load_description(tmp_path), Cas("k", "v", 7)).body == b'{"value":"v","cas":7}'
+    assert as_bytes(request_of(load_description(tmp_path), Get("k"))).startswith(b"GET /kv/k?fresh HTTP/1.1\r\n")
     with pytest.raises(UnsupportedError, match="has no template"):
-        request_of(described(tmp_path), Delete("k"))
+        request_of(load_description(tmp_path), Delete("k"))
 
 
 @pytest.mark.parametrize(
-    ("asked", "status", "body", "said"),
+    ("request_", "status", "body", "expected"),
     [
         (Put("k", "v"), 200, b'{"index": 7}', Response(Outcome.OK, modify_index=7)),
         (Put("k", "v"), 500, b"", Response(Outcome.UNKNOWN, "status 500")),
@@ -116,20 +116,20 @@ def test_a_question_is_asked_as_its_template_has_it(tmp_path: Path) -> None:
         (Cas("k", "v", 3), 409, b"", Response(Outcome.FAILED, "cas mismatch")),
     ],
 )
-def test_an_answer_tells_what_the_file_says_and_nothing_more(
-    tmp_path: Path, asked: Request, status: int, body: bytes, said: Response
+def test_response_is_parsed_as_described(
+    tmp_path: Path, request_: Request, status: int, body: bytes, expected: Response
 ) -> None:
-    assert parse_response(described(tmp_path), asked, status, body) == said
+    assert parse_response(load_description(tmp_path), request_, status, body) == expected
 
 
-def test_an_answer_that_cannot_be_read_leaves_everything_open(tmp_path: Path) -> None:
-    assert parse_response(described(tmp_path), Put("k", "v"), 200, b"<html>").outcome is Outcome.UNKNOWN
+def test_unparsable_response_is_unknown(tmp_path: Path) -> None:
+    assert parse_response(load_description(tmp_path), Put("k", "v"), 200, b"<html>").outcome is Outcome.UNKNOWN
 
 
-# By which name it is found
+# Lookup
 
 
-def test_what_the_file_does_not_say_nobody_can(tmp_path: Path) -> None:
+def test_omitted_features_are_unsupported(tmp_path: Path) -> None:
     file = tmp_path / "mydb.toml"
     file.write_text("command = 'mydb'")
     system = find_system(str(file))
@@ -139,8 +139,8 @@ def test_what_the_file_does_not_say_nobody_can(tmp_path: Path) -> None:
     assert system.why_unsupported("slow_disk") is None
 
 
-def test_a_case_whose_file_has_moved_can_still_be_read(tmp_path: Path) -> None:
-    """So that it can be played by another file; who plays it as it is, is told what is missing."""
+def test_case_loads_after_system_file_has_moved(tmp_path: Path) -> None:
+    """The case must load so that --system can override the path."""
     case = tmp_path / "case.json"
     case.write_text(
         '{"system": "/gone/mydb.toml", "schedule": {"nodes": ["n1"], "members": ["n1"], "length_s": 1, "faults": []}}'
@@ -152,7 +152,7 @@ def test_a_case_whose_file_has_moved_can_still_be_read(tmp_path: Path) -> None:
         load(case)
 
 
-# A class of a user's own
+# Python files
 
 
 @pytest.mark.parametrize(
@@ -165,14 +165,14 @@ def test_a_case_whose_file_has_moved_can_still_be_read(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_a_file_without_a_whole_system_is_told_so(tmp_path: Path, source: str, reason: str) -> None:
+def test_missing_or_incomplete_system_class_is_rejected(tmp_path: Path, source: str, reason: str) -> None:
     file = tmp_path / "mine.py"
     file.write_text(source)
     with pytest.raises(UserError, match=reason):
         find_system(str(file))
 
 
-def test_a_value_may_stand_in_a_header_whatever_its_letters(tmp_path: Path) -> None:
+def test_header_accepts_unicode_value(tmp_path: Path) -> None:
     text = "command = 'x'\n[put]\npath = '/{key}'\nheaders = {X-Value = '{value}'}\n[get]\npath = '/{key}'"
     arrived: list[bytes] = []
 
@@ -185,7 +185,9 @@ def test_a_value_may_stand_in_a_header_whatever_its_letters(tmp_path: Path) -> N
     with socket.create_server(("127.0.0.1", 0)) as listener:
         thread = threading.Thread(target=serve, args=(listener,), daemon=True)
         thread.start()
-        with closing(CommandConnection(described(tmp_path, text), Address(*listener.getsockname()), 10)) as connection:
+        with closing(
+            CommandConnection(load_description(tmp_path, text), Address(*listener.getsockname()), 10)
+        ) as connection:
             assert connection.call(Put("k", "ключ")).outcome is Outcome.OK
         thread.join()
     assert "X-Value: ключ\r\n".encode() in arrived[0]

@@ -1,4 +1,4 @@
-"""What etcd is asked, what its answers mean to a client, and what it is started with; without an etcd."""
+"""Tests for the etcd adapter that need no etcd binary."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ PUT: dict[str, object] = {"response_put": {}}
 
 
 @pytest.mark.parametrize(
-    ("asked", "answer", "means"),
+    ("request_", "body", "expected"),
     [
         (Put("k", "v"), {}, Response(Outcome.OK, modify_index=7)),
         (Get("k"), {"kvs": [V]}, Response(Outcome.OK, result="v", modify_index=5)),
@@ -77,10 +77,10 @@ PUT: dict[str, object] = {"response_put": {}}
         ),
     ],
 )
-def test_an_answer_tells_what_the_store_did(
-    asked: WriteRequest | ReadRequest, answer: dict[str, object], means: Response
+def test_response_maps_to_outcome(
+    request_: WriteRequest | ReadRequest, body: dict[str, object], expected: Response
 ) -> None:
-    assert parse_response(asked, 200, json.dumps({"header": HEADER, **answer}).encode()) == means
+    assert parse_response(request_, 200, json.dumps({"header": HEADER, **body}).encode()) == expected
 
 
 @pytest.mark.parametrize(
@@ -88,61 +88,63 @@ def test_an_answer_tells_what_the_store_did(
     [
         (400, b'{"code": 3, "message": "etcdserver: key is not provided"}', Outcome.FAILED),
         (503, b'{"code": 14, "message": "etcdserver: request timed out"}', Outcome.UNKNOWN),
-        # A member says so of a write that it has carried out.
+        # etcd can return this for a write that it applied.
         (429, b'{"code": 8, "message": "etcdserver: mvcc: database space exceeded"}', Outcome.UNKNOWN),
         (503, b"<html>", Outcome.UNKNOWN),
         (200, b'{"header": ', Outcome.UNKNOWN),
     ],
 )
-def test_only_what_certainly_never_happens_has_failed(status: int, content: bytes, outcome: Outcome) -> None:
+def test_only_definite_errors_count_as_failed(status: int, content: bytes, outcome: Outcome) -> None:
     assert parse_response(Put("k", "v"), status, content).outcome is outcome
 
 
-def test_only_a_stale_read_is_answered_by_whoever_is_asked() -> None:
-    asked = {freshness: request_of(Get("k", freshness)).body.get("serializable", False) for freshness in Freshness}
-    assert asked == {Freshness.STALE: True, Freshness.LEASE: False, Freshness.LINEARIZABLE: False}
+def test_only_stale_reads_are_serializable() -> None:
+    serializable = {
+        freshness: request_of(Get("k", freshness)).body.get("serializable", False) for freshness in Freshness
+    }
+    assert serializable == {Freshness.STALE: True, Freshness.LEASE: False, Freshness.LINEARIZABLE: False}
 
 
-def test_a_line_of_its_log_is_told_in_short_and_a_panic_is_an_error() -> None:
+def test_json_log_is_parsed_and_panic_is_an_error() -> None:
     line = line_of('{"level":"warn","ts":"2026-12-18T15:49:03.385Z","caller":"x.go:1","msg":"lost","peer":"n2"}')
     assert (line.words, line.level, line.at_s is not None) == ("lost peer=n2", logging.WARNING, True)
     assert line_of("panic: index out of range").level == logging.ERROR
 
 
-def test_a_follower_is_as_patient_as_the_profile_says(tmp_path: Path) -> None:
-    here = Address("127.0.0.1", 7001)
-    node = NodePlan("n1", http=here, client=here, raft=here, folder=tmp_path, trace=tmp_path / "t", zero_s=0, dial={})
+def test_election_timeout_follows_settings(tmp_path: Path) -> None:
+    address = Address("127.0.0.1", 7001)
+    node = NodePlan(
+        "n1", http=address, client=address, raft=address, folder=tmp_path, trace=tmp_path / "t", zero_s=0, dial={}
+    )
     options = options_of(
-        node, {"n1": str(here)}, Settings(heartbeat_timeout_s=0.5, leader_lease_timeout_s=0.2), is_new=True
+        node, {"n1": str(address)}, Settings(heartbeat_timeout_s=0.5, leader_lease_timeout_s=0.2), is_new=True
     )
     assert {"--election-timeout=500", "--heartbeat-interval=50", "--initial-cluster=n1=http://127.0.0.1:7001"} <= set(
         options
     )
     assert "--pre-vote=true" in options
-    usual = options_of(node, {"n1": str(here)}, Settings(), is_new=True)
-    assert [option for option in usual if "pre-vote" in option] == [], "what etcd does by itself is its default"
+    defaults = options_of(node, {"n1": str(address)}, Settings(), is_new=True)
+    assert [option for option in defaults if "pre-vote" in option] == [], "default timeouts keep etcd's default"
 
 
 @pytest.mark.parametrize(
-    ("name", "words"), [("etcd@3", "neither an etcd release"), ("etcd@/nowhere/etcd", "there is no program /nowhere")]
+    ("name", "message"), [("etcd@3", "neither an etcd release"), ("etcd@/nowhere/etcd", "there is no program /nowhere")]
 )
-def test_what_is_no_etcd_is_told_in_a_sentence(name: str, words: str) -> None:
-    with pytest.raises(UserError, match=words):
+def test_invalid_release_or_path_is_rejected(name: str, message: str) -> None:
+    with pytest.raises(UserError, match=message):
         find_system(name).fetch(lambda _: None)
 
 
 @pytest.mark.parametrize(
-    ("says", "words"),
+    ("output", "message"),
     [
         ("etcd Version: 3.3.25", "is etcd 3.3.25, and 3.4 or newer is needed; name a release"),
         ("no", "does not say which etcd it is"),
     ],
 )
-def test_an_etcd_that_cannot_be_asked_is_told_in_a_sentence_with_the_way_out(
-    tmp_path: Path, says: str, words: str
-) -> None:
+def test_old_or_unknown_version_is_rejected(tmp_path: Path, output: str, message: str) -> None:
     old = tmp_path / "etcd"
-    old.write_text(f"#!/bin/sh\necho '{says}'\n")
+    old.write_text(f"#!/bin/sh\necho '{output}'\n")
     old.chmod(0o755)
-    with pytest.raises(UserError, match=words):
+    with pytest.raises(UserError, match=message):
         find_system(f"etcd@{old}").fetch(lambda _: None)

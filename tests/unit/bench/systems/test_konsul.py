@@ -1,4 +1,4 @@
-"""Our node as a system: what it is told before it starts, what it is asked, and what a client may believe it."""
+"""Tests for the built-in node's adapter."""
 
 from __future__ import annotations
 
@@ -52,25 +52,25 @@ from node.web.bodies import BATCH_GET, BATCHES, PUT
 
 
 @pytest.mark.parametrize("name", SYSTEMS)
-def test_a_system_is_called_what_it_is_found_by(name: str) -> None:
+def test_system_name_matches_lookup_name(name: str) -> None:
     assert find_system(name).name == name
 
 
-def test_a_system_that_is_not_there_is_told_with_those_that_are() -> None:
+def test_unknown_system_error_lists_known_systems() -> None:
     with pytest.raises(UserError, match="no system 'paxos'; there are konsul"):
         find_system("paxos")
 
 
-# What a person is shown
+# Examples
 
 
-def test_what_a_person_may_copy_goes_on_to_the_leader(tmp_path: Path) -> None:
+def test_examples_follow_redirects(tmp_path: Path) -> None:
     put, *reads = KonsulSystem().examples(node_plan(tmp_path))
     assert put.startswith("curl -L -X PUT http://127.0.0.1:7201/kv/"), "without -X a redirected PUT is sent as a POST"
     assert [line for line in reads if not line.startswith("curl -L http://127.0.0.1:7201/")] == []
 
 
-# What it is told before it starts
+# Environment
 
 
 def node_plan(folder: Path, name: str = "n1", port: int = 7001) -> NodePlan:
@@ -87,27 +87,27 @@ def node_plan(folder: Path, name: str = "n1", port: int = 7001) -> NodePlan:
 
 
 def config_of(cluster: Plan, folder: Path) -> RaftConfig:
-    """As the node itself reads what it is told."""
+    """Return the configuration that the node parses from its environment."""
     config = read_config(environment(node_plan(folder), cluster, ()))
     assert config.raft is not None
     return config.raft
 
 
-VIRTUAL = {"clock_spread", "start_s"}
-"""Real processes take their time, and have one clock."""
+SIMULATION_ONLY = {"clock_spread", "start_s"}
+"""Settings that apply only to simulation."""
 CLIENTS = {"client_timeout_s"}
 
 
-@pytest.mark.parametrize("field", sorted({*Settings.__struct_fields__} - VIRTUAL - CLIENTS))
-def test_every_setting_that_is_of_nodes_reaches_them(field: str, tmp_path: Path) -> None:
-    usual = Settings(election_timeout_s=3)
-    value = getattr(usual, field)
-    halved = msgspec.structs.replace(usual, **{field: type(value)(value / 2)})
-    configs = [config_of(Plan(nodes=("n1",), members=("n1",), settings=each), tmp_path) for each in (usual, halved)]
+@pytest.mark.parametrize("field", sorted({*Settings.__struct_fields__} - SIMULATION_ONLY - CLIENTS))
+def test_every_node_setting_affects_config(field: str, tmp_path: Path) -> None:
+    defaults = Settings(election_timeout_s=3)
+    value = getattr(defaults, field)
+    halved = msgspec.structs.replace(defaults, **{field: type(value)(value / 2)})
+    configs = [config_of(Plan(nodes=("n1",), members=("n1",), settings=each), tmp_path) for each in (defaults, halved)]
     assert configs[0] != configs[1]
 
 
-def test_all_settings_arrive_as_what_they_are(tmp_path: Path) -> None:
+def test_settings_map_to_matching_config_fields(tmp_path: Path) -> None:
     settings = Settings(
         heartbeat_timeout_s=0.4,
         election_timeout_s=61.5,
@@ -133,18 +133,18 @@ def test_all_settings_arrive_as_what_they_are(tmp_path: Path) -> None:
     assert config.snapshots == SnapshotPolicy(86_400, 21, 2, 0)
 
 
-def test_what_a_case_takes_for_usual_is_what_a_node_does(tmp_path: Path) -> None:
+def test_case_defaults_match_node_defaults(tmp_path: Path) -> None:
     config = config_of(plan(1), tmp_path)
-    usual = Timing(), FlowLimits(), TransportLimits(), SnapshotPolicy()
-    assert (config.timing, config.flow, config.transport, config.snapshots) == usual
+    defaults = Timing(), FlowLimits(), TransportLimits(), SnapshotPolicy()
+    assert (config.timing, config.flow, config.transport, config.snapshots) == defaults
 
 
-def test_a_node_breaks_the_rule_that_its_plan_says(tmp_path: Path) -> None:
+def test_flaw_is_passed_to_node(tmp_path: Path) -> None:
     assert config_of(plan(1, flaw="forget_vote"), tmp_path).flaw == "forget_vote"
     assert config_of(plan(1), tmp_path).flaw is None
 
 
-def test_a_node_is_where_it_is_planned_and_dials_its_links(tmp_path: Path) -> None:
+def test_addresses_and_paths_follow_plan(tmp_path: Path) -> None:
     node = node_plan(tmp_path)
     config = read_config(environment(node, plan(1), ()))
     assert config.raft is not None
@@ -152,10 +152,10 @@ def test_a_node_is_where_it_is_planned_and_dials_its_links(tmp_path: Path) -> No
     assert {str(config.raft.bind), str(config.raft.advertise)} == {str(node.raft)}
     assert (config.raft.data_dir, config.raft.trace_file) == (node.data, node.trace)
     assert config.raft.trace_zero_s == node.zero_s
-    assert {meant: str(dialled) for meant, dialled in config.raft.dial.items()} == {"127.0.0.1:7999": "127.0.0.1:17999"}
+    assert {peer: str(listener) for peer, listener in config.raft.dial.items()} == {"127.0.0.1:7999": "127.0.0.1:17999"}
 
 
-def test_who_founds_is_told_of_all_first_members_and_nobody_else_founds(tmp_path: Path) -> None:
+def test_only_founder_bootstraps_with_initial_members(tmp_path: Path) -> None:
     founder, other = node_plan(tmp_path), node_plan(tmp_path, "n2", 7002)
     config = read_config(environment(founder, plan(2), (founder, other))).raft
     assert config is not None
@@ -163,7 +163,7 @@ def test_who_founds_is_told_of_all_first_members_and_nobody_else_founds(tmp_path
     assert not config_of(plan(2), tmp_path).bootstrap
 
 
-# What it is asked
+# Requests
 
 REQUESTS: list[tuple[Request, HttpRequest]] = [
     (Put("k", "v"), HttpRequest("PUT", "/kv/k", {"value": "v"})),
@@ -195,26 +195,26 @@ REQUESTS: list[tuple[Request, HttpRequest]] = [
 ADDRESSES = {"n2": Address("127.0.0.1", 7002)}
 
 
-@pytest.mark.parametrize(("asked", "request_"), REQUESTS)
-def test_each_question_is_one_request(asked: Request, request_: HttpRequest) -> None:
-    assert request_of(asked, ADDRESSES) == request_
+@pytest.mark.parametrize(("request_", "expected"), REQUESTS)
+def test_request_maps_to_http(request_: Request, expected: HttpRequest) -> None:
+    assert request_of(request_, ADDRESSES) == expected
 
 
-@pytest.mark.parametrize("asked", [asked for asked, _ in REQUESTS if isinstance(asked, WriteRequest)])
-def test_a_write_that_may_be_asked_for_again_says_whose_it_is_and_which(asked: WriteRequest) -> None:
-    once = request_of(asked, ADDRESSES)
-    again = request_of(msgspec.structs.replace(asked, client_id="a & b", sequence=4), ADDRESSES)
-    if isinstance(asked, Delete):
-        assert again.path == f"{once.path}{'&' if '?' in once.path else '?'}client_id=a+%26+b&sequence=4"
+@pytest.mark.parametrize("request_", [request_ for request_, _ in REQUESTS if isinstance(request_, WriteRequest)])
+def test_retryable_write_carries_request_id(request_: WriteRequest) -> None:
+    plain = request_of(request_, ADDRESSES)
+    with_id = request_of(msgspec.structs.replace(request_, client_id="a & b", sequence=4), ADDRESSES)
+    if isinstance(request_, Delete):
+        assert with_id.path == f"{plain.path}{'&' if '?' in plain.path else '?'}client_id=a+%26+b&sequence=4"
     else:
-        assert again.body == {**(once.body or {}), "client_id": "a & b", "sequence": 4}
+        assert with_id.body == {**(plain.body or {}), "client_id": "a & b", "sequence": 4}
 
 
-def test_a_whole_request_can_be_written_to_a_socket() -> None:
+def test_put_request_is_valid_http() -> None:
     system = KonsulSystem()
     head, _, body = system.put_request("k", 'v"').partition(b"\r\n\r\n")
-    typed, length = b"Content-Type: application/json", b"Content-Length: %d" % len(body)
-    assert head.split(b"\r\n") == [b"PUT /kv/k HTTP/1.1", b"Host: localhost", typed, length]
+    content_type, length = b"Content-Type: application/json", b"Content-Length: %d" % len(body)
+    assert head.split(b"\r\n") == [b"PUT /kv/k HTTP/1.1", b"Host: localhost", content_type, length]
     assert json.loads(body) == {"value": 'v"'}
     assert [system.is_acknowledged(status) for status in (200, 307, 409, 503)] == [True, False, False, False]
 
@@ -226,22 +226,22 @@ BODIES: dict[str, msgspec.json.Decoder[Any]] = {
 
 
 @pytest.mark.parametrize("name", WORKLOADS)
-def test_what_a_case_s_clients_ask_is_what_a_node_takes(name: str) -> None:
-    """It asks until it is decided: what a node refuses as malformed would be asked for ever."""
-    script = WORKLOADS[name](Work(1, random.Random(1)))
-    asked = next(script)
+def test_node_accepts_all_workload_requests(name: str) -> None:
+    """Clients retry until they get a definite outcome, so a malformed request would loop forever."""
+    workload = WORKLOADS[name](Work(1, random.Random(1)))
+    request = next(workload)
     for number in range(500):
-        request = request_of(asked, ADDRESSES)
-        if request.body is not None:
-            BODIES.get(request.path, PUT).decode(msgspec.json.encode(request.body))
-        asked = script.send(Operation(1, "n1", asked, Response(Outcome.OK, modify_index=number), 0.0, 0.0))
+        http = request_of(request, ADDRESSES)
+        if http.body is not None:
+            BODIES.get(http.path, PUT).decode(msgspec.json.encode(http.body))
+        request = workload.send(Operation(1, "n1", request, Response(Outcome.OK, modify_index=number), 0.0, 0.0))
 
 
-# What its answers mean
+# Responses
 
 
 @pytest.mark.parametrize(
-    ("asked", "status", "body", "heard"),
+    ("request_", "status", "body", "response"),
     [
         (Put("k", "v"), 200, {"message": "key set", "modify_index": 7}, Response(Outcome.OK, modify_index=7)),
         (Delete("k"), 200, {"modify_index": 7}, Response(Outcome.OK, modify_index=7)),
@@ -275,10 +275,10 @@ def test_what_a_case_s_clients_ask_is_what_a_node_takes(name: str) -> None:
         (Get("k"), 404, {"error": "not found"}, Response(Outcome.FAILED, "not found")),
     ],
 )
-def test_only_what_certainly_did_not_happen_has_failed(
-    asked: Request, status: int, body: dict[str, Any], heard: Response
+def test_only_definite_errors_count_as_failed(
+    request_: Request, status: int, body: dict[str, Any], response: Response
 ) -> None:
-    assert parse_response(asked, status, json.dumps(body).encode()) == heard
+    assert parse_response(request_, status, json.dumps(body).encode()) == response
 
 
 @pytest.mark.parametrize("status", [200, 307, 404, 503])
@@ -297,17 +297,17 @@ def test_only_what_certainly_did_not_happen_has_failed(
     ],
     ids=["nothing", "text", "bytes", "a list", "no fields", "other types", "no text", "a number", "depth"],
 )
-@pytest.mark.parametrize("asked", [Put("k", "v"), Get("k"), GetAll(("k",)), Transfer(), Join("n2")], ids=repr)
-def test_an_answer_that_cannot_be_read_leaves_everything_open(asked: Request, status: int, body: bytes) -> None:
-    heard = parse_response(asked, status, body)
-    assert heard.outcome is Outcome.UNKNOWN
-    assert "cannot be read" in heard.reason
+@pytest.mark.parametrize("request_", [Put("k", "v"), Get("k"), GetAll(("k",)), Transfer(), Join("n2")], ids=repr)
+def test_unparsable_response_is_unknown(request_: Request, status: int, body: bytes) -> None:
+    response = parse_response(request_, status, body)
+    assert response.outcome is Outcome.UNKNOWN
+    assert "cannot be read" in response.reason
 
 
 @pytest.fixture
-def answering() -> Iterator[tuple[Address, list[bytes]]]:
-    """A server that answers each connection with the next of these bytes, and closes it."""
-    answers: list[bytes] = []
+def stub_server() -> Iterator[tuple[Address, list[bytes]]]:
+    """Yield a server's address and its queue of raw responses, one per connection."""
+    replies: list[bytes] = []
     listener = socket.create_server(("127.0.0.1", 0))
 
     def serve() -> None:
@@ -318,38 +318,36 @@ def answering() -> Iterator[tuple[Address, list[bytes]]]:
                 return
             with connection:
                 connection.recv(65536)
-                connection.sendall(answers.pop(0))
+                connection.sendall(replies.pop(0))
 
     threading.Thread(target=serve, daemon=True).start()
-    yield Address(*listener.getsockname()[:2]), answers
+    yield Address(*listener.getsockname()[:2]), replies
     # It may be waiting in accept.
     listener.shutdown(socket.SHUT_RDWR)
     listener.close()
 
 
 @pytest.mark.parametrize(
-    "answer",
+    "reply",
     [b"", b"SSH-2.0-OpenSSH\r\n", b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\n{", b"HTTP/1.1 200 OK\r\n\r\nhello"],
 )
-def test_what_breaks_or_is_no_answer_is_unknown_and_the_connection_goes_on(
-    answering: tuple[Address, list[bytes]], tmp_path: Path, answer: bytes
+def test_broken_response_is_unknown_and_client_recovers(
+    stub_server: tuple[Address, list[bytes]], tmp_path: Path, reply: bytes
 ) -> None:
-    address, answers = answering
+    address, replies = stub_server
     body = b'{"modify_index": 7}'
-    answers += [answer, b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)]
-    there = replace(node_plan(tmp_path), client=address)
-    with closing(KonsulSystem().connect(there, {}, 5.0)) as connection:
+    replies += [reply, b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)]
+    node = replace(node_plan(tmp_path), client=address)
+    with closing(KonsulSystem().connect(node, {}, 5.0)) as connection:
         assert connection.call(Put("k", "v")).outcome is Outcome.UNKNOWN
         assert connection.call(Put("k", "v")) == Response(Outcome.OK, modify_index=7)
 
 
-def test_a_node_that_says_nothing_or_nonsense_of_itself_has_no_status(
-    answering: tuple[Address, list[bytes]], tmp_path: Path
-) -> None:
-    address, answers = answering
-    there = replace(node_plan(tmp_path), http=address)
-    for answer in (b"", b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}"):
-        answers.append(answer)
-        assert KonsulSystem().status(there) is None
-        answers.append(answer)
-        assert KonsulSystem().messages_sent(there) is None
+def test_missing_or_invalid_status_is_none(stub_server: tuple[Address, list[bytes]], tmp_path: Path) -> None:
+    address, replies = stub_server
+    node = replace(node_plan(tmp_path), http=address)
+    for reply in (b"", b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}"):
+        replies.append(reply)
+        assert KonsulSystem().status(node) is None
+        replies.append(reply)
+        assert KonsulSystem().messages_sent(node) is None

@@ -1,4 +1,4 @@
-"""What the answers of Konsul itself mean to a client, where they are not those of our node; without a Konsul."""
+"""Tests for the original Konsul's adapter that need no binary."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ NO_KEY = {"error": "Not Found", "message": "Key not found", "path": "/kv/k"}
 
 
 @pytest.mark.parametrize(
-    ("asked", "status", "body", "means"),
+    ("request_", "status", "body", "expected"),
     [
         (Put("k", "v"), 200, {"message": "key set", "modify_index": 7}, Response(Outcome.OK, modify_index=7)),
         (Get("k"), 200, {"value": "v", "modify_index": 5}, Response(Outcome.OK, result="v", modify_index=5)),
@@ -39,27 +39,25 @@ NO_KEY = {"error": "Not Found", "message": "Key not found", "path": "/kv/k"}
         ),
     ],
 )
-def test_an_answer_means_the_same_as_our_nodes(
-    asked: Request, status: int, body: dict[str, object], means: Response
+def test_response_maps_to_same_outcome_as_built_in_node(
+    request_: Request, status: int, body: dict[str, object], expected: Response
 ) -> None:
-    assert parse_response(asked, status, json.dumps(body).encode()) == means
+    assert parse_response(request_, status, json.dumps(body).encode()) == expected
 
 
 @pytest.mark.parametrize(
-    ("asked", "status", "body"),
+    ("request_", "status", "body"),
     [
         (Put("k", "v"), 500, {"error": "replication failed", "message": "not the leader"}),
         (Cas("k", "v", 1), 503, {"error": "not leader", "leader": "127.0.0.1:7001"}),
     ],
 )
-def test_a_write_may_be_done_though_konsul_says_that_it_does_not_lead(
-    asked: Request, status: int, body: dict[str, object]
-) -> None:
-    """It says so too when it ceased to lead after it had sent the write to others."""
-    assert parse_response(asked, status, json.dumps(body).encode()).outcome is Outcome.UNKNOWN
+def test_not_leader_error_on_write_is_unknown(request_: Request, status: int, body: dict[str, object]) -> None:
+    """Konsul also returns this error if it loses leadership after replicating the write."""
+    assert parse_response(request_, status, json.dumps(body).encode()).outcome is Outcome.UNKNOWN
 
 
-def test_snapshots_are_told_by_their_age_and_not_by_their_names(tmp_path: Path) -> None:
+def test_snapshots_are_sorted_numerically(tmp_path: Path) -> None:
     node = node_plan(tmp_path)
     names = ["2-900-1766079000000", "2-1000-1766079100000", "10-1200-1766079200000"]
     for name in reversed(names):
@@ -68,11 +66,11 @@ def test_snapshots_are_told_by_their_age_and_not_by_their_names(tmp_path: Path) 
     assert [path.parent.name for path in KonsulGoSystem().snapshot_files(node)] == names
 
 
-def test_a_warning_in_its_log_is_a_warning() -> None:
+def test_log_level_is_parsed() -> None:
     lines = ["t [WARN]  raft: no leader", "t [ERROR] raft: failed", "Listening"]
     assert [line_of(line).level for line in lines] == [logging.WARNING, logging.ERROR, logging.INFO]
 
 
-def test_a_release_is_refused_since_a_binary_is_to_be_named() -> None:
+def test_release_number_is_rejected() -> None:
     with pytest.raises(UserError, match="name the binary as in konsul-go@"):
         find_system("konsul-go@1.0")
