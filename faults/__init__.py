@@ -25,6 +25,6 @@ Modules
 * Model: `links`, `cuts`, `nodes`, `active`, `keep_on_failure`.
 * Network: `network`, `toxics`, `toxiproxy`, `batched_http`, `listening`, `sockets`.
 * Processes: `processes`, `lifeline`, `signals`.
-* Syscall interceptor and disks: `syscalls`, `seccomp`, `syscall_files`, `power_loss`, `sparse_files`.
+* Syscalls and disks: `syscalls`, `syscall_probe`, `seccomp`, `syscall_files`, `power_loss`, `sparse_files`.
 * Support: `install`, `go_build`, `errors`, `private_api`.
 """

@@ -23,16 +23,14 @@ from multiprocessing import forkserver, resource_tracker
 from multiprocessing.connection import Connection, wait
 from multiprocessing.util import Finalize
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import psutil
 
 from faults import lifeline
 from faults.lifeline import Announcement, Lifeline, ParentDeathSignal
 from faults.signals import ENDING, postponed
-
-if TYPE_CHECKING:
-    from faults.syscalls import InterceptorInstaller, SyscallInterceptor
+from faults.syscalls import InterceptorInstaller, SyscallInterceptor
 
 CONTEXT = multiprocessing.get_context("forkserver")
 SPAWN_LOCK = threading.RLock()
@@ -61,7 +59,7 @@ def preload(modules: Sequence[str]) -> None:
     """Start the forkserver now, importing `modules`; does not wait for it."""
     # Children inherit the forkserver's limit.
     allow_open_files(DEFAULT_OPEN_FILES)
-    CONTEXT.set_forkserver_preload(["faults.processes", "faults.syscalls", *modules])
+    CONTEXT.set_forkserver_preload(["faults.processes", "faults.syscall_probe", *modules])
     _start_forkserver()
 
 

@@ -25,9 +25,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import functools
 import os
-import platform
 import select
 import socket
 import sys
@@ -38,11 +36,9 @@ from collections.abc import Callable, Iterator, Mapping
 from ipaddress import ip_address
 from pathlib import Path
 
-from faults import lifeline, seccomp, syscall_files
-from faults.errors import UserError
+from faults import seccomp, syscall_files
 from faults.links import Address
 from faults.power_loss import SyncTracker
-from faults.processes import launch
 from faults.seccomp import Call
 
 LOCALHOST = "127.0.0.1"
@@ -312,39 +308,3 @@ def led_to(sockaddr: bytes, dial: Mapping[Address, Address]) -> bytes:
         return sockaddr
     target = ip_address(listener.host if family == socket.AF_INET else f"::ffff:{listener.host}")
     return sockaddr[:2] + listener.port.to_bytes(2) + sockaddr[4 : span.start] + target.packed + sockaddr[span.stop :]
-
-
-# Probe
-
-PROBE_TIMEOUT_S = 10.0
-
-
-@functools.cache
-def available() -> str | None:
-    """Return why syscalls cannot be intercepted here, or None if they can. Probes once, with a real process."""
-    if sys.platform != "linux" or platform.machine() not in seccomp.MACHINES:
-        return f"only Linux on x86_64 and aarch64 has it, and this is {platform.system()} on {platform.machine()}"
-    try:
-        lifeline.wanted()
-    except UserError as error:
-        return f"no process can be started to try it: {error}"
-    with socket.socket() as unused, socket.create_server((LOCALHOST, 0)) as link:
-        unused.bind((LOCALHOST, 0))
-        peer = Address(*unused.getsockname())
-        door = SyscallInterceptor({peer: Address(*link.getsockname())})
-        process = launch(_probe, (peer,), name="probe", door=door)
-        process.join(PROBE_TIMEOUT_S)
-        code = process.exit_code
-        process.kill()
-    if door.barred is not None:
-        return f"the kernel or container forbids seccomp user notification: {door.barred}"
-    if code != 0:
-        reason = os.strerror(code) if code else "it hangs"
-        return f"connections cannot be redirected, which a container may forbid: {reason}"
-    return None
-
-
-def _probe(peer: Address) -> None:
-    """Connect to a peer that is not listening, and exit with the errno. Succeeds only if redirected."""
-    with socket.socket() as client:
-        sys.exit(client.connect_ex(peer))

@@ -15,7 +15,7 @@ from bench.commands.output import console
 from bench.monitoring.prometheus import find_prometheus
 from bench.runs.manifest import code_digest
 from bench.systems import SYSTEMS, find_system
-from faults import lifeline, syscalls
+from faults import lifeline, syscall_probe
 from faults.errors import UserError
 from faults.install import VARIABLE, describe_sources, server_named
 
@@ -63,7 +63,7 @@ def _prometheus() -> tuple[str, bool, str]:
 
 def _interceptor() -> tuple[str, bool, str]:
     """Probe the syscall interceptor, which disk faults and programs without configurable peer addresses need."""
-    reason = syscalls.available()
+    reason = syscall_probe.available()
     return "syscall interceptor (seccomp)", reason is None, reason or "disk and link faults work for any program"
 
 

@@ -38,7 +38,7 @@ from faults.errors import UserError
 from faults.go_build import Progress
 from faults.lifeline import marked, tree
 from faults.links import Address
-from faults.syscalls import available
+from faults.syscall_probe import available
 
 QUERY_TIMEOUT_S = 1.0
 CLEANUP_TIMEOUT_S = 5.0

@@ -33,7 +33,7 @@ from bench.systems.protocol import NodePlan, System
 from faults.errors import UserError
 from faults.go_build import Progress, Recipe, Way, default_cache, first_that_works, with_go, with_go_from_wheel
 from faults.links import Address
-from faults.syscalls import available
+from faults.syscall_probe import available
 
 MODULE = "go.etcd.io/etcd/server/v3"
 RELEASE = re.compile(r"3\.\d+\.\d+(-[a-z]+\.\d+)?")

@@ -27,7 +27,7 @@ from bench.systems.konsul_http import (
 from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan, System
 from bench.systems.sessions import OwnSession, new_session
-from faults import syscalls
+from faults import syscall_probe
 from faults.errors import UserError
 from faults.links import Address
 from faults.syscalls import SyscallInterceptor
@@ -86,7 +86,7 @@ class KonsulSystem(KonsulApiSystem):
     def start(
         self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], founds: bool, stream: logging.Handler
     ) -> NodeProcess:
-        reason = syscalls.available()
+        reason = syscall_probe.available()
         if reason is not None and self._redirected:
             raise UserError(f"cannot intercept the system calls of {self.name}: {reason}; use {OURS}")
         # Only the first member bootstraps. The others receive the configuration from it.

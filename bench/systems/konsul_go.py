@@ -48,7 +48,7 @@ from bench.systems.protocol import NodePlan
 from faults.errors import UserError
 from faults.go_build import Progress
 from faults.links import Address
-from faults.syscalls import available
+from faults.syscall_probe import available
 
 NAME = "konsul-go"
 MISMATCH, NO_KEY = DECISIONS

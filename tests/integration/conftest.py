@@ -9,7 +9,7 @@ from selenium.webdriver import Chrome
 
 from bench.live.ports import Ports
 from bench.monitoring.prometheus import find_prometheus
-from faults import syscalls
+from faults import syscall_probe
 from faults.errors import UserError
 from faults.toxiproxy import find_server
 from tests.integration.browser import started, tab_of
@@ -43,7 +43,7 @@ def promtool() -> str:
 @pytest.fixture
 def interceptor() -> None:
     """Skip the test if the syscall interceptor is unavailable."""
-    reason = syscalls.available()
+    reason = syscall_probe.available()
     if reason is not None:
         pytest.skip(reason)
 

@@ -25,7 +25,7 @@ from bench.core.workload import OpGenerator, distinct_writes
 from bench.live.cluster import LiveCluster
 from bench.scenarios.steps import read_back, write
 from bench.systems.protocol import NodePlan
-from faults import syscalls
+from faults import syscall_probe
 from faults.errors import UserError
 from faults.links import CLIENT, RESTARTED, UP, Address, Link, peer_links
 from faults.nodes import NodeKind, NodeState
@@ -177,7 +177,7 @@ def test_unsupported_faults_are_rejected_with_a_reason(tmp_path: Path, toxiproxy
 def test_without_the_interceptor_only_features_that_need_it_are_rejected(
     tmp_path: Path, toxiproxy: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(syscalls, "available", lambda: "the kernel is too old")
+    monkeypatch.setattr(syscall_probe, "available", lambda: "the kernel is too old")
     with unopened(plan(1), tmp_path / "konsul", toxiproxy) as cluster, cluster:
         write(cluster, "k")
         with pytest.raises(UnsupportedError, match="the kernel is too old"):

@@ -1,0 +1,48 @@
+"""A check for whether this machine supports the syscall interceptor."""
+
+from __future__ import annotations
+
+import functools
+import os
+import platform
+import socket
+import sys
+
+from faults import lifeline, seccomp
+from faults.errors import UserError
+from faults.links import Address
+from faults.processes import launch
+from faults.syscalls import LOCALHOST, SyscallInterceptor
+
+PROBE_TIMEOUT_S = 10.0
+
+
+@functools.cache
+def available() -> str | None:
+    """Return why syscalls cannot be intercepted here, or None if they can. Probes once, with a real process."""
+    if sys.platform != "linux" or platform.machine() not in seccomp.MACHINES:
+        return f"only Linux on x86_64 and aarch64 has it, and this is {platform.system()} on {platform.machine()}"
+    try:
+        lifeline.wanted()
+    except UserError as error:
+        return f"no process can be started to try it: {error}"
+    with socket.socket() as unused, socket.create_server((LOCALHOST, 0)) as link:
+        unused.bind((LOCALHOST, 0))
+        peer = Address(*unused.getsockname())
+        door = SyscallInterceptor({peer: Address(*link.getsockname())})
+        process = launch(_probe, (peer,), name="probe", door=door)
+        process.join(PROBE_TIMEOUT_S)
+        code = process.exit_code
+        process.kill()
+    if door.barred is not None:
+        return f"the kernel or container forbids seccomp user notification: {door.barred}"
+    if code != 0:
+        reason = os.strerror(code) if code else "it hangs"
+        return f"connections cannot be redirected, which a container may forbid: {reason}"
+    return None
+
+
+def _probe(peer: Address) -> None:
+    """Connect to a peer that is not listening, and exit with the errno. Succeeds only if redirected."""
+    with socket.socket() as client:
+        sys.exit(client.connect_ex(peer))
