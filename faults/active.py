@@ -31,7 +31,7 @@ class ActiveFault(Generic[S]):
     """An injected fault, compared by identity."""
 
     kind: str
-    does: S
+    effect: S
     by_command: bool = False
     """Whether it lasts until a command ends it or replaces it with another of its kind."""
 
@@ -42,10 +42,10 @@ Change = Callable[[tuple[ActiveFault[S], ...]], tuple[ActiveFault[S], ...]]
 
 def total(faults: Iterable[ActiveFault[S]], healthy: S) -> S:
     """Return the combined effect of the faults, starting from `healthy`."""
-    return sum((fault.does for fault in faults), healthy)
+    return sum((fault.effect for fault in faults), healthy)
 
 
-def with_also(fault: ActiveFault[S]) -> Change[S]:
+def with_fault(fault: ActiveFault[S]) -> Change[S]:
     """Return a change that adds the fault. A command's fault replaces the previous command's of the same kind."""
 
     def change(faults: tuple[ActiveFault[S], ...]) -> tuple[ActiveFault[S], ...]:

@@ -59,7 +59,7 @@ class Requests:
         return self._request("POST", url, json)
 
     @contextlib.contextmanager
-    def together(self, server: Address) -> Iterator[None]:
+    def pipeline(self, server: Address) -> Iterator[None]:
         """Queue the block's requests and send them when it ends.
 
         Calls in the block return a placeholder. An error response raises toxiproxy-python's exception.

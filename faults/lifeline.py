@@ -43,7 +43,7 @@ class Lifeline(Protocol):
 
 class ParentDeathSignal:
     def hold(self) -> None:
-        let_forkserver_end()
+        release_forkserver()
         parent = os.getppid()
         libc = ctypes.CDLL(None, use_errno=True)
         if libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0) != 0:
@@ -52,7 +52,7 @@ class ParentDeathSignal:
             os._exit(1)
 
 
-def let_forkserver_end() -> None:
+def release_forkserver() -> None:
     """In a child of the forkserver, close the pipe end that keeps the forkserver alive. For Python 3.11 to 3.13."""
     with written_for("the forkserver of Python 3.11 to 3.13"):
         inherited: Any = forkserver._forkserver
@@ -97,7 +97,7 @@ def reap_at_end(reader: Connection, mark: str) -> None:
     for pid in alive:
         with contextlib.suppress(ProcessLookupError):
             end(pid, signal.SIGKILL)
-    while alive and (survivors := marked(MARK, mark)):
+    while alive and (survivors := find_by_env(MARK, mark)):
         for process in survivors:
             with contextlib.suppress(psutil.Error):
                 process.kill()
@@ -137,7 +137,7 @@ def group(pid: int) -> list[psutil.Process]:
     return processes
 
 
-def marked(variable: str, value: str) -> list[psutil.Process]:
+def find_by_env(variable: str, value: str) -> list[psutil.Process]:
     """Return the live processes whose environment has `variable=value`."""
     processes = []
     for process in psutil.process_iter():

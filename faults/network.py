@@ -23,7 +23,7 @@ from typing import Protocol, TypeVar
 from toxiproxy.proxy import Proxy
 
 from faults import cuts
-from faults.active import ActiveFault, Change, total, with_also, without, without_kinds
+from faults.active import ActiveFault, Change, total, with_fault, without, without_kinds
 from faults.keep_on_failure import KeepOnFailure
 from faults.links import CLIENT, KEPT, ONE_OVER, RESTARTED, UP, Kind, Link, LinkState, Mode, Route
 from faults.listening import listens
@@ -32,14 +32,14 @@ from faults.toxics import (
     REFUSED,
     ProxyChange,
     Streams,
-    alone,
-    both,
-    for_now,
-    held_until_now,
+    defer_while_cut,
+    duplex_streams,
     is_silent,
     new_cuts,
-    read_back,
-    what_else,
+    parse_link_state,
+    released_holds,
+    remaining_calls,
+    request_streams,
 )
 from faults.toxiproxy import ToxiproxyError, ToxiproxyServer
 
@@ -109,12 +109,12 @@ class NetworkFaults(Protocol):
 class LinkFaults(abc.ABC):
     """A thread-safe base for `NetworkFaults` that tracks active faults. Subclasses apply them."""
 
-    def __init__(self, links: Collection[Link], meter: Meter, still: KeepOnFailure | None = None) -> None:
+    def __init__(self, links: Collection[Link], meter: Meter, keep_on_failure: KeepOnFailure | None = None) -> None:
         self._active: dict[Link, tuple[ActiveFault[LinkState], ...]] = dict.fromkeys(links, ())
         self._wanted = dict.fromkeys(links, UP)
         self._meter = meter
         self._sent_before_fault: dict[Link, int] = {}
-        self.keep_on_failure = still or KeepOnFailure()
+        self.keep_on_failure = keep_on_failure or KeepOnFailure()
         self._kept: set[ActiveFault[LinkState]] = set()
         self._lock = threading.RLock()
 
@@ -198,8 +198,8 @@ class LinkFaults(abc.ABC):
         self.keep_on_failure.goes_on()
         with self._lock:
             ordered = self._validate(links)
-            attempted = self._change(ordered, with_also(fault))
-            self._changed(fault.kind, ordered, str(fault.does.cut or fault.does), attempted)
+            attempted = self._change(ordered, with_fault(fault))
+            self._changed(fault.kind, ordered, str(fault.effect.cut or fault.effect), attempted)
 
     def _end(self, links: Collection[Link], change: Change[LinkState], kinds: str) -> None:
         self.keep_on_failure.goes_on()
@@ -262,11 +262,11 @@ class ToxiproxyNetwork(LinkFaults):
         routes: Collection[Route],
         on_change: Callable[[FaultEvent], None],
         meter: Meter = lambda _: {},
-        still: KeepOnFailure | None = None,
+        keep_on_failure: KeepOnFailure | None = None,
         down: Callable[[], Iterable[str]] = tuple,
         both_ways: bool = False,
     ) -> None:
-        super().__init__([route.link for route in routes], meter, still)
+        super().__init__([route.link for route in routes], meter, keep_on_failure)
         self._server = server
         self._routes = {route.link: route for route in routes}
         self._on_change = on_change
@@ -284,7 +284,7 @@ class ToxiproxyNetwork(LinkFaults):
     def state(self) -> Mapping[Link, LinkState]:
         with self._lock:
             proxies = self._call_with_restart(self._server.proxies)
-            return {link: self._reported_state(link, read_back(proxies[str(link)])) for link in self._wanted}
+            return {link: self._reported_state(link, parse_link_state(proxies[str(link)])) for link in self._wanted}
 
     def _reported_state(self, link: Link, actual: LinkState) -> LinkState:
         """Return the desired state if the proxy is as configured, else the actual one.
@@ -298,11 +298,11 @@ class ToxiproxyNetwork(LinkFaults):
         if self._both_ways:
             back = {link: self._wanted.get(Link(link.target, link.source)) for link in self._wanted}
             streams = {
-                link: alone(state) if (other := back[link]) is None else both(state, other)
+                link: request_streams(state) if (other := back[link]) is None else duplex_streams(state, other)
                 for link, state in self._wanted.items()
             }
         else:
-            streams = {link: alone(state) for link, state in self._wanted.items()}
+            streams = {link: request_streams(state) for link, state in self._wanted.items()}
         return streams | {link: REFUSED for link in self._closed if not is_silent(streams[link])}
 
     def follow_nodes(self) -> None:
@@ -313,7 +313,7 @@ class ToxiproxyNetwork(LinkFaults):
         with self._lock:
             if self._server.has_ended:
                 self._call_with_restart(self._server.proxies)
-            if not self._server.is_over and self._poll_nodes():
+            if not self._server.is_stopped and self._poll_nodes():
                 self._call_with_restart(self._apply)
 
     def is_closed(self, node: str) -> bool:
@@ -353,7 +353,7 @@ class ToxiproxyNetwork(LinkFaults):
     def _apply(self) -> None:
         wanted = self._streams()
         self._renew(wanted)
-        streams = {link: for_now(self._applied[link], state) for link, state in wanted.items()}
+        streams = {link: defer_while_cut(self._applied[link], state) for link, state in wanted.items()}
         self._release_held(streams)
         if streams != self._applied and all(now == CLEAR for now in streams.values()):
             # Fast path: a reset is three times faster than healing link by link.
@@ -369,7 +369,7 @@ class ToxiproxyNetwork(LinkFaults):
             self._applied |= {link: change.wanted for link, change in changes.items()}
             self._server.call_ahead(cuts_now)
         for link, change in changes.items():
-            for call in what_else(*change):
+            for call in remaining_calls(*change):
                 self._server.call(call)
             self._applied[link] = change.wanted
 
@@ -388,14 +388,16 @@ class ToxiproxyNetwork(LinkFaults):
         ]
         renewed = {*stale, *(discarded ^ self._discarded)}
         if renewed:
-            redirected = {link: replace(self._routes[link], upstream=self._server.nowhere) for link in discarded}
+            redirected = {
+                link: replace(self._routes[link], upstream=self._server.discard_address) for link in discarded
+            }
             self._server.renew([(self._routes | redirected)[link] for link in renewed])
             self._applied |= dict.fromkeys(renewed, REFUSED)
         self._discarded, self._ended = discarded, frozenset()
 
     def _release_held(self, streams: Mapping[Link, Streams]) -> None:
         """Release held bytes on all links before any other change."""
-        held = [(link, toxic) for link, now in streams.items() for toxic in held_until_now(self._applied[link], now)]
+        held = [(link, toxic) for link, now in streams.items() for toxic in released_holds(self._applied[link], now)]
         for link, toxic in held:
             self._server.call(partial(_proxy(link).destroy_toxic, toxic))
         if held:

@@ -20,7 +20,7 @@ from faults.active import (
     ActiveFault,
     Change,
     total,
-    with_also,
+    with_fault,
     without,
     without_kinds,
 )
@@ -126,10 +126,10 @@ class NodeFaults:
         self,
         nodes: Collection[str],
         enforce: Callable[[str, NodeState, NodeState], None],
-        still: KeepOnFailure | None = None,
+        keep_on_failure: KeepOnFailure | None = None,
     ) -> None:
         self._enforce = enforce
-        self._keep_on_failure = still or KeepOnFailure()
+        self._keep_on_failure = keep_on_failure or KeepOnFailure()
         self._active: dict[str, tuple[ActiveFault[NodeState], ...]] = dict.fromkeys(nodes, ())
         self.lock = threading.RLock()
         """Held while a change is applied."""
@@ -143,12 +143,12 @@ class NodeFaults:
         """Inject a fault for the duration of the block."""
         fault = ActiveFault(kind, effect)
         with self._keep_on_failure.until_over(lambda: self._change(node, without(fault)), lambda: None):
-            self._change(node, with_also(fault))
+            self._change(node, with_fault(fault))
             yield
 
     def command(self, node: str, kind: NodeKind, effect: NodeState) -> None:
         """Inject a fault that replaces the previous command's fault of this kind."""
-        self._change(node, with_also(ActiveFault(kind, effect, by_command=True)))
+        self._change(node, with_fault(ActiveFault(kind, effect, by_command=True)))
 
     def heal(self, node: str, kinds: Collection[NodeKind]) -> None:
         """End all faults of these kinds on the node."""

@@ -26,7 +26,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-FASTEST_BYTES = 16 << 20
+MAX_GROWTH_BYTES = 16 << 20
 """A file that grows by more between two syncs is not tracked, because reading it would stall the process."""
 CHUNK_BYTES = 1 << 20
 
@@ -73,13 +73,13 @@ class SyncTracker:
         """Mark all files in the folder as synced."""
         for path in _files(folder):
             with contextlib.suppress(FileNotFoundError), path.open("rb", buffering=0) as file:
-                self.note(file.fileno())
+                self.record_sync(file.fileno())
 
-    def note_written_durably(self, file: int) -> None:
+    def record_sync_write(self, file: int) -> None:
         """Record that the file may receive synchronous writes. Raises OSError."""
         self.written_durably.add(_identity(file))
 
-    def note(self, file: int | None) -> None:
+    def record_sync(self, file: int | None) -> None:
         """Record a sync of this descriptor, or of an unidentified file if None. Raises OSError."""
         if file is None:
             self.unknown_file_synced = True
@@ -91,7 +91,7 @@ class SyncTracker:
         previous = self.files.get(key, SyncedState(0, 0))
         if length < previous.length:
             previous = SyncedState(0, 0)
-        tracked = previous.checksum is not None and length - previous.length <= FASTEST_BYTES
+        tracked = previous.checksum is not None and length - previous.length <= MAX_GROWTH_BYTES
         self.files[key] = SyncedState(length, _checksum(file, previous, length) if tracked else None)
 
     def discard_unsynced(self, folder: Path) -> Lost:

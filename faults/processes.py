@@ -29,7 +29,7 @@ import psutil
 
 from faults import lifeline
 from faults.lifeline import Announcement, Lifeline, ParentDeathSignal
-from faults.signals import ENDING, postponed
+from faults.signals import TERMINATION_SIGNALS, postponed
 from faults.syscalls import InterceptorInstaller, SyscallInterceptor
 
 CONTEXT = multiprocessing.get_context("forkserver")
@@ -70,7 +70,7 @@ def launch(
 
     A syscall interceptor cannot be shared between children.
     """
-    with SPAWN_LOCK, postponed(), door.entrance() if door else contextlib.nullcontext() as installer:
+    with SPAWN_LOCK, postponed(), door.installer() if door else contextlib.nullcontext() as installer:
         _start_forkserver()
         lifelines, reaper_pipe = _lifeline()
         process = CONTEXT.Process(target=_child, args=(lifelines, installer, target, args), name=name, daemon=True)
@@ -209,11 +209,11 @@ def _child(
         line.hold()
     os.setpgid(0, 0)
     if installer is not None:
-        installer.enter()
+        installer.install()
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     for number in TERMINAL_SIGNALS:
         signal.signal(number, signal.SIG_IGN)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, ENDING)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, TERMINATION_SIGNALS)
     target(*args)
 
 
@@ -259,7 +259,7 @@ def _start_forkserver() -> None:
     """Start the forkserver if necessary, with termination signals blocked."""
     # Starting the resource tracker unblocks them in this thread, so it must run before.
     resource_tracker.ensure_running()
-    previous = signal.pthread_sigmask(signal.SIG_BLOCK, ENDING)
+    previous = signal.pthread_sigmask(signal.SIG_BLOCK, TERMINATION_SIGNALS)
     try:
         forkserver.ensure_running()
     finally:

@@ -80,7 +80,7 @@ class _Program(ctypes.Structure):
     _fields_ = (("length", ctypes.c_ushort), ("instructions", ctypes.c_char_p))
 
 
-def instructions() -> bytes:
+def build_filter() -> bytes:
     """Return the BPF filter. It allows all calls made for another architecture."""
     machine, _, names = MACHINES[platform.machine()]
     steps = [(LOAD, 0, 0, NUMBER_AT), (JUMP_IF_EQUAL, 0, 1, IO_URING_SETUP), (RETURN, 0, 0, REFUSE)]
@@ -103,7 +103,7 @@ def install() -> int:
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0:
         raise OSError(ctypes.get_errno(), "prctl(PR_SET_NO_NEW_PRIVS) failed")
-    code = instructions()
+    code = build_filter()
     program = _Program(len(code) // INSTRUCTION.size, code)
     _, seccomp, _ = MACHINES[platform.machine()]
     listener = int(libc.syscall(seccomp, SECCOMP_SET_MODE_FILTER, NEW_LISTENER, ctypes.byref(program)))
@@ -112,7 +112,7 @@ def install() -> int:
     return listener
 
 
-def expect_prompt_answers(listener: int) -> None:
+def enable_sync_wakeups(listener: int) -> None:
     """Enable faster, same-CPU wakeups if the kernel supports them (Linux 6.6)."""
     with contextlib.suppress(OSError):
         fcntl.ioctl(listener, SET_FLAGS, WAKE_SYNC)
@@ -129,7 +129,7 @@ def receive(listener: int) -> Call | None:
     return Call(number, thread, MACHINES[platform.machine()][2][call], tuple(arguments))
 
 
-def still_waits(listener: int, call: Call) -> bool:
+def is_pending(listener: int, call: Call) -> bool:
     """Return whether the call is still pending. If not, its thread ID may have been reused."""
     try:
         fcntl.ioctl(listener, IS_VALID, struct.pack("=Q", call.id))
@@ -138,7 +138,7 @@ def still_waits(listener: int, call: Call) -> bool:
     return True
 
 
-def answer(listener: int, call: Call, error: int = 0) -> bool:
+def respond(listener: int, call: Call, error: int = 0) -> bool:
     """Let the call proceed, or fail it with `error`. Return False if the caller was interrupted or killed."""
     try:
         fcntl.ioctl(listener, SEND, RESPONSE.pack(call.id, 0, -error, 0 if error else FLAG_CONTINUE))

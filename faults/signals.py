@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 
 T = TypeVar("T")
 
-ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+TERMINATION_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 """Ctrl-C, the end of a CI job, and a closed terminal."""
 DEBOUNCE_S = 1.0
 """Signals within this time count as one: `timeout` signals its command and then its whole process group."""
@@ -47,7 +47,9 @@ def interrupting() -> AbstractContextManager[None]:
             _raised.append(signum)
             raise KeyboardInterrupt(signum)
 
-    return handled([signum for signum in ENDING if signal.getsignal(signum) is not signal.SIG_IGN], interrupt)
+    return handled(
+        [signum for signum in TERMINATION_SIGNALS if signal.getsignal(signum) is not signal.SIG_IGN], interrupt
+    )
 
 
 @contextlib.contextmanager
@@ -69,7 +71,7 @@ def postponed() -> Iterator[None]:
         return
     arrived: list[int] = []
     try:
-        with handled(ENDING, lambda signum, _: arrived.append(signum)):
+        with handled(TERMINATION_SIGNALS, lambda signum, _: arrived.append(signum)):
             yield
     finally:
         for signum in arrived:

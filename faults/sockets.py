@@ -24,7 +24,7 @@ BYTES_SENT_OFFSET = 200
 RECV_BYTES = 1 << 16
 
 
-class Sent:
+class SentBytesCounter:
     """A counter of bytes sent to `listeners`, which only one program may connect to."""
 
     def __init__(self, listeners: Collection[Address]) -> None:

@@ -22,7 +22,7 @@ class Name(NamedTuple):
     name: str
 
 
-def written_durably(call: Call) -> Name | None:
+def sync_open_target(call: Call) -> Name | None:
     """Return the name that the call opens, if it uses O_SYNC or O_DSYNC. Raises OSError."""
     folder, pointer, flags, *_ = call.arguments if call.name != "open" else (AT_FDCWD, *call.arguments)
     if call.name == "openat2":
@@ -38,7 +38,7 @@ def written_durably(call: Call) -> Name | None:
     return Name(os.open(parent, os.O_PATH), name)
 
 
-def saved(call: Call) -> Iterator[int]:
+def open_synced_files(call: Call) -> Iterator[int]:
     """Yield a new descriptor for each file that the call syncs or writes. Raises OSError."""
     if call.name != "msync":
         yield _open(f"/proc/{call.thread}/fd/{call.arguments[0]}")

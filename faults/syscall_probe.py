@@ -34,8 +34,8 @@ def available() -> str | None:
         process.join(PROBE_TIMEOUT_S)
         code = process.exit_code
         process.kill()
-    if door.barred is not None:
-        return f"the kernel or container forbids seccomp user notification: {door.barred}"
+    if door.install_error is not None:
+        return f"the kernel or container forbids seccomp user notification: {door.install_error}"
     if code != 0:
         reason = os.strerror(code) if code else "it hangs"
         return f"connections cannot be redirected, which a container may forbid: {reason}"

@@ -55,7 +55,7 @@ class InterceptorInstaller:
     def __init__(self, bench: socket.socket) -> None:
         self._bench = bench
 
-    def enter(self) -> None:
+    def install(self) -> None:
         """Install the filter on this process and send its listener to the bench. Exit on failure."""
         with self._bench:
             try:
@@ -80,9 +80,9 @@ class SyscallInterceptor:
         self.fails_next = False
         """Whether the next fsync fails with EIO."""
         self.synced = SyncTracker()
-        self.barred: str | None = None
+        self.install_error: str | None = None
         """The reason that installation failed, if it did."""
-        self.led: Counter[int] = Counter()
+        self.redirects: Counter[int] = Counter()
         """The number of redirected connections per listener port."""
         self._dial = dict(dial)
         self._data = data
@@ -96,7 +96,7 @@ class SyscallInterceptor:
         """The name that each thread is opening with O_SYNC, until the file exists."""
 
     @contextlib.contextmanager
-    def entrance(self) -> Iterator[InterceptorInstaller]:
+    def installer(self) -> Iterator[InterceptorInstaller]:
         """Start serving and yield the installer. Start the child inside the block."""
         self._thread.start()
         try:
@@ -120,7 +120,7 @@ class SyscallInterceptor:
         with self._bench_socket:
             message, received, _, _ = socket.recv_fds(self._bench_socket, 1024, 1)
             if not received:
-                self.barred = message.decode() or None
+                self.install_error = message.decode() or None
                 return
             listener = received[0]
             try:
@@ -133,7 +133,7 @@ class SyscallInterceptor:
 
     def _handle_calls(self, listener: int) -> None:
         """Handle calls until the last intercepted process exits or the interceptor is closed."""
-        seccomp.expect_prompt_answers(listener)
+        seccomp.enable_sync_wakeups(listener)
         poller = select.poll()
         poller.register(listener, select.POLLIN)
         poller.register(self._bench_socket, select.POLLIN)
@@ -149,12 +149,12 @@ class SyscallInterceptor:
 
     def _handle(self, listener: int, call: Call) -> None:
         if call.name == "connect":
-            seccomp.answer(listener, call, self._redirect(listener, call))
+            seccomp.respond(listener, call, self._redirect(listener, call))
         elif call.name in FSYNC_CALLS:
             self._handle_fsync(listener, call)
         else:
             self._record_durable(call)
-            seccomp.answer(listener, call)
+            seccomp.respond(listener, call)
             if call.name in ("sync", "syncfs"):
                 self._record_sync_all()
 
@@ -171,12 +171,12 @@ class SyscallInterceptor:
             return 0
         try:
             # The caller may have exited before the open, and its thread ID been reused.
-            if seccomp.still_waits(listener, call):
+            if seccomp.is_pending(listener, call):
                 sockaddr = os.pread(memory, min(length, MAX_SOCKADDR_BYTES), pointer)
-                redirected = led_to(sockaddr, self._dial)
+                redirected = redirect_sockaddr(sockaddr, self._dial)
                 if redirected != sockaddr:
                     os.pwrite(memory, redirected, pointer)
-                    self.led[int.from_bytes(redirected[2:4])] += 1
+                    self.redirects[int.from_bytes(redirected[2:4])] += 1
         except OSError:
             # Bad pointer: let the kernel report EFAULT.
             return 0
@@ -200,11 +200,11 @@ class SyscallInterceptor:
             if kill is not None:
                 kill()
                 # The kill may not have taken effect yet, so keep the kernel from running the fsync.
-                seccomp.answer(listener, call, errno.EIO)
+                seccomp.respond(listener, call, errno.EIO)
                 return
         if self.fails_next:
             # An interrupted fsync is restarted, so the failure stays pending.
-            self.fails_next = not seccomp.answer(listener, call, errno.EIO)
+            self.fails_next = not seccomp.respond(listener, call, errno.EIO)
         else:
             self._delayed[call.thread] = (self._fsync_deadline_s(call), call)
 
@@ -232,14 +232,14 @@ class SyscallInterceptor:
         with contextlib.ExitStack() as exits:
             files = []
             with self._tracking():
-                for file in syscall_files.saved(call):
+                for file in syscall_files.open_synced_files(call):
                     exits.callback(os.close, file)
                     files.append(file)
             # Success proves that the thread ID was still the caller's when the files were opened.
-            if seccomp.answer(listener, call):
+            if seccomp.respond(listener, call):
                 with self._tracking():
                     for file in files:
-                        self.synced.note(file)
+                        self.synced.record_sync(file)
 
     # Files that are durable without an fsync
 
@@ -249,10 +249,10 @@ class SyscallInterceptor:
         self._find_opened()
         with self._tracking():
             if call.name == "pwritev2":
-                for file in syscall_files.saved(call):
-                    self.synced.note_written_durably(file)
+                for file in syscall_files.open_synced_files(call):
+                    self.synced.record_sync_write(file)
                     os.close(file)
-            elif call.name.startswith("open") and (name := syscall_files.written_durably(call)) is not None:
+            elif call.name.startswith("open") and (name := syscall_files.sync_open_target(call)) is not None:
                 if call.thread in self._opening:
                     # The previous file was deleted or never created.
                     os.close(self._opening.pop(call.thread).folder)
@@ -265,7 +265,7 @@ class SyscallInterceptor:
             with self._tracking():
                 file = syscall_files.look_up(name)
                 if file is not None:
-                    self.synced.note_written_durably(file)
+                    self.synced.record_sync_write(file)
                     os.close(file)
                     os.close(self._opening.pop(thread).folder)
 
@@ -277,7 +277,7 @@ class SyscallInterceptor:
                 return
         except OSError:
             pass
-        self.synced.note(None)
+        self.synced.record_sync(None)
 
     @contextlib.contextmanager
     def _tracking(self) -> Iterator[None]:
@@ -287,10 +287,10 @@ class SyscallInterceptor:
         except (FileNotFoundError, ProcessLookupError):
             pass
         except OSError:
-            self.synced.note(None)
+            self.synced.record_sync(None)
 
 
-def led_to(sockaddr: bytes, dial: Mapping[Address, Address]) -> bytes:
+def redirect_sockaddr(sockaddr: bytes, dial: Mapping[Address, Address]) -> bytes:
     """Return the sockaddr of the link if `sockaddr` is a peer's, else return it unchanged.
 
     Any loopback or unspecified host matches a peer on 127.0.0.1.

@@ -23,12 +23,12 @@ CLEAR = Streams(UP, UP)
 REFUSED = Streams(LinkState(cut=Mode.REFUSE), UP)
 
 
-def alone(state: LinkState) -> Streams:
+def request_streams(state: LinkState) -> Streams:
     """Return the streams of a request-response link. Responses are cut too, but not delayed or limited."""
-    return both(state, LinkState(cut=state.cut))
+    return duplex_streams(state, LinkState(cut=state.cut))
 
 
-def both(forward: LinkState, reverse: LinkState) -> Streams:
+def duplex_streams(forward: LinkState, reverse: LinkState) -> Streams:
     """Return the streams of a proxy that carries both links. A refused reverse link becomes a blackhole here."""
     if forward.cut is Mode.REFUSE:
         return Streams(forward, UP)
@@ -40,8 +40,8 @@ def is_silent(streams: Streams) -> bool:
     return any(state.cut in CUTS for state in streams)
 
 
-def held_until_now(previous: Streams, wanted: Streams) -> list[str]:
-    """Return the names of the hold toxics to remove. Let their bytes drain before calling `what_else`.
+def released_holds(previous: Streams, wanted: Streams) -> list[str]:
+    """Return the names of the hold toxics to remove. Let their bytes drain before calling `remaining_calls`.
 
     A program may have closed the silent connection. Toxiproxy notices that on the second held chunk, and deadlocks on
     the third if the next toxic is being removed at that moment.
@@ -52,7 +52,7 @@ def held_until_now(previous: Streams, wanted: Streams) -> list[str]:
     return [f"{Mode.HOLD}_{stream}" for stream, was, now in states if was.cut is Mode.HOLD and now.cut is None]
 
 
-def for_now(previous: Streams, wanted: Streams) -> Streams:
+def defer_while_cut(previous: Streams, wanted: Streams) -> Streams:
     """Return the state to apply now, deferring changes to delays and limits while a stream is cut.
 
     Nothing passes anyway, and Toxiproxy is fragile then. Removing a toxic flushes it and its neighbour, which blocks
@@ -90,14 +90,14 @@ def _new_cuts(proxy: Any, previous: Streams, wanted: Streams) -> list[Call]:
     return refuses + [_add_call(proxy, name, new[name]) for name in _cuts_of(wanted) if name not in _cuts_of(previous)]
 
 
-def what_else(proxy: Any, previous: Streams, wanted: Streams) -> Iterator[Call]:
-    """Yield the calls that remain after `held_until_now` and `new_cuts`.
+def remaining_calls(proxy: Any, previous: Streams, wanted: Streams) -> Iterator[Call]:
+    """Yield the calls that remain after `released_holds` and `new_cuts`.
 
     A changed toxic is deleted and re-added, because an update in place corrupts the stream. Do not pipeline these
     calls: Toxiproxy hangs if a toxic is removed microseconds after the blackhole in front of it.
     """
     old, new, cuts = _toxics(previous), _toxics(wanted), _cuts_of(wanted)
-    for name in held_until_now(previous, wanted):
+    for name in released_holds(previous, wanted):
         del old[name]
     # Remove cuts first, upstream before downstream: removing a blackhole's first toxic closes the connection, and an
     # immediate reconnect must find the upstream open.
@@ -123,12 +123,12 @@ STREAMS = ("upstream", "downstream")
 
 def _cuts_of(streams: Streams) -> list[str]:
     """Return the names of the cut toxics, grouped by kind, upstream first."""
-    both = list(zip(STREAMS, streams, strict=True))
+    named = list(zip(STREAMS, streams, strict=True))
     return [
         f"{name}_{stream}"
         for mode, toxics in CUTS.items()
         for _, name, _ in toxics
-        for stream, state in both
+        for stream, state in named
         if state.cut is mode
     ]
 
@@ -155,7 +155,7 @@ def _toxics(streams: Streams) -> dict[str, dict[str, Any]]:
     return by_name
 
 
-def read_back(proxy: Mapping[str, Any]) -> LinkState:
+def parse_link_state(proxy: Mapping[str, Any]) -> LinkState:
     """Parse the upstream link state from Toxiproxy's description of a proxy."""
     toxics = {toxic["name"]: toxic["attributes"] for toxic in proxy["toxics"]}
     cut = next((mode for mode in (Mode.BLACKHOLE, Mode.HOLD) if f"{mode}_upstream" in toxics), None)

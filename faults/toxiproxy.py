@@ -70,7 +70,7 @@ class ToxiproxyServer:
         return self._process.pid if self._process is not None else None
 
     @property
-    def is_over(self) -> bool:
+    def is_stopped(self) -> bool:
         """Whether `stop` was called."""
         return self._stopped
 
@@ -93,7 +93,7 @@ class ToxiproxyServer:
         return b"too many open files" in output
 
     @property
-    def nowhere(self) -> Address:
+    def discard_address(self) -> Address:
         """The address of a discard server that stands in for a dead node."""
         self._discard = self._discard or DiscardServer()
         return self._discard.address
@@ -142,12 +142,12 @@ class ToxiproxyServer:
     def call_ahead(self, requests: Iterable[Callable[[], object]]) -> None:
         """Pipeline these calls in order. Raises ToxiproxyError."""
 
-        def together() -> None:
-            with _REQUESTS.together(self._api):
+        def send_all() -> None:
+            with _REQUESTS.pipeline(self._api):
                 for request in requests:
                     request()
 
-        self.call(together)
+        self.call(send_all)
 
     def proxies(self) -> dict[str, dict[str, Any]]:
         """Fetch all proxies with their toxics."""

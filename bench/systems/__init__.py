@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 OURS = "konsul"
 """The name of the built-in node."""
-WHICH = "@"
+VARIANT_SEPARATOR = "@"
 """The separator between a system's name and its release or binary."""
 COMMAND = "command"
 """The name of a system that was described on the command line."""
@@ -54,10 +54,10 @@ def _etcd(variant: str) -> System:
 
 def _from_command_line(variant: str) -> System:
     from bench.systems.command import CommandSystem
-    from bench.systems.description import typed
+    from bench.systems.description import decode_inline
 
-    description = typed(variant)
-    return CommandSystem(f"{COMMAND}{WHICH}{variant}", description, Path(description.folder))
+    description = decode_inline(variant)
+    return CommandSystem(f"{COMMAND}{VARIANT_SEPARATOR}{variant}", description, Path(description.folder))
 
 
 def _from_toml(file: Path) -> System:
@@ -68,9 +68,9 @@ def _from_toml(file: Path) -> System:
 
 
 def _from_python(file: Path) -> System:
-    from bench.systems.user_class import system_of
+    from bench.systems.user_class import load_system
 
-    return system_of(file)
+    return load_system(file)
 
 
 SYSTEMS: dict[str, Callable[[str], System]] = {OURS: _konsul, "konsul-go": _konsul_go, "etcd": _etcd}
@@ -83,14 +83,14 @@ LOADERS: dict[str, Callable[[Path], System]] = {".toml": _from_toml, ".py": _fro
 
 def is_file(name: str) -> bool:
     """Return whether the system name is a file path. The file need not exist."""
-    return Path(name).suffix in LOADERS and name.partition(WHICH)[0] not in (COMMAND, *SYSTEMS)
+    return Path(name).suffix in LOADERS and name.partition(VARIANT_SEPARATOR)[0] not in (COMMAND, *SYSTEMS)
 
 
 def find_system(name: str) -> System:
     """Return the system with this name. Raises UserError."""
     if is_file(name):
         return LOADERS[Path(name).suffix](Path(name).absolute())
-    kind, _, variant = name.partition(WHICH)
+    kind, _, variant = name.partition(VARIANT_SEPARATOR)
     if kind == COMMAND:
         return _from_command_line(variant)
     if kind not in SYSTEMS:

@@ -27,16 +27,16 @@ from bench.core.case import Plan
 from bench.core.cluster import NodeStatus
 from bench.core.evidence import UNKNOWN_ROLE
 from bench.core.operations import Get, Outcome, Put, Request, Response
-from bench.systems import COMMAND, WHICH
-from bench.systems.described_http import as_bytes, found_in, parse_response, request_of
-from bench.systems.description import Description, LeaderRequest, Typed
+from bench.systems import COMMAND, VARIANT_SEPARATOR
+from bench.systems.described_http import as_bytes, build_request, extract, parse_response
+from bench.systems.description import Description, InlineDescription, LeaderRequest
 from bench.systems.program import Line, ProgramProcess
 from bench.systems.protocol import NodePlan, System
-from bench.systems.sessions import OwnSession, new_session
-from bench.systems.templates import filled
+from bench.systems.sessions import ThreadLocalSession, new_session
+from bench.systems.templates import fill
 from faults.errors import UserError
 from faults.go_build import Progress
-from faults.lifeline import marked, tree
+from faults.lifeline import find_by_env, tree
 from faults.links import Address
 from faults.syscall_probe import available
 
@@ -81,7 +81,7 @@ class CommandSystem(System):
         self.name = name
         self._description = description
         self._folder = folder
-        self._session = OwnSession()
+        self._session = ThreadLocalSession()
         self._nodes: dict[str, _Incarnation] = {}
         self._peers: Mapping[str, NodePlan] = {}
         self._names_by_id: dict[str, str] = {}
@@ -120,11 +120,11 @@ class CommandSystem(System):
         description, program = self._description, self.fetch(lambda _: None)
         node.data.mkdir(parents=True, exist_ok=True)
         try:
-            fields = fields_of(node, peers, description)
-            argv = [str(program), *(filled(word, fields) for word in shlex.split(description.command)[1:])]
-            env = {name: filled(value, fields) for name, value in description.env.items()}
+            fields = template_fields(node, peers, description)
+            argv = [str(program), *(fill(word, fields) for word in shlex.split(description.command)[1:])]
+            env = {name: fill(value, fields) for name, value in description.env.items()}
             default_ready = "{client}" if "{client" in f"{description.command}{description.env}" else "{peer}"
-            ready = filled(description.ready or default_ready, fields)
+            ready = fill(description.ready or default_ready, fields)
         except UserError as error:
             raise UserError(f"{self.name}: {error}") from None
         full_env = {**os.environ, **env, NODE_MARK: str(node.folder)}
@@ -152,14 +152,14 @@ class CommandSystem(System):
         return tuple(self._curl(node, request) for request in (Put("greeting", "hello"), Get("greeting")))
 
     def _curl(self, node: NodePlan, request: Request) -> str:
-        http = request_of(self._description, request)
+        http = build_request(self._description, request)
         method = ["-X", http.method] if http.method != "GET" else []
         headers = [word for name, value in http.headers.items() for word in ("-H", f"{name}: {value}")]
         body = ["-d", http.body.decode()] if http.body else []
         return shlex.join(["curl", *method, *headers, *body, f"http://{node.client}{http.path}"])
 
     def put_request(self, key: str, value: str) -> bytes:
-        return as_bytes(request_of(self._description, Put(key, value)))
+        return as_bytes(build_request(self._description, Put(key, value)))
 
     # Node status
 
@@ -184,7 +184,7 @@ class CommandSystem(System):
         assert query is not None
         try:
             content = self._query(node, query)
-            name, me, term = (found_in(content, path) if path else None for path in (query.name, query.me, query.term))
+            name, me, term = (extract(content, path) if path else None for path in (query.name, query.me, query.term))
             name = content.decode().strip() if not query.name else name
             if me is not None:
                 self._names_by_id[str(me)] = node.name
@@ -197,8 +197,8 @@ class CommandSystem(System):
             url = f"http://{node.http}{query.path}"
             response = self._session.requests.request(query.method, url, json=query.body, timeout=QUERY_TIMEOUT_S)
             return response.content
-        fields = fields_of(node, self._peers, self._description)
-        argv = [filled(word, fields) for word in shlex.split(query.command)]
+        fields = template_fields(node, self._peers, self._description)
+        argv = [fill(word, fields) for word in shlex.split(query.command)]
         return subprocess.run(argv, cwd=self._folder, capture_output=True, timeout=QUERY_TIMEOUT_S, check=True).stdout
 
     def _resolve_name(self, identifier: str) -> str | None:
@@ -206,7 +206,7 @@ class CommandSystem(System):
         if identifier in self._peers:
             return identifier
         by_address = {
-            str(address): name for name, peer in self._peers.items() for address in addresses_of(peer).values()
+            str(address): name for name, peer in self._peers.items() for address in node_addresses(peer).values()
         }
         return self._names_by_id.get(identifier) or next(
             (by_address[each] for each in ADDRESS.findall(identifier) if each in by_address), None
@@ -290,7 +290,7 @@ class _Incarnation(ProgramProcess):
 
 def started_by(folder: Path) -> list[psutil.Process]:
     """Return the live processes started by the node that owns this folder."""
-    return marked(NODE_MARK, str(folder))
+    return find_by_env(NODE_MARK, str(folder))
 
 
 class CommandConnection:
@@ -302,7 +302,7 @@ class CommandConnection:
 
     def call(self, request: Request) -> Response:
         """Send the request. Raises UnsupportedError if the description has no template for it."""
-        http = request_of(self._description, request)
+        http = build_request(self._description, request)
         try:
             response = self._session.request(
                 http.method,
@@ -325,16 +325,16 @@ class CommandConnection:
 # Template fields
 
 
-def addresses_of(node: NodePlan) -> dict[str, Address]:
+def node_addresses(node: NodePlan) -> dict[str, Address]:
     return {"peer": node.raft, "client": node.http, "public": node.client}
 
 
-def fields_of(node: NodePlan, peers: Mapping[str, NodePlan], description: Description) -> dict[str, str]:
+def template_fields(node: NodePlan, peers: Mapping[str, NodePlan], description: Description) -> dict[str, str]:
     """Return the values of the template fields (`bench.systems.description.FIELDS`) for this node."""
     fields = _node_fields(node, peers)
     for name, peer in peers.items():
         fields |= {f"{field}:{name}": value for field, value in _node_fields(peer, peers).items()}
-    each = {name: filled(description.each, _node_fields(peer, peers)) for name, peer in peers.items()}
+    each = {name: fill(description.each, _node_fields(peer, peers)) for name, peer in peers.items()}
     fields["members"] = description.separator.join(each.values())
     fields["peers"] = description.separator.join(text for name, text in each.items() if name != node.name)
     return fields
@@ -342,12 +342,12 @@ def fields_of(node: NodePlan, peers: Mapping[str, NodePlan], description: Descri
 
 def _node_fields(node: NodePlan, peers: Mapping[str, NodePlan]) -> dict[str, str]:
     fields = {"node": node.name, "n": str(list(peers).index(node.name) + 1), "data": str(node.data)}
-    for name, address in addresses_of(node).items():
+    for name, address in node_addresses(node).items():
         fields |= {name: str(address), f"{name}.host": address.host, f"{name}.port": str(address.port)}
     return fields
 
 
 def command_system_name(command: str, env: Mapping[str, str], ready: str) -> str:
     """Encode the command-line options and the current folder as a system name."""
-    options = Typed(command=command, env=dict(env), ready=ready, folder=str(Path.cwd()))
-    return f"{COMMAND}{WHICH}{msgspec.json.encode(options).decode()}"
+    options = InlineDescription(command=command, env=dict(env), ready=ready, folder=str(Path.cwd()))
+    return f"{COMMAND}{VARIANT_SEPARATOR}{msgspec.json.encode(options).decode()}"

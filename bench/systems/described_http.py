@@ -15,7 +15,7 @@ import msgspec
 from bench.core.cluster import UnsupportedError
 from bench.core.operations import Cas, Get, Outcome, Put, Request, Response
 from bench.systems.description import CasRequest, Description, GetRequest, RequestSpec
-from bench.systems.templates import filled, filled_table
+from bench.systems.templates import fill, fill_table
 
 MISMATCH = "cas mismatch"
 SUCCESSFUL, REDIRECTIONS = range(200, 300), range(300, 400)
@@ -29,7 +29,7 @@ class HttpRequest(NamedTuple):
     body: bytes
 
 
-def template_of(description: Description, request: Request) -> RequestSpec:
+def find_template(description: Description, request: Request) -> RequestSpec:
     """Return the request's template. Raises UnsupportedError if there is none."""
     template = {Get: description.get, Put: description.put, Cas: description.cas}.get(type(request))
     if template is None:
@@ -37,17 +37,17 @@ def template_of(description: Description, request: Request) -> RequestSpec:
     return template
 
 
-def request_of(description: Description, request: Request) -> HttpRequest:
+def build_request(description: Description, request: Request) -> HttpRequest:
     """Build the HTTP request from its template. Raises UnsupportedError."""
-    template = template_of(description, request)
+    template = find_template(description, request)
     texts: dict[str, object] = {"key": getattr(request, "key", ""), "value": getattr(request, "value", "")}
     fields = texts | {f"{name}:base64": b64encode(str(text).encode()).decode() for name, text in texts.items()}
     fields["expected"] = getattr(request, "expected_index", 0)
-    path = filled(template.path, {name: quote(str(value), safe="") for name, value in fields.items()})
-    headers = {name: filled(value, fields) for name, value in template.headers.items()}
+    path = fill(template.path, {name: quote(str(value), safe="") for name, value in fields.items()})
+    headers = {name: fill(value, fields) for name, value in template.headers.items()}
     if template.body is None or isinstance(template.body, str):
-        return HttpRequest(template.method, path, headers, filled(template.body or "", fields).encode())
-    body = msgspec.json.encode(filled_table(template.body, fields))
+        return HttpRequest(template.method, path, headers, fill(template.body or "", fields).encode())
+    body = msgspec.json.encode(fill_table(template.body, fields))
     return HttpRequest(template.method, path, JSON | headers, body)
 
 
@@ -60,7 +60,7 @@ def as_bytes(request: HttpRequest) -> bytes:
 
 def parse_response(description: Description, request: Request, status: int, content: bytes) -> Response:
     """Convert an HTTP response to the operation's outcome."""
-    template = template_of(description, request)
+    template = find_template(description, request)
     if isinstance(template, GetRequest) and status in template.absent:
         return Response(Outcome.OK)
     if isinstance(template, CasRequest) and status in template.mismatch:
@@ -76,19 +76,19 @@ def parse_response(description: Description, request: Request, status: int, cont
 
 def _parse_success(template: RequestSpec, content: bytes) -> Response:
     """Parse the body of a successful response. Raises ValueError or a decoding error."""
-    if isinstance(template, CasRequest) and template.succeeded and not found_in(content, template.succeeded):
+    if isinstance(template, CasRequest) and template.succeeded and not extract(content, template.succeeded):
         return Response(Outcome.FAILED, MISMATCH)
-    index = found_in(content, template.index) if template.index else None
+    index = extract(content, template.index) if template.index else None
     value = None
     if isinstance(template, GetRequest):
-        value = found_in(content, template.value)
+        value = extract(content, template.value)
         value = b64decode(str(value)).decode() if template.base64 and value is not None else value
     return Response(
         Outcome.OK, result=None if value is None else str(value), modify_index=None if index is None else int(index)
     )
 
 
-def found_in(content: bytes, json_path: str) -> Any:
+def extract(content: bytes, json_path: str) -> Any:
     """Return the JSON value at a dotted path, or None if it is missing.
 
     An empty path selects the whole body as text. Raises ValueError or a decoding error.

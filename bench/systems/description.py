@@ -154,7 +154,7 @@ class Description(_Table, frozen=True, kw_only=True):
                 yield f"{name}.headers", request.headers, known
 
 
-class Typed(Description, frozen=True, kw_only=True):
+class InlineDescription(Description, frozen=True, kw_only=True):
     """A description given on the command line."""
 
     folder: str
@@ -178,9 +178,9 @@ def read(file: Path) -> Description:
         raise UserError(f"{file}: {error}") from error
 
 
-def typed(text: str) -> Typed:
+def decode_inline(text: str) -> InlineDescription:
     """Decode a command-line description from JSON. Raises UserError."""
-    return _decode(lambda: msgspec.json.decode(text, type=Typed), "JSON")
+    return _decode(lambda: msgspec.json.decode(text, type=InlineDescription), "JSON")
 
 
 def _decode(decode: Callable[[], D], form: str) -> D:

@@ -22,12 +22,12 @@ from bench.systems.etcd_http import (
     UNREADABLE,
     Member,
     Status,
+    build_request,
+    parse_error,
     parse_response,
-    refused,
-    request_of,
 )
 from bench.systems.protocol import NodePlan
-from bench.systems.sessions import OwnSession
+from bench.systems.sessions import ThreadLocalSession
 from faults.links import Address
 
 T = TypeVar("T")
@@ -43,7 +43,7 @@ class Api:
     """The bench's thread-safe etcd client. Queries return None on errors and timeouts."""
 
     def __init__(self) -> None:
-        self._session = OwnSession()
+        self._session = ThreadLocalSession()
 
     def version(self, peer: Address) -> bytes | None:
         return self._request("GET", f"http://{peer}/version")
@@ -56,7 +56,7 @@ class Api:
 
     def reads(self, http: Address, timeout_s: float) -> bool:
         """Return whether the member serves a linearizable read."""
-        read = request_of(Get("any", Freshness.LINEARIZABLE))
+        read = build_request(Get("any", Freshness.LINEARIZABLE))
         return self._request("POST", f"http://{http}{read.path}", read.body, timeout_s) is not None
 
     def sent_bytes(self, http: Address, timeout_s: float) -> Mapping[int, int] | None:
@@ -128,7 +128,7 @@ class EtcdConnection:
             if isinstance(request, Transfer):
                 return self._transfer(request.to)
             assert isinstance(request, WriteRequest | ReadRequest), "etcd supports no other request"
-            return parse_response(request, *self._post(*request_of(request)))
+            return parse_response(request, *self._post(*build_request(request)))
         except (OSError, HTTPException) as error:
             # The next request reconnects.
             self._connection.close()
@@ -143,13 +143,13 @@ class EtcdConnection:
         status, content = self._post("/v3/cluster/member/list", {})
         try:
             if status != HTTPStatus.OK:
-                return refused(content)
+                return parse_error(content)
             names = {member.name: member.id for member in LISTED.decode(content).members}
             to = to or next((name for name in names if name != self._node.name), "")
             if to not in names:
                 return Response(Outcome.FAILED, f"there is no member {to}")
             status, content = self._post("/v3/maintenance/transfer-leadership", {"targetID": str(names[to])})
-            return Response(Outcome.OK, result=to) if status == HTTPStatus.OK else refused(content)
+            return Response(Outcome.OK, result=to) if status == HTTPStatus.OK else parse_error(content)
         except UNREADABLE as error:
             return Response(Outcome.UNKNOWN, f"a body that cannot be read: {error}")
 

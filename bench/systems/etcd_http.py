@@ -50,7 +50,7 @@ class HttpRequest(NamedTuple):
     body: Mapping[str, Any]
 
 
-def request_of(request: WriteRequest | ReadRequest) -> HttpRequest:
+def build_request(request: WriteRequest | ReadRequest) -> HttpRequest:
     match request:
         case Put(key=key, value=value):
             return HttpRequest("/v3/kv/put", {"key": _base64(key), "value": _base64(value)})
@@ -206,12 +206,12 @@ UNREADABLE = (msgspec.MsgspecError, ValueError, RecursionError)
 def parse_response(request: WriteRequest | ReadRequest, status: int, content: bytes) -> Response:
     """Convert an HTTP response to the operation's outcome."""
     try:
-        return _parse_success(request, SUCCESS.decode(content)) if status == HTTPStatus.OK else refused(content)
+        return _parse_success(request, SUCCESS.decode(content)) if status == HTTPStatus.OK else parse_error(content)
     except UNREADABLE as error:
         return Response(Outcome.UNKNOWN, f"status {status}, and a body that cannot be read: {error}")
 
 
-def refused(content: bytes) -> Response:
+def parse_error(content: bytes) -> Response:
     """Parse an error response. Raises one of `UNREADABLE`."""
     body = ERROR.decode(content)
     outcome = Outcome.FAILED if body.code in DEFINITE_FAILURE_CODES else Outcome.UNKNOWN
@@ -259,7 +259,7 @@ LOGGED = msgspec.json.Decoder(Logged)
 FIELDS = msgspec.json.Decoder(dict[str, Any])
 
 
-def line_of(text: str) -> Line:
+def parse_log_line(text: str) -> Line:
     """Parse a log line. Lines that are not JSON, such as panics, count as errors."""
     try:
         logged, fields = LOGGED.decode(text), FIELDS.decode(text)

@@ -13,7 +13,7 @@ import requests
 from bench.core.case import Plan, Settings
 from bench.core.cluster import NEEDS_INTERCEPTOR, NodeStatus
 from bench.core.operations import Outcome, Put, Request, Response
-from bench.systems import OURS, WHICH, forkserver
+from bench.systems import OURS, VARIANT_SEPARATOR, forkserver
 from bench.systems.konsul_http import (
     STATUS,
     UNREADABLE,
@@ -26,7 +26,7 @@ from bench.systems.konsul_http import (
 )
 from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan, System
-from bench.systems.sessions import OwnSession, new_session
+from bench.systems.sessions import ThreadLocalSession, new_session
 from faults import syscall_probe
 from faults.errors import UserError
 from faults.links import Address
@@ -43,14 +43,14 @@ class KonsulApiSystem(System):
     """The HTTP API and data layout that Konsul and the built-in node share."""
 
     def __init__(self) -> None:
-        self._session = OwnSession()
+        self._session = ThreadLocalSession()
 
     def put_request(self, key: str, value: str) -> bytes:
         return as_bytes(request_of(Put(key, value), {}))
 
     def status(self, node: NodePlan) -> NodeStatus | None:
         body = read_status(self._session.requests, node)
-        return None if body is None else status_of(node.name, body)
+        return None if body is None else to_node_status(node.name, body)
 
     def data_files(self, node: NodePlan) -> Mapping[str, list[Path]]:
         """Return the data files by kind. The log is the database and its journal."""
@@ -71,7 +71,7 @@ class KonsulSystem(KonsulApiSystem):
         super().__init__()
         if variant not in ("", LED, BARE):
             raise UserError(f"konsul has no variant {variant}; use {LED} or {BARE}")
-        self.name = f"{OURS}{WHICH}{variant}" if variant else OURS
+        self.name = f"{OURS}{VARIANT_SEPARATOR}{variant}" if variant else OURS
         self._redirected, self._bare = variant == LED, variant == BARE
 
     def why_unsupported(self, need: str) -> str | None:
@@ -146,7 +146,7 @@ def read_status(session: requests.Session, node: NodePlan) -> StatusBody | None:
         return None
 
 
-def status_of(name: str, body: StatusBody) -> NodeStatus:
+def to_node_status(name: str, body: StatusBody) -> NodeStatus:
     stats = body.stats
     return NodeStatus(
         name=name,

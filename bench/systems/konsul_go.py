@@ -40,7 +40,7 @@ from bench.core.operations import (
     SetAll,
     with_changes,
 )
-from bench.systems import WHICH, konsul_http
+from bench.systems import VARIANT_SEPARATOR, konsul_http
 from bench.systems.konsul import KonsulApiSystem, KonsulConnection, environment
 from bench.systems.konsul_http import request_of
 from bench.systems.program import Line, ProgramProcess
@@ -85,7 +85,7 @@ class KonsulGoSystem(KonsulApiSystem):
     def __init__(self, variant: str = "") -> None:
         if variant and "/" not in variant:
             raise UserError(f"{variant!r} is not a path; name the binary as in konsul-go@./konsul")
-        self.name = f"{NAME}{WHICH}{variant}" if variant else NAME
+        self.name = f"{NAME}{VARIANT_SEPARATOR}{variant}" if variant else NAME
         self._variant = variant
         super().__init__()
         self._running: dict[str, ProgramProcess] = {}
@@ -100,7 +100,9 @@ class KonsulGoSystem(KonsulApiSystem):
             raise UserError(f"cannot intercept Konsul's system calls: {reason}")
         executable = shutil.which(self._variant or "konsul")
         if executable is None:
-            missing = self._variant or f"konsul on PATH; name one, as in --system {NAME}{WHICH}/path/to/konsul"
+            missing = (
+                self._variant or f"konsul on PATH; name one, as in --system {NAME}{VARIANT_SEPARATOR}/path/to/konsul"
+            )
             raise UserError(f"there is no program {missing}")
         return Path(executable).absolute()
 
@@ -111,7 +113,9 @@ class KonsulGoSystem(KonsulApiSystem):
         is_first = founds and node.name == cluster.members[0]
         joins = not node.data.exists() and not is_first and (founds or self._remove_if_member(node, others))
         env = {**environment(node, cluster, [node] if is_first else []), **EXTRA_ENV}
-        running = ProgramProcess([str(binary)], node=node, stream=stream, env=env, read=line_of, folder=node.folder)
+        running = ProgramProcess(
+            [str(binary)], node=node, stream=stream, env=env, read=parse_log_line, folder=node.folder
+        )
         self._running[node.name] = running
         if joins:
             self._change_membership(others, Join(node.name, str(node.raft)), running)
@@ -217,5 +221,5 @@ def parse_response(request: Request, status: int, content: bytes) -> Response:
     return parsed if status < HTTPStatus.INTERNAL_SERVER_ERROR else parsed._replace(outcome=Outcome.UNKNOWN)
 
 
-def line_of(text: str) -> Line:
+def parse_log_line(text: str) -> Line:
     return Line(text, next((level for mark, level in LEVELS.items() if mark in text), logging.INFO))

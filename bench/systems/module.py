@@ -89,7 +89,7 @@ class NodeProcess:
 
     def ended(self) -> None:
         """Collect the rest of the log once the process is dead."""
-        await_the_last(self._handler, DRAIN_TIMEOUT_S)
+        drain_log(self._handler, DRAIN_TIMEOUT_S)
         self._handler.close()
 
 
@@ -100,7 +100,7 @@ def close_write_end(queue: Any) -> None:
     writer.close()
 
 
-def await_the_last(handler: Any, timeout_s: float) -> bool:
+def drain_log(handler: Any, timeout_s: float) -> bool:
     """Wait until the handler has drained its queue. Return False on timeout."""
     with written_for(LIBRARY):
         receiver = handler._receive_thread

@@ -20,7 +20,7 @@ from bench.core.evidence import LAUNCHED
 from bench.systems.protocol import NodePlan
 from faults.links import Address
 from faults.processes import ManagedProcess, launch_program
-from faults.sockets import Sent
+from faults.sockets import SentBytesCounter
 from faults.syscalls import SyscallInterceptor
 
 POLL_S = 0.05
@@ -34,7 +34,7 @@ MAX_BYTES_PER_POLL = 1 << 20
 class Line(NamedTuple):
     """A parsed log line."""
 
-    words: str
+    text: str
     level: int = logging.INFO
     at_s: float | None = None
     """Wall-clock time. None means the time of reading."""
@@ -59,7 +59,7 @@ class ProgramProcess:
         """The size in bytes of earlier incarnations' output."""
         self._node, self._stream, self._read = node.name, stream, read
         self._listeners = tuple(node.dial.values())
-        self._sent = Sent(self._listeners)
+        self._sent = SentBytesCounter(self._listeners)
         self._trace, self._zero_s = node.trace, node.zero_s
         self._log(Line(f"runs as: {shlex.join(argv)}"))
         self.process: ManagedProcess = launch_program(
@@ -89,7 +89,7 @@ class ProgramProcess:
         """Return the bytes sent to each link, plus one per connection attempt so that refused attempts count."""
         sent, door = self._sent.count(), self.process.door
         assert door is not None
-        return {listener: sent.get(listener, 0) + door.led[listener.port] for listener in self._listeners}
+        return {listener: sent.get(listener, 0) + door.redirects[listener.port] for listener in self._listeners}
 
     def printed(self) -> str:
         """Return the tail of this incarnation's output."""
@@ -121,7 +121,7 @@ class ProgramProcess:
                     return
 
     def _log(self, line: Line) -> None:
-        record = logging.LogRecord("log", line.level, __file__, 0, line.words[:MAX_LINE_CHARS], None, None)
+        record = logging.LogRecord("log", line.level, __file__, 0, line.text[:MAX_LINE_CHARS], None, None)
         record.created = record.created if line.at_s is None else line.at_s
         record.node = self._node
         self._stream.handle(record)

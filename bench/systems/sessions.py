@@ -14,7 +14,7 @@ def new_session() -> requests.Session:
     return session
 
 
-class OwnSession(threading.local):
+class ThreadLocalSession(threading.local):
     """A session per thread, because `requests` sessions are not thread-safe."""
 
     def __init__(self) -> None:

@@ -35,21 +35,21 @@ def check(template: object, known: Collection[str]) -> None:
             raise UserError(f"there is no field {{{field}}}; there are {', '.join(f'{{{name}}}' for name in known)}")
 
 
-def filled(template: str, fields: Mapping[str, object]) -> str:
+def fill(template: str, fields: Mapping[str, object]) -> str:
     """Substitute the fields. Raises UserError if one has no value."""
     return FIELD.sub(lambda field_match: str(_value(field_match[1], fields)), template)
 
 
-def filled_table(template: Any, fields: Mapping[str, object]) -> Any:
+def fill_table(template: Any, fields: Mapping[str, object]) -> Any:
     """Substitute fields recursively. A string that is exactly one field takes the value's type, such as int."""
     match template:
         case str():
             whole = FIELD.fullmatch(template)
-            return _value(whole[1], fields) if whole else filled(template, fields)
+            return _value(whole[1], fields) if whole else fill(template, fields)
         case Mapping():
-            return {name: filled_table(item, fields) for name, item in template.items()}
+            return {name: fill_table(item, fields) for name, item in template.items()}
         case list():
-            return [filled_table(item, fields) for item in template]
+            return [fill_table(item, fields) for item in template]
         case _:
             return template
 

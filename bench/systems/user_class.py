@@ -9,7 +9,7 @@ from bench.systems.protocol import System
 from faults.errors import UserError
 
 
-def system_of(file: Path) -> System:
+def load_system(file: Path) -> System:
     """Instantiate the file's only `System` subclass. Raises UserError, or UserCodeError if the file raises."""
     # Imported lazily: it is slow and rarely needed.
     from bench.scenarios.files import execute_file

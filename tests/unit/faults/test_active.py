@@ -6,7 +6,7 @@ import itertools
 
 import pytest
 
-from faults.active import ActiveFault, Change, total, with_also, without, without_kinds
+from faults.active import ActiveFault, Change, total, with_fault, without, without_kinds
 from faults.links import UP, LinkState, Mode
 
 ONE = LinkState(cut=Mode.HOLD, latency_ms=40, jitter_ms=5, rate_kib_s=64, loss=0.5, duplication=0.1)
@@ -16,7 +16,7 @@ OTHER = LinkState(cut=Mode.REFUSE, latency_ms=2, jitter_ms=1, rate_kib_s=16, los
 def inject(*faults: ActiveFault[LinkState]) -> tuple[ActiveFault[LinkState], ...]:
     active: tuple[ActiveFault[LinkState], ...] = ()
     for fault in faults:
-        active = with_also(fault)(active)
+        active = with_fault(fault)(active)
     return active
 
 

@@ -51,7 +51,7 @@ def server() -> Iterator[Server]:
 def test_batch_is_pipelined_in_order(server: Server) -> None:
     server.expect(json.dumps({"last": True}).encode(), OK + GONE + OK)
     requests, url = Requests(), f"http://{server.address}"
-    with requests.together(server.address):
+    with requests.pipeline(server.address):
         assert requests.post(f"{url}/proxies/a", json={"enabled": False}).json() == {}
         requests.delete(f"{url}/proxies/b")
         requests.post(f"{url}/proxies/c", json={"last": True})
@@ -72,7 +72,7 @@ def test_failed_request_raises_when_batch_ends(
 ) -> None:
     server.expect(b"\r\n\r\n", response)
     requests = Requests()
-    with pytest.raises(error), requests.together(server.address):
+    with pytest.raises(error), requests.pipeline(server.address):
         requests.delete(f"http://{server.address}/proxies/b")
     server.expect(b"\r\n\r\n", OK)
     assert requests.get(f"http://{server.address}/proxies").json() == {}, "a later request is not batched"

@@ -17,7 +17,7 @@ import pytest
 
 from bench.live.waiting import wait_until
 from faults.errors import UserError
-from faults.install import CHUNK_BYTES, Place, Stage, Step, describe_sources, find_server
+from faults.install import CHUNK_BYTES, Locations, Stage, Step, describe_sources, find_server
 
 ASSET = f"toxiproxy-server-{platform.system().lower()}-"
 
@@ -56,9 +56,9 @@ def bin_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.fixture
-def offline(tmp_path: Path) -> Place:
+def offline(tmp_path: Path) -> Locations:
     """Return an empty cache with an unreachable release URL."""
-    return Place(tmp_path / "cache", release="http://127.0.0.1:9/release")
+    return Locations(tmp_path / "cache", release="http://127.0.0.1:9/release")
 
 
 @pytest.fixture
@@ -86,7 +86,7 @@ def publish(folder: Path, content: bytes, checksum: str) -> None:
     (folder / "checksums.txt").write_text("".join(f"{checksum}  {name}\n" for name in names))
 
 
-def test_the_environment_comes_first(bin_dir: Path, offline: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_environment_comes_first(bin_dir: Path, offline: Locations, monkeypatch: pytest.MonkeyPatch) -> None:
     executable(bin_dir / "toxiproxy-server")
     configured = executable(bin_dir / "mine")
     monkeypatch.setenv("TOXIPROXY_SERVER", str(configured))
@@ -94,7 +94,7 @@ def test_the_environment_comes_first(bin_dir: Path, offline: Place, monkeypatch:
 
 
 def test_missing_server_in_environment_is_an_error(
-    bin_dir: Path, offline: Place, monkeypatch: pytest.MonkeyPatch
+    bin_dir: Path, offline: Locations, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     executable(bin_dir / "toxiproxy-server")
     monkeypatch.setenv("TOXIPROXY_SERVER", str(bin_dir / "gone"))
@@ -104,7 +104,7 @@ def test_missing_server_in_environment_is_an_error(
 
 @pytest.mark.parametrize("kind", UNUSABLE)
 def test_unusable_server_is_skipped_on_path_but_rejected_in_environment(
-    kind: str, bin_dir: Path, offline: Place, monkeypatch: pytest.MonkeyPatch
+    kind: str, bin_dir: Path, offline: Locations, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     text, reason = UNUSABLE[kind]
     unusable, cached = executable(bin_dir / "toxiproxy-server", text), executable(offline.binary)
@@ -115,28 +115,28 @@ def test_unusable_server_is_skipped_on_path_but_rejected_in_environment(
         find_server(silent, offline)
 
 
-def test_path_comes_before_the_cache(bin_dir: Path, offline: Place) -> None:
+def test_path_comes_before_the_cache(bin_dir: Path, offline: Locations) -> None:
     cached = executable(offline.binary)
     assert find_server(silent, offline) == cached
     on_path = executable(bin_dir / "toxiproxy-server")
     assert find_server(silent, offline) == on_path
 
 
-def test_go_build_leaves_only_the_binary(bin_dir: Path, offline: Place) -> None:
+def test_go_build_leaves_only_the_binary(bin_dir: Path, offline: Locations) -> None:
     executable(bin_dir / "go", '#!/bin/sh\n/bin/mkdir -p "$GOBIN" "$GOPATH" "$GOCACHE"\necho built > "$GOBIN/server"\n')
     steps: list[Step] = []
     binary = find_server(steps.append, offline)
     assert binary.read_text() == "built\n"
     assert {path.name for path in offline.cache.iterdir()} <= {binary.name, "toxiproxy-server.lock"}
-    assert [(step.way, step.stage) for step in steps] == [("go install", Stage.BEGINS), ("go install", Stage.DONE)]
+    assert [(step.method, step.stage) for step in steps] == [("go install", Stage.BEGINS), ("go install", Stage.DONE)]
 
 
-def test_go_progress_counts_modules_and_packages(bin_dir: Path, offline: Place) -> None:
+def test_go_progress_counts_modules_and_packages(bin_dir: Path, offline: Locations) -> None:
     commands = "echo go: downloading example.com/a v1.0.0 >&2\necho example.com/a >&2\necho example.com/b >&2\n"
     executable(bin_dir / "go", f'#!/bin/sh\n/bin/mkdir -p "$GOBIN"\n{commands}echo built > "$GOBIN/server"\n')
     steps: list[Step] = []
     find_server(steps.append, offline)
-    assert [step.words for step in steps if step.stage is Stage.GOES_ON] == [
+    assert [step.message for step in steps if step.stage is Stage.RUNNING] == [
         "modules downloaded: 1",
         "modules downloaded: 1, packages compiled: 1",
         "modules downloaded: 1, packages compiled: 2",
@@ -151,14 +151,14 @@ def test_failure_is_reported_before_next_installer_starts(
     publish(folder, content, hashlib.sha256(content).hexdigest())
     executable(bin_dir / "go", "#!/bin/sh\necho no network >&2\nexit 1\n")
     steps: list[Step] = []
-    find_server(steps.append, Place(tmp_path / "cache", url))
-    assert [(step.way, step.stage) for step in steps if step.stage is not Stage.GOES_ON] == [
+    find_server(steps.append, Locations(tmp_path / "cache", url))
+    assert [(step.method, step.stage) for step in steps if step.stage is not Stage.RUNNING] == [
         ("go install", Stage.BEGINS),
         ("go install", Stage.FAILED),
         ("release download", Stage.BEGINS),
         ("release download", Stage.DONE),
     ]
-    assert "go failed: no network" in [step.words for step in steps]
+    assert "go failed: no network" in [step.message for step in steps]
     assert [(step.done, step.total) for step in steps if step.done] == [
         (CHUNK_BYTES, len(content)),
         (len(content), len(content)),
@@ -173,18 +173,18 @@ def test_go_timeout_is_reported_as_timeout(
     monkeypatch.setattr("faults.go_build.TIMEOUT_S", 0.5)
     executable(bin_dir / "go", "#!/bin/sh\nexec /bin/sleep 1000\n")
     steps: list[Step] = []
-    find_server(steps.append, Place(tmp_path / "cache", url))
-    (failed,) = (step.words for step in steps if step.stage is Stage.FAILED)
+    find_server(steps.append, Locations(tmp_path / "cache", url))
+    (failed,) = (step.message for step in steps if step.stage is Stage.FAILED)
     assert failed.startswith("go was killed (the time limit is ")
 
 
-def test_interrupted_build_leaves_no_files_or_processes(bin_dir: Path, offline: Place) -> None:
+def test_interrupted_build_leaves_no_files_or_processes(bin_dir: Path, offline: Locations) -> None:
     pid = bin_dir / "pid"
     commands = f"/bin/sleep 600 &\necho $! > {pid}\necho example.com/a >&2\nwait\n"
     executable(bin_dir / "go", f"#!/bin/sh\n{commands}")
 
     def interrupt(step: Step) -> None:
-        if "compiled" in step.words:
+        if "compiled" in step.message:
             raise KeyboardInterrupt
 
     with pytest.raises(KeyboardInterrupt):
@@ -193,7 +193,7 @@ def test_interrupted_build_leaves_no_files_or_processes(bin_dir: Path, offline: 
     wait_until(lambda: not psutil.pid_exists(int(pid.read_text())), "go's child has exited")
 
 
-def test_waiting_for_install_lock_is_reported(bin_dir: Path, offline: Place) -> None:
+def test_waiting_for_install_lock_is_reported(bin_dir: Path, offline: Locations) -> None:
     executable(bin_dir / "go", '#!/bin/sh\n/bin/mkdir -p "$GOBIN"\necho built > "$GOBIN/server"\n')
     offline.cache.mkdir()
     steps: list[Step] = []
@@ -205,13 +205,13 @@ def test_waiting_for_install_lock_is_reported(bin_dir: Path, offline: Place) -> 
         other.release()
 
     find_server(record, offline)
-    assert steps[0].way == "another bench"
+    assert steps[0].method == "another bench"
 
 
 def test_download_with_correct_checksum_is_installed(bin_dir: Path, tmp_path: Path, release: tuple[Path, str]) -> None:
     folder, url = release
     publish(folder, b"binary", hashlib.sha256(b"binary").hexdigest())
-    binary = find_server(silent, Place(tmp_path / "cache", url))
+    binary = find_server(silent, Locations(tmp_path / "cache", url))
     assert binary.read_bytes() == b"binary"
     assert binary.stat().st_mode & 0o111
 
@@ -222,13 +222,13 @@ def test_download_with_wrong_checksum_is_discarded(
     folder, url = release
     publish(folder, b"tampered", hashlib.sha256(b"binary").hexdigest())
     monkeypatch.setattr(sys, "executable", "/nonexistent/python")
-    place = Place(tmp_path / "cache", url)
+    place = Locations(tmp_path / "cache", url)
     with pytest.raises(UserError, match="does not have the checksum"):
         find_server(silent, place)
     assert not place.binary.exists()
 
 
-def test_error_lists_why_each_source_failed(bin_dir: Path, offline: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_error_lists_why_each_source_failed(bin_dir: Path, offline: Locations, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "executable", "/nonexistent/python")
     with pytest.raises(UserError) as raised:
         find_server(silent, offline)
@@ -237,7 +237,7 @@ def test_error_lists_why_each_source_failed(bin_dir: Path, offline: Place, monke
     assert "Install it" in str(raised.value)
 
 
-def test_concurrent_installs_build_once(bin_dir: Path, offline: Place, tmp_path: Path) -> None:
+def test_concurrent_installs_build_once(bin_dir: Path, offline: Locations, tmp_path: Path) -> None:
     counter = tmp_path / "builds"
     script = f'#!/bin/sh\n/bin/mkdir -p "$GOBIN"\necho built >> {counter}\necho built > "$GOBIN/server"\n'
     executable(bin_dir / "go", script)
@@ -252,7 +252,7 @@ def test_concurrent_installs_build_once(bin_dir: Path, offline: Place, tmp_path:
     assert counter.read_text() == "built\n"
 
 
-def test_describe_sources_installs_nothing(bin_dir: Path, offline: Place) -> None:
+def test_describe_sources_installs_nothing(bin_dir: Path, offline: Locations) -> None:
     assert {name: usable for name, usable, _ in describe_sources(offline)} == {
         "TOXIPROXY_SERVER": False,
         "PATH": False,

@@ -17,7 +17,7 @@ def append(path: Path, content: bytes) -> None:
 
 def sync(tracker: SyncTracker, path: Path) -> None:
     with path.open("rb") as file:
-        tracker.note(file.fileno())
+        tracker.record_sync(file.fileno())
 
 
 @pytest.fixture
@@ -73,7 +73,7 @@ def test_reused_inode_counts_as_new_file(path: Path) -> None:
 
 
 def test_fast_growing_file_is_left_alone(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(power_loss, "FASTEST_BYTES", 4)
+    monkeypatch.setattr(power_loss, "MAX_GROWTH_BYTES", 4)
     tracker = SyncTracker()
     append(path, b"12345")
     sync(tracker, path)
@@ -86,7 +86,7 @@ def test_synchronously_written_file_is_left_alone(path: Path) -> None:
     append(path, b"one")
     sync(tracker, path)
     with path.open("rb") as file:
-        tracker.note_written_durably(file.fileno())
+        tracker.record_sync_write(file.fileno())
     append(path, b"two")
     path.with_name("other").write_bytes(b"lost")
     assert tracker.discard_unsynced(path.parent) == Lost({path.with_name("other"): 4}, [path])
@@ -95,7 +95,7 @@ def test_synchronously_written_file_is_left_alone(path: Path) -> None:
 
 def test_sync_of_unknown_file_prevents_truncation(path: Path) -> None:
     tracker = SyncTracker()
-    tracker.note(None)
+    tracker.record_sync(None)
     append(path, b"one")
     assert tracker.discard_unsynced(path.parent) == Lost({}, [path])
 

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 from toxiproxy.api import APIConsumer
 
-from faults.lifeline import let_forkserver_end
+from faults.lifeline import release_forkserver
 from faults.links import Address
 from faults.private_api import replace
 from faults.toxiproxy import ToxiproxyError, ToxiproxyServer
@@ -18,14 +18,14 @@ from faults.toxiproxy import ToxiproxyError, ToxiproxyServer
 
 def test_forkserver_has_alive_pipe_attribute() -> None:
     """Use a subprocess, because other tests may need this process's forkserver."""
-    code = "from faults.lifeline import let_forkserver_end; let_forkserver_end()"
+    code = "from faults.lifeline import release_forkserver; release_forkserver()"
     subprocess.run([sys.executable, "-c", code], cwd=Path(__file__).parents[3], check=True)
 
 
 def test_missing_forkserver_attribute_names_supported_version(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("faults.lifeline.forkserver", SimpleNamespace())
     with pytest.raises(ImportError, match=r"written for the forkserver of Python 3\.11 to 3\.13; install that"):
-        let_forkserver_end()
+        release_forkserver()
 
 
 def test_missing_attribute_is_not_replaced() -> None:

@@ -8,12 +8,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from faults.signals import ENDING, handled, interrupting
+from faults.signals import TERMINATION_SIGNALS, handled, interrupting
 
 
-@pytest.mark.parametrize("number", ENDING)
+@pytest.mark.parametrize("number", TERMINATION_SIGNALS)
 def test_termination_signal_raises_keyboard_interrupt(number: signal.Signals) -> None:
-    with handled(ENDING, signal.SIG_DFL), interrupting(), pytest.raises(KeyboardInterrupt) as raised:
+    with handled(TERMINATION_SIGNALS, signal.SIG_DFL), interrupting(), pytest.raises(KeyboardInterrupt) as raised:
         signal.raise_signal(number)
     assert raised.value.args == (number,)
 
@@ -30,7 +30,7 @@ def test_quick_second_signal_does_not_interrupt_cleanup() -> None:
             signal.raise_signal(signal.SIGTERM)
             cleaned.append("whole")
 
-    with handled(ENDING, signal.SIG_DFL), interrupting(), pytest.raises(KeyboardInterrupt), block():
+    with handled(TERMINATION_SIGNALS, signal.SIG_DFL), interrupting(), pytest.raises(KeyboardInterrupt), block():
         signal.raise_signal(signal.SIGTERM)
     assert cleaned == ["whole"]
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from faults.links import Address
-from faults.sockets import Sent
+from faults.sockets import SentBytesCounter
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="sock_diag needs Linux")
 
@@ -22,7 +22,7 @@ def listener() -> Iterator[socket.socket]:
 
 def test_count_sums_connections_and_survives_close(listener: socket.socket) -> None:
     link = Address(*listener.getsockname())
-    sent = Sent([link])
+    sent = SentBytesCounter([link])
     with socket.create_connection(link) as first, socket.create_connection(link) as second:
         first.sendall(b"x" * 100)
         second.sendall(b"x" * 7)
@@ -33,7 +33,7 @@ def test_count_sums_connections_and_survives_close(listener: socket.socket) -> N
 def test_count_ignores_responses_and_other_addresses(listener: socket.socket) -> None:
     with socket.create_server(("127.0.0.1", 0)) as elsewhere:
         link = Address(*listener.getsockname())
-        sent = Sent([link])
+        sent = SentBytesCounter([link])
         with socket.create_connection(link) as first, socket.create_connection(elsewhere.getsockname()) as second:
             second.sendall(b"x" * 100)
             accepted, _ = listener.accept()

@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from faults.links import Address
-from faults.syscalls import led_to
+from faults.syscalls import redirect_sockaddr
 
 PEER, LINK = Address("127.0.0.1", 7002), Address("127.0.0.1", 17001)
 DIAL = {PEER: LINK}
@@ -27,17 +27,17 @@ def packed(host: str) -> bytes:
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.0.1.1", "0.0.0.0"])
 def test_any_local_alias_of_peer_is_redirected(host: str) -> None:
-    assert led_to(sockaddr(host, 7002), DIAL) == sockaddr("127.0.0.1", 17001)
+    assert redirect_sockaddr(sockaddr(host, 7002), DIAL) == sockaddr("127.0.0.1", 17001)
 
 
 @pytest.mark.parametrize("host", ["::1", "::", "::ffff:127.0.0.1", "::ffff:127.0.1.1"])
 def test_ipv6_address_is_redirected(host: str) -> None:
-    assert led_to(sockaddr(host, 7002), DIAL) == sockaddr("::ffff:127.0.0.1", 17001)
+    assert redirect_sockaddr(sockaddr(host, 7002), DIAL) == sockaddr("::ffff:127.0.0.1", 17001)
 
 
 def test_exact_peer_address_takes_precedence() -> None:
     dial = DIAL | {Address("127.0.0.2", 7002): Address("127.0.0.1", 17002)}
-    assert led_to(sockaddr("127.0.0.2", 7002), dial) == sockaddr("127.0.0.1", 17002)
+    assert redirect_sockaddr(sockaddr("127.0.0.2", 7002), dial) == sockaddr("127.0.0.1", 17002)
 
 
 @pytest.mark.parametrize(
@@ -53,4 +53,4 @@ def test_exact_peer_address_takes_precedence() -> None:
     ],
 )
 def test_other_addresses_are_unchanged(given: bytes) -> None:
-    assert led_to(given, DIAL) == given
+    assert redirect_sockaddr(given, DIAL) == given

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from faults.links import LinkState, Mode
-from faults.toxics import CLEAR, ProxyChange, alone, new_cuts, what_else
+from faults.toxics import CLEAR, ProxyChange, new_cuts, remaining_calls, request_streams
 
-BLACKHOLE, HOLD = (alone(LinkState(cut=mode)) for mode in (Mode.BLACKHOLE, Mode.HOLD))
+BLACKHOLE, HOLD = (request_streams(LinkState(cut=mode)) for mode in (Mode.BLACKHOLE, Mode.HOLD))
 
 
 class Proxy:
@@ -33,6 +33,6 @@ def test_cuts_are_interleaved_across_proxies() -> None:
 def test_new_cut_is_added_before_old_cut_is_removed() -> None:
     calls: list[str] = []
     change = ProxyChange(Proxy("a", calls), BLACKHOLE, HOLD)
-    for call in (*new_cuts([change]), *what_else(*change)):
+    for call in (*new_cuts([change]), *remaining_calls(*change)):
         call()
     assert calls.index("a + hold_upstream") < calls.index("a - blackhole_upstream")

@@ -14,9 +14,9 @@ from bench.core.operations import Cas, Delete, Get, Outcome, Put, Request, Respo
 from bench.runs.case_file import load
 from bench.systems import find_system
 from bench.systems.command import CommandConnection
-from bench.systems.described_http import as_bytes, parse_response, request_of
+from bench.systems.described_http import as_bytes, build_request, parse_response
 from bench.systems.description import Description, read
-from bench.systems.templates import filled, filled_table
+from bench.systems.templates import fill, fill_table
 from faults.errors import UserError
 from faults.links import Address
 
@@ -82,23 +82,23 @@ def test_binary_file_is_rejected(tmp_path: Path) -> None:
 
 def test_template_fills_fields_and_keeps_other_braces() -> None:
     fields = {"node": "n1", "peer:n2": "127.0.0.1:7002", "expected": 5}
-    assert filled('{"id": "{node}", "to": "{peer:n2}"}', fields) == '{"id": "n1", "to": "127.0.0.1:7002"}'
-    assert filled_table({"cas": "{expected}", "all": ["{node}!"]}, fields) == {"cas": 5, "all": ["n1!"]}
+    assert fill('{"id": "{node}", "to": "{peer:n2}"}', fields) == '{"id": "n1", "to": "127.0.0.1:7002"}'
+    assert fill_table({"cas": "{expected}", "all": ["{node}!"]}, fields) == {"cas": 5, "all": ["n1!"]}
     with pytest.raises(UserError, match=r"field \{peer:n9\} has no value"):
-        filled("{peer:n9}", fields)
+        fill("{peer:n9}", fields)
 
 
 # Requests and responses
 
 
 def test_request_follows_template(tmp_path: Path) -> None:
-    put = request_of(load_description(tmp_path), Put("a/b", 'say "hi"'))
+    put = build_request(load_description(tmp_path), Put("a/b", 'say "hi"'))
     assert put[:2] == ("PUT", "/kv/a%2Fb")
     assert put.body == b'{"value":"say \\"hi\\"","note":["for a/b"]}'
-    assert request_of(load_description(tmp_path), Cas("k", "v", 7)).body == b'{"value":"v","cas":7}'
-    assert as_bytes(request_of(load_description(tmp_path), Get("k"))).startswith(b"GET /kv/k?fresh HTTP/1.1\r\n")
+    assert build_request(load_description(tmp_path), Cas("k", "v", 7)).body == b'{"value":"v","cas":7}'
+    assert as_bytes(build_request(load_description(tmp_path), Get("k"))).startswith(b"GET /kv/k?fresh HTTP/1.1\r\n")
     with pytest.raises(UnsupportedError, match="has no template"):
-        request_of(load_description(tmp_path), Delete("k"))
+        build_request(load_description(tmp_path), Delete("k"))
 
 
 @pytest.mark.parametrize(

@@ -25,8 +25,8 @@ from bench.core.operations import (
     WriteRequest,
 )
 from bench.systems import find_system
-from bench.systems.etcd import options_of
-from bench.systems.etcd_http import line_of, parse_response, request_of
+from bench.systems.etcd import build_options
+from bench.systems.etcd_http import build_request, parse_log_line, parse_response
 from bench.systems.protocol import NodePlan
 from faults.errors import UserError
 from faults.links import Address
@@ -100,15 +100,15 @@ def test_only_definite_errors_count_as_failed(status: int, content: bytes, outco
 
 def test_only_stale_reads_are_serializable() -> None:
     serializable = {
-        freshness: request_of(Get("k", freshness)).body.get("serializable", False) for freshness in Freshness
+        freshness: build_request(Get("k", freshness)).body.get("serializable", False) for freshness in Freshness
     }
     assert serializable == {Freshness.STALE: True, Freshness.LEASE: False, Freshness.LINEARIZABLE: False}
 
 
 def test_json_log_is_parsed_and_panic_is_an_error() -> None:
-    line = line_of('{"level":"warn","ts":"2026-12-18T15:49:03.385Z","caller":"x.go:1","msg":"lost","peer":"n2"}')
-    assert (line.words, line.level, line.at_s is not None) == ("lost peer=n2", logging.WARNING, True)
-    assert line_of("panic: index out of range").level == logging.ERROR
+    line = parse_log_line('{"level":"warn","ts":"2026-12-18T15:49:03.385Z","caller":"x.go:1","msg":"lost","peer":"n2"}')
+    assert (line.text, line.level, line.at_s is not None) == ("lost peer=n2", logging.WARNING, True)
+    assert parse_log_line("panic: index out of range").level == logging.ERROR
 
 
 def test_election_timeout_follows_settings(tmp_path: Path) -> None:
@@ -116,14 +116,14 @@ def test_election_timeout_follows_settings(tmp_path: Path) -> None:
     node = NodePlan(
         "n1", http=address, client=address, raft=address, folder=tmp_path, trace=tmp_path / "t", zero_s=0, dial={}
     )
-    options = options_of(
+    options = build_options(
         node, {"n1": str(address)}, Settings(heartbeat_timeout_s=0.5, leader_lease_timeout_s=0.2), is_new=True
     )
     assert {"--election-timeout=500", "--heartbeat-interval=50", "--initial-cluster=n1=http://127.0.0.1:7001"} <= set(
         options
     )
     assert "--pre-vote=true" in options
-    defaults = options_of(node, {"n1": str(address)}, Settings(), is_new=True)
+    defaults = build_options(node, {"n1": str(address)}, Settings(), is_new=True)
     assert [option for option in defaults if "pre-vote" in option] == [], "default timeouts keep etcd's default"
 
 

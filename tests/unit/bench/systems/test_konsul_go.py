@@ -10,7 +10,7 @@ import pytest
 
 from bench.core.operations import Cas, Delete, Get, Outcome, Put, Request, Response
 from bench.systems import find_system
-from bench.systems.konsul_go import KonsulGoSystem, line_of, parse_response
+from bench.systems.konsul_go import KonsulGoSystem, parse_log_line, parse_response
 from faults.errors import UserError
 from tests.unit.bench.systems.test_konsul import node_plan
 
@@ -68,7 +68,7 @@ def test_snapshots_are_sorted_numerically(tmp_path: Path) -> None:
 
 def test_log_level_is_parsed() -> None:
     lines = ["t [WARN]  raft: no leader", "t [ERROR] raft: failed", "Listening"]
-    assert [line_of(line).level for line in lines] == [logging.WARNING, logging.ERROR, logging.INFO]
+    assert [parse_log_line(line).level for line in lines] == [logging.WARNING, logging.ERROR, logging.INFO]
 
 
 def test_release_number_is_rejected() -> None:

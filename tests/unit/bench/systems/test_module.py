@@ -8,15 +8,15 @@ from types import SimpleNamespace
 import multiprocessing_logging
 import pytest
 
-from bench.systems.module import await_the_last, close_write_end
+from bench.systems.module import close_write_end, drain_log
 from faults.processes import CONTEXT
 
 
 def test_log_queue_ends_when_last_writer_closes() -> None:
     handler = multiprocessing_logging.MultiProcessingHandler("probe", logging.NullHandler())
-    assert not await_the_last(handler, 0.0)
+    assert not drain_log(handler, 0.0)
     close_write_end(handler.queue)
-    assert await_the_last(handler, 20.0)
+    assert drain_log(handler, 20.0)
 
 
 def test_log_queues_use_forkserver_context() -> None:
@@ -31,4 +31,4 @@ def test_missing_queue_writer_names_supported_version() -> None:
 
 def test_missing_handler_thread_names_supported_version() -> None:
     with pytest.raises(ImportError, match=r"multiprocessing-logging 0\.4\.0"):
-        await_the_last(SimpleNamespace(), 0.0)
+        drain_log(SimpleNamespace(), 0.0)
