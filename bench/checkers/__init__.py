@@ -1,26 +1,20 @@
-"""Checkers: evidence in, one finding out. Pure functions without I/O, so that a stored run can be checked again.
+"""Checks that turn the evidence of a run into findings. They do no I/O, so a stored run can be checked again.
 
-A checker looks at its own assumptions first and answers UNKNOWN where the evidence cannot carry a verdict: no trace, no
-leader ever seen, a write that nobody read back. VALID is said only of what was looked at. INVALID names the lines that
-contradict each other.
+A check reports UNKNOWN if the evidence is insufficient: no trace, no leader, or a write that was never read back.
+VALID covers only what was examined. INVALID cites the records that contradict each other.
 
-* `elections`: no two leaders at any instant, a successor at once where one was asked for, and no
-  leader deposed while a majority followed it.
-* `traces`: each step that a node wrote down is one of Raft's, of which `trace_rules` has the rules.
-* `clocks`: whether clocks ran about alike, on which what leases keep rests.
-* `stable_storage`: whether each node kept what it had saved, on which most of this rests.
-* `durability`: what was acknowledged is there.
-* `linearizability`: calls took effect one after the other, each while it was under way; of a run, and of any calls by
-  any model (`order_search` has the searches).
-* `sessions`: several reads of one node or of one instant fit together, also where each may be old; what was asked for
-  again was done once.
-* `statuses`: what nodes say of themselves when they are asked, now and again, is no contradiction.
-* `totals`: lists, counters and sets that clients change together add up.
-* `fault_coverage`: every fault on links met traffic, asked of each scenario; or one of them did, asked of each case.
-* `liveness`: a majority that was well had a leader, and served its clients (`majorities` says when that is owed).
-* `availability`: for how long no write was acknowledged, and beside which faults. A figure, which convicts nobody.
-* `hung_clients`: whether a client waited past its own timeout, for which no node is to blame.
-* `interference`: the bench did nothing that nobody had asked for, and failed in nothing; asked of each run.
+* `elections`: one leader at a time, prompt leadership transfer, no disruptive elections.
+* `traces`, `trace_rules`: every traced transition is legal in Raft.
+* `statuses`: the polled node statuses do not contradict each other.
+* `durability`: acknowledged writes survive.
+* `linearizability`: the history is linearizable. Uses `calls`, `models`, `log_order` and `order_search`.
+* `sessions`: monotonic reads, atomic batch reads, exactly-once retries.
+* `totals`: shared lists, counters and sets add up.
+* `liveness`, `majorities`: a healthy majority elects a leader and serves clients.
+* `availability`: the longest write outage. A measurement that never fails.
+* `fault_coverage`: link faults affected some traffic.
+* `clocks`, `stable_storage`, `hung_clients`, `interference`: assumptions that the other checks depend on.
+* `history_formats`, `values`: the history files of Jepsen and Porcupine.
 """
 
 from bench.checkers.availability import availability
@@ -44,7 +38,7 @@ from bench.checkers.totals import totals_add_up
 from bench.checkers.traces import traces_follow_raft
 
 SAFETY = (one_leader_at_a_time, traces_follow_raft)
-"""What Raft promises of the nodes, whatever a scenario is about."""
+"""White-box checks of Raft's safety properties, which hold in every scenario."""
 CONSISTENCY = (
     linearizable,
     stale_reads_were_written,
@@ -53,10 +47,9 @@ CONSISTENCY = (
     retried_writes_take_effect_once,
     totals_add_up,
 )
-"""What clients of a store are promised of what they are told: that all of it together is one story."""
+"""Checks that the responses to clients are consistent with each other."""
 CLIENTS = (acknowledged_writes_survive, *CONSISTENCY)
-"""The same, and that what was acknowledged is kept, for which it has to be read back. This is judged by what clients
-were told alone, so of any system."""
+"""Black-box checks for any system: consistency plus durability, which needs the keys to be read back."""
 
 __all__ = [
     "CLIENTS",

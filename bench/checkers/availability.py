@@ -1,4 +1,4 @@
-"""Availability: for how long nobody's write was acknowledged although somebody asked, and what was broken then."""
+"""Write outages, and the faults that were active during them."""
 
 from __future__ import annotations
 
@@ -17,15 +17,13 @@ from bench.core.verdict import Finding, Verdict
 
 CHECK = "availability"
 PAUSE_S = 1.0
-"""Who was not served and asks again within this long has been asking all the while; players pause for half as long."""
-SHOWN = 3
-"""So many of the next longest are told."""
-MOST_FAULTS = 2
-"""So many of the faults of a gap are told in its line."""
+"""A retry within this time of a failure counts as continuous demand. Workload clients pause half as long."""
+MAX_OTHER_GAPS = 3
+MAX_FAULTS_SHOWN = 2
 
 
 class Gap(NamedTuple):
-    """A span in which somebody asked for writes, and none was acknowledged."""
+    """An interval in which clients attempted writes and none was acknowledged."""
 
     lasted_s: float
     since_s: float
@@ -36,53 +34,59 @@ class Gap(NamedTuple):
 
 
 def availability(evidence: Evidence) -> Finding:
-    """The longest time without an acknowledged write while somebody was asking, beside the faults that were in force at
-    any instant of it. A figure, which convicts nobody: no outage is too long for a cluster that is broken enough."""
+    """Report the longest write outage and the faults active during it.
+
+    The verdict is always VALID, because enough faults justify an outage of any length.
+    """
     gaps = gaps_of(evidence)
     if not gaps:
-        return Finding(CHECK, Verdict.VALID, "nobody asked for a write")
-    others = [gap for gap in gaps[1 : SHOWN + 1] if gap.lasted_s >= SLOW_S]
-    details = tuple(f"then {_told(gap, evidence)}" for gap in others)
-    served = any(isinstance(one.request, WriteRequest) and one.decided for one in evidence.history)
+        return Finding(CHECK, Verdict.VALID, "no write was attempted")
+    others = [gap for gap in gaps[1 : MAX_OTHER_GAPS + 1] if gap.lasted_s >= SLOW_S]
+    details = tuple(f"then {_describe(gap, evidence)}" for gap in others)
+    served = any(isinstance(operation.request, WriteRequest) and operation.decided for operation in evidence.history)
     head = "" if served else "no write was ever acknowledged; "
-    return Finding(CHECK, Verdict.VALID, f"{head}longest {_told(gaps[0], evidence)}", details=details)
+    return Finding(CHECK, Verdict.VALID, f"{head}longest {_describe(gaps[0], evidence)}", details=details)
 
 
 def gaps_of(evidence: Evidence) -> list[Gap]:
-    """Every gap between acknowledgements, the longest first."""
+    """Return the gaps between acknowledgements, longest first."""
     end_s = end_of(evidence)
-    writes = [one for one in evidence.history if isinstance(one.request, WriteRequest) and one.invoked_s <= end_s]
+    writes = [
+        operation
+        for operation in evidence.history
+        if isinstance(operation.request, WriteRequest) and operation.invoked_s <= end_s
+    ]
     return sorted(_gaps(writes, end_s), key=lambda gap: (-gap.lasted_s, gap.since_s))
 
 
-def _told(gap: Gap, evidence: Evidence) -> str:
+def _describe(gap: Gap, evidence: Evidence) -> str:
     faults = active_faults_between(evidence, gap.since_s, gap.until_s)
-    more = [f"and {counted(len(faults) - MOST_FAULTS, 'more fault')}"] if len(faults) > MOST_FAULTS else []
-    excuse = ", ".join([*faults[:MOST_FAULTS], *more]) or "with no fault in force"
-    return f"{gap.lasted_s:.2f} s without an acknowledgement, from {gap.since_s:.3f}, {excuse}"
+    more = [f"and {counted(len(faults) - MAX_FAULTS_SHOWN, 'more fault')}"] if len(faults) > MAX_FAULTS_SHOWN else []
+    cause = ", ".join([*faults[:MAX_FAULTS_SHOWN], *more]) or "with no active fault"
+    return f"{gap.lasted_s:.2f} s without an acknowledgement, from {gap.since_s:.3f}, {cause}"
 
 
 def _gaps(writes: list[Operation], end_s: float) -> Iterator[Gap]:
-    """Between acknowledgements, from the first question to the last answer of each time of asking. A refusal by the
-    state machine acknowledges that it was asked."""
-    answered_s = sorted(write.completed_s for write in writes if write.decided)
-    for since_s, until_s in _times_of_asking(writes, end_s):
-        within = answered_s[bisect.bisect_right(answered_s, since_s) : bisect.bisect_left(answered_s, until_s)]
+    """Yield the gaps in each period of demand. A refusal by the state machine counts as an acknowledgement."""
+    acknowledged_s = sorted(write.completed_s for write in writes if write.decided)
+    for since_s, until_s in _demand_periods(writes, end_s):
+        within = acknowledged_s[
+            bisect.bisect_right(acknowledged_s, since_s) : bisect.bisect_left(acknowledged_s, until_s)
+        ]
         marks = [since_s, *within, until_s]
         yield from (Gap(after_s - before_s, before_s) for before_s, after_s in itertools.pairwise(marks))
 
 
-def _times_of_asking(writes: list[Operation], end_s: float) -> list[tuple[float, float]]:
-    """Spans in each of which at least one write was under way at any instant, or was about to be asked for again. So a
-    pause of the story is in none."""
+def _demand_periods(writes: list[Operation], end_s: float) -> list[tuple[float, float]]:
+    """Return the intervals in which a write was in flight or about to be retried, so that idle time is no outage."""
     spans: list[tuple[float, float]] = []
-    asks_until_s = -math.inf
+    demand_until_s = -math.inf
     for write in sorted(writes, key=lambda write: write.invoked_s):
         completed_s = min(write.completed_s, end_s)
-        if write.invoked_s <= asks_until_s:
+        if write.invoked_s <= demand_until_s:
             since_s, until_s = spans.pop()
             spans.append((since_s, max(until_s, completed_s)))
         else:
             spans.append((write.invoked_s, completed_s))
-        asks_until_s = max(asks_until_s, completed_s + (0.0 if write.decided else PAUSE_S))
+        demand_until_s = max(demand_until_s, completed_s + (0.0 if write.decided else PAUSE_S))
     return spans

@@ -1,13 +1,11 @@
-"""Operations of our clients as calls of the model `kv`. Pure.
+"""Conversion of client operations to calls of the `kv` model.
 
-What a client was told decides what is said of the call. OK: it took effect in between. UNKNOWN: it may have, or may
-yet, or never will, so a write stays open for ever and a read says nothing. FAILED: it has not happened, and is no call;
-but what the state machine itself refused (`bench.core.operations.DECISIONS`) did look at the key, and found it not as
-expected.
+* OK: the call took effect between its invocation and its completion.
+* UNKNOWN: a write stays open forever, and a read is dropped.
+* FAILED: dropped, unless the state machine refused it (`bench.core.operations.DECISIONS`) and so observed the key.
 
-A write that may take effect besides (`bench.checkers.fault_coverage.done_besides`) is one more call of unknown outcome.
-
-Of reads, only those are calls that promise to be fresh. A plain read, and a read of several keys, may be of any time.
+A write that the network may have duplicated adds a second call with an unknown outcome. Stale reads and batch reads
+guarantee no freshness and are dropped.
 """
 
 from __future__ import annotations
@@ -31,42 +29,44 @@ from bench.core.operations import (
 )
 
 FRESH = (Freshness.LINEARIZABLE, Freshness.LEASE)
-"""Reads that are linearizable while clocks run alike."""
+"""Read modes that are linearizable while clock drift is bounded."""
 
 WRITES: dict[type[Request], tuple[str, Callable[[Any], tuple[str | None, Any]]]] = {
-    Put: ("put", lambda asked: (asked.key, asked.value)),
-    Cas: ("cas_index", lambda asked: (asked.key, (asked.value, asked.expected_index))),
-    Delete: ("delete", lambda asked: (asked.key, asked.expected_index)),
-    SetAll: ("set_all", lambda asked: (None, asked.items)),
-    DeleteAll: ("delete_all", lambda asked: (None, asked.items)),
+    Put: ("put", lambda request: (request.key, request.value)),
+    Cas: ("cas_index", lambda request: (request.key, (request.value, request.expected_index))),
+    Delete: ("delete", lambda request: (request.key, request.expected_index)),
+    SetAll: ("set_all", lambda request: (None, request.items)),
+    DeleteAll: ("delete_all", lambda request: (None, request.items)),
 }
-"""What each kind of write is called by the model, and its key and value there."""
+"""For each type of write, the model's function name and a getter for the key and the value."""
 
 
 def calls_of(
     operations: Iterable[Operation],
     fresh: Callable[[Operation], bool] = lambda read: isinstance(read.request, Get) and read.request.freshness in FRESH,
-    besides: Callable[[Operation], bool] = lambda _: False,
+    duplicated: Callable[[Operation], bool] = lambda _: False,
 ) -> Iterator[Call]:
-    """The operations that a linearizable store is answerable for. `fresh` says which reads are, and `besides` which
-    writes may take effect besides what their client was told of."""
+    """Yield the calls that must be linearizable.
+
+    `fresh` selects the reads to include, and `duplicated` the writes that may have an unreported effect.
+    """
     for operation in operations:
-        asked, told = operation.request, operation.response
-        if isinstance(asked, Get) and told.outcome is Outcome.OK and fresh(operation):
-            at = None if told.result is None else told.modify_index
-            yield _made(operation, "get", asked.key, None, told.result)._replace(at=at)
-        elif type(asked) in WRITES:
-            yield from _calls_of_write(operation, besides(operation))
+        request, response = operation.request, operation.response
+        if isinstance(request, Get) and response.outcome is Outcome.OK and fresh(operation):
+            at = None if response.result is None else response.modify_index
+            yield _make_call(operation, "get", request.key, None, response.result)._replace(at=at)
+        elif type(request) in WRITES:
+            yield from _calls_of_write(operation, duplicated(operation))
 
 
-def _calls_of_write(write: Operation, besides: bool) -> Iterator[Call]:
-    does, what = WRITES[type(write.request)]
-    call = _made(write, does, *what(write.request), write.modify_index)
+def _calls_of_write(write: Operation, duplicated: bool) -> Iterator[Call]:
+    function, key_and_value = WRITES[type(write.request)]
+    call = _make_call(write, function, *key_and_value(write.request), write.modify_index)
     if write.outcome is not Outcome.FAILED:
         yield call
     elif write.reason in DECISIONS:
         yield call._replace(response=_refusal(write))
-    if besides:
+    if duplicated:
         yield call._replace(client=("again", call.client, call.invoked_s), response=None, known=False)
 
 
@@ -76,7 +76,7 @@ def _refusal(operation: Operation) -> Refused:
     return Refused(0 if operation.reason == "key not found" else operation.modify_index)
 
 
-def _made(operation: Operation, does: str, key: str | None, value: Any, told: Any) -> Call:
+def _make_call(operation: Operation, function: str, key: str | None, value: Any, response: Any) -> Call:
     known = operation.outcome is not Outcome.UNKNOWN
     times = operation.invoked_s, operation.completed_s
-    return Call(operation.client, does, value, told, *times, key, known, operation)
+    return Call(operation.client, function, value, response, *times, key, known, operation)

@@ -1,7 +1,7 @@
-"""Whether clocks ran about alike, on which every promise rests that a lease keeps.
+"""The assumption of bounded clock drift, which leases depend on.
 
-A leader counts its lease by its own clock, and its voters and its successor wait for the end of that by theirs. They
-wait somewhat longer than the lease, so it is over first as long as no clock runs that much faster than another.
+A leader times its lease on its own clock. Its voters and its successor wait slightly longer on theirs, so the lease
+expires first unless one clock runs too much faster than another.
 """
 
 from __future__ import annotations
@@ -16,17 +16,17 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Freshness, Get, Operation
 from bench.core.verdict import Finding, Verdict
 
-MOST_RATIO = 1.1
-"""What our node allows for (`node.raft.settings`)."""
+MAX_RATIO = 1.1
+"""The drift that the built-in node tolerates (`node.raft.settings`)."""
 
 
 def alike(rates: Collection[float]) -> bool:
-    """Whether leases end in time by clocks that run at these rates."""
-    return max(rates) <= MOST_RATIO * min(rates)
+    """Return whether leases are safe with clocks that run at these rates."""
+    return max(rates) <= MAX_RATIO * min(rates)
 
 
-class Unlike(NamedTuple):
-    """The first clock that ran so that leases end too late."""
+class ExcessiveDrift(NamedTuple):
+    """A change of clock rate that makes leases unsafe."""
 
     at_s: float
     node: str
@@ -36,8 +36,8 @@ class Unlike(NamedTuple):
         return f"from {self.at_s:.4f} the clock of {self.node} ran at {self.rate:g} of its rate"
 
 
-def unlike(evidence: Evidence) -> Unlike | None:
-    """None if all clocks ran about alike."""
+def find_excessive_drift(evidence: Evidence) -> ExcessiveDrift | None:
+    """Return the first change of clock rate that exceeds the drift bound, if any."""
     settings = evidence.settings
     usual = (1 - settings.clock_spread, 1 + settings.clock_spread)
     rates: dict[str, float] = {}
@@ -45,20 +45,22 @@ def unlike(evidence: Evidence) -> Unlike | None:
         if record["event"] == "clock_rate":
             rates[record["node"]] = record["rate"]
             if not alike((*usual, *rates.values())):
-                return Unlike(record["at_s"], record["node"], record["rate"])
+                return ExcessiveDrift(record["at_s"], record["node"], record["rate"])
     return None
 
 
-def alike_until_s(evidence: Evidence) -> float:
-    """Infinity if all clocks ran about alike to the end."""
-    differ = unlike(evidence)
-    return math.inf if differ is None else differ.at_s
+def drift_bounded_until_s(evidence: Evidence) -> float:
+    """Return when clock drift first exceeded the bound, or infinity."""
+    drift = find_excessive_drift(evidence)
+    return math.inf if drift is None else drift.at_s
 
 
 def fresh_reads(evidence: Evidence) -> Callable[[Operation], bool]:
-    """Which reads see whatever was acknowledged before they were asked for: by a lease, those that were answered while
-    clocks ran alike."""
-    until_s = alike_until_s(evidence)
+    """Return a predicate for reads that must reflect all earlier acknowledged writes.
+
+    A lease read qualifies only if it completed while clock drift was bounded.
+    """
+    until_s = drift_bounded_until_s(evidence)
 
     def is_fresh(read: Operation) -> bool:
         assert isinstance(read.request, Get)
@@ -68,16 +70,18 @@ def fresh_reads(evidence: Evidence) -> Callable[[Operation], bool]:
     return is_fresh
 
 
-def rests_on_clocks(check: Callable[[Evidence], Finding]) -> Callable[[Evidence], Finding]:
-    """The same check, which says nothing of what came after clocks had ceased to run alike: by such clocks traces are
-    dated, too."""
+def assumes_bounded_drift(check: Callable[[Evidence], Finding]) -> Callable[[Evidence], Finding]:
+    """Make a check report UNKNOWN after excessive clock drift, which also distorts the timestamps in traces.
+
+    A violation from before the drift stays INVALID.
+    """
 
     @functools.wraps(check)
-    def judged(evidence: Evidence) -> Finding:
-        found, differ = check(evidence), unlike(evidence)
-        broken_s = found.at_s if found.verdict is Verdict.INVALID and found.at_s is not None else math.inf
-        if differ is None or broken_s < differ.at_s:
-            return found
-        return Finding(found.check, Verdict.UNKNOWN, f"{differ}; this rests on clocks that run about alike")
+    def wrapper(evidence: Evidence) -> Finding:
+        finding, drift = check(evidence), find_excessive_drift(evidence)
+        violated_s = finding.at_s if finding.verdict is Verdict.INVALID and finding.at_s is not None else math.inf
+        if drift is None or violated_s < drift.at_s:
+            return finding
+        return Finding(finding.check, Verdict.UNKNOWN, f"{drift}; this check assumes bounded clock drift")
 
-    return judged
+    return wrapper

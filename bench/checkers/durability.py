@@ -1,13 +1,11 @@
-"""Durability: what was acknowledged is there, as far as clients can tell.
+"""The black-box check that acknowledged writes survive.
 
-Clients know of a key which writes of it were acknowledged and where each stands in the log (its modify_index). So they
-know which was the last, and what a *fresh* read of the key may show: what the last one left, or what a write left that
-may have come after it, because its outcome is unknown or because it was acknowledged later.
+Acknowledgements carry a log index (modify_index), which identifies the last write of each key. A *fresh* read must
+return that write's value, or the value of a write that was acknowledged later or has an unknown outcome.
 
-A read is fresh from some instant on: whatever was acknowledged before must be seen. A linearizable read is fresh from
-when it was asked for. So is a read by a lease, as long as clocks run alike. A stale read is fresh only where the bench
-has seen that all members had applied the same log (`agreed` in the timeline), from then on, and until the node starts
-again. All other reads show what they like.
+A read is fresh as of some instant if it must reflect all writes acknowledged before then. A linearizable read is
+fresh as of its invocation, and so is a lease read while clock drift is bounded. A stale read is fresh as of the last
+time the cluster converged (`agreed` in the timeline), unless its node has restarted since. Other reads are ignored.
 """
 
 from __future__ import annotations
@@ -21,8 +19,8 @@ from typing import NamedTuple
 import msgspec
 
 from bench.checkers.clocks import fresh_reads
-from bench.checkers.fault_coverage import done_besides
-from bench.checkers.stable_storage import rests_on_stable_storage
+from bench.checkers.fault_coverage import duplicated_writes
+from bench.checkers.stable_storage import assumes_stable_storage
 from bench.core.evidence import Evidence, Record
 from bench.core.operations import Cas, Delete, Freshness, Get, Operation, Outcome, Put, Response
 from bench.core.phrases import counted, short
@@ -30,18 +28,18 @@ from bench.core.timeline import line
 from bench.core.verdict import Finding, Verdict
 
 CHECK = "acknowledged_writes_survive"
-STARTS_ANEW = ("kill", "restart", "died", "shut_down")
-"""After which a node may read what is older than what it read before."""
+RESTART_EVENTS = ("kill", "restart", "died", "shut_down")
+"""Events after which a node may serve older data than before."""
 
 
 class Effect(NamedTuple):
-    """What one write leaves at one key."""
+    """The effect of one write on one key."""
 
     write: Operation
     value: str | None
-    """None is no key."""
-    stands_at: int
-    """Its index in the log; -1 if nobody was told."""
+    """None for a deletion."""
+    log_index: int
+    """-1 if unknown."""
 
     @property
     def acknowledged(self) -> bool:
@@ -52,33 +50,34 @@ class FreshRead(NamedTuple):
     read: Operation
     value: str | None
     since_s: float
-    """Whatever was acknowledged before must be seen."""
+    """The read must reflect all writes acknowledged before this time."""
 
 
-@rests_on_stable_storage
+@assumes_stable_storage
 def acknowledged_writes_survive(evidence: Evidence) -> Finding:
-    """Every fresh read of a key shows what the last acknowledged write left there, or what may have come after it; and
-    of each key that was written there is a fresh read after the last acknowledgement.
+    """Check that each fresh read returns the last acknowledged write of its key, or a possibly later one.
 
-    UNKNOWN where a key was not read so.
+    Reports UNKNOWN if a key has no fresh read after its last acknowledged write.
     """
     effects, reads = _by_key(evidence)
-    acknowledged = {key: found for key, found in effects.items() if any(effect.acknowledged for effect in found)}
+    acknowledged = {
+        key: key_effects for key, key_effects in effects.items() if any(effect.acknowledged for effect in key_effects)
+    }
     unread = 0
-    for key, found in acknowledged.items():
-        done = [effect for effect in found if effect.acknowledged]
-        written = _Written(found)
+    for key, key_effects in acknowledged.items():
+        done = [effect for effect in key_effects if effect.acknowledged]
+        written = _KeyHistory(key_effects)
         for read in reads[key]:
-            if wrong := _lost(key, written, read):
-                write, reason = wrong
+            if loss := _find_loss(key, written, read):
+                write, reason = loss
                 shown = (line(write), line(read.read))
                 return Finding(CHECK, Verdict.INVALID, reason, read.read.completed_s, shown).about(write, read.read)
         last_s = max(effect.write.completed_s for effect in done)
         unread += not any(read.since_s >= last_s for read in reads[key])
-    return _summed_up(acknowledged.values(), unread)
+    return _summarize(acknowledged.values(), unread)
 
 
-def _summed_up(acknowledged: Iterable[list[Effect]], unread: int) -> Finding:
+def _summarize(acknowledged: Iterable[list[Effect]], unread: int) -> Finding:
     keys = list(acknowledged)
     if not keys:
         return Finding(CHECK, Verdict.UNKNOWN, "no write was acknowledged, so nothing was checked")
@@ -86,14 +85,14 @@ def _summed_up(acknowledged: Iterable[list[Effect]], unread: int) -> Finding:
         reason = f"{unread} of {counted(len(keys), 'written key')} not read back after the last acknowledged write, "
         reason += "as read_back(cluster) does"
         return Finding(CHECK, Verdict.UNKNOWN, reason)
-    count = sum(effect.acknowledged for found in keys for effect in found)
+    count = sum(effect.acknowledged for key_effects in keys for effect in key_effects)
     each = "each read back" if count == len(keys) else f"of {len(keys)} keys, the last of each read back"
     return Finding(CHECK, Verdict.VALID, f"{counted(count, 'acknowledged write')}, {each}")
 
 
 def _by_key(evidence: Evidence) -> tuple[dict[str, list[Effect]], dict[str, list[FreshRead]]]:
-    """What writes may have left at each key, and the fresh reads of it."""
-    fresh, besides = _Freshness(evidence), done_besides(evidence)
+    """Group the possible effects and the fresh reads by key."""
+    fresh, duplicated = _Freshness(evidence), duplicated_writes(evidence)
     effects: dict[str, list[Effect]] = defaultdict(list)
     reads: dict[str, list[FreshRead]] = defaultdict(list)
     for part in evidence.parts:
@@ -103,54 +102,54 @@ def _by_key(evidence: Evidence) -> tuple[dict[str, list[Effect]], dict[str, list
                 if since_s is not None:
                     reads[key].append(FreshRead(part, part.value, since_s))
             case Put(key=key, value=value) | Cas(key=key, value=value):
-                effects[key] += _effects(part, value, besides(part))
+                effects[key] += _effects(part, value, duplicated(part))
             case Delete(key=key):
-                effects[key] += _effects(part, None, besides(part))
+                effects[key] += _effects(part, None, duplicated(part))
     return effects, reads
 
 
-def _effects(write: Operation, value: str | None, besides: bool) -> Iterator[Effect]:
-    """What the write may have left."""
+def _effects(write: Operation, value: str | None, duplicated: bool) -> Iterator[Effect]:
     if write.outcome is not Outcome.FAILED:
         yield Effect(write, value, -1 if write.modify_index is None else write.modify_index)
-    if besides:
-        again = msgspec.structs.replace(write, response=Response(Outcome.UNKNOWN, "it may have come twice"))
+    if duplicated:
+        again = msgspec.structs.replace(write, response=Response(Outcome.UNKNOWN, "it may have been duplicated"))
         yield Effect(again, value, -1)
 
 
-class _Written:
-    """The effects at one key, as reads of it are judged by them."""
+class _KeyHistory:
+    """The effects on one key, indexed for checking reads."""
 
     def __init__(self, effects: Iterable[Effect]) -> None:
         effects = list(effects)
-        done = sorted((one for one in effects if one.acknowledged), key=lambda effect: effect.write.completed_s)
-        self._by_log = all(effect.stands_at >= 0 for effect in done)
-        """Whether all say where they stand in the log. Otherwise it is only known that a write which was asked for when
-        another had been acknowledged came after that one."""
+        done = sorted(
+            (effect for effect in effects if effect.acknowledged), key=lambda effect: effect.write.completed_s
+        )
+        self._by_log = all(effect.log_index >= 0 for effect in done)
+        """Whether every acknowledged write has a log index. Otherwise only real time orders the writes."""
         self._done_s = [effect.write.completed_s for effect in done]
         self._last = list(itertools.accumulate(done, self._later))
-        """Of those up to each the last in the log, or the one that was asked for last."""
+        """The latest write of each prefix, by log index or else by invocation time."""
         self._of_value: dict[str | None, list[Effect]] = defaultdict(list)
         for effect in effects:
             self._of_value[effect.value].append(effect)
 
-    def due(self, since_s: float) -> Effect | None:
-        """The last of what had been acknowledged by then."""
+    def last_acknowledged(self, since_s: float) -> Effect | None:
+        """Return the latest write that was acknowledged by `since_s`."""
         count = bisect.bisect_right(self._done_s, since_s)
         return self._last[count - 1] if count else None
 
-    def _later(self, one: Effect, other: Effect) -> Effect:
-        return other if self._since(other) > self._since(one) else one
+    def _later(self, effect: Effect, other: Effect) -> Effect:
+        return other if self._since(other) > self._since(effect) else effect
 
     def _since(self, effect: Effect) -> float:
-        """What is over by then, the write has replaced."""
-        return effect.stands_at if self._by_log else effect.write.invoked_s
+        """Return the index or time by which another write must have ended to be overwritten by this one."""
+        return effect.log_index if self._by_log else effect.write.invoked_s
 
     def _until(self, effect: Effect) -> float:
-        return effect.stands_at if self._by_log else effect.write.completed_s
+        return effect.log_index if self._by_log else effect.write.completed_s
 
     def may_follow(self, last: Effect, read: FreshRead) -> bool:
-        """Whether the value that was read may have come between that and the read."""
+        """Return whether the read's value may have been written between `last` and the read."""
         return any(
             (not effect.acknowledged or self._until(effect) > self._since(last))
             and effect.write.invoked_s <= read.read.completed_s
@@ -158,46 +157,47 @@ class _Written:
         )
 
 
-def _lost(key: str, written: _Written, read: FreshRead) -> tuple[Operation, str] | None:
-    """The write that it ought to show, and what is wrong in words; None if nothing is."""
-    last = written.due(read.since_s)
+def _find_loss(key: str, written: _KeyHistory, read: FreshRead) -> tuple[Operation, str] | None:
+    """Return the write that the read missed, with a description, or None."""
+    last = written.last_acknowledged(read.since_s)
     if last is None or read.value == last.value or written.may_follow(last, read):
         return None
-    told = f"{key} = {short(last.value)!r}" if last.value is not None else f"the deletion of {key}"
-    found = repr(short(read.value)) if read.value is not None else "no value"
+    expected = f"{key} = {short(last.value)!r}" if last.value is not None else f"the deletion of {key}"
+    actual = repr(short(read.value)) if read.value is not None else "no value"
     return last.write, (
-        f"{told} was acknowledged by {last.write.node} at {last.write.completed_s:.4f}, "
-        f"but {read.read.node} read {found} at {read.read.invoked_s:.4f}"
+        f"{expected} was acknowledged by {last.write.node} at {last.write.completed_s:.4f}, "
+        f"but {read.read.node} read {actual} at {read.read.invoked_s:.4f}"
     )
 
 
 class _Freshness:
-    """From when on reads are fresh, by what the bench saw."""
+    """The time as of which each read is fresh, according to the timeline."""
 
     def __init__(self, evidence: Evidence) -> None:
-        self._told: dict[str, list[tuple[float, float | None]]] = defaultdict(list)
-        """Of each node, when something was seen, and since when it had what all had; None where that has ended."""
+        self._convergence: dict[str, list[tuple[float, float | None]]] = defaultdict(list)
+        """Per node: the time of an event, and since when the node was converged (None after a crash or restart)."""
         self._is_fresh = fresh_reads(evidence)
         for record in evidence.timeline:
-            self._take(record)
+            self._add(record)
 
-    def _take(self, record: Record) -> None:
+    def _add(self, record: Record) -> None:
         match record:
             case {"event": "agreed", "nodes": nodes, "since_s": since_s}:
                 for node in nodes:
-                    self._told[node].append((record["at_s"], since_s))
-            case {"event": event, "node": node} if event in STARTS_ANEW:
-                self._told[node].append((record["at_s"], None))
+                    self._convergence[node].append((record["at_s"], since_s))
+            case {"event": event, "node": node} if event in RESTART_EVENTS:
+                self._convergence[node].append((record["at_s"], None))
 
     def since(self, read: Operation, freshness: Freshness) -> float | None:
-        """None of a read that is not fresh."""
+        """Return the time as of which the read is fresh, or None."""
         if freshness is Freshness.STALE:
             return self._agreed_since(read)
         return read.invoked_s if self._is_fresh(read) else None
 
     def _agreed_since(self, read: Operation) -> float | None:
-        before = [since_s for at_s, since_s in self._told[read.node] if at_s <= read.invoked_s]
-        amid = any(
-            since_s is None and read.invoked_s < at_s <= read.completed_s for at_s, since_s in self._told[read.node]
+        before = [since_s for at_s, since_s in self._convergence[read.node] if at_s <= read.invoked_s]
+        restarted = any(
+            since_s is None and read.invoked_s < at_s <= read.completed_s
+            for at_s, since_s in self._convergence[read.node]
         )
-        return before[-1] if before and not amid else None
+        return before[-1] if before and not restarted else None

@@ -1,4 +1,4 @@
-"""Whether the faults of a run met any traffic: a cut of a silent link proves nothing."""
+"""Checks that link faults affected traffic: cutting an idle link proves nothing."""
 
 from __future__ import annotations
 
@@ -10,135 +10,137 @@ from typing import NamedTuple
 
 from bench.core.evidence import Evidence, Record
 from bench.core.operations import Operation, Outcome
-from bench.core.phrases import counted, times
+from bench.core.phrases import counted
 from bench.core.verdict import Finding, Verdict
 from faults.links import BYPASS, CLIENT, KEPT, Kind
 
 CHECK = "faults_touched_traffic"
 
 
-class _Met(NamedTuple):
+class _Traffic(NamedTuple):
     links: tuple[str, ...]
-    """Those that were faulty until all at once they were healed."""
+    """Faulty links that were healed together."""
     messages: int
-    """How many went their way; or bytes, of a system that counts those."""
-    counted: str
+    """The traffic while they were faulty, in messages or bytes."""
+    unit: str
 
 
-PUT = ("cut", "delay", "limit", "noise")
+LINK_FAULTS = ("cut", "delay", "limit", "noise")
 
 
 def faults_touched_traffic(evidence: Evidence) -> Finding:
-    """Something was to go over the links of every fault while it was in force.
+    """Check that traffic was sent over the links of every fault while it was active.
 
-    Between nodes the `heal` event has the number of messages, in `attempted`, counted by those who sent them to the
-    link: a message that a cut swallowed or refused counts. From clients the history has it. What one `heal` ends is
-    looked at together, and so are faults that overlap on a link: an `end` leaves others in force. A fault that was
-    never healed was never counted, so nothing is known of it.
+    The `heal` event counts messages between nodes in `attempted`, including dropped and refused ones. Client traffic
+    comes from the history. Faults that are healed together, or overlap on a link, are counted together. A fault that
+    was never healed has no count and makes the verdict UNKNOWN.
     """
-    met, unhealed = _met(evidence)
-    past = gone_past(evidence)
-    if past is not None:
-        return Finding(CHECK, Verdict.UNKNOWN, past)
-    for links, messages, _ in met:
+    traffic, unhealed = _count_traffic(evidence)
+    bypass = bypass_reason(evidence)
+    if bypass is not None:
+        return Finding(CHECK, Verdict.UNKNOWN, bypass)
+    for links, messages, _ in traffic:
         if not messages:
             return Finding(CHECK, Verdict.UNKNOWN, f"nothing was sent over {', '.join(links)} while it was faulty")
     if unhealed:
-        return Finding(CHECK, Verdict.UNKNOWN, f"{', '.join(unhealed)} never healed, so what it met was not counted")
-    return _valid(CHECK, met)
+        return Finding(CHECK, Verdict.UNKNOWN, f"{', '.join(unhealed)} never healed, so its traffic was not counted")
+    return _valid(CHECK, traffic)
 
 
 def some_fault_touched_traffic(evidence: Evidence) -> Finding:
-    """The same, asked of a run whose faults fall where they may: one of those on links met something, if there were
-    any."""
+    """Check that at least one link fault, if there was any, affected traffic. Meant for random schedules."""
     check = "some_fault_touched_traffic"
-    met, unhealed = _met(evidence)
-    past = gone_past(evidence)
-    if past is not None:
-        return Finding(check, Verdict.UNKNOWN, past)
-    if (met or unhealed) and not any(each.messages for each in met):
-        return Finding(check, Verdict.UNKNOWN, "no fault on a link is known to have met anything")
-    return _valid(check, met)
+    traffic, unhealed = _count_traffic(evidence)
+    bypass = bypass_reason(evidence)
+    if bypass is not None:
+        return Finding(check, Verdict.UNKNOWN, bypass)
+    if (traffic or unhealed) and not any(group.messages for group in traffic):
+        return Finding(check, Verdict.UNKNOWN, "no link fault is known to have affected traffic")
+    return _valid(check, traffic)
 
 
-def gone_past(evidence: Evidence) -> str | None:
-    """Which connection went past its link in a run with faults on links, in words, None if none is known to have.
+def bypass_reason(evidence: Evidence) -> str | None:
+    """Describe a connection that bypassed its link in a run with link faults, or return None.
 
-    One is enough: what any node heard, it may have heard by that way, so no fault is known to have kept it from it.
+    One bypass puts all link faults in doubt, because any information could have travelled that way.
     """
-    met, unhealed = _met(evidence)
-    past = [record for record in evidence.timeline if record["event"] == BYPASS]
-    faulty = {link for links, *_ in met for link in links}.union(unhealed)
-    if not past or not faulty:
+    traffic, unhealed = _count_traffic(evidence)
+    bypasses = [record for record in evidence.timeline if record["event"] == BYPASS]
+    faulty = {link for links, *_ in traffic for link in links}.union(unhealed)
+    if not bypasses or not faulty:
         return None
-    told = next((record for record in past if record["links"] in faulty), past[0])
-    return f"{told['links']} was gone past ({told['detail']}), so nothing is known to have been cut or slowed"
+    bypass = next((record for record in bypasses if record["links"] in faulty), bypasses[0])
+    return f"{bypass['links']} was bypassed ({bypass['detail']}), so nothing is known to have been cut or slowed"
 
 
-def _valid(check: str, met: Sequence[_Met]) -> Finding:
-    if not met:
-        return Finding(check, Verdict.VALID, "no fault was put on a link")
-    what = counted(sum(each.messages for each in met), met[0].counted)
-    return Finding(check, Verdict.VALID, f"{times(len(met))} links were faulty, and met {what}")
+def _valid(check: str, traffic: Sequence[_Traffic]) -> Finding:
+    if not traffic:
+        return Finding(check, Verdict.VALID, "no link fault was injected")
+    amount = counted(sum(group.messages for group in traffic), traffic[0].unit)
+    return Finding(check, Verdict.VALID, f"{counted(len(traffic), 'link fault')} affected {amount}")
 
 
-def _met(evidence: Evidence) -> tuple[list[_Met], list[str]]:
-    """What each healing of links had met, and the links that were never healed."""
+def _count_traffic(evidence: Evidence) -> tuple[list[_Traffic], list[str]]:
+    """Return the traffic of each healed group of links, and the links that were never healed."""
     since: dict[str, float] = {}
-    met: list[_Met] = []
-    asked_s = _asked_s(evidence)
+    traffic: list[_Traffic] = []
+    attempts_s = _attempt_times(evidence)
     for record in evidence.timeline:
-        if record["event"] in PUT:
+        if record["event"] in LINK_FAULTS:
             for link in _links(record):
                 since.setdefault(link, record["at_s"])
         elif record["event"] in ("heal", KEPT):
             faulty = {link: since.pop(link) for link in _links(record) if link in since}
             if faulty:
-                messages = record.get("attempted", 0) + _operations(asked_s, faulty, record["at_s"])
-                met.append(_Met(tuple(faulty), messages, record.get("counted", "message")))
-    return met, list(since)
+                messages = record.get("attempted", 0) + _count_attempts(attempts_s, faulty, record["at_s"])
+                traffic.append(_Traffic(tuple(faulty), messages, record.get("counted", "message")))
+    return traffic, list(since)
 
 
 def _links(record: Record) -> list[str]:
     return [link for link in record["links"].split(",") if link]
 
 
-def _asked_s(evidence: Evidence) -> Mapping[str, Sequence[float]]:
-    """When clients sent operations, and tries of them, over each of their links, in order."""
-    found: dict[str, list[float]] = defaultdict(list)
+def _attempt_times(evidence: Evidence) -> Mapping[str, Sequence[float]]:
+    """Return the sorted times of all attempts on each client link."""
+    by_link: dict[str, list[float]] = defaultdict(list)
     for operation in evidence.history:
         for node, invoked_s in operation.attempts:
-            found[f"{CLIENT}->{node}"].append(invoked_s)
-    return {link: sorted(times_s) for link, times_s in found.items()}
+            by_link[f"{CLIENT}->{node}"].append(invoked_s)
+    return {link: sorted(times_s) for link, times_s in by_link.items()}
 
 
-def _operations(asked_s: Mapping[str, Sequence[float]], faulty: Mapping[str, float], until_s: float) -> int:
-    """How many of them were sent over these links, each from when it was faulty."""
+def _count_attempts(attempts_s: Mapping[str, Sequence[float]], faulty: Mapping[str, float], until_s: float) -> int:
+    """Count the client attempts on these links while each was faulty."""
     return sum(
-        bisect_left(asked_s.get(link, ()), until_s) - bisect_left(asked_s.get(link, ()), since_s)
+        bisect_left(attempts_s.get(link, ()), until_s) - bisect_left(attempts_s.get(link, ()), since_s)
         for link, since_s in faulty.items()
     )
 
 
-def done_besides(evidence: Evidence) -> Callable[[Operation], bool]:
-    """Which writes may take effect besides what their client was told of. Where requests may come twice, one that was
-    refused may have been taken on when it came again; and one that is not numbered may take effect once more."""
-    came_twice = _requests_that_may_come_twice(evidence)
+def duplicated_writes(evidence: Evidence) -> Callable[[Operation], bool]:
+    """Return a predicate for writes that may have an unreported effect because the network duplicated them.
 
-    def may_be_done(write: Operation) -> bool:
+    The duplicate of a rejected write may be accepted, and a write without a sequence number may be applied twice.
+    """
+    is_exposed = _exposed_to_noise(evidence)
+
+    def may_take_effect(write: Operation) -> bool:
         was_refused = write.outcome is Outcome.FAILED and not write.decided
-        return (was_refused or not getattr(write.request, "sequence", 0)) and came_twice(write)
+        return (was_refused or not getattr(write.request, "sequence", 0)) and is_exposed(write)
 
-    return may_be_done
+    return may_take_effect
 
 
-def _requests_that_may_come_twice(evidence: Evidence) -> Callable[[Operation], bool]:
-    """Which operations noise may have doubled: those that were on their way over a client's link while messages were
-    doubled there. What was sent before may have been held up, and what was given up may be under way for ever."""
+def _exposed_to_noise(evidence: Evidence) -> Callable[[Operation], bool]:
+    """Return a predicate for operations that were in flight on a client link while it had noise.
+
+    An earlier request may have been delayed, and an abandoned one may stay in flight forever.
+    """
     since: dict[str, float] = {}
     spans: dict[str, list[tuple[float, float]]] = defaultdict(list)
     for record in evidence.timeline:
-        for node in _asked_over(record):
+        for node in _client_link_targets(record):
             if record["event"] == Kind.NOISE:
                 since.setdefault(node, record["at_s"])
             elif node in since and (record["event"] == "heal" or Kind.NOISE in record["detail"].split(", ")):
@@ -146,7 +148,7 @@ def _requests_that_may_come_twice(evidence: Evidence) -> Callable[[Operation], b
     for node, began_s in since.items():
         spans[node].append((began_s, math.inf))
 
-    def may_come_twice(operation: Operation) -> bool:
+    def is_exposed(operation: Operation) -> bool:
         ended_s = math.inf if operation.outcome is Outcome.UNKNOWN or operation.tries else operation.completed_s
         return bool(spans) and any(
             at_s <= until_s and since_s <= ended_s
@@ -154,11 +156,11 @@ def _requests_that_may_come_twice(evidence: Evidence) -> Callable[[Operation], b
             for since_s, until_s in spans[node]
         )
 
-    return may_come_twice
+    return is_exposed
 
 
-def _asked_over(record: Record) -> list[str]:
-    """The nodes whose client links the record is about, if it may be about noise there."""
+def _client_link_targets(record: Record) -> list[str]:
+    """Return the nodes on whose client links this record may start or end noise."""
     if record["event"] not in (Kind.NOISE, "heal", "end"):
         return []
     return [link.partition("->")[2] for link in _links(record) if link.startswith(f"{CLIENT}->")]

@@ -1,4 +1,4 @@
-"""Whether the bench itself did something to the cluster that nobody had asked for, or failed in what it provides."""
+"""Detection of failures in the bench itself that may have disturbed the cluster."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import functools
 from collections.abc import Callable
 from dataclasses import replace
 
-from bench.checkers.fault_coverage import gone_past
+from bench.checkers.fault_coverage import bypass_reason
 from bench.core.evidence import FAILURE, PORT_TAKEN, Evidence
 from bench.core.verdict import Finding, Verdict
 from faults.links import RESTARTED
@@ -15,55 +15,52 @@ CHECK = "no_bench_failure"
 
 
 def no_bench_failure(evidence: Evidence) -> Finding:
-    """UNKNOWN where it did: whatever the cluster did not do in time after that, the bench may have been the cause."""
+    """Report UNKNOWN if the bench failed, because that may have caused any later timeout."""
     for record in evidence.timeline:
         if record["event"] == RESTARTED:
-            what = f"at {record['at_s']:.4f} the bench had to start Toxiproxy again ({record['detail']})"
-            reason = f"{what}: every connection broke, and a leader may have fallen"
+            problem = f"at {record['at_s']:.4f} the bench had to start Toxiproxy again ({record['detail']})"
+            reason = f"{problem}: every connection broke, and the leader may have stepped down"
             return Finding(CHECK, Verdict.UNKNOWN, reason)
         if record["event"] == FAILURE:
             return Finding(CHECK, Verdict.UNKNOWN, f"at {record['at_s']:.4f} {record['detail']}")
-    return _port_taken(evidence) or Finding(
-        CHECK, Verdict.VALID, "nothing was done to the cluster but what was asked for"
-    )
+    return _port_taken(evidence) or Finding(CHECK, Verdict.VALID, "the bench caused no unintended faults")
 
 
 def _port_taken(evidence: Evidence) -> Finding | None:
-    """UNKNOWN if another program listened on a node's port when the node was started, with the end of its output."""
+    """Report UNKNOWN, with the node's last output, if another program held a node's port when it started."""
     taken = next((record for record in evidence.timeline if record["event"] == PORT_TAKEN), None)
     if taken is None:
         return None
     node, at_s = taken["node"], taken["at_s"]
-    deaths = (one for one in evidence.timeline if (one["event"], one.get("node")) == ("died", node))
-    printed = next((one["printed"] for one in deaths if one["at_s"] >= at_s), "")
-    what = f"{node} was started at {at_s:.4f} without its port {taken['address']}: {taken['detail']} listened there"
-    reason = f"{what}; stop that program, and run this again"
+    deaths = (record for record in evidence.timeline if (record["event"], record.get("node")) == ("died", node))
+    printed = next((record["printed"] for record in deaths if record["at_s"] >= at_s), "")
+    problem = f"{node} was started at {at_s:.4f} without its port {taken['address']}: {taken['detail']} listened there"
+    reason = f"{problem}; stop that program, and run this again"
     return Finding(CHECK, Verdict.UNKNOWN, reason, details=tuple(printed.splitlines()))
 
 
 def interference_reason(evidence: Evidence) -> str | None:
-    """Why what did not come about in time is not held against the nodes, if so: the bench itself got in their way, or
-    their links were faulty and gone past."""
+    """Return why timeouts cannot be blamed on the nodes (a bench failure or a bypassed link), or None."""
     interference = no_bench_failure(evidence)
-    return interference.reason if interference.verdict is not Verdict.VALID else gone_past(evidence)
+    return interference.reason if interference.verdict is not Verdict.VALID else bypass_reason(evidence)
 
 
 def excused(finding: Finding, evidence: Evidence) -> Finding:
-    """Return the finding, as UNKNOWN if it is INVALID and the bench interfered.
+    """Downgrade an INVALID finding to UNKNOWN if the bench failed.
 
-    This is for findings that a broken link or a full disk can explain. No such failure lets two nodes lead in one term
-    or loses an acknowledged write, so findings of safety stay as they are."""
+    Use this only for findings that a broken link or a full disk can explain. Neither excuses a safety violation.
+    """
     interference = no_bench_failure(evidence)
     if finding.verdict is not Verdict.INVALID or interference.verdict is Verdict.VALID:
         return finding
     return replace(finding, verdict=Verdict.UNKNOWN, reason=f"{finding.reason}; but {interference.reason}")
 
 
-def rests_on_the_bench(check: Callable[[Evidence], Finding]) -> Callable[[Evidence], Finding]:
-    """The same check, whose findings are `excused`."""
+def assumes_no_bench_failure(check: Callable[[Evidence], Finding]) -> Callable[[Evidence], Finding]:
+    """Make a check report UNKNOWN instead of INVALID if the bench failed."""
 
     @functools.wraps(check)
-    def judged(evidence: Evidence) -> Finding:
+    def wrapper(evidence: Evidence) -> Finding:
         return excused(check(evidence), evidence)
 
-    return judged
+    return wrapper

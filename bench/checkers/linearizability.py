@@ -1,14 +1,11 @@
-"""Linearizability: whether each call can have taken effect at one instant between its invocation and its completion.
+"""Linearizability: each call appears to take effect at one instant between its invocation and its completion.
 
-`check_linearizable` judges any calls by any model (`bench.checkers.models`), and needs no run. The calls are taken
-apart by object. Where an object says in which order it did what it did, an order is guessed
-(`bench.checkers.log_order`). The parts that are left are searched in turns, each by both searches of
-`bench.checkers.order_search` in turns: so the search ends at the first illegal part, however long another may take, and
-neither search's weakness decides. What it may spend is a `Budget`. When that is used up the answer is UNKNOWN, never a
-guess, and so it is where the calls are no history that a verdict can rest on.
+`check_linearizable` checks any calls against any model (`bench.checkers.models`). It partitions the calls by object
+and first tries the order that log indexes suggest (`bench.checkers.log_order`). For the remaining parts it
+interleaves both searches of `bench.checkers.order_search`, so that a slow part or a slow search cannot hide a
+violation. The verdict is UNKNOWN if the `Budget` runs out or the history is malformed.
 
-`linearizable` asks it of a run. A write that was acknowledged says where it stands in the log, which leaves the search
-little to try. `stale_reads_were_written` asks of the reads that may be old what is left of their promise.
+`linearizable` applies this to a run. `stale_reads_were_written` checks the weaker guarantee of stale reads.
 """
 
 from __future__ import annotations
@@ -20,12 +17,12 @@ from typing import Any
 
 from bench.checkers.calls import calls_of
 from bench.checkers.clocks import fresh_reads
-from bench.checkers.fault_coverage import done_besides
+from bench.checkers.fault_coverage import duplicated_writes
 from bench.checkers.log_order import has_order_of_ranks
-from bench.checkers.models import MODELS, READS, Call, Model, Refused, kv, unknown_to
+from bench.checkers.models import MODELS, READS, Call, Model, Refused, first_unsupported, kv
 from bench.checkers.models.keys import ITEMS
-from bench.checkers.order_search import ModelFailedError, Part, Search, Spent, Stuck, in_breadth, in_depth
-from bench.checkers.stable_storage import rests_on_stable_storage
+from bench.checkers.order_search import ModelFailedError, Part, Search, Spent, Stuck, breadth_first, depth_first
+from bench.checkers.stable_storage import assumes_stable_storage
 from bench.checkers.values import text
 from bench.core import phrases
 from bench.core.evidence import Evidence
@@ -34,24 +31,22 @@ from bench.core.timeline import line
 from bench.core.verdict import Cited, Finding, Verdict
 
 FIRST_TURN = 4096
-"""How many steps a search takes in its first turn; each further turn is twice as long."""
-SHOWN = 8
-"""So many calls are shown of those that may be many."""
-SEEN = " " * 12
-LONGEST = 200
-"""So many characters of a state are shown."""
+"""Steps in a search's first turn. Each further turn is twice as long."""
+MAX_CALLS_SHOWN = 8
+NOTE_INDENT = " " * 12
+MAX_STATE_CHARS = 200
 
 
 @dataclass(frozen=True)
 class Budget:
-    """What a check may spend."""
+    """Resource limits for a check."""
 
     steps: int = 2_000_000
-    """How often the model may be asked: some microseconds each."""
+    """Model steps, a few microseconds each."""
     remembered: int = 1_000_000
-    """How many configurations may be kept at once: some hundred bytes each."""
+    """Configurations in memory at once, a few hundred bytes each."""
     seconds: float = math.inf
-    """As counted by `clock`. A check whose findings are to be the same each time has no use for it."""
+    """Measured by `clock`. A time limit makes the verdict nondeterministic."""
     clock: Callable[[], float] | None = None
 
     def __post_init__(self) -> None:
@@ -61,49 +56,53 @@ class Budget:
 
 @dataclass(frozen=True)
 class Counterexample:
-    """Why a part is illegal: up to the completion before that of `call` an order exists, and with it none does."""
+    """The shortest illegal prefix of a part. It ends with the completion of `call`."""
 
     part: str
     call: Call
     completed: int
-    """How many calls of the part were completed by then, this one included."""
+    """The number of completed calls in the prefix, including `call`."""
     overlapping: tuple[Call, ...]
-    """Those that could have taken effect before it or after it."""
+    """The calls concurrent with `call`."""
     order: tuple[Call, ...]
-    """The longest order found of what was to come before it."""
+    """The longest legal order found without `call`."""
     state: Any
-    """The model's, after that order."""
-    could_see: tuple[tuple[Call, tuple[Any, ...]], ...] = ()
-    """Of the call, and of each of those that overlap it and look: what it could have been told, along that order."""
+    """The model's state after `order`."""
+    legal_responses: tuple[tuple[Call, tuple[Any, ...]], ...] = ()
+    """The legal responses along `order` for each read-only call among `call` and `overlapping`."""
 
     def lines(self) -> Iterator[str]:
-        """For people, a line each."""
-        of = f" of {phrases.short(self.part)}" if self.part else ""
-        yield f"the first {self.completed} completed calls{of} have no order; those before the last of them have"
-        yield "completed last, and fitting nowhere:"
-        yield from self._told(self.call)
-        yield from self._some("at the same time:", self.overlapping[:SHOWN], len(self.overlapping) - SHOWN)
-        yield from self._some("an order that fits without it ends:", self.order[-SHOWN:], len(self.order) - SHOWN)
-        yield f"after which the state is {_shown(self.state)}"
+        """Yield a readable description, line by line."""
+        of_key = f" of {phrases.short(self.part)}" if self.part else ""
+        yield f"the first {self.completed} completed calls{of_key} have no legal order; without the last one they do"
+        yield "cannot be linearized:"
+        yield from self._call_lines(self.call)
+        yield from self._section(
+            "concurrent calls:", self.overlapping[:MAX_CALLS_SHOWN], len(self.overlapping) - MAX_CALLS_SHOWN
+        )
+        yield from self._section(
+            "a legal order without it ends with:", self.order[-MAX_CALLS_SHOWN:], len(self.order) - MAX_CALLS_SHOWN
+        )
+        yield f"after which the state is {_format_value(self.state)}"
 
-    def _some(self, about: str, calls: Sequence[Call], more: int) -> Iterator[str]:
+    def _section(self, heading: str, calls: Sequence[Call], more: int) -> Iterator[str]:
         if calls:
-            yield f"{about}{f' ({more} more)' if more > 0 else ''}"
+            yield f"{heading}{f' ({more} more)' if more > 0 else ''}"
         for call in calls:
-            yield from self._told(call)
+            yield from self._call_lines(call)
 
-    def _told(self, call: Call) -> Iterator[str]:
-        yield f"  {told(call)}"
+    def _call_lines(self, call: Call) -> Iterator[str]:
+        yield f"  {format_call(call)}"
         if note := self._allowed(call):
-            yield f"{SEEN}{note}"
+            yield f"{NOTE_INDENT}{note}"
 
     def _allowed(self, call: Call) -> str:
-        seen = next((seen for one, seen in self.could_see if one is call), None)
-        return "" if seen is None else f"it could have been told {', '.join(map(_shown, seen)) or 'nothing'}"
+        seen = next((seen for other, seen in self.legal_responses if other is call), None)
+        return "" if seen is None else f"it could have returned {', '.join(map(_format_value, seen)) or 'nothing'}"
 
     def cited(self) -> Iterator[Cited]:
         """Yield the operations that `lines` shows, each with the responses that would have been legal."""
-        for call in (self.call, *self.overlapping[:SHOWN], *self.order[-SHOWN:]):
+        for call in (self.call, *self.overlapping[:MAX_CALLS_SHOWN], *self.order[-MAX_CALLS_SHOWN:]):
             if call.source is not None:
                 yield Cited(call.source.client, call.source.invoked_s, self._allowed(call))
 
@@ -112,101 +111,102 @@ class Counterexample:
 class Checked:
     verdict: Verdict
     reason: str
-    """In one line."""
     parts: Mapping[str, int] = field(default_factory=dict)
-    """How many calls each part has."""
+    """The number of calls in each part."""
     counterexample: Counterexample | None = None
     steps: int = 0
-    """How often the model was asked."""
 
 
-def _shown(state: Any) -> str:
+def _format_value(state: Any) -> str:
     try:
         shown = text(state)
-        return shown if len(shown) <= LONGEST else f"{shown[:LONGEST]}... ({len(shown)} characters)"
-    except Exception as error:  # noqa: BLE001  Whatever a user's state raises.
+        return shown if len(shown) <= MAX_STATE_CHARS else f"{shown[:MAX_STATE_CHARS]}... ({len(shown)} characters)"
+    except Exception as error:  # noqa: BLE001  A user's state can raise anything.
         return f"one that cannot be shown: {type(error).__name__}"
 
 
-def told(call: Call) -> str:
-    """A call in a line, as other lines of a run have it if it is one of a run."""
+def format_call(call: Call) -> str:
+    """Format a call as one line, in the format of a run's history if it comes from a run."""
     if call.source is not None:
         return line(call.source)
-    of = f" {call.key}" if call.key is not None else ""
-    value = f"{of and ' ='} {_shown(call.value)}" if call.value is not None or call.function in ("write", "put") else ""
-    return f"{call.invoked_s:9.4f}  client {call.client} {call.function}{of}{value}: {_outcome(call)}"
+    of_key = f" {call.key}" if call.key is not None else ""
+    value = (
+        f"{of_key and ' ='} {_format_value(call.value)}"
+        if call.value is not None or call.function in ("write", "put")
+        else ""
+    )
+    return f"{call.invoked_s:9.4f}  client {call.client} {call.function}{of_key}{value}: {_outcome(call)}"
 
 
 def _outcome(call: Call) -> str:
     if not call.known:
         return "unknown"
-    came, index = "ok", call.response
+    outcome, index = "ok", call.response
     if isinstance(call.response, Refused):
-        came, index = "refused", call.response.at
+        outcome, index = "refused", call.response.at
     elif call.function == "cas":
-        came, index = "refused" if call.response is False else "ok", None
+        outcome, index = "refused" if call.response is False else "ok", None
     elif call.function in READS or (call.response is not None and call.function not in ITEMS):
-        came, index = f"told {_shown(call.response)}", call.at
-    return f"{came}{'' if index is None else f' at index {index}'}, completed at {call.completed_s:.4f}"
+        outcome, index = f"returned {_format_value(call.response)}", call.at
+    return f"{outcome}{'' if index is None else f' at index {index}'}, completed at {call.completed_s:.4f}"
 
 
 def check_linearizable(calls: Sequence[Call], model: Model, budget: Budget | None = None) -> Checked:
-    """Whether the calls are linearizable by this model (Herlihy and Wing, 1990). Raises nothing that the model does not
-    raise on purpose to end everything, such as KeyboardInterrupt.
+    """Check whether the calls are linearizable under the model (Herlihy and Wing, 1990).
 
-    The budget is looked at between two steps. A step that does not return is for the caller to stop, as the command
-    `check` and `bench.runs.checking` do (`bench.core.timeouts.time_limit`). That can be done in the main thread alone:
-    nothing interrupts Python in another one."""
-    wrong = why_no_history(calls, model)
-    if wrong:
-        return Checked(Verdict.UNKNOWN, wrong)
+    An error in the model gives UNKNOWN; KeyboardInterrupt propagates. The budget is checked only between steps, so
+    the caller must interrupt a step that hangs, with `bench.core.timeouts.time_limit` in the main thread.
+    """
+    problem = why_malformed(calls, model)
+    if problem:
+        return Checked(Verdict.UNKNOWN, problem)
     try:
-        parts = {name: Part(model, found) for name, found in model.partition(model.settled(calls)).items()}
+        parts = {name: Part(model, part_calls) for name, part_calls in model.partition(model.settled(calls)).items()}
         return _Check(parts, budget or Budget(), model).result()
-    except Exception as error:  # noqa: BLE001  Whatever a user's model raises, or its states when they are compared.
+    except Exception as error:  # noqa: BLE001  A user's model, or a comparison of its states, can raise anything.
         return Checked(Verdict.UNKNOWN, f"the model {model.name} failed: {type(error).__name__}: {error}")
 
 
-def why_no_history(calls: Sequence[Call], model: Model) -> str:
-    """Which assumption about the calls does not hold; empty if all do."""
+def why_malformed(calls: Sequence[Call], model: Model) -> str:
+    """Return why the calls are not a well-formed history for the model, or an empty string."""
     if not calls:
-        return "there is no operation to judge"
+        return "there is no operation to check"
     for call in calls:
         if not math.isfinite(call.invoked_s) or math.isnan(call.completed_s):
-            return f"{_named(call)} has no time: from {call.invoked_s} to {call.completed_s}"
+            return f"{_label(call)} has no time: from {call.invoked_s} to {call.completed_s}"
         if call.completed_s < call.invoked_s:
-            return f"{_named(call)} was completed at {call.completed_s:g}, before it was invoked at {call.invoked_s:g}"
+            return f"{_label(call)} was completed at {call.completed_s:g}, before it was invoked at {call.invoked_s:g}"
         if call.known and not math.isfinite(call.completed_s):
-            return f"{_named(call)} took effect, it says, and was never completed"
-    strange = unknown_to(model, calls)
-    if strange is not None:
-        fitting = " or ".join(name for name, other in MODELS.items() if unknown_to(other, calls) is None)
-        way_out = f"use the model {fitting}" if fitting else "no model here has all operations of this history"
-        return f"the model {model.name} has no operation {strange.function}: {way_out}"
+            return f"{_label(call)} has a known outcome but never completed"
+    unsupported = first_unsupported(model, calls)
+    if unsupported is not None:
+        fitting = " or ".join(name for name, other in MODELS.items() if first_unsupported(other, calls) is None)
+        advice = f"use the model {fitting}" if fitting else "no model here has all operations of this history"
+        return f"the model {model.name} has no operation {unsupported.function}: {advice}"
     busy: dict[object, Call] = {}
     for call in sorted(calls, key=lambda call: (call.invoked_s, call.completed_s)):
         former = busy.get(call.client)
         if former is not None and former.completed_s > call.invoked_s:
-            at = f"{_named(former)} at {former.invoked_s:g} and {call.function} at {call.invoked_s:g}"
-            return f"one client has two calls under way: {at}"
+            at = f"{_label(former)} at {former.invoked_s:g} and {call.function} at {call.invoked_s:g}"
+            return f"one client has two calls in flight: {at}"
         busy[call.client] = call
     return ""
 
 
-def _named(call: Call) -> str:
+def _label(call: Call) -> str:
     return f"{call.function} of client {call.client}"
 
 
 class _OverBudgetError(Exception):
-    """The text says what is used up."""
+    """An exhausted budget. The message names the limit."""
 
 
 class _Trial:
-    """One part, with the searches that are still at it."""
+    """A part, with its running searches and their memory use."""
 
     def __init__(self, part: Part) -> None:
         self.part = part
-        self.remembered: dict[Search, int] = {in_depth(part): 0, in_breadth(part): 0}
+        self.remembered: dict[Search, int] = {depth_first(part): 0, breadth_first(part): 0}
 
 
 class _Check:
@@ -220,28 +220,29 @@ class _Check:
 
     def result(self) -> Checked:
         try:
-            found = self._search()
+            counterexample = self._search()
         except ModelFailedError as error:
             return Checked(Verdict.UNKNOWN, str(error), self._sizes, None, self._steps)
         except _OverBudgetError as error:
-            open_ = f"{len(self._trials)} of {len(self._sizes)} parts undecided"
-            return Checked(Verdict.UNKNOWN, f"{error}, with {open_}", self._sizes, None, self._steps)
+            undecided = f"{len(self._trials)} of {len(self._sizes)} parts undecided"
+            return Checked(Verdict.UNKNOWN, f"{error}, with {undecided}", self._sizes, None, self._steps)
         count = sum(self._sizes.values())
-        if found is None:
-            keys = f", part by part in {len(self._sizes)} parts" if len(self._sizes) > 1 else ""
+        if counterexample is None:
+            keys = f", checked in {len(self._sizes)} parts" if len(self._sizes) > 1 else ""
             calls = "1 call has" if count == 1 else f"{count} calls have"
             return Checked(Verdict.VALID, f"{calls} an order{keys}", self._sizes, None, self._steps)
-        key = found.call.key or found.part
-        of = f" of {phrases.short(key)}" if key else ""
-        reason = f"{found.call.function}{of} by client {found.call.client}, completed at {found.call.completed_s:.4f}, "
-        return Checked(Verdict.INVALID, f"{reason}fits into no order", self._sizes, found, self._steps)
+        key = counterexample.call.key or counterexample.part
+        of_key = f" of {phrases.short(key)}" if key else ""
+        call = counterexample.call
+        reason = f"{call.function}{of_key} by client {call.client}, completed at {call.completed_s:.4f}, "
+        return Checked(Verdict.INVALID, f"{reason}fits into no order", self._sizes, counterexample, self._steps)
 
     def _search(self) -> Counterexample | None:
         self._guess()
         turn = FIRST_TURN
         while self._trials:
             for name, trial in tuple(self._trials.items()):
-                decided, stuck = self._turns(trial, turn)
+                decided, stuck = self._run_turns(trial, turn)
                 if stuck is not None:
                     return _counterexample(name, trial.part, stuck, self._model)
                 if decided:
@@ -250,14 +251,14 @@ class _Check:
         return None
 
     def _guess(self) -> None:
-        """Have done with the parts whose order can be guessed."""
+        """Drop the parts for which the log indexes lead to a legal order."""
         for name, trial in tuple(self._trials.items()):
             if has_order_of_ranks(trial.part, self._model):
                 del self._trials[name]
             self._steps += trial.part.spent(0).steps
 
-    def _turns(self, trial: _Trial, turn: int) -> tuple[bool, Stuck | None]:
-        """Whether a search has come to its end in its turn, and where it is stuck."""
+    def _run_turns(self, trial: _Trial, turn: int) -> tuple[bool, Stuck | None]:
+        """Give each search one turn. Return whether one finished, and where it got stuck if there is no order."""
         for search in tuple(trial.remembered):
             left = turn
             try:
@@ -275,8 +276,7 @@ class _Check:
         return False, None
 
     def _spend(self, spent: Spent, trial: _Trial) -> None:
-        """Raises _OverBudgetError. Where too much is remembered, the search of this part that remembers more is given
-        up, as long as there is another."""
+        """Charge the budget, or raise _OverBudgetError. If memory runs out, first drop this part's larger search."""
         budget = self._budget
         self._steps += spent.steps
         if self._steps > budget.steps:
@@ -299,65 +299,70 @@ def _counterexample(name: str, part: Part, stuck: Stuck, model: Model) -> Counte
         and (not other.known or other.completed_s >= call.invoked_s)
     )
     order = part.in_order(stuck.order)
-    looks = [one for one in (call, *overlapping) if model.sees is not None and one.known and model.looks(one)]
-    could_see = tuple((one, _could_see(one, order, model)) for one in looks)
-    return Counterexample(name, call, stuck.at + 1, overlapping, order, stuck.state, could_see)
+    reads = [read for read in (call, *overlapping) if model.sees is not None and read.known and model.read_only(read)]
+    legal_responses = tuple((read, _legal_responses(read, order, model)) for read in reads)
+    return Counterexample(name, call, stuck.at + 1, overlapping, order, stuck.state, legal_responses)
 
 
-def _could_see(call: Call, order: Sequence[Call], model: Model) -> tuple[Any, ...]:
-    """What the call would have been told at each place in the order where its time allows it to stand, each once."""
-    after = max((place for place, one in enumerate(order, 1) if one.completed_s < call.invoked_s), default=0)
-    until = min((place for place, one in enumerate(order) if one.invoked_s > call.completed_s), default=len(order))
+def _legal_responses(call: Call, order: Sequence[Call], model: Model) -> tuple[Any, ...]:
+    """Return the distinct responses that the call could get at the positions in `order` that real time allows."""
+    after = max((place for place, other in enumerate(order, 1) if other.completed_s < call.invoked_s), default=0)
+    until = min((place for place, other in enumerate(order) if other.invoked_s > call.completed_s), default=len(order))
     states = [model.initial]
-    for one in order:
-        states.append(model.step(states[-1], one))
+    for other in order:
+        states.append(model.step(states[-1], other))
     assert model.sees is not None
-    found: list[Any] = []
+    responses: list[Any] = []
     for state in states[after : until + 1]:
-        if (seen := model.sees(state, call)) not in found:
-            found.append(seen)
-    return tuple(found)
+        if (seen := model.sees(state, call)) not in responses:
+            responses.append(seen)
+    return tuple(responses)
 
 
-# Of a run
+# Checks of a run
 
 CHECK = "linearizable"
 BUDGET = Budget(steps=500_000, remembered=300_000)
-"""Of a run: some seconds at the most, where a usual one takes milliseconds."""
-STEPS_A_CALL = 10
-"""So many more for each call, of which a long run has a million."""
+"""A few seconds at most. A typical run needs milliseconds."""
+STEPS_PER_CALL = 10
+"""Added to the budget, because a long run can have a million calls."""
 
 
-@rests_on_stable_storage
+@assumes_stable_storage
 def linearizable(evidence: Evidence) -> Finding:
-    """Writes, and the reads that promise to be fresh, took effect one after the other, each while it was under way, and
-    writes in the order in which they stand in the log."""
+    """Check that writes and fresh reads are linearizable, with the writes in log order."""
     fresh = fresh_reads(evidence)
-    calls = list(calls_of(evidence.history, fresh, done_besides(evidence)))
+    calls = list(calls_of(evidence.history, fresh, duplicated_writes(evidence)))
     if not calls:
-        return Finding(CHECK, Verdict.UNKNOWN, "nothing was asked that has to be linearizable")
-    if astray := _out_of_log_order(kv.settled(calls)):
-        earlier, later = astray
-        reason = f"index {later.response} was told of at {later.completed_s:.4f}, and index {earlier.response} "
-        reason += f"is that of a write that was asked for at {earlier.invoked_s:.4f}"
-        return _violation(reason, (later, earlier), (told(later), told(earlier)))
-    checked = check_linearizable(calls, kv, replace(BUDGET, steps=BUDGET.steps + STEPS_A_CALL * len(calls)))
-    found = checked.counterexample
-    if found is None:
+        return Finding(CHECK, Verdict.UNKNOWN, "the history has no write or fresh read")
+    if inversion := _out_of_log_order(kv.settled(calls)):
+        earlier, later = inversion
+        reason = f"index {later.response} was acknowledged at {later.completed_s:.4f}, and index {earlier.response} "
+        reason += f"belongs to a write invoked at {earlier.invoked_s:.4f}"
+        return _violation(reason, (later, earlier), (format_call(later), format_call(earlier)))
+    checked = check_linearizable(calls, kv, replace(BUDGET, steps=BUDGET.steps + STEPS_PER_CALL * len(calls)))
+    counterexample = checked.counterexample
+    if counterexample is None:
         return Finding(CHECK, checked.verdict, checked.reason)
-    violation = _violation(checked.reason, (*found.order[-1:], *found.overlapping, found.call), tuple(found.lines()))
-    return replace(violation, operations=tuple(found.cited()))
+    violation = _violation(
+        checked.reason,
+        (*counterexample.order[-1:], *counterexample.overlapping, counterexample.call),
+        tuple(counterexample.lines()),
+    )
+    return replace(violation, operations=tuple(counterexample.cited()))
 
 
 def _violation(reason: str, calls: Sequence[Call], details: tuple[str, ...]) -> Finding:
     """Return the finding for calls of which the last contradicts the others."""
-    found = Finding(CHECK, Verdict.INVALID, reason, calls[-1].completed_s, details)
-    return found.about(*(call.source for call in calls if call.source is not None))
+    finding = Finding(CHECK, Verdict.INVALID, reason, calls[-1].completed_s, details)
+    return finding.about(*(call.source for call in calls if call.source is not None))
 
 
 def _out_of_log_order(calls: Sequence[Call]) -> tuple[Call, Call] | None:
-    """Two writes, at whatever keys, of which the one that was asked for when the other had been acknowledged does not
-    stand behind it in the log; the one asked for later first."""
+    """Find two writes, of any keys, whose log indexes contradict their real-time order.
+
+    The write that was invoked later comes first in the result.
+    """
     writes = [call for call in calls if call.known and isinstance(call.response, int) and call.function != "get"]
     done = sorted(writes, key=lambda call: call.completed_s)
     last, number = None, 0
@@ -371,10 +376,9 @@ def _out_of_log_order(calls: Sequence[Call]) -> tuple[Call, Call] | None:
 
 
 def stale_reads_were_written(evidence: Evidence) -> Finding:
-    """A read that may be old shows a value that somebody wrote, and had asked for before the read was completed: none
-    from the future, and none out of nothing."""
+    """Check that each stale read returns the value of a write that was invoked before the read completed."""
     check = "stale_reads_were_written"
-    besides = done_besides(evidence)
+    duplicated = duplicated_writes(evidence)
     written: dict[tuple[str, str], float] = {}
     reads: list[tuple[str, Operation]] = []
     for part in evidence.parts:
@@ -382,12 +386,14 @@ def stale_reads_were_written(evidence: Evidence) -> Finding:
             case Get(key=key, freshness=Freshness.STALE) if part.outcome is Outcome.OK:
                 reads.append((key, part))
             case Put(key=key, value=value) | Cas(key=key, value=value):
-                if part.outcome is not Outcome.FAILED or besides(part):
+                if part.outcome is not Outcome.FAILED or duplicated(part):
                     written[key, value] = min(part.invoked_s, written.get((key, value), math.inf))
     for key, read in reads:
-        asked_s = -math.inf if read.value is None else written.get((key, read.value), math.inf)
-        if asked_s > read.completed_s:
-            why = "nobody wrote" if math.isinf(asked_s) else f"was only asked for at {asked_s:.4f}"
-            what = f"{read.node} read {key} = {phrases.short(read.value or '')!r} at {read.completed_s:.4f}"
-            return Finding(check, Verdict.INVALID, f"{what}, which {why}", read.completed_s, (line(read),)).about(read)
-    return Finding(check, Verdict.VALID, f"{len(reads)} reads that may be old, each of what was written before")
+        written_s = -math.inf if read.value is None else written.get((key, read.value), math.inf)
+        if written_s > read.completed_s:
+            why = "no client wrote" if math.isinf(written_s) else f"was not written until {written_s:.4f}"
+            observation = f"{read.node} read {key} = {phrases.short(read.value or '')!r} at {read.completed_s:.4f}"
+            return Finding(
+                check, Verdict.INVALID, f"{observation}, which {why}", read.completed_s, (line(read),)
+            ).about(read)
+    return Finding(check, Verdict.VALID, f"{phrases.counted(len(reads), 'stale read')}, none of an unwritten value")

@@ -1,8 +1,8 @@
-"""Liveness, only while it is owed: a majority that is well has a leader in time, and clients who ask it are served.
+"""Liveness: a healthy majority elects a leader and serves clients in time.
 
-What is owed, and to whom, is told by `majorities`. Amid faults, elections may fail and questions be lost; so nothing is
-demanded of a majority that has not been well for `PATIENCE`, and nothing of one question. A client that asks who does
-not lead is only redirected, so what counts is what was asked of a node while it led.
+Faults can make elections and requests fail. The check therefore applies only to a majority that stays healthy past
+the deadline (see `majorities`), and never to a single request. Followers only redirect, so only requests to the
+leader count.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from bench.checkers.elections import Leadership, leaderships, said_reigns
+from bench.checkers.elections import Leadership, leaderships, reported_leaderships
 from bench.checkers.hung_clients import hanging
 from bench.checkers.interference import interference_reason
 from bench.checkers.majorities import Majority, majorities
-from bench.checkers.stable_storage import rests_on_stable_storage
+from bench.checkers.stable_storage import assumes_stable_storage
 from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.operations import Freshness, Get, Operation, Outcome, WriteRequest
@@ -26,96 +26,105 @@ from bench.core.timeline import line
 from bench.core.verdict import Finding, Verdict, cite
 
 CHECK = "healthy_majority_is_available"
-PATIENCE = 10
-"""Election timeouts within which a majority that is well has a leader, and a client that asks it an answer."""
-LEAST_S = 5.0
-"""However short the timeouts are: so long a busy machine or a real disk may hold everything up."""
-SEVERAL = 3
-"""So many questions have to be in vain."""
-SHOWN = 5
-"""So many of them are told."""
+DEADLINE_TIMEOUTS = 10
+"""The deadline for electing a leader or serving a client, in election timeouts."""
+MIN_DEADLINE_S = 5.0
+"""A busy machine or a real disk can stall this long, however short the timeouts are."""
+MIN_UNSERVED = 3
+MAX_SHOWN = 5
 
 
-@rests_on_stable_storage
+@assumes_stable_storage
 def healthy_majority_is_available(evidence: Evidence) -> Finding:
-    """While a majority of the members was well for so long that it was owed, there was a leader, and whoever asked the
-    leader for writes, or for reads that have to be fresh, had an answer to one of them."""
-    patience_s = patience_of(evidence.settings)
-    owed = [majority for majority in majorities(evidence) if majority.lasted_s > patience_s]
-    if not owed:
-        return Finding(CHECK, Verdict.VALID, f"nothing was owed: no majority was well for more than {patience_s:g} s")
-    traced = sorted(part for reign in leaderships(evidence) for part in _with_a_lease(reign, evidence))
-    led = traced or sorted(said_reigns(evidence.timeline))
-    asked = [_asked(kind, evidence.history, led) for kind in KINDS]
-    # A node that is busy may not come to say that it leads. Whoever is served has a leader all the same.
-    served = [] if traced else [Leadership(at_s, at_s, "", 0) for each in asked for at_s in each.answered_s]
-    for majority in owed:
-        if found := _without_leader(majority, sorted([*led, *served]), patience_s):
-            return _excused(found, interference_reason(evidence))
-        if found := _unserved(majority, asked, patience_s):
-            excuse = interference_reason(evidence) or hanging(evidence) or _impatience(evidence.settings)
-            return _excused(found, excuse)
-    lasted_s = sum(majority.lasted_s for majority in owed)
-    questions = [one for one in evidence.history if any(kind.is_one(one) for kind in KINDS)]
-    met = any(one.invoked_s < each.until_s and each.since_s < one.completed_s for one in questions for each in owed)
-    nobody = f"waited {patience_s:g} s for what was owed" if met else "asked it for a write or a fresh read"
-    reason = f"a majority was well for {lasted_s:.1f} s, and nobody {nobody}"
+    """Check that a healthy majority has a leader that serves some writes and fresh reads within the deadline."""
+    deadline_s = liveness_deadline_s(evidence.settings)
+    healthy = [majority for majority in majorities(evidence) if majority.lasted_s > deadline_s]
+    if not healthy:
+        return Finding(
+            CHECK, Verdict.VALID, f"nothing to check: no majority was healthy for more than {deadline_s:g} s"
+        )
+    traced = sorted(part for leadership in leaderships(evidence) for part in _leased_intervals(leadership, evidence))
+    leaders = traced or sorted(reported_leaderships(evidence.timeline))
+    requests = [_collect_requests(kind, evidence.history, leaders) for kind in KINDS]
+    # A busy leader may miss status polls, but a served request proves that there is a leader.
+    served = [] if traced else [Leadership(at_s, at_s, "", 0) for group in requests for at_s in group.served_s]
+    for majority in healthy:
+        if finding := _find_leaderless(majority, sorted([*leaders, *served]), deadline_s):
+            return _excused(finding, interference_reason(evidence))
+        if finding := _find_outage(majority, requests, deadline_s):
+            excuse = interference_reason(evidence) or hanging(evidence) or _short_timeout_excuse(evidence.settings)
+            return _excused(finding, excuse)
+    lasted_s = sum(majority.lasted_s for majority in healthy)
+    operations = [operation for operation in evidence.history if any(kind.matches(operation) for kind in KINDS)]
+    had_requests = any(
+        operation.invoked_s < majority.until_s and majority.since_s < operation.completed_s
+        for operation in operations
+        for majority in healthy
+    )
+    outcome = f"waited {deadline_s:g} s for a response" if had_requests else "sent a write or a fresh read"
+    reason = f"a majority was healthy for {lasted_s:.1f} s, and no client {outcome}"
     return Finding(CHECK, Verdict.VALID, reason)
 
 
-def patience_of(settings: Settings) -> float:
-    """How long anybody waits for what is owed, in seconds."""
-    return max(PATIENCE * settings.election_timeout_s, LEAST_S)
+def liveness_deadline_s(settings: Settings) -> float:
+    """Return the liveness deadline in seconds."""
+    return max(DEADLINE_TIMEOUTS * settings.election_timeout_s, MIN_DEADLINE_S)
 
 
-def _with_a_lease(reign: Leadership, evidence: Evidence) -> Iterator[Leadership]:
+def _leased_intervals(leadership: Leadership, evidence: Evidence) -> Iterator[Leadership]:
     """Split a leadership where its lease had expired: a leader that fails to step down may get a new one much later."""
-    leases = [one for one in evidence.traces[reign.node] if one["event"] == "lease" and one["term"] == reign.term]
+    leases = [
+        record
+        for record in evidence.traces[leadership.node]
+        if record["event"] == "lease" and record["term"] == leadership.term
+    ]
     for earlier, later in itertools.pairwise(leases):
-        if earlier["until_s"] is not None and reign.since_s < earlier["until_s"] < later["at_s"] < reign.until_s:
-            yield replace(reign, until_s=earlier["until_s"])
-            reign = replace(reign, since_s=later["at_s"])
-    if reign.since_s < reign.until_s:
-        yield reign
+        if (
+            earlier["until_s"] is not None
+            and leadership.since_s < earlier["until_s"] < later["at_s"] < leadership.until_s
+        ):
+            yield replace(leadership, until_s=earlier["until_s"])
+            leadership = replace(leadership, since_s=later["at_s"])
+    if leadership.since_s < leadership.until_s:
+        yield leadership
 
 
-def _excused(found: Finding, excuse: str | None) -> Finding:
+def _excused(finding: Finding, excuse: str | None) -> Finding:
     if excuse is None:
-        return found
-    return replace(found, verdict=Verdict.UNKNOWN, reason=f"{found.reason}; but {excuse}")
+        return finding
+    return replace(finding, verdict=Verdict.UNKNOWN, reason=f"{finding.reason}; but {excuse}")
 
 
-def _impatience(settings: Settings) -> str | None:
-    """Clients that do not wait long would call a busy machine's answers none."""
+def _short_timeout_excuse(settings: Settings) -> str | None:
+    """Return an excuse if the client timeout is so short that a busy machine looks like an outage."""
     if settings.client_timeout_s >= settings.election_timeout_s:
         return None
     return f"clients waited no longer than {settings.client_timeout_s:g} s for an answer"
 
 
-def _without_leader(majority: Majority, led: Iterable[Leadership], patience_s: float) -> Finding | None:
-    """Any leader will do: a leader that is none of them has its lease from a majority too."""
+def _find_leaderless(majority: Majority, leaders: Iterable[Leadership], deadline_s: float) -> Finding | None:
+    """Find a leaderless interval past the deadline. A leader outside the majority counts too: it holds a lease."""
     since_s = majority.since_s
-    for reign in (*led, None):
-        until_s = majority.until_s if reign is None else min(reign.since_s, majority.until_s)
-        if until_s - since_s > patience_s:
-            reason = (
-                f"{_well(majority)} since {majority.since_s:.4f}, and nobody led from {since_s:.4f} to {until_s:.4f}"
-            )
+    for leadership in (*leaders, None):
+        until_s = majority.until_s if leadership is None else min(leadership.since_s, majority.until_s)
+        if until_s - since_s > deadline_s:
+            outage = f"there was no leader from {since_s:.4f} to {until_s:.4f}"
+            reason = f"{_describe(majority)} since {majority.since_s:.4f}, but {outage}"
             nodes = tuple(sorted(majority.nodes))
-            return Finding(CHECK, Verdict.INVALID, reason, since_s + patience_s, nodes=nodes, since_s=since_s)
-        since_s = since_s if reign is None else max(since_s, reign.until_s)
+            return Finding(CHECK, Verdict.INVALID, reason, since_s + deadline_s, nodes=nodes, since_s=since_s)
+        since_s = since_s if leadership is None else max(since_s, leadership.until_s)
     return None
 
 
-def _well(majority: Majority) -> str:
-    return f"{', '.join(sorted(majority.nodes))} were up and heard one another"
+def _describe(majority: Majority) -> str:
+    return f"{', '.join(sorted(majority.nodes))} were up and connected"
 
 
 class Kind(NamedTuple):
-    """Of questions of which clients are owed an answer to one."""
+    """A kind of request that must make progress."""
 
     name: str
-    is_one: Callable[[Operation], bool]
+    matches: Callable[[Operation], bool]
 
 
 KINDS = (
@@ -127,55 +136,57 @@ KINDS = (
 )
 
 
-class Vain(NamedTuple):
-    """A question that was put to a node while it led, and was not answered."""
+class Unserved(NamedTuple):
+    """An attempt that was sent to the leader and not served."""
 
     at_s: float
     node: str
     operation: Operation
 
 
-class Asked(NamedTuple):
-    """All that was asked of one kind."""
+class Requests(NamedTuple):
+    """The served and unserved requests of one kind, in time order."""
 
     kind: Kind
-    answered_s: list[float]
-    """When there were answers, in order."""
-    vain: list[Vain]
-    """In order too."""
+    served_s: list[float]
+    unserved: list[Unserved]
 
 
-def _asked(kind: Kind, history: Iterable[Operation], led: Sequence[Leadership]) -> Asked:
-    operations = [operation for operation in history if kind.is_one(operation)]
-    answered_s = sorted(operation.completed_s for operation in operations if operation.decided)
-    vain = itertools.chain.from_iterable(_in_vain(operation, led) for operation in operations)
-    return Asked(kind, answered_s, sorted(vain, key=lambda question: question.at_s))
+def _collect_requests(kind: Kind, history: Iterable[Operation], leaders: Sequence[Leadership]) -> Requests:
+    operations = [operation for operation in history if kind.matches(operation)]
+    served_s = sorted(operation.completed_s for operation in operations if operation.decided)
+    unserved = itertools.chain.from_iterable(_unserved_attempts(operation, leaders) for operation in operations)
+    return Requests(kind, served_s, sorted(unserved, key=lambda attempt: attempt.at_s))
 
 
-def _in_vain(operation: Operation, led: Sequence[Leadership]) -> Iterator[Vain]:
-    """A plain refusal may be the question's own fault; it is not in vain unless it is tried again."""
+def _unserved_attempts(operation: Operation, leaders: Sequence[Leadership]) -> Iterator[Unserved]:
+    """Yield the unserved attempts. A rejection without retries does not count: the request may be invalid."""
     if operation.decided or (operation.outcome is Outcome.FAILED and not operation.tries):
         return
     for node, at_s in operation.attempts:
-        if any(reign.node == node and reign.since_s <= at_s < reign.until_s for reign in led):
-            yield Vain(at_s, node, operation)
+        if any(leadership.node == node and leadership.since_s <= at_s < leadership.until_s for leadership in leaders):
+            yield Unserved(at_s, node, operation)
 
 
-def _unserved(majority: Majority, asked: Iterable[Asked], patience_s: float) -> Finding | None:
-    for kind, answered_s, vain in asked:
-        due = [one for one in vain if majority.since_s <= one.at_s < majority.until_s and one.node in majority.reached]
-        for _, group in itertools.groupby(due, key=lambda one: bisect.bisect(answered_s, one.at_s)):
-            row = list(group)
-            lasted_s = row[-1].at_s - row[0].at_s
-            if len(row) >= SEVERAL and lasted_s > patience_s:
-                return _in_a_row(majority, kind, row, row[0].at_s + patience_s)
+def _find_outage(majority: Majority, requests: Iterable[Requests], deadline_s: float) -> Finding | None:
+    for kind, served_s, unserved in requests:
+        due = [
+            attempt
+            for attempt in unserved
+            if majority.since_s <= attempt.at_s < majority.until_s and attempt.node in majority.reached
+        ]
+        for _, group in itertools.groupby(due, key=lambda attempt: bisect.bisect(served_s, attempt.at_s)):
+            streak = list(group)
+            lasted_s = streak[-1].at_s - streak[0].at_s
+            if len(streak) >= MIN_UNSERVED and lasted_s > deadline_s:
+                return _outage_finding(majority, kind, streak, streak[0].at_s + deadline_s)
     return None
 
 
-def _in_a_row(majority: Majority, kind: Kind, row: Sequence[Vain], at_s: float) -> Finding:
-    from_to = f"from {row[0].at_s:.4f} to {row[-1].at_s:.4f}"
-    what = f"none of {counted(len(row), kind.name)} was answered that the leader was asked {from_to}"
-    failed = [one.operation for one in row[:SHOWN]]
+def _outage_finding(majority: Majority, kind: Kind, streak: Sequence[Unserved], at_s: float) -> Finding:
+    from_to = f"from {streak[0].at_s:.4f} to {streak[-1].at_s:.4f}"
+    problem = f"the leader served none of {counted(len(streak), kind.name)} sent {from_to}"
+    failed = [attempt.operation for attempt in streak[:MAX_SHOWN]]
     shown, cited = tuple(map(line, failed)), cite(failed)
-    reason, nodes = f"{_well(majority)} since {majority.since_s:.4f}, and {what}", tuple(sorted(majority.nodes))
-    return Finding(CHECK, Verdict.INVALID, reason, at_s, shown, nodes=nodes, since_s=row[0].at_s, operations=cited)
+    reason, nodes = f"{_describe(majority)} since {majority.since_s:.4f}, and {problem}", tuple(sorted(majority.nodes))
+    return Finding(CHECK, Verdict.INVALID, reason, at_s, shown, nodes=nodes, since_s=streak[0].at_s, operations=cited)

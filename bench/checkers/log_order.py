@@ -1,12 +1,11 @@
-"""A guess at the order of calls, where the object itself has said in which order it did what it did. Pure.
+"""A fast heuristic that builds a linearization from the log indexes in responses.
 
-A store whose writes stand in a log tells with each acknowledgement where, and with each read where the value stands
-that it shows. So there is one order of all writes that somebody was told of or has seen, and what is left to find is
-where the calls fit in that only look, and which of the other writes took effect: mostly deletions. That is guessed from
-the first write to the last. A call that looks is put in as soon as it fits, and one for which there is no place unless
-a write of unknown outcome comes before it has that put in too. Where that comes to no end, the guess goes back a little
-and guesses otherwise. A guess that comes to its end is an order, after some steps for each call, however long the
-history is. One that does not says nothing, and then a search must decide (`bench.checkers.order_search`).
+The indexes fix the order of all acknowledged or observed writes. The heuristic walks through these writes and places
+each read-only call as early as it is legal, after a write of unknown outcome (usually a deletion) if it needs one.
+At a dead end it backtracks a little.
+
+Success proves linearizability in a few steps per call. Failure proves nothing, and `bench.checkers.order_search`
+must decide.
 """
 
 from __future__ import annotations
@@ -23,27 +22,26 @@ from bench.checkers.order_search import Part
 
 
 def has_order_of_ranks(part: Part, model: Model) -> bool:
-    """Whether an order was found in which the known calls that have a rank are in the order of their ranks. Raises
-    ModelFailedError."""
+    """Return whether the heuristic finds a legal order that respects the ranks. Raises ModelFailedError."""
     writes = _writes(part, model)
-    if not any(write.response for write in writes.values()) or not _come_in_time(tuple(writes.values())):
+    if not any(write.acknowledged for write in writes.values()) or not _respects_real_time(tuple(writes.values())):
         return False
     return _Guess(part, writes, model).succeeds()
 
 
 class _Write(NamedTuple):
-    """One of which is known where it stands."""
+    """A write with a known log index."""
 
     number: int
-    response: bool
-    """Whether it is this call; if not, nobody was told of it, and this call is the first that has seen it."""
+    acknowledged: bool
+    """If false, `number` is the first call that observed the write, and not the write itself."""
     invoked_s: float
     completed_s: float
-    """When somebody was told of it, or had seen it."""
+    """When the write was first acknowledged or observed."""
 
 
 def _writes(part: Part, model: Model) -> Mapping[int, _Write]:
-    """By their ranks, in order."""
+    """Return the writes by rank, in ascending order."""
     known = part.calls[: part.end]
     writes = {
         rank: _Write(number, True, call.invoked_s, call.completed_s)
@@ -57,8 +55,8 @@ def _writes(part: Part, model: Model) -> Mapping[int, _Write]:
     return {rank: writes[rank] for rank in sorted(writes)}
 
 
-def _come_in_time(order: Sequence[_Write]) -> bool:
-    """Whether none of them had been completed when one before it was invoked."""
+def _respects_real_time(order: Sequence[_Write]) -> bool:
+    """Return whether no write completed before one of its predecessors was invoked."""
     first_s = math.inf
     for write in reversed(order):
         first_s = min(first_s, write.completed_s)
@@ -67,160 +65,162 @@ def _come_in_time(order: Sequence[_Write]) -> bool:
     return True
 
 
-class _Between(NamedTuple):
-    """A call that only looks, or one of unknown outcome, and between which writes it belongs."""
+class _Window(NamedTuple):
+    """The possible positions, among the writes, of a read-only call or a call of unknown outcome."""
 
     number: int
     after: int
-    """So many of the writes must come before it."""
+    """The number of writes that must precede the call."""
     until: int
-    """So many may."""
+    """The number of writes that may precede it."""
 
 
-BACK = 30
-"""So many writes a guess goes back to guess otherwise."""
+MAX_BACKTRACK_WRITES = 30
 
 
-class _At(NamedTuple):
-    """How far a guess is, between one write and the next."""
+class _Progress(NamedTuple):
+    """The heuristic's state between two writes."""
 
     state: Any
-    waiting: tuple[_Between, ...] = ()
-    """Calls that look and may be put in now, in the order of their invocation."""
+    waiting: tuple[_Window, ...] = ()
+    """Read-only calls that may be placed now, in order of invocation."""
     begun: int = 0
-    """So many of the calls that look have begun to wait."""
+    """The number of read-only calls that have entered `waiting`."""
     used: int = 0
-    """The bits of the writes of unknown outcome that were put in."""
+    """Bit mask of the placed writes of unknown outcome."""
 
 
 class _Guess:
-    """Neither way of putting in a write of unknown outcome is always right. Put in as soon as a call needs it, it may
-    come before a call that has not seen it; put in at the last moment, after a known one that it was overwritten by. So
-    where the first way comes to no end, the guess goes back a little, and takes the other one from there."""
+    """An attempt to build an order.
+
+    A write of unknown outcome that is placed eagerly may precede a call that did not see it. Placed lazily, it may
+    follow the write that overwrote it. So placement is eager, and lazy after backtracking from a dead end.
+    """
 
     def __init__(self, part: Part, writes: Mapping[int, _Write], model: Model) -> None:
         self._part = part
         self._writes = tuple(writes.values())
         self._wanted = model.wanted
-        self._soon = True
+        self._eager = True
         place = _Places(self._writes)
-        ranked = {write.number for write in self._writes if write.response}
-        looks = (number for number in range(part.end) if number not in ranked)
-        self._looks = _looks(part, model, tuple(writes), looks, place)
-        self._unknown: dict[Hashable, list[_Between]] = defaultdict(list)
-        """By what they may be wanted for, in the order of their invocation."""
+        ranked = {write.number for write in self._writes if write.acknowledged}
+        reads = (number for number in range(part.end) if number not in ranked)
+        self._read_windows = _read_windows(part, model, tuple(writes), reads, place)
+        self._unknown: dict[Hashable, list[_Window]] = defaultdict(list)
+        """Writes of unknown outcome by `Model.kinds`, in order of invocation."""
         for number in range(part.end, len(part.calls)):
             for kind in model.kinds(part.calls[number]):
-                self._unknown[kind].append(_Between(number, *place.of(part.calls[number])))
-        self._at = _At(part.initial)
+                self._unknown[kind].append(_Window(number, *place.of(part.calls[number])))
+        self._progress = _Progress(part.initial)
 
     def succeeds(self) -> bool:
-        if any(look.after > look.until for look in self._looks):
+        if any(read.after > read.until for read in self._read_windows):
             return False
-        passed = [self._at]
-        while len(passed) <= len(self._writes) + 1:
-            done = len(passed) - 1
-            if not self._passes(done) and not self._passes_otherwise(done, passed):
+        checkpoints = [self._progress]
+        while len(checkpoints) <= len(self._writes) + 1:
+            done = len(checkpoints) - 1
+            if not self._advance(done) and not self._retry_lazily(done, checkpoints):
                 return False
-            passed.append(self._at)
-        return not self._at.waiting and self._at.begun == len(self._looks)
+            checkpoints.append(self._progress)
+        return not self._progress.waiting and self._progress.begun == len(self._read_windows)
 
-    def _passes_otherwise(self, done: int, passed: list[_At]) -> bool:
-        """Go back, and come past this write in the other way."""
-        start = max(done - BACK, 0)
-        self._at, self._soon = passed[start], False
-        del passed[start + 1 :]
-        while len(passed) <= done and self._passes(len(passed) - 1):
-            passed.append(self._at)
-        came = len(passed) > done and self._passes(done)
-        self._soon = True
-        return came
+    def _retry_lazily(self, done: int, checkpoints: list[_Progress]) -> bool:
+        """Backtrack, and try to get past write number `done` with lazy placement."""
+        start = max(done - MAX_BACKTRACK_WRITES, 0)
+        self._progress, self._eager = checkpoints[start], False
+        del checkpoints[start + 1 :]
+        while len(checkpoints) <= done and self._advance(len(checkpoints) - 1):
+            checkpoints.append(self._progress)
+        succeeded = len(checkpoints) > done and self._advance(done)
+        self._eager = True
+        return succeeded
 
-    def _passes(self, done: int) -> bool:
-        """Put in all that belongs between the write before and this one, and this one."""
-        begun, waiting = self._at.begun, list(self._at.waiting)
-        while begun < len(self._looks) and self._looks[begun].after <= done:
-            waiting.append(self._looks[begun])
+    def _advance(self, done: int) -> bool:
+        """Place write number `done` and the calls that belong before it. Return whether that succeeded."""
+        begun, waiting = self._progress.begun, list(self._progress.waiting)
+        while begun < len(self._read_windows) and self._read_windows[begun].after <= done:
+            waiting.append(self._read_windows[begun])
             begun += 1
-        self._at = self._at._replace(waiting=tuple(waiting), begun=begun)
-        while self._put_in_some(done):
+        self._progress = self._progress._replace(waiting=tuple(waiting), begun=begun)
+        while self._place_reads(done):
             pass
-        if any(look.until <= done for look in self._at.waiting):
+        if any(read.until <= done for read in self._progress.waiting):
             return False
         if done == len(self._writes):
             return True
         write = self._writes[done]
-        return (self._put_in if write.response else self._put_in_help)(write.number, done)
+        return (self._place if write.acknowledged else self._place_enabling_write)(write.number, done)
 
-    def _put_in_some(self, done: int) -> bool:
-        """Put in those of the calls that look which fit here; whether there were any."""
-        left: list[_Between] = []
+    def _place_reads(self, done: int) -> bool:
+        """Place the waiting read-only calls that are legal here. Return whether there were any."""
+        left: list[_Window] = []
         first_s = math.inf
-        """When the first of those that are left had been completed: what was invoked later has to wait for it."""
-        for look in self._at.waiting:
-            call = self._part.calls[look.number]
-            at_any_price = self._soon or look.until <= done
-            if call.invoked_s <= first_s and self._put_in(look.number, done, at_any_price=at_any_price):
+        """The earliest completion of an unplaced call. Calls that were invoked later must wait."""
+        for read in self._progress.waiting:
+            call = self._part.calls[read.number]
+            force = self._eager or read.until <= done
+            if call.invoked_s <= first_s and self._place(read.number, done, force=force):
                 continue
-            left.append(look)
+            left.append(read)
             first_s = min(first_s, call.completed_s)
-        some = len(left) < len(self._at.waiting)
-        self._at = self._at._replace(waiting=tuple(left))
-        return some
+        placed_any = len(left) < len(self._progress.waiting)
+        self._progress = self._progress._replace(waiting=tuple(left))
+        return placed_any
 
-    def _put_in(self, number: int, done: int, *, at_any_price: bool = True) -> bool:
-        """Put in this call if it fits; at any price also with a write of unknown outcome before it."""
-        new = self._part.step(number, self._at.state)
+    def _place(self, number: int, done: int, *, force: bool = True) -> bool:
+        """Place the call if it is legal; with `force`, after a write of unknown outcome if necessary."""
+        new = self._part.step(number, self._progress.state)
         if new is ILLEGAL:
-            return at_any_price and self._put_in_help(number, done) and self._put_in(number, done, at_any_price=False)
-        self._at = self._at._replace(state=new)
+            return force and self._place_enabling_write(number, done) and self._place(number, done, force=False)
+        self._progress = self._progress._replace(state=new)
         return True
 
-    def _put_in_help(self, number: int, done: int) -> bool:
-        """Put in a write of unknown outcome after which this call fits, if there is one."""
-        step, at = self._part.step, self._at
-        for helper in self._helpers(number, done):
-            state = step(helper, at.state)
+    def _place_enabling_write(self, number: int, done: int) -> bool:
+        """Place a write of unknown outcome that makes the call legal, if there is one."""
+        step, progress = self._part.step, self._progress
+        for candidate in self._candidate_writes(number, done):
+            state = step(candidate, progress.state)
             if state is not ILLEGAL and step(number, state) is not ILLEGAL:
-                self._at = at._replace(state=state, used=at.used | self._part.bits[helper])
+                self._progress = progress._replace(state=state, used=progress.used | self._part.bits[candidate])
                 return True
         return False
 
-    def _helpers(self, before: int, done: int) -> Iterator[int]:
-        """Writes of unknown outcome that may come here, before this call. Of those that are wanted for the same the
-        one that was invoked first is as good as any."""
-        at, calls, bits = self._at, self._part.calls, self._part.bits
-        others = (look.number for look in at.waiting if look.number != before)
-        until_s = min(calls[each].completed_s for each in (before, *others))
-        for kind in self._wanted(at.state, calls[before]):
-            unused = (one for one in self._unknown.get(kind, ()) if not at.used & bits[one.number])
+    def _candidate_writes(self, before: int, done: int) -> Iterator[int]:
+        """Yield writes of unknown outcome that may precede the call. The earliest of each kind is enough."""
+        progress, calls, bits = self._progress, self._part.calls, self._part.bits
+        others = (read.number for read in progress.waiting if read.number != before)
+        until_s = min(calls[number].completed_s for number in (before, *others))
+        for kind in self._wanted(progress.state, calls[before]):
+            unused = (write for write in self._unknown.get(kind, ()) if not progress.used & bits[write.number])
             first = next(unused, None)
             if first is not None and first.after <= done and calls[first.number].invoked_s <= until_s:
                 yield first.number
 
 
-def _looks(
+def _read_windows(
     part: Part, model: Model, ranks: Sequence[int], numbers: Iterable[int], place: _Places
-) -> Sequence[_Between]:
-    """The calls that look, in the order in which they may be put in: each after the writes that it has seen, and after
-    whatever a call has seen that had been completed before it was asked for."""
+) -> Sequence[_Window]:
+    """Return the windows of the read-only calls, earliest first.
+
+    A call follows the writes that it observed, and those observed by calls that completed before its invocation.
+    """
     by_start = sorted(numbers, key=lambda number: part.calls[number].invoked_s)
     ended: list[tuple[float, int]] = []
     least = 0
-    found: list[_Between] = []
+    windows: list[_Window] = []
     for number in by_start:
         call = part.calls[number]
         while ended and ended[0][0] < call.invoked_s:
             least = max(least, heapq.heappop(ended)[1])
         after, until = place.of(call)
         seen = [bisect.bisect(ranks, rank) for rank in model.seen(call)]
-        found.append(_Between(number, max(after, least, *seen), until))
-        heapq.heappush(ended, (call.completed_s, found[-1].after))
-    return sorted(found, key=lambda look: look.after)
+        windows.append(_Window(number, max(after, least, *seen), until))
+        heapq.heappush(ended, (call.completed_s, windows[-1].after))
+    return sorted(windows, key=lambda read: read.after)
 
 
 class _Places:
-    """Where among writes in order a call may come."""
+    """The positions among ordered writes that real time allows for a call."""
 
     def __init__(self, writes: Sequence[_Write]) -> None:
         completed = sorted((write.completed_s, place) for place, write in enumerate(writes))
@@ -231,13 +231,13 @@ class _Places:
         self._first = list(_running(min, [place for _, place in reversed(invoked)], len(writes)))[::-1]
 
     def of(self, call: Call) -> tuple[int, int]:
-        """How many of the writes must come before it, and how many may."""
+        """Return how many writes must precede the call, and how many may."""
         after = self._last[bisect.bisect_left(self._completed_s, call.invoked_s)]
         return after, self._first[bisect.bisect_right(self._invoked_s, call.completed_s)]
 
 
-def _running(best: Callable[[int, int], int], values: Sequence[int], found: int) -> Iterator[int]:
-    yield found
+def _running(best: Callable[[int, int], int], values: Sequence[int], result: int) -> Iterator[int]:
+    yield result
     for value in values:
-        found = best(found, value)
-        yield found
+        result = best(result, value)
+        yield result

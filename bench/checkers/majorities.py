@@ -1,11 +1,11 @@
-"""When a majority was well, which is when something is owed in time.
+"""The intervals in which a majority was healthy, and liveness is therefore required.
 
-A node is well while it is up and no fault is in force on it, and two nodes hear each other while none is on the links
-between them. What a fault has made late is waited for. A majority is one of every configuration that any node holds, be
-it up or not: whichever of them is committed, these nodes can elect a leader under it, and commit. When the members
-change, the time of a majority begins anew.
+A node is healthy while it is up and has no active fault. Two nodes are connected while their links have none. An
+interval starts only after the delays from earlier faults have passed.
 
-As long as some of its nodes are still such a majority, its time runs on, whatever becomes of the others.
+The nodes must be a majority of every configuration held by any node, up or down, so that they can make progress
+whichever one is committed. An interval lasts while a subset of its nodes remains such a majority. A membership
+change starts a new interval.
 """
 
 from __future__ import annotations
@@ -21,16 +21,16 @@ from faults.links import CLIENT
 
 Nodes = frozenset[str]
 MOVED = "moved"
-"""Where a moved node is reached again, no record says."""
+"""A fault that never heals, because no record shows when a moved node is reachable again."""
 
 
 class Majority(NamedTuple):
     since_s: float
     until_s: float
     nodes: Nodes
-    """Those that were in it all the while."""
+    """The nodes that were healthy throughout."""
     reached: Nodes
-    """Those of them that clients reached all the while."""
+    """The subset that clients could reach throughout."""
 
     @property
     def lasted_s(self) -> float:
@@ -38,7 +38,7 @@ class Majority(NamedTuple):
 
 
 class Members(NamedTuple):
-    """A node holds a configuration from then on."""
+    """The configuration that a node holds from `at_s` on."""
 
     at_s: float
     node: str
@@ -47,47 +47,49 @@ class Members(NamedTuple):
 
 
 def majorities(evidence: Evidence) -> Iterator[Majority]:
-    """Each majority that was well, one after the other, up to the end of the story."""
-    end_s, known, found = end_of(evidence), _Known(evidence.traces), None
-    told = sorted(_told(evidence), key=lambda one: one.at_s)
-    for at_s, group in itertools.groupby(told, key=lambda one: one.at_s):
+    """Yield the healthy majorities in time order, up to the end of the scenario."""
+    end_s, cluster, current = end_of(evidence), _ClusterState(evidence.traces), None
+    events = sorted(_events(evidence), key=lambda event: event.at_s)
+    for at_s, group in itertools.groupby(events, key=lambda event: event.at_s):
         if at_s > end_s:
             break
         together = list(group)
-        changed = sum(map(known.take, together)) > 0
-        # A node that is killed and starts at once is as it was, and yet not undisturbed.
-        struck = {one.whom for one in together if isinstance(one, Change) and one.what}
-        rest = known.majority_of(found.nodes - struck) if found is not None and not changed else Nodes()
-        if found is not None and rest:
-            found = found._replace(nodes=rest, reached=known.reached(found.reached & rest))
+        changed = sum(map(cluster.apply, together)) > 0
+        # A node that is killed and restarts at the same instant still counts as disturbed.
+        disturbed = {event.whom for event in together if isinstance(event, Change) and event.what}
+        rest = cluster.majority_of(current.nodes - disturbed) if current is not None and not changed else Nodes()
+        if current is not None and rest:
+            current = current._replace(nodes=rest, reached=cluster.reached(current.reached & rest))
             continue
-        if found is not None:
-            yield found._replace(until_s=at_s)
-        nodes = known.majority_of(known.names)
-        found = Majority(known.settled_s(nodes, at_s), end_s, nodes, known.reached(nodes)) if nodes else None
-    if found is not None:
-        yield found
+        if current is not None:
+            yield current._replace(until_s=at_s)
+        nodes = cluster.majority_of(cluster.names)
+        current = Majority(cluster.settled_s(nodes, at_s), end_s, nodes, cluster.reached(nodes)) if nodes else None
+    if current is not None:
+        yield current
 
 
 def end_of(evidence: Evidence) -> float:
-    """The end of the story; without a record of that, of what is known."""
+    """Return when the scenario ended, or else the time of the last evidence."""
     over = (record["at_s"] for record in evidence.timeline if record["event"] == SCENARIO_END)
     last = (records[-1]["at_s"] for records in (evidence.timeline, *evidence.traces.values()) if records)
-    asked = (operation.completed_s for operation in evidence.history if math.isfinite(operation.completed_s))
-    return next(over, max(itertools.chain(last, asked), default=0.0))
+    completions = (operation.completed_s for operation in evidence.history if math.isfinite(operation.completed_s))
+    return next(over, max(itertools.chain(last, completions), default=0.0))
 
 
-def _told(evidence: Evidence) -> Iterator[Change | Members]:
+def _events(evidence: Evidence) -> Iterator[Change | Members]:
     yield from changes(evidence)
     for record in evidence.timeline:
         if record["event"] == "move":
             yield Change(record["at_s"], record["node"], MOVED, MOVED)
         elif record["event"] == "died":
-            # Who was found dead may have been so ever since it last wrote something.
-            wrote_s = [one["at_s"] for one in evidence.traces.get(record["node"], ()) if one["at_s"] <= record["at_s"]]
+            # The node may have been dead since its last trace record.
+            wrote_s = [
+                traced["at_s"] for traced in evidence.traces.get(record["node"], ()) if traced["at_s"] <= record["at_s"]
+            ]
             yield Change(wrote_s[-1] if wrote_s else 0.0, record["node"], DOWN, DOWN)
     if not any(record["event"] == "membership" for trace in evidence.traces.values() for record in trace):
-        yield from _said(evidence)
+        yield from _reported_members(evidence)
     for node, trace in evidence.traces.items():
         for record in trace:
             if record["event"] == "membership":
@@ -96,73 +98,78 @@ def _told(evidence: Evidence) -> Iterator[Change | Members]:
                 yield Change(record["at_s"], node, DOWN, DOWN)
 
 
-def _said(evidence: Evidence) -> Iterator[Members]:
-    """What nodes said when they were asked, where no trace tells it."""
+def _reported_members(evidence: Evidence) -> Iterator[Members]:
+    """Yield the configurations in polled statuses, for systems without traces."""
     for record in evidence.timeline:
         if record["event"] == STATUS:
             yield Members(record["at_s"], record["node"], Nodes(record["voters"]), Nodes(record["others"]))
 
 
-class _Known:
-    """What is known at an instant of the nodes, of the links, and of who belongs to the cluster."""
+class _ClusterState:
+    """The state of nodes, links and membership at one instant."""
 
     def __init__(self, nodes: Iterable[str]) -> None:
         self.names = Nodes(nodes)
-        self._troubles: dict[str, dict[str, str]] = {node: {DOWN: DOWN} for node in self.names}
-        """The faults that are in force, by node or link and by kind."""
+        self._faults: dict[str, dict[str, str]] = {node: {DOWN: DOWN} for node in self.names}
+        """Active faults by node or link, then by kind."""
         self._late_s: dict[str, float] = {}
-        """By how much those that have been in force together may make something late."""
+        """The total delay that overlapping faults may have caused."""
         self._settled_s: dict[str, float] = {}
-        """When the last of that is over, where nothing is in force any more."""
+        """When that delay has passed, for healed nodes and links."""
         self._members: dict[str, Members] = {}
 
-    def take(self, told: Change | Members) -> bool:
-        """Whether the members change."""
-        if isinstance(told, Members):
-            former, self._members[told.node] = self._members.get(told.node), told
-            return former is None or former[2:] != told[2:]
-        troubles = self._troubles.setdefault(told.whom, {})
-        if told.what:
-            troubles[told.kind] = told.what
-            self._late_s[told.whom] = self._late_s.get(told.whom, 0.0) + told.late_s
+    def apply(self, event: Change | Members) -> bool:
+        """Apply an event, and return whether it changes the membership."""
+        if isinstance(event, Members):
+            former, self._members[event.node] = self._members.get(event.node), event
+            return former is None or former[2:] != event[2:]
+        faults = self._faults.setdefault(event.whom, {})
+        if event.what:
+            faults[event.kind] = event.what
+            self._late_s[event.whom] = self._late_s.get(event.whom, 0.0) + event.late_s
             return False
-        for kind in [kind for kind in troubles if told.kind in (kind, ALL)]:
-            del troubles[kind]
-        if not troubles:
-            self._settled_s[told.whom] = told.at_s + self._late_s.pop(told.whom, 0.0)
+        for kind in [kind for kind in faults if event.kind in (kind, ALL)]:
+            del faults[kind]
+        if not faults:
+            self._settled_s[event.whom] = event.at_s + self._late_s.pop(event.whom, 0.0)
         return False
 
     def majority_of(self, names: Nodes) -> Nodes:
-        """The largest group of these in which all are well and hear one another, and which is a majority of every
-        configuration; empty if there is none, or if none of the group knows the members."""
-        troubled = {whom for whom, troubles in self._troubles.items() if troubles}
+        """Return the largest healthy, connected subset that is a majority of every configuration.
+
+        The result is empty if there is none, or if none of its nodes holds a configuration.
+        """
+        faulty = {target for target, faults in self._faults.items() if faults}
         voters = {members.voters for members in self._members.values()}
-        if not voters or any(self._is_anybody(whom) for whom in troubled):
+        if not voters or any(self._is_unknown_node(target) for target in faulty):
             return Nodes()
-        # In each group all are voters of every configuration, so its size says whether it is a majority.
-        least = max(map(len, voters)) // 2 + 1
-        apart = [Nodes(whom.split("->")) for whom in sorted(troubled) if "->" in whom]
-        group = _connected((names & Nodes.intersection(*voters)) - troubled, apart, least)
+        # Only voters of every configuration are considered, so size alone decides whether they are a majority.
+        quorum = max(map(len, voters)) // 2 + 1
+        disconnected = [Nodes(target.split("->")) for target in sorted(faulty) if "->" in target]
+        group = _connected((names & Nodes.intersection(*voters)) - faulty, disconnected, quorum)
         return group if group & self._members.keys() else Nodes()
 
     def settled_s(self, nodes: Nodes, at_s: float) -> float:
-        """When nothing is late any more at these nodes and between them, at the earliest from then on."""
-        within = [whom for whom in self._settled_s if self._is_anybody(whom) or nodes.issuperset(whom.split("->"))]
-        return max([at_s, *(self._settled_s[whom] for whom in within)])
+        """Return the first time from `at_s` on when no delay remains on or between these nodes."""
+        within = [
+            target
+            for target in self._settled_s
+            if self._is_unknown_node(target) or nodes.issuperset(target.split("->"))
+        ]
+        return max([at_s, *(self._settled_s[target] for target in within)])
 
     def reached(self, nodes: Nodes) -> Nodes:
-        return Nodes(node for node in nodes if not self._troubles.get(f"{CLIENT}->{node}"))
+        return Nodes(node for node in nodes if not self._faults.get(f"{CLIENT}->{node}"))
 
-    def _is_anybody(self, whom: str) -> bool:
-        """Whether it is not known which node that is."""
-        return "->" not in whom and whom not in self.names
+    def _is_unknown_node(self, target: str) -> bool:
+        return "->" not in target and target not in self.names
 
 
-def _connected(nodes: Nodes, apart: Iterable[Nodes], least: int) -> Nodes:
-    """The most of these among whom no two are `apart`; empty if they are fewer than `least`."""
-    if len(nodes) < least:
+def _connected(nodes: Nodes, disconnected: Iterable[Nodes], quorum: int) -> Nodes:
+    """Return the largest subset without a `disconnected` pair, or an empty set if it is below `quorum`."""
+    if len(nodes) < quorum:
         return Nodes()
-    within = [pair for pair in apart if pair <= nodes]
+    within = [pair for pair in disconnected if pair <= nodes]
     if not within:
         return nodes
-    return max((_connected(nodes - {end}, within, least) for end in sorted(within[0], reverse=True)), key=len)
+    return max((_connected(nodes - {end}, within, quorum) for end in sorted(within[0], reverse=True)), key=len)

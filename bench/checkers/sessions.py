@@ -1,12 +1,11 @@
-"""What several reads together promise, also where each of them may be old.
+"""Guarantees that hold even with stale reads: monotonic reads, atomic batch reads and exactly-once retries.
 
-A read that may be old shows what its node has applied. So whoever asks a node twice, one question after the other, is
-never shown an earlier state the second time, as long as that node has lived on; and what one read shows of several keys
-was there at one instant.
+A stale read returns the state that its node has applied. That state never goes back within one incarnation, and a
+batch read sees it at a single instant.
 
-Clients can see at which place in the log a read was answered, within bounds. An acknowledged write says where it
-stands, so a value was there from its write's index on, until the next acknowledged write of the key. That takes values
-that were written once; where that is not so, or where it is not known when a key was deleted, nothing is concluded.
+The value that a read returns bounds the log index it was served at: from the index of that value's write until the
+next acknowledged write of the key. A value that was written twice, or a key that may have been deleted, gives no
+bound.
 """
 
 from __future__ import annotations
@@ -18,20 +17,20 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from bench.checkers.clocks import fresh_reads
-from bench.checkers.fault_coverage import done_besides
-from bench.checkers.stable_storage import rests_on_stable_storage
+from bench.checkers.fault_coverage import duplicated_writes
+from bench.checkers.stable_storage import assumes_stable_storage
 from bench.core.evidence import STARTS, Evidence
 from bench.core.operations import Cas, Delete, Get, GetAll, Operation, Outcome, Put
 from bench.core.phrases import counted
 from bench.core.timeline import line
 from bench.core.verdict import Finding, Verdict
 
-STARTS_ANEW = ("kill", "died", "shut_down", "restart", "start")
-"""Records after which a node may show what is older than what it has shown."""
+RESTART_EVENTS = ("kill", "died", "shut_down", "restart", "start")
+"""Events after which a node may serve older data than before."""
 
 
 class Span(NamedTuple):
-    """The indexes of the log after which a key had a value, both included."""
+    """The inclusive range of log indexes at which a key may have had a value."""
 
     first: int
     last: float
@@ -41,7 +40,7 @@ ANY = Span(0, math.inf)
 
 
 class Read(NamedTuple):
-    """A read that was answered, and what of it was applied then."""
+    """A successful read, with the bounds that each key puts on the node's applied index."""
 
     operation: Operation
     spans: Mapping[str, Span]
@@ -55,61 +54,64 @@ class Read(NamedTuple):
         return min((span.last for span in self.spans.values()), default=math.inf)
 
 
-@rests_on_stable_storage
+@assumes_stable_storage
 def reads_never_go_back(evidence: Evidence) -> Finding:
-    """Of two reads that one node answered, one asked for after the other was answered, the later one shows no earlier
-    state, unless the node has started anew in between."""
+    """Check that successive reads from one incarnation of a node never return an older state."""
     check = "reads_never_go_back"
-    reads, lives = _reads(evidence), _lives(evidence)
-    asked = sorted(reads, key=lambda read: read.operation.invoked_s)
-    done = iter(sorted(reads, key=lambda read: read.operation.completed_s))
+    reads, incarnations = _reads(evidence), _incarnations(evidence)
+    by_invocation = sorted(reads, key=lambda read: read.operation.invoked_s)
+    by_completion = iter(sorted(reads, key=lambda read: read.operation.completed_s))
     newest: dict[tuple[str, int], Read] = {}
-    earlier = next(done, None)
-    for read in asked:
+    earlier = next(by_completion, None)
+    for read in by_invocation:
         while earlier is not None and earlier.operation.completed_s < read.operation.invoked_s:
-            life = lives.of(earlier.operation)
-            if life is not None and (life not in newest or newest[life].first < earlier.first):
-                newest[life] = earlier
-            earlier = next(done, None)
-        life = lives.of(read.operation)
-        former = newest.get(life) if life is not None else None
+            incarnation = incarnations.of(earlier.operation)
+            if incarnation is not None and (incarnation not in newest or newest[incarnation].first < earlier.first):
+                newest[incarnation] = earlier
+            earlier = next(by_completion, None)
+        incarnation = incarnations.of(read.operation)
+        former = newest.get(incarnation) if incarnation is not None else None
         if former is not None and read.last < former.first:
-            reason = f"{read.operation.node} had shown what stands at {former.first}, and then showed what ended "
-            reason += f"at {read.last:g}"
+            reason = f"{read.operation.node} returned a value written at index {former.first}, then one last valid "
+            reason += f"at index {read.last:g}"
             shown = (line(former.operation), line(read.operation))
             return Finding(check, Verdict.INVALID, reason, read.operation.completed_s, shown).about(
                 former.operation, read.operation
             )
-    return Finding(check, Verdict.VALID, f"{counted(len(reads), 'read')}, none older than one before at its node")
+    return Finding(check, Verdict.VALID, f"{counted(len(reads), 'read')}, monotonic on each node")
 
 
-@rests_on_stable_storage
+@assumes_stable_storage
 def batch_reads_are_atomic(evidence: Evidence) -> Finding:
-    """What a read shows of several keys was there at one instant: a batch is seen as a whole or not at all."""
+    """Check that each batch read returns values that existed together at one instant."""
     check = "batch_reads_are_atomic"
     reads = [read for read in _reads(evidence) if isinstance(read.operation.request, GetAll)]
     for read in reads:
         if read.first > read.last:
             newer = max(read.spans, key=lambda key: read.spans[key].first)
             older = min(read.spans, key=lambda key: read.spans[key].last)
-            reason = f"{read.operation.node} showed {newer} as it was written at {read.first}, and {older} as it was "
-            reason += f"no longer after {read.last:g}"
+            reason = f"{read.operation.node} returned {newer} as written at index {read.first}, but {older} as "
+            reason += f"last valid at index {read.last:g}"
             return Finding(check, Verdict.INVALID, reason, read.operation.completed_s, (line(read.operation),)).about(
                 read.operation
             )
-    return Finding(check, Verdict.VALID, f"{counted(len(reads), 'read')} of several keys, each of one instant")
+    return Finding(check, Verdict.VALID, f"{counted(len(reads), 'read')} of several keys, all atomic")
 
 
-@rests_on_stable_storage
+@assumes_stable_storage
 def retried_writes_take_effect_once(evidence: Evidence) -> Finding:
-    """A write that was asked for again, and says whose it is, took effect once (thesis 6.3): what it left is not seen
-    again once it was overwritten, and not at all if it was refused."""
+    """Check that a retried write with a request ID takes effect at most once (thesis 6.3).
+
+    Its value must not reappear after being overwritten, and must never appear if the write was refused.
+    """
     check = "retried_writes_take_effect_once"
-    writers = Counter((_key(part), _left(part)) for part in evidence.parts if not isinstance(part.request, Get))
+    writers = Counter(
+        (_key(part), _written_value(part)) for part in evidence.parts if not isinstance(part.request, Get)
+    )
     retried = {
-        (_key(part), _left(part)): part
+        (_key(part), _written_value(part)): part
         for part in evidence.parts
-        if len(part.tries) > 1 and part.decided and writers[_key(part), _left(part)] == 1
+        if len(part.tries) > 1 and part.decided and writers[_key(part), _written_value(part)] == 1
     }
     fresh = fresh_reads(evidence)
     overwritten = _Overwritten(evidence.parts)
@@ -118,18 +120,16 @@ def retried_writes_take_effect_once(evidence: Evidence) -> Finding:
             continue
         write = retried.get((read.request.key, read.value))
         if write is not None and (why := overwritten.why_not(write, read, fresh(read))):
-            reason = (
-                f"{read.request.key} = {read.value!r} was asked for {len(write.tries)} times, {why}, and was there at "
-            )
+            reason = f"{read.request.key} = {read.value!r} was sent {len(write.tries)} times, {why}, but was read at "
             reason += f"{read.completed_s:.4f}"
             return Finding(check, Verdict.INVALID, reason, read.completed_s, (line(write), line(read))).about(
                 write, read
             )
-    return Finding(check, Verdict.VALID, f"{counted(len(retried), 'retried write')}, none done twice")
+    return Finding(check, Verdict.VALID, f"{counted(len(retried), 'retried write')}, none applied twice")
 
 
 class _Overwritten:
-    """When what a write left was known to be overwritten."""
+    """The acknowledged writes by key, for finding overwritten values."""
 
     def __init__(self, parts: Iterable[Operation]) -> None:
         self._done: dict[str, list[Operation]] = defaultdict(list)
@@ -138,7 +138,7 @@ class _Overwritten:
                 self._done[_key(part)].append(part)
 
     def why_not(self, write: Operation, read: Operation, is_fresh: bool) -> str:
-        """Why the read must not show what the write left; empty if it may."""
+        """Return why the read must not see the write's value, or an empty string."""
         if write.outcome is Outcome.FAILED:
             return f"was refused ({write.reason})"
         later = [
@@ -148,11 +148,11 @@ class _Overwritten:
             and (other.modify_index or 0) > (write.modify_index or math.inf)
             and other.completed_s < read.invoked_s
         ]
-        return f"was overwritten by what stands at {later[0].modify_index}" if later else ""
+        return f"was overwritten at index {later[0].modify_index}" if later else ""
 
 
 class _Versions:
-    """Of one key: which value stood where."""
+    """The log indexes of one key's values."""
 
     def __init__(self) -> None:
         self._at: dict[str, set[int | None]] = defaultdict(set)
@@ -160,7 +160,7 @@ class _Versions:
         self._may_be_gone = False
 
     def add(self, value: str | None, index: int | None) -> None:
-        """A write that may have taken effect; `index` is None if nobody was told where it stands."""
+        """Record a write that may have taken effect. `index` is None if unknown."""
         if value is None:
             self._may_be_gone = True
         else:
@@ -171,10 +171,10 @@ class _Versions:
     def span(self, value: str | None) -> Span:
         if value is None:
             return ANY if self._may_be_gone else Span(0, self._before_next(0))
-        found = self._at.get(value, {None})
-        if len(found) > 1 or None in found:
+        indexes = self._at.get(value, {None})
+        if len(indexes) > 1 or None in indexes:
             return ANY
-        (index,) = found
+        (index,) = indexes
         assert index is not None
         return Span(index, self._before_next(index))
 
@@ -184,33 +184,33 @@ class _Versions:
 
 
 def _reads(evidence: Evidence) -> list[Read]:
-    """All reads that were answered, in the order of the history."""
-    besides = done_besides(evidence)
+    """Return the successful reads in history order."""
+    duplicated = duplicated_writes(evidence)
     versions: dict[str, _Versions] = defaultdict(_Versions)
     for part in evidence.parts:
         if not isinstance(part.request, Get):
-            for index in _indexes(part, besides(part)):
-                versions[_key(part)].add(_left(part), index)
+            for index in _indexes(part, duplicated(part)):
+                versions[_key(part)].add(_written_value(part), index)
     reads = [operation for operation in evidence.history if isinstance(operation.request, Get | GetAll)]
     return [
-        Read(read, {key: versions[key].span(value) for key, value in _found(read)})
+        Read(read, {key: versions[key].span(value) for key, value in _read_values(read)})
         for read in reads
         if read.outcome is Outcome.OK
     ]
 
 
-def _found(read: Operation) -> Iterator[tuple[str, str | None]]:
+def _read_values(read: Operation) -> Iterator[tuple[str, str | None]]:
     if isinstance(read.request, Get):
         yield read.request.key, read.value
     elif isinstance(read.request, GetAll):
         yield from ((key, read.values.get(key)) for key in read.request.keys)
 
 
-def _indexes(write: Operation, besides: bool) -> Iterator[int | None]:
-    """Where it stands, as far as it may stand anywhere."""
+def _indexes(write: Operation, duplicated: bool) -> Iterator[int | None]:
+    """Yield the log index of each possible effect of the write, or None if it is unknown."""
     if write.outcome is not Outcome.FAILED:
         yield write.modify_index if write.outcome is Outcome.OK else None
-    if besides:
+    if duplicated:
         yield None
 
 
@@ -219,18 +219,18 @@ def _key(part: Operation) -> str:
     return part.request.key
 
 
-def _left(write: Operation) -> str | None:
+def _written_value(write: Operation) -> str | None:
     return write.request.value if isinstance(write.request, Put | Cas) else None
 
 
-class _Lives:
-    """Which life of a node answered: nodes die, and are started anew."""
+class _Incarnations:
+    """The boundaries between the incarnations of each node."""
 
     def __init__(self, began_s: Mapping[str, Iterable[float]]) -> None:
         self._began_s = {node: sorted(times) for node, times in began_s.items()}
 
     def of(self, operation: Operation) -> tuple[str, int] | None:
-        """None if the node may have started anew while it was being asked."""
+        """Return the incarnation that served the operation, or None if the node may have restarted during it."""
         began_s = self._began_s.get(operation.node, [])
         before = bisect.bisect_right(began_s, operation.invoked_s)
         if before != bisect.bisect_right(began_s, operation.completed_s):
@@ -238,11 +238,11 @@ class _Lives:
         return operation.node, before
 
 
-def _lives(evidence: Evidence) -> _Lives:
+def _incarnations(evidence: Evidence) -> _Incarnations:
     began_s: dict[str, list[float]] = defaultdict(list)
     for record in evidence.timeline:
-        if record["event"] in STARTS_ANEW:
+        if record["event"] in RESTART_EVENTS:
             began_s[record["node"]].append(record["at_s"])
     for node, trace in evidence.traces.items():
         began_s[node] += [record["at_s"] for record in trace if record["event"] in STARTS]
-    return _Lives(began_s)
+    return _Incarnations(began_s)

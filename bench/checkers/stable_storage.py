@@ -1,7 +1,7 @@
-"""Whether every node kept what it had saved, on which Raft rests (Figure 2, persistent state).
+"""Raft's assumption that persisted state survives a restart (Figure 2, persistent state).
 
-A node that comes back with less than it had saved may vote twice in a term, and entries that it had acknowledged are on
-fewer disks than was counted. What looks like a broken promise after that is none of the nodes' fault.
+A node that loses persisted state may vote twice in a term or drop entries that it acknowledged. A violation after
+such a loss is not a bug in the node.
 """
 
 from __future__ import annotations
@@ -16,16 +16,15 @@ from bench.core.evidence import Evidence, Record
 from bench.core.verdict import Finding, Verdict
 
 DOWN = ("kill", "died", "shut_down")
-"""The events of the timeline after which a node is down."""
 
 
 class Loss(NamedTuple):
-    """A node came back with less than it had saved."""
+    """A restart with persisted state missing."""
 
     node: str
     at_s: float
     down_s: float
-    """Since when it had been down."""
+    """When the node went down."""
     how: str
 
     def __str__(self) -> str:
@@ -33,17 +32,17 @@ class Loss(NamedTuple):
 
 
 def losses(evidence: Evidence) -> Iterator[Loss]:
-    """Each time that a node came back with less than it had saved, in order."""
+    """Yield the restarts that lost persisted state, in time order."""
     down_s: dict[str, float] = {}
     for record in evidence.timeline:
         if record["event"] in DOWN:
             down_s[record["node"]] = record["at_s"]
-        elif record["event"] == "restart" and (how := _how(record)):
+        elif record["event"] == "restart" and (how := _describe_loss(record)):
             since_s = down_s.setdefault(record["node"], record["at_s"])
             yield Loss(record["node"], record["at_s"], since_s, how)
 
 
-def _how(record: Record) -> str:
+def _describe_loss(record: Record) -> str:
     if record.get("wipe"):
         return "with an empty disk"
     if record.get("older"):
@@ -52,21 +51,20 @@ def _how(record: Record) -> str:
 
 
 def excused(finding: Finding, evidence: Evidence) -> Finding:
-    """The finding; UNKNOWN where it says that a promise was broken after a node had forgotten what it had saved, or
-    does not say when."""
+    """Downgrade an INVALID finding to UNKNOWN if a node may have lost persisted state before the violation."""
     at_s = math.inf if finding.at_s is None else finding.at_s
-    lost = next((lost for lost in losses(evidence) if lost.down_s <= at_s), None)
-    if finding.verdict is not Verdict.INVALID or lost is None:
+    loss = next((loss for loss in losses(evidence) if loss.down_s <= at_s), None)
+    if finding.verdict is not Verdict.INVALID or loss is None:
         return finding
-    reason = f"{finding.reason}; but {lost}, and this rests on stable storage"
+    reason = f"{finding.reason}; but {loss}, and this check assumes stable storage"
     return replace(finding, verdict=Verdict.UNKNOWN, reason=reason)
 
 
-def rests_on_stable_storage(check: Callable[[Evidence], Finding]) -> Callable[[Evidence], Finding]:
-    """The same check, which convicts nobody of what a disk has forgotten."""
+def assumes_stable_storage(check: Callable[[Evidence], Finding]) -> Callable[[Evidence], Finding]:
+    """Make a check report UNKNOWN for violations that follow a loss of persisted state."""
 
     @functools.wraps(check)
-    def judged(evidence: Evidence) -> Finding:
+    def wrapper(evidence: Evidence) -> Finding:
         return excused(check(evidence), evidence)
 
-    return judged
+    return wrapper

@@ -1,20 +1,16 @@
-"""Raft's transitions as a specification: what a node may write down next, given what it and all others have shown.
+"""A specification of Raft's transitions, as rules over trace records.
 
-`RULES` has, for each event of a trace, the rules that a record of this event keeps; `FOLLOWS` has what is so from then
-on. A rule is Raft's and no habit of our own node: it allows whatever the paper, the thesis or the correction of 2015
-allow. It answers with the reason why a record is not allowed, or with nothing.
+`RULES` lists the rules for each event, and `UPDATES` the event's effect on the tracked state. The rules allow
+everything that the paper, the thesis and its 2015 correction allow, not only what the built-in node does. A rule
+returns why a record is illegal, or an empty string.
 
-What a rule may rest on
------------------------
-A node saves, then writes its trace, then acts. So a node that was killed may have saved what it never wrote down, but
-nobody can have heard of that; its next `start` says what was saved.
+A node persists, then traces, then acts. A killed node may have persisted state that it never traced, but no other
+node has seen that state, and its next `start` record reports it. So a rule may rely on:
 
-1. *What a node itself wrote*, in the order written. What lasts on its disk, it may not go back on. What it only had in
-   memory begins anew with `start`.
-2. *What others wrote* counts at any time: what is committed at one index is so for ever.
-3. *What others did not write* counts only where they would have: before they wrote something later (`Seen.was_heard`).
-   Whoever was never heard of again, or whose trace was read a little earlier, may have written more. And causes come
-   before effects only by clocks that nobody changed.
+* The node's own records, in order. Persistent state must survive a restart; volatile state resets at `start`.
+* The records of other nodes, at any time: a committed entry stays committed.
+* The absence of a record, only if that node traced something later (`ClusterState.traced_after`) and no clock rate
+  was changed. Otherwise its trace may be incomplete, or an effect may be dated before its cause.
 """
 
 from __future__ import annotations
@@ -28,15 +24,15 @@ from bench.core.evidence import Record
 from bench.core.phrases import listed
 
 FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER = "Follower", "PreCandidate", "Candidate", "Leader"
-START_ANEW = "start anew"
-"""The event of a start on a disk that has lost what it had; no node writes that."""
+START_AFTER_LOSS = "start anew"
+"""A synthetic event that replaces `start` after a loss of persisted state."""
 NEXT_ROLES: Mapping[str, frozenset[str]] = {
     FOLLOWER: frozenset((PRE_CANDIDATE, CANDIDATE)),
     PRE_CANDIDATE: frozenset((FOLLOWER, PRE_CANDIDATE, CANDIDATE)),
     CANDIDATE: frozenset((FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER)),
     LEADER: frozenset((FOLLOWER,)),
 }
-"""Figure 4, and who asks for pre-votes (thesis 9.6), which is a follower as far as anybody else can tell."""
+"""Figure 4, plus the pre-candidate (thesis 9.6), which looks like a follower to other nodes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,54 +50,52 @@ class Configuration:
 
 @dataclass(slots=True)
 class NodeState:
-    """What a node has shown of itself so far."""
+    """A node's state according to its trace so far."""
 
     node: str
     term: int = 0
     voted_for: str | None = None
-    """In its term."""
-    held: int = 0
-    """The last entry that it knew, in any of its lives, to be committed: its disk has all entries up to there."""
-    stood_in: int = 0
+    max_committed: int = 0
+    """The highest commit index of any incarnation. The node's disk must hold all entries up to it."""
+    candidate_term: int = 0
     """The term in which it last became a candidate."""
-    reign: int = 0
+    leader_term: int = 0
     """The term in which it last became leader."""
     role: str = FOLLOWER
     commit_index: int = 0
-    """0 until this incarnation says something else, as do the next three."""
+    """This and the next three fields reset to 0 on restart."""
     commit_term: int = 0
-    """The term of the entry there."""
     applied: int = 0
     snapshot: int = 0
     configuration: Configuration | None = None
-    """The one in force here; None as long as this incarnation has not said."""
+    """None until this incarnation traces a configuration."""
 
     @property
     def leads(self) -> bool:
-        return self.role == LEADER and self.reign == self.term
+        return self.role == LEADER and self.leader_term == self.term
 
 
 @dataclass(slots=True)
-class Seen:
-    """What all nodes together have shown so far."""
+class ClusterState:
+    """The cluster's state according to all traces so far."""
 
     last_s: Mapping[str, float] | None
-    """When each node wrote its last record; without the nodes whose silence proves nothing. None if records are checked
+    """The time of each node's last record, omitting nodes whose silence proves nothing. None if records are checked
     as they are written, so that none can be missing."""
     digests: dict[int, tuple[str, str]] = field(default_factory=dict)
-    """By index: the first node that applied the log up to there, and its digest."""
+    """Per index: the first node that applied the log up to there, and its digest."""
     votes: dict[tuple[int, str], set[str]] = field(default_factory=dict)
-    """Who voted in this term for this candidate."""
+    """Voters by term and candidate."""
     leaders: dict[int, str] = field(default_factory=dict)
-    response: dict[int, int] = field(default_factory=dict)
-    """How far the leader of each term had committed, at most."""
+    leader_commits: dict[int, int] = field(default_factory=dict)
+    """The leader's highest commit index, by term."""
     spans: dict[int, tuple[int, int]] = field(default_factory=dict)
     """The first and the last committed entry of each term."""
     configurations: dict[int, Configuration] = field(default_factory=dict)
-    """Those that are committed, by index."""
+    """Committed configurations by index."""
 
-    def was_heard(self, node: str, after_s: float) -> bool:
-        """Whether the node wrote something after this instant, so that all it had done before is known."""
+    def traced_after(self, node: str, after_s: float) -> bool:
+        """Return whether the node's trace continues past this time, and so is complete up to it."""
         return self.last_s is None or after_s < self.last_s.get(node, -math.inf)
 
 
@@ -110,24 +104,24 @@ def _names(nodes: Collection[str]) -> str:
 
 
 class Rule(NamedTuple):
-    """`why_not` says why a record is not allowed, in words that follow "although"; it says nothing of one that is."""
+    """A rule of Raft. `why_not` returns a clause to follow "although" for an illegal record, else an empty string."""
 
     name: str
     paper: str
     risk: str
-    """What may follow if it is broken, in a sentence; empty where that is nothing but the next broken rule."""
-    why_not: Callable[[NodeState, Record, Seen], str]
+    """The possible consequence of a violation, as a sentence. Empty if there is no direct one."""
+    why_not: Callable[[NodeState, Record, ClusterState], str]
 
 
 TWO_LEADERS = "One term may have two leaders, which commit different entries at one index."
 TWO_MAJORITIES = "Two majorities may share no node: each elects a leader, and the cluster becomes two."
-LOST = "A write that was acknowledged may be lost."
-APART = "Nodes may apply different entries at one index, and hold different data from then on."
-OLD_READS = "A leader that was replaced may answer reads with old values."
+LOST_WRITE = "A write that was acknowledged may be lost."
+DIVERGENCE = "Nodes may apply different entries at one index, and hold different data from then on."
+STALE_READS = "A leader that was replaced may answer reads with old values."
 
 
-def rule(paper: str, risk: str = "") -> Callable[[Callable[[NodeState, Record, Seen], str]], Rule]:
-    """Names where the rule is found, and what may follow if it is broken."""
+def rule(paper: str, risk: str = "") -> Callable[[Callable[[NodeState, Record, ClusterState], str]], Rule]:
+    """Turn a function into a `Rule`, given its source in the paper and the consequence of violating it."""
     return lambda why_not: Rule(why_not.__name__, paper, risk, why_not)
 
 
@@ -135,168 +129,169 @@ def rule(paper: str, risk: str = "") -> Callable[[Callable[[NodeState, Record, S
 
 
 @rule("§5.1", TWO_LEADERS)
-def terms_go_up(state: NodeState, record: Record, seen: Seen) -> str:
-    """A term that begins is a later one."""
+def term_increases(state: NodeState, record: Record, cluster: ClusterState) -> str:
+    """currentTerm increases monotonically."""
     return f"its term was {state.term} before" if record["term"] <= state.term else ""
 
 
 @rule("§5.1", TWO_LEADERS)
-def acts_in_its_term(state: NodeState, record: Record, seen: Seen) -> str:
-    """A node does everything in the term that it has entered last."""
+def acts_in_current_term(state: NodeState, record: Record, cluster: ClusterState) -> str:
+    """Every record carries the node's current term."""
     return f"its term is {state.term}" if record["term"] != state.term else ""
 
 
-# What a disk keeps
+# Persistent state
 
 
 @rule("Figure 2, persistent state", TWO_LEADERS)
-def terms_last(state: NodeState, record: Record, seen: Seen) -> str:
-    """currentTerm outlives a crash."""
+def term_is_persistent(state: NodeState, record: Record, cluster: ClusterState) -> str:
+    """currentTerm survives a crash."""
     return f"it was in term {state.term} before it was down" if record["term"] < state.term else ""
 
 
 @rule("Figure 2, persistent state", TWO_LEADERS)
-def votes_last(state: NodeState, record: Record, seen: Seen) -> str:
-    """votedFor outlives a crash. A vote that was never written down may have been saved; one written down was."""
+def vote_is_persistent(state: NodeState, record: Record, cluster: ClusterState) -> str:
+    """votedFor survives a crash. A traced vote was persisted; an untraced one may have been."""
     if record["term"] != state.term or state.voted_for in (None, record["voted_for"]):
         return ""
     return f"it had voted for {state.voted_for} in this term before it was down"
 
 
-@rule("Figure 2, persistent state", LOST)
-def logs_last(state: NodeState, record: Record, seen: Seen) -> str:
-    """What a node knew to be committed is in its log, or in the snapshot before it."""
-    if record["last_index"] >= state.held:
+@rule("Figure 2, persistent state", LOST_WRITE)
+def log_is_persistent(state: NodeState, record: Record, cluster: ClusterState) -> str:
+    """Committed entries survive a crash, in the log or in a snapshot."""
+    if record["last_index"] >= state.max_committed:
         return ""
-    return f"it had all entries up to {state.held} before it was down, and now has them up to {record['last_index']}"
+    before, now = state.max_committed, record["last_index"]
+    return f"it had all entries up to {before} before it was down, and now has them up to {now}"
 
 
 # Votes
 
 
 @rule("§5.2", TWO_LEADERS)
-def one_vote_in_a_term(state: NodeState, record: Record, seen: Seen) -> str:
-    """First come, first served."""
+def one_vote_per_term(state: NodeState, record: Record, cluster: ClusterState) -> str:
+    """A node votes for at most one candidate per term."""
     if state.voted_for in (None, record["candidate"]):
         return ""
     return f"it had voted for {state.voted_for} in this term"
 
 
 @rule("§5.2", TWO_LEADERS)
-def votes_are_asked_for(state: NodeState, record: Record, seen: Seen) -> str:
-    """Who asks for a vote has voted for itself before."""
+def vote_requires_candidate(state: NodeState, record: Record, cluster: ClusterState) -> str:
+    """A vote goes only to a candidate that has already voted for itself."""
     term, candidate = record["term"], record["candidate"]
-    if candidate == state.node or candidate in seen.votes.get((term, candidate), ()):
+    if candidate == state.node or candidate in cluster.votes.get((term, candidate), ()):
         return ""
-    return f"{candidate} has not stood in this term" if seen.was_heard(candidate, record["at_s"]) else ""
+    return f"{candidate} was not a candidate in this term" if cluster.traced_after(candidate, record["at_s"]) else ""
 
 
 # Roles
 
 
 @rule("Figure 4")
-def roles_follow(state: NodeState, record: Record, seen: Seen) -> str:
-    """Only a candidate becomes leader, and a leader becomes a follower first."""
+def role_transition_is_legal(state: NodeState, record: Record, cluster: ClusterState) -> str:
+    """Only a candidate becomes leader, and a leader can only become a follower."""
     return "" if record["role"] in NEXT_ROLES[state.role] else f"it was {state.role} before"
 
 
 @rule("§5.2", TWO_LEADERS)
-def candidates_vote_for_themselves(state: NodeState, record: Record, seen: Seen) -> str:
-    """In the term in which they stand, and would lead."""
+def candidates_vote_for_themselves(state: NodeState, record: Record, cluster: ClusterState) -> str:
+    """A candidate or leader has voted for itself in its term."""
     if record["role"] not in (CANDIDATE, LEADER) or state.voted_for == state.node:
         return ""
     return f"it has voted for {state.voted_for or 'nobody'} in this term"
 
 
 @rule("§5.2", TWO_LEADERS)
-def elections_begin_a_term(state: NodeState, record: Record, seen: Seen) -> str:
+def election_increments_term(state: NodeState, record: Record, cluster: ClusterState) -> str:
     """To begin an election, a follower increments its current term."""
-    again = record["role"] == CANDIDATE and state.stood_in == record["term"]
-    return "it has stood in this term before" if again else ""
+    again = record["role"] == CANDIDATE and state.candidate_term == record["term"]
+    return "it was already a candidate in this term" if again else ""
 
 
 @rule("§5.2, Election Safety", TWO_LEADERS)
-def one_leader_in_a_term(state: NodeState, record: Record, seen: Seen) -> str:
+def election_safety(state: NodeState, record: Record, cluster: ClusterState) -> str:
     """At most one leader can be elected in a given term."""
-    leader = seen.leaders.get(record["term"], state.node)
+    leader = cluster.leaders.get(record["term"], state.node)
     return f"{leader} leads in this term" if record["role"] == LEADER and leader != state.node else ""
 
 
 @rule("§5.2", TWO_LEADERS)
-def majorities_elect(state: NodeState, record: Record, seen: Seen) -> str:
-    """A leader has the votes of a majority of its configuration's voters. Of whoever was not heard of since, nobody
-    knows."""
+def election_requires_majority(state: NodeState, record: Record, cluster: ClusterState) -> str:
+    """A leader has the votes of a majority. A voter whose trace ends earlier may have voted for it."""
     if record["role"] != LEADER or state.configuration is None:
         return ""
-    voters, votes = state.configuration.voters, seen.votes.get((record["term"], state.node), set())
-    refused = {voter for voter in voters - votes if seen.was_heard(voter, record["at_s"])}
+    voters, votes = state.configuration.voters, cluster.votes.get((record["term"], state.node), set())
+    refused = {voter for voter in voters - votes if cluster.traced_after(voter, record["at_s"])}
     if len(voters - refused) >= state.configuration.majority:
         return ""
     return f"of the voters {_names(voters)} only {_names(voters & votes)} voted for it"
 
 
 @rule("thesis 4.2.2", TWO_MAJORITIES)
-def voters_lead(state: NodeState, record: Record, seen: Seen) -> str:
-    """Who is no voter may still be elected, as long as its log has a change of members that is not known to be
-    committed: it may be needed to commit that."""
+def leader_is_voter(state: NodeState, record: Record, cluster: ClusterState) -> str:
+    """A non-voter may be elected only while its configuration is uncommitted: it may be needed to commit it."""
     known = state.configuration
     if record["role"] != LEADER or known is None or state.node in known.voters or known.index > state.commit_index:
         return ""
-    return f"it is no voter of the configuration at {known.index}, which is committed"
+    return f"it is not a voter in the configuration at {known.index}, which is committed"
 
 
-@rule("thesis 6.3", OLD_READS)
-def leaders_hold_leases(state: NodeState, record: Record, seen: Seen) -> str:
+@rule("thesis 6.3", STALE_READS)
+def only_leader_holds_lease(state: NodeState, record: Record, cluster: ClusterState) -> str:
     return "" if state.leads else "it does not lead in this term"
 
 
 @rule("thesis 3.10")
-def leaders_hand_over(state: NodeState, record: Record, seen: Seen) -> str:
-    """Only who led the term may have another stand for election at once."""
-    return "" if state.reign == record["term"] else "it has not led in this term"
+def only_leader_transfers(state: NodeState, record: Record, cluster: ClusterState) -> str:
+    """Only the leader of a term may transfer leadership."""
+    return "" if state.leader_term == record["term"] else "it has not led in this term"
 
 
 # Commits
 
 
 @rule("Figure 2, volatile state")
-def commits_go_up(state: NodeState, record: Record, seen: Seen) -> str:
+def commit_index_is_monotonic(state: NodeState, record: Record, cluster: ClusterState) -> str:
     """commitIndex increases monotonically."""
     return f"it had committed up to {state.commit_index}" if record["commit_index"] < state.commit_index else ""
 
 
 @rule("§5.3")
-def entries_are_of_the_past(state: NodeState, record: Record, seen: Seen) -> str:
-    """An entry has the term in which its leader got it."""
+def no_entry_from_future_term(state: NodeState, record: Record, cluster: ClusterState) -> str:
+    """An entry's term is at most the node's current term."""
     return "the entry is of a later term" if record["entry_term"] > record["term"] else ""
 
 
-@rule("§5.4.2, Figure 8", LOST)
-def leaders_count_their_own(state: NodeState, record: Record, seen: Seen) -> str:
-    """Only an entry of the leader's own term is committed by counting."""
+@rule("§5.4.2, Figure 8", LOST_WRITE)
+def leader_commits_current_term(state: NodeState, record: Record, cluster: ClusterState) -> str:
+    """A leader commits only entries of its own term by counting replicas."""
     counts = state.leads and record["entry_term"] != record["term"]
     return "it leads, and the entry is not of its own term" if counts else ""
 
 
-@rule("Figure 2, AppendEntries step 5", APART)
-def leaders_commit_first(state: NodeState, record: Record, seen: Seen) -> str:
-    """Whoever does not lead commits no more than its leader has."""
+@rule("Figure 2, AppendEntries step 5", DIVERGENCE)
+def follower_commit_trails_leader(state: NodeState, record: Record, cluster: ClusterState) -> str:
+    """A follower's commit index never exceeds its leader's."""
     term, index = record["term"], record["commit_index"]
-    leader, told = seen.leaders.get(term), seen.response.get(term, 0)
-    if state.leads or leader is None or index <= told or not seen.was_heard(leader, record["at_s"]):
+    leader, leader_commit = cluster.leaders.get(term), cluster.leader_commits.get(term, 0)
+    if state.leads or leader is None or index <= leader_commit or not cluster.traced_after(leader, record["at_s"]):
         return ""
-    return f"{leader}, which leads in this term, had committed only up to {told}"
+    return f"{leader}, which leads in this term, had committed only up to {leader_commit}"
 
 
-@rule("§5.4.3, State Machine Safety, Leader Completeness", APART)
-def one_log_is_committed(state: NodeState, record: Record, seen: Seen) -> str:
-    """What is committed is one log, for ever and for all, and terms in a log never go down. So at one index there is
-    one term, and what a leader adds comes after all that was committed in earlier terms."""
+@rule("§5.4.3, State Machine Safety, Leader Completeness", DIVERGENCE)
+def committed_entries_agree(state: NodeState, record: Record, cluster: ClusterState) -> str:
+    """All committed entries form one log whose terms never decrease.
+
+    So each index has one term, and a leader's entries follow everything committed in earlier terms.
+    """
     index, term = record["commit_index"], record["entry_term"]
-    first, last = seen.spans.get(term, (math.inf, -math.inf))
+    first, last = cluster.spans.get(term, (math.inf, -math.inf))
     if first <= index <= last:
         return ""
-    for other, (lowest, highest) in seen.spans.items():
+    for other, (lowest, highest) in cluster.spans.items():
         if (other < term and index <= highest) or (other > term and index >= lowest):
             return f"entries {lowest} to {highest} of term {other} are committed"
     return ""
@@ -305,47 +300,47 @@ def one_log_is_committed(state: NodeState, record: Record, seen: Seen) -> str:
 # The state machine and its snapshots
 
 
-@rule("§5.3", APART)
-def only_what_is_committed_is_applied(state: NodeState, record: Record, seen: Seen) -> str:
-    """lastApplied stays behind commitIndex. A node that starts has what its snapshot had, and says nothing of it."""
+@rule("§5.3", DIVERGENCE)
+def applies_only_committed(state: NodeState, record: Record, cluster: ClusterState) -> str:
+    """lastApplied never exceeds commitIndex, except that a starting node applies its snapshot without a commit."""
     beyond = record["index"] > state.commit_index > 0
     return f"it has committed only up to {state.commit_index}" if beyond else ""
 
 
-@rule("Figure 2, volatile state", APART)
-def applying_goes_up(state: NodeState, record: Record, seen: Seen) -> str:
+@rule("Figure 2, volatile state", DIVERGENCE)
+def last_applied_is_monotonic(state: NodeState, record: Record, cluster: ClusterState) -> str:
     """lastApplied increases monotonically."""
     return f"it had applied up to {state.applied}" if record["index"] < state.applied else ""
 
 
-@rule("§5.4.3, State Machine Safety", APART)
-def logs_agree(state: NodeState, record: Record, seen: Seen) -> str:
+@rule("§5.4.3, State Machine Safety", DIVERGENCE)
+def state_machine_safety(state: NodeState, record: Record, cluster: ClusterState) -> str:
     """Nodes that have applied the log up to the same index have the same digest, which chains all those entries."""
-    node, digest = seen.digests.get(record["index"], (state.node, record["digest"]))
+    node, digest = cluster.digests.get(record["index"], (state.node, record["digest"]))
     return f"{node} had applied a different log up to there" if digest != record["digest"] else ""
 
 
-@rule("§7", APART)
-def snapshots_are_of_what_is_applied(state: NodeState, record: Record, seen: Seen) -> str:
+@rule("§7", DIVERGENCE)
+def snapshots_only_applied(state: NodeState, record: Record, cluster: ClusterState) -> str:
     return f"it has applied only up to {state.applied}" if record["index"] > state.applied else ""
 
 
 @rule("§7")
-def snapshots_are_newer(state: NodeState, record: Record, seen: Seen) -> str:
+def snapshot_index_is_monotonic(state: NodeState, record: Record, cluster: ClusterState) -> str:
     return f"it had a snapshot of {state.snapshot}" if record["index"] < state.snapshot else ""
 
 
-@rule("Figure 13, step 6", LOST)
-def old_snapshots_are_not_installed(state: NodeState, record: Record, seen: Seen) -> str:
-    """A snapshot of less than is known here to be committed would take committed entries away."""
+@rule("Figure 13, step 6", LOST_WRITE)
+def old_snapshots_are_not_installed(state: NodeState, record: Record, cluster: ClusterState) -> str:
+    """Installing a snapshot behind the commit index would discard committed entries."""
     return f"it had committed up to {state.commit_index}" if record["index"] < state.commit_index else ""
 
 
 # Membership
 
 
-@rule("§5.3, Leader Append-Only", LOST)
-def leaders_only_append(state: NodeState, record: Record, seen: Seen) -> str:
+@rule("§5.3, Leader Append-Only", LOST_WRITE)
+def leader_append_only(state: NodeState, record: Record, cluster: ClusterState) -> str:
     """A leader never takes a configuration out of its log."""
     known = state.configuration
     back = state.leads and known is not None and record["index"] <= known.index
@@ -353,7 +348,7 @@ def leaders_only_append(state: NodeState, record: Record, seen: Seen) -> str:
 
 
 @rule("thesis 4.1", TWO_MAJORITIES)
-def members_change_one_by_one(state: NodeState, record: Record, seen: Seen) -> str:
+def single_server_change(state: NodeState, record: Record, cluster: ClusterState) -> str:
     """A leader adds or removes one voter, so that any two majorities share a member."""
     if not state.leads or state.configuration is None:
         return ""
@@ -362,7 +357,7 @@ def members_change_one_by_one(state: NodeState, record: Record, seen: Seen) -> s
 
 
 @rule("thesis 4.1", TWO_MAJORITIES)
-def changes_wait_for_the_last(state: NodeState, record: Record, seen: Seen) -> str:
+def one_config_change_at_a_time(state: NodeState, record: Record, cluster: ClusterState) -> str:
     """A leader begins no change before the last one is committed."""
     known = state.configuration
     early = state.leads and known is not None and known.index > state.commit_index
@@ -370,145 +365,145 @@ def changes_wait_for_the_last(state: NodeState, record: Record, seen: Seen) -> s
 
 
 @rule("thesis 4.1, as corrected in 2015", TWO_MAJORITIES)
-def changes_wait_for_the_term(state: NodeState, record: Record, seen: Seen) -> str:
+def config_change_needs_commit_in_term(state: NodeState, record: Record, cluster: ClusterState) -> str:
     """A leader begins no change before it has committed an entry of its own term."""
     early = state.leads and state.commit_term != state.term
     return "it had not committed anything in this term yet" if early else ""
 
 
 @rule("thesis 4.1, State Machine Safety", TWO_MAJORITIES)
-def configurations_agree(state: NodeState, record: Record, seen: Seen) -> str:
-    """A configuration is an entry of the log: once it is committed, all have the same at its index."""
-    found = _configuration(state, record)
-    if found is None or found.index > record.get("commit_index", state.commit_index):
+def configurations_agree(state: NodeState, record: Record, cluster: ClusterState) -> str:
+    """All nodes have the same committed configuration at the same index."""
+    current = _configuration(state, record)
+    if current is None or current.index > record.get("commit_index", state.commit_index):
         return ""
-    known = seen.configurations.get(found.index, found)
-    if found == known:
+    known = cluster.configurations.get(current.index, current)
+    if current == known:
         return ""
-    return f"by entry {known.index} {_names(known.voters)} vote elsewhere, and {_names(found.voters)} here"
+    return f"by entry {known.index} {_names(known.voters)} vote elsewhere, and {_names(current.voters)} here"
 
 
 def _configuration(state: NodeState, record: Record) -> Configuration | None:
-    """The one that is in force once this is written."""
+    """Return the node's configuration after this record."""
     if record["event"] != "membership":
         return state.configuration
     return Configuration(record["index"], frozenset(record["voters"]), frozenset(record["others"]))
 
 
 RULES: Mapping[str, tuple[Rule, ...]] = {
-    "start": (terms_last, votes_last, logs_last),
-    "term": (terms_go_up,),
-    "vote": (acts_in_its_term, one_vote_in_a_term, votes_are_asked_for),
+    "start": (term_is_persistent, vote_is_persistent, log_is_persistent),
+    "term": (term_increases,),
+    "vote": (acts_in_current_term, one_vote_per_term, vote_requires_candidate),
     "role": (
-        acts_in_its_term,
-        roles_follow,
-        elections_begin_a_term,
+        acts_in_current_term,
+        role_transition_is_legal,
+        election_increments_term,
         candidates_vote_for_themselves,
-        one_leader_in_a_term,
-        majorities_elect,
-        voters_lead,
+        election_safety,
+        election_requires_majority,
+        leader_is_voter,
     ),
-    "lease": (acts_in_its_term, leaders_hold_leases),
-    "transfer": (acts_in_its_term, leaders_hand_over),
+    "lease": (acts_in_current_term, only_leader_holds_lease),
+    "transfer": (acts_in_current_term, only_leader_transfers),
     "commit": (
-        acts_in_its_term,
-        commits_go_up,
-        entries_are_of_the_past,
-        leaders_count_their_own,
-        one_log_is_committed,
-        leaders_commit_first,
+        acts_in_current_term,
+        commit_index_is_monotonic,
+        no_entry_from_future_term,
+        leader_commits_current_term,
+        committed_entries_agree,
+        follower_commit_trails_leader,
         configurations_agree,
     ),
-    "applied": (acts_in_its_term, only_what_is_committed_is_applied, applying_goes_up, logs_agree),
+    "applied": (acts_in_current_term, applies_only_committed, last_applied_is_monotonic, state_machine_safety),
     "membership": (
-        acts_in_its_term,
-        leaders_only_append,
-        changes_wait_for_the_last,
-        changes_wait_for_the_term,
-        members_change_one_by_one,
+        acts_in_current_term,
+        leader_append_only,
+        one_config_change_at_a_time,
+        config_change_needs_commit_in_term,
+        single_server_change,
         configurations_agree,
     ),
-    "snapshot_taken": (acts_in_its_term, snapshots_are_of_what_is_applied, snapshots_are_newer),
-    "snapshot_installed": (acts_in_its_term, old_snapshots_are_not_installed, snapshots_are_newer),
+    "snapshot_taken": (acts_in_current_term, snapshots_only_applied, snapshot_index_is_monotonic),
+    "snapshot_installed": (acts_in_current_term, old_snapshots_are_not_installed, snapshot_index_is_monotonic),
 }
-"""An event that is not here is allowed at any time. So is `stop`, which is written before what else its round did."""
+"""Unlisted events are always legal. This includes `stop`, which is traced before the other records of its round."""
 BY_NAME: Mapping[str, Rule] = {rule.name: rule for rules in RULES.values() for rule in rules}
 
 
-# What is so from then on
+# State updates
 
 
-def _starts(state: NodeState, record: Record, seen: Seen) -> None:
-    """The volatile state of Figure 2 begins anew."""
+def _on_start(state: NodeState, record: Record, cluster: ClusterState) -> None:
+    """Load the persistent state and reset the volatile state (Figure 2)."""
     state.term, state.voted_for, state.role = record["term"], record["voted_for"], FOLLOWER
     state.commit_index = state.commit_term = state.applied = state.snapshot = 0
     state.configuration = None
     if state.voted_for is not None:
-        seen.votes.setdefault((state.term, state.voted_for), set()).add(state.node)
+        cluster.votes.setdefault((state.term, state.voted_for), set()).add(state.node)
 
 
-def _enters_term(state: NodeState, record: Record, seen: Seen) -> None:
+def _on_term(state: NodeState, record: Record, cluster: ClusterState) -> None:
     state.term, state.voted_for = record["term"], None
 
 
-def _votes(state: NodeState, record: Record, seen: Seen) -> None:
+def _on_vote(state: NodeState, record: Record, cluster: ClusterState) -> None:
     state.voted_for = record["candidate"]
-    seen.votes.setdefault((state.term, record["candidate"]), set()).add(state.node)
+    cluster.votes.setdefault((state.term, record["candidate"]), set()).add(state.node)
 
 
-def _takes_role(state: NodeState, record: Record, seen: Seen) -> None:
+def _on_role(state: NodeState, record: Record, cluster: ClusterState) -> None:
     state.role = record["role"]
     if state.role == CANDIDATE:
-        state.stood_in = state.term
+        state.candidate_term = state.term
     elif state.role == LEADER:
-        state.reign = state.term
-        seen.leaders[state.term] = state.node
-        seen.response[state.term] = state.commit_index
+        state.leader_term = state.term
+        cluster.leaders[state.term] = state.node
+        cluster.leader_commits[state.term] = state.commit_index
 
 
-def _commits(state: NodeState, record: Record, seen: Seen) -> None:
+def _on_commit(state: NodeState, record: Record, cluster: ClusterState) -> None:
     index, term = record["commit_index"], record["entry_term"]
-    state.commit_index, state.commit_term, state.held = index, term, max(state.held, index)
-    first, last = seen.spans.get(term, (index, index))
-    seen.spans[term] = min(first, index), max(last, index)
+    state.commit_index, state.commit_term, state.max_committed = index, term, max(state.max_committed, index)
+    first, last = cluster.spans.get(term, (index, index))
+    cluster.spans[term] = min(first, index), max(last, index)
     if state.leads:
-        seen.response[state.term] = index
-    _notes_configuration(state, seen)
+        cluster.leader_commits[state.term] = index
+    _record_configuration(state, cluster)
 
 
-def _applies(state: NodeState, record: Record, seen: Seen) -> None:
-    """The first thing that a node that starts has applied is its snapshot."""
+def _on_applied(state: NodeState, record: Record, cluster: ClusterState) -> None:
+    """Track the applied index. After a start, the first one is that of the snapshot."""
     state.applied = record["index"]
-    seen.digests.setdefault(state.applied, (state.node, record["digest"]))
+    cluster.digests.setdefault(state.applied, (state.node, record["digest"]))
     if not state.commit_index:
         state.commit_index = state.snapshot = record["index"]
-        state.held = max(state.held, state.commit_index)
+        state.max_committed = max(state.max_committed, state.commit_index)
 
 
-def _changes_members(state: NodeState, record: Record, seen: Seen) -> None:
+def _on_membership(state: NodeState, record: Record, cluster: ClusterState) -> None:
     state.configuration = _configuration(state, record)
-    _notes_configuration(state, seen)
+    _record_configuration(state, cluster)
 
 
-def _notes_configuration(state: NodeState, seen: Seen) -> None:
-    found = state.configuration
-    if found is not None and found.index <= state.commit_index:
-        seen.configurations[found.index] = found
+def _record_configuration(state: NodeState, cluster: ClusterState) -> None:
+    current = state.configuration
+    if current is not None and current.index <= state.commit_index:
+        cluster.configurations[current.index] = current
 
 
-def _has_snapshot(state: NodeState, record: Record, seen: Seen) -> None:
+def _on_snapshot(state: NodeState, record: Record, cluster: ClusterState) -> None:
     state.snapshot = record["index"]
 
 
-FOLLOWS: Mapping[str, Callable[[NodeState, Record, Seen], None]] = {
-    "start": _starts,
-    START_ANEW: _starts,
-    "term": _enters_term,
-    "vote": _votes,
-    "role": _takes_role,
-    "commit": _commits,
-    "applied": _applies,
-    "membership": _changes_members,
-    "snapshot_taken": _has_snapshot,
-    "snapshot_installed": _has_snapshot,
+UPDATES: Mapping[str, Callable[[NodeState, Record, ClusterState], None]] = {
+    "start": _on_start,
+    START_AFTER_LOSS: _on_start,
+    "term": _on_term,
+    "vote": _on_vote,
+    "role": _on_role,
+    "commit": _on_commit,
+    "applied": _on_applied,
+    "membership": _on_membership,
+    "snapshot_taken": _on_snapshot,
+    "snapshot_installed": _on_snapshot,
 }

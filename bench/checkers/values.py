@@ -15,8 +15,7 @@ from bench.core.operations import Item
 
 
 class Symbol(str):
-    """A keyword, a symbol, a character, or anything else that Python has no type for, as its text: `:a`, `1/2`,
-    `#inst "2026"`. It equals no string."""
+    """The text of an EDN value without a Python type, such as `:a`, `1/2` or `#inst "2026"`. Never equals a `str`."""
 
     __slots__ = ()
     __hash__ = str.__hash__
@@ -30,7 +29,7 @@ class Symbol(str):
 
 
 class Double(float):
-    """A number with a point, which equals no integer."""
+    """A float that never equals an integer."""
 
     __slots__ = ()
     __hash__ = float.__hash__
@@ -41,7 +40,7 @@ class Double(float):
 
 
 class Boolean:
-    """It equals Python's `True` or `False`, and no number."""
+    """A boolean that equals `True` or `False`, but never a number."""
 
     __slots__ = ("_is_true",)
 
@@ -62,7 +61,7 @@ class Boolean:
 
 
 class Map(dict[Any, Any]):
-    """A map, which nobody changes."""
+    """A hashable map. It must not be modified."""
 
     __slots__ = ()
 
@@ -71,7 +70,7 @@ class Map(dict[Any, Any]):
 
 
 def text(value: Any) -> str:
-    """The value as EDN; what EDN does not know, as Python shows it."""
+    """Format a value as EDN, falling back to `repr`."""
     if value is None or isinstance(value, bool):
         return {None: "nil", True: "true", False: "false"}[value]
     if type(value) is str:
@@ -79,7 +78,7 @@ def text(value: Any) -> str:
     if isinstance(value, Item):
         return text((value.key, value.value, value.expected_index))
     if isinstance(value, Mapping):
-        return f"{{{', '.join(sorted(f'{text(key)} {text(each)}' for key, each in value.items()))}}}"
+        return f"{{{', '.join(sorted(f'{text(key)} {text(item)}' for key, item in value.items()))}}}"
     if isinstance(value, frozenset | set):
         return f"#{{{' '.join(sorted(map(text, value)))}}}"
     if type(value) in (tuple, list):

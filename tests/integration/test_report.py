@@ -61,7 +61,7 @@ def eventually(page: Chrome, condition: Callable[[], bool]) -> None:
 def test_report_opens_with_violation_in_view(report: Chrome) -> None:
     assert in_view(report, ".findings a")
     assert in_view(report, ".axis .pin")
-    assert 'it could have been told "24.1"' in find(report, ".axis .words").text
+    assert 'it could have returned "24.1"' in find(report, ".axis .words").text
     assert errors(report) == []
 
 

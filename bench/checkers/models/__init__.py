@@ -1,8 +1,7 @@
-"""What a sequential object does, as values: the models against which histories are judged. Pure.
+"""Sequential specifications that histories are checked against.
 
-A model says what one copy of the object would do if clients asked it one after the other: a state to begin with, and
-`step`, which gives the state after a call, or ILLEGAL where the object could not have told the client that. So a model
-of one's own is a function and a line:
+A model has an initial state and a `step` function, which returns the state after a call, or ILLEGAL if the call's
+response is impossible. For example:
 
     def step(state, call):
         match call.function:
@@ -14,18 +13,17 @@ of one's own is a function and a line:
 
     stack = Model("stack", (), step)
 
-States are compared and remembered, so they are hashable and never changed in place. Of a call that is not `known`
-nobody was told what came of it: it may have taken effect, or may yet, or never will. `step` says what its effect would
-be, and ILLEGAL if it could have none; it must not look at `told` then.
+States must be hashable and immutable. If `call.known` is false, the outcome is unknown: `step` must ignore
+`call.response` and return the effect that the call would have, or ILLEGAL if it could have none.
 
-Values of a history compare by kind: `1` equals neither `1.0` nor `true`. Those of EDN that Python has no type for are
-`bench.checkers.values.Symbol`: a keyword is `Symbol(":a")`. What is true equals `True`, but is not the same object.
+Values compare by type: `1` equals neither `1.0` nor `true`. An EDN keyword is `bench.checkers.values.Symbol(":a")`.
+EDN's `true` equals `True` but is not the same object.
 
-`simple` has objects with one value for each key, and `keys` the store of keys that our node is.
+A history is linearizable if the part for each object is (Herlihy and Wing, 1990). A model's `partition` splits the
+calls by object, which makes the check much faster.
 
-Linearizability is local (Herlihy and Wing, "Linearizability: A Correctness Condition for Concurrent Objects", 1990): a
-history is linearizable if its part at each object is. `partition` says which calls are of which object, and what is
-judged part by part takes far less time.
+`model` defines the types, `simple` a register, list, counter and set, and `keys` the built-in node's key-value
+store.
 """
 
 from __future__ import annotations
@@ -33,7 +31,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from bench.checkers.models.keys import Refused, kv
-from bench.checkers.models.model import ILLEGAL, READS, Call, Model, unknown_to
+from bench.checkers.models.model import ILLEGAL, READS, Call, Model, first_unsupported
 from bench.checkers.models.simple import append, counter, members, register
 
 __all__ = [
@@ -45,11 +43,11 @@ __all__ = [
     "Refused",
     "append",
     "counter",
+    "first_unsupported",
     "kv",
     "members",
     "register",
-    "unknown_to",
 ]
 
 MODELS: Mapping[str, Model] = {model.name: model for model in (register, kv, append, counter, members)}
-"""By the names under which the commands know them."""
+"""The models by their name on the command line."""

@@ -1,4 +1,4 @@
-"""What a model is made of: calls, and what an object does with each."""
+"""The `Call` and `Model` types."""
 
 from __future__ import annotations
 
@@ -12,39 +12,35 @@ from bench.checkers.values import text
 from bench.core.operations import Operation
 
 ILLEGAL: Any = type("Illegal", (), {"__repr__": lambda _: "ILLEGAL"})()
-"""In place of a state: nothing that the object does in this state fits the call."""
+"""The result of `step` for a call that is impossible in the given state."""
 
 
 class Call(NamedTuple):
-    """One call of one client, and what came of it."""
+    """A client's call and its outcome."""
 
     client: Hashable
     function: str
-    """What it asks for, by the name that the model knows."""
     value: Any = None
-    """What it is asked with."""
+    """The argument."""
     response: Any = None
-    """What the client was told."""
     invoked_s: float = 0.0
     completed_s: float = math.inf
-    """When the client gave up, if it is not `known`; infinity while it waits."""
+    """For an unknown outcome, when the client gave up; infinity if it is still waiting."""
     key: str | None = None
     known: bool = True
-    """Whether it took effect before it was completed; if not, it may do so at any time since it was invoked, or never.
-    A call that had no effect, and never will, is none."""
+    """If false, the call may take effect at any time after its invocation, or never. Calls that definitely did not
+    happen are left out of a history."""
     source: Operation | None = None
-    """The operation that this tells of, if there is one."""
+    """The operation that the call was converted from."""
     at: int | None = None
-    """Where in the order of all that the object did the write is whose value a read was told; None if nobody said, and
-    if there is no value."""
+    """The log index of the value that a read returned. None if it was not reported or there was no value."""
 
 
 READS = ("read", "get", "get_all")
-"""Calls that are told a value, in all models here."""
 
 
 def expected_and_new(cas: Call) -> tuple[Any, Any]:
-    """The values of a compare-and-set. Raises ValueError."""
+    """Return the two arguments of a compare-and-set. Raises ValueError."""
     if not isinstance(cas.value, tuple | list) or len(cas.value) != 2:
         raise ValueError(f"a cas has [expected new], not {text(cas.value)}")
     return cas.value[0], cas.value[1]
@@ -54,12 +50,12 @@ Parts = Mapping[str, Sequence[Call]]
 
 
 def as_one(calls: Sequence[Call]) -> Parts:
-    """All calls are of one object."""
+    """Treat all calls as calls on one object."""
     return {"": calls}
 
 
 def by_key(calls: Sequence[Call]) -> Parts:
-    """Each key is an object of its own."""
+    """Treat each key as a separate object."""
     parts: dict[str, list[Call]] = defaultdict(list)
     for call in calls:
         parts["" if call.key is None else call.key].append(call)
@@ -71,25 +67,24 @@ class Model:
     name: str
     initial: Hashable
     step: Callable[[Any, Call], Any]
-    """The state after the call, or ILLEGAL."""
+    """Returns the state after the call, or ILLEGAL."""
     partition: Callable[[Sequence[Call]], Parts] = as_one
-    looks: Callable[[Call], bool] = lambda _: False
-    """Whether the call changes nothing, in whatever state it is legal. A search is quicker for knowing it."""
+    read_only: Callable[[Call], bool] = lambda _: False
+    """Returns whether the call never changes the state. This speeds up the search."""
     operations: frozenset[str] = frozenset()
-    """The calls that it knows; empty if that is for `step` alone to say."""
+    """The supported functions. If empty, `step` decides."""
     rank: Callable[[Call], int | None] = lambda _: None
-    """Where in the order of all that it did the object says that it did this; None if it says nothing of the kind, as
-    of a call that only looked."""
+    """Returns the log index that a write reported, or None."""
     sees: Callable[[Any, Call], Any] | None = None
-    """What a call that only looks would be told in a state, for people."""
+    """Returns the response that a read-only call would get in a state. Used in counterexamples."""
     seen: Callable[[Call], Iterable[int]] = lambda _: ()
-    """Where in that order the writes are which the call shows to have been done."""
+    """Returns the ranks of the writes that the call observed."""
     kinds: Callable[[Call], Iterable[Hashable]] = lambda _: (None,)
-    """What a write of unknown outcome may be wanted for: names that only `wanted` has to know."""
+    """Returns labels for a write of unknown outcome, to be matched with `wanted`."""
     wanted: Callable[[Any, Call], Iterable[Hashable]] = lambda *_: (None,)
-    """For which of them a write is wanted before a call that is not legal in this state; the likeliest first."""
+    """Returns the labels of writes that could make an illegal call legal, likeliest first."""
     settled: Callable[[Sequence[Call]], Sequence[Call]] = lambda calls: calls
-    """The same calls, where those of unknown outcome are known if others show what came of them."""
+    """Resolves the unknown outcomes that other calls reveal."""
 
 
 Rule = Callable[[Any, Call], Any]
@@ -100,18 +95,18 @@ def of_rules(
     name: str,
     initial: Hashable,
     rules: Mapping[str, Rule],
-    looks: Callable[[Call], bool],
+    read_only: Callable[[Call], bool],
     partition: Any = by_key,
-    **ranks: Any,
+    **hints: Any,
 ) -> Model:
-    """A model that has a rule for each kind of call."""
+    """Build a model from one step function per kind of call."""
 
     def step(state: Any, call: Call) -> Any:
         return rules[call.function](state, call)
 
-    return Model(name, initial, step, partition, looks, frozenset(rules), **ranks)
+    return Model(name, initial, step, partition, read_only, frozenset(rules), **hints)
 
 
-def unknown_to(model: Model, calls: Iterable[Call]) -> Call | None:
-    """The first call that the model does not know."""
+def first_unsupported(model: Model, calls: Iterable[Call]) -> Call | None:
+    """Return the first call that the model does not support."""
     return next((call for call in calls if model.operations and call.function not in model.operations), None)

@@ -20,8 +20,8 @@ from node.server import ClientResponse
 
 def contents_agree(ledger: Ledger, name: str, index: int, content: bytes) -> None:
     """State Machine Safety for the content, not only for the entries applied. A snapshot carries the hash chain of the
-    entries, so a server that restored the chain and lost every value would still pass the trace rule `logs_agree`.
-    `content` is the checksum of what the server holds."""
+    entries, so a server that restored the chain and lost every value would still pass the trace rule
+    `state_machine_safety`. `content` is the checksum of what the server holds."""
     if ledger.contents.get(index, content) != content:
         violated(contents_agree, f"{name} holds something else after index {index} than others did", [name], index)
 

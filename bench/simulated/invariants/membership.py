@@ -58,7 +58,7 @@ def who_may_be_needed_stands(ledger: Ledger, step: Step) -> None:
 
 def only_voters_lead(ledger: Ledger, step: Step) -> None:
     """Thesis 4.2.2: a new leader votes in some configuration from its commit index on. This is stricter than the trace
-    rule `voters_lead`, because a trace shows only the latest configuration."""
+    rule `leader_is_voter`, because a trace shows only the latest configuration."""
     if not step.begins_reign() or step.name in step.voters:
         return
     commit_index = ledger.traces.states[step.name].commit_index

@@ -1,7 +1,6 @@
-"""Random histories, and what they are by trying everything: a second opinion on `bench.checkers.linearizability`.
+"""Random histories and a brute-force oracle to compare with `bench.checkers.linearizability`.
 
-By hand: `python -m tests.unit.bench.checkers.brute_force 100000` compares that many histories, and prints how many of
-each model were linearizable.
+`python -m tests.unit.bench.checkers.brute_force 100000` compares that many histories and prints counts per model.
 """
 
 from __future__ import annotations
@@ -15,12 +14,12 @@ from typing import Any, NamedTuple
 
 from bench.checkers.log_order import has_order_of_ranks
 from bench.checkers.models import MODELS, Call, Refused
-from bench.checkers.order_search import Part, Stuck, in_breadth, in_depth
+from bench.checkers.order_search import Part, Stuck, breadth_first, depth_first
 from bench.core.operations import Item
-from tests.unit.bench.checkers.generated_histories import Asked, Shape, made
+from tests.unit.bench.checkers.generated_histories import Invocation, Shape, generate
 
 Outcomes = Iterator[tuple[Any, Any]]
-"""Each state that a call may leave, with what its client is told then."""
+"""Each possible state after a call, with the response."""
 
 
 def of_register(state: Any, call: Call) -> Outcomes:
@@ -53,11 +52,11 @@ def of_set(state: Any, call: Call) -> Outcomes:
             yield now - {call.value}, None
 
 
-A_LITTLE = 1e-9
+EPSILON = 1e-9
 
 
-class Shown(NamedTuple):
-    """What a read finds: the value, and where it stands."""
+class ReadResult(NamedTuple):
+    """A value and its log index."""
 
     value: Any
     at: Any
@@ -76,46 +75,48 @@ def items_of(call: Call) -> Sequence[Item]:
 
 
 def of_kv(state: Any, call: Call) -> Outcomes:
-    """The state is the last index, and of each key its value and index. A write takes any greater index: the one that
-    its client was told, or one that somebody else may be told of, or one that nobody is."""
+    """Yield the outcomes in a store whose state is the last index plus each key's value and index.
+
+    A write takes its reported index or, without one, any greater index: an integer, or a fraction that is never
+    seen.
+    """
     last: float = state[0] if state else 0
     kept: dict[str, tuple[str | None, Any]] = state[1] if state else {}
     if call.function == "get":
-        yield state, Shown(*kept.get(call.key or "", (None, None)))
+        yield state, ReadResult(*kept.get(call.key or "", (None, None)))
         return
     if call.function == "get_all":
         yield state, {key: kept[key][0] for key in call.value if key in kept}
         return
     items = items_of(call)
-    found = [kept.get(item.key, (None, 0))[1] for item in items]
-    if any(item.expected_index not in (None, at) for item, at in zip(items, found, strict=True)):
-        yield state, Refused(None if call.function in ("set_all", "delete_all") else found[0])
-    elif call.function == "delete" and not found[0]:
+    indexes = [kept.get(item.key, (None, 0))[1] for item in items]
+    if any(item.expected_index not in (None, at) for item, at in zip(items, indexes, strict=True)):
+        yield state, Refused(None if call.function in ("set_all", "delete_all") else indexes[0])
+    elif call.function == "delete" and not indexes[0]:
         yield state, Refused(0)
     else:
         free: list[float]
         if call.known and isinstance(call.response, int):
             free = [call.response] if call.response > last else []
         else:
-            free = [*range(math.floor(last) + 1, 13), last + A_LITTLE]
+            free = [*range(math.floor(last) + 1, 13), last + EPSILON]
         for at in free:
             new = kept | {item.key: (item.value, at) for item in items}
-            yield (at, {key: one for key, one in new.items() if one[0] is not None}), at
+            yield (at, {key: entry for key, entry in new.items() if entry[0] is not None}), at
 
 
-def fits(call: Call, told: Any) -> bool:
-    """Whether a client may be told this call's outcome where the object tells `told`. Clients of the store may be left
-    without an index."""
-    if isinstance(told, Shown):
-        return not call.known or (call.response == told.value and call.at in (None, told.at))
-    if not call.known or told == call.response:
+def fits(call: Call, response: Any) -> bool:
+    """Return whether the call's recorded response matches the object's. The record may omit the index."""
+    if isinstance(response, ReadResult):
+        return not call.known or (call.response == response.value and call.at in (None, response.at))
+    if not call.known or response == call.response:
         return True
     left_out = {None: int | float, Refused(): Refused}
     is_write = call.function in ("put", "cas_index", "delete", "set_all", "delete_all")
-    return is_write and call.response in left_out and isinstance(told, left_out[call.response])
+    return is_write and call.response in left_out and isinstance(response, left_out[call.response])
 
 
-REAL: dict[str, Callable[[Any, Call], Outcomes]] = {
+REFERENCE: dict[str, Callable[[Any, Call], Outcomes]] = {
     "register": of_register,
     "append": of_append,
     "counter": of_counter,
@@ -125,8 +126,7 @@ REAL: dict[str, Callable[[Any, Call], Outcomes]] = {
 
 
 def has_an_order(name: str, must: Sequence[Call], may: Sequence[Call] = (), state: Any = None) -> bool:
-    """Whether some order of what must have taken effect, and of any of what may have, keeps to real time and tells what
-    was told."""
+    """Return whether all of `must` and some of `may` have a legal order that respects real time."""
     if not must:
         return True
     first_s = min(call.completed_s for call in must)
@@ -136,13 +136,13 @@ def has_an_order(name: str, must: Sequence[Call], may: Sequence[Call] = (), stat
                 continue
             rest = [*which[:number], *which[number + 1 :]]
             left, optional = (rest, may) if which is must else (must, rest)
-            for new, told in REAL[name](state, call):
-                if fits(call, told) and has_an_order(name, left, optional, new):
+            for new, response in REFERENCE[name](state, call):
+                if fits(call, response) and has_an_order(name, left, optional, new):
                     return True
     return False
 
 
-ASKING = {
+FUNCTIONS = {
     "register": ["read", "write", "cas"],
     "append": ["read", "append"],
     "counter": ["read", "add"],
@@ -151,105 +151,103 @@ ASKING = {
     "batches": ["get", "get_all", "put", "cas_index", "delete", "set_all", "set_all", "delete_all"],
     "guesses": ["put", "set_all", "set_all", "set_all"],
 }
-"""By what histories of which kind ask. Those with batches are of the store too; in those of
-guesses nobody is told an index, and many ask for one."""
+"""The functions in each kind of history. In "guesses", no response has an index but many writes expect one."""
 OF_KV = ("kv", "batches", "guesses")
-MODEL_OF = {kind: "kv" if kind in OF_KV else kind for kind in ASKING}
+MODEL_OF = {kind: "kv" if kind in OF_KV else kind for kind in FUNCTIONS}
 KEYS = {"kv": "k", "batches": "kji", "guesses": "kj"}
 EXPECTED = {"guesses": [None, 1, 2, 2]}
 
 
-def _asked(kind: str, rng: random.Random) -> Asked:
-    value, does = rng.randrange(3), rng.choice(ASKING[kind])
+def _random_call(kind: str, rng: random.Random) -> Invocation:
+    value, function = rng.randrange(3), rng.choice(FUNCTIONS[kind])
     key = rng.choice(KEYS[kind]) if kind in OF_KV else None
-    match kind, does:
+    match kind, function:
         case _, "cas":
-            return does, (value, rng.randrange(3)), key
+            return function, (value, rng.randrange(3)), key
         case _, "cas_index":
-            return does, (str(value), rng.choice(EXPECTED.get(kind, range(5)))), key
+            return function, (str(value), rng.choice(EXPECTED.get(kind, range(5)))), key
         case _, "delete":
-            return does, rng.choice([None, None, 0, 1, 2, 3]), key
+            return function, rng.choice([None, None, 0, 1, 2, 3]), key
         case _, "put":
-            return does, str(value), key
+            return function, str(value), key
         case _, "get_all":
-            return does, _several(kind, rng), None
+            return function, _random_keys(kind, rng), None
         case _, "set_all" | "delete_all":
-            to = str(value) if does == "set_all" else None
+            to = str(value) if function == "set_all" else None
             expected = EXPECTED.get(kind, [None, None, 0, 1, 2, 3, 4])
-            return does, tuple(Item(each, to, rng.choice(expected)) for each in _several(kind, rng)), None
+            return function, tuple(Item(name, to, rng.choice(expected)) for name in _random_keys(kind, rng)), None
         case "counter", "add":
-            return does, value - 1, key
+            return function, value - 1, key
         case _, "read" | "get":
-            return does, None, key
-    return does, value, key
+            return function, None, key
+    return function, value, key
 
 
-def _several(kind: str, rng: random.Random) -> tuple[str, ...]:
+def _random_keys(kind: str, rng: random.Random) -> tuple[str, ...]:
     return tuple(rng.sample(KEYS[kind], rng.randrange(1, len(KEYS[kind]) + 1)))
 
 
 def history(kind: str, rng: random.Random, count: int, *, clients: int = 3, crashes: float = 0.3) -> list[Call]:
-    """One that is linearizable."""
+    """Return a random linearizable history."""
     state: Any = None
 
     def do(call: Call) -> Any:
         nonlocal state
-        state, told = rng.choice(list(REAL[MODEL_OF[kind]](state, call))[:2])
+        state, response = rng.choice(list(REFERENCE[MODEL_OF[kind]](state, call))[:2])
         if kind == "guesses":
-            return Refused() if isinstance(told, Refused) else None
-        return told
+            return Refused() if isinstance(response, Refused) else None
+        return response
 
-    calls = made(rng, Shape(count, clients, crashes), lambda rng: _asked(kind, rng), do)
-    return [_as_told(call, rng) if isinstance(call.response, Shown) else call for call in calls]
+    calls = generate(rng, Shape(count, clients, crashes), lambda rng: _random_call(kind, rng), do)
+    return [_unpack_read(call, rng) if isinstance(call.response, ReadResult) else call for call in calls]
 
 
-def _as_told(read: Call, rng: random.Random) -> Call:
-    """Some reads tell where the value stands that they show, unless nobody could be told that."""
+def _unpack_read(read: Call, rng: random.Random) -> Call:
+    """Unpack a read's result, and sometimes keep its log index."""
     value, at = read.response
     return read._replace(response=value, at=at if isinstance(at, int) and rng.random() < 0.7 else None)
 
 
 def mutated(kind: str, rng: random.Random, calls: list[Call]) -> list[Call]:
-    """With one thing different: what somebody was told, when, or whether."""
+    """Change one call's response or completion time, or make its outcome unknown."""
     number = rng.randrange(len(calls))
     call = calls[number]
-    told: Any = {
+    response: Any = {
         "read": {"append": [0], "set": [1]}.get(kind, rng.randrange(3)),
         "get": rng.choice([None, "0", "1", "2"]),
-        "get_all": {key: rng.choice("012") for key in _several(kind, rng)} if call.function == "get_all" else None,
+        "get_all": {key: rng.choice("012") for key in _random_keys(kind, rng)} if call.function == "get_all" else None,
         "cas": call.response is False,
     }.get(call.function, call.response)
     if kind in OF_KV and not call.function.startswith("get") and call.known:
         refused = Refused(None if call.function.endswith("_all") else rng.randrange(5))
-        told = rng.choice([None, Refused()] if kind == "guesses" else [1, 2, 3, 4, 5, None, refused, Refused()])
+        response = rng.choice([None, Refused()] if kind == "guesses" else [1, 2, 3, 4, 5, None, refused, Refused()])
     crashed: dict[str, Any] = {"known": False, "response": None, "at": None}
-    retold: dict[str, Any] = {"response": told, "at": None if told is None else call.at}
-    changes = [retold, retold, {"completed_s": call.invoked_s}, crashed]
+    changed: dict[str, Any] = {"response": response, "at": None if response is None else call.at}
+    changes = [changed, changed, {"completed_s": call.invoked_s}, crashed]
     if call.function == "get" and call.known and call.response is not None:
         changes.append({"at": rng.randrange(1, 8)})
     return [*calls[:number], call._replace(**rng.choice(changes)), *calls[number + 1 :]]
 
 
-def ended(search: Any) -> Stuck | None:
-    """What a search comes to without a limit."""
+def run_search(search: Any) -> Stuck | None:
+    """Run a search without a budget."""
     while True:
         try:
             next(search)
         except StopIteration as end:
-            found: Stuck | None = end.value
-            return found
+            stuck: Stuck | None = end.value
+            return stuck
 
 
-def compared(kind: str, calls: list[Call]) -> bool:
-    """Whether it is linearizable; asserts that both searches say what trying everything says, and at which call; up to
-    the one before it, it was. No order is guessed where there is none."""
+def cross_check(kind: str, calls: list[Call]) -> bool:
+    """Return whether the history is linearizable, asserting that the searches and heuristic match brute force."""
     name = MODEL_OF[kind]
     expected = has_an_order(name, [call for call in calls if call.known], [call for call in calls if not call.known])
     settled = Part(MODELS[name], MODELS[name].settled(calls))
-    assert (ended(in_breadth(settled)) is None) == expected, (name, calls)
+    assert (run_search(breadth_first(settled)) is None) == expected, (name, calls)
     assert expected or not has_order_of_ranks(settled, MODELS[name]), (name, calls)
     part = Part(MODELS[name], calls)
-    depth, breadth = (ended(search(part)) for search in (in_depth, in_breadth))
+    depth, breadth = (run_search(search(part)) for search in (depth_first, breadth_first))
     assert [depth is None, breadth is None] == [expected, expected], (name, calls)
     assert expected or not has_order_of_ranks(part, MODELS[name]), (name, calls)
     if depth is not None and breadth is not None:
@@ -260,19 +258,19 @@ def compared(kind: str, calls: list[Call]) -> bool:
     return expected
 
 
-def compare(count: int, seed: int, kinds: Sequence[str] = tuple(ASKING)) -> Counter[tuple[str, bool]]:
-    """How many of so many histories, of each kind in turn, were linearizable."""
-    rng, found = random.Random(seed), Counter[tuple[str, bool]]()
+def compare(count: int, seed: int, kinds: Sequence[str] = tuple(FUNCTIONS)) -> Counter[tuple[str, bool]]:
+    """Compare `count` random histories, and count them by kind and verdict."""
+    rng, counts = random.Random(seed), Counter[tuple[str, bool]]()
     for number in range(count):
         kind = kinds[number % len(kinds)]
         calls = history(kind, rng, rng.randrange(1, 7))
         for _ in range(rng.choice([0, 1, 1, 2, 3])):
             calls = mutated(kind, rng, calls)
-        found[kind, compared(kind, calls)] += 1
-    return found
+        counts[kind, cross_check(kind, calls)] += 1
+    return counts
 
 
 if __name__ == "__main__":
-    kinds = sys.argv[2:] or list(ASKING)
+    kinds = sys.argv[2:] or list(FUNCTIONS)
     for (kind, legal), times in sorted(compare(int(sys.argv[1]), 1, kinds).items()):
         print(f"{times:7} {kind} {'linearizable' if legal else 'not linearizable'}")

@@ -1,7 +1,7 @@
-"""Histories of which is known beforehand whether they are linearizable, made from a seed. Pure.
+"""Seeded histories with a known verdict.
 
-`made` has a real object do each call at one instant while the call is under way. So there is an order, whatever a
-checker says. `MUTATIONS` change one thing about a history of registers, and say what verdict is due then.
+`generate` applies each call to a real object at one instant while the call is in flight, so the history is
+linearizable by construction. `MUTATIONS` make one change to a register history and give the expected verdict.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from typing import Any
 from bench.checkers.models import Call
 from bench.core.verdict import Verdict
 
-Asked = tuple[str, Any, str | None]
-"""What a call does, with which value, and at which key."""
+Invocation = tuple[str, Any, str | None]
+"""Function, argument and key."""
 
 
 @dataclass(frozen=True)
@@ -24,14 +24,16 @@ class Shape:
     count: int
     clients: int
     crashes: float = 0.0
-    """Of how many calls, from 0 to 1, nobody was told what came of them."""
+    """The fraction of calls with an unknown outcome."""
 
 
-def made(
-    rng: random.Random, shape: Shape, ask: Callable[[random.Random], Asked], do: Callable[[Call], Any]
+def generate(
+    rng: random.Random, shape: Shape, invoke: Callable[[random.Random], Invocation], apply: Callable[[Call], Any]
 ) -> list[Call]:
-    """Calls that are linearizable: `do` does them one after the other, and returns what is told then. Times are small
-    whole numbers, so that much happens at once. A client whose call crashed goes on."""
+    """Return a linearizable history. `apply` executes one call at a time and returns its response.
+
+    Times are small integers, so that many events coincide. A client continues after a crashed call.
+    """
     free = [0.0] * shape.clients
     calls: list[Call] = []
     instants: list[tuple[float, int]] = []
@@ -40,17 +42,17 @@ def made(
         began_s = free[client] + rng.randrange(3)
         ended_s = began_s + rng.randrange(1, 6)
         free[client] = ended_s + 1
-        does, value, key = ask(rng)
+        function, value, key = invoke(rng)
         known = rng.random() >= shape.crashes
-        calls.append(Call(client, does, value, None, began_s, ended_s, key, known))
-        # A call of which nobody heard may take effect late, or never.
+        calls.append(Call(client, function, value, None, began_s, ended_s, key, known))
+        # A call with an unknown outcome may take effect late, or never.
         late_s = ended_s if known else ended_s + rng.choice((0, 10, math.inf))
         if late_s < math.inf:
             instants.append((began_s + rng.random() * (late_s - began_s), number))
     for _, number in sorted(instants):
-        told = do(calls[number])
+        response = apply(calls[number])
         if calls[number].known:
-            calls[number] = calls[number]._replace(response=told)
+            calls[number] = calls[number]._replace(response=response)
     return calls
 
 
@@ -63,7 +65,7 @@ class Registers:
     def __init__(self) -> None:
         self._values: dict[str | None, Any] = {}
 
-    def do(self, call: Call) -> Any:
+    def apply(self, call: Call) -> Any:
         now = self._values.get(call.key)
         if call.function == "read":
             return now
@@ -74,25 +76,24 @@ class Registers:
 
 
 def of_registers(seed: object, shape: Shape, keys: int = 1, values: int = 5) -> list[Call]:
-    """Reads, writes and compare-and-sets in equal parts, as Jepsen's test of etcd has them: of values so few that most
-    are written again and again."""
+    """Return equal shares of reads, writes and compare-and-sets over few values, as in Jepsen's etcd test."""
 
-    def ask(rng: random.Random) -> Asked:
-        does, key = rng.choice(("read", "write", "cas")), f"k{rng.randrange(keys)}"
+    def invoke(rng: random.Random) -> Invocation:
+        function, key = rng.choice(("read", "write", "cas")), f"k{rng.randrange(keys)}"
         value = rng.randrange(values)
-        return does, {"read": None, "write": value, "cas": (value, rng.randrange(values))}[does], key
+        return function, {"read": None, "write": value, "cas": (value, rng.randrange(values))}[function], key
 
-    return made(random.Random(repr(seed)), shape, ask, Registers().do)
+    return generate(random.Random(repr(seed)), shape, invoke, Registers().apply)
 
 
-# One thing different
+# Mutations
 
 Mutation = Callable[[Sequence[Call], random.Random], list[Call] | None]
-"""None if there is nothing in this history that it could change so."""
+"""Returns None if it does not apply to the history."""
 
 
-def old_read(calls: Sequence[Call], rng: random.Random) -> list[Call] | None:
-    """A read tells a value that was certainly overwritten before it began, and not written again before it ended."""
+def stale_read(calls: Sequence[Call], rng: random.Random) -> list[Call] | None:
+    """Make a read return a value that was overwritten before it began and not rewritten before it ended."""
     reads = [number for number, call in enumerate(calls) if call.function == "read" and call.known]
     for number in rng.sample(reads, len(reads)):
         for value in rng.sample(seen := _values(calls), len(seen)):
@@ -106,12 +107,11 @@ def _values(calls: Sequence[Call]) -> list[Any]:
 
 
 def _written(call: Call) -> Any:
-    """What it leaves behind, if it has an effect."""
     return call.value[1] if call.function == "cas" else call.value
 
 
 def _is_gone(calls: Sequence[Call], read: Call, value: Any) -> bool:
-    """Whether some write of another value lies between each call that might have written this one, and the read."""
+    """Return whether every possible write of the value was overwritten before the read."""
     here = [call for call in calls if call.key == read.key and call.function != "read"]
     might = [call for call in here if _written(call) == value and call.invoked_s <= read.completed_s]
     if any(not call.known for call in might):
@@ -123,19 +123,19 @@ def _is_gone(calls: Sequence[Call], read: Call, value: Any) -> bool:
     )
 
 
-def odd_read(calls: Sequence[Call], rng: random.Random) -> list[Call] | None:
-    """A read tells what nobody ever wrote."""
+def garbage_read(calls: Sequence[Call], rng: random.Random) -> list[Call] | None:
+    """Make a read return a value that was never written."""
     reads = [number for number, call in enumerate(calls) if call.function == "read" and call.known]
     return _with(calls, rng.choice(reads), response=-1) if reads else None
 
 
 def crash(calls: Sequence[Call], rng: random.Random) -> list[Call] | None:
-    """Of one call nobody was told: it may still have taken effect when it did."""
+    """Make one call's outcome unknown."""
     return _with(calls, rng.randrange(len(calls)), known=False, response=None)
 
 
 def lost_read(calls: Sequence[Call], rng: random.Random) -> list[Call] | None:
-    """One read is not told of at all."""
+    """Drop one read."""
     reads = [number for number, call in enumerate(calls) if call.function == "read"]
     if not reads:
         return None
@@ -143,8 +143,8 @@ def lost_read(calls: Sequence[Call], rng: random.Random) -> list[Call] | None:
     return [*calls[:gone], *calls[gone + 1 :]]
 
 
-def late_answer(calls: Sequence[Call], rng: random.Random) -> list[Call] | None:
-    """One call is answered as late as its client's next call lets it be."""
+def late_response(calls: Sequence[Call], rng: random.Random) -> list[Call] | None:
+    """Delay one completion until the client's next call."""
     number = rng.randrange(len(calls))
     call = calls[number]
     later = (other.invoked_s for other in calls if other.client == call.client and other.invoked_s > call.invoked_s)
@@ -156,15 +156,15 @@ def _with(calls: Sequence[Call], number: int, **changes: Any) -> list[Call]:
 
 
 MUTATIONS: Mapping[str, tuple[Mutation, Verdict]] = {
-    "old read": (old_read, Verdict.INVALID),
-    "odd read": (odd_read, Verdict.INVALID),
+    "old read": (stale_read, Verdict.INVALID),
+    "odd read": (garbage_read, Verdict.INVALID),
     "crash": (crash, Verdict.VALID),
     "lost read": (lost_read, Verdict.VALID),
-    "late answer": (late_answer, Verdict.VALID),
+    "late answer": (late_response, Verdict.VALID),
 }
-"""What a linearizable history of registers is after it."""
+"""Each mutation, with its verdict when applied to a linearizable history."""
 
 
 def mutated(calls: Sequence[Call], name: str, seed: object) -> list[Call] | None:
-    """With one thing different; None if this history has nothing that could be so."""
+    """Apply the named mutation, or return None if it does not apply."""
     return MUTATIONS[name][0](calls, random.Random(repr(seed)))

@@ -1,4 +1,4 @@
-"""Operations as clients saw them, for tests of what they are judged by."""
+"""Builders of client operations for the checker tests."""
 
 from __future__ import annotations
 
@@ -11,28 +11,28 @@ LOST = Response(Outcome.UNKNOWN, "ReadTimeout")
 MISMATCH = Response(Outcome.FAILED, "cas mismatch", modify_index=1)
 
 
-def done(at_s: float, asked: Request, index: int, node: str = "n1", tries: int = 0) -> Operation:
-    """An acknowledged write, which took a tenth of a second."""
-    return asked_for(at_s, asked, Response(Outcome.OK, modify_index=index), node, tries)
+def done(at_s: float, request: Request, index: int, node: str = "n1", tries: int = 0) -> Operation:
+    """Return an acknowledged write that took 0.1 s."""
+    return operation(at_s, request, Response(Outcome.OK, modify_index=index), node, tries)
 
 
-def asked_for(at_s: float, asked: Request, told: Response, node: str = "n1", tries: int = 0) -> Operation:
-    each = tuple(Try(node, at_s + number / 100) for number in range(tries))
-    return Operation(0, node, asked, told, at_s, at_s + 0.1, each)
+def operation(at_s: float, request: Request, response: Response, node: str = "n1", tries: int = 0) -> Operation:
+    attempts = tuple(Try(node, at_s + number / 100) for number in range(tries))
+    return Operation(0, node, request, response, at_s, at_s + 0.1, attempts)
 
 
 def read(at_s: float, key: str, value: str | None, node: str = "n1", by: Freshness = Freshness.STALE) -> Operation:
-    return asked_for(at_s, Get(key, by), Response(Outcome.OK, result=value), node)
+    return operation(at_s, Get(key, by), Response(Outcome.OK, result=value), node)
 
 
 def fresh(at_s: float, key: str, value: str | None, node: str = "n1") -> Operation:
     return read(at_s, key, value, node, Freshness.LINEARIZABLE)
 
 
-def read_all(at_s: float, found: dict[str, str | None], node: str = "n1") -> Operation:
-    there = {key: value for key, value in found.items() if value is not None}
-    return asked_for(at_s, GetAll(tuple(found)), Response(Outcome.OK, result=there), node)
+def read_all(at_s: float, values: dict[str, str | None], node: str = "n1") -> Operation:
+    present = {key: value for key, value in values.items() if value is not None}
+    return operation(at_s, GetAll(tuple(values)), Response(Outcome.OK, result=present), node)
 
 
-def told(history: Iterable[Operation], timeline: Iterable[Record] = ()) -> Evidence:
+def as_evidence(history: Iterable[Operation], timeline: Iterable[Record] = ()) -> Evidence:
     return Evidence(tuple(history), {}, tuple(timeline))

@@ -1,4 +1,4 @@
-"""What was acknowledged is there, as far as clients can tell: any kind of write, by any read that must show it."""
+"""Every kind of acknowledged write must be visible to every fresh read."""
 
 from __future__ import annotations
 
@@ -32,33 +32,34 @@ NOT_KNOWN = Response(Outcome.UNKNOWN, "ReadTimeout")
 MISMATCH = Response(Outcome.FAILED, "cas mismatch")
 
 
-def at(at_s: float, asked: Request, told: Response, *, node: str = "n1", lasts_s: float = 0.1) -> Operation:
-    return Operation(0, node, asked, told, at_s, at_s + lasts_s)
+def at(at_s: float, request: Request, response: Response, *, node: str = "n1", lasts_s: float = 0.1) -> Operation:
+    return Operation(0, node, request, response, at_s, at_s + lasts_s)
 
 
-def done(at_s: float, asked: Request, index: int | None, *, node: str = "n1", lasts_s: float = 0.1) -> Operation:
-    """A write that was acknowledged, and stands there in the log."""
-    return at(at_s, asked, Response(Outcome.OK, modify_index=index), node=node, lasts_s=lasts_s)
+def done(at_s: float, request: Request, index: int | None, *, node: str = "n1", lasts_s: float = 0.1) -> Operation:
+    """Return a write that was acknowledged at this log index."""
+    return at(at_s, request, Response(Outcome.OK, modify_index=index), node=node, lasts_s=lasts_s)
 
 
-def newest(at_s: float, value: str | None, *, node: str = "n2", by: Freshness = Freshness.LINEARIZABLE) -> Operation:
-    """A read of k that had to be fresh."""
+def fresh_read(
+    at_s: float, value: str | None, *, node: str = "n2", by: Freshness = Freshness.LINEARIZABLE
+) -> Operation:
     return at(at_s, Get("k", by), Response(Outcome.OK, result=value), node=node)
 
 
-def plain(at_s: float, value: str | None, node: str = "n2") -> Operation:
-    return newest(at_s, value, node=node, by=Freshness.STALE)
+def stale_read(at_s: float, value: str | None, node: str = "n2") -> Operation:
+    return fresh_read(at_s, value, node=node, by=Freshness.STALE)
 
 
-def agreed(at_s: float, *nodes: str) -> Record:
+def converged(at_s: float, *nodes: str) -> Record:
     return {"event": "agreed", "at_s": at_s, "since_s": at_s - 0.01, "nodes": list(nodes or ("n1", "n2", "n3"))}
 
 
-def event(at_s: float, what: str, node: str, **fields: object) -> Record:
-    return {"event": what, "at_s": at_s, "node": node, **fields}
+def event(at_s: float, name: str, node: str, **fields: object) -> Record:
+    return {"event": name, "at_s": at_s, "node": node, **fields}
 
 
-def judged(*history: Operation, timeline: Sequence[Record] = ()) -> Finding:
+def check(*history: Operation, timeline: Sequence[Record] = ()) -> Finding:
     return acknowledged_writes_survive(Evidence(history, {}, tuple(timeline)))
 
 
@@ -74,139 +75,142 @@ WRITES = {
 
 
 @pytest.mark.parametrize("kind", WRITES)
-def test_of_every_kind_of_write_the_last_acknowledged_one_is_read_back(kind: str) -> None:
-    write, left = WRITES[kind]
-    also = newest(3, left)
-    other = at(3, Get("j", Freshness.LINEARIZABLE), Response(Outcome.OK, result=left))
-    assert judged(PUT, write, also, other).verdict is Verdict.VALID
-    lost = judged(PUT, write, newest(3, "a"), other)
+def test_loss_of_each_kind_of_write_is_detected(kind: str) -> None:
+    write, value = WRITES[kind]
+    also = fresh_read(3, value)
+    other = at(3, Get("j", Freshness.LINEARIZABLE), Response(Outcome.OK, result=value))
+    assert check(PUT, write, also, other).verdict is Verdict.VALID
+    lost = check(PUT, write, fresh_read(3, "a"), other)
     assert lost.verdict is Verdict.INVALID
     assert "was acknowledged by n1 at 2.1000, but n2 read 'a' at 3.0000" in lost.reason
 
 
 @pytest.mark.parametrize("kind", WRITES)
-def test_a_write_that_nobody_read_back_is_not_known_to_be_there(kind: str) -> None:
+def test_write_without_read_back_is_unknown(kind: str) -> None:
     write, _ = WRITES[kind]
-    assert judged(PUT, newest(1.5, "a"), write).verdict is Verdict.UNKNOWN
+    assert check(PUT, fresh_read(1.5, "a"), write).verdict is Verdict.UNKNOWN
 
 
-def test_which_write_was_the_last_is_known_by_where_it_stands_in_the_log_and_not_by_when_it_was_told() -> None:
+def test_log_index_decides_the_last_write() -> None:
     slow = done(1, Put("k", "slow"), 9, lasts_s=3)
     quick = done(2, Put("k", "quick"), 7)
-    assert judged(slow, quick, newest(5, "slow")).verdict is Verdict.VALID
-    assert judged(slow, quick, newest(5, "quick")).verdict is Verdict.INVALID
+    assert check(slow, quick, fresh_read(5, "slow")).verdict is Verdict.VALID
+    assert check(slow, quick, fresh_read(5, "quick")).verdict is Verdict.INVALID
 
 
 @pytest.mark.parametrize("index", [5, None])
-def test_where_not_each_write_says_where_it_stands_the_one_that_was_asked_for_later_came_later(
+def test_real_time_orders_writes_without_an_index(
     index: int | None,
 ) -> None:
-    first, nameless = done(1, Put("k", "a"), index), done(2, Put("k", "b"), None)
-    assert judged(first, nameless, newest(3, "b")).verdict is Verdict.VALID
-    assert judged(first, nameless, newest(3, "a")).verdict is Verdict.INVALID
-    assert judged(nameless, newest(3, "a")).verdict is Verdict.INVALID
+    first, unindexed = done(1, Put("k", "a"), index), done(2, Put("k", "b"), None)
+    assert check(first, unindexed, fresh_read(3, "b")).verdict is Verdict.VALID
+    assert check(first, unindexed, fresh_read(3, "a")).verdict is Verdict.INVALID
+    assert check(unindexed, fresh_read(3, "a")).verdict is Verdict.INVALID
 
 
 @pytest.mark.parametrize("value", ["slow", "quick"])
-def test_of_two_writes_at_one_time_either_may_have_been_the_last(value: str) -> None:
-    """Nobody was told where they stand. What was written before both is gone."""
+def test_either_concurrent_write_may_be_last(value: str) -> None:
+    """The writes have no log index, but both overwrite the earlier value."""
     before, quick = done(1, Put("k", "before"), None), done(3, Put("k", "quick"), None)
     slow = done(2, Put("k", "slow"), None, lasts_s=3)
-    assert judged(before, slow, quick, newest(6, value)).verdict is Verdict.VALID
-    assert judged(before, slow, quick, newest(6, "before")).verdict is Verdict.INVALID
+    assert check(before, slow, quick, fresh_read(6, value)).verdict is Verdict.VALID
+    assert check(before, slow, quick, fresh_read(6, "before")).verdict is Verdict.INVALID
 
 
-@pytest.mark.parametrize("told", [NOT_KNOWN, NO_RESPONSE])
-def test_what_may_have_happened_since_may_be_there_or_not(told: Response) -> None:
-    unknown = Operation(0, "n1", Put("k", "b"), told, 2, 2.1 if told is NOT_KNOWN else math.inf)
+@pytest.mark.parametrize("response", [NOT_KNOWN, NO_RESPONSE])
+def test_unknown_write_may_or_may_not_be_visible(response: Response) -> None:
+    unknown = Operation(0, "n1", Put("k", "b"), response, 2, 2.1 if response is NOT_KNOWN else math.inf)
     for value in ("a", "b"):
-        assert judged(PUT, unknown, newest(3, value)).verdict is Verdict.VALID
-    assert judged(PUT, unknown, newest(3, "c")).verdict is Verdict.INVALID
-    assert judged(PUT, at(2, Delete("k"), told), newest(3, None)).verdict is Verdict.VALID
+        assert check(PUT, unknown, fresh_read(3, value)).verdict is Verdict.VALID
+    assert check(PUT, unknown, fresh_read(3, "c")).verdict is Verdict.INVALID
+    assert check(PUT, at(2, Delete("k"), response), fresh_read(3, None)).verdict is Verdict.VALID
 
 
-def test_what_has_failed_leaves_nothing() -> None:
-    assert judged(PUT, at(2, Cas("k", "b", 1), MISMATCH), newest(3, "b")).verdict is Verdict.INVALID
-    assert judged(PUT, at(2, Cas("k", "b", 1), MISMATCH), newest(3, "a")).verdict is Verdict.VALID
+def test_failed_write_must_not_be_visible() -> None:
+    assert check(PUT, at(2, Cas("k", "b", 1), MISMATCH), fresh_read(3, "b")).verdict is Verdict.INVALID
+    assert check(PUT, at(2, Cas("k", "b", 1), MISMATCH), fresh_read(3, "a")).verdict is Verdict.VALID
 
 
-def test_a_write_that_was_asked_for_after_the_read_was_told_is_no_excuse() -> None:
+def test_later_write_cannot_explain_a_read() -> None:
     late = at(4, Put("k", "b"), NOT_KNOWN)
-    assert judged(PUT, newest(3, "b"), late).verdict is Verdict.INVALID
+    assert check(PUT, fresh_read(3, "b"), late).verdict is Verdict.INVALID
 
 
 def test_a_write_may_be_seen_before_it_is_acknowledged() -> None:
     slow = done(2, Put("k", "b"), 7, lasts_s=2)
     for value in ("a", "b"):
-        assert judged(PUT, slow, newest(3, value), newest(5, "b")).verdict is Verdict.VALID
+        assert check(PUT, slow, fresh_read(3, value), fresh_read(5, "b")).verdict is Verdict.VALID
 
 
-def test_the_tries_of_a_write_are_one_write() -> None:
+def test_retries_count_as_one_write() -> None:
     tries = (Try("n1", 1.0), Try("n2", 2.0))
     again = Operation(
         0, "n2", Put("k", "a", client_id="me", sequence=1), Response(Outcome.OK, modify_index=5), 1, 2.1, tries
     )
-    assert judged(again, newest(3, "a")).verdict is Verdict.VALID
-    assert judged(again, newest(3, None)).verdict is Verdict.INVALID
+    assert check(again, fresh_read(3, "a")).verdict is Verdict.VALID
+    assert check(again, fresh_read(3, None)).verdict is Verdict.INVALID
 
 
-# Which reads must show it
+# Fresh reads
 
 
-def test_a_plain_read_of_a_node_that_is_cut_off_may_be_old() -> None:
+def test_stale_read_may_return_an_old_value() -> None:
     write, _ = WRITES["put"]
-    assert judged(PUT, write, plain(3, "a"), newest(3, "b")).verdict is Verdict.VALID
-    assert judged(PUT, write, plain(3, "b")).verdict is Verdict.UNKNOWN, "a read that may be old is no detected_by"
+    assert check(PUT, write, stale_read(3, "a"), fresh_read(3, "b")).verdict is Verdict.VALID
+    assert check(PUT, write, stale_read(3, "b")).verdict is Verdict.UNKNOWN, "a stale read is not a read-back"
 
 
-def test_a_plain_read_must_show_what_was_there_when_all_agreed() -> None:
+def test_stale_read_must_see_converged_writes() -> None:
     write, _ = WRITES["cas"]
-    assert judged(PUT, write, plain(4, "b"), timeline=[agreed(3)]).verdict is Verdict.VALID
-    assert judged(PUT, write, plain(4, "a"), timeline=[agreed(3)]).verdict is Verdict.INVALID
-    assert judged(PUT, write, plain(4, None), timeline=[agreed(3)]).verdict is Verdict.INVALID
+    assert check(PUT, write, stale_read(4, "b"), timeline=[converged(3)]).verdict is Verdict.VALID
+    assert check(PUT, write, stale_read(4, "a"), timeline=[converged(3)]).verdict is Verdict.INVALID
+    assert check(PUT, write, stale_read(4, None), timeline=[converged(3)]).verdict is Verdict.INVALID
 
 
-def test_a_plain_read_need_not_show_what_came_after_all_had_agreed() -> None:
+def test_stale_read_may_miss_writes_after_convergence() -> None:
     write, _ = WRITES["put"]
-    history = (PUT, write, plain(4, "a"), newest(5, "b"))
-    assert judged(*history, timeline=[agreed(1.5)]).verdict is Verdict.VALID
+    history = (PUT, write, stale_read(4, "a"), fresh_read(5, "b"))
+    assert check(*history, timeline=[converged(1.5)]).verdict is Verdict.VALID
 
 
-@pytest.mark.parametrize("what", ["kill", "restart", "died", "shut_down"])
-def test_a_node_that_has_started_again_may_read_what_is_old(what: str) -> None:
-    history = (PUT, plain(4, None), newest(5, "a"))
-    assert judged(*history, timeline=[agreed(3)]).verdict is Verdict.INVALID
-    assert judged(*history, timeline=[agreed(3), event(3.5, what, "n2")]).verdict is Verdict.VALID
-    assert judged(*history, timeline=[agreed(3), event(4.05, what, "n2")]).verdict is Verdict.VALID, "amid the read"
-    assert judged(*history, timeline=[agreed(3), event(3.5, what, "n3")]).verdict is Verdict.INVALID, "another node"
+@pytest.mark.parametrize("name", ["kill", "restart", "died", "shut_down"])
+def test_restarted_node_may_return_an_old_value(name: str) -> None:
+    history = (PUT, stale_read(4, None), fresh_read(5, "a"))
+    assert check(*history, timeline=[converged(3)]).verdict is Verdict.INVALID
+    assert check(*history, timeline=[converged(3), event(3.5, name, "n2")]).verdict is Verdict.VALID
+    assert check(*history, timeline=[converged(3), event(4.05, name, "n2")]).verdict is Verdict.VALID, "amid the read"
+    assert check(*history, timeline=[converged(3), event(3.5, name, "n3")]).verdict is Verdict.INVALID, "another node"
 
 
-def test_a_node_that_was_not_among_those_who_agreed_may_read_what_is_old() -> None:
-    assert judged(PUT, plain(4, None), newest(5, "a"), timeline=[agreed(3, "n1", "n3")]).verdict is Verdict.VALID
+def test_unconverged_node_may_return_an_old_value() -> None:
+    assert (
+        check(PUT, stale_read(4, None), fresh_read(5, "a"), timeline=[converged(3, "n1", "n3")]).verdict
+        is Verdict.VALID
+    )
 
 
 @pytest.mark.parametrize(("rate", "verdict"), [(0.95, Verdict.INVALID), (0.0, Verdict.VALID), (30.0, Verdict.VALID)])
-def test_a_read_by_a_lease_is_believed_as_long_as_clocks_run_alike(rate: float, verdict: Verdict) -> None:
+def test_lease_read_is_fresh_only_with_bounded_drift(rate: float, verdict: Verdict) -> None:
     clock = event(0.5, "clock_rate", "n1", rate=rate)
-    old = newest(3, None, by=Freshness.LEASE)
-    assert judged(PUT, old, newest(4, "a"), timeline=[clock]).verdict is verdict
-    assert judged(PUT, newest(3, None), timeline=[clock]).verdict is Verdict.INVALID, "no clock matters to that read"
+    old = fresh_read(3, None, by=Freshness.LEASE)
+    assert check(PUT, old, fresh_read(4, "a"), timeline=[clock]).verdict is verdict
+    assert check(PUT, fresh_read(3, None), timeline=[clock]).verdict is Verdict.INVALID, "no clock matters to that read"
 
 
-def test_what_a_node_refused_to_read_is_no_witness() -> None:
+def test_failed_read_is_not_a_read_back() -> None:
     refused = at(3, Get("k", Freshness.LINEARIZABLE), Response(Outcome.FAILED, "no leader"))
-    assert judged(PUT, refused).verdict is Verdict.UNKNOWN
+    assert check(PUT, refused).verdict is Verdict.UNKNOWN
 
 
-def test_a_read_of_several_keys_is_one_of_each() -> None:
+def test_batch_read_counts_for_each_key() -> None:
     batch = done(1, SetAll((Item("a", "1"), Item("b", "2"))), 5)
-    for found, verdict in (({"a": "1", "b": "2"}, Verdict.VALID), ({"a": "1"}, Verdict.INVALID)):
-        read = at(3, GetAll(("a", "b")), Response(Outcome.OK, result=found))
-        assert judged(batch, read, timeline=[agreed(2)]).verdict is verdict
+    for values, verdict in (({"a": "1", "b": "2"}, Verdict.VALID), ({"a": "1"}, Verdict.INVALID)):
+        read = at(3, GetAll(("a", "b")), Response(Outcome.OK, result=values))
+        assert check(batch, read, timeline=[converged(2)]).verdict is verdict
 
 
-def test_a_run_without_an_acknowledged_write_shows_nothing() -> None:
-    assert judged(at(1, Put("k", "a"), NOT_KNOWN), newest(3, None)).verdict is Verdict.UNKNOWN
+def test_run_without_acknowledged_writes_is_unknown() -> None:
+    assert check(at(1, Put("k", "a"), NOT_KNOWN), fresh_read(3, None)).verdict is Verdict.UNKNOWN
 
 
 NOISE: Record = {"event": "noise", "at_s": 0.5, "links": "client->n1,n1->n2", "detail": "duplication 0.5"}
@@ -215,16 +219,16 @@ NOISE: Record = {"event": "noise", "at_s": 0.5, "links": "client->n1,n1->n2", "d
 @pytest.mark.parametrize(
     "twice", [at(1.5, Put("k", "b"), Response(Outcome.FAILED, "not leader")), done(0.8, Put("k", "b"), 3)]
 )
-def test_where_requests_may_come_twice_one_may_have_been_done_though_it_was_refused_or_once_more(
+def test_duplicated_request_may_have_an_unreported_effect(
     twice: Operation,
 ) -> None:
-    """Noise doubles clients' requests: a leader may take on what another node has refused, or what it has done."""
-    history = (twice, done(2, Put("k", "a"), 5), newest(3, "b"))
+    """The leader may apply the duplicate of a request that was rejected or already applied."""
+    history = (twice, done(2, Put("k", "a"), 5), fresh_read(3, "b"))
     assert acknowledged_writes_survive(Evidence(history, {}, ())).verdict is Verdict.INVALID
     assert acknowledged_writes_survive(Evidence(history, {}, (NOISE,))).verdict is Verdict.VALID
 
 
-def test_a_write_that_is_numbered_takes_effect_once_however_often_it_comes() -> None:
+def test_write_with_a_sequence_number_applies_once() -> None:
     numbered = done(0.8, Put("k", "b", client_id="c", sequence=1), 3)
-    lost = Evidence((numbered, done(2, Put("k", "a"), 5), newest(3, "b")), {}, (NOISE,))
+    lost = Evidence((numbered, done(2, Put("k", "a"), 5), fresh_read(3, "b")), {}, (NOISE,))
     assert acknowledged_writes_survive(lost).verdict is Verdict.INVALID

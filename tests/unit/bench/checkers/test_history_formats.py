@@ -1,4 +1,4 @@
-"""Histories of other tools: read, written, and refused with the line where they are no history."""
+"""Reading and writing the histories of other tools, and errors for malformed ones."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from bench.checkers.values import text as edn_text
 from bench.core.operations import Item
 from bench.core.verdict import Verdict
 from faults.errors import UserError
-from tests.unit.bench.checkers.brute_force import ASKING, MODEL_OF, history, mutated
+from tests.unit.bench.checkers.brute_force import FUNCTIONS, MODEL_OF, history, mutated
 
 LOG = """\
 INFO  jepsen.core - Running test
@@ -53,24 +53,24 @@ KEY_VALUE = """\
 """
 
 
-def of(text: str) -> list[Call]:
+def parse(text: str) -> list[Call]:
     return read(text.splitlines(keepends=True))
 
 
-def test_the_log_of_jepsen_is_read() -> None:
-    assert [(call.client, call.function, call.value, call.response, call.known) for call in of(LOG)] == [
+def test_reads_jepsen_log() -> None:
+    assert [(call.client, call.function, call.value, call.response, call.known) for call in parse(LOG)] == [
         (0, "read", None, None, True),
         (1, "write", 4, None, False),
         (2, "cas", (4, 1), True, True),
     ]
-    assert check_linearizable(of(LOG), register).verdict is Verdict.VALID
+    assert check_linearizable(parse(LOG), register).verdict is Verdict.VALID
 
 
-def test_a_cas_that_failed_may_have_found_what_it_expected() -> None:
-    """As it does where the store compares an index, and the same value was written again meanwhile."""
+def test_failed_cas_does_not_imply_a_different_value() -> None:
+    """A store that compares indexes fails the cas if the same value was rewritten."""
     written = "INFO  jepsen.util - 0	:invoke	:write	3\nINFO  jepsen.util - 0	:ok	:write	3\n"
     failed = written.replace(":write	3", ":cas	[3 1]").replace(":ok", ":fail")
-    assert check_linearizable(of(written + failed), register).verdict is Verdict.VALID
+    assert check_linearizable(parse(written + failed), register).verdict is Verdict.VALID
 
 
 LOG_OF_2026 = """\
@@ -98,20 +98,20 @@ LOGGERS = (
 
 
 @pytest.mark.parametrize("logger", LOGGERS)
-def test_the_logs_of_other_years_are_read(logger: str) -> None:
+def test_reads_logs_of_other_jepsen_versions(logger: str) -> None:
     text = re.sub(r"(?m)^.*jepsen\.util: (?=\d\t)", logger, LOG_OF_2026)
-    assert [(call.client, call.function, call.value, call.response, call.known, call.key) for call in of(text)] == [
+    assert [(call.client, call.function, call.value, call.response, call.known, call.key) for call in parse(text)] == [
         (0, "write", 1, None, False, Symbol("7")),
         (1, "read", None, 1, True, Symbol("7")),
     ]
 
 
-def test_the_order_in_the_file_counts_where_times_contradict_it_a_little() -> None:
+def test_file_order_wins_over_slightly_skewed_times() -> None:
     lines = STORED.format(1, 1).splitlines()
     late = [line.replace("}", f" :time {time_ns}}}") for line, time_ns in zip(lines, (500, 900, 300, 400), strict=True)]
-    assert check_linearizable(of("\n".join(late)), register).verdict is Verdict.VALID
+    assert check_linearizable(parse("\n".join(late)), register).verdict is Verdict.VALID
     late[3] = late[3].replace(":value 1", ":value nil")
-    assert check_linearizable(of("\n".join(late)), register).verdict is Verdict.INVALID
+    assert check_linearizable(parse("\n".join(late)), register).verdict is Verdict.INVALID
 
 
 JAVA = """{:process 0 :type :invoke :f :write :value 1}
@@ -125,24 +125,24 @@ JAVA = """{:process 0 :type :invoke :f :write :value 1}
  :more [#"a\\d" #'user/x ##NaN \\( \\newline #uuid "f8" #<Old [x>]}"""
 
 
-def test_what_jepsen_writes_besides_is_no_matter() -> None:
-    assert [(call.value, call.response, call.known) for call in of(JAVA)] == [(1, None, False), (None, 1, True)]
+def test_ignores_extra_jepsen_fields() -> None:
+    assert [(call.value, call.response, call.known) for call in parse(JAVA)] == [(1, None, False), (None, 1, True)]
 
 
 @pytest.mark.parametrize("text", [LOG, JAVA, KEY_VALUE])
-def test_a_byte_order_mark_is_no_part_of_a_history(text: str) -> None:
-    assert of(f"\ufeff{text}") == of(text)
+def test_ignores_byte_order_mark(text: str) -> None:
+    assert parse(f"\ufeff{text}") == parse(text)
 
 
-def test_a_vector_of_edn_is_read_with_its_times() -> None:
-    assert of(EDN) == [
+def test_reads_edn_vector_with_times() -> None:
+    assert parse(EDN) == [
         Call(0, "write", 1, None, 10e-9, 30e-9),
         Call(1, "read", None, 1, 40e-9, 50e-9),
     ]
 
 
-def test_the_key_value_text_of_porcupine_is_read() -> None:
-    calls = of(KEY_VALUE)
+def test_reads_porcupine_text() -> None:
+    calls = parse(KEY_VALUE)
     assert [(call.key, call.function, call.value, call.response) for call in calls] == [
         ("0", "append", "x", None),
         ("1", "get", None, None),
@@ -151,13 +151,13 @@ def test_the_key_value_text_of_porcupine_is_read() -> None:
     assert check_linearizable(calls, kv).verdict is Verdict.VALID
 
 
-@pytest.mark.parametrize("kind", ASKING)
-def test_what_was_written_is_read_again_and_judged_the_same(kind: str) -> None:
+@pytest.mark.parametrize("kind", FUNCTIONS)
+def test_round_trip_keeps_the_verdict(kind: str) -> None:
     rng = random.Random(kind)
     for _ in range(100):
         calls = mutated(kind, rng, history(kind, rng, 6))
-        again = of("\n".join(jepsen(calls)))
-        verdicts = [check_linearizable(each, MODELS[MODEL_OF[kind]]).verdict for each in (calls, again)]
+        again = parse("\n".join(jepsen(calls)))
+        verdicts = [check_linearizable(version, MODELS[MODEL_OF[kind]]).verdict for version in (calls, again)]
         assert verdicts[0] is verdicts[1], calls
 
 
@@ -171,20 +171,20 @@ def renamed(value: Any) -> Any:
 
 
 @pytest.mark.parametrize("kind", ["register", "append", "set"])
-def test_values_that_python_takes_for_equal_are_judged_like_any_others(kind: str) -> None:
+def test_values_equal_only_in_python_stay_distinct(kind: str) -> None:
     rng = random.Random(kind)
     for _ in range(200):
         calls = mutated(kind, rng, history(kind, rng, 6))
-        again = of(
+        again = parse(
             "\n".join(
                 jepsen(call._replace(value=renamed(call.value), response=renamed(call.response)) for call in calls)
             )
         )
-        verdicts = [check_linearizable(each, MODELS[kind]).verdict for each in (calls, again)]
+        verdicts = [check_linearizable(version, MODELS[kind]).verdict for version in (calls, again)]
         assert verdicts[0] is verdicts[1], calls
 
 
-OTHERS = """1 1.0 1M true "1" 1/2 0.5 :a a \\a "a" nil [1] [true] #{1} #{true}
+DISTINCT = """1 1.0 1M true "1" 1/2 0.5 :a a \\a "a" nil [1] [true] #{1} #{true}
 {1 2} {true 2} #{[1 2]} [[1 2]] #inst "2026" "2026" #:a{:b 1} {:b 1}"""
 SAME = (
     "1 1N",
@@ -201,26 +201,26 @@ STORED = """{{:process 0 :type :invoke :f :write :value {0}}}
 {{:process 0 :type :ok :f :read :value {1}}}"""
 
 
-def test_values_are_equal_where_clojure_says_so() -> None:
-    values = [edn_text(value) for _, value in parse_edn(enumerate(OTHERS.splitlines()))]
-    for written, told in itertools.product(values, values):
+def test_equality_follows_clojure() -> None:
+    values = [edn_text(value) for _, value in parse_edn(enumerate(DISTINCT.splitlines()))]
+    for written, response in itertools.product(values, values):
         for model in (register, kv):
-            verdict = check_linearizable(of(STORED.format(written, told)), model).verdict
-            assert (verdict is Verdict.VALID) == (written == told), (written, told)
+            verdict = check_linearizable(parse(STORED.format(written, response)), model).verdict
+            assert (verdict is Verdict.VALID) == (written == response), (written, response)
     for pair in SAME:
-        ((_, one), (_, other)) = parse_edn([(1, pair)])
-        assert (one == other, hash(one) == hash(other)) == (True, True), pair
+        ((_, first), (_, other)) = parse_edn([(1, pair)])
+        assert (first == other, hash(first) == hash(other)) == (True, True), pair
 
 
 def test_keys_of_different_kinds_are_different_keys() -> None:
     keys = ("1", '"1"', "1.0", ":1", "true")
     calls = "\n".join(STORED.format(number, number).replace(":f", f":key {key} :f") for number, key in enumerate(keys))
     for model in (register, kv):
-        checked = check_linearizable(of(calls), model)
+        checked = check_linearizable(parse(calls), model)
         assert (checked.verdict, len(checked.parts)) == (Verdict.VALID, len(keys))
 
 
-def test_every_kind_of_call_comes_back() -> None:
+def test_round_trip_keeps_every_kind_of_call() -> None:
     items = (Item("a", 'quo"ted\n'), Item("b", None, 3))
     calls = [
         Call(0, "set_all", items, 3, 1, 2),
@@ -233,57 +233,57 @@ def test_every_kind_of_call_comes_back() -> None:
         Call(0, "put", "", None, 13, 14, "k", known=False),
         Call(1, "put", "", None, 15, math.inf, "k", known=False),
     ]
-    assert of("\n".join(jepsen(calls))) == calls
+    assert parse("\n".join(jepsen(calls))) == calls
 
 
-def test_who_finds_no_value_may_be_told_any_index() -> None:
-    """As Consul does, which answers with that of the whole store."""
-    asked = '{:process 0, :type :invoke, :f :get, :key "k"}\n'
-    (call,) = of(asked + '{:process 0, :type :ok, :f :get, :key "k", :value nil, :modify-index 9}\n')
+def test_read_of_a_missing_key_may_report_any_index() -> None:
+    """Consul reports the index of the whole store."""
+    invocation = '{:process 0, :type :invoke, :f :get, :key "k"}\n'
+    (call,) = parse(invocation + '{:process 0, :type :ok, :f :get, :key "k", :value nil, :modify-index 9}\n')
     assert check_linearizable([call], kv).verdict is Verdict.VALID
 
 
-def test_porcupine_is_told_what_it_knows() -> None:
-    calls = of(KEY_VALUE)
+def test_porcupine_writer_accepts_only_supported_operations() -> None:
+    calls = parse(KEY_VALUE)
     written = list(porcupine(calls))
     assert written[0] == KEY_VALUE.splitlines()[0]
-    assert [call[1:] for call in of("\n".join(written))] == [call[1:] for call in calls]
+    assert [call[1:] for call in parse("\n".join(written))] == [call[1:] for call in calls]
     with pytest.raises(UserError, match="cannot write delete"):
         list(porcupine([Call(0, "delete", None, 7, 7, 8, "k")]))
 
 
-def test_a_client_that_was_not_told_goes_on_as_another() -> None:
+def test_client_becomes_a_new_process_after_info() -> None:
     calls = [Call("a", "put", 1, None, 1, 2, "k", known=False), Call("a", "put", 2, None, 3, 4, "k")]
-    assert [call.client for call in of("\n".join(jepsen(calls)))] == [0, 1]
+    assert [call.client for call in parse("\n".join(jepsen(calls)))] == [0, 1]
 
 
-ASKS = "{:process 0, :type :invoke, :f :read, :value nil}"
-TOLD = "{:process 0, :type :ok, :f :read, :value 1}"
-WRONG: dict[str, tuple[str, str]] = {
+INVOKE = "{:process 0, :type :invoke, :f :read, :value nil}"
+COMPLETE = "{:process 0, :type :ok, :f :read, :value 1}"
+MALFORMED: dict[str, tuple[str, str]] = {
     "nothing": ("", "the history is empty"),
-    "a tale": ("Once upon a time\n", "line 1: this is neither EDN nor a line of Jepsen's log"),
-    "told before it asked": (f"{TOLD}\n{ASKS}", "line 1: process 0 has no call"),
-    "told twice": (f"{ASKS}\n{TOLD}\n{TOLD}", "line 3: process 0 has no call"),
-    "asked twice": (f"{ASKS}\n{ASKS}", "line 2: process 0 must complete its call of line 1"),
-    "a client that nobody is": (f"{ASKS}\n{TOLD.replace('0', '9', 1)}", "line 2: process 9 has no call"),
+    "prose": ("Once upon a time\n", "line 1: this is neither EDN nor a line of Jepsen's log"),
+    "completed before invoked": (f"{COMPLETE}\n{INVOKE}", "line 1: process 0 has no call"),
+    "completed twice": (f"{INVOKE}\n{COMPLETE}\n{COMPLETE}", "line 3: process 0 has no call"),
+    "asked twice": (f"{INVOKE}\n{INVOKE}", "line 2: process 0 must complete its call of line 1"),
+    "unknown process": (f"{INVOKE}\n{COMPLETE.replace('0', '9', 1)}", "line 2: process 9 has no call"),
     "another call": (
-        f"{ASKS}\n{TOLD.replace(':read', ':write')}",
+        f"{INVOKE}\n{COMPLETE.replace(':read', ':write')}",
         "line 2: process 0 must complete its call of line 1",
     ),
     "another value": (
         "{:process 0, :type :invoke, :f :write, :value 1}\n{:process 0, :type :ok, :f :write, :value 2}",
         "line 2: process 0 must complete its call of line 1",
     ),
-    "cut off": (f"[{ASKS}\n{TOLD[:-1]}", "line 2: { is not closed"),
+    "cut off": (f"[{INVOKE}\n{COMPLETE[:-1]}", "line 2: { is not closed"),
     "cut off in a text": ('{:process 0, :value "abc', "line 1: invalid string"),
-    "closed too often": (f"{ASKS}}}", "line 1: unexpected }"),
+    "closed too often": (f"{INVOKE}}}", "line 1: unexpected }"),
     "closed by another": ("[{:process 0]", "line 1: unexpected ]"),
     "no map": ("[1 2 3]", "line 1: expected a map with a :process, got 1"),
     "no event": ("{:a 1}", "line 1: expected a map with a :process"),
     "a key alone": ("{:process}", "line 1: a map has .* a key without a value"),
     "a key twice": ("{:process 0 :process 1}", "line 1: a map has a duplicate key"),
     "no type": ("{:process 0 :f :read}", "line 1: invalid :type nil"),
-    "an odd type": (f"{ASKS}\n{TOLD.replace(':ok', ':okay')}", "line 2: invalid :type :okay"),
+    "an odd type": (f"{INVOKE}\n{COMPLETE.replace(':ok', ':okay')}", "line 2: invalid :type :okay"),
     "an odd time": ('{:process 0 :type :ok :f :read :time "now"}', 'line 1: invalid :time "now"'),
     "no value": ("{:process 0 :type @@}", "line 1: unexpected @@"),
     "a bad text": (r'{:process 0 :type "\q"}', "line 1: invalid string"),
@@ -303,18 +303,18 @@ WRONG: dict[str, tuple[str, str]] = {
     "an odd batch": ("{:process 0, :type :invoke, :f :set_all, :value 7}", "line 1: a batch must be a vector"),
     "nested for ever": ("[" * 100_000, "line 1: more than 32 brackets are open"),
     "an edited log": (f"{LOG}INFO  jepsen.util - 3	:invoke\n", "line 13: not an event: 3"),
-    "a log that tells of nobody": (
+    "unknown process in a log": (
         f"{LOG}INFO  jepsen.util - 3	:ok	:read	1\n",
         "line 13: process 3 has no call",
     ),
 }
 
 
-@pytest.mark.parametrize("what", WRONG)
-def test_what_is_no_history_is_refused_with_its_line(what: str) -> None:
-    text, why = WRONG[what]
+@pytest.mark.parametrize("name", MALFORMED)
+def test_malformed_history_error_names_the_line(name: str) -> None:
+    text, why = MALFORMED[name]
     with pytest.raises(UserError, match=why):
-        of(text)
+        parse(text)
 
 
 OURS_ASKED = '{"event":"invoked","at_s":%s,"number":%d,"client":0,"node":"n1","request":%s}\n'
@@ -324,14 +324,14 @@ WROTE = OURS_ASKED % (1, 0, PUT) + OURS_TOLD % (2, 0, "null", 5)
 OURS = WROTE + OURS_ASKED % (3, 1, GET) + OURS_TOLD % (4, 1, '"a"', "null")
 
 
-def test_our_own_history_is_read() -> None:
-    assert [(call.function, call.value, call.response, call.invoked_s) for call in of(OURS)] == [
+def test_reads_native_history() -> None:
+    assert [(call.function, call.value, call.response, call.invoked_s) for call in parse(OURS)] == [
         ("put", "a", 5, 1.0),
         ("get", None, "a", 3.0),
     ]
     for model in (kv, register):
-        assert check_linearizable(of(OURS), model).verdict is Verdict.VALID
-        assert check_linearizable(of(OURS.replace('"a","m', '"b","m')), model).verdict is Verdict.INVALID
+        assert check_linearizable(parse(OURS), model).verdict is Verdict.VALID
+        assert check_linearizable(parse(OURS.replace('"a","m', '"b","m')), model).verdict is Verdict.INVALID
 
 
 OURS_WRONG: dict[str, tuple[str, str]] = {
@@ -349,15 +349,15 @@ OURS_WRONG: dict[str, tuple[str, str]] = {
 }
 
 
-@pytest.mark.parametrize("what", OURS_WRONG)
-def test_what_is_no_history_of_ours_is_refused_with_its_line(what: str) -> None:
-    text, why = OURS_WRONG[what]
+@pytest.mark.parametrize("name", OURS_WRONG)
+def test_malformed_native_history_error_names_the_line(name: str) -> None:
+    text, why = OURS_WRONG[name]
     with pytest.raises(UserError, match=why):
-        of(text)
+        parse(text)
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_history_that_was_cut_or_edited_anywhere_is_read_or_refused(seed: int) -> None:
+def test_corrupted_history_never_crashes_the_reader(seed: int) -> None:
     rng = random.Random(seed)
     for text in (LOG, EDN, KEY_VALUE, OURS):
         for _ in range(300):
@@ -367,7 +367,7 @@ def test_a_history_that_was_cut_or_edited_anywhere_is_read_or_refused(seed: int)
                 read(edited.splitlines(keepends=True))
 
 
-def test_a_call_that_only_a_model_of_one_s_own_knows_is_told_what_its_completion_says() -> None:
+def test_custom_operation_takes_its_response_from_the_completion() -> None:
     def step(state: tuple[int, ...], call: Call) -> Any:
         if call.function == "push":
             return (*state, call.value)
@@ -375,8 +375,11 @@ def test_a_call_that_only_a_model_of_one_s_own_knows_is_told_what_its_completion
 
     stack = Model("stack", (), step)
     pushed = ["{:type :invoke :f :push :value 1 :process 0}", "{:type :ok :f :push :value 1 :process 0}"]
-    for told, verdict in ((1, Verdict.VALID), (2, Verdict.INVALID)):
-        popped = ["{:type :invoke :f :pop :value nil :process 1}", f"{{:type :ok :f :pop :value {told} :process 1}}"]
+    for response, verdict in ((1, Verdict.VALID), (2, Verdict.INVALID)):
+        popped = [
+            "{:type :invoke :f :pop :value nil :process 1}",
+            f"{{:type :ok :f :pop :value {response} :process 1}}",
+        ]
         assert check_linearizable(read([*pushed, *popped]), stack).verdict is verdict
 
 
@@ -388,7 +391,7 @@ INDEPENDENT = """{:type :invoke :f :write :value [3 1] :process 0}
 {:type :ok :f :read :value [3 1] :process 1}"""
 
 
-def test_in_jepsen_s_independent_tests_each_key_is_an_object_of_its_own() -> None:
+def test_independent_history_is_split_by_key() -> None:
     calls = read(INDEPENDENT.splitlines())
     assert {(call.key, call.function, call.value, call.response) for call in calls} == {
         (Symbol("3"), "write", 1, None),
@@ -398,6 +401,6 @@ def test_in_jepsen_s_independent_tests_each_key_is_an_object_of_its_own() -> Non
     assert check_linearizable(calls, register).verdict is Verdict.VALID
 
 
-def test_a_value_without_its_key_in_an_independent_test_is_no_history() -> None:
+def test_independent_value_without_a_key_is_rejected() -> None:
     with pytest.raises(UserError, match=r"line 3: expected \[key value\]"):
         read(INDEPENDENT.replace("[4 7]", "7").splitlines())

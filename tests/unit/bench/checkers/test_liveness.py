@@ -1,4 +1,4 @@
-"""A majority that is well is owed a leader and its clients answers, and whoever is excused is convicted of nothing."""
+"""A healthy majority must elect a leader and serve clients, unless a fault excuses it."""
 
 from __future__ import annotations
 
@@ -37,35 +37,35 @@ END_S = 30.0
 OVER = {"at_s": END_S, "event": SCENARIO_END}
 
 
-def did(at_s: float, event: str, **fields: object) -> Record:
+def event_at(at_s: float, event: str, **fields: object) -> Record:
     return {"at_s": at_s, "event": event, **fields}
 
 
 def on_links(at_s: float, event: str, *links: str, detail: str = "") -> Record:
-    return did(at_s, event, links=",".join(links), detail=detail, attempted=1)
+    return event_at(at_s, event, links=",".join(links), detail=detail, attempted=1)
 
 
 def leads(since_s: float, until_s: float | None, term: int = 2) -> tuple[Record, ...]:
-    return did(since_s, "role", role="Leader", term=term), did(since_s, "lease", until_s=until_s, term=term)
+    return event_at(since_s, "role", role="Leader", term=term), event_at(since_s, "lease", until_s=until_s, term=term)
 
 
-def knows(at_s: float, nodes: Iterable[str] = THREE) -> Record:
-    return did(at_s, "membership", voters=tuple(nodes), others=(), index=1, term=1)
+def membership(at_s: float, nodes: Iterable[str] = THREE) -> Record:
+    return event_at(at_s, "membership", voters=tuple(nodes), others=(), index=1, term=1)
 
 
 def up(nodes: Iterable[str] = THREE, **more: Iterable[Record]) -> dict[str, tuple[Record, ...]]:
-    """Each started at the beginning, and knows who belongs to the cluster."""
+    """Return traces of nodes that start at time 0 with the configuration."""
     nodes = tuple(nodes)
-    return {node: (did(0.0, "start"), knows(0.0, nodes), *more.get(node, ())) for node in nodes}
+    return {node: (event_at(0.0, "start"), membership(0.0, nodes), *more.get(node, ())) for node in nodes}
 
 
-def asked(
-    at_s: float, what: Request, told: Response = LOST, node: str = "n1", tries: tuple[Try, ...] = ()
+def operation(
+    at_s: float, request: Request, response: Response = LOST, node: str = "n1", tries: tuple[Try, ...] = ()
 ) -> Operation:
-    return Operation(0, node, what, told, at_s, at_s + 0.5, tries)
+    return Operation(0, node, request, response, at_s, at_s + 0.5, tries)
 
 
-def judged(
+def check(
     *history: Operation,
     timeline: Iterable[Record] = (),
     traces: Mapping[str, tuple[Record, ...]] | None = None,
@@ -81,62 +81,62 @@ LED = up(n1=leads(1.0, None))
 # A leader
 
 
-def test_a_majority_that_is_well_and_that_nobody_leads_is_found_when_its_patience_is_over() -> None:
-    found = judged()
-    assert (found.verdict, found.at_s) == (Verdict.INVALID, 10.0)
-    words = "n1, n2, n3 were up and heard one another since 0.0000, and nobody led from 0.0000 to 30.0000"
-    assert found.reason == words
+def test_leaderless_majority_fails_at_the_deadline() -> None:
+    finding = check()
+    assert (finding.verdict, finding.at_s) == (Verdict.INVALID, 10.0)
+    expected = "n1, n2, n3 were up and connected since 0.0000, but there was no leader from 0.0000 to 30.0000"
+    assert finding.reason == expected
 
 
-def test_who_led_until_its_lease_was_over_leads_no_more() -> None:
-    assert judged(traces=up(n1=leads(1.0, 5.0))).reason.endswith("nobody led from 5.0000 to 30.0000")
-    assert judged(traces=up(n1=leads(1.0, 5.0), n2=leads(14.0, 21.0, 3))).verdict is Verdict.VALID
+def test_expired_lease_ends_a_leadership() -> None:
+    assert check(traces=up(n1=leads(1.0, 5.0))).reason.endswith("no leader from 5.0000 to 30.0000")
+    assert check(traces=up(n1=leads(1.0, 5.0), n2=leads(14.0, 21.0, 3))).verdict is Verdict.VALID
 
 
-def test_where_nodes_are_too_busy_to_say_that_they_lead_whoever_is_served_shows_that_one_does() -> None:
-    said = did(1.0, "said", since_s=0.9, node="n1", role="Leader", term=2)
+def test_served_request_proves_a_leader_without_traces() -> None:
+    status = event_at(1.0, "said", since_s=0.9, node="n1", role="Leader", term=2)
     served = [Operation(0, "n1", PUT, OK, at_s, at_s + 0.1) for at_s in (9.0, 17.0, 25.0)]
-    assert judged(*served, timeline=[said]).verdict is Verdict.VALID
-    assert judged(*served[:2], timeline=[said]).reason.endswith("nobody led from 17.1000 to 30.0000")
+    assert check(*served, timeline=[status]).verdict is Verdict.VALID
+    assert check(*served[:2], timeline=[status]).reason.endswith("no leader from 17.1000 to 30.0000")
 
 
-def test_a_majority_that_is_led_is_told_of_with_how_long_it_was_well() -> None:
-    found = judged(traces=LED)
-    assert found.verdict is Verdict.VALID
-    assert found.reason == "a majority was well for 30.0 s, and nobody asked it for a write or a fresh read"
-    served = judged(Operation(0, "n1", PUT, OK, 2.0, 2.1), traces=LED)
-    assert served.reason == "a majority was well for 30.0 s, and nobody waited 10 s for what was owed"
+def test_valid_finding_reports_the_healthy_time() -> None:
+    finding = check(traces=LED)
+    assert finding.verdict is Verdict.VALID
+    assert finding.reason == "a majority was healthy for 30.0 s, and no client sent a write or a fresh read"
+    served = check(Operation(0, "n1", PUT, OK, 2.0, 2.1), traces=LED)
+    assert served.reason == "a majority was healthy for 30.0 s, and no client waited 10 s for a response"
 
 
-def test_slower_nodes_are_owed_a_leader_later() -> None:
+def test_deadline_grows_with_the_election_timeout() -> None:
     slow = Settings().of_profile("high-latency")
     led = up(n1=leads(15.0, None))
-    assert (judged(traces=led).verdict, judged(traces=led, settings=slow).verdict) == (Verdict.INVALID, Verdict.VALID)
+    assert (check(traces=led).verdict, check(traces=led, settings=slow).verdict) == (Verdict.INVALID, Verdict.VALID)
 
 
 PAIRS = ("n1->n2", "n2->n3", "n3->n1")
 EXCUSES = {
-    "down": [did(1.0, "kill", node="n1"), did(1.0, "kill", node="n2")],
-    "dead": [did(29.0, "died", node="n1", exit_code=1), did(29.0, "died", node="n2", exit_code=1)],
-    "shut down": [did(1.0, "shut_down", node="n1"), did(1.0, "shut_down", node="n2")],
+    "down": [event_at(1.0, "kill", node="n1"), event_at(1.0, "kill", node="n2")],
+    "dead": [event_at(29.0, "died", node="n1", exit_code=1), event_at(29.0, "died", node="n2", exit_code=1)],
+    "shut down": [event_at(1.0, "shut_down", node="n1"), event_at(1.0, "shut_down", node="n2")],
     "never started again": [
-        *(did(1.0, "kill", node=node) for node in ("n1", "n2")),
-        *(did(2.0, "restart", node=node) for node in ("n1", "n2")),
+        *(event_at(1.0, "kill", node=node) for node in ("n1", "n2")),
+        *(event_at(2.0, "restart", node=node) for node in ("n1", "n2")),
     ],
-    "paused": [did(1.0, "pause", node="n1"), did(1.0, "pause", node="n2")],
-    "full disk": [did(1.0, "full_disk", node="n1"), did(1.0, "full_disk", node="n2")],
-    "failed save": [did(1.0, "failed_fsync", node="n1"), did(1.0, "failed_fsync", node="n2")],
-    "memory": [did(1.0, "no_memory", node="n1"), did(1.0, "no_memory", node="n2")],
-    "slow disk": [did(1.0, "slow_disk", node=node, latency_ms=50.0) for node in ("n1", "n2")],
-    "clock": [did(1.0, "clock_rate", node=node, rate=0.2) for node in ("n1", "n2")],
-    "moved": [did(1.0, "move", node=node, address="x:1") for node in ("n1", "n2")],
+    "paused": [event_at(1.0, "pause", node="n1"), event_at(1.0, "pause", node="n2")],
+    "full disk": [event_at(1.0, "full_disk", node="n1"), event_at(1.0, "full_disk", node="n2")],
+    "failed fsync": [event_at(1.0, "failed_fsync", node="n1"), event_at(1.0, "failed_fsync", node="n2")],
+    "memory": [event_at(1.0, "no_memory", node="n1"), event_at(1.0, "no_memory", node="n2")],
+    "slow disk": [event_at(1.0, "slow_disk", node=node, latency_ms=50.0) for node in ("n1", "n2")],
+    "clock": [event_at(1.0, "clock_rate", node=node, rate=0.2) for node in ("n1", "n2")],
+    "moved": [event_at(1.0, "move", node=node, address="x:1") for node in ("n1", "n2")],
     "cut": [on_links(1.0, "cut", *PAIRS, detail="blackhole")],
     "delay": [on_links(1.0, "delay", *PAIRS, detail="20ms±10ms")],
     "limit": [on_links(1.0, "limit", *PAIRS, detail="8 KiB/s")],
     "noise": [on_links(1.0, "noise", *PAIRS, detail="loss 0.1 duplication 0 reordering 0")],
     "late": [on_links(1.0, "delay", *PAIRS, detail="20000ms±3000ms"), on_links(2.0, "heal", *PAIRS)],
-    "a slow disk's last save": [
-        did(at_s, "slow_disk", node=node, latency_ms=latency_ms)
+    "a slow disk's last fsync": [
+        event_at(at_s, "slow_disk", node=node, latency_ms=latency_ms)
         for at_s, latency_ms in ((1.0, 25_000.0), (2.0, 0.0))
         for node in ("n1", "n2")
     ],
@@ -144,28 +144,28 @@ EXCUSES = {
 
 
 @pytest.mark.parametrize("why", EXCUSES)
-def test_nothing_is_owed_while_two_of_three_are_excused(why: str) -> None:
-    found = judged(timeline=EXCUSES[why])
-    assert found.verdict is Verdict.VALID
-    assert found.reason == "nothing was owed: no majority was well for more than 10 s"
+def test_faults_on_two_of_three_nodes_excuse_an_outage(why: str) -> None:
+    finding = check(timeline=EXCUSES[why])
+    assert finding.verdict is Verdict.VALID
+    assert finding.reason == "nothing to check: no majority was healthy for more than 10 s"
 
 
-OVER_AGAIN = {
-    "down": did(2.0, "kill", node="n1"),
-    "paused": did(2.0, "resume", node="n1"),
-    "slow disk": did(2.0, "slow_disk", node="n1", latency_ms=0.0),
-    "clock": did(2.0, "clock_rate", node="n1", rate=1.01),
+HEALS = {
+    "down": event_at(2.0, "kill", node="n1"),
+    "paused": event_at(2.0, "resume", node="n1"),
+    "slow disk": event_at(2.0, "slow_disk", node="n1", latency_ms=0.0),
+    "clock": event_at(2.0, "clock_rate", node="n1", rate=1.01),
     "cut": on_links(2.0, "heal", *PAIRS),
     "delay": on_links(2.0, "end", *PAIRS, detail="delay"),
-    "failed save": did(2.0, "restart", node="n1"),
+    "failed fsync": event_at(2.0, "restart", node="n1"),
 }
 
 
-@pytest.mark.parametrize("why", OVER_AGAIN)
-def test_what_is_over_excuses_nobody(why: str) -> None:
-    started = up(n1=[did(3.0, "start")])
-    found = judged(timeline=[*EXCUSES[why], OVER_AGAIN[why]], traces=started)
-    assert found.verdict is Verdict.INVALID
+@pytest.mark.parametrize("why", HEALS)
+def test_healed_fault_excuses_nothing(why: str) -> None:
+    started = up(n1=[event_at(3.0, "start")])
+    finding = check(timeline=[*EXCUSES[why], HEALS[why]], traces=started)
+    assert finding.verdict is Verdict.INVALID
 
 
 FAULTS: list[Fault] = [
@@ -177,155 +177,159 @@ FAULTS: list[Fault] = [
 
 
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: type(fault).__name__)
-def test_a_fault_of_a_case_on_a_role_may_be_on_any_node(fault: Fault) -> None:
-    begins, over = did(1.0, "begins", fault=fault), did(26.0, "over", fault=fault)
-    assert judged(timeline=[begins, over], traces=up(FIVE)).reason.startswith("nothing was owed")
-    assert judged(timeline=[begins, did(2.0, "over", fault=fault)], traces=up(FIVE)).verdict is Verdict.INVALID
+def test_fault_on_a_role_may_affect_any_node(fault: Fault) -> None:
+    begins, over = event_at(1.0, "begins", fault=fault), event_at(26.0, "over", fault=fault)
+    assert check(timeline=[begins, over], traces=up(FIVE)).reason.startswith("nothing to check")
+    assert check(timeline=[begins, event_at(2.0, "over", fault=fault)], traces=up(FIVE)).verdict is Verdict.INVALID
 
 
-def test_the_others_are_owed_a_leader_when_one_is_excused() -> None:
-    found = judged(
-        timeline=[did(1.0, "kill", node="n5"), on_links(1.0, "cut", "n1->n4", detail="hold")], traces=up(FIVE)
+def test_faulty_minority_excuses_nothing() -> None:
+    finding = check(
+        timeline=[event_at(1.0, "kill", node="n5"), on_links(1.0, "cut", "n1->n4", detail="hold")], traces=up(FIVE)
     )
-    assert found.verdict is Verdict.INVALID
-    assert found.reason.startswith("n1, n2, n3 were up")
+    assert finding.verdict is Verdict.INVALID
+    assert finding.reason.startswith("n1, n2, n3 were up")
 
 
-def test_the_time_of_a_majority_runs_on_whoever_else_comes_and_goes() -> None:
-    comes_and_goes = [did(at_s, event, node="n3") for at_s in (4.0, 8.0, 12.0, 16.0) for event in ("pause", "resume")]
-    assert judged(timeline=comes_and_goes).reason.startswith("n1, n2 were up and heard one another since 0.0000")
+def test_flapping_minority_does_not_reset_the_interval() -> None:
+    comes_and_goes = [
+        event_at(at_s, event, node="n3") for at_s in (4.0, 8.0, 12.0, 16.0) for event in ("pause", "resume")
+    ]
+    assert check(timeline=comes_and_goes).reason.startswith("n1, n2 were up and connected since 0.0000")
 
 
-def test_a_majority_of_which_too_few_are_left_begins_anew_with_others() -> None:
-    blows = [did(at_s, event, node=node) for at_s, node in ((8.0, "n3"), (16.0, "n2")) for event in ("pause", "resume")]
-    found = list(majorities(Evidence((), up(), (*blows, OVER))))
-    assert [(one.since_s, one.until_s, sorted(one.nodes)) for one in found] == [
+def test_interval_restarts_when_too_few_original_nodes_remain() -> None:
+    pauses = [
+        event_at(at_s, event, node=node) for at_s, node in ((8.0, "n3"), (16.0, "n2")) for event in ("pause", "resume")
+    ]
+    intervals = list(majorities(Evidence((), up(), (*pauses, OVER))))
+    assert [(majority.since_s, majority.until_s, sorted(majority.nodes)) for majority in intervals] == [
         (0.0, 16.0, ["n1", "n2"]),
         (16.0, END_S, ["n1", "n2", "n3"]),
     ]
 
 
-def test_who_is_killed_and_starts_at_the_same_instant_is_disturbed() -> None:
-    restarts = [did(4.0, "kill", node=node) for node in ("n1", "n2")]
-    traces = up(n1=[did(4.0, "start")], n2=[did(4.0, "start")])
-    assert [one.since_s for one in majorities(Evidence((), traces, (*restarts, OVER)))] == [0.0, 4.0]
+def test_instant_restart_resets_the_interval() -> None:
+    restarts = [event_at(4.0, "kill", node=node) for node in ("n1", "n2")]
+    traces = up(n1=[event_at(4.0, "start")], n2=[event_at(4.0, "start")])
+    assert [majority.since_s for majority in majorities(Evidence((), traces, (*restarts, OVER)))] == [0.0, 4.0]
 
 
-def test_nobody_is_owed_a_leader_whose_members_are_not_known_or_change() -> None:
-    strangers = {node: (did(0.0, "start"),) for node in THREE}
-    assert judged(traces=strangers).verdict is Verdict.VALID
-    assert judged(traces={}).verdict is Verdict.VALID
-    changing = up(n1=[knows(at_s, FIVE if at_s % 2 else THREE) for at_s in map(float, range(1, 30))])
-    assert judged(traces=changing).verdict is Verdict.VALID
+def test_unknown_or_changing_membership_excuses_an_outage() -> None:
+    strangers = {node: (event_at(0.0, "start"),) for node in THREE}
+    assert check(traces=strangers).verdict is Verdict.VALID
+    assert check(traces={}).verdict is Verdict.VALID
+    changing = up(n1=[membership(at_s, FIVE if at_s % 2 else THREE) for at_s in map(float, range(1, 30))])
+    assert check(traces=changing).verdict is Verdict.VALID
 
 
-def test_a_majority_is_one_of_every_configuration_that_anybody_holds() -> None:
-    larger = {**up(THREE), "n4": (did(0.0, "start"), knows(0.0, FIVE)), "n5": (did(0.0, "start"),)}
-    assert judged(traces=larger).reason.startswith("n1, n2, n3 were up")
-    assert judged(traces=larger, timeline=[did(1.0, "kill", node="n3")]).verdict is Verdict.VALID
+def test_majority_must_hold_in_every_configuration() -> None:
+    larger = {**up(THREE), "n4": (event_at(0.0, "start"), membership(0.0, FIVE)), "n5": (event_at(0.0, "start"),)}
+    assert check(traces=larger).reason.startswith("n1, n2, n3 were up")
+    assert check(traces=larger, timeline=[event_at(1.0, "kill", node="n3")]).verdict is Verdict.VALID
 
 
-def test_one_that_knows_the_members_is_enough() -> None:
+def test_one_node_with_the_configuration_is_enough() -> None:
     founded = {node: trace[: 2 if node == "n1" else 1] for node, trace in up().items()}
-    assert judged(traces=founded).verdict is Verdict.INVALID
-    assert judged(traces=founded, timeline=[did(1.0, "kill", node="n1")]).verdict is Verdict.VALID
+    assert check(traces=founded).verdict is Verdict.INVALID
+    assert check(traces=founded, timeline=[event_at(1.0, "kill", node="n1")]).verdict is Verdict.VALID
 
 
 @pytest.mark.parametrize(
-    ("record", "words"),
+    ("record", "expected"),
     [
-        (did(1.0, "restart", node="n3", wipe=True), "rests on stable storage"),
+        (event_at(1.0, "restart", node="n3", wipe=True), "assumes stable storage"),
         (on_links(1.0, RESTARTED, "n1->n2", detail="x"), "the bench had to start Toxiproxy again"),
     ],
 )
-def test_what_is_not_the_nodes_fault_is_no_conviction(record: Record, words: str) -> None:
-    found = judged(timeline=[record])
-    assert found.verdict is Verdict.UNKNOWN
-    assert words in found.reason
+def test_disk_loss_or_bench_failure_is_unknown(record: Record, expected: str) -> None:
+    finding = check(timeline=[record])
+    assert finding.verdict is Verdict.UNKNOWN
+    assert expected in finding.reason
 
 
-def test_links_that_were_faulty_and_gone_past_leave_it_unknown() -> None:
+def test_bypassed_faulty_link_is_unknown() -> None:
     past = on_links(1.0, "cut", "n1->n3", detail="hold"), on_links(2.0, BYPASS, "n1->n3", detail="x")
-    assert judged(timeline=past).verdict is Verdict.UNKNOWN
+    assert check(timeline=past).verdict is Verdict.UNKNOWN
 
 
-def test_what_comes_after_the_story_is_owed_to_nobody() -> None:
-    ended = [did(20.0, SCENARIO_END), did(90.0, "kill", node="n1"), did(90.0, "kill", node="n2")]
-    found = healthy_majority_is_available(Evidence((), up(n1=leads(1.0, 20.5)), tuple(ended)))
-    assert found.verdict is Verdict.VALID
+def test_time_after_the_scenario_is_ignored() -> None:
+    ended = [event_at(20.0, SCENARIO_END), event_at(90.0, "kill", node="n1"), event_at(90.0, "kill", node="n2")]
+    finding = healthy_majority_is_available(Evidence((), up(n1=leads(1.0, 20.5)), tuple(ended)))
+    assert finding.verdict is Verdict.VALID
 
 
-# Answers
+# Serving clients
 
 
-@pytest.mark.parametrize(("what", "name"), [(PUT, "writes"), (FRESH, "fresh reads")])
-def test_the_leader_answers_one_of_what_it_is_asked(what: Request, name: str) -> None:
-    vain = [asked(float(at_s), what) for at_s in range(2, 14)]
-    found = judged(*vain, traces=LED)
-    assert (found.verdict, found.at_s) == (Verdict.INVALID, 12.0)
-    assert f"none of 12 {name} was answered that the leader was asked from 2.0000 to 13.0000" in found.reason
-    assert found.details[0] == f"   2.0000  client 0  {found.details[0].partition('client 0  ')[2]}"
-    assert judged(*vain, asked(7.0, what, OK), traces=LED).verdict is Verdict.VALID
+@pytest.mark.parametrize(("request_", "name"), [(PUT, "writes"), (FRESH, "fresh reads")])
+def test_leader_must_serve_some_request(request_: Request, name: str) -> None:
+    unserved = [operation(float(at_s), request_) for at_s in range(2, 14)]
+    finding = check(*unserved, traces=LED)
+    assert (finding.verdict, finding.at_s) == (Verdict.INVALID, 12.0)
+    assert f"the leader served none of 12 {name} sent from 2.0000 to 13.0000" in finding.reason
+    assert finding.details[0] == f"   2.0000  client 0  {finding.details[0].partition('client 0  ')[2]}"
+    assert check(*unserved, operation(7.0, request_, OK), traces=LED).verdict is Verdict.VALID
 
 
-VAIN = [asked(float(at_s), PUT) for at_s in range(2, 14)]
+UNSERVED = [operation(float(at_s), PUT) for at_s in range(2, 14)]
 
 
-def test_what_was_asked_of_a_node_that_did_not_lead_is_owed_to_nobody() -> None:
-    assert judged(*VAIN, traces=up(n2=leads(1.0, None))).verdict is Verdict.VALID
+def test_requests_to_followers_are_ignored() -> None:
+    assert check(*UNSERVED, traces=up(n2=leads(1.0, None))).verdict is Verdict.VALID
 
 
-def test_a_question_or_two_may_be_in_vain_and_so_may_those_of_a_short_time() -> None:
-    assert judged(asked(2.0, PUT), asked(20.0, PUT), traces=LED).verdict is Verdict.VALID
-    assert judged(*VAIN[:9], traces=LED).verdict is Verdict.VALID
+def test_few_or_brief_failures_are_tolerated() -> None:
+    assert check(operation(2.0, PUT), operation(20.0, PUT), traces=LED).verdict is Verdict.VALID
+    assert check(*UNSERVED[:9], traces=LED).verdict is Verdict.VALID
 
 
-def test_a_plain_refusal_may_be_the_questions_own_fault() -> None:
-    refused = [asked(one.invoked_s, PUT, REFUSED) for one in VAIN]
-    assert judged(*refused, traces=LED).verdict is Verdict.VALID
+def test_rejections_without_retries_are_ignored() -> None:
+    refused = [operation(attempt.invoked_s, PUT, REFUSED) for attempt in UNSERVED]
+    assert check(*refused, traces=LED).verdict is Verdict.VALID
 
 
-def test_a_write_that_is_tried_again_and_again_is_in_vain_however_it_is_refused() -> None:
-    tries = tuple(Try("n1", one.invoked_s) for one in VAIN)
-    assert judged(asked(2.0, PUT, REFUSED, tries=tries), traces=LED).verdict is Verdict.INVALID
+def test_rejected_retries_count_as_unserved() -> None:
+    tries = tuple(Try("n1", attempt.invoked_s) for attempt in UNSERVED)
+    assert check(operation(2.0, PUT, REFUSED, tries=tries), traces=LED).verdict is Verdict.INVALID
 
 
-def test_a_read_that_may_be_old_is_no_fresh_read() -> None:
-    assert judged(*(asked(one.invoked_s, Get("k")) for one in VAIN), traces=LED).verdict is Verdict.VALID
+def test_stale_reads_are_ignored() -> None:
+    assert check(*(operation(attempt.invoked_s, Get("k")) for attempt in UNSERVED), traces=LED).verdict is Verdict.VALID
 
 
-def test_nothing_is_owed_to_clients_who_may_not_reach_the_leader() -> None:
+def test_cut_client_link_excuses_an_outage() -> None:
     cut = on_links(2.0, "cut", f"{CLIENT}->n1", detail="hold")
-    assert judged(*VAIN, timeline=[cut], traces=LED).verdict is Verdict.VALID
+    assert check(*UNSERVED, timeline=[cut], traces=LED).verdict is Verdict.VALID
 
 
-def test_clients_who_do_not_wait_convict_nobody() -> None:
-    found = judged(*VAIN, traces=LED, settings=Settings(client_timeout_s=0.1))
-    assert found.verdict is Verdict.UNKNOWN
-    assert found.reason.endswith("but clients waited no longer than 0.1 s for an answer")
+def test_short_client_timeout_is_unknown() -> None:
+    finding = check(*UNSERVED, traces=LED, settings=Settings(client_timeout_s=0.1))
+    assert finding.verdict is Verdict.UNKNOWN
+    assert finding.reason.endswith("but clients waited no longer than 0.1 s for an answer")
 
 
-def test_a_question_that_is_still_under_way_is_in_vain() -> None:
-    under_way = [Operation(0, "n1", PUT, LOST, float(at_s), math.inf) for at_s in range(2, 14)]
-    assert judged(*under_way, traces=LED, settings=Settings(client_timeout_s=60.0)).verdict is Verdict.INVALID
+def test_pending_request_counts_as_unserved() -> None:
+    pending = [Operation(0, "n1", PUT, LOST, float(at_s), math.inf) for at_s in range(2, 14)]
+    assert check(*pending, traces=LED, settings=Settings(client_timeout_s=60.0)).verdict is Verdict.INVALID
 
 
-def test_a_client_that_waits_past_its_own_timeout_is_not_held_against_the_nodes() -> None:
+def test_hung_client_is_unknown() -> None:
     hung = [Operation(number, "n1", PUT, LOST, 2.0 + number, math.inf) for number in range(12)]
-    found = judged(*hung, traces=LED)
-    assert found.verdict is Verdict.UNKNOWN
-    assert "client 0 waited 28 s for an answer from n1, past its timeout of 8 s" in found.reason
+    finding = check(*hung, traces=LED)
+    assert finding.verdict is Verdict.UNKNOWN
+    assert "client 0 waited 28 s for an answer from n1, past its timeout of 8 s" in finding.reason
 
 
-# Nodes that break it
+# Nodes with liveness bugs
 
 
-class CommitsNoMore(Raft):
+class StopsCommitting(Raft):
     def _may_commit(self, index: int) -> bool:
         return index < 10 and super()._may_commit(index)
 
 
-class StandsOnce(Raft):
+class CampaignsOnce(Raft):
     def _may_campaign(self) -> bool:
         return self.current_term < 2 and super()._may_campaign()
 
@@ -335,9 +339,8 @@ def fresh_reads() -> OpGenerator:
         yield FRESH
 
 
-def told_by(core: type[Raft], disturb: Callable[[SimulatedCluster, str], None] = lambda *_: None) -> Finding:
-    """What is found of nodes with this core, after clients have asked for a while, from a disturbance of the leader
-    on."""
+def check_core(core: type[Raft], disturb: Callable[[SimulatedCluster, str], None] = lambda *_: None) -> Finding:
+    """Disturb the leader of a cluster with this core, run clients for 25 s, and check liveness."""
     cluster = SimulatedCluster(plan(3, seed=1, profile="low-latency"), observer=Observer(), parts=Parts(raft=core))
     with cluster:
         leader = write(cluster, "before")
@@ -350,34 +353,34 @@ def told_by(core: type[Raft], disturb: Callable[[SimulatedCluster, str], None] =
     return healthy_majority_is_available(cluster.evidence())
 
 
-def is_killed(cluster: SimulatedCluster, leader: str) -> None:
+def kill_leader(cluster: SimulatedCluster, leader: str) -> None:
     cluster.kill(leader)
 
 
-def hears_nobody(cluster: SimulatedCluster, leader: str) -> None:
+def cut_inbound(cluster: SimulatedCluster, leader: str) -> None:
     cluster.network.cut([Link(other, leader) for other in cluster.nodes if other != leader])
 
 
 BROKEN = {
-    "nobody stands again": (StandsOnce, is_killed, "nobody led"),
-    "a leader that is not answered leads on": (load("deaf_leader").raft, hears_nobody, "nobody led"),
-    "nothing more is committed": (CommitsNoMore, lambda *_: None, "writes was answered"),
-    "no read is confirmed": (load("unconfirmed_reads").raft, lambda *_: None, "fresh reads was answered"),
+    "no second campaign": (CampaignsOnce, kill_leader, "no leader"),
+    "a deaf leader never steps down": (load("deaf_leader").raft, cut_inbound, "no leader"),
+    "nothing more is committed": (StopsCommitting, lambda *_: None, "writes sent from"),
+    "no read is confirmed": (load("unconfirmed_reads").raft, lambda *_: None, "fresh reads sent from"),
 }
 
 
 @pytest.mark.parametrize("how", BROKEN)
-def test_nodes_that_break_it_are_convicted_and_others_are_not(how: str) -> None:
-    core, disturb, words = BROKEN[how]
-    found = told_by(core, disturb)
-    assert found.verdict is Verdict.INVALID
-    assert words in found.reason
-    well = told_by(Raft, disturb)
-    assert well.verdict is Verdict.VALID
-    assert well.reason.startswith("a majority was well for")
+def test_liveness_bug_is_detected_and_correct_node_passes(how: str) -> None:
+    core, disturb, expected = BROKEN[how]
+    finding = check_core(core, disturb)
+    assert finding.verdict is Verdict.INVALID
+    assert expected in finding.reason
+    correct = check_core(Raft, disturb)
+    assert correct.verdict is Verdict.VALID
+    assert correct.reason.startswith("a majority was healthy for")
 
 
-def test_nothing_is_owed_while_links_are_cut_though_another_cut_of_them_is_over() -> None:
+def test_outer_cut_stays_active_after_a_nested_one_ends() -> None:
     cluster = SimulatedCluster(plan(3, seed=1, profile="low-latency"), observer=Observer())
     with cluster:
         cluster.wait_for_leader()
@@ -389,16 +392,16 @@ def test_nothing_is_owed_while_links_are_cut_though_another_cut_of_them_is_over(
     assert healthy_majority_is_available(cluster.evidence()).verdict is Verdict.VALID
 
 
-def test_a_cluster_that_never_comes_to_be_led_is_convicted() -> None:
-    assert played(0, "stuck_terms").verdict is Verdict.INVALID
+def test_cluster_that_never_elects_is_detected() -> None:
+    assert check_case(0, "stuck_terms").verdict is Verdict.INVALID
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_correct_nodes_are_acquitted_whatever_was_done_to_them(seed: int) -> None:
-    assert played(seed).verdict is Verdict.VALID
+def test_correct_nodes_pass_under_random_faults(seed: int) -> None:
+    assert check_case(seed).verdict is Verdict.VALID
 
 
-def played(seed: int, flaw: str | None = None) -> Finding:
+def check_case(seed: int, flaw: str | None = None) -> Finding:
     case = case_of(seed, 5, flaw, length_s=30.0)
     cluster = SimulatedCluster(case.plan, observer=Observer())
     with contextlib.suppress(ViolationError), cluster.opened():
@@ -406,7 +409,7 @@ def played(seed: int, flaw: str | None = None) -> Finding:
     return healthy_majority_is_available(cluster.evidence())
 
 
-def test_a_leader_without_a_lease_does_not_count_even_if_it_gets_one_again_in_the_same_term() -> None:
+def test_gap_between_leases_of_one_term_is_leaderless() -> None:
     nodes = ("n1", "n2", "n3")
     deaf = Cut(at_s=2, for_s=12, targets=("leader",), both_ways=False)
     case = Case(schedule=Schedule(nodes=nodes, members=nodes, length_s=15, faults=(deaf,)), seed=1, flaw="deaf_leader")

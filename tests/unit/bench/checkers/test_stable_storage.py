@@ -1,4 +1,4 @@
-"""What rests on stable storage is held against nobody whose disk has forgotten something."""
+"""Violations after a loss of persisted state are not blamed on the nodes."""
 
 from __future__ import annotations
 
@@ -28,111 +28,109 @@ TRACES: dict[str, tuple[Record, ...]] = {
     )
     for node, at_s, digest in (("n1", 1.0, "aa"), ("n2", 4.0, "bb"))
 }
-"""Two leaders of one term at one time, who applied two logs."""
+"""Two concurrent leaders of one term that applied different logs."""
 HISTORY = (
     Operation(0, "n1", Put("k", "v"), Response(Outcome.OK, modify_index=5), 1.0, 1.5),
     Operation(1, "n2", Get("k", Freshness.LINEARIZABLE), Response(Outcome.OK), 5.0, 5.5),
 )
-"""What was acknowledged is not read."""
-RESTING: tuple[Check, ...] = (one_leader_at_a_time, acknowledged_writes_survive)
+"""An acknowledged write that a later read misses."""
+CHECKS: tuple[Check, ...] = (one_leader_at_a_time, acknowledged_writes_survive)
 
 
 def restarted(**how: Any) -> Record:
     return {"event": "restart", "at_s": 3.0, "node": "n3", **how}
 
 
-@pytest.mark.parametrize("check", RESTING)
+@pytest.mark.parametrize("check", CHECKS)
 @pytest.mark.parametrize(
-    ("how", "words"),
+    ("how", "expected"),
     [
         ({"wipe": True}, "at 3.0000 n3 came back with an empty disk"),
         ({"older": True}, "at 3.0000 n3 came back with an older copy of its disk"),
         ({"without": "log"}, "at 3.0000 n3 came back without its log"),
     ],
 )
-def test_what_is_broken_after_a_disk_forgot_is_not_known_to_be_the_nodes_fault(
-    check: Check, how: dict[str, Any], words: str
-) -> None:
+def test_violation_after_disk_loss_is_unknown(check: Check, how: dict[str, Any], expected: str) -> None:
     kept = check(Evidence(HISTORY, TRACES, (restarted(wipe=False, older=False, without=""),)))
     assert kept.verdict is Verdict.INVALID
-    forgot = check(Evidence(HISTORY, TRACES, (restarted(**how),)))
-    assert (forgot.verdict, forgot.reason) == (
+    lost = check(Evidence(HISTORY, TRACES, (restarted(**how),)))
+    assert (lost.verdict, lost.reason) == (
         Verdict.UNKNOWN,
-        f"{kept.reason}; but {words}, and this rests on stable storage",
+        f"{kept.reason}; but {expected}, and this check assumes stable storage",
     )
 
 
-def test_a_node_has_forgotten_from_when_it_went_down() -> None:
-    """What is broken before it is back may come of that too: somebody may have emptied its disk at once."""
+def test_loss_counts_from_when_the_node_went_down() -> None:
+    """The disk may have been wiped right after the kill."""
     timeline = {"event": "kill", "at_s": 1.0, "node": "n3"}, restarted(wipe=True)
-    found = excused(Finding("a_promise", Verdict.INVALID, "it is broken", 2.0), Evidence((), {}, timeline))
-    assert found.verdict is Verdict.UNKNOWN
+    finding = excused(Finding("a_promise", Verdict.INVALID, "it is broken", 2.0), Evidence((), {}, timeline))
+    assert finding.verdict is Verdict.UNKNOWN
 
 
-@pytest.mark.parametrize("check", RESTING)
-def test_what_was_broken_before_a_disk_forgot_is_the_nodes_fault(check: Check) -> None:
+@pytest.mark.parametrize("check", CHECKS)
+def test_violation_before_disk_loss_stays_invalid(check: Check) -> None:
     later = {**restarted(wipe=True), "at_s": 6.0}
     assert check(Evidence(HISTORY, TRACES, (later,))).verdict is Verdict.INVALID
 
 
-def test_what_holds_all_the_same_is_valid() -> None:
+def test_disk_loss_keeps_a_valid_verdict() -> None:
     led = {"n1": TRACES["n1"]}
     assert one_leader_at_a_time(Evidence((), led, (restarted(wipe=True),))).verdict is Verdict.VALID
 
 
-def cluster() -> SimulatedCluster:
+def make_cluster() -> SimulatedCluster:
     return SimulatedCluster(plan(3, seed=1, profile="low-latency"), observer=Invariants())
 
 
-def test_a_node_comes_back_as_it_was_when_its_disk_was_copied() -> None:
-    with cluster() as found:
-        leader = write(found, "before")
-        found.wait_until_converged()
-        victim = found.kill(next(node for node in found.nodes if node != leader))
-        found.copy_disk(victim)
-        found.restart(victim)
-        write(found, "after")
-        found.wait_until_converged()
-        found.kill(victim)
-        status = found.status(leader)
+def test_node_restarts_from_a_disk_copy() -> None:
+    with make_cluster() as cluster:
+        leader = write(cluster, "before")
+        cluster.wait_until_converged()
+        victim = cluster.kill(next(node for node in cluster.nodes if node != leader))
+        cluster.copy_disk(victim)
+        cluster.restart(victim)
+        write(cluster, "after")
+        cluster.wait_until_converged()
+        cluster.kill(victim)
+        status = cluster.status(leader)
         assert status is not None
-        with found.network.isolated(victim):
-            found.restart(victim, older=True)
-            older = found.status(victim)
+        with cluster.network.isolated(victim):
+            cluster.restart(victim, older=True)
+            older = cluster.status(victim)
             assert older is not None
             assert older.last_index < status.last_index
-        found.wait_until_converged()
+        cluster.wait_until_converged()
 
 
-def test_a_disk_is_copied_while_its_node_is_down_and_comes_back_if_it_was_copied() -> None:
-    with cluster() as found:
+def test_invalid_use_of_disk_copies_is_rejected() -> None:
+    with make_cluster() as cluster:
         with pytest.raises(ValueError, match="n1 is running and may be writing; kill it"):
-            found.copy_disk("n1")
+            cluster.copy_disk("n1")
         with pytest.raises(ValueError, match="there is no copy of the disk of n1"):
-            found.restart("n1", older=True)
+            cluster.restart("n1", older=True)
         with pytest.raises(ValueError, match="mutually exclusive"):
-            found.restart("n1", older=True, wipe=True)
+            cluster.restart("n1", older=True, wipe=True)
 
 
-def test_a_save_that_fails_stops_the_node_and_the_next_ones_succeed() -> None:
-    with cluster() as found, found.writing():
-        victim = found.fail_fsync("follower")
-        assert not found.is_running(victim)
-        found.restart(victim)
-        found.wait_until(lambda: found.caught_up(victim), f"{victim} has caught up")
+def test_failed_fsync_stops_the_node_until_restart() -> None:
+    with make_cluster() as cluster, cluster.writing():
+        victim = cluster.fail_fsync("follower")
+        assert not cluster.is_running(victim)
+        cluster.restart(victim)
+        cluster.wait_until(lambda: cluster.caught_up(victim), f"{victim} has caught up")
 
 
-def test_an_invariant_convicts_nobody_of_what_a_disk_forgot(tmp_path: Path) -> None:
-    def told(older: bool) -> Verdict:
+def test_disk_loss_excuses_an_invariant_violation(tmp_path: Path) -> None:
+    def verdict_of(older: bool) -> Verdict:
         @scenario(nodes=3, checks=SAFETY)
         def breaks(cluster: Cluster) -> None:
-            """It breaks a promise."""
+            """Violate an invariant."""
             write(cluster, "k")
             cluster.copy_disk(cluster.kill("n2"))
             cluster.restart("n2", older=older)
             raise ViolationError("committed_stays", "it does not")
 
-        (made,) = scenarios_of(breaks)
-        return run_scenario(made, runs=tmp_path, world="simulated").verdict
+        (built,) = scenarios_of(breaks)
+        return run_scenario(built, runs=tmp_path, world="simulated").verdict
 
-    assert (told(False), told(True)) == (Verdict.INVALID, Verdict.UNKNOWN)
+    assert (verdict_of(False), verdict_of(True)) == (Verdict.INVALID, Verdict.UNKNOWN)

@@ -1,4 +1,4 @@
-"""What nodes say of themselves when they are asked is no contradiction."""
+"""Polled node statuses must not contradict each other."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from node.flaws import Parts
 from node.raft import Raft, Role
 
 
-def said(
+def status(
     at_s: float, node: str, role: str = "Follower", term: int | None = 2, since_s: float = -1, **fields: object
 ) -> Record:
     known = {"applied_index": 5, "digest": "5a", "voters": ("n1", "n2", "n3"), "others": ()}
@@ -39,34 +39,34 @@ def verdict(*timeline: Record) -> Verdict:
     return statuses_are_consistent(Evidence((), {}, timeline)).verdict
 
 
-def test_two_nodes_that_have_applied_as_much_have_applied_the_same() -> None:
-    assert verdict(said(1, "n1"), said(2, "n2", digest="5b")) is Verdict.INVALID
-    assert verdict(said(1, "n1"), said(2, "n2", digest="6b", applied_index=6)) is Verdict.VALID
+def test_equal_applied_index_needs_equal_digest() -> None:
+    assert verdict(status(1, "n1"), status(2, "n2", digest="5b")) is Verdict.INVALID
+    assert verdict(status(1, "n1"), status(2, "n2", digest="6b", applied_index=6)) is Verdict.VALID
 
 
-def test_who_held_another_state_at_one_index_is_convicted_though_it_has_moved_on_since() -> None:
-    held = {"event": STATE_DIGEST, "at_s": 3.0, "node": "n1", "index": 9, "digest": "aa"}
-    assert verdict(held, {**held, "node": "n2"}, {**held, "index": 10, "digest": "bb"}) is Verdict.VALID
-    assert verdict(held, {**held, "node": "n2", "digest": "ab"}) is Verdict.INVALID
+def test_different_state_digests_at_one_index_are_detected() -> None:
+    digest = {"event": STATE_DIGEST, "at_s": 3.0, "node": "n1", "index": 9, "digest": "aa"}
+    assert verdict(digest, {**digest, "node": "n2"}, {**digest, "index": 10, "digest": "bb"}) is Verdict.VALID
+    assert verdict(digest, {**digest, "node": "n2", "digest": "ab"}) is Verdict.INVALID
 
 
-def test_one_node_leads_in_a_term() -> None:
-    assert verdict(said(1, "n1", "Leader"), said(9, "n2", "Leader")) is Verdict.INVALID
-    assert verdict(said(1, "n1", "Leader"), said(9, "n2", "Leader", term=3)) is Verdict.VALID
+def test_two_leaders_in_one_term_are_detected() -> None:
+    assert verdict(status(1, "n1", "Leader"), status(9, "n2", "Leader")) is Verdict.INVALID
+    assert verdict(status(1, "n1", "Leader"), status(9, "n2", "Leader", term=3)) is Verdict.VALID
 
 
-def test_a_term_never_goes_back_also_not_by_a_restart() -> None:
+def test_term_must_not_decrease_across_a_restart() -> None:
     started = {"event": "restart", "at_s": 1.5, "node": "n1"}
-    assert verdict(said(1, "n1", term=4), started, said(2, "n1", term=3)) is Verdict.INVALID
+    assert verdict(status(1, "n1", term=4), started, status(2, "n1", term=3)) is Verdict.INVALID
 
 
-def test_a_term_that_is_unknown_for_a_while_is_no_step_back() -> None:
-    assert verdict(said(1, "n1", term=4), said(2, "n1", term=None), said(3, "n1", term=4)) is Verdict.VALID
-    assert verdict(said(1, "n1", term=4), said(2, "n1", term=None), said(3, "n1", term=3)) is Verdict.INVALID
+def test_unknown_term_is_not_a_decrease() -> None:
+    assert verdict(status(1, "n1", term=4), status(2, "n1", term=None), status(3, "n1", term=4)) is Verdict.VALID
+    assert verdict(status(1, "n1", term=4), status(2, "n1", term=None), status(3, "n1", term=3)) is Verdict.INVALID
 
 
-def test_a_node_that_forgets_its_term_is_convicted_by_the_0_that_it_reports() -> None:
-    assert verdict(said(1, "n1", term=4), said(2, "n1", term=0)) is Verdict.INVALID
+def test_term_reset_to_zero_is_detected() -> None:
+    assert verdict(status(1, "n1", term=4), status(2, "n1", term=0)) is Verdict.INVALID
 
 
 def test_term_0_is_unknown_unless_a_node_always_reports_its_term() -> None:
@@ -74,65 +74,69 @@ def test_term_0_is_unknown_unless_a_node_always_reports_its_term() -> None:
     assert as_said(NodeStatus("n1"), always_has_term=True).term == 0
 
 
-def test_two_nodes_that_led_in_unknown_terms_may_have_led_one_after_the_other() -> None:
-    told = said(1, "n1", "Leader", term=None), said(2, "n2", "Leader", term=None), said(3, "n1", "Leader", term=None)
-    assert verdict(*told) is Verdict.VALID
+def test_leaders_with_unknown_terms_may_be_successive() -> None:
+    statuses = (
+        status(1, "n1", "Leader", term=None),
+        status(2, "n2", "Leader", term=None),
+        status(3, "n1", "Leader", term=None),
+    )
+    assert verdict(*statuses) is Verdict.VALID
 
 
-def test_who_leads_in_an_unknown_term_while_another_leads_is_convicted() -> None:
-    told = said(1, "n1", "Leader"), said(2, "n2", "Leader", term=None), said(3, "n1", "Leader")
-    assert statuses_are_consistent(Evidence((), {}, told)).reason == "n2 said that it led, while n1 led in term 2"
+def test_leader_with_unknown_term_during_another_leadership_is_detected() -> None:
+    statuses = status(1, "n1", "Leader"), status(2, "n2", "Leader", term=None), status(3, "n1", "Leader")
+    assert (
+        statuses_are_consistent(Evidence((), {}, statuses)).reason == "n2 reported being leader, while n1 led in term 2"
+    )
 
 
-def test_a_node_that_came_back_without_its_disk_is_held_to_nothing() -> None:
+def test_term_decrease_after_disk_loss_is_unknown() -> None:
     wiped = {"event": "restart", "at_s": 1.5, "node": "n1", "wipe": True}
-    assert verdict(said(1, "n1", term=4), wiped, said(2, "n1", term=3)) is Verdict.UNKNOWN
+    assert verdict(status(1, "n1", term=4), wiped, status(2, "n1", term=3)) is Verdict.UNKNOWN
 
 
-def test_two_led_at_once_if_one_said_so_before_and_after_the_other() -> None:
-    before, after = said(1, "n1", "Leader"), said(3, "n1", "Leader")
-    assert verdict(before, said(2, "n2", "Leader", term=3), after) is Verdict.INVALID
-    assert verdict(before, after, said(4, "n2", "Leader", term=3)) is Verdict.VALID
+def test_leader_between_two_reports_of_another_is_an_overlap() -> None:
+    before, after = status(1, "n1", "Leader"), status(3, "n1", "Leader")
+    assert verdict(before, status(2, "n2", "Leader", term=3), after) is Verdict.INVALID
+    assert verdict(before, after, status(4, "n2", "Leader", term=3)) is Verdict.VALID
 
 
-def test_two_may_lead_at_once_where_no_lease_is_promised() -> None:
-    told = said(1, "n1", "Leader"), said(2, "n2", "Leader", term=3), said(3, "n1", "Leader")
-    assert statuses_are_consistent(Evidence((), {}, told, leases=False)).verdict is Verdict.VALID
+def test_leaders_may_overlap_without_leases() -> None:
+    statuses = status(1, "n1", "Leader"), status(2, "n2", "Leader", term=3), status(3, "n1", "Leader")
+    assert statuses_are_consistent(Evidence((), {}, statuses, leases=False)).verdict is Verdict.VALID
 
 
 @pytest.mark.parametrize(("since_s", "at_s"), [(0.5, 2), (2, 3.5)])
-def test_who_may_have_led_before_or_after_the_other_did_not_lead_at_once_for_certain(
-    since_s: float, at_s: float
-) -> None:
-    other = said(at_s, "n2", "Leader", term=3, since_s=since_s)
-    assert verdict(said(1, "n1", "Leader"), other, said(3, "n1", "Leader")) is Verdict.VALID
+def test_slow_poll_does_not_prove_an_overlap(since_s: float, at_s: float) -> None:
+    other = status(at_s, "n2", "Leader", term=3, since_s=since_s)
+    assert verdict(status(1, "n1", "Leader"), other, status(3, "n1", "Leader")) is Verdict.VALID
 
 
-def test_what_rests_on_clocks_is_not_asked_where_they_differ() -> None:
+def test_overlap_is_ignored_after_excessive_drift() -> None:
     fast = {"event": "clock_rate", "at_s": 0.5, "node": "n2", "rate": 10.0}
-    leaders = said(1, "n1", "Leader"), said(2, "n2", "Leader", term=3), said(3, "n1", "Leader")
+    leaders = status(1, "n1", "Leader"), status(2, "n2", "Leader", term=3), status(3, "n1", "Leader")
     assert verdict(fast, *leaders) is Verdict.VALID
 
 
-class Boastful(Raft):
-    """Says that it leads for as long as nobody has deposed it, whether a majority hears it or not."""
+class EndlessLease(Raft):
+    """A node that reports itself leader until it is deposed, even without a majority."""
 
     @property
     def lease_until_s(self) -> float:
         return math.inf if self.role is Role.LEADER else -math.inf
 
 
-def test_nodes_that_call_themselves_leaders_for_too_long_are_convicted_by_what_they_say() -> None:
-    assert Verdict.INVALID in (statuses_are_consistent(asked(seed, Boastful)).verdict for seed in range(20))
+def test_endless_lease_is_detected_from_statuses() -> None:
+    assert Verdict.INVALID in (statuses_are_consistent(simulate(seed, EndlessLease)).verdict for seed in range(20))
 
 
-def test_nodes_that_do_not_are_acquitted() -> None:
-    found = statuses_are_consistent(asked(0, Raft))
-    assert found.verdict is Verdict.VALID
-    assert "answers of nodes" in found.reason
+def test_correct_nodes_pass() -> None:
+    finding = statuses_are_consistent(simulate(0, Raft))
+    assert finding.verdict is Verdict.VALID
+    assert "status reports" in finding.reason
 
 
-def asked(seed: int, core: type[Raft]) -> Evidence:
+def simulate(seed: int, core: type[Raft]) -> Evidence:
     case = case_of(seed, 5)
     cluster = SimulatedCluster(case.plan, parts=Parts(raft=core))
     with contextlib.suppress(ViolationError), cluster.opened():

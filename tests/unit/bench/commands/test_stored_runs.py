@@ -335,13 +335,13 @@ def test_history_file_is_checked_against_model(tmp_path: Path) -> None:
     wrong = bench("check", write_file(tmp_path, WRITTEN + OK % ("get", '"b"')), "--model", "register")
     assert wrong.exit_code == 1
     assert "INVALID get of k by client 0, completed at 3.0000, fits into no order" in wrong.output
-    assert 'client 0 get k: told "b"' in wrong.output
+    assert 'client 0 get k: returned "b"' in wrong.output
 
 
 def test_edn_keywords_are_not_rendered_as_emoji(tmp_path: Path) -> None:
     result = bench("check", write_file(tmp_path, WRITTEN.replace('"a"', ":a") + OK % ("get", '"a"')))
     assert "put k = :a: ok" in result.output
-    assert "could have been told :a" in result.output
+    assert "could have returned :a" in result.output
 
 
 def test_invalid_history_reports_file_and_line(tmp_path: Path) -> None:

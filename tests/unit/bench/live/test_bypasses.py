@@ -95,7 +95,7 @@ BYPASSED = fault(2, BYPASS, links="cy->bo", detail="127.0.0.1:40404 to 127.0.0.1
 def test_bypass_makes_fault_coverage_unknown_and_is_named(timeline: tuple[Record, ...], check: Check) -> None:
     finding = check(Evidence((), {}, timeline))
     assert finding.verdict is Verdict.UNKNOWN
-    assert "cy->bo was gone past (127.0.0.1:40404 to 127.0.0.1:7302)" in finding.reason
+    assert "cy->bo was bypassed (127.0.0.1:40404 to 127.0.0.1:7302)" in finding.reason
     assert check(Evidence((), {}, (CUT, HEAL))).verdict is Verdict.VALID
     assert check(Evidence((), {}, (BYPASSED,))).verdict is Verdict.VALID, "nothing was to be cut"
 
@@ -103,7 +103,7 @@ def test_bypass_makes_fault_coverage_unknown_and_is_named(timeline: tuple[Record
 def test_finding_prefers_the_bypass_of_a_faulty_link() -> None:
     other = fault(3, BYPASS, detail="127.0.0.1:40406 to 127.0.0.1:7302")
     finding = faults_touched_traffic(Evidence((), {}, (CUT, BYPASSED, other, HEAL)))
-    assert "ada->bo was gone past (127.0.0.1:40406 to 127.0.0.1:7302)" in finding.reason
+    assert "ada->bo was bypassed (127.0.0.1:40406 to 127.0.0.1:7302)" in finding.reason
 
 
 @pytest.mark.parametrize(
@@ -120,7 +120,7 @@ def test_bypass_excuses_a_failed_assertion_but_not_a_violation(
 
     run = run_scenario(replace(SCENARIOS["three_nodes"], play=play), runs=tmp_path, world="simulated")
     assert run.findings[0].verdict is verdict
-    assert ("n1->n2 was gone past" in run.findings[0].reason) is (verdict is Verdict.UNKNOWN)
+    assert ("n1->n2 was bypassed" in run.findings[0].reason) is (verdict is Verdict.UNKNOWN)
 
 
 def test_heal_reports_bypassed_links_and_affected_messages(

@@ -141,11 +141,11 @@ def test_overlapping_faults_form_one_band() -> None:
 
 def test_cited_operations_get_own_lanes_with_notes() -> None:
     write, read = put(1.0), Operation(3, "n2", Get("k"), Response(Outcome.OK, result=None), 2.0, 2.01)
-    cited = Cited(write.client, 1.0), Cited(read.client, 2.0, "it could have been told 'v'")
+    cited = Cited(write.client, 1.0), Cited(read.client, 2.0, "it could have returned 'v'")
     violation = Finding("linearizable", Verdict.INVALID, "it fits into no order", 2.01, operations=cited)
     result = axis(record(9.0, SCENARIO_END), history=(write, read, *busy(4, 3.0)), findings=(violation,))
     shown = [lane.spans[0].label for lane in result.lanes if lane.group is Group.EVIDENCE]
-    assert shown == ["asks n1: put k = v: ok", "asks n2: get k: ok, no such key", "it could have been told 'v'"]
+    assert shown == ["asks n1: put k = v: ok", "asks n2: get k: ok, no such key", "it could have returned 'v'"]
     assert list(lanes(result, Group.CLIENTS)) == ["client 4"]
     assert result.violation_window is not None
     assert result.violation_window[0] < 1.0 < 2.01 < result.violation_window[1], (
@@ -162,7 +162,7 @@ def test_scenario_operations_get_labelled_lanes() -> None:
 
 def test_large_run_keeps_detail_near_violation() -> None:
     history = tuple(put(index / 100, took_s=0.001) for index in range(4 * MAX_OPERATIONS))
-    violation = Finding("logs_agree", Verdict.INVALID, "they do not", 30.0)
+    violation = Finding("state_machine_safety", Verdict.INVALID, "they do not", 30.0)
     result = axis(history=history, findings=(violation,))
     spans = lanes(result, Group.CLIENTS)["client 0"].spans
     single = [span.from_s for span in spans if "many" not in span.kind]
@@ -184,7 +184,7 @@ def test_aggregated_operations_are_counted() -> None:
     quiet = [
         put(10 + index / 100, responses[index >= MAX_OPERATIONS], took_s=0.001) for index in range(2 * MAX_OPERATIONS)
     ]
-    violation = Finding("logs_agree", Verdict.INVALID, "they do not", 0.0)
+    violation = Finding("state_machine_safety", Verdict.INVALID, "they do not", 0.0)
     result = axis(history=(*quiet,), findings=(violation,))
     (summed,) = [span for span in lanes(result, Group.CLIENTS)["client 0"].spans if "many" in span.kind]
     assert (summed.kind, summed.text) == ("unknown many", f"{MAX_OPERATIONS} operations: 1500 unknown (timeout)")

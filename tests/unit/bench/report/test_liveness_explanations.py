@@ -7,7 +7,7 @@ from bench.core.evidence import Evidence, Record
 from bench.core.operations import Freshness, Get, Outcome, Response
 from bench.core.verdict import Finding, Verdict
 from bench.report.causes import select_causes
-from tests.unit.bench.checkers.operations import asked_for
+from tests.unit.bench.checkers.operations import operation
 
 
 def traced(at_s: float, event: str, **fields: object) -> Record:
@@ -92,8 +92,8 @@ def test_repeated_elections_are_counted_and_first_is_shown() -> None:
 
 def test_only_never_served_client_is_shown() -> None:
     get = Get("k", Freshness.LINEARIZABLE)
-    late = [asked_for(at_s, get, Response(Outcome.UNKNOWN, "timeout")) for at_s in (2.0, 7.0)]
-    served = asked_for(9.0, get, Response(Outcome.OK))
+    late = [operation(at_s, get, Response(Outcome.UNKNOWN, "timeout")) for at_s in (2.0, 7.0)]
+    served = operation(9.0, get, Response(Outcome.OK))
     assert summaries(Evidence(tuple(late), {}, (CUT,))) == [
         "n1 failed to serve client 0's linearizable get k 2 times: timeout"
     ]

@@ -31,7 +31,7 @@ CASE = Case(
 )
 FINDINGS = Findings(
     online=(Finding("outcome", Verdict.VALID, "it was played"),),
-    offline=(Finding("logs_agree", Verdict.INVALID, "they do not"),),
+    offline=(Finding("state_machine_safety", Verdict.INVALID, "they do not"),),
 )
 START: Record = {"event": "start", "at_s": 0.5, "term": 0, "node": "n1"}
 LED: Record = {"event": "role", "at_s": 1.5, "term": 1, "role": "Leader"}
@@ -39,7 +39,7 @@ LED: Record = {"event": "role", "at_s": 1.5, "term": 1, "role": "Leader"}
 
 def new(runs: Path, name: str = "kill_leader[n1-both_ways]", world: str = "simulated") -> Recording:
     recording = store.Recording(
-        runs, Manifest(kind=RunKind.CASE, name=name, world=world, plan=CASE.plan, checks=("logs_agree",))
+        runs, Manifest(kind=RunKind.CASE, name=name, world=world, plan=CASE.plan, checks=("state_machine_safety",))
     )
     recording.store_case(CASE)
     return recording

@@ -91,7 +91,7 @@ def test_a_promise_broken_between_two_lines_of_the_story_is_seen_at_once(tmp_pat
 
     finished = run_scenario(told(play), runs=tmp_path, world="simulated")
     assert finished.verdict is Verdict.INVALID
-    assert "terms_go_up" in finished.explain()
+    assert "term_increases" in finished.explain()
 
 
 class Biased(Invariants):
@@ -116,7 +116,7 @@ def test_a_story_that_breaks_what_a_promise_rests_on_is_told_so_and_the_rest_is_
     finished = run_scenario(scenario, runs=tmp_path, world="simulated", seed=SEED)
     unknown = [finding for finding in finished.findings if finding.verdict is not Verdict.VALID]
     assert [(one.check, one.verdict) for one in unknown] == [("one_leader_at_a_time", Verdict.UNKNOWN)]
-    assert "this rests on clocks that run about alike" in unknown[0].reason
+    assert "this check assumes bounded clock drift" in unknown[0].reason
 
 
 @pytest.mark.parametrize("seed", range(5))

@@ -506,4 +506,4 @@ def test_as_live_omits_simulation_only_faults() -> None:
 def test_as_live_detects_lost_vote_at_restart() -> None:
     violation = walk(range(40), SearchSpace(flaw="forget_vote", visibility=Visibility.TRACES)).violation
     assert violation is not None
-    assert violation.fingerprint == Fingerprint("traces_follow_raft", "votes_last")
+    assert violation.fingerprint == Fingerprint("traces_follow_raft", "vote_is_persistent")

@@ -33,7 +33,7 @@ def test_a_round_is_judged_once_it_is_durable_and_not_when_a_crash_undoes_it() -
 def test_a_trace_rule_is_checked_as_the_record_is_written() -> None:
     watcher = Invariants()
     watcher.traced("a", {"event": "term", "at_s": 1.0, "term": 3}, 1.0)
-    with pytest.raises(ViolationError, match="terms_go_up"):
+    with pytest.raises(ViolationError, match="term_increases"):
         watcher.traced("a", {"event": "term", "at_s": 2.0, "term": 2}, 2.0)
 
 
