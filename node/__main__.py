@@ -1,7 +1,7 @@
-"""python -m node: environment -> wiring -> run, until SIGTERM or SIGINT.
+"""The entry point: reads the environment and runs a node until SIGTERM or SIGINT.
 
-Exit status: 0 after a stop on request, 1 when the node had to stop (a failed disk, no more memory, a broken invariant),
-2 when it could not start (a bad variable, a taken port, a data folder that is not its own).
+Exit status: 0 after a requested stop, 1 after a fatal error (disk failure, out of memory, violated invariant), 2 if the
+node cannot start (invalid variable, port in use, unusable data folder).
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from node import flaws
 from node.config import Config, ConfigError, RaftConfig, read_config
 from node.disk.storage import Storage, StorageError
 from node.driver import Driver
-from node.identity import ask
+from node.identity import fetch_identity
 from node.machine.kv import KeyValueStore
 from node.machine.state_machine import Frozen, StateMachine
 from node.raft import Configuration, Raft
@@ -33,7 +33,7 @@ from node.web.http import bind, own_hosts
 from node.web.peer_api import peer_app
 from node.web.serving import HttpServer
 
-# Together well below the 1024 files that a process may usually have open.
+# The sum stays well below the usual limit of 1024 open files.
 CLIENT_CONNECTIONS = 512
 PEER_CONNECTIONS = 256
 METRICS_CONNECTIONS = 16
@@ -48,7 +48,7 @@ T = TypeVar("T", threading.ExceptHookArgs, "sys.UnraisableHookArgs")
 USAGE = """usage: python -m node
 
 One Raft server that speaks Konsul's configuration, endpoints and metrics. It takes no arguments: everything is set in
-KONSUL_* variables, which README.md lists. A cluster of one, on the first free port from 8500:
+KONSUL_* variables, listed in docs/node.md. To start a single-node cluster on the first free port from 8500:
 
     KONSUL_RAFT_ENABLED=true KONSUL_RAFT_NODE_ID=node1 KONSUL_RAFT_ADVERTISE_ADDR=127.0.0.1:7001 \\
         KONSUL_RAFT_BOOTSTRAP=true python -m node"""
@@ -56,9 +56,9 @@ KONSUL_* variables, which README.md lists. A cluster of one, on the first free p
 
 def main(arguments: Sequence[str], environment: Mapping[str, str] = os.environ) -> int:
     if arguments:
-        asked = list(arguments) in (["--help"], ["-h"])
-        print(USAGE, file=sys.stdout if asked else sys.stderr)
-        return 0 if asked else 2
+        wants_help = list(arguments) in (["--help"], ["-h"])
+        print(USAGE, file=sys.stdout if wants_help else sys.stderr)
+        return 0 if wants_help else 2
     try:
         config = read_config(environment)
         return _run(config)
@@ -71,59 +71,60 @@ def _run(config: Config) -> int:
     level = config.raft.log_level if config.raft else logging.INFO
     logging.basicConfig(format="%(asctime)s %(levelname)s %(name)s: %(message)s")
     logging.getLogger().setLevel(level)
-    _end_when_out_of_memory()
-    ends = _block_ends()
-    return _run_alone(config, ends) if config.raft is None else _run_member(config, config.raft, ends)
+    _exit_on_memory_error()
+    stop_signals = _block_stop_signals()
+    return (
+        _run_standalone(config, stop_signals) if config.raft is None else _run_member(config, config.raft, stop_signals)
+    )
 
 
-def _end_when_out_of_memory() -> None:
-    """End the process, as kill -9 does, when one of its threads dies because memory is used up.
+def _exit_on_memory_error() -> None:
+    """Exit immediately when any thread dies of MemoryError.
 
-    Nobody would do what that thread did. The others would live on as a node that is deaf, or mute, or leads and serves
-    nobody.
+    Otherwise the node would keep running without that thread, for example as a leader that serves no clients.
     """
 
-    def ending(usual: Callable[[T], object]) -> Callable[[T], object]:
+    def wrap(default_hook: Callable[[T], object]) -> Callable[[T], object]:
         def hook(failure: T) -> object:
             if not issubclass(failure.exc_type, MemoryError):
-                return usual(failure)
+                return default_hook(failure)
             os.write(sys.stderr.fileno(), OUT_OF_MEMORY)
             os._exit(1)
 
         return hook
 
-    threading.excepthook = ending(threading.excepthook)
-    # Called for a thread that fails before it has begun.
-    sys.unraisablehook = ending(sys.unraisablehook)
+    threading.excepthook = wrap(threading.excepthook)
+    # Covers threads that fail during startup.
+    sys.unraisablehook = wrap(sys.unraisablehook)
 
 
-def _block_ends() -> set[signal.Signals]:
-    """The signals that end the node, blocked from now on, to be waited for. To be called before any thread starts.
+def _block_stop_signals() -> set[signal.Signals]:
+    """Block the stop signals and return them for `sigwait`. Call this before any thread starts.
 
-    A handler will not do. A signal that comes after Python last looked and before the main thread sleeps in a lock
-    leaves that thread asleep, and the handler does not run. Of 150 nodes told to stop just after they had started, one
-    did not. A parent that starts us with SIGINT ignored, as the bench and nohup do, wants Ctrl-C not to be for us.
+    A signal handler would race: a signal that arrives just before the main thread blocks on a lock does not wake it
+    (seen in 1 of 150 nodes stopped right after startup). SIGINT stays ignored if the parent, such as the bench, ignored
+    it.
     """
-    ends = {signal.SIGTERM}
+    stop_signals = {signal.SIGTERM}
     if signal.getsignal(signal.SIGINT) is not signal.SIG_IGN:
-        ends.add(signal.SIGINT)
-    signal.pthread_sigmask(signal.SIG_BLOCK, ends)
-    return ends
+        stop_signals.add(signal.SIGINT)
+    signal.pthread_sigmask(signal.SIG_BLOCK, stop_signals)
+    return stop_signals
 
 
-def _run_alone(config: Config, ends: set[signal.Signals]) -> int:
+def _run_standalone(config: Config, stop_signals: set[signal.Signals]) -> int:
     store = KeyValueStore()
     listener = bind(config.host, config.http_port, "the HTTP API (KONSUL_PORT)")
     app = client_app(Standalone(store), store, hosts=own_hosts(config, [listener]))
     http = HttpServer(app, listener, connections=CLIENT_CONNECTIONS)
     http.start()
     print(f"konsul: HTTP on http://{http.address}, standalone", flush=True)
-    signal.sigwait(ends)
+    signal.sigwait(stop_signals)
     http.stop()
     return 0
 
 
-def _run_member(config: Config, raft: RaftConfig, ends: set[signal.Signals]) -> int:
+def _run_member(config: Config, raft: RaftConfig, stop_signals: set[signal.Signals]) -> int:
     if raft.flaw is not None:
         log.critical("KONSUL_RAFT_FLAW=%s: this node breaks a rule of Raft on purpose, and may lose data", raft.flaw)
     storage = Storage(raft.data_dir, raft.node_id, retention=raft.snapshots.retention)
@@ -156,7 +157,7 @@ def _run_member(config: Config, raft: RaftConfig, ends: set[signal.Signals]) -> 
     servers = [
         HttpServer(peer_app(driver, hosts=hosts), listeners[0], connections=PEER_CONNECTIONS),
         HttpServer(
-            client_app(driver, machine.store, partial(ask, dial=raft.dial), hosts=hosts),
+            client_app(driver, machine.store, partial(fetch_identity, dial=raft.dial), hosts=hosts),
             listeners[1],
             connections=CLIENT_CONNECTIONS,
         ),
@@ -164,35 +165,37 @@ def _run_member(config: Config, raft: RaftConfig, ends: set[signal.Signals]) -> 
     if config.metrics_port is not None:
         listener = bind(config.host, config.metrics_port, "metrics (KONSUL_METRICS_PORT)")
         servers.append(HttpServer(metrics_app(driver, hosts=hosts), listener, connections=METRICS_CONNECTIONS))
-    # Before the servers start: a peer that was quicker may speak at once, and a node that knows a term founds nothing.
+    # Bootstrap before serving: a faster peer could raise our term first, and a node with a term does not bootstrap.
     if raft.bootstrap:
         driver.found(Configuration.first(raft.peers or [(raft.node_id, str(raft.advertise))]))
     elif raft.peers:
-        log.warning("KONSUL_RAFT_PEERS means nothing without KONSUL_RAFT_BOOTSTRAP=true")
+        log.warning("KONSUL_RAFT_PEERS is ignored without KONSUL_RAFT_BOOTSTRAP=true")
     for server in servers:
         server.start()
     driver.start()
     _announce(raft, servers)
-    signal.sigwait(ends)
+    signal.sigwait(stop_signals)
     driver.stop()
     for server in servers:
         server.stop()
     if driver.failed:
-        _abandon()
+        _abort()
     storage.close()
     return 0
 
 
-def _abandon() -> NoReturn:
-    """End with the database as it is. Closing it would copy its journal into it and sync that, and a disk that has
-    failed to sync once may call the next sync a success without having written a thing."""
+def _abort() -> NoReturn:
+    """Exit without closing the database.
+
+    Closing would checkpoint the journal, and after one failed fsync the next may succeed without writing anything.
+    """
     logging.shutdown()
     sys.stdout.flush()
     os._exit(1)
 
 
 def _open_raft(core: type[Raft], config: RaftConfig, storage: Storage, machine: StateMachine) -> Raft:
-    """The core over what `storage` holds, with `machine` restored from its snapshot."""
+    """Load the Raft core from `storage`, and restore `machine` from the latest snapshot."""
     hard_state, snapshot, log = storage.load()
     if snapshot is not None:
         try:

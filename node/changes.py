@@ -1,7 +1,6 @@
-"""What takes several rounds: adding a server, removing one, handing leadership over. Pure.
+"""Operations that span several rounds: adding a server, removing one, and transferring leadership. Pure.
 
-Once a round the server polls each change. A change that is over answers its client; any other takes its next step. When
-the core refuses, `poll` raises, and the server tells the client.
+The server polls each change once per round. If `poll` raises, the server returns the error to the client.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ from node.raft import (
 )
 from node.raft.transitions import LeadershipTransferred
 
-REFUSED = (
+CHANGE_ERRORS = (
     NotLeaderError,
     MembershipChangeError,
     TransferError,
@@ -32,7 +31,7 @@ REFUSED = (
     LeadershipLostError,
     NotInTimeError,
 )
-"""How a change can end other than with an answer."""
+"""Errors with which a change can fail."""
 
 
 class Change(Protocol):
@@ -40,17 +39,17 @@ class Change(Protocol):
     """The client to answer."""
 
     def poll(self, raft: Raft, pending: Pending, now: float) -> bool:
-        """Do what can be done now; returns whether the change is over. Raises one of `REFUSED`."""
+        """Advance the change and return whether it has finished. Raises one of `CHANGE_ERRORS`."""
 
     def note(self, transition: Transition) -> None:
-        """The core reports this transition."""
+        """Observe a transition of the Raft core."""
 
 
 class Joining:
-    """Over when the server votes under its address; refused when the server is given another address meanwhile.
+    """A join in progress. It finishes when the server is a voter at the requested address.
 
-    Otherwise two requests at once, with different addresses for a server that is not yet a voter, would undo each other
-    until both run out of time: thousands of configurations, each of them saved and sent.
+    It fails if another request changes that address. Otherwise two concurrent joins would undo each other until both
+    time out, appending thousands of configurations.
     """
 
     def __init__(self, join: AddServer, to: Any, now: float) -> None:
@@ -58,27 +57,24 @@ class Joining:
         self._server_id = join.server_id
         self._address = join.address
         self._begun = False
-        self._stood = False
-        """Whether the address has been in the configuration."""
+        self._address_seen = False
         self._deadline_s = now + CHANGE_TIMEOUT_S
 
     def note(self, transition: Transition) -> None:
-        """Nothing: `poll` looks at the configuration."""
+        """Ignore transitions: `poll` checks the configuration."""
 
     def poll(self, raft: Raft, pending: Pending, now: float) -> bool:
-        if self._stood and self._address_in(raft) not in (self._address, None) and raft.role is Role.LEADER:
-            raise MembershipChangeError(f"{self._server_id} was given another address than {self._address} since")
+        if self._address_seen and self._address_in(raft) not in (self._address, None) and raft.role is Role.LEADER:
+            raise MembershipChangeError(f"{self._server_id} was given another address while joining at {self._address}")
         try:
             joined = raft.join(self._server_id, self._address, now)
         except NotLeaderError as error:
             if self._begun:
-                # The server may be staged by now, and the next leader may make it a voter.
-                raise LeadershipLostError(
-                    f"leadership was lost while {self._server_id} was being brought in"
-                ) from error
+                # The server may already be a learner, and the next leader may promote it.
+                raise LeadershipLostError(f"leadership was lost while {self._server_id} was joining") from error
             raise
         self._begun = True
-        self._stood = self._stood or self._address_in(raft) == self._address
+        self._address_seen = self._address_seen or self._address_in(raft) == self._address
         if joined:
             pending.answer(self.to, None)
             return True
@@ -88,13 +84,12 @@ class Joining:
         return False
 
     def _address_in(self, raft: Raft) -> str | None:
-        """The server's address in the configuration."""
         server = raft.configuration.get(self._server_id)
         return server.address if server else None
 
 
 class Leaving:
-    """Over when the configuration without the server is appended; the client is told when that is committed."""
+    """A removal in progress. It finishes when the new configuration is appended; the response follows on commit."""
 
     def __init__(self, leave: RemoveServer, to: Any, now: float) -> None:
         self.to = to
@@ -102,7 +97,7 @@ class Leaving:
         self._deadline_s = now + CHANGE_TIMEOUT_S
 
     def note(self, transition: Transition) -> None:
-        """Nothing: the client waits for the entry."""
+        """Ignore transitions: the client waits for the log entry."""
 
     def poll(self, raft: Raft, pending: Pending, now: float) -> bool:
         position = raft.leave(self._server_id, now)
@@ -117,7 +112,8 @@ class Leaving:
 
 
 class Transferring:
-    """Over when another server leads; the answer is its name."""
+    """A leadership transfer in progress. It finishes when another server leads, and responds with that server's
+    name."""
 
     def __init__(self, transfer: TransferLeadership, to: Any, now: float) -> None:
         self.to = to
@@ -127,7 +123,7 @@ class Transferring:
         self._deadline_s = math.inf
 
     def note(self, transition: Transition) -> None:
-        """Remember that the target was told to stand for election."""
+        """Record that the target was sent TimeoutNow."""
         if isinstance(transition, LeadershipTransferred) and transition.to == self._target:
             self._handed_over = True
 
@@ -137,14 +133,14 @@ class Transferring:
             self._deadline_s = now + 3 * raft.timing.election_timeout_s
             return False
         if raft.role is Role.LEADER and raft.transfer_target is None:
-            raise NotInTimeError(f"{self._target} did not catch up; {raft.id} leads on")
+            raise NotInTimeError(f"{self._target} did not catch up; {raft.id} remains leader")
         if raft.role is not Role.LEADER and not self._handed_over:
-            raise LeadershipLostError(f"{raft.id} ceased to lead before it could hand over to {self._target}")
+            raise LeadershipLostError(f"{raft.id} lost leadership before it could transfer it to {self._target}")
         if self._handed_over and raft.leader is not None:
             pending.answer(self.to, raft.leader)
             return True
         if now >= self._deadline_s:
-            raise NotInTimeError(f"{self._target} was told to stand for election, but nobody leads yet")
+            raise NotInTimeError(f"{self._target} was asked to start an election, but there is no leader yet")
         return False
 
 
@@ -153,4 +149,3 @@ CHANGES: dict[type, Callable[[Any, Any, float], Change]] = {
     RemoveServer: Leaving,
     TransferLeadership: Transferring,
 }
-"""The change that each kind of question begins."""

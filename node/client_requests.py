@@ -1,8 +1,7 @@
-"""What a server is asked, what it answers, and what the client may conclude. Values; pure.
+"""Client requests, responses, and the meaning of each error. Pure.
 
-An answer is a value or an error. One table, `MEANINGS`, says what each error means, and the HTTP surface and the
-simulated one both read it. It has the error's name, by which clients decide, and whether it is certain that nothing has
-happened. When that is not certain, the request may have taken effect, or may yet.
+`MEANINGS` maps each error to its HTTP status, its machine-readable name, and whether the request definitely failed.
+Otherwise the request may have taken effect, or still may. The live and the simulated HTTP API share this table.
 """
 
 from __future__ import annotations
@@ -24,17 +23,17 @@ from node.machine.kv import Decision
 from node.raft import LogPosition, MembershipChangeError, NotLeaderError, TransferError, TransferInProgressError
 
 CHANGE_TIMEOUT_S = 10.0
-"""How long a change of membership is tried."""
+"""Time limit for a membership change."""
 RESPONSE_TIMEOUT_S = 5.0
-"""How long a client waits for an answer; for a change, how much longer than the change is tried."""
+"""Time limit for a response. Membership changes get this on top of `CHANGE_TIMEOUT_S`."""
 SNAPSHOT_TIMEOUT_S = 60.0
 
 
 class Consistency(StrEnum):
-    """How fresh a read has to be."""
+    """The consistency level of a read."""
 
     DEFAULT = "default"
-    """What this server has applied, however old."""
+    """Reads local state, which may be stale."""
     CONSISTENT = "consistent"
     """Linearizable, by a round of heartbeats (ReadIndex, thesis 6.4)."""
     LEADER = "leader"
@@ -43,15 +42,15 @@ class Consistency(StrEnum):
 
 @dataclass(frozen=True)
 class Write:
-    """Answered with the `Result` of the command, once it is applied."""
+    """A write. The response is the command's `Result`, once it is applied."""
 
     command: bytes
-    """`node.machine.kv.Command.encode`."""
+    """An encoded `node.machine.kv.Command`."""
 
 
 @dataclass(frozen=True)
 class Read:
-    """Answered with the value of each key, None for a key that does not exist."""
+    """A read. The response maps each key to its value, or to None if it does not exist."""
 
     keys: tuple[str, ...]
     consistency: Consistency = Consistency.DEFAULT
@@ -59,7 +58,7 @@ class Read:
 
 @dataclass(frozen=True)
 class AddServer:
-    """Answered when the server votes."""
+    """A request to add a server. It completes when the server is a voter."""
 
     server_id: str
     address: str
@@ -67,22 +66,22 @@ class AddServer:
 
 @dataclass(frozen=True)
 class RemoveServer:
-    """Answered when the server is no longer a member."""
+    """A request to remove a server. It completes when the removal is committed."""
 
     server_id: str
 
 
 @dataclass(frozen=True)
 class TransferLeadership:
-    """Answered with the new leader's name, once another server leads."""
+    """A request to transfer leadership. The response is the new leader's name."""
 
     to: str | None = None
-    """None means the voter whose log is known to match furthest."""
+    """The target; None picks the most up-to-date voter."""
 
 
 @dataclass(frozen=True)
 class MakeSnapshot:
-    """Answered with the index of a snapshot of at least what is applied now, once that snapshot is durable."""
+    """A request to snapshot everything applied so far. The response is the snapshot's index, once it is durable."""
 
 
 ClientRequest = Write | Read | AddServer | RemoveServer | TransferLeadership | MakeSnapshot
@@ -95,35 +94,34 @@ PATIENCE_S: dict[type, float] = {
     TransferLeadership: CHANGE_TIMEOUT_S + RESPONSE_TIMEOUT_S,
     MakeSnapshot: SNAPSHOT_TIMEOUT_S,
 }
-"""How long a client waits before it is told that there is no answer: TimeoutError in `MEANINGS`."""
+"""Time limit for each request type, after which the client gets a TimeoutError."""
 
 
 class ClientResponse(NamedTuple):
-    """What came of a question."""
+    """The outcome of a request: a value or an error."""
 
     to: Any
-    """The client to answer, as given with the question."""
+    """The client handle that came with the request."""
     value: Any = None
     error: Exception | None = None
     """One of `MEANINGS`, in place of a value."""
     until_s: float = math.inf
-    """On the server's clock. From then on the value may be untrue, and LeadershipLostError takes its place."""
+    """Expiry time on the server's clock. After it the value may be stale, and LeadershipLostError replaces it."""
     position: LogPosition | None = None
-    """What the value rests on. For a write, where its entry is; for a read, the last entry applied when the value was
-    read, but with the server's term."""
+    """For a write, the position of its entry. For a read, the last applied index and the server's current term."""
 
     def at(self, now: float) -> ClientResponse:
-        """What may be told at this instant."""
-        return self if now < self.until_s else ClientResponse(self.to, error=LeadershipLostError("the lease was over"))
+        """Return this response, or an error if it has expired by `now`."""
+        return self if now < self.until_s else ClientResponse(self.to, error=LeadershipLostError("the lease expired"))
 
 
 class Meaning(NamedTuple):
     status: int
     """The HTTP status."""
     name: str
-    """The `error` of the body."""
+    """The `error` field of the response body."""
     certain: bool
-    """Whether it is certain that nothing has happened, or will."""
+    """Whether the request definitely has no effect, now or later."""
 
 
 MEANINGS: Mapping[type[Exception], Meaning] = {
@@ -138,9 +136,8 @@ MEANINGS: Mapping[type[Exception], Meaning] = {
     NotInTimeError: Meaning(504, "not in time", certain=False),
     NothingToSnapshotError: Meaning(409, "nothing to snapshot", certain=True),
 }
-"""For each error that may be an answer."""
 NOT_LEADER = Meaning(307, "not leader", certain=True)
-"""In place of "no leader", where the client can be sent to a leader (`node.web.replies`)."""
+"""Replaces "no leader" when the client can be redirected (`node.web.replies`)."""
 
 
 def meaning_of(error: Exception) -> Meaning:
@@ -152,4 +149,4 @@ REFUSALS: Mapping[Decision, Meaning] = {
     Decision.MISSING: Meaning(404, "key not found", certain=True),
     Decision.SUPERSEDED: Meaning(409, "superseded", certain=False),
 }
-"""For each decision of the state machine other than done."""
+"""The meaning of each state machine decision other than DONE."""

@@ -1,7 +1,7 @@
-"""KONSUL_* environment -> `Config`. Every bad value is reported in one sentence that names the variable and the rule.
+"""Parsing of KONSUL_* environment variables into a `Config`.
 
-Names and meanings are Konsul's; durations are Go's ("1s", "1m30s", "250ms"). Variables that Konsul does not have are
-marked "ours" in the table of the README. A variable set to the empty string counts as not set.
+Names and meanings follow Konsul; docs/node.md lists them along with our additions. Durations use Go's syntax ("1s",
+"1m30s", "250ms"). An empty variable counts as unset. Every error names the variable and the rule it breaks.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ NODE_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,127}")
 HOST_NAME = re.compile(r"[A-Za-z0-9._-]{1,253}")
 FIRST_HTTP_PORT = 8500
 FIRST_METRICS_PORT = 8080
-MOST_DIGITS = 18
+MAX_DIGITS = 18
 
 
 class ConfigError(Exception):
-    """The environment asks for something impossible."""
+    """The configuration is invalid."""
 
 
 class Address(NamedTuple):
@@ -40,19 +40,19 @@ class Address(NamedTuple):
 
 
 class FirstFree(NamedTuple):
-    """Take the first free port from here on."""
+    """The first free port at or above `port`."""
 
     port: int
 
 
 @dataclass(frozen=True)
 class TransportLimits:
-    """How much may be under way, and how much may wait, for one peer."""
+    """Per-peer limits on in-flight and queued messages."""
 
     unanswered_bytes: int = 1024 * 1024
-    """A request that would exceed this waits. One request may always be under way."""
+    """A request that would exceed this waits, unless no other is in flight."""
     waiting_messages: int = 1024
-    """While this many messages wait, further ones are dropped."""
+    """Queue capacity; further messages are dropped."""
 
 
 @dataclass(frozen=True)
@@ -73,9 +73,9 @@ class RaftConfig:
     """Advertised address -> the address to dial instead."""
     trace_file: Path | None
     trace_zero_s: float
-    """The reading of the monotonic clock that the times in the trace are counted from."""
+    """The monotonic clock reading that the trace uses as time zero."""
     flaw: str | None
-    """Which rule of Raft to break on purpose (`node.flaws`)."""
+    """The seeded bug to enable (`node.flaws`)."""
 
 
 @dataclass(frozen=True)
@@ -84,21 +84,21 @@ class Config:
     http_port: int | FirstFree
     metrics_port: int | FirstFree | None
     http_advertise: Address | None
-    """What a redirect's Location says; None means the HTTP address itself."""
+    """The address that clients are redirected to; None means the listening address."""
     allowed_hosts: tuple[str, ...]
-    """Further names by which the node may be asked for."""
+    """Additional names accepted in the Host header."""
     raft: RaftConfig | None
     """None means a standalone store."""
 
     @property
     def hosts(self) -> tuple[str, ...]:
-        """Every host that the configuration gives this node."""
+        """All configured host names and addresses of this node."""
         addresses = [self.http_advertise, *((self.raft.bind, self.raft.advertise) if self.raft else ())]
         return (self.host, *(address.host for address in addresses if address is not None), *self.allowed_hosts)
 
 
 def read_config(environment: Mapping[str, str]) -> Config:
-    """The configuration that `environment` asks for. Raises ConfigError; touches nothing."""
+    """Parse `environment`, without side effects. Raises ConfigError."""
     reader = _Reader(environment)
     host = reader.text("KONSUL_HOST", "127.0.0.1")
     metrics_port: int | FirstFree | None = FirstFree(FIRST_METRICS_PORT)
@@ -160,18 +160,18 @@ def _read_timing(reader: _Reader) -> Timing:
     if election_s < heartbeat_s:
         raise ConfigError(
             f"KONSUL_RAFT_ELECTION_TIMEOUT ({election_s:g}s) must be at least KONSUL_RAFT_HEARTBEAT_TIMEOUT "
-            f"({heartbeat_s:g}s): raise it, or a live leader is taken for dead"
+            f"({heartbeat_s:g}s): raise it, or followers will time out on a healthy leader"
         )
     if lease_s > heartbeat_s:
         raise ConfigError(
             f"KONSUL_RAFT_LEADER_LEASE_TIMEOUT ({lease_s:g}s) must be at most KONSUL_RAFT_HEARTBEAT_TIMEOUT "
-            f"({heartbeat_s:g}s): lower it, or two nodes may believe that they lead"
+            f"({heartbeat_s:g}s): lower it, or two nodes may act as leader at once"
         )
     return Timing(heartbeat_s, election_s, lease_s, reader.duration_s("KONSUL_RAFT_COMMIT_TIMEOUT", "50ms"))
 
 
 def _read_limits(reader: _Reader) -> tuple[FlowLimits, TransportLimits]:
-    """The number of entries in a message has Konsul's own variable; all other limits are in one of ours."""
+    """Read the limits from Konsul's KONSUL_RAFT_MAX_APPEND_ENTRIES and our KONSUL_RAFT_LIMITS."""
     entries = reader.count("KONSUL_RAFT_MAX_APPEND_ENTRIES", FlowLimits.entries_per_message)
     flow = [field.name for field in fields(FlowLimits) if field.name != "entries_per_message"]
     transport = [field.name for field in fields(TransportLimits)]
@@ -187,12 +187,12 @@ def _read_snapshot_policy(reader: _Reader) -> SnapshotPolicy:
         interval_s=reader.duration_s("KONSUL_RAFT_SNAPSHOT_INTERVAL", "120s"),
         threshold=reader.count("KONSUL_RAFT_SNAPSHOT_THRESHOLD", 8192),
         retention=reader.count("KONSUL_RAFT_SNAPSHOT_RETENTION", 2),
-        trailing_logs=reader.count("KONSUL_RAFT_TRAILING_LOGS", 10240, least=0),
+        trailing_logs=reader.count("KONSUL_RAFT_TRAILING_LOGS", 10240, minimum=0),
     )
 
 
 class _Reader:
-    """One method per kind of value; each raises ConfigError naming the variable."""
+    """Typed access to environment variables. Errors are ConfigErrors that name the variable."""
 
     def __init__(self, environment: Mapping[str, str]) -> None:
         self._environment = environment
@@ -206,25 +206,25 @@ class _Reader:
             raise ConfigError(f"{name} is {value!r}; it must be true or false")
         return value in ("true", "1")
 
-    def count(self, name: str, default: int, *, least: int = 1) -> int:
+    def count(self, name: str, default: int, *, minimum: int = 1) -> int:
         value = self.text(name, str(default))
-        number = _whole(value)
-        if number is None or number < least:
-            raise ConfigError(f"{name} is {value!r}; it must be a whole number of at least {least}")
+        number = _parse_uint(value)
+        if number is None or number < minimum:
+            raise ConfigError(f"{name} is {value!r}; it must be a whole number of at least {minimum}")
         return number
 
     def numbers(self, name: str, known: Collection[str]) -> dict[str, int]:
-        """The names of `known` that are given, with their numbers."""
-        found: dict[str, int] = {}
+        """Parse "name=number,...", where each name is one of `known`."""
+        numbers: dict[str, int] = {}
         for item in filter(None, map(str.strip, self.text(name, "").split(","))):
             key, _, value = item.partition("=")
-            if key not in known or key in found or not _whole(value):
+            if key not in known or key in numbers or not _parse_uint(value):
                 raise ConfigError(
                     f"{name} has {item!r}; it must be name=number,... with numbers of at least 1, and each name once, "
                     f"of {', '.join(known)}"
                 )
-            found[key] = int(value)
-        return found
+            numbers[key] = int(value)
+        return numbers
 
     def one_of(self, name: str, known: Collection[str]) -> str | None:
         value = self.text(name, "")
@@ -260,26 +260,26 @@ class _Reader:
         return self._address(name, value) if value else None
 
     def hosts(self, name: str) -> tuple[str, ...]:
-        found = tuple(item.strip() for item in self.text(name, "").split(",") if item.strip())
-        for host in found:
+        hosts = tuple(item.strip() for item in self.text(name, "").split(",") if item.strip())
+        for host in hosts:
             if not HOST_NAME.fullmatch(host) and not _is_address(host.strip("[]")):
                 raise ConfigError(f"{name} has {host!r}; it must be host names or addresses, without scheme or port")
-        return found
+        return hosts
 
     def peers(self, name: str) -> tuple[tuple[str, str], ...]:
-        found: dict[str, str] = {}
+        peers: dict[str, str] = {}
         for item in filter(None, self.text(name, "").split(",")):
             id, _, address = item.strip().partition("@")
-            if not NODE_ID.fullmatch(id) or not address or id in found:
+            if not NODE_ID.fullmatch(id) or not address or id in peers:
                 raise ConfigError(f"{name} has {item.strip()!r}; it must be id@host:port,... with each id once")
-            found[id] = str(self._address(name, address))
-        if len(set(found.values())) != len(found):
+            peers[id] = str(self._address(name, address))
+        if len(set(peers.values())) != len(peers):
             raise ConfigError(f"{name} gives two nodes one address; each needs its own")
-        return tuple(found.items())
+        return tuple(peers.items())
 
     def dial(self, name: str) -> dict[str, Address]:
         pairs = [item.strip().partition("=") for item in self.text(name, "").split(",") if item.strip()]
-        return {str(self._address(name, meant)): self._address(name, dialled) for meant, _, dialled in pairs}
+        return {str(self._address(name, advertised)): self._address(name, dialled) for advertised, _, dialled in pairs}
 
     def _address(self, name: str, value: str) -> Address:
         host, _, port = value.rpartition(":")
@@ -288,9 +288,9 @@ class _Reader:
         return Address(host, int(port))
 
 
-def _whole(text: str) -> int | None:
-    """None for text that is not a whole number, or has too many digits to be meant."""
-    return int(text) if text.isascii() and text.isdigit() and len(text) <= MOST_DIGITS else None
+def _parse_uint(text: str) -> int | None:
+    """Parse a non-negative integer; return None if `text` is invalid or too long."""
+    return int(text) if text.isascii() and text.isdigit() and len(text) <= MAX_DIGITS else None
 
 
 def _is_address(text: str) -> bool:

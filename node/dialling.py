@@ -1,8 +1,8 @@
-"""Where to dial to reach a peer: at its address, or, with KONSUL_RAFT_DIAL, where that says.
+"""The mapping from a peer's advertised address to the address to dial (KONSUL_RAFT_DIAL).
 
-One place has many spellings: a name, ::1, another address of loopback or of the machine. So the map is looked up by
-where an address leads. And whoever has a map dials nothing past it: the map may stand for links that can be cut, and a
-peer that is reached past its link is not cut off.
+A host has many spellings (a name, ::1, any local address), so lookups compare resolved addresses. If a map is set,
+addresses missing from it are never dialled: the map may route through fault-injecting links, and a direct connection
+would bypass a partition.
 """
 
 from __future__ import annotations
@@ -15,57 +15,57 @@ import psutil
 
 from node.config import Address
 
-HERE = "this machine"
+LOCAL = "this machine"
 
 Resolve = Callable[[str], frozenset[str]]
-"""From a host to what it leads to: addresses in their shortest form, and HERE besides if one is the machine's own."""
+"""Resolves a host to its canonical IP addresses, plus LOCAL if any of them is local."""
 
 
-class UnavailableError(OSError):
-    """KONSUL_RAFT_DIAL has no place for an address, which is then not dialled."""
+class NoRouteError(OSError):
+    """KONSUL_RAFT_DIAL has no entry for an address."""
 
 
 def target_of(address: str, dial: Mapping[str, Address], resolve: Resolve) -> Address:
-    """Where to dial to reach `address`; raises UnavailableError if `dial` has something, and nothing for where that
-    leads."""
+    """Return the address to dial for `address`. Raises NoRouteError if a non-empty `dial` has no match."""
     host, port = _split(address)
     if not dial or address in dial:
         return dial.get(address) or Address(host, port)
-    there = resolve(host.strip("[]"))
+    wanted = resolve(host.strip("[]"))
     known = [
-        (resolve(_split(meant)[0].strip("[]")), target) for meant, target in dial.items() if _split(meant)[1] == port
+        (resolve(_split(advertised)[0].strip("[]")), target)
+        for advertised, target in dial.items()
+        if _split(advertised)[1] == port
     ]
-    # The same address says more than the same machine, on which others may have the same port at other addresses.
-    for shared in (there - {HERE}, there & {HERE}):
-        found = {target for places, target in known if places & shared}
-        if len(found) == 1:
-            return found.pop()
-        if found:
+    # Prefer an exact IP match: peers on this machine may use the same port on different addresses.
+    for shared in (wanted - {LOCAL}, wanted & {LOCAL}):
+        targets = {target for ips, target in known if ips & shared}
+        if len(targets) == 1:
+            return targets.pop()
+        if targets:
             break
-    raise UnavailableError(f"KONSUL_RAFT_DIAL has no way to {address}")
+    raise NoRouteError(f"KONSUL_RAFT_DIAL has no route to {address}")
 
 
-def places_of(found: Iterable[str], own: Collection[str]) -> frozenset[str]:
-    """What these addresses lead to, on a machine whose interfaces have the addresses `own`."""
-    places = set()
-    for text in found:
-        place = ip_address(text.partition("%")[0])
-        place = (place.ipv4_mapped or place) if isinstance(place, IPv6Address) else place
-        places.add(str(place))
-        if place.is_loopback or place.is_unspecified or str(place) in own:
-            places.add(HERE)
-    return frozenset(places)
+def normalize_ips(addresses: Iterable[str], own: Collection[str]) -> frozenset[str]:
+    """Normalize IP addresses, and add LOCAL if any is loopback, a wildcard or in `own`."""
+    ips = set()
+    for text in addresses:
+        ip = ip_address(text.partition("%")[0])
+        ip = (ip.ipv4_mapped or ip) if isinstance(ip, IPv6Address) else ip
+        ips.add(str(ip))
+        if ip.is_loopback or ip.is_unspecified or str(ip) in own:
+            ips.add(LOCAL)
+    return frozenset(ips)
 
 
-def resolved(host: str) -> frozenset[str]:
-    """What `host` leads to now, as this machine knows names; nothing for a name that it does not know. May take as long
-    as asking for a name does."""
+def resolve_host(host: str) -> frozenset[str]:
+    """Resolve `host` as `Resolve` describes; an unknown name gives an empty set. May block on DNS."""
     try:
-        found = {str(info[4][0]) for info in socket.getaddrinfo(host, None)}
+        addresses = {str(info[4][0]) for info in socket.getaddrinfo(host, None)}
     except (OSError, UnicodeError):
         return frozenset()
-    own = {each.address.partition("%")[0] for interface in psutil.net_if_addrs().values() for each in interface}
-    return places_of(found, own)
+    own = {entry.address.partition("%")[0] for interface in psutil.net_if_addrs().values() for entry in interface}
+    return normalize_ips(addresses, own)
 
 
 def _split(address: str) -> tuple[str, int]:

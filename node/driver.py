@@ -1,19 +1,16 @@
-"""The one thread around `node.server.Server`: an inbox, the disk, the transport, the trace, and futures.
+"""The thread that runs `node.server.Server` and performs its I/O.
 
     inbox -> step -> send a leader's entries, save -> saved -> trace, publish, send, answer -> wait for more
 
-Everything else (the two HTTP servers, the peers' senders) talks to it through `Driver`'s public methods, which only put
-something in the inbox and hand out a future. `Driver.status` is what the node says of itself, a frozen value replaced
-after each round. Its readers never wait. They ask `Status.is_leader_at` instead of looking at the role, because a node
-that was stopped may be read before its driver has noticed that its lease is over.
+Other threads use `Driver`'s public methods, which enqueue an item and may return a future. `Driver.status` is immutable
+and replaced after each round, so readers never block. They must use `Status.is_leader_at` rather than the role: after a
+pause they may run before the driver notices that the lease has expired.
 
-While a disk is slow, another thread saves, and the driver keeps in touch with its peers (`Server.meanwhile`). What
-comes then is taken in once the save is over. A fast disk is not worth a second thread: handing over takes as long as
-saving.
+When the disk is slow, a second thread persists while the driver keeps exchanging heartbeats (`Server.meanwhile`) and
+postpones all other input. On a fast disk the thread switch would cost as much as the fsync.
 
-A snapshot is encoded, written and synced by a thread of its own, beside the rounds. The stored log is then deleted in
-portions, one a round, so that no write waits for the deletion of ten thousand rows. A disk error there stops the node,
-as it does anywhere: the error is raised on the driver's thread.
+Snapshots are written by a background thread, whose errors are re-raised on the driver's thread and stop the node. The
+log is then compacted a little in each round, so that no write waits for ten thousand rows to be deleted.
 """
 
 from __future__ import annotations
@@ -43,16 +40,16 @@ from node.transport import Transport
 log = logging.getLogger(__name__)
 
 ROWS_PER_ROUND = 500
-"""How many stored entries are deleted at once."""
+"""Maximum number of log entries that compaction deletes in one round."""
 LOGGED: dict[type[Transition], Callable[[Any], str]] = {
     RoleChanged: lambda record: f"{record.role.value} in term {record.term}",
     SnapshotInstalled: lambda record: f"installed the leader's snapshot at {record.index}",
 }
-"""The records of the trace that an operator should find in the log too."""
+"""Trace records that also go to the log."""
 
 
-class _Drafted(NamedTuple):
-    """From the thread that wrote a snapshot: what it wrote, or what went wrong."""
+class _SnapshotResult(NamedTuple):
+    """The snapshot thread's result: a snapshot or an error."""
 
     snapshot: Snapshot | None
     error: Exception | None
@@ -79,26 +76,24 @@ class Driver:
         self._server = server
         self._storage = storage
         self.outcomes = outcomes
-        """How many commands of each kind ended in each way; may be called from any thread."""
+        """Returns command counts by kind and outcome. Thread-safe."""
         self._trace = trace
         self._raft_address = raft_address
         self._http_address = http_address
         self._transport = transport(self._envelope, self._on_hint, self._on_lost)
         self._on_failure = on_failure
-        self._inbox: queue.SimpleQueue[Item | _Drafted | None] = queue.SimpleQueue()
+        self._inbox: queue.SimpleQueue[Item | _SnapshotResult | None] = queue.SimpleQueue()
         """None only wakes the driver."""
         self._running = True
-        self._taken: Sequence[Item | _Drafted] = ()
-        """What was last taken from the inbox. If its round fails, the clients may still be waiting."""
-        self._postponed: list[Item | _Drafted] = []
-        """What came during a slow save, to be taken in when that is over."""
+        self._round_items: Sequence[Item | _SnapshotResult] = ()
+        """Kept so that their clients get an error if the round fails."""
+        self._postponed: list[Item | _SnapshotResult] = []
+        """Items that arrived during a slow fsync."""
         self._saver = ThreadPoolExecutor(1, thread_name_prefix="saver")
-        self._owed: Sequence[ClientResponse] = ()
-        """The answers of the round under way that nobody has been told yet."""
+        self._unsent_responses: Sequence[ClientResponse] = ()
         self._writer: threading.Thread | None = None
         self._first_kept = 0
-        self._letting_go = False
-        """Whether stored entries before `_first_kept` are still to be deleted."""
+        self._compacting = False
         self.failed = False
         self.meters = Meters(server.status.node_id)
         self.meters.restores.inc(1 if server.status.snapshot_index else 0)
@@ -111,28 +106,29 @@ class Driver:
         self._thread.start()
 
     def stop(self) -> None:
-        """End, after handing leadership over if possible. Clients whose requests are still undecided are told so."""
+        """Stop, transferring leadership first if possible. Pending requests get an error."""
         self._inbox.put(Stop())
         self._thread.join()
 
     def found(self, configuration: Configuration) -> None:
-        """Found a cluster, on a node without a history."""
+        """Bootstrap a cluster, unless the node already has state."""
         self._inbox.put(Found(configuration))
 
     def deliver(self, envelope: wire.Envelope) -> None:
         self._inbox.put(envelope)
 
-    def ask(self, question: ClientRequest) -> Future[ClientResponse]:
-        """A future of the answer, which has a value; the future raises one of `node.client_requests.MEANINGS`."""
+    def ask(self, request: ClientRequest) -> Future[ClientResponse]:
+        """Submit a request. The future yields a successful response or raises one of
+        `node.client_requests.MEANINGS`."""
         future: Future[ClientResponse] = Future()
-        self._inbox.put(Requested(question, future))
+        self._inbox.put(Requested(request, future))
         if not self._running:
-            # The driver may have looked into its inbox for the last time before this was put there.
-            self._turn_away()
+            # The driver may already have drained its inbox for the last time.
+            self._reject_queued()
         return future
 
     def messages_sent(self) -> dict[str, int]:
-        """How many messages this process has sent to each address that it dialled; what a link swallows counts too."""
+        """Return the number of messages sent to each dialled address, including those lost on the way."""
         return self._transport.messages_sent()
 
     # The loop
@@ -143,37 +139,39 @@ class Driver:
             while self._running:
                 self._round(self._wait())
         except Exception:
-            # Whatever the error is (a full disk, a failed fsync, a broken invariant of ours), the disk is no longer
-            # known to match what the core believes, and going on could acknowledge a write that is lost.
+            # After any error (full disk, failed fsync, violated invariant) the disk may not match the core's state, and
+            # continuing could acknowledge a lost write.
             log.critical("the node stops: its driver failed", exc_info=True)
             self.failed = True
             self._on_failure()
         finally:
             self._running = False
-            answers = self._server.give_up()
+            responses = self._server.give_up()
             self.status = self._server.status
             self._transport.close()
-            _hand_out([*self._owed, *answers])
-            self._tell_who_was_taken()
+            _resolve_futures([*self._unsent_responses, *responses])
+            self._fail_round_requests()
             for item in self._postponed:
                 self._inbox.put(item)
-            self._turn_away()
+            self._reject_queued()
             self._saver.shutdown()
             if self._writer is not None:
                 self._writer.join()
 
     def _round(self, items: Iterable[Item]) -> None:
-        """Save before anything is sent, applied or told: safety rests on this order (Raft, Figure 2, persistent
-        state). What need not wait goes first, so that others save meanwhile."""
+        """Run one round, persisting before it sends, applies or responds (Raft, Figure 2).
+
+        Only `Effects.at_once` is sent first, so that followers can fsync in parallel with the leader.
+        """
         effects = self._server.step(items, time.monotonic())
         self._send(effects.at_once)
         slowly = effects.must_save and self._server.saves_slowly
-        stored = self._save_beside(effects) if slowly else self._save(effects)
+        stored = self._save_in_background(effects) if slowly else self._save(effects)
         began_s = time.monotonic()
         done = self._server.saved(began_s, stored)
         if effects.committed:
             self.meters.apply_s.observe(time.monotonic() - began_s)
-        self._carry_out(done)
+        self._finish_round(done)
 
     def _save(self, effects: Effects) -> Snapshot | None:
         if effects.snapshot is not None:
@@ -183,20 +181,20 @@ class Driver:
             self._storage.save(effects.hard_state, effects.entries)
         return None
 
-    def _save_beside(self, effects: Effects) -> Snapshot | None:
-        """The last save was slow: let another thread save, and stay in touch with the peers."""
+    def _save_in_background(self, effects: Effects) -> Snapshot | None:
+        """Persist on another thread, and keep exchanging heartbeats until it finishes."""
         saving = self._saver.submit(self._save, effects)
         saving.add_done_callback(lambda _: self._inbox.put(None))
-        arrived: Sequence[Item | _Drafted] = ()
+        arrived: Sequence[Item | _SnapshotResult] = ()
         while not saving.done():
-            heard = [item for item in arrived if isinstance(item, wire.Envelope)]
-            self._tell(self._server.meanwhile(heard, time.monotonic()))
-            arrived = self._take(self._until_due())
+            envelopes = [item for item in arrived if isinstance(item, wire.Envelope)]
+            self._publish(self._server.meanwhile(envelopes, time.monotonic()))
+            arrived = self._drain(self._until_due())
             self._postponed += arrived
         return saving.result()
 
-    def _tell(self, done: Done) -> None:
-        """Deal with the first fields of `done`, in their order."""
+    def _publish(self, done: Done) -> None:
+        """Write the trace, publish the status and send the messages, in that order."""
         self._trace.write(done.trace)
         self.status = done.status
         self._send(done.messages)
@@ -206,53 +204,53 @@ class Driver:
             if (address := self._server.addresses.get(message.recipient)) is not None:
                 self._transport.send(message, address)
 
-    def _carry_out(self, done: Done) -> None:
-        """Deal with all of them."""
-        self._owed = done.answers
-        self._tell(done)
-        self._owed = ()
-        _hand_out(done.answers)
+    def _finish_round(self, done: Done) -> None:
+        """Handle all fields of `done`, in order."""
+        self._unsent_responses = done.answers
+        self._publish(done)
+        self._unsent_responses = ()
+        _resolve_futures(done.answers)
         if done.draft is not None:
-            self._writer = threading.Thread(target=self._write, args=(done.draft,), name="snapshot")
+            self._writer = threading.Thread(target=self._write_snapshot, args=(done.draft,), name="snapshot")
             self._writer.start()
-        self._let_go(done.first_kept)
+        self._compact(done.first_kept)
         for record in done.trace:
-            if (logged := LOGGED.get(type(record))) is not None:
-                log.info("%s", logged(record))
-        for words in done.said:
-            log.info("%s", words)
+            if (describe := LOGGED.get(type(record))) is not None:
+                log.info("%s", describe(record))
+        for line in done.said:
+            log.info("%s", line)
         for waited_s in done.waited_s:
             self.meters.commit_s.observe(waited_s)
         self._running = not done.ended
 
     def _wait(self) -> Iterable[Item]:
-        """Everything in the inbox; waits for the first item until the server's deadline."""
+        """Return the next round's items, waiting at most until the server's deadline."""
         postponed, self._postponed = self._postponed, []
-        self._taken = postponed + self._take(0.0 if self._letting_go or postponed else self._until_due())
-        return [self._taken_in(item) for item in self._taken]
+        self._round_items = postponed + self._drain(0.0 if self._compacting or postponed else self._until_due())
+        return [self._to_server_item(item) for item in self._round_items]
 
     def _until_due(self) -> float | None:
-        """How long the server may be left alone, in seconds; None means for ever."""
+        """Return the seconds until the server's deadline, or None if it has none."""
         deadline_s = self._server.deadline
         return None if deadline_s == math.inf else max(0.0, deadline_s - time.monotonic())
 
-    def _take(self, timeout_s: float | None) -> list[Item | _Drafted]:
-        """Everything in the inbox; waits so long for the first item."""
-        taken: list[Item | _Drafted | None] = []
+    def _drain(self, timeout_s: float | None) -> list[Item | _SnapshotResult]:
+        """Drain the inbox, waiting up to `timeout_s` for the first item."""
+        items: list[Item | _SnapshotResult | None] = []
         with suppress(queue.Empty):
-            taken.append(self._inbox.get(timeout=timeout_s))
+            items.append(self._inbox.get(timeout=timeout_s))
             while True:
-                taken.append(self._inbox.get_nowait())
-        return [item for item in taken if item is not None]
+                items.append(self._inbox.get_nowait())
+        return [item for item in items if item is not None]
 
-    def _tell_who_was_taken(self) -> None:
-        """Tell the clients of a round that failed half way; nobody knows how much of it took effect."""
-        for item in self._taken:
+    def _fail_round_requests(self) -> None:
+        """Fail the requests of an aborted round. Their outcome is unknown."""
+        for item in self._round_items:
             if isinstance(item, Requested) and not item.to.done():
                 item.to.set_exception(LeadershipLostError("the node failed before this was decided"))
 
-    def _turn_away(self) -> None:
-        """Nobody will look into the inbox any more: tell the clients that still wait there."""
+    def _reject_queued(self) -> None:
+        """Reject the requests left in the inbox after the last round."""
         while True:
             try:
                 item = self._inbox.get_nowait()
@@ -263,19 +261,19 @@ class Driver:
 
     # Snapshots
 
-    def _write(self, draft: SnapshotDraft) -> None:
+    def _write_snapshot(self, draft: SnapshotDraft) -> None:
         began_s = time.monotonic()
-        snapshot, failed = None, None
+        snapshot, failure = None, None
         try:
             snapshot = self._storage.write_snapshot(draft.meta, draft.content.lines())
         except Exception as error:  # noqa: BLE001
-            # A file that reads back differently means a failing disk, as does one that cannot be written. The driver
-            # raises any other error too: swallowed here, it would mean that there is never a snapshot again.
-            failed = error
-        self._inbox.put(_Drafted(snapshot, failed, time.monotonic() - began_s))
+            # Pass every error to the driver, including a checksum mismatch on read-back. If it were swallowed here, the
+            # node would never take another snapshot.
+            failure = error
+        self._inbox.put(_SnapshotResult(snapshot, failure, time.monotonic() - began_s))
 
-    def _taken_in(self, item: Item | _Drafted) -> Item:
-        if not isinstance(item, _Drafted):
+    def _to_server_item(self, item: Item | _SnapshotResult) -> Item:
+        if not isinstance(item, _SnapshotResult):
             return item
         if item.snapshot is None:
             assert item.error is not None
@@ -286,20 +284,18 @@ class Driver:
         log.info("took a snapshot at %d, %d bytes", meta.index, len(item.snapshot.data))
         return SnapshotWritten(item.snapshot, self._storage.keep_snapshot(item.snapshot))
 
-    def _let_go(self, first_kept: int) -> None:
+    def _compact(self, first_kept: int) -> None:
         if first_kept:
-            self._first_kept, self._letting_go = first_kept, True
-        if self._letting_go:
-            self._letting_go = self._storage.compact(self._first_kept, at_most=ROWS_PER_ROUND)
+            self._first_kept, self._compacting = first_kept, True
+        if self._compacting:
+            self._compacting = self._storage.compact(self._first_kept, at_most=ROWS_PER_ROUND)
 
-    # What the transport asks
+    # Transport callbacks, called from the transport's threads
 
     def _on_hint(self, peer: str) -> None:
-        """From a sender's thread: the connection to `peer` broke or came back."""
         self._inbox.put(Hint(peer))
 
     def _on_lost(self, peer: str) -> None:
-        """From such a thread too: nobody answers there any more."""
         self._inbox.put(Lost(peer))
 
     def _envelope(self, messages: Sequence[AnyMessage]) -> wire.Envelope:
@@ -313,9 +309,9 @@ class Driver:
         )
 
 
-def _hand_out(answers: Iterable[ClientResponse]) -> None:
-    for answer in answers:
-        if answer.error is None:
-            answer.to.set_result(answer)
+def _resolve_futures(responses: Iterable[ClientResponse]) -> None:
+    for response in responses:
+        if response.error is None:
+            response.to.set_result(response)
         else:
-            answer.to.set_exception(answer.error)
+            response.to.set_exception(response.error)

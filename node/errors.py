@@ -1,13 +1,13 @@
-"""What a client may be told instead of an answer, besides the core's refusals (`node.raft.errors`).
+"""Errors returned to clients, in addition to those in `node.raft.errors`.
 
-Each error says whether what was asked for has happened: see `node.web.replies`.
+`node.client_requests.MEANINGS` records which of them are definite failures.
 """
 
 from __future__ import annotations
 
 
 class LeadershipLostError(Exception):
-    """The node ceased to lead before this was decided. The request may have taken effect, may yet, or never will."""
+    """The node lost leadership before the request was decided. The outcome is unknown."""
 
 
 class OverwrittenError(Exception):
@@ -23,4 +23,4 @@ class NothingToSnapshotError(Exception):
 
 
 class NotInTimeError(Exception):
-    """A change that takes several rounds was given up; the text says what is left of it."""
+    """A membership change or leadership transfer timed out. The message describes the resulting state."""

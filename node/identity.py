@@ -1,7 +1,6 @@
-"""Who answers at an address, which is asked before a server is let in.
+"""The identity check that precedes a join.
 
-With an address where nobody answers, a cluster would have a voter that cannot vote. With an address where somebody else
-answers, it would send its log to a stranger.
+Without it, a wrong address could add an unreachable voter or send the log to an unrelated node.
 """
 
 from __future__ import annotations
@@ -13,14 +12,14 @@ import msgspec
 
 from node import wire
 from node.config import Address
-from node.dialling import UnavailableError, resolved, target_of
+from node.dialling import NoRouteError, resolve_host, target_of
 from node.raft.messages import Name
 
 TIMEOUT_S = 1.0
 
 
 class Identity(msgspec.Struct, frozen=True):
-    """What GET /raft/identity answers."""
+    """The response to GET /raft/identity."""
 
     node_id: Name
     cluster_id: str
@@ -31,27 +30,27 @@ _DECODER = msgspec.json.Decoder(Identity)
 
 
 class UnidentifiedError(Exception):
-    """No node of ours answers there; the text says what happened instead."""
+    """The address is unreachable or does not belong to a node."""
 
 
-def ask(address: str, dial: Mapping[str, Address]) -> Identity:
-    """Who answers at `address`, dialled as its peers dial it. Raises UnidentifiedError."""
+def fetch_identity(address: str, dial: Mapping[str, Address]) -> Identity:
+    """Fetch the identity of the node at `address`, through the `dial` map. Raises UnidentifiedError."""
     try:
-        target = target_of(address, dial, resolved)
-    except UnavailableError as error:
+        target = target_of(address, dial, resolve_host)
+    except NoRouteError as error:
         raise UnidentifiedError(str(error)) from error
     connection = http.client.HTTPConnection(target.host, target.port, timeout=TIMEOUT_S)
     try:
         connection.request("GET", wire.IDENTITY_PATH, headers={"Host": address})
-        answer = connection.getresponse()
-        body = answer.read()
-        if answer.status != http.HTTPStatus.OK:
-            said = body.decode(errors="replace").strip()
-            raise UnidentifiedError(f"what answers at {address} does not say who it is: {said}")
+        response = connection.getresponse()
+        body = response.read()
+        if response.status != http.HTTPStatus.OK:
+            text = body.decode(errors="replace").strip()
+            raise UnidentifiedError(f"the server at {address} did not identify itself: {text}")
         return _DECODER.decode(body)
     except (OSError, http.client.HTTPException) as error:
-        raise UnidentifiedError(f"nobody answers at {address} ({error or type(error).__name__})") from error
+        raise UnidentifiedError(f"no response from {address} ({error or type(error).__name__})") from error
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise UnidentifiedError(f"what answers at {address} is no node: {error}") from error
+        raise UnidentifiedError(f"the server at {address} is not a node: {error}") from error
     finally:
         connection.close()

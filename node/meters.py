@@ -1,4 +1,4 @@
-"""`Meters`: what a node counts and times while it runs; what can be read off its state is in `node.metrics`."""
+"""Counters and histograms that a node updates as it runs. Metrics derived from its state are in `node.metrics`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ SECONDS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2
 
 
 class Meters:
-    """Every meter may be used from any thread."""
+    """One node's counters and histograms. Thread-safe."""
 
     def __init__(self, node_id: str) -> None:
         self.registry = CollectorRegistry()

@@ -1,9 +1,7 @@
-"""konsul_raft_*: what the driver's `Status` says at the moment of the scrape, so that `is_leader` is true when told,
-and what `node.meters` has counted and timed.
+"""The konsul_raft_* metrics: values computed from `Status` at scrape time, plus those of `node.meters`.
 
-replication_lag, on the leader, has one sample for each follower: the entries that the follower is not known to have.
-apply_total counts commands applied here, on every node and not only on the leader; a retry that was answered from
-memory counts too.
+On the leader, replication_lag has one sample per follower: its number of unacknowledged entries. apply_total counts the
+commands applied on this node, whatever its role, including deduplicated retries.
 """
 
 from __future__ import annotations
@@ -33,7 +31,7 @@ GAUGES: dict[str, tuple[str, Callable[[Status, float], float]]] = {
 
 
 class Metrics:
-    """What GET /metrics answers."""
+    """The Prometheus collector behind GET /metrics."""
 
     def __init__(
         self, status: Callable[[], Status], outcomes: Callable[[], Mapping[tuple[str, str], int]], meters: Meters
@@ -82,5 +80,5 @@ class Metrics:
         yield from (applied, errors)
 
     def render(self) -> bytes:
-        """The Prometheus text format."""
+        """Return all metrics in the Prometheus text format."""
         return generate_latest(self._registry) + generate_latest(self._meters.registry)

@@ -1,8 +1,7 @@
-"""What a server writes in its trace besides the core's transitions: start, stop, what it has applied, its lease. Pure.
+"""The trace records that the server adds to the core's transitions. Pure.
 
-A trace is true as far as it goes, even if its node is killed, stopped or starved: where it ends, nobody may conclude
-that the last state went on. So a leader says in advance how long it leads (`Leased`). If its node writes nothing more,
-the reader takes the last of these records for the end of the leadership.
+A killed, paused or starved node cannot record that its leadership ended. A leader therefore records its lease in
+advance (`Leased`), and readers treat the last recorded expiry as the end of its leadership.
 """
 
 from __future__ import annotations
@@ -11,11 +10,11 @@ from node.raft.transitions import Transition
 
 
 class Started(Transition, frozen=True, kw_only=True, tag="start"):
-    """The node is up, with what it found on its disk."""
+    """The node started with this persistent state."""
 
     node: str
     pid: int
-    """Which process, of those that have run on this disk."""
+    """Identifies the incarnation."""
     voted_for: str | None
     last_index: int
 
@@ -28,11 +27,11 @@ class Applied(Transition, frozen=True, kw_only=True, tag="applied"):
 
 
 class Leased(Transition, frozen=True, kw_only=True, tag="lease"):
-    """As leader, the node may say so until then, and no longer unless a later record says so."""
+    """The leader's lease runs until `until_s`, unless a later record changes it."""
 
     until_s: float | None
     """None means for ever: the node is the only voter."""
 
 
 class Stopped(Transition, frozen=True, kw_only=True, tag="stop"):
-    """The node goes down on request."""
+    """The node stopped on request."""

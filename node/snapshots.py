@@ -1,10 +1,7 @@
-"""`Snapshots`: when one is due, when it counts as taken, and how much of the log may then go. Pure.
+"""Snapshot scheduling and log retention. Pure.
 
-    the server's round     freeze the state (cheap: values are never changed in place) -> ... rounds ... -> compact
-    its owner, beside it   encode and write line by line -> sync -> tell the server
-
-A snapshot counts only once the owner says that it is durable. Until then nobody is told that it was taken, and the log
-keeps every entry, because a crash may leave nothing else.
+The server takes a cheap copy of its state, and the driver writes it in the background. Until the driver reports that
+the snapshot is durable, no client gets a response and the log is not compacted.
 """
 
 from __future__ import annotations
@@ -21,34 +18,34 @@ from node.raft import Raft, Snapshot, SnapshotMeta
 
 @dataclass(frozen=True)
 class SnapshotPolicy:
-    """When a snapshot is taken, and what is kept."""
+    """Snapshot triggers and retention."""
 
     interval_s: float = 120.0
-    """After this long, if anything was applied since the last one."""
+    """Time between snapshots, provided that new entries were applied."""
     threshold: int = 8192
-    """As soon as this many entries were applied since the last one."""
+    """Number of newly applied entries that triggers a snapshot."""
     retention: int = 2
     trailing_logs: int = 10240
-    """This many entries before the newest snapshot are kept for followers that are a little behind."""
+    """Number of entries kept before the newest snapshot, for slightly lagging followers."""
 
 
 class SnapshotDraft(NamedTuple):
-    """A snapshot to be written: what it stands for, and the state, which any thread may encode."""
+    """A snapshot to be written. Any thread may encode its content."""
 
     meta: SnapshotMeta
     content: Frozen
 
 
 class SnapshotWritten(NamedTuple):
-    """The owner has made a snapshot durable, and may have deleted those that it makes superfluous."""
+    """A notice that a snapshot is durable. Older ones may have been deleted."""
 
     snapshot: Snapshot
     fallback_index: int
-    """The entries after this one are needed if all snapshots but the oldest kept turn out to be damaged."""
+    """Entries after this index are needed to fall back to the oldest retained snapshot."""
 
 
 class Snapshots:
-    """Belongs to one `node.server.Server`. `machine` has applied every entry up to `raft.last_applied`."""
+    """One server's snapshot scheduler. `machine` must be up to date with `raft.last_applied`."""
 
     def __init__(self, raft: Raft, machine: StateMachine, policy: SnapshotPolicy, pending: Pending, now: float) -> None:
         self._raft = raft
@@ -57,72 +54,74 @@ class Snapshots:
         self._pending = pending
         self._interval_over_s = now + policy.interval_s
         self.deadline = math.inf
-        """When `begin` is next to be called."""
-        self._under_way = False
+        """The time at which `begin` is next due."""
+        self._in_progress = False
         self._first_kept = 1
-        self._asked: list[Any] = []
-        self._served: list[Any] = []
-        """The clients that asked before the snapshot under way began."""
+        self._queued: list[Any] = []
+        self._waiting: list[Any] = []
+        """Clients waiting for the snapshot in progress."""
 
     @property
     def index(self) -> int:
-        """The last entry that the newest snapshot stands for; 0 means that there is none."""
+        """The last index in the newest snapshot, or 0 if there is none."""
         return self._raft.snapshot.meta.index if self._raft.snapshot else 0
 
     def ask(self, to: Any) -> None:
-        """Take a snapshot of what is applied now; its index is the answer."""
-        self._asked.append(to)
+        """Request a snapshot of the current state for the client `to`."""
+        self._queued.append(to)
         self.deadline = -math.inf
 
     def note_applied(self) -> None:
-        """There are new entries applied, perhaps enough for a snapshot."""
+        """Schedule a threshold check after new entries were applied."""
         self.deadline = -math.inf
 
     def begin(self, now: float) -> SnapshotDraft | None:
-        """The snapshot to write, if one is due and none is under way. To be called when all that was handed out is
-        applied."""
-        if self._under_way:
+        """Return a snapshot to write, if one is due and none is in progress. Apply committed entries first."""
+        if self._in_progress:
             self.deadline = math.inf
             return None
-        new = self._raft.last_applied - self.index
-        if not self._asked and new < self._policy.threshold and (not new or now < self._interval_over_s):
-            self.deadline = self._interval_over_s if new else math.inf
+        new_entries = self._raft.last_applied - self.index
+        if (
+            not self._queued
+            and new_entries < self._policy.threshold
+            and (not new_entries or now < self._interval_over_s)
+        ):
+            self.deadline = self._interval_over_s if new_entries else math.inf
             return None
         self._interval_over_s, self.deadline = now + self._policy.interval_s, math.inf
-        self._served, self._asked = self._asked, []
-        if not new:
-            self._answer_served()
+        self._waiting, self._queued = self._queued, []
+        if not new_entries:
+            self._respond_to_waiting()
             return None
-        self._under_way = True
+        self._in_progress = True
         return SnapshotDraft(self._raft.describe_snapshot(), self._machine.freeze())
 
     def keep(self, written: SnapshotWritten) -> int:
-        """Count the snapshot as taken; returns the first entry that the log has to keep."""
-        assert self._under_way, "a snapshot that nobody asked for"
-        self._under_way, self.deadline = False, -math.inf
+        """Record a durable snapshot, compact the log, and return the first index to keep."""
+        assert self._in_progress, "a snapshot that nobody asked for"
+        self._in_progress, self.deadline = False, -math.inf
         snapshot = written.snapshot
         self._first_kept = max(self._first_kept, first_to_keep(written, self._policy.trailing_logs))
         self._raft.compact(snapshot, first_kept=self._first_kept)
-        self._answer_served()
+        self._respond_to_waiting()
         return self._first_kept
 
     def give_up(self) -> None:
-        """The node goes down. A snapshot being written may be completed after all; one that was not begun will not."""
-        for to in self._served:
+        """Fail waiting clients at shutdown. A snapshot in progress may still complete, so its outcome is unknown."""
+        for to in self._waiting:
             self._pending.interrupt(to)
-        for to in self._asked:
+        for to in self._queued:
             self._pending.refuse(to, StoppingError("the node is going down"))
 
-    def _answer_served(self) -> None:
-        for to in self._served:
+    def _respond_to_waiting(self) -> None:
+        for to in self._waiting:
             if self.index:
                 self._pending.answer(to, self.index)
             else:
                 self._pending.refuse(to, NothingToSnapshotError("nothing has been applied yet"))
-        self._served = []
+        self._waiting = []
 
 
 def first_to_keep(written: SnapshotWritten, trailing_logs: int) -> int:
-    """The first entry that the log has to keep. It keeps what the oldest snapshot lacks, and `trailing_logs` entries
-    before this snapshot, so that a follower a little behind is sent entries and not everything."""
+    """Return the first index to keep, allowing for both the fallback snapshot and `trailing_logs`."""
     return max(0, min(written.fallback_index, written.snapshot.meta.index - trailing_logs)) + 1

@@ -10,23 +10,23 @@ from node.machine.kv import Command, KeyValueStore
 
 
 class Standalone:
-    """What `client_api` needs of a `Driver` to serve /kv."""
+    """A stand-in for `Driver` that serves /kv without Raft."""
 
     def __init__(self, store: KeyValueStore) -> None:
         self._store = store
         self._index = 0
         self._lock = threading.Lock()
 
-    def ask(self, question: ClientRequest) -> Future[ClientResponse]:
-        """The answer to a write or a read, at once."""
+    def ask(self, request: ClientRequest) -> Future[ClientResponse]:
+        """Execute a read or write and return a completed future."""
         future: Future[ClientResponse] = Future()
         with self._lock:
-            future.set_result(ClientResponse(None, self._answer(question)))
+            future.set_result(ClientResponse(None, self._execute(request)))
         return future
 
-    def _answer(self, question: ClientRequest) -> object:
-        if isinstance(question, Write):
+    def _execute(self, request: ClientRequest) -> object:
+        if isinstance(request, Write):
             self._index += 1
-            return self._store.apply(self._index, Command.decode(question.command))
-        assert isinstance(question, Read), "there is no cluster to change"
-        return self._store.get_all(question.keys)
+            return self._store.apply(self._index, Command.decode(request.command))
+        assert isinstance(request, Read), "there is no cluster to change"
+        return self._store.get_all(request.keys)

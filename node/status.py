@@ -1,6 +1,6 @@
-"""`Status`: what a node says of itself, as a frozen value that every thread may read. Pure.
+"""A node's published state: immutable, so any thread may read it. Pure.
 
-All fields are of one instant: the applied index and the digest belong together, and the lease is the one in the trace.
+All fields are captured together: the digest matches the applied index, and the lease matches the trace.
 """
 
 from __future__ import annotations
@@ -20,19 +20,18 @@ STATES = {
 }
 """Konsul's name for each role, which /cluster/status shows."""
 SHUTDOWN = "Shutdown"
-"""The state of a node whose server has ended: it has no role any more."""
-NOBODY: Mapping[str, int] = {}
+NO_FOLLOWERS: Mapping[str, int] = {}
 
 
-class Elsewhere(NamedTuple):
-    """The leader, and where it serves its clients."""
+class RedirectTarget(NamedTuple):
+    """The leader's name and HTTP address."""
 
     leader: str
     http_address: str
 
 
 class Status(msgspec.Struct, frozen=True):
-    """What the node says of itself after a round of its server."""
+    """A node's state at the end of a round."""
 
     node_id: str
     role: Role
@@ -46,49 +45,52 @@ class Status(msgspec.Struct, frozen=True):
     snapshot_index: int
     snapshot_term: int
     digest: bytes
-    """Chains every entry up to `applied_index`."""
+    """A hash chain over all entries up to `applied_index`."""
     configuration: Configuration
     cluster_id: str
     leader_changes: int
     matched: Mapping[str, int]
-    """As leader, how far each follower's log was known to match when anything was last noted in the trace."""
+    """On a leader, each follower's match index as of the last trace record."""
     http_addresses: Mapping[str, str]
-    """Where the leader and the members that were heard from serve their clients (`node.server` says whose word is taken
-    for it)."""
+    """The known HTTP addresses of the leader and other members."""
     ended: bool = False
-    """Whether there will be no further round: the node is stopping, or has failed."""
+    """Whether the node is stopping or has failed."""
 
     def is_leader_at(self, now: float) -> bool:
-        """Whether this node may call itself leader at `now`: the role alone is not enough, the lease must hold."""
+        """Return whether this node is the leader and its lease holds at `now`."""
         return self.role is Role.LEADER and now < self.lease_until_s and not self.ended
 
     def leader_at(self, now: float) -> str | None:
-        """The leader to send a client to; None on a node that has ended, which hears of no leader any more."""
+        """Return the leader's name, or None if it is unknown or this node has stopped."""
         if self.ended:
             return None
         if self.role is Role.LEADER:
             return self.node_id if self.is_leader_at(now) else None
         return self.leader
 
-    def elsewhere_at(self, now: float) -> Elsewhere | None:
-        """Where to send a client that is not served here; None when this node does not know, or leads itself by now."""
+    def redirect_target_at(self, now: float) -> RedirectTarget | None:
+        """Return the redirect target, or None if it is unknown or this node is the leader."""
         leader = self.leader_at(now)
         if leader is None or leader == self.node_id:
             return None
         address = self.http_addresses.get(leader)
-        return Elsewhere(leader, address) if address else None
+        return RedirectTarget(leader, address) if address else None
 
     def state_at(self, now: float) -> str:
-        """The state that this node may report: a leader past its lease is a follower that has not noticed yet."""
+        """Return the state to report. A leader with an expired lease reports itself as a follower."""
         if self.ended:
             return SHUTDOWN
         return STATES[Role.FOLLOWER if self.role is Role.LEADER and not self.is_leader_at(now) else self.role]
 
 
-def lets_in(configuration: Configuration, cluster_id: str, sender: str, senders_id: str) -> bool:
-    """Whether a server of the cluster `cluster_id` listens to `sender`, which says that it belongs to `senders_id`.
+def admits(configuration: Configuration, cluster_id: str, sender: str, sender_cluster_id: str) -> bool:
+    """Return whether a server in cluster `cluster_id` accepts messages from `sender`.
 
-    It listens to its own cluster, whatever the sender's name (`node.raft.membership` says why). It also listens to a
-    member that has just been let in and has no log yet from which to know its cluster. A server that knows no cluster
-    listens to anybody."""
-    return not cluster_id or senders_id == cluster_id or (not senders_id and configuration.get(sender) is not None)
+    It accepts any sender from its own cluster (see `node.raft.membership`), and new members that have no cluster ID
+    yet. A server without a cluster ID accepts all senders.
+    """
+    return (
+        not cluster_id
+        or sender_cluster_id == cluster_id
+        or (not sender_cluster_id and configuration.get(sender) is not None)
+    )

@@ -1,10 +1,11 @@
-"""The trace: one JSON line for each change of role, term, vote, commit and membership, on the machine's own clock.
+"""The trace file: one JSON line for each change of role, term, vote, commit index or membership.
 
-Every process of one machine reads the same monotonic clock, so the lines of several nodes can be put in one exact
-order. Whoever starts the nodes may name an instant that all of them call 0; what the clock read then stands beside. A
-line is written in one unbuffered call before the node acts on what it says. So a node killed at any instant leaves a
-true trace behind, at worst with half a last line, and the next process begins a new line after that. The records are
-defined in `node.raft.transitions` and `node.records`.
+All processes on a machine share the monotonic clock, so their traces merge in exact order. If a time zero is set, times
+are relative to it and `monotonic_s` holds the raw reading.
+
+Each line is written unbuffered before the node acts on it. A killed node therefore leaves an accurate trace, at worst
+with a partial last line, and the next incarnation starts a new line. `node.raft.transitions` and `node.records` define
+the records.
 """
 
 from __future__ import annotations
@@ -17,13 +18,11 @@ import msgspec
 
 from node.raft.transitions import Transition
 
-TIMES = ("at_s", "until_s")
-"""The fields of records that are readings of the clock."""
+TIME_FIELDS = ("at_s", "until_s")
 
 
 class Trace:
-    """Appends to `file`; with no file, does nothing. `zero_s` is the reading of the monotonic clock that its times are
-    counted from. Raises OSError when it cannot be written."""
+    """A writer that appends records to `file`, if given, with times relative to `zero_s`. Raises OSError on failure."""
 
     def __init__(self, file: Path | None, zero_s: float = 0.0) -> None:
         self._encode = msgspec.json.Encoder().encode
@@ -42,12 +41,12 @@ class Trace:
         if not self._zero_s:
             return self._encode(record) + b"\n"
         fields = msgspec.structs.asdict(record)
-        counted = {name: fields[name] - self._zero_s for name in TIMES if fields.get(name) is not None}
-        line = self._encode(msgspec.structs.replace(record, **counted))
+        relative = {name: fields[name] - self._zero_s for name in TIME_FIELDS if fields.get(name) is not None}
+        line = self._encode(msgspec.structs.replace(record, **relative))
         return line[:-1] + b',"monotonic_s":' + self._encode(record.at_s) + b"}\n"
 
     def _write(self, lines: bytes) -> None:
-        """Write them all. A disk with room for a part takes that part, and fails only at the next call."""
+        """Write all of `lines`. A nearly full disk accepts a partial write and fails only on the next call."""
         assert self._stream is not None
         while lines:
             lines = lines[self._stream.write(lines) :]
@@ -58,7 +57,7 @@ class Trace:
 
 
 def _is_torn(file: Path) -> bool:
-    """Whether an earlier process was killed, or ran out of room, in the middle of a line."""
+    """Return whether the file ends in a partial line, as after a kill or a full disk."""
     if not file.is_file():
         return False
     with file.open("rb") as stream:

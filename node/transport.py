@@ -1,28 +1,25 @@
-"""Sending to peers: a bounded queue and a sender thread for each. A full queue drops, and an offer never blocks.
+"""Outgoing Raft messages: a bounded queue and a sender thread per peer. Sending never blocks.
 
-Raft messages travel one way. The HTTP answer to a POST carries nothing of Raft, so a sender does not wait for it. The
-sender writes request after request on one connection, as fast as batches form, and a second thread reads the answers
-only to know how much is unanswered. That makes a link with 200 ms of latency behave as one. With one request at a time,
-each message would wait for the answer to the one before, and a delay of 200 ms would be felt as one of 200 to 400.
+Pipelining. HTTP responses carry no Raft data, so a sender writes requests back to back on one connection, and a second
+thread reads the responses only to track the bytes in flight. With one request at a time, a latency of 200 ms would act
+like 200 to 400 ms.
 
-What is unanswered is bounded (`TransportLimits`). Beyond the bound the sender waits, its queue fills, and messages that
-find the queue full are dropped, as by a network. One request may always be under way, however large, or an entry larger
-than the bound could never leave. A batch is bounded too (`BATCH_BYTES`), so that what gathered meanwhile does not
-become one huge request. The longer nothing is answered, the rarer requests become (`KEPT_DISTANCE`) and the more
-messages each one takes: what a cut held back arrives when the cut heals, and each request costs the peer half a
-millisecond. When a connection breaks, the messages that wait are out of date and are dropped with it. A connection that
-has not answered for `RESPONSE_TIMEOUT_S` is closed, and so is one whose end is seen; the next batch opens a new one at
-once. There is no back-off: a peer that is not there is tried again every `RETRY_S` while there is something to say.
+Flow control. At the in-flight limit (`TransportLimits`) the sender waits, and a full queue drops messages. One request
+of any size is always allowed, so that an oversized entry can still be sent. `BATCH_BYTES` caps a batch. While a peer is
+silent, requests get rarer and larger (`PACING_FRACTION`), because they all arrive when the partition heals and each
+costs the peer half a millisecond.
 
-A message counts as sent to the address that was dialled for it, once it is written there or refused there: whoever
-watches a link wants to know what went its way. A peer to which there is no way (`node.dialling`) is not dialled.
+Reconnecting. When a connection breaks, or is silent for `RESPONSE_TIMEOUT_S`, the queued messages are dropped as stale
+and the next batch reconnects. A refused connection is retried every `RETRY_S`, without back-off, while there is traffic
+for the peer.
 
-After a cut the leader should not wait for its next heartbeat. Two things hint that a cut is over, or that something was
-lost: a connection that had lived for a while ends (healing a blackhole ends it), and a peer that refused connections
-accepts one again. The core is told of both, and then says something to this peer at once. That message may be lost too,
-with a connection that is opened while the healing is still under way. So the end of the next connection after one that
-lived is a hint too. Further connections that end at once, such as those to a proxy before a dead node, give no hint, so
-hints cannot make a loop.
+Counting. A message counts as sent to the dialled address once it is written or refused there. Peers without a route
+(`node.dialling`) are not dialled.
+
+Hints. After a partition heals, the leader should not wait for its next heartbeat. The transport prompts the core to
+contact a peer at once when a stable connection ends (healing a blackhole ends it), or when the peer accepts connections
+again. That message can be lost while healing is still in progress, so the end of the next connection is a hint too.
+Further short-lived connections, such as those to a dead node's proxy, give no hint, which prevents a loop.
 """
 
 from __future__ import annotations
@@ -41,36 +38,37 @@ from typing import BinaryIO, Protocol
 
 from node import wire
 from node.config import Address, TransportLimits
-from node.dialling import UnavailableError, resolved, target_of
+from node.dialling import NoRouteError, resolve_host, target_of
 from node.raft.messages import AnyMessage, AppendEntries, InstallSnapshot
 
 BATCH_BYTES = 256 * 1024
-"""A batch takes no further message once it weighs this much."""
+"""A batch is closed once it reaches this size."""
 MESSAGE_BYTES = 256
-"""What a message weighs besides its data."""
-KEPT_DISTANCE = 1 / 8
-"""Between two requests passes this part of the age of the oldest unanswered one. So the number of unanswered requests
-grows with the logarithm of the time, and a slow link is felt to be slower by no more than this part."""
+"""Estimated size of a message without its payload."""
+PACING_FRACTION = 1 / 8
+"""The gap between requests, as a fraction of the age of the oldest request in flight.
+
+The number in flight then grows logarithmically with time, and latency grows by at most this fraction.
+"""
 CONNECT_TIMEOUT_S = 1.0
 RESPONSE_TIMEOUT_S = 5.0
 RETRY_S = 0.015
-AT_ONCE_S = 0.1
-"""A connection that ends so soon without an answer was ended by nobody who lives. One that lasted longer may have been
-swallowed by a link, and ended when that was healed."""
+IMMEDIATE_CLOSE_S = 0.1
+"""A connection that ends this soon without a response indicates a dead peer, rather than a healed blackhole."""
 LOST_AGAIN_S = 0.1
-"""The core looks for a peer that is lost, and a proxy accepts that connection too. To tell of the end of each at once
-would make a loop."""
-SPEAKING_S = 2.0
-"""A refused connection is tried again for this long after the last message; a follower says nothing to a dead peer."""
+"""Minimum interval between reports of a lost peer. Each makes the core probe the peer, so they could loop."""
+RETRY_WINDOW_S = 2.0
+"""A refused connection is retried for this long after the last message was queued."""
 
 log = logging.getLogger(__name__)
 
 
 class Transport:
-    """All peers' senders. `envelope` wraps a batch. From any thread, `hint` is told the peer whose connection broke or
-    came back, and `lost` the peer that never answered on a connection. `dial` says which address to dial in place of
-    another. A connection counts as one that lived if it lasted `settled_s` or longer; a shorter one, if it was answered
-    and there was no hint for so long.
+    """The senders for all peers.
+
+    `envelope` wraps a batch, and `dial` maps advertised to dialled addresses. `hint(peer)` is called when a connection
+    breaks or is restored, and `lost(peer)` when the peer appears dead; both may be called on any thread. A connection
+    is stable if it lasted `settled_s`, or if it got a response and the last hint is at least that old.
     """
 
     def __init__(
@@ -91,17 +89,17 @@ class Transport:
         self._limits = limits or TransportLimits()
         self._senders: dict[tuple[str, str], PeerSender] = {}
         self._sent: Counter[Address] = Counter()
-        self._counting = threading.Lock()
+        self._sent_lock = threading.Lock()
 
     def send(self, message: AnyMessage, address: str) -> None:
-        """Queue `message` for its recipient, which is said to be at `address`."""
+        """Queue `message` for its recipient at the advertised `address`."""
         key = (message.recipient, address)
         if key not in self._senders:
             self._close_former(message.recipient)
             self._senders[key] = PeerSender(
                 message.recipient,
                 address,
-                find=partial(target_of, address, self._dial, resolved),
+                find=partial(target_of, address, self._dial, resolve_host),
                 envelope=self._envelope,
                 hint=partial(self._hint, message.recipient),
                 lost=partial(self._lost, message.recipient),
@@ -112,8 +110,8 @@ class Transport:
         self._senders[key].offer(message)
 
     def messages_sent(self) -> dict[str, int]:
-        """How many messages were written to each address that was dialled, or refused there."""
-        with self._counting:
+        """Return the number of messages written to, or refused at, each dialled address."""
+        with self._sent_lock:
             return {str(target): number for target, number in self._sent.items()}
 
     def close(self) -> None:
@@ -121,7 +119,7 @@ class Transport:
             sender.close()
 
     def _count(self, target: Address, messages: int) -> None:
-        with self._counting:
+        with self._sent_lock:
             self._sent[target] += messages
 
     def _close_former(self, peer: str) -> None:
@@ -143,8 +141,11 @@ class PeerSender:
         settled_s: float,
         limits: TransportLimits,
     ) -> None:
-        """`address` is where the peer says it is. `find` says what to dial to reach that, before each dialling, because
-        asking for a name may take long, and names change. `count` is told what was sent where."""
+        """Start the sender thread for the peer that advertises `address`.
+
+        `find` returns the address to dial. It runs on that thread before each connect, because DNS can be slow and can
+        change. `count` receives the dialled address and the number of messages sent.
+        """
         self._peer = peer
         self._address = address
         self._find = find
@@ -153,23 +154,22 @@ class PeerSender:
         self._lost = lost
         self._count = count
         self._target: Address | None = None
-        """What was dialled last."""
-        self._told_no_way = False
+        """The address last dialled."""
+        self._warned_no_route = False
         self._settled_s = settled_s
         self._limits = limits
-        self._lived = False
-        """Whether the connection that ended last had lived."""
+        self._last_was_stable = False
         self._lost_s = -math.inf
-        """When this was told last, of a peer that has not answered on any connection that ended since."""
+        """The time of the last `lost` report. Reset when a connection that got a response ends."""
         self._hinted_s = -math.inf
         self._offered_s = time.monotonic()
-        self._ending = threading.Event()
+        self._closing = threading.Event()
         self._queue: queue.SimpleQueue[AnyMessage | None] = queue.SimpleQueue()
         self._connection: _Connection | None = None
         threading.Thread(target=self._run, name=f"send-{peer}", daemon=True).start()
 
     def offer(self, message: AnyMessage) -> None:
-        """Queue it, or drop it when the queue is full."""
+        """Queue `message`, or drop it if the queue is full."""
         connection = self._connection
         if connection is not None and connection.is_stuck():
             connection.close()
@@ -180,13 +180,13 @@ class PeerSender:
         self._queue.put(message)
 
     def close(self) -> None:
-        self._ending.set()
+        self._closing.set()
         if self._connection is not None:
             self._connection.close()
         self._queue.put(None)
 
     def _run(self) -> None:
-        while not self._ending.is_set():
+        while not self._closing.is_set():
             first = self._queue.get()
             if first is not None:
                 self._deliver(first)
@@ -195,14 +195,14 @@ class PeerSender:
             self._connection.close()
 
     def _deliver(self, first: AnyMessage) -> None:
-        """Send it, together with what gathers until its turn comes."""
+        """Send `first`, batched with the messages that queue up until the next request is due."""
         connection = self._await_turn()
         if connection is None:
             return
         batch = self._batch(first)
         if connection.closed and connection.used:
-            # The batch may have what was said because of the hint. A new connection that ended at once is not tried
-            # again for the same messages.
+            # Reconnect, because the batch may hold the message prompted by the hint. A new connection that closed
+            # immediately is not retried.
             connection = self._await_turn()
             if connection is None:
                 return
@@ -214,10 +214,10 @@ class PeerSender:
             self._note_sent(len(batch))
 
     def _await_turn(self) -> _Connection | None:
-        """The connection on which something may be sent now, a new one if the last is over; None if there is none."""
+        """Wait until a request is due and return the connection, reconnecting if needed. Return None on failure."""
         if self._connection is not None:
             self._connection.await_turn()
-        if self._ending.is_set():
+        if self._closing.is_set():
             # The wait may have ended because `close` has closed the connection.
             return None
         try:
@@ -227,12 +227,12 @@ class PeerSender:
             self._note_sent(1)
             self._await_peer()
             return None
-        except UnavailableError as error:
-            self._tell_no_way(error)
+        except NoRouteError as error:
+            self._warn_no_route_once(error)
             self._drop_waiting()
             return None
         except (OSError, RuntimeError) as error:
-            # RuntimeError: no further thread may be started.
+            # RuntimeError means that the thread limit is reached.
             log.debug("cannot connect to %s at %s: %s", self._peer, self._target, error)
             self._drop_waiting()
             return None
@@ -240,73 +240,75 @@ class PeerSender:
 
     def _batch(self, first: AnyMessage) -> list[AnyMessage]:
         batch: list[AnyMessage | None] = [first]
-        weight = 0
+        size = 0
         with suppress(queue.Empty):
-            while (weight := weight + _weight(batch[-1])) < BATCH_BYTES:
+            while (size := size + _estimate_size(batch[-1])) < BATCH_BYTES:
                 batch.append(self._queue.get_nowait())
         return [message for message in batch if message is not None]
 
     def _drop_waiting(self) -> int:
-        """Returns how many messages these were."""
+        """Empty the queue and return the number of messages dropped."""
         dropped = 0
         with suppress(queue.Empty):
             while True:
                 dropped += self._queue.get_nowait() is not None
-        if self._ending.is_set():
+        if self._closing.is_set():
             self._queue.put(None)
         return dropped
 
     def _connect(self) -> _Connection:
         self._target = self._find()
-        most = self._limits.unanswered_bytes
-        return _Connection(self._peer, self._address, self._target, most_unanswered_bytes=most, ended=self._on_end)
+        limit = self._limits.unanswered_bytes
+        return _Connection(self._peer, self._address, self._target, max_in_flight_bytes=limit, ended=self._on_end)
 
     def _note_sent(self, messages: int) -> None:
         assert self._target is not None
         self._count(self._target, messages)
 
-    def _tell_no_way(self, error: UnavailableError) -> None:
-        """Once, however much there is to say to this peer."""
-        if not self._told_no_way:
-            self._told_no_way = True
+    def _warn_no_route_once(self, error: NoRouteError) -> None:
+        if not self._warned_no_route:
+            self._warned_no_route = True
             log.warning("%s is not dialled: %s", self._peer, error)
 
     def _on_end(self, age_s: float, *, answered: bool) -> None:
-        """The connection is over. What waits is dropped here, before the hint, because the hint makes the core say
-        something. If the sender dropped it when it finds out, what the core has just said would be dropped too.
+        """Handle the end of a connection.
 
-        A proxy accepts connections for a dead peer too, and then ends them. So only an answer says that the peer is
-        there."""
-        if self._ending.is_set():
+        The queue is emptied before the hint, or the message prompted by the hint would be dropped too. Only a response
+        proves that the peer is alive, since a proxy also accepts connections for a dead one.
+        """
+        if self._closing.is_set():
             return
         self._drop_waiting()
         if answered:
             self._lost_s = -math.inf
-        elif age_s < AT_ONCE_S:
-            self._tell_lost()
+        elif age_s < IMMEDIATE_CLOSE_S:
+            self._report_lost()
         now = time.monotonic()
-        is_news = now - self._hinted_s >= self._settled_s
-        before, self._lived = self._lived, age_s >= self._settled_s or (answered and is_news)
-        if before or self._lived:
+        may_hint = now - self._hinted_s >= self._settled_s
+        previous_was_stable, self._last_was_stable = (
+            self._last_was_stable,
+            age_s >= self._settled_s or (answered and may_hint),
+        )
+        if previous_was_stable or self._last_was_stable:
             self._hinted_s = now
             self._hint()
 
-    def _tell_lost(self) -> None:
+    def _report_lost(self) -> None:
         now = time.monotonic()
         if now >= self._lost_s + LOST_AGAIN_S:
             self._lost_s = now
             self._lost()
 
     def _await_peer(self) -> None:
-        """Try again until the peer is there or there is nothing more to say; what waits meanwhile is out of date."""
+        """Reconnect until the peer accepts or traffic for it stops, dropping stale messages meanwhile."""
         log.debug("%s at %s refuses connections", self._peer, self._target)
-        self._tell_lost()
-        while time.monotonic() - self._offered_s < SPEAKING_S and not self._ending.wait(RETRY_S):
+        self._report_lost()
+        while time.monotonic() - self._offered_s < RETRY_WINDOW_S and not self._closing.wait(RETRY_S):
             try:
                 self._connection = self._connect()
             except ConnectionRefusedError:
                 self._note_sent(self._drop_waiting())
-                self._tell_lost()
+                self._report_lost()
                 continue
             except (OSError, RuntimeError) as error:
                 log.debug("cannot connect to %s at %s: %s", self._peer, self._target, error)
@@ -316,7 +318,7 @@ class PeerSender:
             return
 
 
-def _weight(message: AnyMessage | None) -> int:
+def _estimate_size(message: AnyMessage | None) -> int:
     match message:
         case AppendEntries():
             return MESSAGE_BYTES + sum(len(entry.data) for entry in message.entries)
@@ -325,13 +327,13 @@ def _weight(message: AnyMessage | None) -> int:
     return MESSAGE_BYTES
 
 
-class Ended(Protocol):
+class CloseCallback(Protocol):
     def __call__(self, age_s: float, *, answered: bool) -> None:
-        """A connection is over that lasted `age_s`; whether the peer has answered anything on it."""
+        """Report that a connection ended after `age_s`, and whether it got any response."""
 
 
 class _Connection:
-    """One keep-alive connection with requests written ahead of the answers. Raises OSError when it breaks."""
+    """A keep-alive connection with pipelined requests. Raises OSError when it breaks."""
 
     def __init__(
         self,
@@ -339,16 +341,16 @@ class _Connection:
         address: str,
         target: Address,
         *,
-        most_unanswered_bytes: int,
-        ended: Ended,
+        max_in_flight_bytes: int,
+        ended: CloseCallback,
     ) -> None:
         self._peer = peer
-        self._most_unanswered_bytes = most_unanswered_bytes
+        self._max_in_flight_bytes = max_in_flight_bytes
         self._ended = ended
         self._head = f"POST {wire.PATH} HTTP/1.1\r\nHost: {address}\r\nContent-Type: application/json\r\n"
-        self._unanswered: deque[tuple[float, int]] = deque()
+        self._in_flight: deque[tuple[float, int]] = deque()
         self._changed = threading.Condition()
-        """Something was answered, or the connection is closed."""
+        """Notified on each response and on close."""
         self.closed = False
         self.used = False
         """Whether anything was sent on it."""
@@ -357,7 +359,7 @@ class _Connection:
         self._socket.settimeout(None)
         self._opened_s = time.monotonic()
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        threading.Thread(target=self._read_answers, name=f"answers-{peer}", daemon=True).start()
+        threading.Thread(target=self._read_responses, name=f"answers-{peer}", daemon=True).start()
 
     def await_turn(self) -> None:
         """Wait until the next request is due; returns at once when the connection is closed."""
@@ -366,11 +368,11 @@ class _Connection:
                 self._changed.wait(due_s - now)
 
     def _due_s(self) -> float:
-        """When the next request may be written, if no further answer comes."""
-        if not self._unanswered:
+        """Return the earliest time for the next request, assuming no further response arrives."""
+        if not self._in_flight:
             return 0.0
-        oldest_s, newest_s = self._unanswered[0][0], self._unanswered[-1][0]
-        return newest_s + KEPT_DISTANCE * (newest_s - oldest_s)
+        oldest_s, newest_s = self._in_flight[0][0], self._in_flight[-1][0]
+        return newest_s + PACING_FRACTION * (newest_s - oldest_s)
 
     def post(self, body: bytes) -> None:
         """Write one request, once there is room for it."""
@@ -379,7 +381,7 @@ class _Connection:
         if self.closed:
             raise ConnectionAbortedError(f"the connection to {self._peer} was closed")
         self.used = True
-        self._unanswered.append((time.monotonic(), len(body)))
+        self._in_flight.append((time.monotonic(), len(body)))
         try:
             self._socket.sendall(f"{self._head}Content-Length: {len(body)}\r\n\r\n".encode() + body)
         except OSError:
@@ -387,11 +389,11 @@ class _Connection:
             raise
 
     def _has_room(self, size: int) -> bool:
-        unanswered = tuple(self._unanswered)
-        return not unanswered or size + sum(other for _, other in unanswered) <= self._most_unanswered_bytes
+        in_flight = tuple(self._in_flight)
+        return not in_flight or size + sum(other for _, other in in_flight) <= self._max_in_flight_bytes
 
     def is_stuck(self) -> bool:
-        oldest = next(iter(tuple(self._unanswered)), None)
+        oldest = next(iter(tuple(self._in_flight)), None)
         return oldest is not None and time.monotonic() - oldest[0] > RESPONSE_TIMEOUT_S
 
     def close(self) -> None:
@@ -407,13 +409,13 @@ class _Connection:
             self.closed = True
             self._changed.notify()
 
-    def _read_answers(self) -> None:
+    def _read_responses(self) -> None:
         try:
             with self._socket, self._socket.makefile("rb") as stream:
-                while self._read_answer(stream):
+                while self._read_response(stream):
                     self._answered = True
                     with self._changed:
-                        self._unanswered.popleft()
+                        self._in_flight.popleft()
                         self._changed.notify()
         except (OSError, ValueError) as error:
             log.debug("connection to %s broke: %s", self._peer, error)
@@ -421,8 +423,8 @@ class _Connection:
             self._note_closed()
             self._ended(time.monotonic() - self._opened_s, answered=self._answered)
 
-    def _read_answer(self, stream: BinaryIO) -> bool:
-        """Read one answer whole; False at the end of the stream."""
+    def _read_response(self, stream: BinaryIO) -> bool:
+        """Read one response. Return False at the end of the stream."""
         status = stream.readline()
         if not status:
             return False

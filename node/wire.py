@@ -1,4 +1,4 @@
-"""What travels between nodes: `Envelope`, one POST to /raft/messages, as JSON with every field checked on arrival."""
+"""The wire format between nodes: one JSON `Envelope` per POST to /raft/messages, validated on arrival."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from node.server import Origin
 PATH = "/raft/messages"
 IDENTITY_PATH = "/raft/identity"
 MAX_BYTES = 8 * 1024 * 1024
-"""Room for one message's entries (`FlowLimits.bytes_per_message`, or one largest value) several times over."""
+"""Several times the largest message (`FlowLimits.bytes_per_message`, or one maximum-size value)."""
 
 
 PORTS = 65536
@@ -21,18 +21,18 @@ HostPort = Annotated[str, msgspec.Meta(pattern=r"^[^\s:@,=/]+:[0-9]{1,5}$")]
 
 
 def check_address(address: str) -> str:
-    """Raises ValueError for a port that cannot exist; the pattern of `HostPort` checks the rest."""
+    """Return `address`, or raise ValueError if its port is out of range. `HostPort` checks the syntax."""
     if not 0 < int(address.rpartition(":")[2]) < PORTS:
         raise ValueError(f"{address} has no port between 1 and {PORTS - 1}")
     return address
 
 
 class Envelope(msgspec.Struct, frozen=True, kw_only=True):
-    """Messages from one node to another, with what the core has no use for: where the sender can be reached."""
+    """A batch of messages with the sender's identity and addresses."""
 
     sender: Name
     cluster_id: str
-    """The cluster the sender belongs to; empty as long as the sender knows none."""
+    """Empty until the sender has joined a cluster."""
     raft_address: HostPort
     http_address: HostPort
     messages: tuple[AnyMessage, ...]
@@ -50,9 +50,11 @@ class Envelope(msgspec.Struct, frozen=True, kw_only=True):
 
 
 _DECODER = msgspec.json.Decoder(Envelope)
-"""Made while there is one thread. msgspec prepares a type when it is first decoded, and two threads that do so at once
-crash the process with a null pointer: of some 150 nodes started on a busy machine, four died of their peers' first
-answers."""
+"""Created before any thread starts.
+
+msgspec prepares a type on first use, and segfaults if two threads do so at once. That killed 4 of about 150 nodes
+started on a busy machine.
+"""
 
 
 def encode(envelope: Envelope) -> bytes:
@@ -60,5 +62,5 @@ def encode(envelope: Envelope) -> bytes:
 
 
 def decode(body: bytes) -> Envelope:
-    """Raises msgspec.MsgspecError (malformed JSON, unknown type, missing or wrong field)."""
+    """Decode an envelope. Raises msgspec.MsgspecError for malformed JSON or an invalid type or field."""
     return _DECODER.decode(body)

@@ -1,7 +1,6 @@
-"""What is durable, and from when on.
+"""Durable storage.
 
-`storage` keeps term, vote and log in one sqlite3 file. A save is one transaction and one fsync, and once it returns the
-node may promise what was saved. `snapshot_files` keeps snapshots beside that file, each complete or not there. Both
-refuse, by name, what they did not write: a node that starts over damaged data may vote twice. After an error it is not
-known what is on the disk, so the caller must stop; no call is repeated.
+`storage` keeps term, vote and log in one sqlite3 file, with one transaction and one fsync per batch. `snapshot_files`
+writes snapshots atomically next to it. Both reject damaged data, since a node that starts from it could vote twice.
+After an I/O error the disk's contents are unknown, so the caller must stop rather than retry.
 """

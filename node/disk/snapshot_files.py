@@ -1,10 +1,9 @@
-"""Snapshots on the disk: one file each, complete or not there.
+"""Snapshot files, written atomically.
 
-A file is named `<term>-<index>.snap`. It has a line of JSON that says what the snapshot stands for, its size and its
-checksum, and then the data. The file is written under another name, piece by piece, so that the whole is never in
-memory. Then the file is synced and renamed, and the folder is synced. So a file of that name with a wrong checksum was
-not cut short by a crash: it was damaged, and the one before stands in for it. That is why `retention` files are kept,
-and why the log keeps every entry since the oldest of them.
+`<term>-<index>.snap` holds a JSON header line (metadata, size, checksum) followed by the data. It is streamed to a
+temporary file, fsynced and renamed, and then the folder is fsynced. A wrong checksum therefore means corruption, not a
+crash, and the node falls back to the previous snapshot. For that purpose `retention` files are kept, along with all log
+entries after the oldest.
 """
 
 from __future__ import annotations
@@ -25,8 +24,8 @@ from node.raft.snapshot import Data
 FOLDER = "snapshots"
 FORMAT = 1
 CHECKSUM_BYTES = 16
-"""Of a blake2b, as `Snapshot.checksum` is."""
-LARGEST = 2**63 - 1
+"""The blake2b digest size; must match `Snapshot.checksum`."""
+MAX_SIZE = 2**63 - 1
 NAME = re.compile(r"[0-9]+-([0-9]+)\.snap")
 
 log = logging.getLogger(__name__)
@@ -56,46 +55,45 @@ class SnapshotFiles:
         self._retention = retention
         self._kept: list[SnapshotMeta] = []
         self.damaged: list[Path] = []
-        """The damaged files, set aside."""
         self.folder.mkdir(exist_ok=True)
         for draft in self.folder.glob("*.draft"):
             draft.unlink()
 
     @property
     def fallback_index(self) -> int | None:
-        """The entries after this one are needed if all snapshots but the oldest turn out to be damaged.
+        """The index of the oldest snapshot. Falling back to it needs all later entries.
 
-        None before `retention` snapshots are kept: the first would then fall back on the whole log.
+        None until `retention` snapshots exist, because the fallback is then the whole log.
         """
         return self._kept[0].index if len(self._kept) >= self._retention else None
 
     def load(self) -> list[Snapshot]:
-        """All that are intact, oldest first. Damaged ones are set aside, with a warning."""
-        found = []
+        """Return the intact snapshots, oldest first. Rename damaged ones and log a warning."""
+        snapshots = []
         for path in sorted(self.folder.iterdir(), key=_index_of):
             if NAME.fullmatch(path.name):
                 try:
-                    found.append(_read(path))
+                    snapshots.append(_read(path))
                 except ValueError as error:
-                    aside = path.with_suffix(".damaged")
-                    path.replace(aside)
-                    self.damaged.append(aside)
-                    log.warning("%s is damaged (%s); the snapshot before it must stand in", path, error)
-        self._kept = [snapshot.meta for snapshot in found]
-        return found
+                    renamed = path.with_suffix(".damaged")
+                    path.replace(renamed)
+                    self.damaged.append(renamed)
+                    log.warning("%s is damaged (%s); falling back to the previous snapshot", path, error)
+        self._kept = [snapshot.meta for snapshot in snapshots]
+        return snapshots
 
     def write(self, meta: SnapshotMeta, data: Iterable[Data]) -> Snapshot:
-        """Make a snapshot durable, piece by piece; returns it with its data in the file instead of in memory."""
+        """Stream a snapshot to disk, fsync it, and return it memory-mapped."""
         path = self._path(meta)
         draft = path.with_suffix(f".{os.urandom(4).hex()}.draft")
         with draft.open("wb") as file:
-            file.write(_head_line(meta, 0, ""))
+            file.write(_encode_header(meta, 0, ""))
             size, checksum = 0, hashlib.blake2b(digest_size=CHECKSUM_BYTES)
-            for piece in data:
-                size += file.write(piece)
-                checksum.update(piece)
+            for chunk in data:
+                size += file.write(chunk)
+                checksum.update(chunk)
             file.seek(0)
-            file.write(_head_line(meta, size, checksum.hexdigest()))
+            file.write(_encode_header(meta, size, checksum.hexdigest()))
             file.flush()
             os.fsync(file.fileno())
         draft.rename(path)
@@ -103,9 +101,9 @@ class SnapshotFiles:
         return _read(path)
 
     def keep(self, meta: SnapshotMeta) -> None:
-        """Count the snapshot that was written among those kept, and delete those it makes superfluous."""
+        """Register a written snapshot, and delete the oldest ones beyond `retention`."""
         kept = [other for other in self._kept if other.index != meta.index]
-        self._kept = sorted([*kept, meta], key=lambda found: found.index)
+        self._kept = sorted([*kept, meta], key=lambda snapshot: snapshot.index)
         while len(self._kept) > self._retention:
             self._path(self._kept.pop(0)).unlink(missing_ok=True)
 
@@ -113,34 +111,34 @@ class SnapshotFiles:
         return self.folder / f"{meta.term}-{meta.index}.snap"
 
 
-def _head_line(meta: SnapshotMeta, size: int, checksum: str) -> bytes:
-    """Padded, so that it can be overwritten once size and checksum are known."""
-    widest = FileHead(FORMAT, meta, LARGEST, "0" * 2 * CHECKSUM_BYTES)
+def _encode_header(meta: SnapshotMeta, size: int, checksum: str) -> bytes:
+    """Encode the header at a fixed width, so that it can be overwritten once size and checksum are known."""
+    widest = FileHead(FORMAT, meta, MAX_SIZE, "0" * 2 * CHECKSUM_BYTES)
     return msgspec.json.encode(FileHead(FORMAT, meta, size, checksum)).ljust(len(msgspec.json.encode(widest))) + b"\n"
 
 
 def _index_of(path: Path) -> int:
-    found = NAME.fullmatch(path.name)
-    return int(found.group(1)) if found else 0
+    match = NAME.fullmatch(path.name)
+    return int(match.group(1)) if match else 0
 
 
 def _read(path: Path) -> Snapshot:
-    """The snapshot, its data mapped. Raises ValueError when it is not what its first line says."""
+    """Memory-map a snapshot file. Raises ValueError if it does not match its header."""
     with path.open("rb") as file:
         line = file.readline(1024 * 1024)
         try:
-            head = _DECODER.decode(line)
+            header = _DECODER.decode(line)
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-            raise ValueError(f"its first line is no head of a snapshot: {error}") from error
+            raise ValueError(f"invalid snapshot header: {error}") from error
         mapped = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
-    snapshot = Snapshot(head.meta, memoryview(mapped)[len(line) :])
-    if (head.format, head.size, head.checksum) != (FORMAT, len(snapshot.data), snapshot.checksum):
-        raise ValueError("its data does not have the size and the checksum that it was written with")
+    snapshot = Snapshot(header.meta, memoryview(mapped)[len(line) :])
+    if (header.format, header.size, header.checksum) != (FORMAT, len(snapshot.data), snapshot.checksum):
+        raise ValueError("size or checksum does not match the header")
     return snapshot
 
 
 def sync_folder(folder: Path) -> None:
-    """A rename is durable only once its folder is."""
+    """Fsync a folder, which makes renames in it durable."""
     handle = os.open(folder, os.O_RDONLY)
     try:
         os.fsync(handle)

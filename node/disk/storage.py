@@ -1,17 +1,17 @@
-"""Durable term, vote, log and snapshots: one sqlite3 file, one transaction and one fsync for each batch, and beside it
-the files of `node.disk.snapshot_files`.
+"""Durable term, vote and log in one sqlite3 file, next to the files of `node.disk.snapshot_files`.
 
-The rules: the journal is a write-ahead log with synchronous=FULL, so a batch that `save` returned from is on the disk.
-What it holds is copied into the database after every `CHECKPOINT_BYTES`, outside of any transaction: a checkpoint that
-SQLite makes on its own, within a commit, passes over the error when the database cannot be written or synced.
-The file is created under another name and renamed when complete: an empty or truncated file is therefore never ours
-half made, but damage, and a node that would start empty over it could vote twice in one term. It is refused, by name.
-The lock is exclusive: two nodes cannot share a folder.
+SQLite runs in WAL mode with synchronous=FULL, so a batch is durable when `save` returns. Checkpoints are explicit,
+every `CHECKPOINT_BYTES`, because SQLite's automatic checkpoints swallow write and fsync errors.
 
-The log on the disk may begin anywhere at or before the newest snapshot; `base` says where, and in which cluster. A
-snapshot from the leader is installed in three steps, each of which leaves what `load` makes the right thing of: the
-hard state, so that no snapshot is of a later term than the node; the file; the log that remains. Dead between the last
-two, the node finds a snapshot that its log does not reach, and finishes.
+The file is created under a temporary name and then renamed, so an empty or truncated file always means damage. The node
+refuses to start from it, since it could vote twice in a term. An exclusive lock keeps two nodes from sharing a folder.
+
+The stored log may begin anywhere at or before the newest snapshot; the `base` table records where, and the cluster ID.
+Installing the leader's snapshot takes three crash-safe steps:
+
+1. Persist the hard state, so that the snapshot's term never exceeds the node's.
+2. Write the snapshot file.
+3. Replace the log. After a crash just before this step, `load` completes it.
 """
 
 from __future__ import annotations
@@ -35,23 +35,22 @@ from node.raft.snapshot import Data
 FILE = "raft.db"
 APPLICATION_ID = 0x52414654
 SCHEMA = 2
-ROWS_AT_ONCE = 64
-"""With each statement sqlite3 gives up the interpreter's lock, and on a busy node gets it back late. So a statement
-takes as many rows as there are, up to this many."""
+MAX_ROWS_PER_INSERT = 64
+"""Rows are batched because sqlite3 releases the GIL for each statement, and a busy node is slow to get it back."""
 PAGE_BYTES = 4096
-"""The least that a transaction writes: SQLite's default."""
+"""SQLite's default page size, and so the minimum that a transaction writes."""
 CHECKPOINT_BYTES = 1000 * PAGE_BYTES
-"""What the write-ahead file may grow to, give or take a transaction."""
+"""Approximate size limit of the write-ahead log."""
 
 log = logging.getLogger(__name__)
 
 
 class StorageError(Exception):
-    """The data folder cannot be used; the text names the file and says what to do."""
+    """The data folder is unusable. The message names the file and a remedy."""
 
 
 class Stored(NamedTuple):
-    """What a node knows when it starts."""
+    """The persistent state loaded at startup."""
 
     hard_state: HardState
     snapshot: Snapshot | None
@@ -59,11 +58,11 @@ class Stored(NamedTuple):
 
 
 Change = tuple[str, Sequence[object]]
-"""A statement and its values."""
+"""An SQL statement and its parameters."""
 
 
 class _Base(NamedTuple):
-    """Where the stored log begins: behind this entry, in this cluster."""
+    """Index and term of the entry just before the stored log, and the cluster ID."""
 
     after: int
     term: int
@@ -71,9 +70,9 @@ class _Base(NamedTuple):
 
 
 class Storage:
-    """The open database of one node. Raises StorageError when it cannot be what it has to be.
+    """The open database of one node. Raises StorageError if it is damaged, locked or another node's.
 
-    After any other error (sqlite3.Error, OSError) what is on the disk is not known, and the caller must stop.
+    After any other error (sqlite3.Error, OSError) the disk's contents are unknown, and the caller must stop.
     """
 
     def __init__(self, folder: Path, node_id: str, *, retention: int = 2) -> None:
@@ -97,8 +96,11 @@ class Storage:
             raise StorageError(f"{self.file} cannot be used: {error}") from error
 
     def load(self) -> Stored:
-        """What was saved. Raises StorageError for a log with a hole or a term that goes backwards, and for snapshots
-        that are another cluster's, or are all damaged while the log does not begin with the first entry."""
+        """Load the persistent state.
+
+        Raises StorageError if the log has a gap or a decreasing term, if the snapshot is from another cluster, or if
+        the log is compacted and no intact snapshot covers the missing entries.
+        """
         hard_state = HardState(*self._connection.execute("SELECT current_term, voted_for FROM hard_state").fetchone())
         base = self._base()
         stored_log = self._load_log(base)
@@ -114,9 +116,9 @@ class Storage:
         return Stored(hard_state, snapshot, stored_log)
 
     def save(self, hard_state: HardState | None, entries: Sequence[Entry]) -> None:
-        """Make these durable, `entries` in the place of all from the first of them on. On return they are on the disk.
+        """Persist `hard_state` and `entries`, replacing stored entries from the first new index on.
 
-        Raises sqlite3.Error when they are not; the caller must then stop, for what is on the disk is not known.
+        Raises sqlite3.Error on failure, after which the caller must stop.
         """
         changes: list[Change] = []
         if hard_state is not None:
@@ -129,8 +131,7 @@ class Storage:
             self._last_index = entries[-1].index
 
     def install(self, hard_state: HardState | None, snapshot: Snapshot, entries: Sequence[Entry]) -> Snapshot:
-        """Make a snapshot from the leader durable, with `entries` as the whole log behind it; returns it with its data
-        in the file."""
+        """Persist the leader's snapshot, replace the log with `entries`, and return the snapshot memory-mapped."""
         if hard_state is not None:
             self.save(hard_state, ())
         stored = self._snapshots.write(snapshot.meta, [snapshot.data])
@@ -139,37 +140,36 @@ class Storage:
         return stored
 
     def write_snapshot(self, meta: SnapshotMeta, data: Iterable[Data]) -> Snapshot:
-        """Make a snapshot of our own durable, from any thread; returns it with its data in the file.
+        """Persist a local snapshot and return it memory-mapped. Safe on any thread.
 
-        `keep_snapshot` has to follow, on the thread that owns the rest.
+        The owning thread must call `keep_snapshot` afterwards.
         """
         return self._snapshots.write(meta, data)
 
     def keep_snapshot(self, snapshot: Snapshot) -> int:
-        """Delete the snapshots that this one makes superfluous; returns the last entry that the oldest kept stands for,
-        or the last that the stored log lacks, as long as fewer than are to be kept are there."""
+        """Register `snapshot`, delete obsolete ones, and return the index after which the log must be kept."""
         self._snapshots.keep(snapshot.meta)
         fallback = self._snapshots.fallback_index
         return self._base().after if fallback is None else fallback
 
     def compact(self, first_kept: int, *, at_most: int) -> bool:
-        """Forget stored entries before `first_kept`, up to `at_most` of them; whether there are more to forget."""
+        """Delete up to `at_most` entries before `first_kept`, and return whether more remain."""
         base = self._base()
-        last_forgotten = min(first_kept - 1, base.after + at_most)
-        if last_forgotten <= base.after:
+        last_deleted = min(first_kept - 1, base.after + at_most)
+        if last_deleted <= base.after:
             return False
         cluster_id = base.cluster_id or self._cluster_id_in_log()
-        (term,) = self._connection.execute("SELECT term FROM entries WHERE idx = ?", (last_forgotten,)).fetchone()
-        forgotten = ("DELETE FROM entries WHERE idx <= ?", (last_forgotten,))
-        begun = _begun_at(_Base(last_forgotten, term, cluster_id))
-        self._write([forgotten, begun], self._stored_bytes(last_forgotten))
-        return last_forgotten < first_kept - 1
+        (term,) = self._connection.execute("SELECT term FROM entries WHERE idx = ?", (last_deleted,)).fetchone()
+        delete = ("DELETE FROM entries WHERE idx <= ?", (last_deleted,))
+        set_base = _base_update(_Base(last_deleted, term, cluster_id))
+        self._write([delete, set_base], self._stored_bytes(last_deleted))
+        return last_deleted < first_kept - 1
 
     def close(self) -> None:
         self._connection.close()
 
     def _write(self, changes: Sequence[Change], data_bytes: int) -> None:
-        """All or nothing, and durable; then a checkpoint, if one is due. `data_bytes` of data come and go."""
+        """Commit `changes` atomically, then checkpoint if due. `data_bytes` is the payload inserted or deleted."""
         if len(changes) > 1:
             changes = [("BEGIN IMMEDIATE", ()), *changes]
         with self._connection:
@@ -181,7 +181,6 @@ class Storage:
             self._bytes_since_checkpoint = 0
 
     def _stored_bytes(self, up_to: float = math.inf) -> int:
-        """How much data the stored entries up to this one have."""
         query = "SELECT TOTAL(LENGTH(data)) FROM entries WHERE idx <= ?"
         (total,) = self._connection.execute(query, (up_to,)).fetchone()
         return int(total)
@@ -198,9 +197,9 @@ class Storage:
             raise self._damaged(str(error)) from error
 
     def _load_snapshot(self, base: _Base, hard_state: HardState) -> Snapshot | None:
-        """The newest that is whole, and fits what else is stored."""
-        found = self._snapshots.load()
-        snapshot = found[-1] if found else None
+        """Return the newest intact snapshot, after checking it against the log and the hard state."""
+        snapshots = self._snapshots.load()
+        snapshot = snapshots[-1] if snapshots else None
         if snapshot is None or snapshot.meta.index < base.after:
             if base.after:
                 lost = ", ".join(str(path) for path in self._snapshots.damaged) or str(self._snapshots.folder)
@@ -219,7 +218,7 @@ class Storage:
         return snapshot
 
     def _cluster_id_in_log(self) -> str:
-        """By the first configuration that stands in the stored log; empty if there is none."""
+        """Return the cluster ID of the log's first configuration, or an empty string if it has none."""
         row = self._connection.execute(
             "SELECT data FROM entries WHERE kind = ? ORDER BY idx LIMIT 1", (EntryKind.CONFIGURATION.value,)
         ).fetchone()
@@ -230,8 +229,8 @@ class Storage:
 
     def _replace_log(self, snapshot: Snapshot, entries: Sequence[Entry]) -> None:
         meta = snapshot.meta
-        begun = _begun_at(_Base(meta.index, meta.term, meta.configuration.cluster_id))
-        changes = [("DELETE FROM entries", ()), begun, *_insertions(entries)]
+        set_base = _base_update(_Base(meta.index, meta.term, meta.configuration.cluster_id))
+        changes = [("DELETE FROM entries", ()), set_base, *_insertions(entries)]
         self._write(changes, self._stored_bytes() + _size_of(entries))
         self._last_index = entries[-1].index if entries else 0
 
@@ -310,13 +309,13 @@ def _size_of(entries: Sequence[Entry]) -> int:
     return sum(len(entry.data) for entry in entries)
 
 
-def _begun_at(base: _Base) -> Change:
+def _base_update(base: _Base) -> Change:
     return "UPDATE base SET idx = ?, term = ?, cluster_id = ?", base
 
 
 def _insertions(entries: Sequence[Entry]) -> Iterator[Change]:
-    for first in range(0, len(entries), ROWS_AT_ONCE):
-        group = entries[first : first + ROWS_AT_ONCE]
+    for first in range(0, len(entries), MAX_ROWS_PER_INSERT):
+        group = entries[first : first + MAX_ROWS_PER_INSERT]
         values = [(entry.index, entry.term, entry.kind.value, entry.data) for entry in group]
         yield _insert(len(group)), tuple(chain.from_iterable(values))
 

@@ -1,12 +1,10 @@
-"""The replicated state machine: a flat key-value store. Pure: the same commands in the same order give the same state.
+"""A flat, deterministic key-value store. Pure.
 
-Every write is a `Command`, encoded as JSON in the log. A command that names its client and a sequence number is
-applied once, however often it is in the log. A client that lost its answer asks again with the same number and is told
-the first answer (Raft §8). Without this, a retried write could undo a newer one.
+Every write is a `Command`, stored as JSON in the log. A command with a client ID and a sequence number takes effect
+once: a retry gets the cached result (Raft §8). Otherwise a retried write could undo a newer one.
 
-"Once" has a limit. The last answer is kept for the `SESSIONS` clients seen most recently, which the order of the log
-makes the same on every server. A client that asks again after so many others have written is taken for a new one, and
-its write takes effect again. In thesis 6.3 clients register, so that a client whose session is gone is told so.
+Only the `SESSIONS` most recent clients, in log order, have a cached result. A retry by an evicted client takes effect
+again. Thesis 6.3 avoids this by registering clients, which this store does not do.
 """
 
 from __future__ import annotations
@@ -19,7 +17,7 @@ from typing import Annotated
 import msgspec
 
 SESSIONS = 10_000
-"""How many clients' last answers are kept. Part of the state machine: it must be the same on every server."""
+"""Maximum number of client sessions. It must be the same on every server."""
 
 Index = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 
@@ -29,7 +27,7 @@ class SetKey(msgspec.Struct, frozen=True, tag="set"):
     value: str
     flags: Index = 0
     cas: Index | None = None
-    """Only if the key's modify_index is this; 0 means only if the key does not exist."""
+    """The expected modify_index; 0 means that the key must not exist."""
 
 
 class DeleteKey(msgspec.Struct, frozen=True, tag="delete"):
@@ -38,10 +36,9 @@ class DeleteKey(msgspec.Struct, frozen=True, tag="delete"):
 
 
 class Batch(msgspec.Struct, frozen=True, tag="batch"):
-    """Several writes in one log entry, all or none: if one CAS does not hold, nothing is changed.
+    """Several writes applied atomically: if any CAS fails, nothing changes.
 
-    Every `cas` refers to the store as it was before the batch. Each key is in the batch once. To delete a key that does
-    not exist is no failure here: the batch asks for the key to be gone.
+    Every `cas` refers to the state before the batch. Each key appears once. Deleting a missing key is not an error.
     """
 
     operations: tuple[SetKey | DeleteKey, ...]
@@ -62,7 +59,7 @@ class Command(msgspec.Struct, frozen=True):
 
     @property
     def kind(self) -> str:
-        """The `command_type` of the metrics; a batch has that of its first operation."""
+        """The `command_type` metric label. A batch is named after its first operation."""
         if isinstance(self.operation, Batch):
             return f"batch_{_kind(self.operation.operations[0])}"
         return _kind(self.operation)
@@ -81,7 +78,7 @@ class Decision(StrEnum):
     MISSING = "missing"
     CONFLICT = "conflict"
     SUPERSEDED = "superseded"
-    """A later write of the same client is before this one in the log; whether this one took effect is forgotten."""
+    """A later write by the same client was already applied, so this one's outcome is unknown."""
 
 
 class Value(msgspec.Struct, frozen=True, gc=False, array_like=True):
@@ -92,16 +89,16 @@ class Value(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class Result(msgspec.Struct, frozen=True):
-    """The result of a command; `modify_index` is the log index where it took effect, or what a CAS found instead."""
+    """The result of a command. `modify_index` is its log index, or the key's actual index after a failed CAS."""
 
     status: Decision
     modify_index: int
     conflicts: dict[str, int] = {}
-    """For a batch that was refused: each key whose CAS did not hold, with the modify_index found."""
+    """For a rejected batch, the actual modify_index of each key whose CAS failed."""
 
 
 class Session(msgspec.Struct, frozen=True, array_like=True):
-    """The last write of a client, and what it was told."""
+    """The sequence number and result of a client's last write."""
 
     sequence: int
     answer: Result
@@ -116,7 +113,7 @@ class KeyValueStore:
         self._values = dict(values)
         self._sessions = OrderedDict(sessions)
         self._changes = 0
-        """Odd while an operation is changing its keys, one after the other."""
+        """A seqlock counter: odd while an operation is changing keys."""
 
     def __len__(self) -> int:
         return len(self._values)
@@ -125,32 +122,31 @@ class KeyValueStore:
         return self._values.get(key)
 
     def get_all(self, keys: Iterable[str]) -> dict[str, Value | None]:
-        """All the values at one instant, whichever thread asks: never half a batch, and never a later write without an
-        earlier one."""
+        """Read `keys` atomically. Safe on any thread."""
         keys = tuple(keys)
         while True:
             changes, values = self._changes, self._values
-            found = {key: values.get(key) for key in keys}
+            result = {key: values.get(key) for key in keys}
             if changes == self._changes and not changes % 2:
-                return found
+                return result
 
     def copy(self) -> KeyValueStore:
-        """A copy of the store as it is now; cheap, because values are never changed in place."""
+        """Return a shallow copy, which suffices because values are immutable."""
         return KeyValueStore(self._values, self._sessions)
 
     def replace(self, other: KeyValueStore) -> None:
-        """Become what `other` is, at once: a reader on another thread sees either the old store or the new one."""
+        """Take over the contents of `other`. Concurrent readers see either the old or the new values."""
         self._values, self._sessions = other._values, other._sessions
 
     def values(self) -> ItemsView[str, Value]:
         return self._values.items()
 
     def sessions(self) -> ItemsView[str, Session]:
-        """The client seen longest ago comes first."""
+        """Return the sessions, least recently used first."""
         return self._sessions.items()
 
     def apply(self, index: int, command: Command) -> Result:
-        """Apply the command at `index`, once."""
+        """Apply the command at `index`, unless it is a duplicate."""
         if not command.sequence:
             return self._perform(index, command.operation)
         session = self._sessions.get(command.client_id)
@@ -167,23 +163,22 @@ class KeyValueStore:
     def _perform(self, index: int, operation: SetKey | DeleteKey | Batch) -> Result:
         if isinstance(operation, Batch):
             return self._perform_all(index, operation.operations)
-        found = self._modify_index(operation.key)
+        current_index = self._modify_index(operation.key)
         if not self._cas_holds(operation):
-            return Result(Decision.CONFLICT, found)
-        if isinstance(operation, DeleteKey) and not found:
+            return Result(Decision.CONFLICT, current_index)
+        if isinstance(operation, DeleteKey) and not current_index:
             return Result(Decision.MISSING, 0)
         self._change(index, (operation,))
         return Result(Decision.DONE, index)
 
     def _perform_all(self, index: int, operations: tuple[SetKey | DeleteKey, ...]) -> Result:
-        conflicts = {each.key: self._modify_index(each.key) for each in operations if not self._cas_holds(each)}
+        conflicts = {op.key: self._modify_index(op.key) for op in operations if not self._cas_holds(op)}
         if conflicts:
             return Result(Decision.CONFLICT, 0, conflicts)
         self._change(index, operations)
         return Result(Decision.DONE, index)
 
     def _modify_index(self, key: str) -> int:
-        """0 for a key that does not exist."""
         value = self._values.get(key)
         return value.modify_index if value else 0
 

@@ -1,7 +1,6 @@
-"""What a log does to a server besides Raft: the key-value store, and a digest by which two servers can be compared.
+"""The key-value store plus a digest of the applied entries, for comparing servers. Pure.
 
-Pure, and the same in every world: the live driver and the simulated one apply the same entries to it and get the same
-state, the same answers and the same snapshot, byte for byte.
+The same entries produce the same state, results and snapshot bytes, both live and in simulation.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ T = TypeVar("T")
 
 FORMAT = 1
 ROWS_PER_LINE = 500
-"""A line is encoded in one call, during which no other thread of the process runs: half a millisecond or so."""
+"""Encoding a line holds the GIL, for about half a millisecond at this size."""
 
 
 class ContentHead(msgspec.Struct, forbid_unknown_fields=True):
@@ -43,25 +42,24 @@ _SESSIONS = msgspec.json.Decoder(list[tuple[str, Session]])
 
 @dataclass(frozen=True)
 class Frozen:
-    """The state at one instant."""
+    """A point-in-time copy of the state."""
 
     store: KeyValueStore
     digest: bytes
 
     def lines(self) -> Iterator[bytes]:
-        """The same bytes on every server that has applied the same entries. May run beside the state machine."""
+        """Yield the snapshot's lines. Deterministic, and safe while the state machine keeps running."""
         values, sessions = self.store.values(), self.store.sessions()
         yield msgspec.json.encode(ContentHead(FORMAT, self.digest.hex(), len(values), len(sessions))) + b"\n"
         yield from _lines(values)
         yield from _lines(sessions)
 
     def encode(self) -> bytes:
-        """All lines at once."""
         return b"".join(self.lines())
 
     @classmethod
     def decode(cls, data: Data) -> Frozen:
-        """The state that `encode` was called on. Raises ValueError for data that cannot be one."""
+        """Decode the output of `encode`. Raises ValueError for invalid data."""
         try:
             lines = iter(io.BytesIO(data))
             head = _HEAD.decode(next(lines, b""))
@@ -73,24 +71,24 @@ class Frozen:
                 _rows(lines, head.sessions, _SESSIONS),
             )
         except (msgspec.MsgspecError, ValueError) as error:
-            raise ValueError(f"no snapshot of a key-value store: {error}") from error
+            raise ValueError(f"invalid key-value snapshot: {error}") from error
         if (len(store), len(store.sessions()), next(lines, None)) != (head.values, head.sessions, None):
-            raise ValueError(f"no snapshot of a key-value store: not the {head.values} values that it names")
+            raise ValueError(f"invalid key-value snapshot: contents do not match the header ({head.values} values)")
         return cls(store, digest)
 
 
 class StateMachine:
-    """`store` may be read from any thread; everything else belongs to the owner's."""
+    """The applied state of one server. Other threads may only read `store`."""
 
     def __init__(self, store: type[KeyValueStore] = KeyValueStore) -> None:
         self.store = store()
         self.digest = bytes(8)
-        """Chains every entry applied so far: two servers that agree on it agree on all of them."""
+        """A hash chain over all applied entries."""
         self.outcomes: Counter[tuple[str, str]] = Counter()
-        """How many commands of each kind ended in each way, in this process."""
+        """Command counts by kind and outcome since the process started."""
 
     def apply(self, entry: Entry) -> Result | None:
-        """The result of the entry; None when it is not a command."""
+        """Apply `entry` and return its result, or None if it is not a command."""
         self.digest = _chain(self.digest, entry)
         if entry.kind is not EntryKind.COMMAND:
             return None
@@ -103,7 +101,7 @@ class StateMachine:
         return Frozen(self.store.copy(), self.digest)
 
     def restore(self, frozen: Frozen) -> None:
-        """Become this state, at once; the state machine owns it from now on."""
+        """Replace the state atomically, taking ownership of `frozen`."""
         self.store.replace(frozen.store)
         self.digest = frozen.digest
 

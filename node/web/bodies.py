@@ -1,4 +1,4 @@
-"""The bodies that the HTTP API takes: JSON whatever the header says, with every field checked as it is decoded."""
+"""Schemas of the JSON request bodies. Every field is validated during decoding."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ Items = Annotated[dict[Key, str], msgspec.Meta(min_length=1, max_length=MAX_KEYS
 
 
 def check_session(client_id: str, sequence: int) -> None:
-    """Raises ValueError for what would make one client of two, so that the second is told the first one's answer."""
+    """Raise ValueError for session fields that could make two clients share a session."""
     if len(client_id) > MAX_CLIENT_ID:
         raise ValueError(f"client_id is longer than {MAX_CLIENT_ID} characters")
     if sequence and not client_id:
-        raise ValueError("a sequence counts the writes of a client, so it needs a client_id")
+        raise ValueError("a sequence needs a client_id")
 
 
 class WriteBody(msgspec.Struct, kw_only=True):
-    """`sequence` counts the writes of `client_id`, so that each of them takes effect once."""
+    """The session fields that make retries of a write idempotent."""
 
     client_id: Annotated[str, msgspec.Meta(max_length=MAX_CLIENT_ID)] = ""
     sequence: Index = 0
@@ -37,10 +37,10 @@ class WriteBody(msgspec.Struct, kw_only=True):
 
 
 class BatchBody(WriteBody, kw_only=True):
-    """What all batches of writes have in common."""
+    """The base of all batch writes."""
 
-    DONE: ClassVar[str]
-    """The word for what was done to the keys."""
+    VERB: ClassVar[str]
+    """The verb used in the response message."""
 
     def batch(self) -> Batch:
         raise NotImplementedError
@@ -61,26 +61,26 @@ class BatchGetBody(msgspec.Struct):
 class BatchSetBody(BatchBody, kw_only=True):
     """{"items": {"a": "1", "b": "2"}}, with "flags": {"a": 7} for keys that have flags."""
 
-    DONE: ClassVar[str] = "set"
+    VERB: ClassVar[str] = "set"
     items: Items
     flags: dict[Key, Index] = {}
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        _check_covered("flags", self.flags, self.items)
+        _check_subset("flags", self.flags, self.items)
 
     def batch(self) -> Batch:
         return Batch(tuple(SetKey(key, value, self.flags.get(key, 0)) for key, value in self.items.items()))
 
 
 class BatchSetCasBody(BatchSetBody, kw_only=True):
-    """Beside `items`, "expected_indices": {"a": 0, "b": 17}: each key's modify_index, 0 for one that must not exist."""
+    """A batch set plus "expected_indices": {"a": 0, "b": 17}, each a modify_index or 0 for "must not exist"."""
 
     expected_indices: dict[Key, Index]
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        _check_alike(self.expected_indices, self.items)
+        _check_same_keys(self.expected_indices, self.items)
 
     def batch(self) -> Batch:
         expected = self.expected_indices
@@ -92,7 +92,7 @@ class BatchSetCasBody(BatchSetBody, kw_only=True):
 class BatchDeleteBody(BatchBody, kw_only=True):
     """{"keys": ["a", "b"]}"""
 
-    DONE: ClassVar[str] = "deleted"
+    VERB: ClassVar[str] = "deleted"
     keys: Keys
 
     def __post_init__(self) -> None:
@@ -105,13 +105,13 @@ class BatchDeleteBody(BatchBody, kw_only=True):
 
 
 class BatchDeleteCasBody(BatchDeleteBody, kw_only=True):
-    """Beside `keys`, "expected_indices": {"a": 17, "b": 18}."""
+    """A batch delete plus "expected_indices": {"a": 17, "b": 18}."""
 
     expected_indices: dict[Key, Index]
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        _check_alike(self.expected_indices, self.keys)
+        _check_same_keys(self.expected_indices, self.keys)
 
     def batch(self) -> Batch:
         return Batch(tuple(DeleteKey(key, self.expected_indices[key]) for key in self.keys))
@@ -126,18 +126,18 @@ class JoinBody(msgspec.Struct):
 
 
 class TransferBody(msgspec.Struct, forbid_unknown_fields=True):
-    """No other field is allowed: a misspelt `to` would be ignored, and leadership would go to another server."""
+    """The transfer target. Unknown fields are rejected, or a misspelt `to` would silently pick another server."""
 
     to: Name | None = None
 
 
-def _check_covered(name: str, given: dict[str, int], keys: dict[str, str]) -> None:
-    strays = [key for key in given if key not in keys]
-    if strays:
-        raise ValueError(f"{name} names {strays[0]!r}, which is not in the batch")
+def _check_subset(name: str, given: dict[str, int], keys: dict[str, str]) -> None:
+    unknown = [key for key in given if key not in keys]
+    if unknown:
+        raise ValueError(f"{name} names {unknown[0]!r}, which is not in the batch")
 
 
-def _check_alike(expected: dict[str, int], keys: dict[str, str] | list[str]) -> None:
+def _check_same_keys(expected: dict[str, int], keys: dict[str, str] | list[str]) -> None:
     if set(expected) != set(keys):
         raise ValueError("expected_indices must name every key of the batch and no other")
 
@@ -150,6 +150,6 @@ BATCHES: dict[str, msgspec.json.Decoder[BatchBody]] = {
     "delete": msgspec.json.Decoder(BatchDeleteBody),
     "delete-cas": msgspec.json.Decoder(BatchDeleteCasBody),
 }
-"""By the last part of the path."""
+"""Decoders by the last path segment."""
 JOIN = msgspec.json.Decoder(JoinBody)
 TRANSFER = msgspec.json.Decoder(TransferBody)

@@ -1,7 +1,6 @@
-"""The HTTP port: Konsul's /cluster/*, /kv/*, /batch/kv/*, /health and /metrics, as Flask applications.
+"""Flask applications for Konsul's /cluster/*, /kv/*, /batch/kv/*, /health and /metrics.
 
-Nothing is decided here. A request becomes a value, the server is asked and waited for, and a reply becomes bytes. What
-is asked and what is told is in `endpoints`, `replies` and `descriptions`.
+This module only does I/O. The logic is in `endpoints`, `replies` and `descriptions`.
 """
 
 from __future__ import annotations
@@ -27,10 +26,10 @@ from node.web.replies import NOT_CLUSTERED, ApiError, HttpRequest, Reply, check_
 MAX_BODY = 1024 * 1024
 
 Identify = Callable[[str], Identity]
-"""Says who answers at a Raft address. Raises UnidentifiedError."""
+"""Fetches the identity of the node at a Raft address. Raises UnidentifiedError."""
 
 Description = Callable[[Status | None, float], Reply]
-"""What is said by a status, at a reading of the node's clock."""
+"""Builds a reply from the node's status and the current time."""
 
 DESCRIPTIONS = {"/cluster/leader": descriptions.leader, "/cluster/peers": descriptions.peers}
 HEALTH = {"/health": descriptions.alive, "/health/live": descriptions.alive, "/health/ready": descriptions.ready}
@@ -43,28 +42,28 @@ def client_app(
     *,
     hosts: frozenset[str] = frozenset(),
 ) -> Flask:
-    """The whole surface; without a cluster /cluster/* answers 503. Whoever is to join is asked by `identify`."""
+    """Create the client API. `identify` checks joining nodes. Without a cluster, /cluster/* returns 503."""
     app = new_app("konsul", hosts=hosts)
     driver = backend if isinstance(backend, Driver) else None
     serving = partial(_serve, backend, driver, store, identify)
     for endpoint in ENDPOINTS:
         view = partial(serving, endpoint)
         app.add_url_rule(endpoint.path, f"{endpoint.method} {endpoint.path}", view, methods=[endpoint.method])
-    _describe(app, driver, DESCRIPTIONS | HEALTH)
+    _add_descriptions(app, driver, DESCRIPTIONS | HEALTH)
     _add_status(app, driver)
     _add_metrics(app, driver)
     return app
 
 
 def metrics_app(driver: Driver, *, hosts: frozenset[str] = frozenset()) -> Flask:
-    """/metrics and /health alone, for KONSUL_METRICS_PORT."""
+    """Create the application for KONSUL_METRICS_PORT, with only /metrics and /health."""
     app = new_app("metrics", hosts=hosts)
-    _describe(app, driver, HEALTH)
+    _add_descriptions(app, driver, HEALTH)
     _add_metrics(app, driver)
     return app
 
 
-# What is asked of the server
+# Requests to the server
 
 
 def _serve(
@@ -75,61 +74,65 @@ def _serve(
     endpoint: Endpoint,
     name: str = "",
 ) -> Response:
-    """Answer a request, in the order in which a mistake is told: of the request, of this node, of who is to join."""
-    asked = _read(endpoint, name)
-    question = endpoint.question_of(asked)
-    away = turned_away(asked, question, _status(driver), time.monotonic())
-    if away is not None:
-        return response_of(away)
-    if isinstance(question, AddServer) and identify is not None and driver is not None:
-        _check_who_joins(question, driver.status, identify)
-    answer = ClientResponse(None, store.get_all(question.keys)) if asks_nobody(question) else _ask(backend, question)
-    # Both are read after the answer has come.
+    """Serve a request, checking first its form, then this node's role, then the identity of a joining node."""
+    http_request = _parse_request(endpoint, name)
+    client_request = endpoint.question_of(http_request)
+    rejection = turned_away(http_request, client_request, _status(driver), time.monotonic())
+    if rejection is not None:
+        return response_of(rejection)
+    if isinstance(client_request, AddServer) and identify is not None and driver is not None:
+        _verify_joining_node(client_request, driver.status, identify)
+    response = (
+        ClientResponse(None, store.get_all(client_request.keys))
+        if asks_nobody(client_request)
+        else _submit(backend, client_request)
+    )
+    # Read status and clock only now: the lease may have expired during the wait.
     status, now = _status(driver), time.monotonic()
-    return response_of(reply_to(endpoint, asked, answer, status, now))
+    return response_of(reply_to(endpoint, http_request, response, status, now))
 
 
-def _read(endpoint: Endpoint, name: str) -> HttpRequest:
-    """The request as a value. Raises ApiError for a body that is not what the endpoint takes."""
+def _parse_request(endpoint: Endpoint, name: str) -> HttpRequest:
+    """Parse the current request. Raises ApiError for an invalid body."""
     environ, body = request.environ, None
     if endpoint.body is not None and (endpoint.needs_body or length_of(environ)):
         body = body_of(environ, endpoint.body.decode, at_most=MAX_BODY)
     return HttpRequest(request.path, request.args, request.query_string.decode(), name, body)
 
 
-def _ask(backend: Driver | Standalone, question: ClientRequest) -> ClientResponse:
-    """Ask, and wait as long as a client may."""
+def _submit(backend: Driver | Standalone, client_request: ClientRequest) -> ClientResponse:
+    """Submit a request and wait for its response or timeout."""
     try:
-        return backend.ask(question).result(PATIENCE_S[type(question)])
+        return backend.ask(client_request).result(PATIENCE_S[type(client_request)])
     except tuple(MEANINGS) as error:
         return ClientResponse(None, error=error)
 
 
-def _check_who_joins(join: AddServer, status: Status, identify: Identify) -> None:
-    """Raises ApiError where nobody answers at the address that is to join, or somebody else."""
+def _verify_joining_node(join: AddServer, status: Status, identify: Identify) -> None:
+    """Raise ApiError unless the expected node responds at the join address."""
     if not must_identify(join, status):
         return
     try:
-        found = identify(join.address)
+        identity = identify(join.address)
     except UnidentifiedError as error:
         raise ApiError(400, "unreachable", f"{error}; start {join.server_id} there, then join it") from error
-    check_identity(join, status, found.node_id, found.cluster_id)
+    check_identity(join, status, identity.node_id, identity.cluster_id)
 
 
 def _status(driver: Driver | None) -> Status | None:
     return None if driver is None else driver.status
 
 
-# What the node says of itself
+# Status endpoints
 
 
-def _describe(app: Flask, driver: Driver | None, said_at: Mapping[str, Description]) -> None:
-    for path, said in said_at.items():
-        app.add_url_rule(path, path, partial(_say, driver, said))
+def _add_descriptions(app: Flask, driver: Driver | None, routes: Mapping[str, Description]) -> None:
+    for path, describe in routes.items():
+        app.add_url_rule(path, path, partial(_serve_description, driver, describe))
 
 
-def _say(driver: Driver | None, said: Description) -> Response:
-    return response_of(said(_status(driver), time.monotonic()))
+def _serve_description(driver: Driver | None, describe: Description) -> Response:
+    return response_of(describe(_status(driver), time.monotonic()))
 
 
 def _add_status(app: Flask, driver: Driver | None) -> None:
@@ -137,8 +140,8 @@ def _add_status(app: Flask, driver: Driver | None) -> None:
     def status() -> Response:
         if driver is None:
             return response_of(NOT_CLUSTERED)
-        said = descriptions.described(driver.status, driver.messages_sent(), time.monotonic())
-        return response_of(Reply(200, said))
+        body = descriptions.status_body(driver.status, driver.messages_sent(), time.monotonic())
+        return response_of(Reply(200, body))
 
 
 def _add_metrics(app: Flask, driver: Driver | None) -> None:

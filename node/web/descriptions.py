@@ -1,6 +1,6 @@
-"""What a node says of itself over HTTP: who leads, its status, its peers, whether it is well. Pure.
+"""Replies of the leader, status, peers and health endpoints. Pure.
 
-Every `now` is a reading of the node's own clock, by which a leader knows whether its lease still holds.
+`now` is the time on the node's own clock, used to check the leader's lease.
 """
 
 from __future__ import annotations
@@ -18,31 +18,31 @@ def leader(status: Status | None, now: float) -> Reply:
     leader = status.leader_at(now)
     if leader is None:
         return NO_LEADER
-    addressed = {"leader_id": leader, "leader_addr": raft_address(status, leader)}
-    return Reply(200, {**addressed, "is_self": leader == status.node_id})
+    body = {"leader_id": leader, "leader_addr": raft_address(status, leader)}
+    return Reply(200, {**body, "is_self": leader == status.node_id})
 
 
 def peers(status: Status | None, now: float) -> Reply:
     """GET /cluster/peers"""
     if status is None:
         return NOT_CLUSTERED
-    found = _peers(status)
-    return Reply(200, {"peers": found, "count": len(found)})
+    members = _peers(status)
+    return Reply(200, {"peers": members, "count": len(members)})
 
 
 def alive(status: Status | None, now: float) -> Reply:
-    """GET /health: always well, as long as it answers."""
+    """GET /health: always 200."""
     return Reply(200, {"status": "ok", "cluster": _cluster(status, now)})
 
 
 def ready(status: Status | None, now: float) -> Reply:
-    """GET /health/ready: well if it knows of a leader, or needs none."""
+    """GET /health/ready: 200 if the node has a leader or is standalone."""
     if status is None or status.leader_at(now) is not None:
         return alive(status, now)
     return Reply(503, {"status": "no leader", "cluster": _cluster(status, now)})
 
 
-def described(status: Status, messages_sent: Mapping[str, int], now: float) -> dict[str, object]:
+def status_body(status: Status, messages_sent: Mapping[str, int], now: float) -> dict[str, object]:
     """GET /cluster/status"""
     leader = status.leader_at(now)
     return {

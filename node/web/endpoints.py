@@ -1,16 +1,15 @@
-"""The endpoints that ask something of the server: what each asks, and how it tells what came of it. Pure.
+"""The endpoints that call the server: how each parses its request and renders its response. Pure.
 
     request -> question_of -> turned_away? -> (the server answers) -> reply_to -> reply
 
-The Flask application (`node.web.client_api`) and the simulated world both go this way. Around it they only read what
-came, wait for the server, and write what goes.
+The Flask application (`node.web.client_api`) and the simulation both follow this path and add only I/O.
 
-A write that names a `client_id` (non-empty) and a `sequence` (from 1, one more for each write) takes effect once,
-however often it is sent. The two are in the body of a PUT or a batch, and in the query of a DELETE.
+A write with a `client_id` and a `sequence` (counting from 1) is idempotent. Both go in the body of a PUT or a batch, or
+in the query of a DELETE.
 
-Reads: `?consistency=default` returns what this node has applied, however old. `consistent` (or `?consistent=true`) is
-linearizable by a round of heartbeats, and `leader` by the leader's lease. The lease is checked again when the value has
-been read: a node that was stopped in between does not answer with it.
+`?consistency=default` reads local state, which may be stale. `consistent` (or `?consistent=true`) is linearizable
+through a round of heartbeats, and `leader` through the leader's lease. The lease is checked again after the read, in
+case the node was paused in between.
 """
 
 from __future__ import annotations
@@ -35,47 +34,46 @@ from node.client_requests import (
 from node.machine.kv import Batch, Command, Decision, DeleteKey, Result, SetKey, Value
 from node.status import Status
 from node.web import bodies
-from node.web.replies import ApiError, HttpRequest, Reply, told_instead
+from node.web.replies import ApiError, HttpRequest, Reply, error_reply
 
 MAX_DIGITS = 19
-KINDS = {kind.value: kind for kind in Consistency}
+CONSISTENCY_LEVELS = {kind.value: kind for kind in Consistency}
 FLAGS = {"true": True, "1": True, "": True, "false": False, "0": False}
 
 Body = Mapping[str, object]
 
 
 class Endpoint(NamedTuple):
-    """One method of one path."""
+    """An HTTP method and path with its handlers."""
 
     method: str
     path: str
-    """As Flask writes it: <name> is a node, <key:name> a key, which may have slashes anywhere."""
+    """A Flask rule: <name> is a node, and <key:name> is a key, which may contain slashes."""
     question_of: Callable[[HttpRequest], ClientRequest]
-    """What is asked of the server. Raises ApiError for a request that makes no sense."""
-    told: Callable[[HttpRequest, Any], Body]
-    """The body for an answer's value. Raises ApiError where the value is a refusal."""
+    """Builds the server request. Raises ApiError for invalid input."""
+    render: Callable[[HttpRequest, Any], Body]
+    """Builds the response body from the server's result. Raises ApiError if the result is a rejection."""
     body: msgspec.json.Decoder[Any] | None = None
-    """What the request's body must be; None if it is not looked at."""
+    """The decoder for the request body; None ignores the body."""
     needs_body: bool = True
 
 
 def reply_to(
-    endpoint: Endpoint, request: HttpRequest, answer: ClientResponse, status: Status | None, now: float
+    endpoint: Endpoint, request: HttpRequest, response: ClientResponse, status: Status | None, now: float
 ) -> Reply:
-    """What a client is told at `now`, by the node's clock, if this is what came of its question. `status` is what the
-    node says of itself by then; None without a cluster."""
-    answer = answer.at(now)
-    if answer.error is not None:
-        return told_instead(answer.error, request, status, now)
+    """Convert the server's response to an HTTP reply at node time `now`. `status` is None without a cluster."""
+    response = response.at(now)
+    if response.error is not None:
+        return error_reply(response.error, request, status, now)
     try:
-        return Reply(200, endpoint.told(request, answer.value))
+        return Reply(200, endpoint.render(request, response.value))
     except ApiError as error:
         return error.reply
 
 
-def asks_nobody(question: ClientRequest) -> TypeGuard[Read]:
-    """Whether it is answered from what this node has applied, past the server: such a read may be stale anyway."""
-    return isinstance(question, Read) and question.consistency is Consistency.DEFAULT
+def asks_nobody(request: ClientRequest) -> TypeGuard[Read]:
+    """Return whether this is a possibly stale read, which is served directly from the local store."""
+    return isinstance(request, Read) and request.consistency is Consistency.DEFAULT
 
 
 # Keys
@@ -85,11 +83,11 @@ def _get(request: HttpRequest) -> Read:
     return Read((request.name,), _consistency(request))
 
 
-def _found(request: HttpRequest, values: Mapping[str, Value | None]) -> Body:
+def _render_get(request: HttpRequest, values: Mapping[str, Value | None]) -> Body:
     value = values[request.name]
     if value is None:
         raise ApiError(404, "key not found", f"there is no key {request.name}")
-    return {"key": request.name, **(_described(value) if _flag(request, "metadata") else {"value": value.value})}
+    return {"key": request.name, **(_with_metadata(value) if _flag(request, "metadata") else {"value": value.value})}
 
 
 def _put(request: HttpRequest) -> Write:
@@ -97,8 +95,8 @@ def _put(request: HttpRequest) -> Write:
     return _write(SetKey(request.name, body.value, body.flags, body.cas), body.client_id, body.sequence)
 
 
-def _was_put(request: HttpRequest, result: Result) -> Body:
-    return {"message": "key set", "key": request.name, "modify_index": _decided(result, request.name)}
+def _render_put(request: HttpRequest, result: Result) -> Body:
+    return {"message": "key set", "key": request.name, "modify_index": _require_success(result, request.name)}
 
 
 def _delete(request: HttpRequest) -> Write:
@@ -110,22 +108,22 @@ def _delete(request: HttpRequest) -> Write:
     return _write(DeleteKey(request.name, _number(request, "cas")), client_id, sequence)
 
 
-def _was_deleted(request: HttpRequest, result: Result) -> Body:
-    return {"message": "key deleted", "key": request.name, "modify_index": _decided(result, request.name)}
+def _render_delete(request: HttpRequest, result: Result) -> Body:
+    return {"message": "key deleted", "key": request.name, "modify_index": _require_success(result, request.name)}
 
 
-# Konsul's batches: up to 1000 keys, each once; a write is one log entry, all of it or nothing
+# Batches: up to 1000 distinct keys, written atomically as one log entry
 
 
 def _get_all(request: HttpRequest) -> Read:
     return Read(tuple(request.body.keys), _consistency(request))
 
 
-def _all_found(request: HttpRequest, values: Mapping[str, Value | None]) -> Body:
-    def shown(value: Value) -> object:
-        return _described(value) if _flag(request, "metadata") else value.value
+def _render_batch_get(request: HttpRequest, values: Mapping[str, Value | None]) -> Body:
+    def render(value: Value) -> object:
+        return _with_metadata(value) if _flag(request, "metadata") else value.value
 
-    found = {key: shown(value) for key, value in values.items() if value is not None}
+    found = {key: render(value) for key, value in values.items() if value is not None}
     return {"found": found, "not_found": [key for key, value in values.items() if value is None]}
 
 
@@ -134,14 +132,14 @@ def _write_all(request: HttpRequest) -> Write:
     return _write(body.batch(), body.client_id, body.sequence)
 
 
-def _all_written(request: HttpRequest, result: Result) -> Body:
-    modify_index, body = _decided(result, "batch"), request.body
+def _render_batch_write(request: HttpRequest, result: Result) -> Body:
+    modify_index, body = _require_success(result, "batch"), request.body
     keys = [operation.key for operation in body.batch().operations]
-    message = f"{body.DONE} {len(keys)} keys"
+    message = f"{body.VERB} {len(keys)} keys"
     return {"message": message, "keys": keys, "count": len(keys), "modify_index": modify_index}
 
 
-# Operators
+# Cluster administration
 
 
 def _join(request: HttpRequest) -> AddServer:
@@ -160,45 +158,48 @@ def _snapshot(request: HttpRequest) -> MakeSnapshot:
     return MakeSnapshot()
 
 
-def _changed(request: HttpRequest, value: object) -> Body:
+def _render_ok(request: HttpRequest, value: object) -> Body:
     return {"status": "ok"}
 
 
-def _handed_over(request: HttpRequest, leader: str) -> Body:
+def _render_transfer(request: HttpRequest, leader: str) -> Body:
     return {"status": "ok", "leader_id": leader}
 
 
-def _taken(request: HttpRequest, index: int) -> Body:
+def _render_snapshot(request: HttpRequest, index: int) -> Body:
     return {"status": "ok", "index": index}
 
 
 ENDPOINTS = (
-    Endpoint("GET", "/kv/<key:name>", _get, _found),
-    Endpoint("PUT", "/kv/<key:name>", _put, _was_put, bodies.PUT),
-    Endpoint("DELETE", "/kv/<key:name>", _delete, _was_deleted),
-    Endpoint("POST", "/batch/kv/get", _get_all, _all_found, bodies.BATCH_GET),
-    *(Endpoint("POST", f"/batch/kv/{what}", _write_all, _all_written, body) for what, body in bodies.BATCHES.items()),
-    Endpoint("POST", "/cluster/join", _join, _changed, bodies.JOIN),
-    Endpoint("DELETE", "/cluster/leave/<name>", _leave, _changed),
-    Endpoint("POST", "/cluster/transfer-leadership", _transfer, _handed_over, bodies.TRANSFER, needs_body=False),
-    Endpoint("POST", "/cluster/snapshot", _snapshot, _taken),
+    Endpoint("GET", "/kv/<key:name>", _get, _render_get),
+    Endpoint("PUT", "/kv/<key:name>", _put, _render_put, bodies.PUT),
+    Endpoint("DELETE", "/kv/<key:name>", _delete, _render_delete),
+    Endpoint("POST", "/batch/kv/get", _get_all, _render_batch_get, bodies.BATCH_GET),
+    *(
+        Endpoint("POST", f"/batch/kv/{what}", _write_all, _render_batch_write, body)
+        for what, body in bodies.BATCHES.items()
+    ),
+    Endpoint("POST", "/cluster/join", _join, _render_ok, bodies.JOIN),
+    Endpoint("DELETE", "/cluster/leave/<name>", _leave, _render_ok),
+    Endpoint("POST", "/cluster/transfer-leadership", _transfer, _render_transfer, bodies.TRANSFER, needs_body=False),
+    Endpoint("POST", "/cluster/snapshot", _snapshot, _render_snapshot),
 )
 
 
-# What several of them share
+# Helpers
 
 
 def _consistency(request: HttpRequest) -> Consistency:
-    """How fresh the query wants a read to be. Raises ApiError 400."""
-    asked = request.query.get("consistency", "consistent" if _flag(request, "consistent") else "default")
-    kind = KINDS.get(asked)
+    """Parse the requested consistency level. Raises ApiError 400."""
+    level = request.query.get("consistency", "consistent" if _flag(request, "consistent") else "default")
+    kind = CONSISTENCY_LEVELS.get(level)
     if kind is None:
-        raise ApiError(400, "bad request", f"consistency is {asked!r}; it must be default, consistent or leader")
+        raise ApiError(400, "bad request", f"consistency is {level!r}; it must be default, consistent or leader")
     return kind
 
 
 def _flag(request: HttpRequest, name: str) -> bool:
-    """Whether a flag of the query is set. Raises ApiError 400 for a value that is neither true nor false."""
+    """Parse a boolean query parameter. Raises ApiError 400."""
     value = request.query.get(name, "false").lower()
     if value not in FLAGS:
         raise ApiError(400, "bad request", f"{name} is {value!r}; it must be true or false")
@@ -206,14 +207,14 @@ def _flag(request: HttpRequest, name: str) -> bool:
 
 
 def _number(request: HttpRequest, name: str) -> int | None:
-    """A number from the query; None when the query does not have it. Raises ApiError 400."""
+    """Parse an optional integer query parameter. Raises ApiError 400."""
     value = request.query.get(name)
     if value is not None and not (value.isascii() and value.isdigit() and len(value) < MAX_DIGITS):
         raise ApiError(400, "bad request", f"{name} is {value!r}; it must be a whole number")
     return None if value is None else int(value)
 
 
-def _described(value: Value) -> Body:
+def _with_metadata(value: Value) -> Body:
     return {
         "value": value.value,
         "modify_index": value.modify_index,
@@ -226,22 +227,22 @@ def _write(operation: SetKey | DeleteKey | Batch, client_id: str, sequence: int)
     return Write(Command(operation, client_id, sequence).encode())
 
 
-def _decided(result: Result, what: str) -> int:
-    """The modify_index of a write that is done. Raises ApiError when the state machine refused it."""
+def _require_success(result: Result, subject: str) -> int:
+    """Return the modify_index of a successful write. Raises ApiError if the state machine rejected it."""
     refusal = REFUSALS.get(result.status)
     if refusal is None:
         return result.modify_index
     fields: dict[str, Any] = {}
     if result.status is Decision.CONFLICT:
         fields = {"conflicts": result.conflicts} if result.conflicts else {"modify_index": result.modify_index}
-    raise ApiError(refusal.status, refusal.name, _why(result, what), **fields)
+    raise ApiError(refusal.status, refusal.name, _rejection_message(result, subject), **fields)
 
 
-def _why(result: Result, what: str) -> str:
+def _rejection_message(result: Result, subject: str) -> str:
     match result.status:
         case Decision.MISSING:
-            return f"there is no key {what}"
+            return f"there is no key {subject}"
         case Decision.SUPERSEDED:
-            return "a later write of this client was applied; this one may have been before it"
+            return "a later write of this client was applied; this one may or may not have taken effect"
     found = ", ".join(f"{key} is at {index}" for key, index in result.conflicts.items())
-    return f"nothing was changed: {found}" if found else f"{what} is at modify_index {result.modify_index}"
+    return f"nothing was changed: {found}" if found else f"{subject} is at modify_index {result.modify_index}"

@@ -1,10 +1,10 @@
-"""The Raft port. POST /raft/messages takes an `Envelope` and answers 202 as soon as the driver has it in its inbox.
-GET /raft/identity says which node this is; a leader asks before it lets the node in.
+"""The HTTP API on the Raft port.
 
-The answers carry nothing of Raft: the core's responses are messages of their own, on the reverse link.
+POST /raft/messages queues an `Envelope` for the driver and returns 202. Raft responses travel as separate messages on
+the reverse link. GET /raft/identity identifies this node to a leader that is about to add it.
 
-Messages are taken before Flask sees the request. A write waits for two of them one after the other, and an election for
-six; Flask takes longer for one than the core, and keeps the driver from the interpreter meanwhile.
+Messages bypass Flask, which takes longer per message than the core does and holds the GIL meanwhile. A write waits for
+two messages in sequence, and an election for six.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from flask import Flask, Response
 from node import wire
 from node.driver import Driver
 from node.identity import Identity
-from node.status import lets_in
+from node.status import admits
 from node.web.http import body_of, check_host, json_response, new_app, response_of
 from node.web.replies import ApiError
 
@@ -35,16 +35,16 @@ def peer_app(driver: Driver, *, hosts: frozenset[str] = frozenset()) -> Flask:
         status = driver.status
         return json_response(Identity(status.node_id, status.cluster_id))
 
-    app.wsgi_app = _taking_messages(driver, hosts, app.wsgi_app)  # type: ignore[assignment, method-assign]
+    app.wsgi_app = _message_middleware(driver, hosts, app.wsgi_app)  # type: ignore[assignment, method-assign]
     return app
 
 
-def _taking_messages(driver: Driver, hosts: frozenset[str], others: WSGIApplication) -> WSGIApplication:
-    """An application that takes messages, and leaves all `others` to that one."""
+def _message_middleware(driver: Driver, hosts: frozenset[str], fallback: WSGIApplication) -> WSGIApplication:
+    """Return a WSGI application that handles Raft messages and passes other requests to `fallback`."""
 
     def application(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         if environ["PATH_INFO"] != wire.PATH:
-            return others(environ, start_response)
+            return fallback(environ, start_response)
         try:
             check_host(environ, hosts)
             if environ["REQUEST_METHOD"] != "POST":
@@ -61,14 +61,14 @@ def _taking_messages(driver: Driver, hosts: frozenset[str], others: WSGIApplicat
 
 
 def _check_membership(driver: Driver, envelope: wire.Envelope) -> None:
-    """Refuse at once, with a reason, what the server would ignore (`node.server` checks the same again)."""
+    """Reject, with a reason, envelopes that `node.server` would drop."""
     status = driver.status
-    if not lets_in(status.configuration, status.cluster_id, envelope.sender, envelope.cluster_id):
+    if not admits(status.configuration, status.cluster_id, envelope.sender, envelope.cluster_id):
         raise ApiError(
             403,
             "not a member",
             f"{envelope.sender} does not belong to the cluster of {status.node_id}; join it first, on its leader",
         )
-    strays = {message.recipient for message in envelope.messages} - {status.node_id}
-    if strays or envelope.sender == status.node_id:
+    other_recipients = {message.recipient for message in envelope.messages} - {status.node_id}
+    if other_recipients or envelope.sender == status.node_id:
         raise ApiError(421, "misdirected", f"this is {status.node_id}; the message is not for it")

@@ -1,4 +1,4 @@
-"""Both HTTP surfaces over a real driver of one node, without a socket."""
+"""Both HTTP APIs on a real single-node driver, without sockets."""
 
 from __future__ import annotations
 
@@ -43,17 +43,17 @@ STORES: dict[Driver, KeyValueStore] = {}
 
 @pytest.fixture
 def driver(tmp_path: Path) -> Iterator[Driver]:
-    """One node that founded a cluster of itself, and leads it."""
-    yield from running(tmp_path, alone=True)
+    """The leader of a single-node cluster."""
+    yield from run_driver(tmp_path, alone=True)
 
 
 @pytest.fixture
-def lost(tmp_path: Path) -> Iterator[Driver]:
+def leaderless(tmp_path: Path) -> Iterator[Driver]:
     """One node of three whose peers were never started."""
-    yield from running(tmp_path, alone=False)
+    yield from run_driver(tmp_path, alone=False)
 
 
-def running(folder: Path, *, alone: bool) -> Iterator[Driver]:
+def run_driver(folder: Path, *, alone: bool) -> Iterator[Driver]:
     storage = Storage(folder, "n1")
     hard_state, _, log = storage.load()
     core = Raft(
@@ -99,7 +99,7 @@ def peer_of(driver: Driver) -> FlaskClient:
 
 
 def envelope(driver: Driver, **changes: Any) -> dict[str, Any]:
-    """A pre-vote from n2 that this node would answer, as JSON's values."""
+    """Return a valid pre-vote envelope from n2 as JSON values."""
     message = PreVote(sender="n2", recipient="n1", term=1, next_term=2, last_log_index=0, last_log_term=0)
     whole = wire.Envelope(
         sender="n2",
@@ -111,7 +111,7 @@ def envelope(driver: Driver, **changes: Any) -> dict[str, Any]:
     return {**msgspec.to_builtins(whole), **changes}
 
 
-def test_a_write_is_read_back_with_its_indexes(driver: Driver) -> None:
+def test_write_is_read_back_with_its_indexes(driver: Driver) -> None:
     client = client_of(driver)
     index = client.put("/kv/a/b", data='{"value": "1", "flags": 5}').get_json()["modify_index"]
     assert client.get("/kv/a/b").get_json() == {"key": "a/b", "value": "1"}
@@ -127,19 +127,17 @@ def test_a_write_is_read_back_with_its_indexes(driver: Driver) -> None:
     assert client.get("/kv/a/b").status_code == 404
 
 
-def test_a_leader_whose_lease_ended_while_it_read_answers_nothing(
-    driver: Driver, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """As if the process had been stopped for a while, with the value in its hands."""
+def test_lease_read_fails_if_lease_expires_during_read(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Simulates a pause between reading the value and responding."""
     client = client_of(driver)
     client.put("/kv/a", data='{"value": "1"}')
     assert client.get("/kv/a?consistency=leader").get_json()["value"] == "1"
     monkeypatch.setattr("node.web.client_api.time", SimpleNamespace(monotonic=lambda: math.inf))
-    answer = client.get("/kv/a?consistency=leader")
-    assert (answer.status_code, answer.get_json().get("error")) == (503, "leadership lost")
+    response = client.get("/kv/a?consistency=leader")
+    assert (response.status_code, response.get_json().get("error")) == (503, "leadership lost")
 
 
-def test_a_leader_says_what_seed_md_says(driver: Driver) -> None:
+def test_leader_endpoints_match_konsul(driver: Driver) -> None:
     client = client_of(driver)
     assert client.get("/cluster/leader").get_json() == {
         "leader_id": "n1",
@@ -154,7 +152,7 @@ def test_a_leader_says_what_seed_md_says(driver: Driver) -> None:
     }
 
 
-def test_a_node_that_has_stopped_says_shutdown_for_as_long_as_it_answers(driver: Driver) -> None:
+def test_stopped_node_reports_shutdown(driver: Driver) -> None:
     client = client_of(driver)
     driver.stop()
     status = client.get("/cluster/status").get_json()
@@ -166,11 +164,11 @@ def test_a_node_that_has_stopped_says_shutdown_for_as_long_as_it_answers(driver:
     assert '\nkonsul_raft_is_leader{node_id="n1"} 0.0\n' in text
 
 
-def test_without_a_leader_everybody_is_told_so(lost: Driver) -> None:
-    client = client_of(lost)
-    answer = client.get("/cluster/leader")
-    assert answer.status_code == 503
-    assert answer.get_json() == {
+def test_endpoints_report_no_leader(leaderless: Driver) -> None:
+    client = client_of(leaderless)
+    response = client.get("/cluster/leader")
+    assert response.status_code == 503
+    assert response.get_json() == {
         "error": "no leader",
         "message": "No leader is currently elected. The cluster may be initializing or partitioned.",
     }
@@ -179,20 +177,19 @@ def test_without_a_leader_everybody_is_told_so(lost: Driver) -> None:
     assert client.get("/health/live").status_code == 200
 
 
-def test_the_status_counts_what_was_sent_where(lost: Driver) -> None:
-    """Refused too: nobody listens at n2's address."""
+def test_status_counts_messages_per_address(leaderless: Driver) -> None:
+    """Refused messages count too: nothing listens at n2's address."""
 
     def sent() -> int:
-        counts = client_of(lost).get("/cluster/status").get_json()["stats"]["messages_sent"]
+        counts = client_of(leaderless).get("/cluster/status").get_json()["stats"]["messages_sent"]
         return int(counts.get("127.0.0.1:2", 0))
 
     before = sent()
-    assert peer_of(lost).post(wire.PATH, json=envelope(lost)).status_code == 202
+    assert peer_of(leaderless).post(wire.PATH, json=envelope(leaderless)).status_code == 202
     wait_until(lambda: sent() > before, "the answer to a pre-vote is counted")
 
 
-def hear_of_a_leader(driver: Driver) -> None:
-    """A heartbeat of n2."""
+def deliver_heartbeat(driver: Driver) -> None:
     heartbeat = AppendEntries(
         sender="n2",
         recipient="n1",
@@ -208,22 +205,22 @@ def hear_of_a_leader(driver: Driver) -> None:
     assert peer_of(driver).post(wire.PATH, json=body).status_code == 202
 
 
-def test_a_follower_that_has_stopped_knows_of_no_leader(lost: Driver) -> None:
-    """It would go on naming one that has long been deposed."""
-    hear_of_a_leader(lost)
-    lost.stop()
-    assert lost.status.leader == "n2", "the last it heard of"
-    client = client_of(lost)
+def test_stopped_follower_reports_no_leader(leaderless: Driver) -> None:
+    """Otherwise it could keep naming a deposed leader."""
+    deliver_heartbeat(leaderless)
+    leaderless.stop()
+    assert leaderless.status.leader == "n2", "the last it heard of"
+    client = client_of(leaderless)
     assert client.get("/cluster/status").get_json()["leader_id"] is None
     assert client.get("/health/ready").status_code == 503
 
 
-def test_a_follower_sends_a_write_to_where_the_leader_serves_clients(lost: Driver) -> None:
-    hear_of_a_leader(lost)
-    client = client_of(lost)
-    answer = client.put("/kv/a%20b?x=1", data='{"value": "1"}')
-    assert (answer.status_code, answer.get_json()["error"]) == (307, "not leader")
-    assert answer.headers["Location"] == "http://127.0.0.1:8501/kv/a%20b?x=1"
+def test_follower_redirects_write_to_leader(leaderless: Driver) -> None:
+    deliver_heartbeat(leaderless)
+    client = client_of(leaderless)
+    response = client.put("/kv/a%20b?x=1", data='{"value": "1"}')
+    assert (response.status_code, response.get_json()["error"]) == (307, "not leader")
+    assert response.headers["Location"] == "http://127.0.0.1:8501/kv/a%20b?x=1"
 
 
 @pytest.mark.parametrize(
@@ -235,59 +232,59 @@ def test_a_follower_sends_a_write_to_where_the_leader_serves_clients(lost: Drive
         '{"value": "1", "sequence": 1}',
     ],
 )
-def test_a_write_that_makes_no_sense_changes_nothing(driver: Driver, body: str) -> None:
+def test_invalid_write_changes_nothing(driver: Driver, body: str) -> None:
     before = driver.status.last_index
-    answer = client_of(driver).put("/kv/a", data=body.encode("latin-1"))
-    assert answer.status_code == 400
-    assert set(answer.get_json()) == {"error", "message"}
+    response = client_of(driver).put("/kv/a", data=body.encode("latin-1"))
+    assert response.status_code == 400
+    assert set(response.get_json()) == {"error", "message"}
     assert driver.status.last_index == before
 
 
-def test_a_client_whose_name_is_too_long_is_not_taken_for_another(driver: Driver) -> None:
-    """Cut short, two names could become one session, and a delete be answered with another one's answer."""
+def test_overlong_client_id_is_rejected(driver: Driver) -> None:
+    """Truncating it could merge two clients' sessions."""
     client = client_of(driver)
     client.put("/kv/a", json={"value": "1"})
-    answer = client.delete(f"/kv/a?client_id={'x' * 129}&sequence=1")
-    assert answer.status_code == 400
+    response = client.delete(f"/kv/a?client_id={'x' * 129}&sequence=1")
+    assert response.status_code == 400
     assert client.get("/kv/a").status_code == 200
 
 
-def test_what_is_neither_yes_nor_no_is_refused(driver: Driver) -> None:
-    """Taken for no, it would be a stale read where somebody asked for another."""
+def test_invalid_boolean_flag_is_rejected(driver: Driver) -> None:
+    """Treating it as false would silently give a stale read."""
     assert client_of(driver).get("/kv/a?consistent=yes").status_code == 400
 
 
-def test_a_body_over_a_mebibyte_is_refused_in_json(driver: Driver) -> None:
-    answer = client_of(driver).put("/kv/a", data=b'{"value": "' + b"x" * 1024 * 1024 + b'"}')
-    assert (answer.status_code, set(answer.get_json())) == (413, {"error", "message"})
+def test_oversized_body_gets_json_error(driver: Driver) -> None:
+    response = client_of(driver).put("/kv/a", data=b'{"value": "' + b"x" * 1024 * 1024 + b'"}')
+    assert (response.status_code, set(response.get_json())) == (413, {"error", "message"})
 
 
 @pytest.mark.parametrize("body", ["{}", '{"node_id": "n2"}', '{"node_id": "", "address": "h:1"}'])
-def test_a_join_names_the_field_that_is_wrong(driver: Driver, body: str) -> None:
-    answer = client_of(driver).post("/cluster/join", data=body)
-    assert answer.status_code == 400
-    assert "node_id" in answer.get_json()["message"] or "address" in answer.get_json()["message"]
+def test_join_error_names_invalid_field(driver: Driver, body: str) -> None:
+    response = client_of(driver).post("/cluster/join", data=body)
+    assert response.status_code == 400
+    assert "node_id" in response.get_json()["message"] or "address" in response.get_json()["message"]
 
 
-def test_joining_twice_with_the_same_address_is_ok(driver: Driver) -> None:
+def test_join_is_idempotent(driver: Driver) -> None:
     body = '{"node_id": "n1", "address": "127.0.0.1:1"}'
     assert client_of(driver).post("/cluster/join", data=body).get_json() == {"status": "ok"}
 
 
-def test_an_address_that_another_node_has_is_refused(driver: Driver) -> None:
-    answer = client_of(driver).post("/cluster/join", data='{"node_id": "n2", "address": "127.0.0.1:1"}')
-    assert answer.status_code == 400
-    assert "belongs to n1" in answer.get_json()["message"]
+def test_join_rejects_address_of_another_member(driver: Driver) -> None:
+    response = client_of(driver).post("/cluster/join", data='{"node_id": "n2", "address": "127.0.0.1:1"}')
+    assert response.status_code == 400
+    assert "belongs to n1" in response.get_json()["message"]
 
 
-def test_every_metric_of_seed_md_is_there_with_its_label(driver: Driver) -> None:
+def test_core_metrics_have_node_label(driver: Driver) -> None:
     text = client_of(driver).get("/metrics").get_data(as_text=True)
     for name in ("state", "is_leader", "leader_changes_total", "peers_total", "last_index", "commit_index"):
         assert f'\nkonsul_raft_{name}{{node_id="n1"}} ' in text
     assert 'konsul_raft_state{node_id="n1"} 2.0' in text
 
 
-def test_every_other_metric_of_konsul_is_there_too(driver: Driver) -> None:
+def test_remaining_konsul_metrics_are_exported(driver: Driver) -> None:
     client = client_of(driver)
     client.put("/kv/a", data='{"value": "1"}')
     client.put("/kv/a", data='{"value": "1", "cas": 99}')
@@ -320,36 +317,34 @@ def test_every_other_metric_of_konsul_is_there_too(driver: Driver) -> None:
         ({"cluster_id": "another"}, 403),
     ],
 )
-def test_a_message_that_no_member_sends_is_refused_and_changes_nothing(
-    lost: Driver, changes: dict[str, Any], status: int
-) -> None:
-    before = (lost.status.term, lost.status.last_index, lost.status.configuration)
-    answer = peer_of(lost).post(wire.PATH, json=envelope(lost, **changes))
-    assert answer.status_code == status
-    assert set(answer.get_json()) == {"error", "message"}
-    assert (lost.status.term, lost.status.last_index, lost.status.configuration) == before
+def test_invalid_envelope_is_rejected_without_effect(leaderless: Driver, changes: dict[str, Any], status: int) -> None:
+    before = (leaderless.status.term, leaderless.status.last_index, leaderless.status.configuration)
+    response = peer_of(leaderless).post(wire.PATH, json=envelope(leaderless, **changes))
+    assert response.status_code == status
+    assert set(response.get_json()) == {"error", "message"}
+    assert (leaderless.status.term, leaderless.status.last_index, leaderless.status.configuration) == before
 
 
-def test_malformed_json_on_the_raft_port_is_refused(lost: Driver) -> None:
-    assert peer_of(lost).post(wire.PATH, data=b"{").status_code == 400
+def test_malformed_json_on_the_raft_port_is_refused(leaderless: Driver) -> None:
+    assert peer_of(leaderless).post(wire.PATH, data=b"{").status_code == 400
 
 
-def test_a_message_for_another_node_is_refused(lost: Driver) -> None:
-    body = envelope(lost)
+def test_a_message_for_another_node_is_refused(leaderless: Driver) -> None:
+    body = envelope(leaderless)
     body["messages"][0]["recipient"] = "n3"
-    assert peer_of(lost).post(wire.PATH, json=body).status_code == 421
+    assert peer_of(leaderless).post(wire.PATH, json=body).status_code == 421
 
 
-def test_without_a_cluster_the_store_works_and_the_cluster_says_so() -> None:
+def test_standalone_serves_keys_but_not_cluster_endpoints() -> None:
     store = KeyValueStore()
     client = client_app(Standalone(store), store).test_client()
     assert client.put("/kv/a", data='{"value": "1"}').status_code == 200
     assert client.get("/kv/a?consistent=true").get_json()["value"] == "1"
-    answer = client.get("/cluster/leader")
-    assert (answer.status_code, answer.get_json()["error"]) == (503, "clustering not enabled")
+    response = client.get("/cluster/leader")
+    assert (response.status_code, response.get_json()["error"]) == (503, "clustering not enabled")
 
 
-def every_surface(driver: Driver) -> dict[str, FlaskClient]:
+def all_apis(driver: Driver) -> dict[str, FlaskClient]:
     hosts = frozenset(["raft.example"])
     return {
         "/cluster/status": client_app(driver, STORES[driver], hosts=hosts).test_client(),
@@ -370,19 +365,17 @@ def every_surface(driver: Driver) -> dict[str, FlaskClient]:
         ({}, 200),
     ],
 )
-def test_every_surface_answers_those_who_ask_for_it_and_no_page_from_elsewhere(
-    driver: Driver, headers: dict[str, str], status: int
-) -> None:
-    for path, client in every_surface(driver).items():
-        answer = client.get(path, headers=headers)
-        assert answer.status_code == status, path
-        assert status == 200 or set(answer.get_json()) == {"error", "message"}, path
+def test_every_api_checks_host_and_origin(driver: Driver, headers: dict[str, str], status: int) -> None:
+    for path, client in all_apis(driver).items():
+        response = client.get(path, headers=headers)
+        assert response.status_code == status, path
+        assert status == 200 or set(response.get_json()) == {"error", "message"}, path
         nowhere = client.get("/nowhere", headers=headers)
         assert nowhere.status_code == (404 if status == 200 else status), path
 
 
-def test_a_page_from_elsewhere_writes_nothing(driver: Driver) -> None:
-    """What any page can have a browser send without being asked first: a POST of plain text."""
+def test_cross_site_request_cannot_write(driver: Driver) -> None:
+    """Browsers send a text/plain POST without a CORS preflight."""
     before = driver.status.last_index
     body = '{"items": {"a": "1"}}'
     page: dict[str, Any] = {"content_type": "text/plain", "headers": {"Origin": "http://evil.example"}}
@@ -395,13 +388,13 @@ def test_a_page_from_elsewhere_writes_nothing(driver: Driver) -> None:
     assert client.post("/batch/kv/set", data=body, content_type="text/plain").status_code == 200
 
 
-def test_a_request_that_names_no_host_is_answered(driver: Driver) -> None:
-    """Of HTTP/1.0."""
-    for path, client in every_surface(driver).items():
+def test_request_without_host_is_served(driver: Driver) -> None:
+    """HTTP/1.0 has no Host header."""
+    for path, client in all_apis(driver).items():
         assert client.get(path, environ_overrides={"HTTP_HOST": None}).status_code == 200
 
 
-def test_a_request_that_finds_no_memory_is_not_answered_as_if_the_node_could_go_on() -> None:
+def test_memory_error_propagates_from_handler() -> None:
     app = new_app("starved")
 
     @app.get("/")

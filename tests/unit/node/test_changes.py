@@ -1,4 +1,4 @@
-"""Changes that take several rounds: what may be said of one that ends in the middle."""
+"""Outcomes of interrupted membership changes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from node.raft import MembershipChangeError, NotLeaderError
 from tests.unit.raft.harness import Network
 
 
-def test_a_join_that_no_leader_has_begun_has_not_happened() -> None:
+def test_join_on_follower_definitely_fails() -> None:
     network = Network(3)
     network.bootstrap()
     join = Joining(AddServer("n9", "h:9"), None, network.now)
@@ -20,8 +20,8 @@ def test_a_join_that_no_leader_has_begun_has_not_happened() -> None:
         join.poll(network.nodes["n2"], Pending(), network.now)
 
 
-def test_a_join_whose_leader_was_lost_may_still_happen() -> None:
-    """The server is staged, and the next leader may see it through: not to be told as refused."""
+def test_join_outcome_is_unknown_after_leadership_loss() -> None:
+    """The server is already a learner, so the next leader may complete the join."""
     network = Network(3)
     leader = network.bootstrap()
     join = Joining(AddServer("n9", "h:9"), None, network.now)
@@ -30,8 +30,8 @@ def test_a_join_whose_leader_was_lost_may_still_happen() -> None:
         join.poll(leader, Pending(), network.now + 4)
 
 
-def test_of_two_joins_of_a_server_under_two_addresses_the_later_one_counts() -> None:
-    """Found by exploring: they undid one another for ten seconds, in thousands of configurations."""
+def test_later_of_two_conflicting_joins_wins() -> None:
+    """Regression: the joins undid each other for ten seconds, appending thousands of configurations."""
     network = Network(3)
     leader = network.bootstrap()
     network.advance(1.0)
@@ -43,7 +43,7 @@ def test_of_two_joins_of_a_server_under_two_addresses_the_later_one_counts() -> 
             try:
                 assert not wrong.poll(leader, Pending(), network.now)
             except MembershipChangeError as error:
-                refused = "another address than h:8" in str(error)
+                refused = "another address while joining at h:8" in str(error)
         assert not right.poll(leader, Pending(), network.now)
         network.advance(0.1)
     assert refused

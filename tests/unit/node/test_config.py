@@ -16,7 +16,7 @@ BASE = {
 }
 
 
-def test_the_defaults_are_those_of_seed_md() -> None:
+def test_defaults_match_konsul() -> None:
     config = read_config(BASE)
     assert config.raft is not None
     timing = config.raft.timing
@@ -30,8 +30,8 @@ def test_the_defaults_are_those_of_seed_md() -> None:
     assert (config.raft.bootstrap, config.raft.peers, config.raft.trace_file) == (False, (), None)
 
 
-def test_each_variable_says_what_its_name_says() -> None:
-    """Each with a value of its own, so that none is taken for another."""
+def test_each_variable_sets_its_field() -> None:
+    """All values differ, so that swapped fields are detected."""
     config = read_config(
         {
             "KONSUL_HOST": "10.0.0.1",
@@ -104,7 +104,7 @@ def test_each_variable_says_what_its_name_says() -> None:
     )
 
 
-def test_a_variable_set_to_nothing_is_not_set() -> None:
+def test_empty_variable_counts_as_unset() -> None:
     with_empty = dict.fromkeys(("KONSUL_HOST", "KONSUL_PORT", "KONSUL_METRICS_PORT", "KONSUL_RAFT_TRACE_FILE"), "")
     assert read_config(BASE | with_empty | {"KONSUL_RAFT_SNAPSHOT_RETENTION": ""}) == read_config(BASE)
 
@@ -113,26 +113,26 @@ def test_metrics_may_be_off() -> None:
     assert read_config({"KONSUL_METRICS_PORT": "off"}).metrics_port is None
 
 
-def test_peers_are_told_the_address_that_is_listened_on_if_there_is_no_other() -> None:
+def test_advertise_address_defaults_to_bind_address() -> None:
     config = read_config({**BASE, "KONSUL_RAFT_ADVERTISE_ADDR": "", "KONSUL_RAFT_BIND_ADDR": "10.0.0.1:7001"})
     assert config.raft is not None
     assert config.raft.advertise == config.raft.bind == Address("10.0.0.1", 7001)
 
 
-def test_all_timeouts_may_be_alike() -> None:
+def test_timeouts_may_be_equal() -> None:
     names = ("HEARTBEAT_TIMEOUT", "ELECTION_TIMEOUT", "LEADER_LEASE_TIMEOUT")
     config = read_config({**BASE, **{f"KONSUL_RAFT_{name}": "2s" for name in names}})
     assert config.raft is not None
     assert config.raft.timing.leader_lease_timeout_s == 2
 
 
-def test_no_entry_need_be_kept_behind_a_snapshot() -> None:
+def test_trailing_logs_may_be_zero() -> None:
     config = read_config({**BASE, "KONSUL_RAFT_TRAILING_LOGS": "0"})
     assert config.raft is not None
     assert config.raft.snapshots.trailing_logs == 0
 
 
-def test_without_raft_the_node_stands_alone() -> None:
+def test_raft_is_disabled_by_default() -> None:
     assert read_config({}).raft is None
 
 
@@ -175,7 +175,7 @@ def test_without_raft_the_node_stands_alone() -> None:
         ("KONSUL_HTTP_ALLOWED_HOSTS", "*", "host names or addresses"),
     ],
 )
-def test_a_bad_value_is_told_with_its_variable_and_the_rule(variable: str, value: str, rule: str) -> None:
+def test_error_names_variable_and_rule(variable: str, value: str, rule: str) -> None:
     with pytest.raises(ConfigError, match=rule) as raised:
         read_config({**BASE, variable: value})
     assert variable in str(raised.value)
@@ -183,6 +183,6 @@ def test_a_bad_value_is_told_with_its_variable_and_the_rule(variable: str, value
 
 
 @pytest.mark.parametrize("peers", ["n2@h:1", "node1@127.0.0.1:7002", "node2@127.0.0.1:7001"])
-def test_who_bootstraps_with_a_list_must_be_on_it(peers: str) -> None:
+def test_bootstrap_peers_must_include_self(peers: str) -> None:
     with pytest.raises(ConfigError, match=r"must name node1@127\.0\.0\.1:7001"):
         read_config({**BASE, "KONSUL_RAFT_BOOTSTRAP": "true", "KONSUL_RAFT_PEERS": peers})

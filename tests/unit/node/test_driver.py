@@ -1,4 +1,4 @@
-"""The driver's order of things, with a disk that fails where it is told to."""
+"""The driver with a real server and injected disk failures."""
 
 from __future__ import annotations
 
@@ -53,55 +53,55 @@ def write(operation: SetKey) -> Write:
 
 
 class FailingStorage(Storage):
-    """Fails as a disk does, once it is told to; counts what is asked of it afterwards. Knows what it has saved."""
+    """Storage that fails on demand, counts failed calls and tracks the persisted state."""
 
     failing: type[Exception] | None = None
-    asked_after_failure = 0
+    failed_calls = 0
 
     def __init__(self, folder: Path, node_id: str) -> None:
         super().__init__(folder, node_id)
         self.saving = threading.Event()
-        """Set when a save begins that is to fail."""
+        """Set when a failing save begins."""
         self.may_fail = threading.Event()
-        """Cleared, a save waits before it fails."""
+        """Clear this to block a save just before it fails."""
         self.may_fail.set()
         self.hard_state = HardState()
         self.last_index = 0
 
     def save(self, hard_state: HardState | None, entries: Sequence[Entry]) -> None:
-        self._fail_if_told()
+        self._maybe_fail()
         super().save(hard_state, entries)
         self.hard_state = hard_state or self.hard_state
         self.last_index = entries[-1].index if entries else self.last_index
 
     def write_snapshot(self, meta: SnapshotMeta, data: Iterable[Data]) -> Snapshot:
-        self._fail_if_told()
+        self._maybe_fail()
         return super().write_snapshot(meta, data)
 
-    def _fail_if_told(self) -> None:
+    def _maybe_fail(self) -> None:
         if self.failing is not None:
             self.saving.set()
             self.may_fail.wait(WAIT_S)
-            self.asked_after_failure += 1
+            self.failed_calls += 1
             raise self.failing("disk I/O error")
 
 
 class Sent(NamedTuple):
-    """A message, with what the disk held and what the node said of itself when it was sent."""
+    """A message, with the node's persisted state and status at the time it was sent."""
 
     message: AnyMessage
     hard_state: HardState
     last_index: int
     status: Status
 
-    def is_kept(self) -> bool:
-        """Whether the node would stand by it after a crash (Figure 2, persistent state)."""
+    def is_durable(self) -> bool:
+        """Return whether the state behind the message would survive a crash (Figure 2)."""
         match self.message:
             case RequestVote() | RequestVoteResponse(granted=True):
                 candidate = self.message.sender if isinstance(self.message, RequestVote) else self.message.recipient
                 return self.hard_state == HardState(self.message.term, candidate)
             case AppendEntries(leader_commit=promised):
-                # A leader's entries may be with the others before they are on its own disk (thesis 10.2.1).
+                # A leader may send entries before persisting them (thesis 10.2.1).
                 pass
             case AppendEntriesResponse(success=True, match_index=promised):
                 pass
@@ -120,15 +120,15 @@ def from_n2(messages: Sequence[AnyMessage]) -> wire.Envelope:
     )
 
 
-def unheeded(peer: str) -> None:
-    """Connections do not end here."""
+def ignore(peer: str) -> None:
+    """Ignore a transport callback."""
 
 
 class Peer(Transport):
-    """In the place of the network: n2, which answers at once, and stands for election only if it is told to."""
+    """A fake transport to n2, which responds immediately and campaigns only on TimeoutNow."""
 
     def __init__(self, storage: FailingStorage) -> None:
-        super().__init__(from_n2, unheeded, unheeded, dial={}, settled_s=0.1)
+        super().__init__(from_n2, ignore, ignore, dial={}, settled_s=0.1)
         self.sent: list[Sent] = []
         self.heard_heartbeat = threading.Event()
         self.driver: Driver | None = None
@@ -153,7 +153,7 @@ class Peer(Transport):
 
 
 class Node:
-    """One node that founded a cluster of itself, or of itself and a peer."""
+    """A bootstrapped node, alone or with one peer."""
 
     def __init__(self, folder: Path, policy: SnapshotPolicy, *, with_peer: bool) -> None:
         self.storage = FailingStorage(folder, "n1")
@@ -166,7 +166,7 @@ class Node:
             log=log,
             hard_state=hard_state,
             snapshot=snapshot,
-            # Alone, nobody is lost to a slow disk; a peer is to be lost to nothing at all.
+            # Short timeouts are safe for a single node; with a peer, a slow disk could cost the lease.
             timing=Timing() if with_peer else Timing(0.1, 0.1, 0.05),
             limits=FlowLimits(),
             rng=random.Random(1),
@@ -190,8 +190,7 @@ class Node:
         self.peer.driver = self.driver
         self.driver.start()
 
-    def lead(self) -> None:
-        """Wait until the node leads."""
+    def wait_for_leadership(self) -> None:
         deadline_s = time.monotonic() + WAIT_S
         while self.driver.ask(READ).exception(WAIT_S) is not None:
             assert time.monotonic() < deadline_s
@@ -212,7 +211,7 @@ def start(tmp_path: Path) -> Iterator[Callable[..., Node]]:
         while running:
             running.pop().end()
         running.append(Node(tmp_path, policy, with_peer=with_peer))
-        running[-1].lead()
+        running[-1].wait_for_leadership()
         return running[-1]
 
     yield begin
@@ -220,31 +219,31 @@ def start(tmp_path: Path) -> Iterator[Callable[..., Node]]:
         node.end()
 
 
-def test_nothing_is_sent_that_a_crash_could_take_back(start: Callable[..., Node]) -> None:
+def test_state_is_persisted_before_messages_are_sent(start: Callable[..., Node]) -> None:
     node = start(with_peer=True)
     node.put("k")
     assert node.driver.ask(TransferLeadership("n2")).result(WAIT_S).value == "n2"
-    assert [sent for sent in node.peer.sent if not sent.is_kept()] == []
+    assert [sent for sent in node.peer.sent if not sent.is_durable()] == []
     kinds = {type(sent.message) for sent in node.peer.sent}
     assert kinds >= {RequestVote, RequestVoteResponse, AppendEntries, AppendEntriesResponse}
 
 
-def test_a_leader_that_hands_over_says_so_before_another_may_stand(start: Callable[..., Node]) -> None:
-    """From then on two nodes could report themselves leader at one instant."""
+def test_leader_publishes_step_down_before_timeout_now(start: Callable[..., Node]) -> None:
+    """Otherwise two nodes could report leadership at once."""
     node = start(with_peer=True)
     node.driver.ask(TransferLeadership("n2")).result(WAIT_S)
-    (told,) = [sent for sent in node.peer.sent if isinstance(sent.message, TimeoutNow)]
-    assert told.status.role is not Role.LEADER
+    (timeout_now,) = [sent for sent in node.peer.sent if isinstance(sent.message, TimeoutNow)]
+    assert timeout_now.status.role is not Role.LEADER
 
 
-def test_all_that_came_while_the_disk_was_busy_is_saved_at_once(start: Callable[..., Node]) -> None:
+def test_writes_during_fsync_are_batched(start: Callable[..., Node]) -> None:
     node = start()
-    reached, go_on = threading.Event(), threading.Event()
+    reached, resume = threading.Event(), threading.Event()
     save, saves = node.storage.save, list[int]()
 
     def slow(hard_state: HardState | None, entries: Sequence[Entry]) -> None:
         reached.set()
-        assert go_on.wait(WAIT_S)
+        assert resume.wait(WAIT_S)
         saves.append(len(entries))
         save(hard_state, entries)
 
@@ -252,13 +251,13 @@ def test_all_that_came_while_the_disk_was_busy_is_saved_at_once(start: Callable[
     writes = [node.driver.ask(write(SetKey("first", "x")))]
     assert reached.wait(WAIT_S)
     writes += [node.driver.ask(write(SetKey(f"k{number}", "x"))) for number in range(50)]
-    go_on.set()
+    resume.set()
     for written in writes:
         written.result(WAIT_S)
     assert saves == [1, 50]
 
 
-def test_a_leader_whose_disk_is_slow_says_meanwhile_that_it_lives(start: Callable[..., Node]) -> None:
+def test_leader_sends_heartbeats_during_slow_fsync(start: Callable[..., Node]) -> None:
     node = start(with_peer=True)
     save = node.storage.save
 
@@ -270,26 +269,24 @@ def test_a_leader_whose_disk_is_slow_says_meanwhile_that_it_lives(start: Callabl
     node.put("nobody could know that this save would be slow")
     node.put("the next will be")
     assert node.peer.heard_heartbeat.is_set()
-    assert [sent for sent in node.peer.sent if not sent.is_kept()] == []
+    assert [sent for sent in node.peer.sent if not sent.is_durable()] == []
 
 
 @pytest.mark.parametrize("error", [sqlite3.OperationalError, OSError])
-def test_a_write_that_could_not_be_synced_is_not_acknowledged_and_not_tried_again(
-    start: Callable[..., Node], error: type[Exception]
-) -> None:
+def test_failed_fsync_is_not_acknowledged_or_retried(start: Callable[..., Node], error: type[Exception]) -> None:
     node = start()
     node.put("before")
     node.storage.failing = error
     lost = node.driver.ask(write(SetKey("k", "x")))
-    assert isinstance(lost.exception(WAIT_S), LeadershipLostError), "it may be on the disk, or not: nobody knows"
+    assert isinstance(lost.exception(WAIT_S), LeadershipLostError), "the outcome is unknown"
     assert node.failed.wait(WAIT_S)
     assert isinstance(node.driver.ask(write(SetKey("k", "x"))).exception(WAIT_S), StoppingError)
-    assert node.storage.asked_after_failure == 1
+    assert node.storage.failed_calls == 1
     assert node.machine.store.get("k") is None
 
 
-def test_a_node_whose_driver_has_failed_is_shut_down_and_leads_no_more(start: Callable[..., Node]) -> None:
-    """The lease of the only voter never ends; but a node that can serve nobody must not be taken for one that can."""
+def test_failed_driver_reports_shutdown(start: Callable[..., Node]) -> None:
+    """A sole voter's lease never expires, so the failure itself must end its leadership."""
     node = start()
     node.storage.failing = OSError
     assert node.driver.ask(write(SetKey("k", "x"))).exception(WAIT_S) is not None
@@ -297,38 +294,38 @@ def test_a_node_whose_driver_has_failed_is_shut_down_and_leads_no_more(start: Ca
     assert (status.state_at(now), status.is_leader_at(now), status.leader_at(now)) == ("Shutdown", False, None)
 
 
-def test_whoever_asks_while_the_disk_fails_is_told_at_once(start: Callable[..., Node]) -> None:
-    """What is in the inbox when the driver dies, and what comes later, is decided by nobody."""
+def test_requests_fail_promptly_after_disk_failure(start: Callable[..., Node]) -> None:
+    """Covers requests queued before the driver dies and those submitted afterwards."""
     node = start()
     node.storage.failing = OSError
     node.storage.may_fail.clear()
     written = node.driver.ask(write(SetKey("k", "x")))
     assert node.storage.saving.wait(WAIT_S)
-    asked = node.driver.ask(READ)
+    read = node.driver.ask(READ)
     node.storage.may_fail.set()
     assert isinstance(written.exception(WAIT_S), LeadershipLostError)
-    assert isinstance(asked.exception(WAIT_S), StoppingError)
+    assert isinstance(read.exception(WAIT_S), StoppingError)
     assert isinstance(node.driver.ask(READ).exception(WAIT_S), StoppingError)
 
 
-def test_a_snapshot_that_could_not_be_synced_fails_the_node(start: Callable[..., Node]) -> None:
+def test_snapshot_fsync_failure_stops_node(start: Callable[..., Node]) -> None:
     node = start()
     node.storage.failing = OSError
-    taken = node.driver.ask(MakeSnapshot())
+    snapshot = node.driver.ask(MakeSnapshot())
     assert node.failed.wait(WAIT_S)
-    assert taken.exception(WAIT_S) is not None
+    assert snapshot.exception(WAIT_S) is not None
     assert isinstance(node.driver.ask(MakeSnapshot()).exception(WAIT_S), StoppingError)
 
 
-def test_a_snapshot_that_is_not_read_as_it_was_written_fails_the_node(start: Callable[..., Node]) -> None:
-    """It is a disk that fails, like one that cannot be written; otherwise no snapshot would ever be taken again."""
+def test_snapshot_readback_mismatch_stops_node(start: Callable[..., Node]) -> None:
+    """If the error were ignored, no snapshot would ever be taken again."""
     node = start()
     node.storage.failing = ValueError
     node.driver.ask(MakeSnapshot())
     assert node.failed.wait(WAIT_S)
 
 
-def test_a_snapshot_is_taken_as_soon_as_the_threshold_is_reached(start: Callable[..., Node]) -> None:
+def test_threshold_triggers_snapshot(start: Callable[..., Node]) -> None:
     node = start(SnapshotPolicy(threshold=20, trailing_logs=1))
     for number in range(100):
         node.put(f"k{number}")
@@ -340,7 +337,7 @@ def test_a_snapshot_is_taken_as_soon_as_the_threshold_is_reached(start: Callable
     assert text >= 3
 
 
-def test_a_snapshot_is_taken_when_the_interval_is_over_and_something_is_new(start: Callable[..., Node]) -> None:
+def test_interval_triggers_snapshot(start: Callable[..., Node]) -> None:
     node = start(SnapshotPolicy(interval_s=0.01))
     node.put("k")
     deadline_s = time.monotonic() + WAIT_S
@@ -349,31 +346,31 @@ def test_a_snapshot_is_taken_when_the_interval_is_over_and_something_is_new(star
         node.driver.ask(READ).result(WAIT_S)
 
 
-def test_a_snapshot_of_nothing_new_is_the_one_there_is(start: Callable[..., Node]) -> None:
+def test_snapshot_without_new_entries_is_reused(start: Callable[..., Node]) -> None:
     node = start()
     assert node.driver.ask(MakeSnapshot()).result(WAIT_S).value == node.driver.ask(MakeSnapshot()).result(WAIT_S).value
 
 
-def test_writes_go_on_while_a_snapshot_is_taken(start: Callable[..., Node]) -> None:
+def test_writes_continue_during_snapshot(start: Callable[..., Node]) -> None:
     node = start()
-    reached, go_on = threading.Event(), threading.Event()
+    reached, resume = threading.Event(), threading.Event()
     write_snapshot = node.storage.write_snapshot
 
     def slow(meta: SnapshotMeta, data: Iterable[Data]) -> Snapshot:
         reached.set()
-        assert go_on.wait(WAIT_S)
+        assert resume.wait(WAIT_S)
         return write_snapshot(meta, data)
 
     node.storage.write_snapshot = slow  # type: ignore[method-assign]
-    taken = node.driver.ask(MakeSnapshot())
+    snapshot = node.driver.ask(MakeSnapshot())
     assert reached.wait(WAIT_S)
     node.put("meanwhile")
-    assert not taken.done()
-    go_on.set()
-    assert taken.result(WAIT_S).value < node.driver.status.applied_index
+    assert not snapshot.done()
+    resume.set()
+    assert snapshot.result(WAIT_S).value < node.driver.status.applied_index
 
 
-def test_a_restarted_node_has_the_state_the_digest_and_the_log_it_had(start: Callable[..., Node]) -> None:
+def test_restart_restores_state_and_log(start: Callable[..., Node]) -> None:
     node = start(SnapshotPolicy(threshold=20, trailing_logs=1))
     for number in range(50):
         node.put(f"k{number}")
@@ -383,4 +380,4 @@ def test_a_restarted_node_has_the_state_the_digest_and_the_log_it_had(start: Cal
     again = start()
     assert dict(again.machine.store.values()) == dict(before.store.values())
     assert again.driver.status.snapshot_index >= 50
-    assert again.driver.status.last_index == node.driver.status.last_index + 1, "and the entry of a new leader"
+    assert again.driver.status.last_index == node.driver.status.last_index + 1, "plus the new leader's no-op"

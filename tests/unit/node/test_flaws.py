@@ -9,31 +9,31 @@ from node import flaws
 from node.raft.rules import Rules
 
 
-def own(kind: type) -> set[str]:
-    """The methods that a class defines itself."""
+def own_methods(kind: type) -> set[str]:
+    """Return the names of the methods that the class itself defines."""
     return {name for name, value in vars(kind).items() if inspect.isfunction(value)}
 
 
-def flawed(name: str) -> type:
-    """The one part that a node with this flaw has of its own."""
+def flawed_class(name: str) -> type:
+    """Return the one class that the flaw replaces."""
     (part,) = set(flaws.load(name)) - set(flaws.Parts())
     return part
 
 
 @pytest.mark.parametrize("name", flaws.names())
 def test_a_flaw_breaks_exactly_one_method_of_one_part(name: str) -> None:
-    part = flawed(name)
+    part = flawed_class(name)
     (shipped,) = part.__bases__
     assert shipped in flaws.Parts()
-    (broken,) = own(part)
+    (broken,) = own_methods(part)
     assert hasattr(shipped, broken)
 
 
 def test_every_rule_has_a_flaw() -> None:
-    assert own(Rules) <= set().union(*(own(flawed(name)) for name in flaws.names()))
+    assert own_methods(Rules) <= set().union(*(own_methods(flawed_class(name)) for name in flaws.names()))
 
 
-def test_without_a_flaw_a_node_is_as_it_is_shipped() -> None:
+def test_no_flaw_loads_default_parts() -> None:
     assert flaws.load(None) == flaws.Parts()
 
 
@@ -41,13 +41,13 @@ def test_nothing_imports_a_flaw() -> None:
     root = Path(__file__).parents[3]
     importing = [
         str(file)
-        for room in ("node", "faults", "bench")
-        for file in (root / room).rglob("*.py")
+        for package in ("node", "faults", "bench")
+        for file in (root / package).rglob("*.py")
         if any(f"node.flaws.{name}" in file.read_text() for name in flaws.names())
     ]
     assert importing == []
 
 
-def test_an_unknown_flaw_is_refused_with_the_names_there_are() -> None:
+def test_unknown_flaw_error_lists_names() -> None:
     with pytest.raises(LookupError, match="no flaw 'os'; there are ack_before_fsync"):
         flaws.load("os")

@@ -1,4 +1,4 @@
-"""Whose requests a node answers."""
+"""Host and Origin checks."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ import psutil
 import pytest
 
 from node.config import read_config
-from node.web.hosts import names_of, why_refused
+from node.web.hosts import check_headers, names_of
 from node.web.http import own_hosts
 
-OURS = names_of(["10.0.0.7", "Raft.Example.org.", "[FD00::0:7]"])
+ALLOWED = names_of(["10.0.0.7", "Raft.Example.org.", "[FD00::0:7]"])
 
 
 @pytest.mark.parametrize(
@@ -23,9 +23,9 @@ OURS = names_of(["10.0.0.7", "Raft.Example.org.", "[FD00::0:7]"])
         *("10.0.0.7:8500", "raft.example.org", "RAFT.example.org.:1", "[fd00::7]:8500", "[FD00:0::7]"),
     ],
 )
-def test_a_node_is_asked_for_by_its_names_with_any_port_or_none(host: str) -> None:
-    assert why_refused(host, None, OURS) is None
-    assert why_refused("localhost", f"http://{host.removesuffix(':')}", OURS) is None
+def test_own_names_are_accepted_with_any_port(host: str) -> None:
+    assert check_headers(host, None, ALLOWED) is None
+    assert check_headers("localhost", f"http://{host.removesuffix(':')}", ALLOWED) is None
 
 
 @pytest.mark.parametrize(
@@ -41,9 +41,9 @@ def test_a_node_is_asked_for_by_its_names_with_any_port_or_none(host: str) -> No
         *(("x" * 254, 400), ("localhost:8500000", 400), ("localhost\u0661", 400), ("localhost:\u0661", 400)),
     ],
 )
-def test_who_asks_for_somebody_else_is_refused(host: str, status: int) -> None:
-    """A name that its owner points to 127.0.0.1 once the page is loaded (DNS rebinding) comes as such a Host."""
-    refusal = why_refused(host, None, OURS)
+def test_unknown_or_malformed_host_is_rejected(host: str, status: int) -> None:
+    """A DNS rebinding attack arrives with such a Host."""
+    refusal = check_headers(host, None, ALLOWED)
     assert refusal is not None
     assert refusal.status == status
     assert repr(host)[1:-1] in refusal.message
@@ -59,41 +59,41 @@ def test_who_asks_for_somebody_else_is_refused(host: str, status: int) -> None:
         *("http://localhost http://evil.example", "http://localhost, http://evil.example", "http://localhost/"),
     ],
 )
-def test_a_page_from_elsewhere_is_refused_whatever_it_asks_for(origin: str) -> None:
-    refusal = why_refused("localhost:8500", origin, OURS)
+def test_foreign_origin_is_rejected(origin: str) -> None:
+    refusal = check_headers("localhost:8500", origin, ALLOWED)
     assert refusal is not None
     assert (refusal.status, refusal.error) == (403, "foreign origin")
     assert "KONSUL_HTTP_ALLOWED_HOSTS" in refusal.message
 
 
 @pytest.mark.parametrize("origin", ["http://localhost:3000", "HTTPS://127.0.0.1", "http://[::1]:80", "http://10.0.0.7"])
-def test_a_page_of_ours_may_ask(origin: str) -> None:
-    assert why_refused("10.0.0.7:8500", origin, OURS) is None
+def test_own_origin_is_accepted(origin: str) -> None:
+    assert check_headers("10.0.0.7:8500", origin, ALLOWED) is None
 
 
-def test_who_names_no_host_is_no_browser_and_is_answered() -> None:
-    assert why_refused(None, None, OURS) is None
+def test_missing_host_is_accepted() -> None:
+    assert check_headers(None, None, ALLOWED) is None
 
 
-def test_a_page_is_refused_without_a_host_too() -> None:
-    assert why_refused(None, "http://evil.example", OURS) is not None
-
-
-@pytest.fixture
-def everywhere() -> Iterator[socket.socket]:
-    with socket.socket() as found:
-        found.bind(("0.0.0.0", 0))
-        yield found
+def test_foreign_origin_is_rejected_without_host() -> None:
+    assert check_headers(None, "http://evil.example", ALLOWED) is not None
 
 
 @pytest.fixture
-def here() -> Iterator[socket.socket]:
-    with socket.socket() as found:
-        found.bind(("127.0.0.1", 0))
-        yield found
+def wildcard() -> Iterator[socket.socket]:
+    with socket.socket() as sock:
+        sock.bind(("0.0.0.0", 0))
+        yield sock
 
 
-def test_a_node_goes_by_what_it_was_told(here: socket.socket) -> None:
+@pytest.fixture
+def loopback() -> Iterator[socket.socket]:
+    with socket.socket() as sock:
+        sock.bind(("127.0.0.1", 0))
+        yield sock
+
+
+def test_configured_hosts_are_allowed(loopback: socket.socket) -> None:
     config = read_config(
         {
             "KONSUL_HTTP_ADVERTISE_ADDR": "public.example:80",
@@ -104,19 +104,17 @@ def test_a_node_goes_by_what_it_was_told(here: socket.socket) -> None:
             "KONSUL_RAFT_BIND_ADDR": "10.0.0.8:7000",
         }
     )
-    told = {"127.0.0.1", "public.example", "raft.example", "fd00::7", "10.0.0.7", "10.0.0.8"}
-    assert own_hosts(config, [here]) == told
+    expected = {"127.0.0.1", "public.example", "raft.example", "fd00::7", "10.0.0.7", "10.0.0.8"}
+    assert own_hosts(config, [loopback]) == expected
 
 
-def test_who_listens_everywhere_goes_by_every_address_of_the_machine(
-    here: socket.socket, everywhere: socket.socket
-) -> None:
+def test_wildcard_listener_allows_all_local_addresses(loopback: socket.socket, wildcard: socket.socket) -> None:
     config = read_config({"KONSUL_HOST": "0.0.0.0"})
     addresses = {
-        found.address
+        entry.address
         for interface in psutil.net_if_addrs().values()
-        for found in interface
-        if found.family == socket.AF_INET
+        for entry in interface
+        if entry.family == socket.AF_INET
     }
-    assert own_hosts(config, [everywhere]) >= {socket.gethostname().lower(), *addresses}
-    assert socket.gethostname().lower() not in own_hosts(read_config({}), [here])
+    assert own_hosts(config, [wildcard]) >= {socket.gethostname().lower(), *addresses}
+    assert socket.gethostname().lower() not in own_hosts(read_config({}), [loopback])

@@ -1,6 +1,6 @@
-"""How a node is put together, started and ended, with its thread and its sockets replaced by what notes what is done.
+"""Node wiring, startup and shutdown, with recording fakes for the driver and sockets.
 
-As a process it is in `tests/integration/test_node_process.py`.
+`tests/integration/test_node_process.py` tests the real process.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from node import flaws
 from node.__main__ import main
 from node.config import Address, TransportLimits
 from node.disk.storage import Storage
-from node.identity import ask
+from node.identity import fetch_identity
 from node.machine.kv import Command, SetKey
 from node.machine.state_machine import StateMachine
 from node.raft import Configuration, Entry, EntryKind, FlowLimits, HardState, Raft, SnapshotMeta
@@ -54,15 +54,15 @@ MEMBER = {
 }
 DIAL = {"n2.example:7001": Address("127.0.0.1", 9002)}
 load = flaws.load
-"""As it is before a test has put something in its place."""
+"""The original, before patching."""
 
 
 class ExitError(BaseException):
-    """In the place of an end at once."""
+    """Raised instead of calling `os._exit`."""
 
 
 class Wiring:
-    """What a node does, in order, and what it is made of."""
+    """A harness that runs `main` and records its calls and their arguments."""
 
     def __init__(self, folder: Path, patch: pytest.MonkeyPatch) -> None:
         self.events: list[str] = []
@@ -84,12 +84,12 @@ class Wiring:
         }.items():
             patch.setattr(f"node.__main__.{name}", stand_in)
         patch.setattr(signal, "pthread_sigmask", lambda how, signals: self.events.append(f"block {sorted(signals)}"))
-        # Whoever runs the tests in the background may have it ignored.
+        # SIGINT may be ignored when the tests run in the background.
         patch.setattr(signal, "getsignal", lambda number: signal.default_int_handler)
         patch.setattr(signal, "sigwait", lambda signals: self.events.append("wait"))
         patch.setattr(os, "kill", lambda pid, number: self.events.append(f"kill {pid} {number}"))
         patch.setattr(os, "_exit", self._exit)
-        # Put back afterwards.
+        # Make monkeypatch restore these after the test.
         patch.setattr(threading, "excepthook", threading.excepthook)
         patch.setattr(sys, "unraisablehook", sys.unraisablehook)
         patch.setattr(logging.getLogger(), "level", logging.getLogger().level)
@@ -151,10 +151,8 @@ def wiring(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Wiring:
     return Wiring(tmp_path, monkeypatch)
 
 
-def test_a_member_founds_before_it_can_be_spoken_to_and_hands_over_before_it_is_deaf(
-    wiring: Wiring, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """Who has heard of a term founds nothing; and a node that hands leadership over is still to answer its clients."""
+def test_startup_and_shutdown_order(wiring: Wiring, capsys: pytest.CaptureFixture[str]) -> None:
+    """Bootstrap must precede the first peer message, and HTTP must stay up during the final leadership transfer."""
     assert wiring.run() == 0
     assert wiring.events == [
         f"block {sorted([signal.SIGINT, signal.SIGTERM])}",
@@ -169,12 +167,12 @@ def test_a_member_founds_before_it_can_be_spoken_to_and_hands_over_before_it_is_
         *("stop peers", "stop clients", "stop metrics"),
         "close storage",
     ]
-    said = capsys.readouterr().out
+    output = capsys.readouterr().out
     for place in (f"HTTP on http://10.0.0.1:{HTTP_PORT},", "Raft on 0.0.0.0:7000", f"http://10.0.0.1:{METRICS_PORT}/"):
-        assert place in said
+        assert place in output
 
 
-def test_a_driver_is_told_what_the_environment_says(wiring: Wiring) -> None:
+def test_environment_configures_driver(wiring: Wiring) -> None:
     wiring.run()
     transport = wiring.driver["transport"]
     assert wiring.driver["trace"] == ("trace", Path("n1.trace"), 90.5)
@@ -194,9 +192,7 @@ def test_a_driver_is_told_what_the_environment_says(wiring: Wiring) -> None:
     assert wiring.driver["http_address"] == "public.example:80"
 
 
-def test_a_node_that_is_to_break_a_rule_does_and_says_so_however_little_it_logs(
-    wiring: Wiring, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_flaw_is_loaded_and_always_logged(wiring: Wiring, caplog: pytest.LogCaptureFixture) -> None:
     wiring.run()
     assert type(wiring.server["core"]) is Raft
     assert caplog.text == ""
@@ -205,29 +201,29 @@ def test_a_node_that_is_to_break_a_rule_does_and_says_so_however_little_it_logs(
     assert "KONSUL_RAFT_FLAW=forget_vote: this node breaks a rule of Raft on purpose" in caplog.text
 
 
-def test_no_two_nodes_draw_the_same_timeouts(wiring: Wiring, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Of one seed all would stand for election at once, again and again."""
+def test_election_timeouts_are_unseeded(wiring: Wiring, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With a shared seed, nodes would split the vote repeatedly."""
     seeds: list[tuple[object, ...]] = []
 
-    def drawn(*seed: object) -> random.Random:
+    def record_seed(*seed: object) -> random.Random:
         seeds.append(seed)
         return random.Random(1)
 
-    monkeypatch.setattr("node.__main__.random", SimpleNamespace(Random=drawn))
+    monkeypatch.setattr("node.__main__.random", SimpleNamespace(Random=record_seed))
     wiring.run()
     assert seeds == [()]
 
 
-def test_every_surface_is_asked_for_by_the_nodes_names_and_reads_its_store(wiring: Wiring) -> None:
+def test_apis_get_allowed_hosts_and_store(wiring: Wiring) -> None:
     wiring.run(KONSUL_METRICS_PORT=str(METRICS_PORT), KONSUL_HTTP_ALLOWED_HOSTS="raft.example")
     assert set(wiring.apps) == {"peers", "clients", "metrics"}
     assert all("raft.example" in app.hosts for app in wiring.apps.values())
     _, store, identify = wiring.apps["clients"].parts
     assert store is wiring.server["machine"].store
-    assert (identify.func, identify.keywords) == (ask, {"dial": DIAL})
+    assert (identify.func, identify.keywords) == (fetch_identity, {"dial": DIAL})
 
 
-def test_metrics_that_are_off_are_served_by_nobody(wiring: Wiring) -> None:
+def test_metrics_server_can_be_disabled(wiring: Wiring) -> None:
     wiring.run(KONSUL_METRICS_PORT="off")
     assert [event for event in wiring.events if event.startswith("serve")] == [
         "serve peers on 0.0.0.0:7000",
@@ -235,24 +231,22 @@ def test_metrics_that_are_off_are_served_by_nobody(wiring: Wiring) -> None:
     ]
 
 
-def founded(wiring: Wiring) -> list[str]:
+def bootstrap_events(wiring: Wiring) -> list[str]:
     return [event for event in wiring.events if event.startswith("found")]
 
 
-def test_who_founds_with_peers_founds_with_all_of_them_and_who_is_not_told_to_founds_nothing(
-    wiring: Wiring, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_peers_are_used_only_with_bootstrap(wiring: Wiring, caplog: pytest.LogCaptureFixture) -> None:
     peers = "n2@n2.example:7001,n1@n1.example:7001"
     wiring.run(KONSUL_RAFT_PEERS=peers)
-    assert founded(wiring) == ["found n1@n1.example:7001,n2@n2.example:7001"]
+    assert bootstrap_events(wiring) == ["found n1@n1.example:7001,n2@n2.example:7001"]
     wiring.events.clear()
     with caplog.at_level(logging.WARNING):
         wiring.run(KONSUL_RAFT_PEERS=peers, KONSUL_RAFT_BOOTSTRAP="false", KONSUL_RAFT_LOG_LEVEL="warn")
-    assert founded(wiring) == []
-    assert "means nothing without KONSUL_RAFT_BOOTSTRAP" in caplog.text
+    assert bootstrap_events(wiring) == []
+    assert "is ignored without KONSUL_RAFT_BOOTSTRAP" in caplog.text
 
 
-def test_a_node_goes_on_with_what_is_on_its_disk(wiring: Wiring, tmp_path: Path) -> None:
+def test_node_resumes_from_disk(wiring: Wiring, tmp_path: Path) -> None:
     first, second = (Entry(index, 4, EntryKind.COMMAND, Command(SetKey(f"k{index}", "v")).encode()) for index in (1, 2))
     machine = StateMachine()
     machine.apply(first)
@@ -268,7 +262,7 @@ def test_a_node_goes_on_with_what_is_on_its_disk(wiring: Wiring, tmp_path: Path)
     assert (restored.store.get("k1"), restored.digest) == (machine.store.get("k1"), machine.digest)
 
 
-def test_a_driver_that_fails_ends_the_node_with_1_and_leaves_the_disk_as_it_is(wiring: Wiring) -> None:
+def test_driver_failure_exits_1_without_closing_storage(wiring: Wiring) -> None:
     wiring.fails = True
     with pytest.raises(ExitError):
         wiring.run()
@@ -278,7 +272,7 @@ def test_a_driver_that_fails_ends_the_node_with_1_and_leaves_the_disk_as_it_is(w
 
 
 @pytest.mark.parametrize("damage", [b"", b"not a snapshot\n"])
-def test_a_snapshot_of_something_else_is_told_and_nothing_is_started(
+def test_invalid_snapshot_prevents_startup(
     wiring: Wiring, tmp_path: Path, capsys: pytest.CaptureFixture[str], damage: bytes
 ) -> None:
     storage = Storage(tmp_path, "n1")
@@ -291,20 +285,20 @@ def test_a_snapshot_of_something_else_is_told_and_nothing_is_started(
 
 
 @pytest.mark.parametrize(
-    ("changes", "said"),
+    ("changes", "output"),
     [({"KONSUL_RAFT_NODE_ID": ""}, "KONSUL_RAFT_NODE_ID"), ({"KONSUL_RAFT_NODE_ID": "n2"}, "belongs to node n1")],
 )
-def test_who_cannot_start_says_why_in_a_line_and_ends_with_2(
-    wiring: Wiring, tmp_path: Path, capsys: pytest.CaptureFixture[str], changes: dict[str, str], said: str
+def test_startup_error_prints_one_line_and_exits_2(
+    wiring: Wiring, tmp_path: Path, capsys: pytest.CaptureFixture[str], changes: dict[str, str], output: str
 ) -> None:
     Storage(tmp_path, "n1").close()
     assert wiring.run(**changes) == 2
     (line,) = capsys.readouterr().err.splitlines()
     assert line.startswith("konsul: ")
-    assert said in line
+    assert output in line
 
 
-def test_without_a_cluster_a_store_is_served_until_it_is_told_to_stop(wiring: Wiring) -> None:
+def test_standalone_serves_until_signalled(wiring: Wiring) -> None:
     assert wiring.run(KONSUL_RAFT_ENABLED="false") == 0
     assert wiring.events[1:] == [f"serve clients on 10.0.0.1:{HTTP_PORT}", "wait", "stop clients"]
     backend, _ = wiring.apps["clients"].parts
@@ -312,35 +306,33 @@ def test_without_a_cluster_a_store_is_served_until_it_is_told_to_stop(wiring: Wi
     assert "10.0.0.1" in wiring.apps["clients"].hosts
 
 
-def test_a_ctrl_c_that_is_ignored_by_whoever_starts_the_node_is_not_for_it(
-    wiring: Wiring, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_ignored_sigint_stays_ignored(wiring: Wiring, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(signal, "getsignal", lambda number: signal.SIG_IGN)
     wiring.run()
     assert wiring.events[0] == f"block {[signal.SIGTERM]}"
 
 
-def raised(kind: type[BaseException]) -> SimpleNamespace:
+def hook_args(kind: type[BaseException]) -> SimpleNamespace:
     return SimpleNamespace(exc_type=kind, exc_value=kind(), exc_traceback=None, thread=None, err_msg=None, object=None)
 
 
 @pytest.mark.parametrize(
-    "hook", [lambda: threading.excepthook, lambda: sys.unraisablehook], ids=["of a thread", "before it began"]
+    "hook", [lambda: threading.excepthook, lambda: sys.unraisablehook], ids=["running thread", "starting thread"]
 )
-def test_a_thread_that_dies_for_want_of_memory_ends_the_node_and_no_other_does(
+def test_only_memory_error_in_thread_exits_process(
     wiring: Wiring,
     monkeypatch: pytest.MonkeyPatch,
     capfd: pytest.CaptureFixture[str],
     hook: Callable[[], Callable[[Any], object]],
 ) -> None:
-    usual: list[Any] = []
-    monkeypatch.setattr(threading, "excepthook", usual.append)
-    monkeypatch.setattr(sys, "unraisablehook", usual.append)
+    forwarded: list[Any] = []
+    monkeypatch.setattr(threading, "excepthook", forwarded.append)
+    monkeypatch.setattr(sys, "unraisablehook", forwarded.append)
     wiring.run()
-    other = raised(ValueError)
+    other = hook_args(ValueError)
     hook()(other)
-    assert usual == [other]
+    assert forwarded == [other]
     with pytest.raises(ExitError):
-        hook()(raised(MemoryError))
+        hook()(hook_args(MemoryError))
     assert wiring.events[-1] == "exit 1"
     assert "out of memory" in capfd.readouterr().err

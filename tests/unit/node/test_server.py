@@ -1,4 +1,4 @@
-"""The server as its owner sees it: what it gives out after which save, and what it has to be told."""
+"""The pure server, driven through `step` and `saved`."""
 
 from __future__ import annotations
 
@@ -65,17 +65,14 @@ from node.server import (
     Write,
 )
 from node.snapshots import first_to_keep
-from node.status import lets_in
+from node.status import admits
 
 TIMING = Timing(heartbeat_timeout_s=1.0, election_timeout_s=1.0, leader_lease_timeout_s=0.5)
-EVERYWHERE = ("n1", "n2", "n3")
+NODES = ("n1", "n2", "n3")
 SLOW_S = 0.1
-"""How long a slow save takes."""
 
 
-class Letter(NamedTuple):
-    """An envelope."""
-
+class Envelope(NamedTuple):
     origin: Origin
     messages: tuple[AnyMessage, ...]
 
@@ -100,20 +97,20 @@ def server(
 
 
 class Cluster:
-    """Servers whose rounds are saved at once, and whose messages arrive at once unless somebody is out of reach."""
+    """Servers with instant fsyncs and instant delivery, except to and from those in `cut`."""
 
-    def __init__(self, policy: SnapshotPolicy | None = None, names: tuple[str, ...] = EVERYWHERE) -> None:
+    def __init__(self, policy: SnapshotPolicy | None = None, names: tuple[str, ...] = NODES) -> None:
         self.now = 10.0
         self.policy = policy or SnapshotPolicy()
         self.servers = {name: server(name, self.policy, self.now) for name in names}
         self.cut: set[str] = set()
-        self.under_way: list[tuple[str, Letter]] = []
+        self.in_flight: list[tuple[str, Envelope]] = []
         self.answers: dict[Any, list[ClientResponse]] = {}
-        self.said: list[str] = []
+        self.log_lines: list[str] = []
         self.trace: dict[str, list[object]] = {name: [] for name in names}
         self.last: dict[str, Done] = {}
-        self.astray = False
-        """Whether a status ever named another role or leader than its server had."""
+        self.status_diverged = False
+        """Whether a published role or leader ever differed from the core's."""
         self.drafts: dict[str, SnapshotDraft] = {}
         members = Configuration.first((name, f"{name}:1") for name in names)
         self.round("n1", Found(members))
@@ -125,41 +122,41 @@ class Cluster:
         return leader
 
     def round(self, name: str, *items: Item) -> Done:
-        """One step, saved, with what follows from it. It takes a millisecond."""
+        """Run one complete round, which takes a millisecond."""
         self.now += 0.001
-        asked = self.servers[name]
-        self.send(name, asked.step(items, self.now).at_once)
-        return self.carry_out(name)
+        node = self.servers[name]
+        self.send(name, node.step(items, self.now).at_once)
+        return self.finish_round(name)
 
-    def carry_out(self, name: str) -> Done:
-        asked = self.servers[name]
-        done = self.last[name] = asked.saved(self.now)
-        self.astray |= (done.status.role, done.status.leader) != (asked.raft.role, asked.raft.leader)
+    def finish_round(self, name: str) -> Done:
+        node = self.servers[name]
+        done = self.last[name] = node.saved(self.now)
+        self.status_diverged |= (done.status.role, done.status.leader) != (node.raft.role, node.raft.leader)
         self.trace[name] += done.trace
-        self.said += done.said
+        self.log_lines += done.said
         if done.draft is not None:
             self.drafts[name] = done.draft
-        for answer in done.answers:
-            self.answers.setdefault(answer.to, []).append(answer)
+        for response in done.answers:
+            self.answers.setdefault(response.to, []).append(response)
         self.send(name, done.messages)
         return done
 
     def send(self, name: str, messages: Iterable[AnyMessage]) -> None:
-        asked = self.servers[name]
-        origin = Origin(name, asked.status.cluster_id, f"{name}:1", f"http/{name}")
+        node = self.servers[name]
+        origin = Origin(name, node.status.cluster_id, f"{name}:1", f"http/{name}")
         for message in messages:
-            if not self.cut & {name, message.recipient} and message.recipient in asked.addresses:
-                self.under_way.append((message.recipient, Letter(origin, (message,))))
+            if not self.cut & {name, message.recipient} and message.recipient in node.addresses:
+                self.in_flight.append((message.recipient, Envelope(origin, (message,))))
 
     def settle(self, until: Callable[[], bool] = lambda: False) -> None:
-        """Deliver what is under way, and what follows from it, unless something becomes true before."""
-        while self.under_way and not until():
-            (to, letter), *self.under_way = self.under_way
+        """Deliver messages until none are left or `until()` is true."""
+        while self.in_flight and not until():
+            (to, envelope), *self.in_flight = self.in_flight
             if to in self.servers and to not in self.cut:
-                self.round(to, letter)
+                self.round(to, envelope)
 
     def advance(self, seconds: float) -> None:
-        """Let time pass; a server is stepped when it asked to be, and never else."""
+        """Advance the clock, stepping each server only at its deadline or on a message."""
         until = self.now + seconds
         while (due := min(server.deadline for server in self.servers.values())) < until:
             self.now = max(self.now, due) + 1e-6
@@ -172,13 +169,13 @@ class Cluster:
     def leads(self, name: str) -> bool:
         return self.servers[name].raft.role is Role.LEADER
 
-    def ask(self, name: str, question: Any, to: Any = "me") -> list[ClientResponse]:
-        self.round(name, Requested(question, to))
+    def ask(self, name: str, operation: Any, to: Any = "me") -> list[ClientResponse]:
+        self.round(name, Requested(operation, to))
         self.settle()
         return self.answers.get(to, [])
 
     def snapshot(self, name: str) -> Snapshot:
-        """Have what it drafted made durable; it is yet to be told."""
+        """Encode the server's snapshot draft, without notifying the server."""
         draft = self.drafts.pop(name)
         return Snapshot(draft.meta, draft.content.encode())
 
@@ -189,97 +186,97 @@ def vote_for(sender: str, recipient: str, term: int) -> RequestVote:
     )
 
 
-def values(answers: list[ClientResponse]) -> list[Any]:
-    return [answer.value if answer.error is None else type(answer.error) for answer in answers]
+def values(responses: list[ClientResponse]) -> list[Any]:
+    return [response.value if response.error is None else type(response.error) for response in responses]
 
 
 # A round
 
 
-def test_a_write_is_answered_only_once_it_is_saved_by_a_majority_and_applied() -> None:
+def test_write_is_acknowledged_after_commit_and_apply() -> None:
     cluster = Cluster()
     cluster.send("n1", cluster.servers["n1"].step([Requested(put("k", "v"), "me")], cluster.now).at_once)
     assert cluster.answers == {}
-    cluster.carry_out("n1")
+    cluster.finish_round("n1")
     assert cluster.answers == {}
     assert cluster.servers["n1"].machine.store.get("k") is None
     cluster.settle()
-    (answer,) = cluster.answers["me"]
-    assert answer.position is not None
-    assert answer.value == Result(Decision.DONE, answer.position.index)
-    assert cluster.servers["n1"].raft.last_applied == answer.position.index
+    (response,) = cluster.answers["me"]
+    assert response.position is not None
+    assert response.value == Result(Decision.DONE, response.position.index)
+    assert cluster.servers["n1"].raft.last_applied == response.position.index
 
 
-def test_a_step_before_the_last_was_saved_is_the_owners_mistake() -> None:
+def test_second_step_before_saved_asserts() -> None:
     cluster = Cluster()
     cluster.servers["n1"].step([], cluster.now)
     with pytest.raises(AssertionError, match="before the last one was saved"):
         cluster.servers["n1"].step([], cluster.now)
 
 
-def test_a_save_without_a_step_is_the_owners_mistake() -> None:
+def test_saved_without_step_asserts() -> None:
     with pytest.raises(AssertionError, match="nothing to save"):
         Cluster().servers["n1"].saved(10.0)
 
 
-def test_a_snapshot_that_nobody_drafted_is_the_owners_mistake() -> None:
+def test_unrequested_snapshot_asserts() -> None:
     cluster = Cluster()
     meta = cluster.leader.raft.describe_snapshot()
     with pytest.raises(AssertionError, match="nobody asked for"):
         cluster.round("n1", SnapshotWritten(Snapshot(meta, b""), meta.index))
 
 
-def test_a_server_that_has_a_history_founds_no_cluster_and_says_so() -> None:
+def test_existing_state_skips_bootstrap() -> None:
     cluster = Cluster()
     before = cluster.leader.raft.configuration
     done = cluster.round("n1", Found(Configuration.first([("n1", "n1:1")])))
-    assert "founds no cluster" in done.said[0]
+    assert "skipping bootstrap" in done.said[0]
     assert cluster.leader.raft.configuration is before
 
 
-def test_a_server_that_has_given_its_vote_has_a_history_too() -> None:
-    """Its log is empty, and its vote is not to be taken back by another cluster's first term."""
+def test_existing_vote_skips_bootstrap() -> None:
+    """The log is empty, but bootstrapping would overwrite the vote."""
     voter = server("n9", SnapshotPolicy(), 0.0, HardState(1, "n8"))
     effects = voter.step([Found(Configuration.first([("n9", "n9:1")]))], 1.0)
     assert effects.entries == ()
-    assert "founds no cluster" in voter.saved(1.0).said[0]
+    assert "skipping bootstrap" in voter.saved(1.0).said[0]
 
 
-# A slow save
+# Slow fsyncs
 
 
-def begin_a_slow_save(cluster: Cluster, name: str, *items: Item) -> Effects:
-    """The second in a row: after the first the server knows its disk."""
-    asked = cluster.servers[name]
+def begin_slow_fsync(cluster: Cluster, name: str, *items: Item) -> Effects:
+    """Complete one slow fsync, so that the server expects another, and begin the next."""
+    node = cluster.servers[name]
     for _ in range(2):
         cluster.now += 0.001
-        effects = asked.step(items or [Requested(put("k", "v"), "me")], cluster.now)
-        if not asked.saves_slowly:
+        effects = node.step(items or [Requested(put("k", "v"), "me")], cluster.now)
+        if not node.saves_slowly:
             cluster.now += SLOW_S
-            cluster.carry_out(name)
+            cluster.finish_round(name)
             cluster.settle()
-    assert asked.saves_slowly
+    assert node.saves_slowly
     assert effects.must_save
     return effects
 
 
-def letter(cluster: Cluster, message: AnyMessage) -> Letter:
-    """As its sender, a member, sends it."""
+def envelope(cluster: Cluster, message: AnyMessage) -> Envelope:
+    """Wrap a member's message in an envelope."""
     sender = message.sender
     cluster_id = cluster.servers[sender].status.cluster_id
-    return Letter(Origin(sender, cluster_id, f"{sender}:1", f"http/{sender}"), (message,))
+    return Envelope(Origin(sender, cluster_id, f"{sender}:1", f"http/{sender}"), (message,))
 
 
-def test_a_leader_that_saves_slowly_says_that_it_lives_and_is_believed() -> None:
+def test_leader_renews_lease_during_slow_fsync() -> None:
     cluster = Cluster()
-    begin_a_slow_save(cluster, "n1")
+    begin_slow_fsync(cluster, "n1")
     leader = cluster.servers["n1"]
     cluster.now += SLOW_S
-    said = leader.meanwhile([], cluster.now).messages
-    assert {(type(message), message.recipient) for message in said} == {(Heartbeat, "n2"), (Heartbeat, "n3")}
-    cluster.under_way += [(message.recipient, letter(cluster, message)) for message in said]
-    cluster.settle(lambda: cluster.under_way[0][0] == "n1")
-    (_, answered), *_ = cluster.under_way
+    messages = leader.meanwhile([], cluster.now).messages
+    assert {(type(message), message.recipient) for message in messages} == {(Heartbeat, "n2"), (Heartbeat, "n3")}
+    cluster.in_flight += [(message.recipient, envelope(cluster, message)) for message in messages]
+    cluster.settle(lambda: cluster.in_flight[0][0] == "n1")
+    (_, answered), *_ = cluster.in_flight
     lease_s = leader.status.lease_until_s
     done = leader.meanwhile([answered], cluster.now + 0.01)
     assert done.status.lease_until_s == leader.raft.lease_until_s > lease_s
@@ -287,16 +284,16 @@ def test_a_leader_that_saves_slowly_says_that_it_lives_and_is_believed() -> None
     assert leader.raft.commit_index < leader.raft.log.last_index
 
 
-def test_a_follower_that_saves_slowly_stays_with_its_leader_and_says_nothing_of_its_log() -> None:
+def test_follower_acknowledges_only_heartbeat_during_slow_fsync() -> None:
     cluster = Cluster()
     for _ in range(2):
         cluster.round("n1", Requested(put("k", "v"), "me"))
-        (sent,) = [each for to, each in cluster.under_way if to == "n2"]
-        cluster.under_way.clear()
+        (sent,) = [each for to, each in cluster.in_flight if to == "n2"]
+        cluster.in_flight.clear()
         effects = cluster.servers["n2"].step([sent], cluster.now)
         cluster.now += SLOW_S
         done = cluster.servers["n2"].meanwhile([sent], cluster.now)
-        cluster.carry_out("n2")
+        cluster.finish_round("n2")
     assert len(effects.entries) == 1
     (heartbeat,) = sent.messages
     assert isinstance(heartbeat, AppendEntries)
@@ -305,47 +302,46 @@ def test_a_follower_that_saves_slowly_stays_with_its_leader_and_says_nothing_of_
     )
 
 
-def test_nothing_is_said_while_a_term_or_a_vote_is_being_saved() -> None:
-    """A node that dies now may come back in an earlier term, and does not know what it has promised in this one."""
+def test_no_messages_while_persisting_hard_state() -> None:
+    """After a crash at this point the node could restart in an earlier term."""
     cluster = Cluster()
-    told = msgspec.structs.replace(vote_for("n3", "n2", 3), leadership_transfer=True)
+    vote = msgspec.structs.replace(vote_for("n3", "n2", 3), leadership_transfer=True)
     voter = cluster.servers["n2"]
-    voter.step([letter(cluster, told)], cluster.now)
+    voter.step([envelope(cluster, vote)], cluster.now)
     cluster.now += SLOW_S
     voter.saved(cluster.now)
     heard = Heartbeat(sender="n1", recipient="n2", term=4, lease_s=0.5, sent_at_s=7.0)
-    assert voter.step([letter(cluster, heard)], cluster.now).hard_state == HardState(4, None)
+    assert voter.step([envelope(cluster, heard)], cluster.now).hard_state == HardState(4, None)
     assert voter.raft.leader == "n1"
-    assert voter.meanwhile([letter(cluster, heard)], cluster.now).messages == ()
+    assert voter.meanwhile([envelope(cluster, heard)], cluster.now).messages == ()
 
 
-def test_a_leader_whose_disk_may_hang_falls_silent() -> None:
-    """Others must be free to elect a leader that can save."""
+def test_leader_with_hung_disk_stops_heartbeats() -> None:
+    """The other nodes must be able to elect a new leader."""
     cluster = Cluster()
-    begin_a_slow_save(cluster, "n1")
+    begin_slow_fsync(cluster, "n1")
     leader = cluster.servers["n1"]
     assert leader.meanwhile([], cluster.now + 1.9 * SLOW_S).messages
     assert not leader.meanwhile([], cluster.now + 2.1 * SLOW_S).messages
     assert leader.deadline == math.inf
 
 
-def test_who_is_not_let_in_is_not_heeded_during_a_save_either() -> None:
+def test_other_cluster_is_ignored_during_fsync() -> None:
     cluster = Cluster()
-    begin_a_slow_save(cluster, "n1")
+    begin_slow_fsync(cluster, "n1")
     leader = cluster.servers["n1"]
     follows = HeartbeatResponse(sender="n2", recipient="n1", term=leader.raft.current_term, sent_at_s=cluster.now)
     lease_s = leader.raft.lease_until_s
-    leader.meanwhile([Letter(Origin("n2", "another cluster", "n2:1", "http/n2"), (follows,))], cluster.now)
+    leader.meanwhile([Envelope(Origin("n2", "another cluster", "n2:1", "http/n2"), (follows,))], cluster.now)
     assert leader.raft.lease_until_s == lease_s
-    leader.meanwhile([letter(cluster, follows)], cluster.now)
+    leader.meanwhile([envelope(cluster, follows)], cluster.now)
     assert leader.raft.lease_until_s > lease_s
 
 
-# What is told
+# Responses
 
 
-def test_an_answer_is_the_one_to_the_entry_of_its_own_term() -> None:
-    """What is committed at the index of a write that another leader has overwritten acknowledges nothing."""
+def test_overwritten_write_is_not_acknowledged() -> None:
     cluster = Cluster()
     cluster.cut = {"n1"}
     assert cluster.ask("n1", put("k", "lost")) == []
@@ -357,11 +353,11 @@ def test_an_answer_is_the_one_to_the_entry_of_its_own_term() -> None:
     assert leader.raft.last_applied >= index
     cluster.cut = set()
     cluster.advance(2.0)
-    (told,) = cluster.answers["me"]
-    assert told.error is not None
+    (outcome,) = cluster.answers["me"]
+    assert outcome.error is not None
 
 
-def test_whoever_waits_when_leadership_is_lost_is_told_that_nobody_knows() -> None:
+def test_leadership_loss_fails_pending_requests() -> None:
     cluster = Cluster()
     cluster.cut = {"n1"}
     cluster.ask("n1", put("k", "v"), "write")
@@ -369,49 +365,49 @@ def test_whoever_waits_when_leadership_is_lost_is_told_that_nobody_knows() -> No
     cluster.ask("n1", AddServer("n9", "n9:1"), "join")
     assert cluster.answers == {}
     cluster.advance(0.6)
-    assert {to: values(told) for to, told in cluster.answers.items()} == {
+    assert {to: values(outcome) for to, outcome in cluster.answers.items()} == {
         to: [LeadershipLostError] for to in ("write", "read", "join")
     }
 
 
-def test_what_may_have_happened_is_never_told_as_certain_not_to_have() -> None:
+def test_unknown_outcomes_are_not_marked_certain() -> None:
     uncertain = {LeadershipLostError, TimeoutError, NotInTimeError}
     assert {error for error, meaning in MEANINGS.items() if not meaning.certain} == uncertain
-    assert {came for came, meaning in REFUSALS.items() if not meaning.certain} == {Decision.SUPERSEDED}
+    assert {decision for decision, meaning in REFUSALS.items() if not meaning.certain} == {Decision.SUPERSEDED}
 
 
-def test_who_does_not_lead_takes_in_no_write_and_says_who_does() -> None:
+def test_follower_rejects_writes_and_linearizable_reads() -> None:
     cluster = Cluster()
-    for question in (put("k", "v"), Read(("k",), Consistency.CONSISTENT), Read(("k",), Consistency.LEADER)):
-        told = cluster.ask("n2", question, question)
-        assert values(told) == [NotLeaderError]
-    elsewhere = cluster.servers["n2"].status.elsewhere_at(cluster.now)
+    for operation in (put("k", "v"), Read(("k",), Consistency.CONSISTENT), Read(("k",), Consistency.LEADER)):
+        outcome = cluster.ask("n2", operation, operation)
+        assert values(outcome) == [NotLeaderError]
+    elsewhere = cluster.servers["n2"].status.redirect_target_at(cluster.now)
     assert elsewhere is not None
     assert elsewhere == ("n1", "http/n1")
 
 
-def test_a_read_is_told_what_stands_when_it_is_told_and_not_when_it_was_asked() -> None:
+def test_read_returns_state_at_response_time() -> None:
     cluster = Cluster()
     cluster.ask("n1", put("k", "former"), "another")
     cluster.round("n1", Requested(Read(("k",), Consistency.CONSISTENT), "me"), Requested(put("k", "v"), "other"))
     cluster.settle()
-    (told,) = cluster.answers["me"]
-    assert told.value == {"k": cluster.servers["n1"].machine.store.get("k")}
-    assert told.value["k"].value == "v"
+    (outcome,) = cluster.answers["me"]
+    assert outcome.value == {"k": cluster.servers["n1"].machine.store.get("k")}
+    assert outcome.value["k"].value == "v"
 
 
-def test_a_lease_read_is_answered_by_the_lease_alone_and_no_longer_than_it_lasts() -> None:
+def test_lease_read_expires_with_lease() -> None:
     cluster = Cluster()
     leader = cluster.leader
-    (told,) = cluster.ask("n1", Read(("k",), Consistency.LEADER))
-    assert cluster.now < told.until_s <= leader.raft.lease_until_s
+    (outcome,) = cluster.ask("n1", Read(("k",), Consistency.LEADER))
+    assert cluster.now < outcome.until_s <= leader.raft.lease_until_s
     cluster.servers["n1"].step([Requested(Read(("k",), Consistency.LEADER), "late")], cluster.now)
     cluster.now += 5.0
-    cluster.carry_out("n1")
+    cluster.finish_round("n1")
     assert values(cluster.answers["late"]) == [LeadershipLostError]
 
 
-def test_a_consistent_read_rests_on_a_majority_that_answers_after_it_was_asked() -> None:
+def test_consistent_read_needs_fresh_quorum() -> None:
     cluster = Cluster()
     cluster.advance(1.0)
     cluster.cut = {"n2", "n3"}
@@ -419,19 +415,19 @@ def test_a_consistent_read_rests_on_a_majority_that_answers_after_it_was_asked()
     assert len(cluster.ask("n1", Read(("k",), Consistency.LEADER), "by lease")) == 1
 
 
-def test_a_write_that_is_committed_in_the_round_in_which_its_leader_goes_is_told_so() -> None:
+def test_write_committed_as_leader_leaves_succeeds() -> None:
     cluster = Cluster()
     cluster.round("n1", Requested(put("k", "v"), "write"), Requested(RemoveServer("n1"), "leave"))
     cluster.settle()
     cluster.advance(1.0)
     assert not cluster.leads("n1")
-    assert [answer.error for to in ("write", "leave") for answer in cluster.answers[to]] == [None, None]
+    assert [response.error for to in ("write", "leave") for response in cluster.answers[to]] == [None, None]
 
 
 # Changes
 
 
-def test_a_transfer_is_done_when_another_leads_and_not_when_nobody_does() -> None:
+def test_transfer_completes_when_new_leader_is_known() -> None:
     cluster = Cluster()
     cluster.round("n1", Requested(TransferLeadership("n2"), "me"))
     cluster.settle(until=lambda: not cluster.leads("n1"))
@@ -442,7 +438,7 @@ def test_a_transfer_is_done_when_another_leads_and_not_when_nobody_does() -> Non
     assert cluster.leader.raft.id == "n2"
 
 
-def test_a_transfer_to_who_does_not_answer_is_given_up_in_time_and_the_leader_leads_on() -> None:
+def test_transfer_to_unreachable_node_times_out_and_keeps_leader() -> None:
     cluster = Cluster()
     cluster.cut = {"n2"}
     assert cluster.ask("n1", TransferLeadership("n2")) == []
@@ -452,16 +448,16 @@ def test_a_transfer_to_who_does_not_answer_is_given_up_in_time_and_the_leader_le
     assert cluster.leader.raft.id == "n1"
 
 
-def test_a_transfer_whose_successor_never_led_is_told_so_in_time() -> None:
+def test_transfer_times_out_if_target_is_never_elected() -> None:
     cluster = Cluster()
     cluster.round("n1", Requested(TransferLeadership("n2"), "me"))
     cluster.settle(until=lambda: not cluster.leads("n1"))
-    cluster.cut, cluster.under_way = {"n1", "n2", "n3"}, []
+    cluster.cut, cluster.in_flight = {"n1", "n2", "n3"}, []
     cluster.advance(3.5)
     assert values(cluster.answers["me"]) == [NotInTimeError]
 
 
-def test_a_leave_is_done_when_it_is_committed() -> None:
+def test_leave_completes_on_commit() -> None:
     cluster = Cluster()
     cluster.round("n1", Requested(RemoveServer("n3"), "me"))
     assert cluster.answers == {}
@@ -470,7 +466,7 @@ def test_a_leave_is_done_when_it_is_committed() -> None:
     assert len(cluster.answers["me"]) == 1
 
 
-def test_a_join_of_who_never_answers_is_abandoned_in_time_and_looked_after_meanwhile() -> None:
+def test_join_of_unreachable_node_is_polled_then_abandoned() -> None:
     cluster = Cluster()
     assert cluster.ask("n1", AddServer("n9", "n9:1")) == []
     assert cluster.leader.raft.configuration.get("n9") is not None
@@ -480,10 +476,10 @@ def test_a_join_of_who_never_answers_is_abandoned_in_time_and_looked_after_meanw
     assert cluster.leader.raft.configuration.get("n9") is None
 
 
-# Its end
+# Shutdown
 
 
-def test_a_server_told_to_stop_hands_over_first() -> None:
+def test_stop_transfers_leadership_first() -> None:
     cluster = Cluster()
     done = cluster.round("n1", Stop())
     assert not done.ended
@@ -491,17 +487,17 @@ def test_a_server_told_to_stop_hands_over_first() -> None:
     assert cluster.last["n1"].ended
     successor = cluster.leader.raft.id
     assert successor != "n1"
-    assert f"handed leadership over to {successor}" in cluster.said
+    assert f"handed leadership over to {successor}" in cluster.log_lines
     assert isinstance(cluster.trace["n1"][-1], Stopped)
 
 
-def test_a_server_told_to_stop_twice_stops_at_once() -> None:
+def test_second_stop_is_immediate() -> None:
     cluster = Cluster()
     assert not cluster.round("n1", Stop()).ended
     assert cluster.round("n1", Stop()).ended
 
 
-def test_a_follower_told_to_stop_stops_at_once_and_writes_that_down() -> None:
+def test_follower_stops_immediately_and_traces_it() -> None:
     cluster = Cluster()
     done = cluster.round("n2", Stop())
     assert done.ended
@@ -510,7 +506,7 @@ def test_a_follower_told_to_stop_stops_at_once_and_writes_that_down() -> None:
         cluster.servers["n2"].step([], cluster.now)
 
 
-def test_whoever_waits_when_the_owner_gives_up_is_told_so() -> None:
+def test_give_up_fails_pending_requests() -> None:
     cluster = Cluster()
     cluster.cut = {"n2", "n3"}
     questions: dict[str, Any] = {
@@ -518,26 +514,26 @@ def test_whoever_waits_when_the_owner_gives_up_is_told_so() -> None:
         "read": Read(("k",), Consistency.CONSISTENT),
         "join": AddServer("n9", "n9:1"),
     }
-    for to, question in questions.items():
-        cluster.ask("n1", question, to)
+    for to, operation in questions.items():
+        cluster.ask("n1", operation, to)
     server = cluster.servers["n1"]
     server.step([Requested(MakeSnapshot(), "snapshot")], cluster.now)
-    told = {answer.to: type(answer.error) for answer in server.give_up()}
-    assert told == {**dict.fromkeys(questions, LeadershipLostError), "snapshot": StoppingError}
+    outcome = {response.to: type(response.error) for response in server.give_up()}
+    assert outcome == {**dict.fromkeys(questions, LeadershipLostError), "snapshot": StoppingError}
     assert server.status.ended
     assert not server.status.is_leader_at(cluster.now)
 
 
-def test_a_server_told_to_stop_with_nobody_to_hand_over_to_stops_all_the_same() -> None:
+def test_sole_voter_stops_without_transfer() -> None:
     cluster = Cluster(names=("n1",))
     assert cluster.round("n1", Stop()).ended
-    assert any("without handing leadership over" in words for words in cluster.said)
+    assert any("without handing leadership over" in line for line in cluster.log_lines)
 
 
 # Snapshots
 
 
-def test_a_snapshot_that_is_asked_for_is_there_once_it_is_durable() -> None:
+def test_snapshot_request_completes_when_durable() -> None:
     cluster = Cluster()
     assert cluster.ask("n1", MakeSnapshot()) == []
     snapshot = cluster.snapshot("n1")
@@ -547,7 +543,7 @@ def test_a_snapshot_that_is_asked_for_is_there_once_it_is_durable() -> None:
     assert values(cluster.ask("n1", MakeSnapshot(), "nothing new")) == [snapshot.meta.index]
 
 
-def test_who_asks_while_a_snapshot_is_written_gets_one_of_what_is_applied_then() -> None:
+def test_request_during_snapshot_gets_newer_snapshot() -> None:
     cluster = Cluster()
     cluster.ask("n1", MakeSnapshot())
     early = cluster.snapshot("n1")
@@ -560,13 +556,13 @@ def test_who_asks_while_a_snapshot_is_written_gets_one_of_what_is_applied_then()
     assert values(cluster.answers["late"]) == [early.meta.index + 1]
 
 
-def test_a_snapshot_of_a_server_without_a_history_is_refused() -> None:
+def test_snapshot_of_empty_server_is_rejected() -> None:
     lonely = server("n9", SnapshotPolicy(), 0.0)
     lonely.step([Requested(MakeSnapshot(), "me")], 0.0)
     assert values(list(lonely.saved(0.0).answers)) == [NothingToSnapshotError]
 
 
-def test_a_snapshot_is_drafted_at_the_threshold_and_no_sooner() -> None:
+def test_threshold_triggers_snapshot() -> None:
     cluster = Cluster(SnapshotPolicy(threshold=5, interval_s=1e6))
     for number in range(2):
         cluster.ask("n1", put("k", str(number)), number)
@@ -575,7 +571,7 @@ def test_a_snapshot_is_drafted_at_the_threshold_and_no_sooner() -> None:
     assert cluster.snapshot("n1").meta.index == 5
 
 
-def test_a_snapshot_is_drafted_when_the_interval_is_over_and_the_server_asks_to_be_woken_for_it() -> None:
+def test_interval_sets_deadline_and_triggers_snapshot() -> None:
     cluster = Cluster(SnapshotPolicy(interval_s=0.05), names=("n1",))
     assert cluster.leader.deadline <= 10.1
     cluster.now = 10.2
@@ -587,14 +583,14 @@ def test_a_snapshot_is_drafted_when_the_interval_is_over_and_the_server_asks_to_
     ("index", "fallback_index", "trailing_logs", "first"),
     [(10, 10, 0, 11), (10, 10, 3, 8), (10, 4, 3, 5), (10, 4, 8, 3), (10, 10, 10, 1), (10, 10, 30, 1)],
 )
-def test_the_log_keeps_what_the_oldest_snapshot_lacks_and_as_much_as_was_asked_for(
+def test_log_keeps_fallback_and_trailing_entries(
     index: int, fallback_index: int, trailing_logs: int, first: int
 ) -> None:
     meta = SnapshotMeta(index, 1, Configuration(), 0)
     assert first_to_keep(SnapshotWritten(Snapshot(meta, b""), fallback_index), trailing_logs) == first
 
 
-def test_the_log_is_let_go_behind_a_durable_snapshot_and_the_owner_told_from_where() -> None:
+def test_durable_snapshot_compacts_log() -> None:
     cluster = Cluster(SnapshotPolicy(trailing_logs=1))
     cluster.ask("n1", put("k", "v"), "write")
     cluster.ask("n1", MakeSnapshot())
@@ -604,7 +600,7 @@ def test_the_log_is_let_go_behind_a_durable_snapshot_and_the_owner_told_from_whe
     assert done.first_kept == snapshot.meta.index == cluster.servers["n1"].raft.log.first_index
 
 
-def test_an_installed_snapshot_replaces_the_state_before_what_follows_it_is_applied() -> None:
+def test_installed_snapshot_is_restored_before_later_entries() -> None:
     cluster = Cluster(SnapshotPolicy(trailing_logs=0))
     cluster.cut = {"n3"}
     cluster.ask("n1", put("k", "v"), "write")
@@ -621,10 +617,10 @@ def test_an_installed_snapshot_replaces_the_state_before_what_follows_it_is_appl
     assert (n3.status.applied_index, n3.status.digest.hex()) == applied[-1]
 
 
-# What it says of itself
+# Status and trace
 
 
-def test_the_status_is_of_one_instant_and_says_what_the_trace_does() -> None:
+def test_status_matches_trace() -> None:
     cluster = Cluster()
     cluster.ask("n1", put("k", "v"), "write")
     cluster.advance(1.0)
@@ -637,18 +633,18 @@ def test_the_status_is_of_one_instant_and_says_what_the_trace_does() -> None:
     assert cluster.leader.status.lease_until_s == lease.until_s
 
 
-def test_a_server_that_starts_writes_down_which_members_it_found() -> None:
-    members = Configuration.first((name, f"{name}:1") for name in EVERYWHERE)
+def test_startup_traces_membership() -> None:
+    members = Configuration.first((name, f"{name}:1") for name in NODES)
     first = Entry(1, 1, EntryKind.CONFIGURATION, members.encode())
-    found = server("n1", SnapshotPolicy(), 10.0, HardState(3, "n2"), (first,))
-    found.step((), 10.0)
-    started, membership = found.saved(10.0).trace
+    restarted = server("n1", SnapshotPolicy(), 10.0, HardState(3, "n2"), (first,))
+    restarted.step((), 10.0)
+    started, membership = restarted.saved(10.0).trace
     assert isinstance(started, Started)
     assert isinstance(membership, MembershipChanged)
-    assert (membership.term, membership.index, membership.voters) == (3, 1, EVERYWHERE)
+    assert (membership.term, membership.index, membership.voters) == (3, 1, NODES)
 
 
-def test_what_is_applied_at_once_is_written_down_up_to_its_last_entry() -> None:
+def test_applied_batch_is_traced_with_last_index() -> None:
     cluster = Cluster()
     cluster.round("n1", *[Requested(put("k", str(number)), number) for number in range(3)])
     cluster.settle()
@@ -658,21 +654,21 @@ def test_what_is_applied_at_once_is_written_down_up_to_its_last_entry() -> None:
     assert status.applied_index == status.last_index == 5
 
 
-def test_a_leader_past_its_lease_knows_of_no_leader() -> None:
+def test_expired_leader_reports_no_leader() -> None:
     status = Cluster().leader.status
     for now, leader, state in ((status.lease_until_s - 0.1, "n1", "Leader"), (status.lease_until_s, None, "Follower")):
         assert (status.leader_at(now), status.state_at(now)) == (leader, state)
 
 
-def test_whoever_hears_of_a_leader_says_so_in_the_same_round() -> None:
+def test_new_leader_is_published_in_same_round() -> None:
     cluster = Cluster()
     cluster.ask("n1", TransferLeadership("n2"))
     cluster.advance(2.0)
     assert {server.status.leader for server in cluster.servers.values()} == {"n2"}
-    assert not cluster.astray
+    assert not cluster.status_diverged
 
 
-def test_what_was_appended_and_is_not_committed_shows_in_the_status() -> None:
+def test_status_shows_uncommitted_entries() -> None:
     cluster = Cluster()
     cluster.cut = {"n2", "n3"}
     cluster.ask("n1", put("k", "v"))
@@ -680,7 +676,7 @@ def test_what_was_appended_and_is_not_committed_shows_in_the_status() -> None:
     assert status.last_index == cluster.leader.raft.log.last_index == status.commit_index + 1
 
 
-def test_a_leader_that_hands_over_publishes_that_it_leads_no_more_before_it_says_so() -> None:
+def test_leader_publishes_step_down_with_timeout_now() -> None:
     cluster = Cluster()
     cluster.round("n1", Requested(TransferLeadership("n2"), "me"))
     cluster.settle(until=lambda: not cluster.leads("n1"))
@@ -691,13 +687,13 @@ def test_a_leader_that_hands_over_publishes_that_it_leads_no_more_before_it_says
     assert done.status.lease_until_s == -math.inf
 
 
-def test_a_reign_of_one_round_counts_as_two_changes() -> None:
-    """So the number is odd as long as a node leads, which alerts rely on."""
+def test_one_round_leadership_counts_as_two_changes() -> None:
+    """Alerts rely on the count being odd exactly while the node is leader."""
     cluster = Cluster()
     cluster.round("n1", Requested(TransferLeadership("n2"), "me"))
 
-    def votes() -> list[Letter]:
-        return [letter for _, letter in cluster.under_way if isinstance(letter.messages[0], RequestVoteResponse)]
+    def votes() -> list[Envelope]:
+        return [envelope for _, envelope in cluster.in_flight if isinstance(envelope.messages[0], RequestVoteResponse)]
 
     cluster.settle(until=lambda: bool(votes()))
     later = AppendEntries(
@@ -711,13 +707,13 @@ def test_a_reign_of_one_round_counts_as_two_changes() -> None:
         lease_s=0.5,
         sent_at_s=0.0,
     )
-    done = cluster.round("n2", *votes(), Letter(votes()[0].origin, (later,)))
+    done = cluster.round("n2", *votes(), Envelope(votes()[0].origin, (later,)))
     roles = [record.role for record in done.trace if isinstance(record, RoleChanged)]
     assert (roles[-2:], done.status.leader_changes) == ([Role.LEADER, Role.FOLLOWER], 2)
 
 
-def test_a_lease_that_becomes_shorter_is_written_down_at_once() -> None:
-    """Who votes alone leads for ever, until somebody else votes, too."""
+def test_shortened_lease_is_published_immediately() -> None:
+    """A sole voter's lease is infinite until a second voter joins."""
     cluster = Cluster(names=("n1", "n2"))
     cluster.ask("n1", RemoveServer("n2"), "alone")
     assert cluster.leader.status.lease_until_s == math.inf
@@ -727,8 +723,8 @@ def test_a_lease_that_becomes_shorter_is_written_down_at_once() -> None:
     assert cluster.leader.status.lease_until_s <= cluster.leader.raft.lease_until_s < math.inf
 
 
-def test_a_reign_that_a_change_of_members_ends_ends_with_it() -> None:
-    """Of those that count from then on too few have ever answered, which is not to have led for ever, nor never."""
+def test_leadership_ends_at_membership_change_that_loses_quorum() -> None:
+    """No quorum of the new voters has ever responded, so the lease must end at the time of the change."""
     cluster = Cluster(names=("n1", "n2", "n3", "n4", "n5"))
     cluster.cut = {"n2", "n3"}
     cluster.ask("n1", TransferLeadership("n4"))
@@ -741,13 +737,13 @@ def test_a_reign_that_a_change_of_members_ends_ends_with_it() -> None:
     assert (since.role, leases[-1].until_s, end.at_s) == (Role.LEADER, changed.at_s, changed.at_s)
 
 
-# Who is listened to, and reached
+# Admission and addresses
 
 
-def test_what_comes_from_another_cluster_is_not_taken_in() -> None:
+def test_other_clusters_messages_are_rejected() -> None:
     cluster, other = Cluster(), Origin("n9", "another", "n9:1", "http/n9")
     vote = vote_for("n9", "n2", 99)
-    done = cluster.round("n2", Letter(other, (vote,)))
+    done = cluster.round("n2", Envelope(other, (vote,)))
     assert "does not belong to this cluster" in done.said[0]
     assert cluster.servers["n2"].raft.current_term < 99
 
@@ -764,38 +760,43 @@ def test_what_comes_from_another_cluster_is_not_taken_in() -> None:
         ("ours", "n1", "any", False),
     ],
 )
-def test_who_is_let_in(own: str, sender: str, senders: str, let_in: bool) -> None:
-    assert lets_in(Configuration.first([("n1", "n1:1")]), own, sender, senders) is let_in
+def test_sender_admission(own: str, sender: str, senders: str, let_in: bool) -> None:
+    assert admits(Configuration.first([("n1", "n1:1")]), own, sender, senders) is let_in
 
 
-def test_who_says_that_it_belongs_elsewhere_now_is_asked_again() -> None:
+def test_sender_with_new_cluster_id_is_rechecked() -> None:
     cluster = Cluster()
     cluster_id = cluster.leader.status.cluster_id
-    answers = [cluster.round("n2", Letter(Origin("n1", name, "n1:1", ""), ())).said for name in (cluster_id, "another")]
-    assert answers[0] == []
-    assert "refused messages" in answers[1][0]
+    responses = [
+        cluster.round("n2", Envelope(Origin("n1", name, "n1:1", ""), ())).said for name in (cluster_id, "another")
+    ]
+    assert responses[0] == []
+    assert "refused messages" in responses[1][0]
 
 
-def test_a_member_that_has_moved_is_dialled_where_the_configuration_says() -> None:
+def test_moved_member_is_dialled_at_configured_address() -> None:
     cluster = Cluster()
-    told = cluster.ask("n1", AddServer("n3", "n3:2"))
+    outcome = cluster.ask("n1", AddServer("n3", "n3:2"))
     cluster.advance(0.5)
-    assert values(told or cluster.answers["me"]) == [None]
+    assert values(outcome or cluster.answers["me"]) == [None]
     for name in ("n1", "n2"):
         assert cluster.servers[name].addresses["n3"] == "n3:2"
 
 
-class Says(NamedTuple):
-    """What a process says that calls itself by this name: a leader's heartbeat, of the term, of one before or of the
-    next, or only that it wants to be elected, in a term that is over or (it stands) in this one."""
+class Claim(NamedTuple):
+    """A message from a process that claims to be `name`.
+
+    `kind` selects a heartbeat of the previous ("led"), current ("leads") or next term ("leads next"), or a vote request
+    of a stale ("votes") or the current term ("stands").
+    """
 
     name: str
     raft_address: str
     http_address: str
-    speech: str = "votes"
+    kind: str = "votes"
 
-    def to(self, listener: Server) -> Letter:
-        term = max(1, listener.raft.current_term) + {"led": -1, "leads next": 1}.get(self.speech, 0)
+    def to(self, listener: Server) -> Envelope:
+        term = max(1, listener.raft.current_term) + {"led": -1, "leads next": 1}.get(self.kind, 0)
         heartbeat = AppendEntries(
             sender=self.name,
             recipient=listener.raft.id,
@@ -807,92 +808,88 @@ class Says(NamedTuple):
             lease_s=0.5,
             sent_at_s=0.0,
         )
-        of_candidates = {"votes": 0, "stands": term}
-        asked = self.speech in of_candidates
-        message = vote_for(self.name, listener.raft.id, of_candidates[self.speech]) if asked else heartbeat
+        vote_terms = {"votes": 0, "stands": term}
+        is_vote = self.kind in vote_terms
+        message = vote_for(self.name, listener.raft.id, vote_terms[self.kind]) if is_vote else heartbeat
         origin = Origin(self.name, listener.status.cluster_id, self.raft_address, self.http_address)
-        return Letter(origin, (message,))
+        return Envelope(origin, (message,))
 
 
-def addresses_told(listener: Server, said: Iterable[Says], now: float) -> Mapping[str, str]:
-    for says in said:
-        listener.step([says.to(listener)], now)
+def http_addresses_after(listener: Server, messages: Iterable[Claim], now: float) -> Mapping[str, str]:
+    for claim in messages:
+        listener.step([claim.to(listener)], now)
         listener.saved(now)
     return listener.status.http_addresses
 
 
 @pytest.mark.parametrize(
-    ("said", "told"),
+    ("messages", "expected"),
     [
         ([], "http/n3"),
-        ([Says("n3", "n3:1", "new")], "new"),
-        ([Says("n3", "n3:9", "copy")], "http/n3"),
-        ([Says("n3", "n3:9", "copy"), Says("n3", "n3:1", "new")], "new"),
-        ([Says("n3", "n3:1", "new"), Says("n3", "n3:9", "copy")], "new"),
-        ([Says("n3", "n3:9", "copy"), Says("n3", "n3:8", "another")], "http/n3"),
-        ([Says("n1", "n1:9", "copy")], "http/n1"),
-        ([Says("n1", "n1:9", "copy", "leads")], "http/n1"),
-        ([Says("n1", "n1:1", "new", "leads"), Says("n1", "n1:9", "copy", "leads")], "new"),
+        ([Claim("n3", "n3:1", "new")], "new"),
+        ([Claim("n3", "n3:9", "copy")], "http/n3"),
+        ([Claim("n3", "n3:9", "copy"), Claim("n3", "n3:1", "new")], "new"),
+        ([Claim("n3", "n3:1", "new"), Claim("n3", "n3:9", "copy")], "new"),
+        ([Claim("n3", "n3:9", "copy"), Claim("n3", "n3:8", "another")], "http/n3"),
+        ([Claim("n1", "n1:9", "copy")], "http/n1"),
+        ([Claim("n1", "n1:9", "copy", "leads")], "http/n1"),
+        ([Claim("n1", "n1:1", "new", "leads"), Claim("n1", "n1:9", "copy", "leads")], "new"),
     ],
 )
-def test_clients_are_told_of_a_member_what_it_says_from_its_place_in_the_configuration(
-    said: list[Says], told: str
-) -> None:
+def test_http_address_is_trusted_only_from_configured_address(messages: list[Claim], expected: str) -> None:
     cluster = Cluster()
-    cluster.round("n2", Says("n3", "n3:1", "http/n3").to(cluster.servers["n2"]))
-    name = said[0].name if said else "n3"
-    assert addresses_told(cluster.servers["n2"], said, cluster.now)[name] == told
+    cluster.round("n2", Claim("n3", "n3:1", "http/n3").to(cluster.servers["n2"]))
+    name = messages[0].name if messages else "n3"
+    assert http_addresses_after(cluster.servers["n2"], messages, cluster.now)[name] == expected
 
 
 @pytest.mark.parametrize(
-    ("said", "told"),
+    ("messages", "expected"),
     [
-        ([Says("n1", "n1:1", "http/n1", "leads")], "http/n1"),
-        ([Says("n1", "n1:1", "http/n1", "votes")], None),
-        ([Says("n1", "n1:1", "http/n1", "leads"), Says("n1", "n1:9", "copy", "votes")], "http/n1"),
-        ([Says("n1", "n1:1", "http/n1", "leads"), Says("n1", "n1:9", "copy", "led")], "http/n1"),
-        ([Says("n1", "n1:1", "http/n1", "leads"), Says("n1", "n1:9", "copy", "stands")], "http/n1"),
-        ([Says("n1", "n1:1", "http/n1", "votes"), Says("n1", "n1:1", "http/n1", "leads")], "http/n1"),
-        ([Says("n1", "n1:1", "http/n1", "leads"), Says("n1", "n1:1", "new", "leads")], "new"),
-        ([Says("n1", "n1:1", "http/n1", "leads"), Says("n2", "n2:1", "http/n2", "leads next")], None),
-        ([Says("n1", "n1:1", "old", "leads"), Says("n1", "n1:2", "new", "leads next")], "new"),
+        ([Claim("n1", "n1:1", "http/n1", "leads")], "http/n1"),
+        ([Claim("n1", "n1:1", "http/n1", "votes")], None),
+        ([Claim("n1", "n1:1", "http/n1", "leads"), Claim("n1", "n1:9", "copy", "votes")], "http/n1"),
+        ([Claim("n1", "n1:1", "http/n1", "leads"), Claim("n1", "n1:9", "copy", "led")], "http/n1"),
+        ([Claim("n1", "n1:1", "http/n1", "leads"), Claim("n1", "n1:9", "copy", "stands")], "http/n1"),
+        ([Claim("n1", "n1:1", "http/n1", "votes"), Claim("n1", "n1:1", "http/n1", "leads")], "http/n1"),
+        ([Claim("n1", "n1:1", "http/n1", "leads"), Claim("n1", "n1:1", "new", "leads")], "new"),
+        ([Claim("n1", "n1:1", "http/n1", "leads"), Claim("n2", "n2:1", "http/n2", "leads next")], None),
+        ([Claim("n1", "n1:1", "old", "leads"), Claim("n1", "n1:2", "new", "leads next")], "new"),
         (
-            [Says("n1", "n1:1", "old", "leads"), *(Says("n1", "n1:2", "new", says) for says in ("votes", "leads"))],
+            [Claim("n1", "n1:1", "old", "leads"), *(Claim("n1", "n1:2", "new", claim) for claim in ("votes", "leads"))],
             "new",
         ),
     ],
 )
-def test_who_knows_no_configuration_yet_is_sent_to_the_leader_of_the_term_alone(
-    said: list[Says], told: str | None
-) -> None:
-    assert addresses_told(server("n9", SnapshotPolicy(), 0.0), said, 0.0).get("n1") == told
+def test_unconfigured_node_trusts_only_current_leader(messages: list[Claim], expected: str | None) -> None:
+    assert http_addresses_after(server("n9", SnapshotPolicy(), 0.0), messages, 0.0).get("n1") == expected
 
 
-def test_a_leader_that_the_configuration_has_under_another_spelling_is_told_all_the_same() -> None:
-    """Or nobody would be sent to it for as long as it leads; who leads has the votes of those who dial that place."""
+def test_leader_with_differently_spelled_address_is_trusted() -> None:
+    """Otherwise no client could be redirected to it. Winning the election proves its identity."""
     cluster = Cluster()
     assert values(cluster.ask("n1", AddServer("n1", "n1.example:1"))) == [None]
     cluster.advance(0.5)
     follower = cluster.servers["n2"]
     assert follower.status.configuration.servers[0].address == "n1.example:1"
-    assert addresses_told(follower, [Says("n1", "n1:9", "copy", "votes")], cluster.now)["n1"] == "http/n1"
-    assert addresses_told(follower, [Says("n1", "n1.example:1", "by name")], cluster.now)["n1"] == "by name"
-    assert addresses_told(follower, [Says("n1", "n1:1", "http/n1", "leads")], cluster.now)["n1"] == "by name"
+    assert http_addresses_after(follower, [Claim("n1", "n1:9", "copy", "votes")], cluster.now)["n1"] == "http/n1"
+    assert http_addresses_after(follower, [Claim("n1", "n1.example:1", "by name")], cluster.now)["n1"] == "by name"
+    assert http_addresses_after(follower, [Claim("n1", "n1:1", "http/n1", "leads")], cluster.now)["n1"] == "by name"
 
 
-def test_a_leader_under_another_spelling_is_told_no_longer_than_it_leads() -> None:
+def test_differently_spelled_address_is_dropped_after_leadership() -> None:
     cluster = Cluster()
     assert values(cluster.ask("n1", AddServer("n1", "n1.example:1"))) == [None]
     cluster.advance(0.5)
-    said = [Says("n3", "n3:1", "http/n3"), Says("n3", "n3:1", "http/n3", "leads next")]
-    assert addresses_told(cluster.servers["n2"], said, cluster.now) == {"n3": "http/n3"}
+    messages = [Claim("n3", "n3:1", "http/n3"), Claim("n3", "n3:1", "http/n3", "leads next")]
+    assert http_addresses_after(cluster.servers["n2"], messages, cluster.now) == {"n3": "http/n3"}
 
 
-def test_a_change_of_another_member_takes_nothing_from_what_clients_are_told_of_this_one() -> None:
-    """Not even when a copy of it has spoken last before that."""
+def test_unrelated_membership_change_keeps_http_address() -> None:
+    """This holds even if the latest message decision from a clone of the member."""
     cluster = Cluster()
     follower = cluster.servers["n2"]
-    addresses_told(follower, [Says("n3", "n3:1", "http/n3"), Says("n3", "n3:9", "copy")], cluster.now)
+    http_addresses_after(follower, [Claim("n3", "n3:1", "http/n3"), Claim("n3", "n3:9", "copy")], cluster.now)
     cluster.cut = {"n3"}
     cluster.ask("n1", AddServer("n4", "n4:1"))
     assert follower.status.configuration.get("n4") is not None
@@ -900,41 +897,47 @@ def test_a_change_of_another_member_takes_nothing_from_what_clients_are_told_of_
 
 
 @pytest.mark.parametrize("last", ["n3:1", "n3:2"])
-def test_clients_are_told_of_a_member_that_moved_once_the_configuration_says_so(last: str) -> None:
-    """Whichever of the two places spoke last before that; and then it need not speak again from its new one."""
+def test_moved_members_http_address_follows_configuration(last: str) -> None:
+    """If its latest message decision from the new address, no further message is needed."""
     cluster = Cluster()
     follower = cluster.servers["n2"]
-    said = [Says("n3", "n3:1", "old"), Says("n3", "n3:2", "new")]
+    messages = [Claim("n3", "n3:1", "old"), Claim("n3", "n3:2", "new")]
     assert (
-        addresses_told(follower, sorted(said, key=lambda says: says.raft_address == last), cluster.now)["n3"] == "old"
+        http_addresses_after(follower, sorted(messages, key=lambda claim: claim.raft_address == last), cluster.now)[
+            "n3"
+        ]
+        == "old"
     )
     cluster.cut = {"n3"}
     cluster.ask("n1", AddServer("n3", "n3:2"))
     cluster.advance(0.5)
     assert follower.status.configuration.servers[2].address == "n3:2"
     assert follower.status.http_addresses.get("n3") == ("new" if last == "n3:2" else None)
-    assert addresses_told(follower, [Says("n3", "n3:2", "new"), Says("n3", "n3:1", "old")], cluster.now)["n3"] == "new"
+    assert (
+        http_addresses_after(follower, [Claim("n3", "n3:2", "new"), Claim("n3", "n3:1", "old")], cluster.now)["n3"]
+        == "new"
+    )
 
 
-def test_a_message_that_no_member_sends_is_refused_and_the_next_one_taken() -> None:
+def test_protocol_violation_is_logged() -> None:
     cluster = Cluster()
     origin = Origin("n1", cluster.leader.status.cluster_id, "n1:1", "")
     wrong, right = vote_for("n1", "n3", 9), vote_for("n1", "n2", 9)
-    done = cluster.round("n2", Letter(origin, (wrong, right)))
+    done = cluster.round("n2", Envelope(origin, (wrong, right)))
     assert "refused a message" in done.said[0]
 
 
-def test_a_hint_makes_a_leader_speak_at_once() -> None:
+def test_hint_makes_leader_send_immediately() -> None:
     cluster = Cluster()
     assert cluster.round("n1").messages == ()
     assert [message.recipient for message in cluster.round("n1", Hint("n2")).messages] == ["n2"]
 
 
-# What was taken out by hand, and nothing else had seen
+# Gaps found by mutation testing
 
 
-def test_a_leader_that_is_asked_something_all_the_time_still_does_what_is_due() -> None:
-    """Its lease ends although it is never left alone, and nobody else has told it anything."""
+def test_busy_leader_still_ticks() -> None:
+    """Its lease must expire even though every round has a client request."""
     cluster = Cluster()
     cluster.cut = {"n2", "n3"}
     for _ in range(20):
@@ -943,7 +946,7 @@ def test_a_leader_that_is_asked_something_all_the_time_still_does_what_is_due() 
     assert cluster.servers["n1"].raft.role is Role.FOLLOWER
 
 
-def test_a_lease_is_written_down_and_published_no_later_than_a_heartbeat_after_it_was_won() -> None:
+def test_published_lease_lags_less_than_one_heartbeat() -> None:
     cluster = Cluster()
     for _ in range(10):
         cluster.advance(0.13)
@@ -951,27 +954,29 @@ def test_a_lease_is_written_down_and_published_no_later_than_a_heartbeat_after_i
         assert leader.raft.lease_until_s - leader.status.lease_until_s < TIMING.heartbeat_interval_s
 
 
-def test_who_was_let_in_as_a_member_is_not_when_it_is_none_any_more() -> None:
-    """A member without a log knows no cluster yet; a stranger without one does not belong to this."""
+def test_removed_member_is_no_longer_admitted() -> None:
+    """Only members may send an empty cluster ID."""
     cluster = Cluster()
     cluster.cut = {"n3"}
-    blank = Letter(Origin("n3", "", "n3:1", "http/n3"), ())
+    blank = Envelope(Origin("n3", "", "n3:1", "http/n3"), ())
     assert not cluster.round("n1", blank).said
     assert values(cluster.ask("n1", RemoveServer("n3"))) == [None]
     assert "does not belong to this cluster" in cluster.round("n1", blank).said[0]
 
 
-def test_who_was_let_in_when_nobody_knew_better_is_asked_again_when_somebody_does() -> None:
+def test_senders_are_rechecked_once_cluster_id_is_learned() -> None:
     fresh = server("n9", SnapshotPolicy(), 0.0)
-    stranger, member = (Letter(Origin(name, known, f"{name}:1", ""), ()) for name, known in (("a", ""), ("b", "ours")))
-    said = []
-    for letter in (stranger, member, stranger):
-        fresh.step([letter], 0.0)
-        said.append(fresh.saved(0.0).said)
-    assert [bool(words) for words in said] == [False, False, True]
+    stranger, member = (
+        Envelope(Origin(name, known, f"{name}:1", ""), ()) for name, known in (("a", ""), ("b", "ours"))
+    )
+    logs = []
+    for envelope in (stranger, member, stranger):
+        fresh.step([envelope], 0.0)
+        logs.append(fresh.saved(0.0).said)
+    assert [bool(lines) for lines in logs] == [False, False, True]
 
 
-def test_a_server_told_to_stop_in_the_middle_of_a_transfer_lets_that_end_first() -> None:
+def test_stop_waits_for_running_transfer() -> None:
     cluster = Cluster()
     cluster.cut = {"n2", "n3"}
     cluster.round("n1", Requested(TransferLeadership("n2"), "operator"))
@@ -986,14 +991,14 @@ def test_a_server_told_to_stop_in_the_middle_of_a_transfer_lets_that_end_first()
     assert values(cluster.answers["operator"]) == ["n2"]
 
 
-def test_a_server_that_has_ended_drafts_no_snapshot() -> None:
+def test_stopped_server_starts_no_snapshot() -> None:
     cluster = Cluster()
     done = cluster.round("n2", Stop(), Requested(MakeSnapshot(), "me"))
     assert (done.ended, done.draft) == (True, None)
-    assert [type(answer.error) for answer in cluster.servers["n2"].give_up()] == [StoppingError]
+    assert [type(response.error) for response in cluster.servers["n2"].give_up()] == [StoppingError]
 
 
-def test_what_the_log_may_let_go_is_said_once() -> None:
+def test_compaction_index_is_reported_once() -> None:
     cluster = Cluster(SnapshotPolicy(trailing_logs=1))
     cluster.ask("n1", put("k", "v"))
     cluster.ask("n1", MakeSnapshot(), "snapshot")

@@ -1,4 +1,4 @@
-"""The node's HTTP server, spoken to over raw sockets."""
+"""The HTTP server, tested over raw sockets."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ from flask import Flask, request
 
 from node.web.serving import HttpServer
 
-HANDS = 4
+MAX_CONNECTIONS = 4
 TEN_BYTES = b"POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\n"
 
 
-class Held:
-    """An application that echoes; on /held it does not answer before it is released."""
+class EchoApp:
+    """An echo application whose /held endpoint blocks until released."""
 
     def __init__(self) -> None:
         self.released = threading.Event()
@@ -36,14 +36,14 @@ class Held:
 
 
 @pytest.fixture
-def held() -> Held:
-    return Held()
+def held() -> EchoApp:
+    return EchoApp()
 
 
 @pytest.fixture
-def server(held: Held) -> Iterator[HttpServer]:
+def server(held: EchoApp) -> Iterator[HttpServer]:
     listener = socket.create_server(("127.0.0.1", 0))
-    server = HttpServer(held.app, listener, connections=HANDS)
+    server = HttpServer(held.app, listener, connections=MAX_CONNECTIONS)
     server.start()
     yield server
     held.released.set()
@@ -57,19 +57,19 @@ def connected(server: HttpServer) -> Iterator[socket.socket]:
 
 
 def read(connection: socket.socket, until: bytes) -> bytes:
-    """What arrives, up to and including `until`; less if the connection ends before."""
+    """Read until the data ends with `until` or the connection closes."""
     data = b""
     while not data.endswith(until) and (more := connection.recv(65536)):
         data += more
     return data
 
 
-def test_requests_sent_ahead_are_answered_in_order_on_the_same_connection(server: HttpServer) -> None:
+def test_pipelined_requests_are_served_in_order(server: HttpServer) -> None:
     with connected(server) as connection:
         connection.sendall(b"".join(TEN_BYTES + b"number %03d" % number for number in range(50)))
-        said = read(connection, b"number 049")
-    assert [int(part[:3]) for part in said.split(b"number ")[1:]] == list(range(50))
-    assert said.count(b"HTTP/1.1 200 OK") == 50
+        received = read(connection, b"number 049")
+    assert [int(part[:3]) for part in received.split(b"number ")[1:]] == list(range(50))
+    assert received.count(b"HTTP/1.1 200 OK") == 50
 
 
 def test_a_request_may_come_in_pieces(server: HttpServer) -> None:
@@ -79,18 +79,18 @@ def test_a_request_may_come_in_pieces(server: HttpServer) -> None:
         assert read(connection, b"0123456789").startswith(b"HTTP/1.1 200 OK")
 
 
-def test_half_a_request_holds_up_nobody_else(server: HttpServer) -> None:
+def test_partial_request_does_not_block_others(server: HttpServer) -> None:
     with contextlib.ExitStack() as stack:
-        for _ in range(HANDS - 1):
+        for _ in range(MAX_CONNECTIONS - 1):
             stack.enter_context(connected(server)).sendall(TEN_BYTES + b"half")
         with connected(server) as connection:
             connection.sendall(TEN_BYTES + b"0123456789")
             assert read(connection, b"0123456789").endswith(b"0123456789")
 
 
-def test_whoever_finds_no_room_is_served_when_another_leaves_and_not_before(server: HttpServer) -> None:
+def test_connection_over_limit_waits_for_free_slot(server: HttpServer) -> None:
     with contextlib.ExitStack() as stack:
-        served = [stack.enter_context(connected(server)) for _ in range(HANDS)]
+        served = [stack.enter_context(connected(server)) for _ in range(MAX_CONNECTIONS)]
         for connection in served:
             connection.sendall(TEN_BYTES + b"0123456789")
             assert read(connection, b"0123456789").endswith(b"0123456789")
@@ -101,7 +101,7 @@ def test_whoever_finds_no_room_is_served_when_another_leaves_and_not_before(serv
         assert read(late, b"9876543210").endswith(b"9876543210")
 
 
-def test_a_client_that_asks_whether_to_go_on_is_told_to(server: HttpServer) -> None:
+def test_expect_header_gets_100_continue(server: HttpServer) -> None:
     with connected(server) as connection:
         connection.sendall(TEN_BYTES.replace(b"Host", b"Expect: 100-continue\r\nHost"))
         assert read(connection, b"\r\n\r\n") == b"HTTP/1.1 100 Continue\r\n\r\n"
@@ -109,21 +109,19 @@ def test_a_client_that_asks_whether_to_go_on_is_told_to(server: HttpServer) -> N
         assert read(connection, b"0123456789").startswith(b"HTTP/1.1 200 OK")
 
 
-def test_what_is_no_http_is_refused_and_the_connection_closed(server: HttpServer) -> None:
+def test_invalid_http_gets_400_and_close(server: HttpServer) -> None:
     with connected(server) as connection:
         connection.sendall(b"\x16\x03\x01 hello\r\n\r\n")
         assert read(connection, b"never").startswith(b"HTTP/1.1 400 Bad Request")
 
 
-def test_a_client_of_http_1_0_is_answered_and_let_go(server: HttpServer) -> None:
+def test_http_1_0_connection_closes_after_response(server: HttpServer) -> None:
     with connected(server) as connection:
         connection.sendall(TEN_BYTES.replace(b"HTTP/1.1", b"HTTP/1.0") + b"0123456789")
         assert read(connection, b"never").endswith(b"0123456789")
 
 
-def test_who_is_being_answered_when_it_stops_gets_the_answer(
-    server: HttpServer, held: Held, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_stop_lets_running_request_finish(server: HttpServer, held: EchoApp, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.web.serving.STOP_S", 10)
     with connected(server) as connection:
         connection.sendall(b"GET /held HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -131,7 +129,7 @@ def test_who_is_being_answered_when_it_stops_gets_the_answer(
         stopping = threading.Thread(target=server.stop)
         stopping.start()
         stopping.join(0.05)
-        assert stopping.is_alive(), "the process may end with it"
+        assert stopping.is_alive(), "stop must wait for the request"
         held.released.set()
         assert read(connection, b"never").endswith(b"at last")
         stopping.join()
@@ -139,20 +137,20 @@ def test_who_is_being_answered_when_it_stops_gets_the_answer(
         pass
 
 
-class Heard(logging.Handler):
-    """Says when anything was logged."""
+class LogSpy(logging.Handler):
+    """A log handler that sets an event on any record."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.anything = threading.Event()
+        self.logged = threading.Event()
 
     def emit(self, record: logging.LogRecord) -> None:
-        self.anything.set()
+        self.logged.set()
 
 
-def test_running_out_of_files_costs_those_who_are_served_nothing(server: HttpServer) -> None:
-    heard = Heard()
-    logging.getLogger("node.web.serving").addHandler(heard)
+def test_descriptor_exhaustion_spares_open_connections(server: HttpServer) -> None:
+    spy = LogSpy()
+    logging.getLogger("node.web.serving").addHandler(spy)
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     with connected(server) as served, socket.socket() as late:
         served.sendall(TEN_BYTES + b"0123456789")
@@ -161,11 +159,11 @@ def test_running_out_of_files_costs_those_who_are_served_nothing(server: HttpSer
         resource.setrlimit(resource.RLIMIT_NOFILE, (3, hard))
         try:
             late.connect(server.address)
-            assert heard.anything.wait(10)
+            assert spy.logged.wait(10)
             served.sendall(TEN_BYTES + b"still here")
             assert read(served, b"still here").endswith(b"still here")
         finally:
             resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
-            logging.getLogger("node.web.serving").removeHandler(heard)
+            logging.getLogger("node.web.serving").removeHandler(spy)
         late.sendall(TEN_BYTES + b"served too")
         assert read(late, b"served too").endswith(b"served too")

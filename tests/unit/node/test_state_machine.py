@@ -25,7 +25,7 @@ def restored(machine: StateMachine) -> StateMachine:
     return copy
 
 
-def test_a_restored_machine_is_the_one_that_was_frozen() -> None:
+def test_snapshot_round_trips() -> None:
     machine = filled()
     machine.apply(entry(9000, DeleteKey("k7")))
     copy = restored(machine)
@@ -34,8 +34,8 @@ def test_a_restored_machine_is_the_one_that_was_frozen() -> None:
     assert copy.store.get("k9") == machine.store.get("k9")
 
 
-def test_servers_that_applied_the_same_write_the_same_snapshot_however_they_got_there() -> None:
-    """One from the log alone, one over a snapshot in between."""
+def test_same_entries_give_same_snapshot_bytes() -> None:
+    """One machine applies only the log; the other is restored from a snapshot midway."""
     straight, over_a_snapshot = filled(), restored(filled())
     for machine in (straight, over_a_snapshot):
         for index in range(9000, 9100):
@@ -44,7 +44,7 @@ def test_servers_that_applied_the_same_write_the_same_snapshot_however_they_got_
     assert straight.freeze().encode() == over_a_snapshot.freeze().encode()
 
 
-def test_what_is_frozen_does_not_see_later_writes() -> None:
+def test_frozen_state_ignores_later_writes() -> None:
     machine = filled(10)
     before = machine.freeze().encode()
     frozen = machine.freeze()
@@ -53,7 +53,7 @@ def test_what_is_frozen_does_not_see_later_writes() -> None:
 
 
 def test_exactly_once_survives_a_snapshot() -> None:
-    """Raft §8: a retry that comes after the log before it was compacted is still known for one."""
+    """Raft §8: a retry is still recognized after the log is compacted."""
     machine = StateMachine()
     first = machine.apply(entry(1, SetKey("k", "a"), "c", 1))
     machine.apply(entry(2, SetKey("k", "b")))
@@ -64,8 +64,8 @@ def test_exactly_once_survives_a_snapshot() -> None:
     assert value.value == "b"
 
 
-def test_a_restored_machine_forgets_the_same_client_next(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise one server would take a retry for new where another knows it."""
+def test_restore_preserves_session_eviction_order(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise servers would disagree on whether a write is a retry."""
     monkeypatch.setattr(kv, "SESSIONS", 3)
     machine = StateMachine()
     for index, client in enumerate("abca", 1):
@@ -82,14 +82,14 @@ def test_an_empty_machine_can_be_restored_too() -> None:
     assert len(restored(StateMachine()).store) == 0
 
 
-def test_an_entry_that_is_no_command_changes_the_digest_alone() -> None:
+def test_non_command_entry_changes_only_digest() -> None:
     machine = StateMachine()
     assert machine.apply(Entry(1, 1, EntryKind.NOOP, b"")) is None
     assert machine.digest != bytes(8)
     assert len(machine.store) == 0
 
 
-def test_what_became_of_commands_is_counted_by_kind() -> None:
+def test_outcomes_are_counted_by_kind() -> None:
     machine = StateMachine()
     machine.apply(entry(1, SetKey("k", "a")))
     machine.apply(entry(2, Batch((SetKey("k", "b", cas=7),))))
@@ -108,14 +108,14 @@ def test_what_became_of_commands_is_counted_by_kind() -> None:
         lambda data: data.replace(b'["k3",', b'["k4",'),
     ],
 )
-def test_what_is_no_snapshot_is_refused(damage: object) -> None:
+def test_invalid_snapshot_is_rejected(damage: object) -> None:
     assert callable(damage)
-    with pytest.raises(ValueError, match="no snapshot of a key-value store"):
+    with pytest.raises(ValueError, match="invalid key-value snapshot"):
         Frozen.decode(damage(filled().freeze().encode()))
 
 
-def test_entries_alike_but_for_their_term_give_different_digests() -> None:
-    """Two leaders may have put the same command at one index; only one of the logs is the cluster's."""
+def test_digest_depends_on_term() -> None:
+    """Two leaders may append the same command at the same index."""
     data = Command(SetKey("k", "v")).encode()
     digests = set()
     for term in (1, 2):

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from node.disk.storage import FILE, PAGE_BYTES, ROWS_AT_ONCE, Storage, StorageError, Stored
+from node.disk.storage import FILE, MAX_ROWS_PER_INSERT, PAGE_BYTES, Storage, StorageError, Stored
 from node.raft import Configuration, Entry, EntryKind, HardState, Snapshot, SnapshotMeta
 
 WRITE_AHEAD = f"{FILE}-wal"
@@ -27,17 +27,17 @@ def opened(folder: Path, node_id: str = "n1") -> contextlib.closing[Storage]:
     return contextlib.closing(Storage(folder, node_id))
 
 
-def loaded(folder: Path) -> Stored:
+def load(folder: Path) -> Stored:
     with opened(folder) as storage:
         return storage.load()
 
 
-def filled(folder: Path) -> None:
+def fill(folder: Path) -> None:
     with opened(folder) as storage:
         storage.save(HardState(2, "n2"), [entry(index) for index in range(1, 200)])
 
 
-def test_what_was_saved_is_loaded_and_a_conflict_replaces_all_behind_it(tmp_path: Path) -> None:
+def test_state_round_trips_and_conflict_truncates_log(tmp_path: Path) -> None:
     with opened(tmp_path) as storage:
         storage.save(HardState(3, "n2"), [entry(1), entry(2), entry(3)])
         storage.save(None, [entry(2, 3)])
@@ -48,36 +48,34 @@ def test_what_was_saved_is_loaded_and_a_conflict_replaces_all_behind_it(tmp_path
 
 
 @pytest.mark.parametrize("replacing", [[entry(2, 3)], [entry(3, 3), entry(4, 3)], [entry(4, 3)]])
-def test_whatever_stood_from_the_first_entry_saved_on_is_replaced_and_nothing_before_it(
-    tmp_path: Path, replacing: list[Entry]
-) -> None:
+def test_save_replaces_suffix_and_keeps_prefix(tmp_path: Path, replacing: list[Entry]) -> None:
     with opened(tmp_path) as storage:
         storage.save(HardState(3), [entry(index) for index in range(1, 4)])
         storage.save(None, replacing)
     kept = [entry(index) for index in range(1, replacing[0].index)]
-    log = loaded(tmp_path).log
+    log = load(tmp_path).log
     assert log.between(1, log.last_index) == (*kept, *replacing)
 
 
 @pytest.mark.parametrize("later", [HardState(3, "n2"), HardState(4), HardState(4, "n1")])
-def test_a_vote_in_a_term_that_was_saved_before_is_saved_as_a_new_term_is(tmp_path: Path, later: HardState) -> None:
+def test_hard_state_alone_is_persisted(tmp_path: Path, later: HardState) -> None:
     with opened(tmp_path) as storage:
         storage.save(HardState(3), ())
         storage.save(later, ())
-    assert loaded(tmp_path).hard_state == later
+    assert load(tmp_path).hard_state == later
 
 
-def test_of_a_save_that_fails_nothing_is_there_afterwards(tmp_path: Path) -> None:
-    filled(tmp_path)
+def test_failed_save_is_rolled_back(tmp_path: Path) -> None:
+    fill(tmp_path)
     with opened(tmp_path) as storage, pytest.raises(sqlite3.Error):
         storage.save(HardState(9), [entry(150, 2), entry(150, 2)])
-    stored = loaded(tmp_path)
+    stored = load(tmp_path)
     assert stored.hard_state == HardState(2, "n2")
     assert stored.log.last_index == 199
 
 
-@pytest.mark.parametrize("count", [1, ROWS_AT_ONCE - 1, ROWS_AT_ONCE, 2 * ROWS_AT_ONCE + 1])
-def test_however_many_entries_are_saved_at_once_they_are_all_loaded_in_order(tmp_path: Path, count: int) -> None:
+@pytest.mark.parametrize("count", [1, MAX_ROWS_PER_INSERT - 1, MAX_ROWS_PER_INSERT, 2 * MAX_ROWS_PER_INSERT + 1])
+def test_any_batch_size_round_trips(tmp_path: Path, count: int) -> None:
     saved = tuple(Entry(index, 1, EntryKind.COMMAND, b"%d" % index) for index in range(1, count + 1))
     with opened(tmp_path) as storage:
         storage.save(HardState(1), saved)
@@ -106,8 +104,8 @@ def foreign(file: Path) -> None:
 
 
 @pytest.mark.parametrize("damage", [truncated, emptied, garbled, foreign])
-def test_a_damaged_file_is_refused_by_name(tmp_path: Path, damage: Callable[[Path], None]) -> None:
-    filled(tmp_path)
+def test_damaged_file_error_names_file(tmp_path: Path, damage: Callable[[Path], None]) -> None:
+    fill(tmp_path)
     damage(tmp_path / FILE)
     with pytest.raises(StorageError, match=str(tmp_path / FILE)):
         Storage(tmp_path, "n1")
@@ -121,8 +119,8 @@ def test_a_damaged_file_is_refused_by_name(tmp_path: Path, damage: Callable[[Pat
         ("UPDATE hard_state SET current_term = 0", "current term is 0"),
     ],
 )
-def test_a_log_that_cannot_be_is_refused(tmp_path: Path, statement: str, reason: str) -> None:
-    filled(tmp_path)
+def test_inconsistent_log_is_rejected(tmp_path: Path, statement: str, reason: str) -> None:
+    fill(tmp_path)
     with contextlib.closing(sqlite3.connect(tmp_path / FILE)) as connection, connection:
         connection.execute(statement)
     with opened(tmp_path) as storage, pytest.raises(StorageError, match=reason):
@@ -130,7 +128,7 @@ def test_a_log_that_cannot_be_is_refused(tmp_path: Path, statement: str, reason:
 
 
 def test_a_folder_of_another_node_is_refused(tmp_path: Path) -> None:
-    filled(tmp_path)
+    fill(tmp_path)
     with pytest.raises(StorageError, match="belongs to node n1, not n2"):
         Storage(tmp_path, "n2")
 
@@ -138,11 +136,11 @@ def test_a_folder_of_another_node_is_refused(tmp_path: Path) -> None:
 def test_two_nodes_cannot_share_a_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     connect = sqlite3.connect
 
-    def impatient(*args: Any, **options: Any) -> sqlite3.Connection:
-        found: sqlite3.Connection = connect(*args, **{**options, "timeout": 0})
-        return found
+    def connect_without_wait(*args: Any, **options: Any) -> sqlite3.Connection:
+        connection: sqlite3.Connection = connect(*args, **{**options, "timeout": 0})
+        return connection
 
-    monkeypatch.setattr("node.disk.storage.sqlite3.connect", impatient)
+    monkeypatch.setattr("node.disk.storage.sqlite3.connect", connect_without_wait)
     with opened(tmp_path) as storage:
         storage.save(HardState(1), [entry(1)])
         with pytest.raises(StorageError, match="in use"):
@@ -156,7 +154,7 @@ def test_a_folder_that_cannot_be_written_is_refused(tmp_path: Path) -> None:
 
 
 def portions() -> Iterator[list[Entry]]:
-    """A log of ever more large entries, a mebibyte at a time; the first is its configuration."""
+    """Yield a configuration entry, then endless 1 MiB batches of entries."""
     yield [Entry(1, 1, EntryKind.CONFIGURATION, CONFIGURATION.encode())]
     for index in itertools.count(2, 8):
         yield [Entry(index + number, 1, EntryKind.COMMAND, bytes(PORTION_BYTES // 8)) for number in range(8)]
@@ -169,7 +167,7 @@ def save_all(storage: Storage, log: Iterable[list[Entry]]) -> None:
 
 @contextlib.contextmanager
 def no_file_larger_than(size: int) -> Iterator[None]:
-    """A write beyond it fails as on a full disk."""
+    """Make writes beyond `size` fail, as on a full disk."""
     before = resource.getrlimit(resource.RLIMIT_FSIZE)
     resource.setrlimit(resource.RLIMIT_FSIZE, (size, before[1]))
     try:
@@ -178,8 +176,8 @@ def no_file_larger_than(size: int) -> Iterator[None]:
         resource.setrlimit(resource.RLIMIT_FSIZE, before)
 
 
-def test_a_database_that_cannot_be_written_fails_a_save_though_the_write_ahead_file_can(tmp_path: Path) -> None:
-    """A checkpoint that SQLite makes within a commit passes over its failure, and is tried again at the next one."""
+def test_checkpoint_failure_fails_save(tmp_path: Path) -> None:
+    """SQLite's automatic checkpoint would swallow the error."""
     log, (database, write_ahead) = portions(), (tmp_path / FILE, tmp_path / WRITE_AHEAD)
     with opened(tmp_path) as storage:
         save_all(storage, itertools.islice(log, 20))
@@ -198,7 +196,7 @@ def save_a_large_one(storage: Storage, index: int) -> None:
     storage.save(None, [Entry(index, 1, EntryKind.COMMAND, bytes(50_000))])
 
 
-def forget_one(storage: Storage, index: int) -> None:
+def compact_one(storage: Storage, index: int) -> None:
     storage.compact(index, at_most=1)
 
 
@@ -206,8 +204,8 @@ def replace_all(storage: Storage, index: int) -> None:
     storage.install(None, Snapshot(SnapshotMeta(index, 1, CONFIGURATION, 1), b"state"), ())
 
 
-@pytest.mark.parametrize("write", [save_one, save_a_large_one, forget_one, replace_all])
-def test_the_write_ahead_file_stays_bounded_whatever_is_written(
+@pytest.mark.parametrize("write", [save_one, save_a_large_one, compact_one, replace_all])
+def test_wal_size_is_bounded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, write: Callable[[Storage, int], None]
 ) -> None:
     bound = 10 * PAGE_BYTES
@@ -221,20 +219,20 @@ def test_the_write_ahead_file_stays_bounded_whatever_is_written(
 
 @pytest.fixture
 def connections(monkeypatch: pytest.MonkeyPatch) -> list[sqlite3.Connection]:
-    """All that are made from now on."""
+    """All sqlite3 connections opened during the test."""
     made: list[sqlite3.Connection] = []
     connect = sqlite3.connect
 
-    def caught(*args: Any, **options: Any) -> sqlite3.Connection:
+    def recording_connect(*args: Any, **options: Any) -> sqlite3.Connection:
         made.append(connect(*args, **options))
         return made[-1]
 
-    monkeypatch.setattr("node.disk.storage.sqlite3.connect", caught)
+    monkeypatch.setattr("node.disk.storage.sqlite3.connect", recording_connect)
     return made
 
 
-def test_a_commit_is_synced_and_makes_no_checkpoint(tmp_path: Path, connections: list[sqlite3.Connection]) -> None:
-    """Whatever the defaults of the SQLite at hand, and of a system whose fsync does not reach the disk."""
+def test_durability_pragmas_are_set(tmp_path: Path, connections: list[sqlite3.Connection]) -> None:
+    """SQLite's defaults vary by build, and on some systems a plain fsync does not reach the disk."""
     expected = {
         "journal_mode": "wal",
         "locking_mode": "exclusive",
@@ -251,8 +249,8 @@ def save_both(storage: Storage, index: int) -> None:
     storage.save(HardState(2, "n1"), [entry(index, 2), entry(index + 1, 2)])
 
 
-@pytest.mark.parametrize("write", [save_both, save_one, forget_one, replace_all])
-def test_what_belongs_together_is_one_transaction_and_a_checkpoint_comes_after_it(
+@pytest.mark.parametrize("write", [save_both, save_one, compact_one, replace_all])
+def test_each_write_is_one_transaction_followed_by_checkpoint(
     tmp_path: Path,
     connections: list[sqlite3.Connection],
     monkeypatch: pytest.MonkeyPatch,
@@ -269,33 +267,32 @@ def test_what_belongs_together_is_one_transaction_and_a_checkpoint_comes_after_i
     assert set(changes[1:-2]) <= {"UPDATE", "DELETE", "INSERT"}
 
 
-def test_a_new_database_is_synced_before_it_gets_its_name_and_its_folder_afterwards(
+def test_new_database_is_fsynced_before_rename_and_folder_after(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Half made under its name it would be taken for damage, and the node would never start."""
+    """A partial file under the final name would count as damage and prevent every start."""
     file, fsync, synced = tmp_path / FILE, os.fsync, list[tuple[int, bool]]()
 
-    def noted(handle: int) -> None:
+    def recording_fsync(handle: int) -> None:
         fsync(handle)
         synced.append((os.fstat(handle).st_ino, file.exists()))
 
-    monkeypatch.setattr("node.disk.storage.os.fsync", noted)
+    monkeypatch.setattr("node.disk.storage.os.fsync", recording_fsync)
     with opened(tmp_path):
         assert synced == [(file.stat().st_ino, False), (tmp_path.stat().st_ino, True)]
 
 
 @pytest.mark.parametrize("pragma", ["application_id = 7", "user_version = 7"])
 def test_a_database_of_another_program_or_version_is_refused(tmp_path: Path, pragma: str) -> None:
-    filled(tmp_path)
+    fill(tmp_path)
     with contextlib.closing(sqlite3.connect(tmp_path / FILE)) as connection:
         connection.execute(f"PRAGMA {pragma}")
     with pytest.raises(StorageError, match="not a database of this version of the node"):
         Storage(tmp_path, "n1")
 
 
-def test_a_page_that_is_damaged_though_the_file_is_a_database_is_refused(tmp_path: Path) -> None:
-    """One that no read would have touched until the entries on it are asked for."""
-    filled(tmp_path)
+def test_damaged_page_is_detected_on_open(tmp_path: Path) -> None:
+    fill(tmp_path)
     database = tmp_path / FILE
     data = bytearray(database.read_bytes())
     page = len(data) // PAGE_BYTES // 2 * PAGE_BYTES

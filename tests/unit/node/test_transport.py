@@ -1,4 +1,4 @@
-"""Senders against a peer that comes, goes, and stands behind a proxy that accepts and closes."""
+"""The transport, against peers that restart, stall or sit behind a proxy."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ from bench.live.ports import Ports
 from bench.live.waiting import wait_until
 from node import wire
 from node.config import Address, TransportLimits
-from node.dialling import resolved
+from node.dialling import resolve_host
 from node.raft import AppendEntries, Entry, EntryKind, PreVote
 from node.raft.messages import AnyMessage
-from node.transport import AT_ONCE_S, BATCH_BYTES, Transport
+from node.transport import BATCH_BYTES, IMMEDIATE_CLOSE_S, Transport
 
 WAIT_S = 20.0
 SETTLED_S = 0.3
-USUAL = TransportLimits()
-ANSWER = b"HTTP/1.1 202 Accepted\r\nContent-Length: 0\r\n\r\n"
+DEFAULT_LIMITS = TransportLimits()
+RESPONSE = b"HTTP/1.1 202 Accepted\r\nContent-Length: 0\r\n\r\n"
 
 
 def envelope(messages: Sequence[AnyMessage]) -> wire.Envelope:
@@ -37,22 +37,22 @@ def envelope(messages: Sequence[AnyMessage]) -> wire.Envelope:
 MESSAGE = PreVote(sender="n1", recipient="n2", term=1, next_term=2, last_log_index=0, last_log_term=0)
 
 
-def unheeded(peer: str) -> None:
-    """For who is not interested in connections that end."""
+def ignore(peer: str) -> None:
+    """Ignore a transport callback."""
 
 
 @pytest.fixture
 def address() -> Iterator[Address]:
-    """Held, and not listened on: who connects is refused."""
+    """A reserved address that refuses connections."""
     ports = Ports()
     yield Address(*ports.first_free(24500))
     ports.close()
 
 
 class Peer:
-    """Hints about the peer, and a sender that speaks to it."""
+    """A transport to n2 that records hints and losses."""
 
-    def __init__(self, address: Address, *, settled_s: float, limits: TransportLimits = USUAL) -> None:
+    def __init__(self, address: Address, *, settled_s: float, limits: TransportLimits = DEFAULT_LIMITS) -> None:
         self.hints: queue.Queue[str] = queue.Queue()
         self.losses: queue.Queue[str] = queue.Queue()
         self.address = str(address)
@@ -68,7 +68,7 @@ class Peer:
         self.transport.send(MESSAGE, self.address)
 
     def keep_sending(self, seconds: float) -> int:
-        """Returns how many messages these were."""
+        """Send for `seconds` and return the number of messages."""
         ends_s, sent = time.monotonic() + seconds, 0
         while time.monotonic() < ends_s:
             self.send()
@@ -89,22 +89,22 @@ def listening(address: Address) -> socket.socket:
     return listener
 
 
-def read_request(connection: socket.socket, *, answer: bytes = ANSWER) -> None:
+def read_request(connection: socket.socket, *, response: bytes = RESPONSE) -> None:
     connection.settimeout(WAIT_S)
     assert connection.recv(65536).startswith(f"POST {wire.PATH} ".encode())
-    connection.sendall(answer)
+    connection.sendall(response)
 
 
-class Speak(Protocol):
-    def __call__(self, address: Address, *, settled_s: float, limits: TransportLimits = USUAL) -> Peer: ...
+class MakePeer(Protocol):
+    def __call__(self, address: Address, *, settled_s: float, limits: TransportLimits = DEFAULT_LIMITS) -> Peer: ...
 
 
 @pytest.fixture
-def speak() -> Iterator[Speak]:
-    """Makes a peer that is spoken to until the test ends, and not into the next one, which has the same port."""
+def make_peer() -> Iterator[MakePeer]:
+    """A factory for `Peer`s. They are closed after the test, because the next test reuses the port."""
     peers = []
 
-    def begin(address: Address, *, settled_s: float, limits: TransportLimits = USUAL) -> Peer:
+    def begin(address: Address, *, settled_s: float, limits: TransportLimits = DEFAULT_LIMITS) -> Peer:
         peers.append(Peer(address, settled_s=settled_s, limits=limits))
         return peers[-1]
 
@@ -114,15 +114,15 @@ def speak() -> Iterator[Speak]:
 
 
 @pytest.fixture
-def elsewhere() -> Iterator[Address]:
-    """Another such address."""
+def other_address() -> Iterator[Address]:
+    """A second reserved address."""
     ports = Ports()
     yield Address(*ports.first_free(24600))
     ports.close()
 
 
 class Spy(logging.Handler):
-    """Waits for a line of the log."""
+    """A log handler that waits for a given text."""
 
     def __init__(self, text: str) -> None:
         super().__init__()
@@ -138,26 +138,24 @@ class Spy(logging.Handler):
 
 
 @contextmanager
-def listened_for(text: str) -> Iterator[Spy]:
-    logger, told = logging.getLogger("node.transport"), Spy(text)
+def spy_on_log(text: str) -> Iterator[Spy]:
+    logger, spy = logging.getLogger("node.transport"), Spy(text)
     before = logger.level
     logger.setLevel(logging.DEBUG)
-    logger.addHandler(told)
-    yield told
-    logger.removeHandler(told)
+    logger.addHandler(spy)
+    yield spy
+    logger.removeHandler(spy)
     logger.setLevel(before)
 
 
 @pytest.fixture
 def refused() -> Iterator[Spy]:
-    with listened_for("refuses connections") as told:
-        yield told
+    with spy_on_log("refuses connections") as spy:
+        yield spy
 
 
-def test_a_peer_that_refused_and_is_there_again_is_told_without_another_message(
-    address: Address, refused: Spy, speak: Speak
-) -> None:
-    peer = speak(address, settled_s=0.0)
+def test_returning_peer_gives_hint_without_new_message(address: Address, refused: Spy, make_peer: MakePeer) -> None:
+    peer = make_peer(address, settled_s=0.0)
     peer.send()
     refused.wait()
     with listening(address) as listener:
@@ -168,8 +166,8 @@ def test_a_peer_that_refused_and_is_there_again_is_told_without_another_message(
             read_request(connection)
 
 
-def test_a_connection_that_lived_and_ends_is_a_hint(address: Address, speak: Speak) -> None:
-    peer = speak(address, settled_s=0.0)
+def test_end_of_stable_connection_gives_hint(address: Address, make_peer: MakePeer) -> None:
+    peer = make_peer(address, settled_s=0.0)
     with listening(address) as listener:
         peer.send()
         connection, _ = listener.accept()
@@ -182,31 +180,30 @@ def test_a_connection_that_lived_and_ends_is_a_hint(address: Address, speak: Spe
             read_request(again)
 
 
-def test_the_end_of_the_connection_after_one_that_lived_is_a_hint_too(address: Address, speak: Speak) -> None:
-    """Healing may end it as well, and with it goes what was said on the strength of the first hint."""
-    peer = speak(address, settled_s=SETTLED_S)
+def test_end_of_next_connection_gives_hint_too(address: Address, make_peer: MakePeer) -> None:
+    """Healing may end that connection too, losing the message prompted by the first hint."""
+    peer = make_peer(address, settled_s=SETTLED_S)
     with listening(address) as listener:
         peer.send()
-        with listener.accept()[0] as lived:
-            read_request(lived)
-            assert select.select([lived], [], [], 1.1 * SETTLED_S) == ([], [], [])
+        with listener.accept()[0] as stable:
+            read_request(stable)
+            assert select.select([stable], [], [], 1.1 * SETTLED_S) == ([], [], [])
         peer.wait_for_hint()
         peer.send()
         listener.accept()[0].close()
         peer.wait_for_hint()
 
 
-def test_what_a_hint_makes_the_core_say_is_not_dropped_with_what_waited(address: Address, speak: Speak) -> None:
-    """Found by measuring: the sender, which was keeping its distance when a blackhole was healed, woke after the
-    leader had answered the hint, and dropped the answer. The follower heard of its leader with the next heartbeat."""
-    peer, said = speak(address, settled_s=0.0), msgspec.structs.replace(MESSAGE, term=77)
-    peer.on_hint = lambda: peer.transport.send(said, peer.address)
+def test_message_prompted_by_hint_is_not_dropped(address: Address, make_peer: MakePeer) -> None:
+    """Regression: a paced sender woke after the hint and dropped the new message along with the stale ones."""
+    peer, message = make_peer(address, settled_s=0.0), msgspec.structs.replace(MESSAGE, term=77)
+    peer.on_hint = lambda: peer.transport.send(message, peer.address)
     with listening(address) as listener:
         peer.send()
         connection, _ = listener.accept()
         with connection:
             assert select.select([connection], [], [], WAIT_S)[0]
-            # Unanswered for so long that the sender waits with one in hand.
+            # Withhold responses until pacing makes the sender hold a message back.
             peer.keep_sending(0.5)
         with listener.accept()[0] as again:
             again.settimeout(WAIT_S)
@@ -215,66 +212,62 @@ def test_what_a_hint_makes_the_core_say_is_not_dropped_with_what_waited(address:
                 data = again.recv(65536)
                 assert data, "the connection ended without it"
                 arrived += data
-            assert arrived.count(b'"term":1,') <= 1, "what waited is out of date; one was in the sender's hand"
+            assert arrived.count(b'"term":1,') <= 1, "only the held message may survive"
 
 
-def test_a_peer_of_which_nothing_is_heard_on_a_new_connection_is_lost(address: Address, speak: Speak) -> None:
+def test_immediate_close_reports_peer_lost(address: Address, make_peer: MakePeer) -> None:
     """A proxy accepts for a dead peer, and ends the connection at once."""
-    peer = speak(address, settled_s=WAIT_S)
+    peer = make_peer(address, settled_s=WAIT_S)
     with listening(address) as listener:
         peer.send()
         listener.accept()[0].close()
         assert peer.losses.get(timeout=WAIT_S) == "n2"
 
 
-def test_a_peer_that_stays_lost_is_not_looked_for_in_a_loop(
-    address: Address, speak: Speak, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """With each loss the core says something to the peer. A proxy before a dead one was dialled 190 times a second."""
+def test_lost_reports_are_rate_limited(address: Address, make_peer: MakePeer, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Regression: each report prompts a message, so a dead peer's proxy was dialled 190 times a second."""
     monkeypatch.setattr("node.transport.LOST_AGAIN_S", WAIT_S)
-    monkeypatch.setattr("node.transport.AT_ONCE_S", WAIT_S)
-    peer = speak(address, settled_s=WAIT_S)
+    monkeypatch.setattr("node.transport.IMMEDIATE_CLOSE_S", WAIT_S)
+    peer = make_peer(address, settled_s=WAIT_S)
     with listening(address) as listener:
         listener.settimeout(0.05)
-        answers = [b"", b"", b"", ANSWER, b""]
-        while answers:
+        responses = [b"", b"", b"", RESPONSE, b""]
+        while responses:
             peer.send()
             with suppress(TimeoutError), listener.accept()[0] as connection:
-                read_request(connection, answer=answers.pop(0))
+                read_request(connection, response=responses.pop(0))
         assert [peer.losses.get(timeout=WAIT_S) for _ in range(2)] == ["n2", "n2"]
     assert peer.losses.empty()
 
 
-def test_a_peer_that_refuses_is_lost(address: Address, speak: Speak) -> None:
-    peer = speak(address, settled_s=WAIT_S)
+def test_refused_connection_reports_peer_lost(address: Address, make_peer: MakePeer) -> None:
+    peer = make_peer(address, settled_s=WAIT_S)
     peer.send()
     assert peer.losses.get(timeout=WAIT_S) == "n2"
 
 
-def test_a_peer_that_goes_on_refusing_is_lost_again(address: Address, speak: Speak) -> None:
-    """Its node may lead by then, and has to know whom it cannot reach."""
-    peer = speak(address, settled_s=WAIT_S)
+def test_continued_refusal_repeats_lost_report(address: Address, make_peer: MakePeer) -> None:
+    """The node may have become leader since the first report."""
+    peer = make_peer(address, settled_s=WAIT_S)
     peer.send()
     assert [peer.losses.get(timeout=WAIT_S) for _ in range(2)] == ["n2", "n2"]
 
 
-def test_a_peer_whose_connection_was_swallowed_for_a_while_is_not_lost_when_that_is_over(
-    address: Address, speak: Speak
-) -> None:
-    """Healing a blackhole ends the connections that it has swallowed, and the peer may live."""
-    peer = speak(address, settled_s=0.0)
+def test_healed_blackhole_does_not_report_peer_lost(address: Address, make_peer: MakePeer) -> None:
+    """Healing a blackhole closes its connections even though the peer may be alive."""
+    peer = make_peer(address, settled_s=0.0)
     with listening(address) as listener:
         peer.send()
         with listener.accept()[0] as swallowed:
-            read_request(swallowed, answer=b"")
-            assert select.select([swallowed], [], [], 1.5 * AT_ONCE_S) == ([], [], [])
+            read_request(swallowed, response=b"")
+            assert select.select([swallowed], [], [], 1.5 * IMMEDIATE_CLOSE_S) == ([], [], [])
         peer.wait_for_hint()
     assert peer.losses.empty()
 
 
-def test_a_proxy_before_a_dead_peer_gives_no_hint_and_is_not_dialled_in_a_loop(address: Address, speak: Speak) -> None:
-    """It accepts and closes at once: a connection for a message at most, and nobody says that anything came back."""
-    peer = speak(address, settled_s=WAIT_S)
+def test_dead_peers_proxy_causes_no_hint_or_dial_loop(address: Address, make_peer: MakePeer) -> None:
+    """The proxy accepts and closes at once. Each message may open at most one connection."""
+    peer = make_peer(address, settled_s=WAIT_S)
     with listening(address) as listener:
         listener.settimeout(0.05)
         closed = 0
@@ -316,31 +309,28 @@ def entry_of(size: int) -> AppendEntries:
 
 
 def read_body(connection: socket.socket, stream: BinaryIO) -> bytes:
-    """The body of a whole request, which is then answered."""
+    """Read one request, respond, and return its body."""
     length = 0
     while (line := stream.readline().strip()) != b"":
         name, _, value = line.partition(b": ")
         length = int(value) if name == b"Content-Length" else length
     body = stream.read(length)
-    connection.sendall(ANSWER)
+    connection.sendall(RESPONSE)
     return body
 
 
-def test_an_entry_larger_than_the_bound_of_what_is_unanswered_leaves_all_the_same(
-    address: Address, speak: Speak
-) -> None:
-    """Dropped, it would never be anywhere but in its leader's log, and keep every heartbeat that carries it at home."""
-    peer = speak(address, settled_s=0.0)
+def test_entry_larger_than_in_flight_limit_is_sent(address: Address, make_peer: MakePeer) -> None:
+    """Otherwise it could never be replicated, and would block every heartbeat that carries it."""
+    peer = make_peer(address, settled_s=0.0)
     with listening(address) as listener:
-        peer.transport.send(entry_of(2 * USUAL.unanswered_bytes), peer.address)
+        peer.transport.send(entry_of(2 * DEFAULT_LIMITS.unanswered_bytes), peer.address)
         connection, _ = listener.accept()
         with connection, connection.makefile("rb") as stream:
             assert len(wire.decode(read_body(connection, stream)).messages) == 1
 
 
-def test_what_gathered_meanwhile_leaves_in_requests_of_bounded_size(address: Address, speak: Speak) -> None:
-    """As one request it would be larger than what may be unanswered."""
-    peer = speak(address, settled_s=0.0)
+def test_backlog_is_split_into_bounded_batches(address: Address, make_peer: MakePeer) -> None:
+    peer = make_peer(address, settled_s=0.0)
     arrived: list[int] = []
     with listening(address) as listener:
         for _ in range(40):
@@ -349,13 +339,13 @@ def test_what_gathered_meanwhile_leaves_in_requests_of_bounded_size(address: Add
         with connection, connection.makefile("rb") as stream:
             while sum(arrived) < 40:
                 body = read_body(connection, stream)
-                assert len(body) <= USUAL.unanswered_bytes
+                assert len(body) <= DEFAULT_LIMITS.unanswered_bytes
                 arrived.append(len(wire.decode(body).messages))
 
 
-def test_a_peer_that_answers_nothing_is_sent_ever_rarer_requests(address: Address, speak: Speak) -> None:
-    """What a cut holds back arrives when it heals, request by request."""
-    peer = speak(address, settled_s=0.0)
+def test_requests_to_silent_peer_slow_down(address: Address, make_peer: MakePeer) -> None:
+    """All requests held by a partition arrive together when it heals."""
+    peer = make_peer(address, settled_s=0.0)
     with listening(address) as listener:
         peer.send()
         with listener.accept()[0] as connection:
@@ -366,12 +356,12 @@ def test_a_peer_that_answers_nothing_is_sent_ever_rarer_requests(address: Addres
     assert 1 < requests < 100
 
 
-def test_a_peer_is_asked_for_by_the_address_that_it_gave_whatever_is_dialled(address: Address) -> None:
-    """It knows its own names, and not that of a link or a relay on the way."""
-    meant = "n2.example:7002"
-    transport = Transport(envelope, unheeded, unheeded, dial={meant: address}, settled_s=1)
+def test_host_header_is_advertised_address(address: Address) -> None:
+    """The peer accepts its own names, not those of a link or relay."""
+    advertised = "n2.example:7002"
+    transport = Transport(envelope, ignore, ignore, dial={advertised: address}, settled_s=1)
     with listening(address) as listener:
-        transport.send(MESSAGE, meant)
+        transport.send(MESSAGE, advertised)
         with listener.accept()[0] as connection:
             assert b"\r\nHost: n2.example:7002\r\n" in connection.recv(65536)
         transport.close()
@@ -381,9 +371,8 @@ def to(peer: str) -> PreVote:
     return msgspec.structs.replace(MESSAGE, recipient=peer)
 
 
-def test_what_is_written_counts_for_what_was_dialled_and_not_for_who_was_meant(address: Address) -> None:
-    """Several spellings of one place are one place."""
-    transport = Transport(envelope, unheeded, unheeded, dial={"127.0.0.1:7301": address}, settled_s=1)
+def test_messages_are_counted_by_dialled_address(address: Address) -> None:
+    transport = Transport(envelope, ignore, ignore, dial={"127.0.0.1:7301": address}, settled_s=1)
     with listening(address) as listener:
         for spelling in ("127.0.0.1:7301", "localhost:7301", "127.0.0.44:7301"):
             transport.send(MESSAGE, spelling)
@@ -393,11 +382,9 @@ def test_what_is_written_counts_for_what_was_dialled_and_not_for_who_was_meant(a
         transport.close()
 
 
-def test_what_is_refused_counts_for_who_refused_it_and_so_does_what_comes_meanwhile(
-    address: Address, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("node.transport.SPEAKING_S", 60.0)
-    transport = Transport(envelope, unheeded, unheeded, dial={}, settled_s=1)
+def test_refused_messages_are_counted(address: Address, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.transport.RETRY_WINDOW_S", 60.0)
+    transport = Transport(envelope, ignore, ignore, dial={}, settled_s=1)
     try:
         transport.send(to("n2"), str(address))
         wait_until(lambda: transport.messages_sent() == {str(address): 1}, "the first")
@@ -407,9 +394,9 @@ def test_what_is_refused_counts_for_who_refused_it_and_so_does_what_comes_meanwh
         transport.close()
 
 
-def test_of_what_leaves_in_one_request_every_message_counts(address: Address, speak: Speak) -> None:
-    """One request at a time is unanswered, so the others gather meanwhile."""
-    peer = speak(address, settled_s=0.0, limits=TransportLimits(unanswered_bytes=1))
+def test_every_message_in_batch_is_counted(address: Address, make_peer: MakePeer) -> None:
+    """Only one request may be in flight, which forces batching."""
+    peer = make_peer(address, settled_s=0.0, limits=TransportLimits(unanswered_bytes=1))
     with listening(address) as listener:
         for _ in range(20):
             peer.send()
@@ -423,9 +410,9 @@ def test_of_what_leaves_in_one_request_every_message_counts(address: Address, sp
             wait_until(all_count, "all are counted", WAIT_S)
 
 
-def test_what_only_waits_is_not_sent(address: Address, speak: Speak) -> None:
-    """It is the second that waits: nothing of the first, which is larger than the bound, was answered."""
-    peer = speak(address, settled_s=0.0, limits=TransportLimits(unanswered_bytes=1))
+def test_queued_message_is_not_counted(address: Address, make_peer: MakePeer) -> None:
+    """The first message exceeds the in-flight limit, so the second must wait."""
+    peer = make_peer(address, settled_s=0.0, limits=TransportLimits(unanswered_bytes=1))
     with listening(address) as listener:
         peer.send()
         with listener.accept()[0] as connection:
@@ -436,32 +423,32 @@ def test_what_only_waits_is_not_sent(address: Address, speak: Speak) -> None:
             assert peer.transport.messages_sent() == {str(address): 1}
 
 
-def test_a_peer_to_which_the_map_has_no_way_is_not_dialled_nor_counted_and_that_is_said_once(
-    address: Address, elsewhere: Address, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+def test_peer_without_route_is_skipped_with_one_warning(
+    address: Address, other_address: Address, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     looked_up: list[str] = []
 
-    def noted(host: str) -> frozenset[str]:
+    def recording_resolve(host: str) -> frozenset[str]:
         looked_up.append(host)
-        return resolved(host)
+        return resolve_host(host)
 
     def looked_up_thrice() -> bool:
-        transport.send(to("n3"), f"localhost:{elsewhere.port}")
+        transport.send(to("n3"), f"localhost:{other_address.port}")
         return len(looked_up) >= 3
 
-    monkeypatch.setattr("node.transport.resolved", noted)
-    transport = Transport(envelope, unheeded, unheeded, dial={"127.0.0.1:7301": address}, settled_s=1)
-    with listening(elsewhere) as past, listening(address) as listener:
-        wait_until(looked_up_thrice, "a way is looked for again")
+    monkeypatch.setattr("node.transport.resolve_host", recording_resolve)
+    transport = Transport(envelope, ignore, ignore, dial={"127.0.0.1:7301": address}, settled_s=1)
+    with listening(other_address) as past, listening(address) as listener:
+        wait_until(looked_up_thrice, "the lookup is repeated")
         transport.send(to("n2"), "127.0.0.1:7301")
         with listener.accept()[0] as connection:
             read_request(connection)
-        wait_until(lambda: transport.messages_sent() == {str(address): 1}, "what has a way is sent")
+        wait_until(lambda: transport.messages_sent() == {str(address): 1}, "the routable message is sent")
         assert select.select([past], [], [], 0.05) == ([], [], [])
         transport.close()
-    (said,) = [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
-    where = f"localhost:{elsewhere.port}"
-    assert said == f"n3 is not dialled: KONSUL_RAFT_DIAL has no way to {where}"
+    (message,) = [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
+    where = f"localhost:{other_address.port}"
+    assert message == f"n3 is not dialled: KONSUL_RAFT_DIAL has no route to {where}"
 
 
 def ended(connection: socket.socket) -> bool:
@@ -476,11 +463,11 @@ def is_silent(connection: socket.socket) -> bool:
     return select.select([connection], [], [], 0.05) == ([], [], [])
 
 
-def test_a_member_that_moved_is_spoken_to_where_it_is_now_and_no_more_where_it_was(
-    address: Address, elsewhere: Address, speak: Speak
+def test_moved_peer_is_reached_only_at_new_address(
+    address: Address, other_address: Address, make_peer: MakePeer
 ) -> None:
-    peer, n3 = speak(address, settled_s=0.0), msgspec.structs.replace(MESSAGE, recipient="n3")
-    with listening(address) as before, listening(elsewhere) as now:
+    peer, n3 = make_peer(address, settled_s=0.0), msgspec.structs.replace(MESSAGE, recipient="n3")
+    with listening(address) as before, listening(other_address) as now:
         peer.send()
         connection, _ = before.accept()
         peer.transport.send(n3, str(address))
@@ -488,7 +475,7 @@ def test_a_member_that_moved_is_spoken_to_where_it_is_now_and_no_more_where_it_w
         with connection, other:
             read_request(connection)
             read_request(other)
-            peer.transport.send(MESSAGE, str(elsewhere))
+            peer.transport.send(MESSAGE, str(other_address))
             with now.accept()[0] as moved:
                 read_request(moved)
             assert ended(connection)
@@ -496,7 +483,7 @@ def test_a_member_that_moved_is_spoken_to_where_it_is_now_and_no_more_where_it_w
             read_request(other)
 
 
-def test_who_closes_a_connection_itself_takes_no_hint_from_its_end(address: Address) -> None:
+def test_local_close_gives_no_hint(address: Address) -> None:
     before = set(threading.enumerate())
     peer = Peer(address, settled_s=0.0)
     with listening(address) as listener:
@@ -510,15 +497,14 @@ def test_who_closes_a_connection_itself_takes_no_hint_from_its_end(address: Addr
     assert peer.hints.empty()
 
 
-def test_who_is_closed_while_it_waits_its_turn_dials_nobody_any_more(address: Address) -> None:
-    """It woke because its connection was closed, and took that for one that had broken. What it had in hand went to
-    where a member had moved away from, or came from a node that had stopped."""
+def test_close_during_pacing_does_not_reconnect(address: Address) -> None:
+    """Regression: the sender mistook the close for a broken connection, reconnected and sent its held message."""
     before = set(threading.enumerate())
     peer = Peer(address, settled_s=0.0)
     with listening(address) as listener:
         peer.send()
         with listener.accept()[0]:
-            # Unanswered for so long that the sender waits with one in hand.
+            # Withhold responses until pacing makes the sender hold a message back.
             peer.keep_sending(0.2)
             started = set(threading.enumerate()) - before
             peer.transport.close()
@@ -527,14 +513,14 @@ def test_who_is_closed_while_it_waits_its_turn_dials_nobody_any_more(address: Ad
         assert is_silent(listener)
 
 
-@pytest.mark.parametrize("limits", [USUAL, TransportLimits(waiting_messages=1)])
-def test_what_finds_the_queue_full_is_dropped(
-    address: Address, refused: Spy, speak: Speak, limits: TransportLimits
+@pytest.mark.parametrize("limits", [DEFAULT_LIMITS, TransportLimits(waiting_messages=1)])
+def test_full_queue_drops_messages(
+    address: Address, refused: Spy, make_peer: MakePeer, limits: TransportLimits
 ) -> None:
-    peer = speak(address, settled_s=0.0, limits=limits)
+    peer = make_peer(address, settled_s=0.0, limits=limits)
     peer.send()
     refused.wait()
-    with listened_for("queue to n2 is full") as full:
+    with spy_on_log("queue to n2 is full") as full:
         for _ in range(limits.waiting_messages + 1):
             peer.send()
         full.wait()
@@ -548,11 +534,8 @@ def terms_in(connection: socket.socket) -> set[int]:
         return {message.term for message in wire.decode(read_body(connection, stream)).messages}
 
 
-def test_what_waited_for_a_peer_that_refused_is_not_sent_to_it_when_it_is_back(
-    address: Address, refused: Spy, speak: Speak
-) -> None:
-    """It is out of date, and the core says something new as soon as it is hinted to."""
-    peer = speak(address, settled_s=0.0)
+def test_stale_messages_are_dropped_when_peer_returns(address: Address, refused: Spy, make_peer: MakePeer) -> None:
+    peer = make_peer(address, settled_s=0.0)
     peer.send()
     refused.wait()
     peer.transport.send(OLD, peer.address)
@@ -563,76 +546,76 @@ def test_what_waited_for_a_peer_that_refused_is_not_sent_to_it_when_it_is_back(
             assert terms_in(connection) == {NEW.term}
 
 
-class Road:
-    """In the place of dialling: whoever dials is held until it is known that there is no way, and then told so."""
+class FailingDialler:
+    """A fake dialler that blocks until `released` and then fails. Later calls connect normally."""
 
     def __init__(self) -> None:
         self.dialled = threading.Event()
-        self.known = threading.Event()
+        self.released = threading.Event()
         self._dial = socket.create_connection
 
     def dial(self, *args: Any, **options: Any) -> socket.socket:
-        if self.known.is_set():
+        if self.released.is_set():
             return self._dial(*args, **options)
         self.dialled.set()
-        assert self.known.wait(WAIT_S)
+        assert self.released.wait(WAIT_S)
         raise OSError("no route to host")
 
 
 @pytest.fixture
-def road(monkeypatch: pytest.MonkeyPatch) -> Road:
-    found = Road()
-    monkeypatch.setattr("node.transport.socket.create_connection", found.dial)
-    return found
+def dialler(monkeypatch: pytest.MonkeyPatch) -> FailingDialler:
+    dialler = FailingDialler()
+    monkeypatch.setattr("node.transport.socket.create_connection", dialler.dial)
+    return dialler
 
 
-def test_what_waited_for_a_peer_to_which_there_was_no_way_is_not_sent_later(
-    address: Address, speak: Speak, road: Road
+def test_messages_queued_during_failed_dial_are_dropped(
+    address: Address, make_peer: MakePeer, dialler: FailingDialler
 ) -> None:
-    peer = speak(address, settled_s=0.0)
+    peer = make_peer(address, settled_s=0.0)
     peer.send()
-    assert road.dialled.wait(WAIT_S)
+    assert dialler.dialled.wait(WAIT_S)
     peer.transport.send(OLD, peer.address)
     with listening(address) as listener:
-        road.known.set()
+        dialler.released.set()
         while is_silent(listener):
-            # This one may wait, too, when it turns out that there was no way.
+            # Repeat, because the failed dial may drop this message too.
             peer.transport.send(NEW, peer.address)
         with listener.accept()[0] as connection:
             assert terms_in(connection) == {NEW.term}
 
 
-def test_who_is_closed_while_it_dials_ends(address: Address, road: Road) -> None:
+def test_close_during_dial_ends_sender(address: Address, dialler: FailingDialler) -> None:
     before = set(threading.enumerate())
     peer = Peer(address, settled_s=0.0)
     peer.send()
     (sender,) = set(threading.enumerate()) - before
-    assert road.dialled.wait(WAIT_S)
+    assert dialler.dialled.wait(WAIT_S)
     peer.transport.close()
-    road.known.set()
+    dialler.released.set()
     sender.join(WAIT_S)
     assert not sender.is_alive()
 
 
-def test_a_request_is_as_long_as_it_says_in_bytes(address: Address) -> None:
-    """Not in characters: what is too much would be taken for the next request."""
+def test_content_length_counts_bytes(address: Address) -> None:
+    """Counting characters would spill the end of the body into the next request."""
 
-    def far_away(messages: Sequence[AnyMessage]) -> wire.Envelope:
+    def non_ascii_envelope(messages: Sequence[AnyMessage]) -> wire.Envelope:
         return msgspec.structs.replace(envelope(messages), cluster_id="Zürich, Köln")
 
-    transport = Transport(far_away, unheeded, unheeded, dial={}, settled_s=1)
+    transport = Transport(non_ascii_envelope, ignore, ignore, dial={}, settled_s=1)
     with listening(address) as listener:
         transport.send(MESSAGE, str(address))
         with listener.accept()[0] as connection, connection.makefile("rb") as stream:
-            assert wire.decode(read_body(connection, stream)) == far_away([MESSAGE])
+            assert wire.decode(read_body(connection, stream)) == non_ascii_envelope([MESSAGE])
             transport.send(MESSAGE, str(address))
-            assert wire.decode(read_body(connection, stream)) == far_away([MESSAGE])
+            assert wire.decode(read_body(connection, stream)) == non_ascii_envelope([MESSAGE])
     transport.close()
 
 
-@pytest.mark.parametrize("limits", [USUAL, TransportLimits(unanswered_bytes=2 * BATCH_BYTES)])
-def test_no_more_is_unanswered_than_the_bound_says(address: Address, speak: Speak, limits: TransportLimits) -> None:
-    peer = speak(address, settled_s=0.0, limits=limits)
+@pytest.mark.parametrize("limits", [DEFAULT_LIMITS, TransportLimits(unanswered_bytes=2 * BATCH_BYTES)])
+def test_in_flight_bytes_are_bounded(address: Address, make_peer: MakePeer, limits: TransportLimits) -> None:
+    peer = make_peer(address, settled_s=0.0, limits=limits)
     with listening(address) as listener:
         for _ in range(2):
             peer.transport.send(entry_of(limits.unanswered_bytes // 2), peer.address)
@@ -645,15 +628,13 @@ def test_no_more_is_unanswered_than_the_bound_says(address: Address, speak: Spea
             assert head.startswith(b"POST ")
             assert length > limits.unanswered_bytes // 2
             assert is_silent(connection)
-            connection.sendall(ANSWER)
+            connection.sendall(RESPONSE)
             assert len(wire.decode(read_body(connection, stream)).messages) == 1
 
 
-def test_a_peer_that_has_not_answered_for_long_is_connected_to_anew(
-    address: Address, speak: Speak, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_stalled_connection_is_replaced(address: Address, make_peer: MakePeer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.transport.RESPONSE_TIMEOUT_S", 0.0)
-    peer = speak(address, settled_s=WAIT_S)
+    peer = make_peer(address, settled_s=WAIT_S)
     with listening(address) as listener:
         peer.send()
         with listener.accept()[0] as stuck:
@@ -661,16 +642,16 @@ def test_a_peer_that_has_not_answered_for_long_is_connected_to_anew(
             peer.send()
             assert ended(stuck)
         while is_silent(listener):
-            # What waits when a connection ends is dropped with it.
+            # Repeat, because queued messages are dropped when the connection ends.
             peer.send()
         listener.accept()[0].close()
 
 
-def test_a_peer_that_refuses_is_not_dialled_any_more_when_there_has_been_nothing_to_say_for_a_while(
-    address: Address, refused: Spy, speak: Speak, monkeypatch: pytest.MonkeyPatch
+def test_retries_stop_without_traffic(
+    address: Address, refused: Spy, make_peer: MakePeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.transport.SPEAKING_S", 0.0)
-    peer = speak(address, settled_s=0.0)
+    monkeypatch.setattr("node.transport.RETRY_WINDOW_S", 0.0)
+    peer = make_peer(address, settled_s=0.0)
     peer.send()
     refused.wait()
     with listening(address) as listener:
@@ -681,16 +662,14 @@ def test_a_peer_that_refuses_is_not_dialled_any_more_when_there_has_been_nothing
     assert peer.hints.qsize() <= 1
 
 
-def test_what_a_peer_says_when_it_refuses_a_message_is_logged_and_the_next_one_goes_the_same_way(
-    address: Address, speak: Speak
-) -> None:
-    peer, why = speak(address, settled_s=0.0), b'{"error": "not a member"}'
-    with listening(address) as listener, listened_for("n2 refused a message: " + why.decode()) as told:
+def test_rejection_is_logged_and_connection_reused(address: Address, make_peer: MakePeer) -> None:
+    peer, why = make_peer(address, settled_s=0.0), b'{"error": "not a member"}'
+    with listening(address) as listener, spy_on_log("n2 refused a message: " + why.decode()) as spy:
         peer.send()
         with listener.accept()[0] as connection:
             connection.settimeout(WAIT_S)
             assert connection.recv(65536)
             connection.sendall(b"HTTP/1.1 403 Forbidden\r\ncontent-length: %d\r\n\r\n%s" % (len(why), why))
-            told.wait()
+            spy.wait()
             peer.send()
             read_request(connection)

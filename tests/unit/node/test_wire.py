@@ -15,7 +15,7 @@ ENVELOPE = wire.Envelope(
 )
 
 
-def test_what_is_sent_arrives_as_it_was() -> None:
+def test_envelope_round_trips() -> None:
     entries = (Entry(1, 1, EntryKind.COMMAND, bytes(range(256))), Entry(2, 1, EntryKind.NOOP, b""))
     append = AppendEntries(
         sender="n1",
@@ -32,7 +32,7 @@ def test_what_is_sent_arrives_as_it_was() -> None:
     assert wire.decode(wire.encode(envelope)) == envelope
 
 
-def test_an_envelope_says_where_its_sender_is_reached_by_peers_and_by_clients() -> None:
+def test_origin_has_both_addresses() -> None:
     assert ENVELOPE.origin == Origin("n1", "ours", raft_address="a:7001", http_address="a:8500")
 
 
@@ -46,7 +46,7 @@ def test_an_envelope_says_where_its_sender_is_reached_by_peers_and_by_clients() 
         {"messages": [msgspec.to_builtins(MESSAGE), {"type": "PreVote", "sender": "n1"}]},
     ],
 )
-def test_an_envelope_that_no_node_writes_is_refused(changes: dict[str, Any]) -> None:
+def test_invalid_envelope_is_rejected(changes: dict[str, Any]) -> None:
     body = msgspec.json.encode({**msgspec.to_builtins(ENVELOPE), **changes})
     with pytest.raises(msgspec.MsgspecError):
         wire.decode(body)
