@@ -87,7 +87,7 @@ class CausalRecorder(Observer):
         self.traces: dict[str, list[Record]] = defaultdict(list)
         """Unlike the nodes' own traces, these include the step that violated an invariant."""
         self.messages: dict[int, Sent] = {}
-        """By the identity of the message object, which the simulated network does not copy."""
+        """Sent messages by object identity; the simulated network does not copy them."""
         self._events: list[Event] = []
         self._added: set[Event] = set()
         self._crashes: list[tuple[float, str]] = []
@@ -96,13 +96,13 @@ class CausalRecorder(Observer):
         self._ever_saved: set[tuple[str, int, int]] = set()
         """Node, index and term."""
         self._processed: Counter[int] = Counter()
-        """By message; a link can deliver one twice."""
+        """Processing counts by message; a link can deliver a message twice."""
         self._match_indexes: Counter[tuple[str, str, int]] = Counter()
-        """By leader, follower and term."""
+        """Keyed by leader, follower and term."""
         self._write_indexes: dict[tuple[str, int], int] = {}
-        """By client and sequence number."""
+        """Keyed by client and sequence number."""
         self._states: dict[int, dict[str, tuple[int, bytes]]] = defaultdict(dict)
-        """By index and node, the term of the applied entry and the digest after it."""
+        """The term of each applied entry and the digest after it, by index and node."""
         self._divergence: Event | None = None
         self._applied: dict[str, list[tuple[float, int]]] = defaultdict(list)
         """Each node's applied index over time."""

@@ -1,4 +1,4 @@
-"""Clients at work in virtual time."""
+"""Workload clients in virtual time."""
 
 from __future__ import annotations
 
@@ -11,8 +11,7 @@ from bench.simulated.world import VirtualWorld
 
 
 class SimulatedWorkers:
-    """One client for each script, from `start` to `stop`, each at this pace.
-    `resolve` says which node a name or role means."""
+    """One client per operation generator. `resolve` maps a name or role to a node."""
 
     def __init__(
         self,
@@ -68,6 +67,6 @@ class SimulatedWorkers:
             talker.on_response(operation)
             self._rest(client, operation.completed_s - operation.invoked_s)
 
-        # It raises ValueError for what cannot be sent, and then no answer will come.
+        # Count the request afterwards: `call` raises ValueError for one that cannot be sent.
         self._world.call(number, node, talker.asks, told)
         self._under_way += 1

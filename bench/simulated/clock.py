@@ -1,4 +1,4 @@
-"""A node's own clock, which agrees with no other."""
+"""A node's local clock."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import math
 
 
 class DriftingClock:
-    """Advances by `rate` seconds for every second of the world's."""
+    """A monotonic clock that advances `rate` seconds per second of virtual time."""
 
     __slots__ = ("_local_s", "_world_s", "rate")
 
@@ -16,16 +16,16 @@ class DriftingClock:
         self._local_s = reads_s
 
     def at(self, world_s: float) -> float:
-        """What the clock reads when the world's time is `world_s`."""
+        """Convert virtual time to local time."""
         return self._local_s + (world_s - self._world_s) * self.rate
 
     def when(self, local_s: float) -> float:
-        """The world's time when the clock reads `local_s`; infinity for never."""
+        """Convert local time to virtual time. Return infinity if the clock never gets there."""
         if not self.rate:
             return self._world_s if local_s <= self._local_s else math.inf
         return self._world_s + (local_s - self._local_s) / self.rate
 
     def set_rate(self, rate: float, world_s: float) -> None:
-        """Go on at another rate from now on, or stand still at 0; the reading does not jump."""
+        """Change the rate without a jump in the reading. A rate of 0 stops the clock."""
         assert rate >= 0, "a monotonic clock never goes back"
         self._local_s, self._world_s, self.rate = self.at(world_s), world_s, rate

@@ -1,4 +1,4 @@
-"""`SimulatedCluster`: a `Cluster` in virtual time. Time passes only while something is waited for."""
+"""The simulator's implementation of `Cluster`."""
 
 from __future__ import annotations
 
@@ -37,16 +37,16 @@ from node.raft import Entry, Raft
 T = TypeVar("T")
 
 LOOK_AGAIN_S = 0.02
-"""A condition is checked whenever anything has happened, and at least this often."""
+"""Maximum interval between checks of a condition. It is also checked after every state change."""
 NODE = Path(inspect.getfile(Raft)).parents[1]
 
 CANNOT = {
     "memory_limit": "simulated nodes share the memory of one process",
     "lost_files": "a simulated disk has no files",
-    "snapshot_files": "a simulated disk keeps one snapshot, and damages none",
-    "prometheus": "Prometheus goes by the clock on the wall, and virtual time does not",
+    "snapshot_files": "a simulated disk has no snapshot files to corrupt",
+    "prometheus": "Prometheus needs wall-clock time",
 }
-"""What cannot be done in virtual time, and why."""
+"""Capabilities that the simulator lacks, with the reason."""
 
 
 def observer_for(visibility: Visibility) -> Observer:
@@ -55,7 +55,7 @@ def observer_for(visibility: Visibility) -> Observer:
 
 
 class SimulatedCluster(Cluster):
-    """A `Cluster` in a world of its own."""
+    """A cluster in virtual time, which advances only while the caller waits."""
 
     network: SimulatedNetwork
 
@@ -67,8 +67,10 @@ class SimulatedCluster(Cluster):
         observer: Observer | None = None,
         parts: Parts | None = None,
     ) -> None:
-        """`parts` replace what the plan's flaw makes nodes of. Raises LookupError for an unknown flaw, and
-        UserError."""
+        """Create the cluster. `parts` overrides the node components that the plan's flaw selects.
+
+        Raises LookupError for an unknown flaw, and UserError for a third-party system.
+        """
         if plan.system != OURS:
             raise UserError(ONLY_OURS.format(plan.system))
         super().__init__(plan, recorder)
@@ -86,16 +88,15 @@ class SimulatedCluster(Cluster):
         self._look_at_clocks()
         self._boot_random = self.world.engine.random("boots")
         self._booting: dict[str, int] = {}
-        """Nodes that are booting, and the number of the start that counts."""
+        """The ID of each booting node's latest boot. Earlier boots are ignored."""
         self._boots = itertools.count()
         self._addresses_given = itertools.count(1)
 
     @contextlib.contextmanager
     def opened(self) -> Iterator[Self]:
-        """There is nothing to open or to stop."""
         yield self
 
-    # What can be seen
+    # Inspection
 
     @property
     def now_s(self) -> float:
@@ -117,7 +118,7 @@ class SimulatedCluster(Cluster):
             super().look()
 
     def _says(self, node: str) -> ReportedStatus | None:
-        """A status would take five times as long, and nodes are asked often."""
+        """Read the fields directly: this is called often, and `status` takes five times as long."""
         found = self._node(node)
         if not found.running:
             return None
@@ -132,12 +133,11 @@ class SimulatedCluster(Cluster):
         return self._node(node).address
 
     def evidence(self) -> Evidence:
-        """What a run leaves behind."""
         traces = {name: tuple(node.records) for name, node in self.world.nodes.items()}
         return Evidence(tuple(self.history), traces, tuple(self.timeline), self.plan.settings)
 
     def black_box_evidence(self) -> Evidence:
-        """The same without what nodes trace, except when each started and stopped."""
+        """Return the evidence with only the start and stop records of the traces."""
         lives = {
             name: tuple(record for record in node.records if record["event"] in ("start", "stop"))
             for name, node in self.world.nodes.items()
@@ -148,7 +148,7 @@ class SimulatedCluster(Cluster):
         super().check_final_state()
         settled_s = self.network.settled_s()
         if settled_s > self.now_s + LATE_MS / 1000:
-            # All agreed, but a node whose messages wait behind delayed ones may lose sight of its leader again.
+            # The nodes have converged, but one whose messages queue behind delayed ones may lose its leader again.
             self.pass_time(settled_s)
             self.wait_until_converged()
         with self._telling():
@@ -159,10 +159,10 @@ class SimulatedCluster(Cluster):
     def call(self, client: int, node: str, asked: Request) -> Operation:
         came: list[Operation] = []
         self.world.call(client, node, asked, came.append)
-        # This wait always succeeds: a client without an answer by then gives up, which is an outcome too.
+        # This wait always succeeds, because a client timeout also completes the operation.
         given_up_s = self.plan.settings.client_timeout_s + LOOK_AGAIN_S
         return self.wait_until(
-            lambda: came[0] if came else None, f"an answer to: {describe_request(asked)}", given_up_s
+            lambda: came[0] if came else None, f"a response to {describe_request(asked)}", given_up_s
         )
 
     def workers(
@@ -196,7 +196,6 @@ class SimulatedCluster(Cluster):
                     pass
 
     def _silent(self, node: str) -> str:
-        """Why it says nothing."""
         paused = self.node_faults.state(node).paused
         return f"{'paused' if paused else 'running' if self._has_process(node) else 'down'}, and silent"
 
@@ -240,8 +239,7 @@ class SimulatedCluster(Cluster):
 
     @contextlib.contextmanager
     def _unreached(self, node: str, addresses: frozenset[str]) -> Iterator[None]:
-        """Peers that have these addresses for the node do not reach it until the block ends; then the addresses lead to
-        it."""
+        """Route these addresses to the node when the block ends. Until then they are unreachable."""
         try:
             yield
         finally:
@@ -263,7 +261,7 @@ class SimulatedCluster(Cluster):
             self._crash(node)
         if state.paused != former.paused:
             self.note("pause" if state.paused else "resume", node=node)
-            # A node that wakes acts at once on what it was sent.
+            # A resumed node processes its inbox immediately.
             with self._telling():
                 (found.pause if state.paused else found.resume)()
         if state.may_start and not former.may_start:
@@ -275,7 +273,7 @@ class SimulatedCluster(Cluster):
         self._look_at_clocks()
 
     def _look_at_clocks(self) -> None:
-        """What leases guarantee is no longer promised once they may end too late."""
+        """Notify the observer if the clocks drift more than leases tolerate."""
         if not alike([node.clock.rate for node in self.world.nodes.values()]):
             self.world.observer.clocks_differ()
 
@@ -330,9 +328,10 @@ class SimulatedCluster(Cluster):
 
     @contextlib.contextmanager
     def _telling(self) -> Iterator[None]:
-        """Put this around whatever lets nodes act. An exception that would kill a node is a broken promise: the core
-        asserts its own mistakes, and must survive all others. Mistakes of the bench or of a scenario are raised as they
-        are."""
+        """Record violations, and turn an exception in node code into one. Wrap every call that runs nodes in this.
+
+        Exceptions from the bench or a scenario propagate unchanged.
+        """
         try:
             yield
         except ViolationError as error:
@@ -361,7 +360,7 @@ def _crash(error: Exception, where: traceback.FrameSummary, at_s: float) -> Viol
 
 
 def _status_of(node: SimulatedNode, now_s: float) -> NodeStatus:
-    """What the node would say of itself over HTTP."""
+    """Return the status that the node would report over HTTP."""
     assert node.process is not None
     status, now = node.process.status, node.clock.at(now_s)
     return NodeStatus(

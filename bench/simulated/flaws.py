@@ -1,4 +1,4 @@
-"""The names of the bugs that our node can be given on purpose."""
+"""Descriptions of the flaws that seed bugs in the built-in node."""
 
 from __future__ import annotations
 
@@ -6,5 +6,5 @@ from node import flaws
 
 
 def about(name: str) -> str:
-    """What the flaw is, and who had it, in a line."""
+    """Return a one-line description of the flaw and its origin."""
     return flaws.about(name)

@@ -1,13 +1,11 @@
-"""The HTTP threads of a simulated node: what becomes of a request from its arrival to the reply, and when.
+"""A model of a node's HTTP handler threads.
 
-    arrives -> read -> turned away, or answered from the store, or asked -> (a while) -> replied to
+    receive -> parse -> reject, read the store, or submit to the server -> (delay) -> reply
 
-What is decided on this way is the node's own (`node.web.endpoints`, `node.web.replies`), by the clock and the status of
-the moment at which it is decided. While the process is paused nothing goes on here either: what arrives is read later,
-and an answer that the server gave before the pause becomes a reply after it.
+The real `node.web.endpoints` and `node.web.replies` make every decision, using the clock and status at that moment.
+Pausing the process also pauses its handlers.
 
-This differs from `node.web`: there is always a thread for a request, whoever is to join is not asked who it is, and a
-read of the store takes no time.
+Unlike in `node.web`, threads never run out, a joining node's identity is not verified, and store reads take no time.
 """
 
 from __future__ import annotations
@@ -30,14 +28,14 @@ if TYPE_CHECKING:
     from bench.simulated.world import VirtualWorld
 
 LATE_S = 0.5
-"""The most time until a thread goes on with an answer that it waited for. Half of them take some millionths of a
-second, one in ten takes more than a tenth: now and then a lease has to end meanwhile."""
+"""Maximum delay before a waiting handler wakes up. The median is microseconds, but one delay in ten exceeds 0.1 s, so
+that a lease sometimes expires in between."""
 SQUARINGS = 4
-"""How rare it is that a thread is late: a chance is squared so often."""
+"""The number of times a uniform random number is squared to make long delays rare."""
 
 
 class SimulatedHttpServer:
-    """Those of one `process`, until it ends; `send` takes the client's request and what it is told."""
+    """The HTTP handlers of one incarnation. `send` delivers a request's response to the client."""
 
     __slots__ = ("_chance", "_clock", "_in_hand", "_name", "_process", "_send", "_stopped", "_waiting", "_world")
 
@@ -58,20 +56,19 @@ class SimulatedHttpServer:
         self._chance = chance
         self._send = send
         self._waiting: dict[int, ClientCall] = {}
-        """Requests without an answer."""
+        """Requests that the server has not answered."""
         self._in_hand: dict[int, ClientResponse] = {}
-        """Answers that no client has been told yet."""
+        """Responses whose handlers have not woken up yet."""
         self._stopped: list[tuple[Callable[[Any], None], Any]] = []
-        """What goes on when the process is resumed."""
+        """Callbacks to run when the process resumes."""
 
     @property
     def unanswered(self) -> ClientCall | None:
-        """A request that still waits for an answer, if there is one."""
+        """A request that is still waiting for its response, if any."""
         return next((request for request in self._waiting.values() if not request.answered), None)
 
     def receive(self, request: ClientCall) -> None:
-        """Take a request, even if its client has given up: it waited in a socket, and the node cannot know. It may
-        still take effect."""
+        """Accept a request. It can take effect even if its client has already timed out."""
         world = self._world
         self._waiting[id(request)] = request
         request.applied_index = min(request.applied_index, self._process.raft.last_applied)
@@ -79,14 +76,16 @@ class SimulatedHttpServer:
         self._unless_paused(self._read, request)
 
     def resume(self) -> None:
-        """Go on with what was stopped, before the process does: it still says of itself what it said before."""
+        """Resume the handlers. Call this before resuming the process, so that they see its stale status."""
         stopped, self._stopped = self._stopped, []
         for go_on, what in stopped:
             go_on(what)
 
     def answer(self, answer: ClientResponse) -> None:
-        """The thread that waits for this goes on: a little later, if the answer is not good for ever. To all others it
-        makes no difference, and an event for each would be a hundredth of an exploration."""
+        """Pass the server's response to the waiting handler.
+
+        Only responses that expire are delayed. Delaying the others would change nothing and slow exploration by 1%.
+        """
         request: ClientCall = answer.to
         if self._waiting.pop(id(request), None) is None or request.answered:
             return
@@ -105,11 +104,11 @@ class SimulatedHttpServer:
         world.engine.after(LATE_S * late, self._on_woken, answer)
 
     def finish(self) -> None:
-        """The process ends as it was told: whoever has an answer is told before."""
+        """Send the pending responses before a graceful shutdown."""
         for answer in list(self._in_hand.values()):
             self._tell(answer)
 
-    # What a thread does
+    # Handlers
 
     def _unless_paused(self, go_on: Callable[[Any], None], what: Any) -> None:
         if self._process.paused:
@@ -176,6 +175,6 @@ class SimulatedHttpServer:
         self._send((request, told))
 
     def _note_position(self, request: ClientCall, position: LogPosition) -> None:
-        """Remember the highest index that a client was told of, except by a read that may be stale."""
+        """Track the highest log index returned to a client, ignoring stale reads."""
         if not isinstance(request.request, Get | GetAll) or request.freshness is not Freshness.STALE:
             self._world.told_index = max(self._world.told_index, position.index)

@@ -1,12 +1,11 @@
-"""Links in virtual time: the faults of the live network, and those that no TCP proxy can make.
+"""A simulated network, with the live network's faults and some that a TCP proxy cannot inject.
 
-A link carries one stream: what is sent arrives later, in order. The three cuts are Toxiproxy's: *blackhole* loses what
-is sent and what is under way, *refuse* does too, and *hold* keeps both and delivers them in order when healed. Noise is
-per message: lost, duplicated, or overtaken by later ones. A node is told when one of its own connections ends (`Hint`),
-as by `node.transport`.
+A link delivers messages in order. The cut modes match the live ones: *blackhole* and *refuse* drop new and in-flight
+messages, and *hold* delivers them after healing. Noise drops, duplicates or reorders single messages. As with
+`node.transport`, a node receives a `Hint` when one of its outgoing connections closes.
 
-A link between nodes takes on as much as `node.transport` does, and drops the rest. That matters only where messages
-stay under way for long, so it is accounted for only on faulty links.
+Peer links have the buffer limits of `node.transport`. Only faulty links enforce them, because only there do messages
+stay in flight for long.
 """
 
 from __future__ import annotations
@@ -28,46 +27,45 @@ from node.server import Hint, Lost, Origin
 FASTEST_S, USUAL_SPREAD_S = 0.0002, 0.0012
 """The latency through a proxy on one machine."""
 OVERTAKEN_S = 0.3
-"""The most by which an overtaken message is late."""
+"""Maximum extra delay of a reordered or duplicated message."""
 KIB = 1024
 MESSAGE_BYTES = 256
 """The size of a message on a limited link, without its entries' data."""
 RESPONSE_TIMEOUT_S = 5.0
-"""A connection on which something has been under way for this long is given up when the next message is to be sent."""
+"""The next send resets a connection that has had a message in flight for this long."""
 
 MISTAKEN = 0.1
-"""In so many cases a node does not notice that a peer is lost, or notices it late, or believes so for nothing."""
+"""Probability of each failure detector error: missing a lost peer, detecting it late, or a false alarm."""
 LATEST_S = 0.3
-"""The most by which it is late."""
 
 LATE_MS = 20
-"""A link that is no later than this is as good as one without delay."""
+"""Link delays up to this are negligible."""
 
 LOSSY_CUTS = (Mode.BLACKHOLE, Mode.REFUSE)
 
 Receive = Callable[[Any], None]
 OnChange = Callable[[str, tuple[Link, ...], str, int | None, Collection[str]], None]
-"""What was done, to which links, in words, `FaultEvent.attempted`, and the nodes whose client connections it broke."""
+"""Arguments: action, links, detail, `FaultEvent.attempted`, and the nodes whose client connections broke."""
 
 
 class Parcel(msgspec.Struct, frozen=True, gc=False):
-    """What travels between nodes: a `node.server.Delivery` of one message."""
+    """A `node.server.Delivery` of a single message."""
 
     origin: Origin
     messages: tuple[AnyMessage]
 
 
 class Bounds(NamedTuple):
-    """How much a link takes on, as `node.transport` bounds it."""
+    """A link's buffer limits, as in `node.transport`."""
 
     unanswered_bytes: int = 1024 * 1024
-    """Beyond this much under way, further messages wait; one message may always be under way."""
+    """Maximum bytes in flight; further messages queue. A single message may exceed it."""
     waiting: int = 1024
-    """Beyond this many waiting messages, further ones are lost."""
+    """Maximum queue length; further messages are dropped."""
 
 
 class Sent(msgspec.Struct, frozen=True):
-    """A message under way on a faulty link."""
+    """A message in flight on a faulty link."""
 
     item: Any
     at_s: float
@@ -83,7 +81,7 @@ class Stream:
         self.link = link
         self.is_open = True
         self.last_s = 0.0
-        """When the last message sent in order arrives; no later one in order arrives before it."""
+        """Arrival time of the last in-order message."""
         self._noted = 0
         self.unanswered: dict[int, Sent] = {}
         self.unanswered_bytes = 0
@@ -99,14 +97,14 @@ class Stream:
         link.receive(item)
 
     def note(self, sent: Sent) -> int:
-        """Remember that this is under way; returns its number for `arrive_noted`."""
+        """Record a message as in flight and return its number for `arrive_noted`."""
         self._noted += 1
         self.unanswered[self._noted] = sent
         self.unanswered_bytes += sent.weight
         return self._noted
 
     def arrive_noted(self, number: int) -> None:
-        """A held message stays under way."""
+        """Deliver a tracked message. It stays in flight while the link is held."""
         if not self.is_open or self.link.holding:
             return
         sent = self.unanswered.pop(number)
@@ -120,7 +118,7 @@ class Stream:
 
 
 class SimulatedLink:
-    """What `source` sends to `target`; `receive` is called with what arrives."""
+    """A directed link that passes arriving messages to `receive`."""
 
     __slots__ = (
         "_engine",
@@ -143,21 +141,20 @@ class SimulatedLink:
         self.link = link
         self.receive: Receive = _nowhere
         self.on_end: Receive = _unheeded
-        """Called with a `Hint` or with `Lost`, for the node at the near end."""
+        """Delivers `Hint` and `Lost` to the sending node."""
         self.state = UP
         self.attempted = 0
-        """Messages that were to go over the link while it was faulty."""
+        """The number of messages sent while the link was faulty."""
         self.rough = False
-        """Whether there is any fault on the link."""
         self.holding = False
         self.held: list[Any] = []
-        """What was under way when holding began."""
+        """Messages that were in flight when the hold began."""
         self.bounds = bounds
         self._stream = Stream(self)
 
     @property
     def settled_s(self) -> float:
-        """When the last of what is under way arrives: whatever is sent later cannot arrive before it."""
+        """Arrival time of the last in-order message in flight."""
         return self._stream.last_s
 
     def send(self, item: Any) -> None:
@@ -210,7 +207,7 @@ class SimulatedLink:
         engine.at(stream.last_s, stream.arrive_noted, number)
 
     def drain(self) -> None:
-        """Send what waits, as far as there is room."""
+        """Send queued messages while there is room."""
         waiting = self._stream.waiting
         while waiting and (not self.rough or self._has_room(_weight(waiting[0]))):
             item = waiting.popleft()
@@ -231,15 +228,17 @@ class SimulatedLink:
             self._let_through()
 
     def close(self) -> None:
-        """The connection breaks: what is under way is lost, and the next message opens a new one."""
+        """Close the connection and drop the messages in flight. The next message opens a new one."""
         self._stream.is_open = False
         self._stream = Stream(self)
         self.held.clear()
 
     def break_off(self, *, for_good: bool = False) -> None:
-        """The same, and the sender notices. If it is `for_good`, nobody answers on a new connection: the sender notices
-        that too, as a rule at once, sometimes late or never; and sometimes it believes so although somebody would have
-        answered."""
+        """Close the connection and notify the sender.
+
+        With `for_good`, reconnecting fails too, and the sender also receives `Lost`. That detection is unreliable: see
+        `MISTAKEN`.
+        """
         self.close()
         self._engine.after(FASTEST_S, self.on_end, Hint(self.link.target))
         chance = self._random()
@@ -249,8 +248,7 @@ class SimulatedLink:
             self._engine.after(2 * FASTEST_S + late_s, self.on_end, Lost(self.link.target))
 
     def _let_through(self) -> None:
-        """Send on what is under way, as the link is now. Each message was counted, and might have been lost, when it
-        was first sent."""
+        """Resend pending messages under the current link state, without counting them or applying loss again."""
         stream = self._stream
         under_way = [*self.held, *(sent.item for sent in stream.unanswered.values()), *stream.waiting]
         self.close()
@@ -260,7 +258,7 @@ class SimulatedLink:
 
 
 class SimulatedNetwork(LinkFaults):
-    """`faults.network.NetworkFaults` over links in virtual time, and noise besides."""
+    """The simulated `faults.network.NetworkFaults`, which also supports noise."""
 
     def __init__(
         self,
@@ -269,7 +267,7 @@ class SimulatedNetwork(LinkFaults):
         on_change: OnChange,
         bounds: Bounds | None = None,
     ) -> None:
-        """`bounds` hold for the links between nodes; by default there are none."""
+        """Create all links. `bounds` limits the peer links, which are unbounded by default."""
         names = tuple(nodes)
         self._engine = engine
         self._on_change = on_change
@@ -285,20 +283,19 @@ class SimulatedNetwork(LinkFaults):
         self.answers = {
             name: SimulatedLink(engine, Link(name, CLIENT), engine.random(f"network/{name}->client")) for name in names
         }
-        """A node's answers to its clients, on the connections of the client link: a cut affects both directions, a
-        delay does not."""
+        """Links from each node back to its clients. They share the client link's cuts, but not its delays."""
         self.from_node = {
             name: {link.target: self.links[link] for link in links if link.source == name} for name in (*names, CLIENT)
         }
         """source -> target -> link."""
 
     def deliver_to(self, receivers: Mapping[str, Receive]) -> None:
-        """Say who receives at the end of each link."""
+        """Register the receiver for each link target."""
         for link in (*self.links.values(), *self.answers.values()):
             link.receive = receivers[link.link.target]
 
     def tell_of_ends(self, senders: Mapping[str, Receive]) -> None:
-        """Say who is given a `Hint` when a connection of its own ends."""
+        """Register each node's callback for closed outgoing connections."""
         for source, receive in senders.items():
             for link in self.from_node[source].values():
                 link.on_end = receive
@@ -307,13 +304,13 @@ class SimulatedNetwork(LinkFaults):
         return {link: found.state for link, found in self.links.items()}
 
     def disconnect(self, node: str) -> None:
-        """Break every connection to `node`; what is under way on it is lost."""
+        """Reset every connection to `node`, dropping the messages in flight."""
         for link, found in self.links.items():
             if link.target == node:
                 found.break_off()
 
     def end_connections_to(self, node: str) -> None:
-        """The node has died, and its peers notice."""
+        """Reset the peers' connections to a node that has crashed."""
         for source, links in self.from_node.items():
             if source not in (CLIENT, node):
                 links[node].break_off(for_good=True)
@@ -341,32 +338,32 @@ class SimulatedNetwork(LinkFaults):
 
 
 def _breaks(former: Mode | None, wanted: Mode | None) -> bool:
-    """A refused connection is closed, and so is one that lost bytes in a blackhole, when that heals."""
+    """Return whether the change closes connections, as refusing and healing a blackhole do."""
     return wanted is Mode.REFUSE or (former is Mode.BLACKHOLE and wanted is not Mode.BLACKHOLE)
 
 
 def _unheeded(item: Any) -> None:
-    """Clients notice a broken connection by themselves (`VirtualWorld.break_off`)."""
+    """Do nothing. Client connections are closed by the world's `break_off`."""
 
 
 def _nowhere(item: Any) -> None:
-    raise AssertionError(f"{item} arrived before anybody was there")
+    raise AssertionError(f"{item} arrived on a link without a receiver")
 
 
 def _weight(item: Any) -> int:
-    """About as many bytes as on the wire."""
+    """Estimate a message's size on the wire, in bytes."""
     message = item.messages[0] if type(item) is Parcel else item
     entries = getattr(message, "entries", ())
     return MESSAGE_BYTES + sum(len(entry.data) for entry in entries) + len(getattr(message, "data", b""))
 
 
 def first_address(node: str) -> str:
-    """The address of a node that has never moved."""
+    """Return the address of a node that has never moved."""
     return f"{node}:7000"
 
 
 def client_address(address: str) -> str:
-    """Where a node that its peers reach at `address` serves its clients."""
+    """Return the HTTP address that belongs to a Raft address."""
     return f"clients.{address}"
 
 

@@ -1,4 +1,4 @@
-"""A simulated node: what outlives a crash (a disk, a clock, a place in the network), and its process, if one runs."""
+"""A simulated node: a disk, a clock and an address, which survive crashes, and the current process."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ if TYPE_CHECKING:
     from bench.simulated.world import VirtualWorld
 
 OFFSET_S = 1000.0
-"""Two nodes' clocks may be this far apart: nothing may compare them."""
+"""Maximum offset between clocks. It is large to expose code that compares the clocks of different nodes."""
 UNTOLD = (Applied, Leased)
-"""Records of the trace that the run_digest leaves out: they follow from what it has, and there are many of them."""
+"""Frequent trace records that the digest omits, because other events determine them."""
 
 
 class WatchedMachine(StateMachine):
-    """Has a state machine do everything, and each of its steps watched."""
+    """A state machine wrapper that reports each applied entry to the observer."""
 
     def __init__(self, machine: StateMachine, name: str, world: VirtualWorld) -> None:
         super().__init__()
@@ -61,7 +61,7 @@ class WatchedMachine(StateMachine):
 
 
 class SimulatedNode:
-    """Also the `Surroundings` of its process: here the world sees what the process does."""
+    """A node across its incarnations. It implements `Surroundings` for its process."""
 
     __slots__ = (
         "_answers",
@@ -94,41 +94,39 @@ class SimulatedNode:
         self.disk = SimulatedDisk(world.engine.random(f"disk/{name}"))
         self._copy: Content | None = None
         self.address = first_address(name)
-        """The address that it gives as its own to its peers."""
+        """The address that the node advertises to its peers."""
         world.served_at[client_address(self.address)] = name
         self.addresses = frozenset((self.address,))
-        """Every address that leads to it."""
+        """All addresses that route to this node."""
         self._links = world.network.from_node[name]
         self._answers = world.network.answers[name]
         self.process: Process | None = None
         self.started = False
-        """Whether it was ever started."""
+        """Whether the node was ever started."""
         self.at_next_fsync: Callable[[], None] | None = None
-        """Done in the middle of the node's next save, unless withdrawn before."""
+        """A callback to run during the next fsync, unless cleared first."""
         self.records: list[Record] = []
         """The node's trace."""
         self._late_answers = world.engine.random(f"http/{name}").random
         self._surface: SimulatedHttpServer | None = None
-        """Of the running process."""
         self._incarnations = 0
         self._said_last = Origin(name, "", self.address, client_address(self.address))
-        """Of itself."""
 
     @property
     def running(self) -> bool:
-        """Up, and not paused."""
+        """Whether the node is up and not paused."""
         return self.process is not None and not self.process.paused
 
     @property
     def unanswered(self) -> ClientCall | None:
-        """A request that still waits for an answer of this process, if there is one."""
+        """A request that is still waiting for its response, if any."""
         return self._surface.unanswered if self._surface is not None else None
 
-    # What is done to it
+    # Lifecycle and faults
 
     def start(self, first: Configuration | None = None) -> None:
-        """Start it on what its disk holds; with `first`, found a cluster."""
-        assert self.process is None, f"{self.name} runs already"
+        """Start the node from its disk. With `first`, bootstrap a cluster with that configuration."""
+        assert self.process is None, f"{self.name} is already running"
         world = self._world
         self._incarnations += 1
         self.started = True
@@ -183,7 +181,7 @@ class SimulatedNode:
         )
 
     def crash(self, *, torn: bool = False) -> None:
-        """Die at this instant; what the disk has not synced is lost, and a save under way may be `torn`."""
+        """Kill the process. Unsynced data is lost, and a pending write may be `torn`."""
         process, self.process = self.process, None
         if process is None:
             return
@@ -191,7 +189,7 @@ class SimulatedNode:
         self._surface = None
         process.die()
         left = self.disk.crash(torn=torn)
-        # In this order: what is left of a round on which its owner did not live to act must not be judged as a round.
+        # Report the crash first, so that the observer does not check the surviving write as a completed step.
         world.observer.crashed(self.name, world.engine.now)
         if left is not None:
             self.durable(left)
@@ -200,13 +198,13 @@ class SimulatedNode:
         world.changed = True
 
     def stop(self) -> None:
-        """Tell it to end, as SIGTERM does; it hands over first."""
+        """Request a graceful shutdown, like SIGTERM. A leader transfers leadership first."""
         if self.process is not None:
             self.process.deliver(Stop())
 
     def wipe(self) -> None:
-        """Forget everything, as if the data folder had been deleted."""
-        assert self.process is None, f"{self.name} runs"
+        """Replace the disk with an empty one."""
+        assert self.process is None, f"{self.name} is still running"
         self.disk = SimulatedDisk(self._world.engine.random(f"disk/{self.name}/{self._incarnations}"))
         self._world.observer.wiped(self.name)
 
@@ -216,22 +214,22 @@ class SimulatedNode:
         self._world.observer.copied(self.name)
 
     def bring_back_disk(self) -> None:
-        """Be as it was when its disk was copied."""
-        assert self.process is None, f"{self.name} runs"
+        """Restore the disk that `copy_disk` saved."""
+        assert self.process is None, f"{self.name} is still running"
         assert self._copy is not None, "nothing was copied"
         self.disk.restore(self._copy)
         self._world.observer.came_back_older(self.name)
 
     def move(self, address: str) -> None:
-        """Live at another address from now on; nothing that was sent to the former one arrives."""
-        assert self.process is None, f"{self.name} runs"
+        """Change the node's address. Messages to the old one are lost."""
+        assert self.process is None, f"{self.name} is still running"
         self.address = address
         self.addresses = frozenset((address,))
         self._world.served_at[client_address(address)] = self.name
         self._world.network.disconnect(self.name)
 
     def lead_here(self, addresses: frozenset[str]) -> None:
-        """From now on these addresses lead to this node too."""
+        """Route these addresses to this node too."""
         self.addresses |= addresses
 
     def pause(self) -> None:
@@ -252,10 +250,10 @@ class SimulatedNode:
             self.process.look_at_the_clock()
         self._world.changed = True
 
-    # What reaches it
+    # Incoming messages
 
     def receive(self, item: Any) -> None:
-        """Something arrived, from a peer or from a client."""
+        """Handle a peer message, client request or connection event."""
         process, world = self.process, self._world
         if type(item) is Parcel:
             if process is not None:
@@ -275,7 +273,7 @@ class SimulatedNode:
         else:
             self._surface.receive(request)
 
-    # What its process does
+    # Callbacks from the process
 
     def saving(self, took_s: float) -> None:
         if self.at_next_fsync is not None:
@@ -306,7 +304,7 @@ class SimulatedNode:
             world.observer.traced(self.name, line, world.engine.now)
 
     def send(self, messages: Sequence[AnyMessage], addresses: Mapping[str, str]) -> None:
-        """A message reaches its recipient only if the address dialled leads there."""
+        """Send the messages, dropping those whose address does not route to the recipient."""
         assert self.process is not None
         origin, cluster_id = self._said_last, self.process.status.cluster_id
         if origin.cluster_id != cluster_id or origin.raft_address != self.address:
@@ -324,7 +322,7 @@ class SimulatedNode:
         self._surface.answer(answer)
 
     def installed(self) -> None:
-        """What was committed after the snapshot in the same round is applied already."""
+        """Report the restored state, which includes entries applied after the snapshot in the same step."""
         world, process = self._world, self.process
         assert process is not None
         world.observer.held(self.name, process.raft.last_applied, process.machine.freeze(), world.engine.now)
@@ -356,6 +354,6 @@ class SimulatedNode:
 
 
 NOTICED = {
-    Hint: "notices that a connection to {} ended",
-    Lost: "notices that nobody answers at {} any more",
+    Hint: "lost a connection to {}",
+    Lost: "cannot reach {}",
 }

@@ -1,7 +1,7 @@
-"""Observers of the simulated world: told of every step as it happens, between one event and the next.
+"""Hooks that the simulator calls on every event.
 
-An observer sees what no checker of a finished run can: every node's core after every round, what its disk has synced
-and when, and what clients were told. It changes nothing; to stop the world it raises.
+An observer sees more than a checker of a finished run: each node's Raft state after every step, every fsync, and every
+response. It must not change anything. To stop the run, it raises an exception.
 """
 
 from __future__ import annotations
@@ -17,87 +17,82 @@ from node.raft import Effects, Entry, HardState, Message, Raft, Snapshot
 from node.server import ClientResponse, Leased, Lost, Status
 
 PeerItem = Message | Lost
-"""What a node takes in that is of its peers."""
+"""A message from a peer, or the loss of its connection."""
 
 
 class Observer:
-    """Does nothing; override what is of interest. Every `at_s` is the world's time, in seconds.
+    """A base class whose hooks do nothing. `at_s` is virtual time in seconds.
 
-    `raft` and `clock` are the node's own objects, to be read and never changed; they stay current until it crashes.
+    `raft` and `clock` are the node's own objects. They are read-only here and stay current until the node crashes.
     """
 
     def started(self, name: str, raft: Raft, clock: DriftingClock, at_s: float) -> None:
-        """The node is up with what its disk had; the first time, and after every crash."""
+        """Handle a node's start or restart."""
 
     def crashed(self, name: str, at_s: float) -> None:
-        """The node is gone, with everything that was not synced."""
+        """Handle a crash, which loses all unsynced state."""
 
     def wiped(self, name: str) -> None:
-        """The node, which is down, lost its disk, and with it whatever it had promised."""
+        """Handle the loss of a stopped node's disk."""
 
     def copied(self, name: str) -> None:
-        """The disk of the node, which is down, was copied."""
+        """Handle a backup of a stopped node's disk."""
 
     def came_back_older(self, name: str) -> None:
-        """The disk of the node, which is down, is again as it was when it was copied."""
+        """Handle the rollback of a stopped node's disk to its backup."""
 
     def clocks_differ(self) -> None:
-        """Some clock runs so much faster or slower than another that leases may end too late."""
+        """Handle clock drift beyond what leases tolerate."""
 
     def stepped(self, name: str, raft: Raft, effects: Effects, at_s: float, inbox: Sequence[PeerItem] = ()) -> None:
-        """A round of the node is over: its effects are known, and none of them is saved or sent yet.
-
-        `inbox` is what it had heard of its peers, in order.
-        """
+        """Handle a step before its effects are persisted or sent. `inbox` is its input from peers, in order."""
 
     def saved(
         self, name: str, hard_state: HardState | None, entries: Sequence[Entry], snapshot: Snapshot | None, at_s: float
     ) -> None:
-        """This became durable; `entries` replace all from the first of them on.
+        """Handle a completed fsync. `entries` replace the log from their first index on.
 
-        A `snapshot` came from the leader; with it, `entries` are the whole log and replace everything.
+        With a `snapshot` from the leader, `entries` replace the whole log.
         """
 
     def snapshot_kept(self, name: str, snapshot: Snapshot, at_s: float) -> None:
-        """A snapshot of the node's own became durable."""
+        """Handle a local snapshot becoming durable."""
 
     def let_go(self, name: str, first_kept: int, trailing_logs: int, at_s: float) -> None:
-        """The node deletes the entries before `first_kept`; it was told to keep `trailing_logs` before its newest
-        snapshot."""
+        """Handle the deletion of entries before `first_kept`. `trailing_logs` is the node's retention setting."""
 
     def traced(self, name: str, record: Record, at_s: float) -> None:
-        """The node wrote a record to its trace."""
+        """Handle a new trace record."""
 
     def leased(self, name: str, lease: Leased, at_s: float) -> None:
-        """The node wrote in its trace until when it leads, by its own clock."""
+        """Handle a traced lease, whose times are on the node's clock."""
 
     def published(self, name: str, status: Status, at_s: float) -> None:
-        """The node says something new of itself. The observer was told before of all that is in its trace by then."""
+        """Handle a new status. The trace records that precede it have already been reported."""
 
     def said(self, name: str, words: str, at_s: float) -> None:
-        """The node has something to tell its operator, who finds it in its log."""
+        """Handle a log line for the operator."""
 
     def applied(self, name: str, entry: Entry, digest: bytes, at_s: float) -> None:
-        """The node's state machine took an entry; `digest` chains every entry up to it."""
+        """Handle an applied entry. `digest` is the hash chain of all entries up to it."""
 
     def performed(self, name: str, entry: Entry, result: Result, store: KeyValueStore, at_s: float) -> None:
-        """The entry was a command with this result; `store`, which is only to be read, has its effect."""
+        """Handle the result of a command. `store` is read-only and already includes its effect."""
 
     def held(self, name: str, index: int, content: Frozen, at_s: float) -> None:
-        """The node restored its state machine from a snapshot; this is the content after `index`."""
+        """Handle a restore from a snapshot. `content` is the state after `index`."""
 
     def request(self, name: str, request: ClientCall, at_s: float) -> None:
-        """A request reached the node, which is up. It may come again, and its client may have given up."""
+        """Handle a request's arrival at a node. It may be a duplicate, and its client may have timed out."""
 
     def answered(self, name: str, request: ClientCall, answer: ClientResponse, at_s: float) -> None:
-        """The node has an answer to a request, with a value. What the client is told, if anything, comes later."""
+        """Handle a successful result from the server, before the HTTP reply is built."""
 
     def unanswered(self, name: str, request: ClientCall, busy: bool, at_s: float) -> None:
-        """A request's time ran out without an answer from the node, which is not paused. If the node is `busy`, it may
-        not have taken the request in yet."""
+        """Handle a request timeout on a node that is not paused. A `busy` node may not have read the request yet."""
 
     def replied(self, name: str, replied: Replied) -> None:
-        """The node sends a reply to a request. It may be lost, and its client may have given up."""
+        """Handle an outgoing HTTP reply. It may get lost, and its client may have timed out."""
 
     def never_answered(self, name: str, request: ClientCall) -> None:
-        """A request has no answer although all faults are over and the nodes have converged."""
+        """Handle a request that is still open after all faults have healed and the nodes have converged."""

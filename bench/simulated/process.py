@@ -1,11 +1,10 @@
-"""One incarnation of a simulated node: `node.server.Server` with a disk, a clock and a thread in virtual time.
+"""One incarnation of a simulated node: the driver of `node.server.Server` in virtual time.
 
-    inbox -> step -> send a leader's entries, save -> (time passes) -> saved -> trace, publish, send, answer
+    inbox -> step -> send a leader's entries, write -> (fsync) -> trace, publish, send, respond
 
-During a save, or while the process is paused, what arrives waits in the inbox, as it does while the live driver's
-thread is blocked. If saves are slow, the server hears of it all the same (`Server.meanwhile`). A crash can come at any
-instant, also during a save, and between the save and the first message. The rules are the server's. This module decides
-only when things happen, and deals with each field of `Done` in its turn.
+During an fsync or a pause, input waits in the inbox, as it does while the live driver's thread is blocked. If fsyncs
+are slow, `Server.meanwhile` also sees that input early. A crash can happen at any point. This module decides only the
+timing; all protocol logic is in the server.
 """
 
 from __future__ import annotations
@@ -25,53 +24,53 @@ from node.raft.messages import AnyMessage
 from node.server import ClientResponse, Done, Lost, Server, SnapshotDraft, SnapshotWritten, Status
 
 INBOX = 10_000
-"""Beyond this many waiting items, further messages are lost, as from a full socket."""
+"""Peer messages beyond this inbox size are dropped."""
 WAKING_S = 0.0003
-"""The most that passes between a save and what follows it."""
+"""Maximum delay between an fsync and the effects that depend on it."""
 RESOLUTION_S = 0.0002
-"""The least time from setting a timer to its ringing, so that time goes on even if a core always has something due."""
+"""Minimum timer delay, so that time advances even if a deadline is always due."""
 ENCODING_S = 0.05
-"""The most time that writing a snapshot takes, in the background."""
+"""Maximum time to write a snapshot in the background."""
 
 
 class Surroundings(Protocol):
-    """What is around a process. Each method is called at the instant at which the thing happens."""
+    """The callbacks through which a process acts on the simulation."""
 
     def saving(self, took_s: float) -> None:
-        """A save has begun that takes this long."""
+        """Report the start of an fsync that will take `took_s`."""
 
     def durable(self, write: Save) -> None: ...
 
     def trace(self, records: Sequence[Transition]) -> None: ...
 
     def publish(self, status: Status) -> None:
-        """The process says something new of itself."""
+        """Publish a new status."""
 
     def send(self, messages: Sequence[AnyMessage], addresses: Mapping[str, str]) -> None:
-        """`addresses` has the address to dial for each recipient."""
+        """Send each message to its recipient's address."""
 
     def answer(self, answer: ClientResponse) -> None: ...
 
     def installed(self) -> None:
-        """The state machine was restored from the leader's snapshot."""
+        """Report that the state machine was restored from the leader's snapshot."""
 
     def kept(self, snapshot: Snapshot) -> None:
-        """A snapshot of its own is durable."""
+        """Report that a local snapshot is durable."""
 
     def let_go(self, first_kept: int) -> None:
-        """Entries before this one are deleted from the disk."""
+        """Report the deletion of the entries before `first_kept`."""
 
     def say(self, words: str) -> None: ...
 
     def changed(self) -> None:
-        """Something may have become true that a caller waits for."""
+        """Signal that waiting callers should check their conditions again."""
 
     def ended(self, reason: str) -> None:
-        """The process cannot go on, or has stopped as it was told; it must not be used any more."""
+        """Report that the process has exited. `reason` is empty after a graceful shutdown."""
 
 
 class Process:
-    """Runs `server` on `disk`, by `clock`, until `die`; `chance` is between 0 and 1."""
+    """The event loop of one server. `chance` returns a random number in [0, 1)."""
 
     __slots__ = (
         "_around",
@@ -103,8 +102,7 @@ class Process:
         watch: Callable[[Raft, Effects, float, Sequence[PeerItem]], None],
         around: Surroundings,
     ) -> None:
-        """`watch` is told of each round before it is saved: the core, its effects, the time, and what was heard of
-        peers."""
+        """Create the process. `watch` receives each step's core, effects, time and peer input before the fsync."""
         self.server = server
         self._engine = engine
         self._clock = clock
@@ -116,7 +114,7 @@ class Process:
         self.paused = False
         self._busy = False
         self._beside = False
-        """Whether the server is told meanwhile of what arrives during a save."""
+        """Whether a slow fsync is in progress, during which input also goes to `Server.meanwhile`."""
         self._stalled: Effects | None = None
         self._inbox: list[Any] = []
         self._timer_s = self._deadline_s = math.inf
@@ -124,12 +122,12 @@ class Process:
 
     @property
     def busy(self) -> bool:
-        """Whether there is something that it has not taken in."""
+        """Whether an fsync is in progress or input is waiting."""
         return self._busy or bool(self._inbox)
 
     @property
     def status(self) -> Status:
-        """What it says of itself: what was published last."""
+        """The last published status."""
         return self.server.status
 
     @property
@@ -140,14 +138,14 @@ class Process:
     def machine(self) -> StateMachine:
         return self.server.machine
 
-    # What happens to the process
+    # Lifecycle and input
 
     def begin(self, items: Sequence[Any] = ()) -> None:
         """Take the first step."""
         self._round(items)
 
     def die(self) -> None:
-        """Whatever was under way ends here. Nobody is told; the connections of its clients break."""
+        """Stop immediately and abandon all pending work."""
         self.dead = True
 
     def _end(self, reason: str) -> None:
@@ -168,13 +166,13 @@ class Process:
             self._keep_in_touch([item for item in self._inbox if type(item) is Parcel])
 
     def look_at_the_clock(self) -> None:
-        """The clock's rate has changed, and with it the time at which the timer must ring."""
+        """Reschedule the timer after a change of the clock rate."""
         self._timer_s = math.inf
         if not self._busy:
             self._arm()
 
     def deliver(self, item: Any) -> None:
-        """Take in one `node.server.Item`."""
+        """Process a `node.server.Item`, or queue it if the process is blocked."""
         if self._busy or self.paused:
             if len(self._inbox) < INBOX or type(item) is not Parcel:
                 self._inbox.append(item)
@@ -195,7 +193,7 @@ class Process:
         effects = server.step(items, now)
         heard: Sequence[PeerItem]
         if len(items) == 1 and type(items[0]) is Parcel:
-            # Most rounds are like this.
+            # Fast path for the common case.
             heard = items[0].messages
         else:
             heard = [
@@ -251,7 +249,7 @@ class Process:
             self._wake()
 
     def _carry_out(self, effects: Effects, now: float) -> None:
-        """Act on a durable round, in the order of `Done`."""
+        """Carry out the effects of a durable step, in the order of the fields of `Done`."""
         around = self._around
         done = self.server.saved(now)
         if not done.more:
@@ -291,11 +289,11 @@ class Process:
     # Time
 
     def _arm(self) -> None:
-        """One timer, set anew only if it must ring earlier; if it rings too early, it is set again."""
+        """Reschedule the timer if the deadline moved earlier. A timer that fires too early rearms itself."""
         deadline_s = self._deadline_s = self.server.deadline
         when_s = self._clock.when(deadline_s)
         if when_s < self._timer_s:
-            # Rounding may put the clock a hair before the deadline when the timer rings; time must move on then.
+            # Rounding can fire the timer just before the deadline; time must still advance.
             self._timer_s = max(when_s, self._engine.now + RESOLUTION_S)
             self._engine.at(self._timer_s, self._on_timer, self._timer_s)
 
@@ -315,7 +313,7 @@ class Process:
     # Snapshots
 
     def _on_drafted(self, draft: SnapshotDraft) -> None:
-        """Encode and write the snapshot; a process that is paused meanwhile is told when it resumes."""
+        """Encode and persist the snapshot. A paused process receives the result when it resumes."""
         if self.dead:
             return
         snapshot = Snapshot(draft.meta, draft.content.encode())

@@ -1,8 +1,7 @@
-"""A client's call of one node as the HTTP request that it is, and what the client makes of the reply.
+"""Conversion between client operations and the node's HTTP requests and replies.
 
-The request is the one that a client of real processes sends (`bench.systems.konsul_http`), and its reply is read as
-theirs. Between the two are the node's own endpoints (`node.web.endpoints`). No rule is added here: a path finds its
-endpoint in the node's table, in the place of Flask, and bodies and replies stay plain data, without their JSON text.
+The live client (`bench.systems.konsul_http`) builds requests and parses replies, and the real endpoints
+(`node.web.endpoints`) handle them. This module only replaces Flask's routing and skips the JSON encoding.
 """
 
 from __future__ import annotations
@@ -27,25 +26,23 @@ NO_RESPONSE = Response(Outcome.UNKNOWN, "ReadTimeout")
 
 WHOLE = {(endpoint.method, endpoint.path): endpoint for endpoint in ENDPOINTS}
 NAMING = [(found.method, found.path.partition("<")[0], found) for found in ENDPOINTS if "<" in found.path]
-"""The endpoints whose path ends with a name, with what comes before it."""
+"""Method, path prefix and endpoint of each route that ends in a parameter."""
 
 
 class Arriving(NamedTuple):
-    """A request as the node has it."""
+    """A request after routing and parsing."""
 
     target: str
     """The path and the query, as the client wrote them."""
     endpoint: Endpoint
-    """Whose it is."""
     read: HttpRequest
     question: ServerQuestion | Reply
-    """What the node takes it for; or how it refuses it, as one that makes no sense."""
+    """The request for the server, or the error reply if it is malformed."""
 
 
 @lru_cache(maxsize=128)
 def arriving(asked: Request) -> Arriving:
-    """What arrives when this is asked. It depends on nothing else, and clients ask again and again. Raises LookupError
-    if there is no such endpoint."""
+    """Route and parse a request. Raises LookupError if no endpoint matches."""
     sent = konsul_http.request_of(asked, {})
     quoted, _, query = sent.path.partition("?")
     path = unquote(quoted)
@@ -73,11 +70,11 @@ def _endpoint_at(method: str, path: str) -> tuple[Endpoint, str]:
     for takes, start, endpoint in NAMING:
         if method == takes and path.startswith(start):
             return endpoint, path[len(start) :]
-    raise LookupError(f"there is no {method} {path}")
+    raise LookupError(f"no endpoint for {method} {path}")
 
 
 class ClientCall:
-    """One call, from its invocation until it is settled: answered, broken off, or given up."""
+    """A client request, from its invocation to a response, a broken connection or a timeout."""
 
     __slots__ = (
         "answered",
@@ -97,37 +94,36 @@ class ClientCall:
         self.node = node
         self.request = asked
         self.required_index = required_index
-        """The highest index that any client had been told of when this was asked."""
+        """The highest log index returned to any client before this call began."""
         self.applied_index = sys.maxsize
-        """What the node had applied when this reached it."""
+        """The node's applied index when the request arrived."""
         self.done = done
         self.answered = False
-        """By the node; the answer may still be under way, or lost."""
+        """Whether the node has replied. The reply may be in flight or lost."""
         self.settled = False
 
     @property
     def question(self) -> ServerQuestion:
-        """What the node takes it for, which must not refuse it."""
+        """The request as the server receives it. It must be well-formed."""
         question = arriving(self.request).question
         assert not isinstance(question, Reply)
         return question
 
     @property
     def freshness(self) -> Freshness:
-        """How fresh its client wants a read to be, whatever the node takes it for."""
+        """The freshness that the client requested, regardless of how the node parsed it."""
         return self.request.freshness if isinstance(self.request, Get) else Freshness.STALE
 
 
 class Replied(msgspec.Struct, frozen=True):
-    """A node has replied to a request."""
+    """A node's reply, as the client parses it."""
 
     request: ClientCall
     response: Response
-    """What the client makes of it."""
     at_s: float
 
 
 def told_by(reply: Reply, asked: Request, served_at: Mapping[str, str]) -> Response:
-    """What the client makes of a reply; `served_at` has the node at each address that serves clients."""
+    """Parse a reply as the live client does. `served_at` maps HTTP addresses to nodes."""
     elsewhere = konsul_http.sent_to(reply.location, served_at) if reply.location else ""
     return konsul_http.parse_response(asked, reply.status, reply.body, elsewhere)

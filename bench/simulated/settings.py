@@ -1,4 +1,4 @@
-"""What a world is made of besides its seed, in the node's own terms."""
+"""The simulator's settings, expressed in the node's types."""
 
 from __future__ import annotations
 
@@ -16,18 +16,16 @@ class WorldSettings:
     timing: Timing = field(default_factory=Timing)
     limits: FlowLimits = field(default_factory=FlowLimits)
     parts: Parts = field(default_factory=Parts)
-    """What the nodes are made of."""
+    """The classes that nodes are built from."""
     clock_rates: tuple[float, float] = (0.98, 1.02)
     """The range of the nodes' clock rates."""
     snapshots: SnapshotPolicy = field(default_factory=lambda: SnapshotPolicy(trailing_logs=1024))
     bounds: Bounds = field(default_factory=Bounds)
-    """How much a link between nodes takes on."""
     client_timeout_s: float = 8.0
-    """How long a client waits for an answer."""
 
 
 def world_settings(settings: Settings, parts: Parts) -> WorldSettings:
-    """What `settings` say, for nodes made of these parts."""
+    """Convert the bench's settings to the simulator's."""
     return WorldSettings(
         timing=Timing(
             settings.heartbeat_timeout_s,

@@ -1,4 +1,4 @@
-"""Everything in virtual time: nodes, links, clients, and the observer. One thread, one heap, one seed."""
+"""A complete simulation: nodes, network, clients and observer."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ POLL_S = 0.05
 
 
 class VirtualWorld:
-    """`names` are all nodes there will ever be; none runs before `SimulatedNode.start`."""
+    """A simulation of a fixed set of nodes, each of which is down until `SimulatedNode.start`."""
 
     def __init__(
         self,
@@ -45,11 +45,11 @@ class VirtualWorld:
         self.run_digest = RunDigest()
         self.log: list[Record] = []
         self.changed = False
-        """Whether anything may have become true since this was last set to False."""
+        """Set on state changes, so that waiting callers check their conditions again."""
         self.told_index = 0
-        """The highest log index that a client was told of, as written or as read."""
+        """The highest log index returned to any client."""
         self.served_at: dict[str, str] = {}
-        """The node that serves clients at an address, or did before it moved."""
+        """The node for each current or former HTTP address."""
         self.network = SimulatedNetwork(self.engine, names, self._on_fault, self.settings.bounds)
         self._on_event = on_event or (lambda event, fields: None)
         self.history = history or History()
@@ -60,7 +60,7 @@ class VirtualWorld:
         self.network.tell_of_ends(receivers)
 
     def found(self, members: Iterable[str]) -> Configuration:
-        """The first configuration of a cluster of these nodes."""
+        """Return the configuration that bootstraps a cluster of these nodes."""
         return Configuration.first((name, first_address(name)) for name in members)
 
     def say(self, node: str, words: str) -> None:
@@ -89,8 +89,7 @@ class VirtualWorld:
     # Clients
 
     def call(self, client: int, node: str, asked: Request, done: Callable[[Operation], None]) -> None:
-        """Let a client ask this of a node; `done` is called with what came of it, whether the answer came in time or
-        not."""
+        """Send a client request to a node. Call `done` with the operation when it completes or times out."""
         number = self.history.invoked(client, node, asked, self.engine.now)
 
         def settled(request: ClientCall, told: Response) -> None:

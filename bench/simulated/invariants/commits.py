@@ -11,17 +11,17 @@ from node.raft.transitions import Committed, MembershipChanged, Role, RoleChange
 
 
 def committed_is_on_a_majority(ledger: Ledger, step: Step) -> None:
-    """QuorumLog: what a leader commits is synced on a majority of the voters it counts, itself included or not."""
+    """Check that an entry is durable on a majority of the voters when the leader commits it (QuorumLog)."""
     for commit, voters in _leader_commits(step):
         index, term = commit.commit_index, commit.entry_term
         holders = [name for name in voters if (disk := ledger.disks.get(name)) and disk.holds(index, term)]
         if not has_majority(holders, voters):
-            words = f"{step.name} commits entry {index} of term {term} that {listed(holders)} of {listed(voters)} hold"
+            words = f"{step.name} commits entry {index} of term {term}, stored on {listed(holders)} of {listed(voters)}"
             violated(committed_is_on_a_majority, words, [step.name, *voters], index)
 
 
 def _leader_commits(step: Step) -> Iterator[tuple[Committed, tuple[str, ...]]]:
-    """What a server committed as leader, with the voters it counted. Within a round the order of changes decides."""
+    """Yield each commit that the server made as leader, with the voters at that point of the step."""
     role, voters = step.before.role, step.before.voters
     for change in step.effects.transitions:
         if isinstance(change, RoleChanged):
@@ -33,9 +33,11 @@ def _leader_commits(step: Step) -> Iterator[tuple[Committed, tuple[str, ...]]]:
 
 
 def leader_has_what_is_committed(ledger: Ledger, step: Step) -> None:
-    """Leader Completeness (Figure 3): a new leader has all that was committed in earlier terms. By Log Matching the
-    last such entry stands for all before it. A candidate whose votes come late may win a term that is over, without
-    what a later term has committed meanwhile; its lease is over by then, and it commits nothing."""
+    """Check that a new leader has every entry committed in earlier terms (Figure 3).
+
+    Log Matching makes it enough to check the last one. Later terms are excluded: with delayed votes, a candidate can
+    win an outdated term, but its lease has expired and it commits nothing.
+    """
     if step.begins_reign():
         index = max((index for term, index in ledger.committed_in.items() if term < step.term), default=0)
         term = ledger.committed[index]

@@ -38,12 +38,12 @@ from node.raft.transitions import Role
 from node.server import Lost
 
 COUNTED_S = 5.0
-"""For so long the rounds of a server are counted together."""
+"""The window over which a server's sending steps are counted."""
 
 
 @dataclass(slots=True)
 class Disk:
-    """What a server has synced; this survives its crashes."""
+    """A server's durable state."""
 
     term: int = 0
     voted_for: str | None = None
@@ -52,7 +52,7 @@ class Disk:
     """The term of each entry after the snapshot."""
     last_index: int = 0
     snapshot_index: int = 0
-    """The last index that its newest snapshot includes, its own or a leader's."""
+    """The last index of the newest snapshot, local or installed."""
 
     def holds(self, index: int, term: int) -> bool:
         return index <= self.base_index or self.terms.get(index) == term
@@ -77,7 +77,7 @@ class Disk:
 
 @dataclass(slots=True)
 class Watched:
-    """What was last seen of a running server."""
+    """The last observed state of a running server."""
 
     name: str
     raft: Raft
@@ -88,27 +88,27 @@ class Watched:
     voters: tuple[str, ...] = ()
     configuration_index: int = 0
     contact: str = ""
-    """The leader that it last heard, or the candidate that it voted for since."""
+    """The last leader heard from, or the candidate voted for since."""
     contact_s: float = -math.inf
-    """When that was, by its own clock; -inf once it has reason to believe that this one leads no more."""
+    """Local time of that contact; -inf after a sign that this leader is gone."""
     lost_s: dict[str, float] = field(default_factory=dict)
-    """When it was last told that its connection to each other server was lost."""
+    """Local time of the last lost connection to each peer."""
     last_vote: tuple[str, int] = ("", 0)
-    """The candidate, and the term."""
+    """Candidate and term."""
     lease_until_s: float = -math.inf
     """The end of the lease that it last traced, on its own clock."""
     rounds: int = 0
-    """In how many it has sent something since it last wrote an entry or was asked something, within `COUNTED_S`."""
+    """Steps in the current window that sent messages. New entries and client requests reset the count."""
     counted_since_s: float = 0.0
 
 
 class Step(msgspec.Struct, gc=False):
-    """A round of a server, as values; `before` is the server as it was, until the round is noted."""
+    """One step of a server. `before` holds the previous state until the step is recorded."""
 
     before: Watched
     name: str
     now_s: float
-    """What the server's own clock read when it took the step, before it was durable."""
+    """Local time of the step, before its fsync."""
     role: Role
     term: int
     voted_for: str | None
@@ -119,16 +119,16 @@ class Step(msgspec.Struct, gc=False):
     configuration_index: int
     effects: Effects
     inbox: Sequence[observer.PeerItem] = ()
-    """What it heard of its peers, in order."""
+    """Input from peers, in order."""
 
     def begins_reign(self) -> bool:
-        """Whether it leads now, and did not lead in this term before."""
+        """Return whether the server won an election in this step."""
         before = self.before
         return self.role is Role.LEADER and (before.role is not Role.LEADER or before.term != self.term)
 
 
 class Performed(NamedTuple):
-    """What came of a command."""
+    """A command and its outcome."""
 
     log_index: int
     client_id: str
@@ -140,7 +140,6 @@ class Performed(NamedTuple):
 
     @classmethod
     def of(cls, entry: Entry, result: Result, store: KeyValueStore) -> Performed:
-        """What came of the command in an entry, by its `result` and by what the `store` has now."""
         command = Command.decode(entry.data)
         keys = tuple([part.key for part in parts(command.operation)])
         values = tuple([store.get(key) for key in keys])
@@ -149,62 +148,62 @@ class Performed(NamedTuple):
 
 @dataclass(slots=True)
 class Ledger:
-    """What the whole history has shown, crashes and all."""
+    """The state that invariants accumulate over a run."""
 
     servers: dict[str, Watched] = field(default_factory=dict)
-    """The running ones."""
+    """The running servers."""
     traces: TraceChecker = field(default_factory=TraceChecker)
     pre_votes: dict[tuple[str, int], set[str]] = field(default_factory=dict)
-    """The servers that said they would vote for a server in a term."""
+    """The servers that granted a pre-vote, by candidate and term."""
     told_to_stand: set[tuple[str, int]] = field(default_factory=set)
-    """Candidates to whom leadership was transferred, with the term they stood in."""
+    """Recipients of TimeoutNow, with the term in which they may campaign."""
     entries: dict[tuple[int, int], tuple[int, Entry]] = field(default_factory=dict)
-    """By index and term: the term of the entry before, and the entry."""
+    """The preceding entry's term and the entry itself, by index and term."""
     committed: list[int] = field(default_factory=lambda: [0])
     """The term of the committed entry at each index."""
     committed_in: dict[int, int] = field(default_factory=dict)
-    """By the term of the leader that was the first to commit: the last index it committed."""
+    """The highest index first committed in each term."""
     configurations: list[tuple[int, tuple[str, ...]]] = field(default_factory=list)
-    """The committed ones, as index and voters."""
+    """Index and voters of each committed configuration."""
     contents: dict[int, bytes] = field(default_factory=dict)
-    """The checksum of their content at each index where it was looked at."""
+    """State machine checksums by index."""
     performed: dict[int, Performed] = field(default_factory=dict)
-    """What came of the command at an index when it was first performed."""
+    """The first outcome of the command at each index."""
     writes: dict[tuple[str, int], Performed] = field(default_factory=dict)
-    """By client and sequence, what came of a write where it first stood."""
+    """The first outcome of each write, by client and sequence number."""
     sequences: dict[str, int] = field(default_factory=dict)
     """The latest sequence of each client."""
     values: dict[str, Value | None] = field(default_factory=dict)
     """The latest value of each key."""
     disks: dict[str, Disk] = field(default_factory=dict)
     copies: dict[str, Disk] = field(default_factory=dict)
-    """Of disks that may be brought back."""
+    """Disk backups."""
     wiped: set[str] = field(default_factory=set)
-    """Servers that once lost their disk. Raft relies on stable storage (Figure 2), so less is asked of them."""
+    """Servers that have lost a disk. Raft assumes stable storage (Figure 2), so some invariants exempt them."""
     clocks_alike: bool = True
-    """Whether leases have ended in time, as far as that depends on clocks."""
+    """Whether clock drift has stayed within what leases tolerate."""
 
     @property
     def commit_index(self) -> int:
         return len(self.committed) - 1
 
     def configurations_since(self, index: int) -> Iterator[Configuration]:
-        """The committed configurations that were in force at `index` or later, newest first."""
+        """Yield the committed configurations that were active at `index` or later, newest first."""
         for stands_at, _ in reversed(self.configurations):
             yield Configuration.from_entry(self.entries[stands_at, self.committed[stands_at]][1])
             if stands_at <= index:
                 return
 
     def repeats(self, done: Performed) -> bool:
-        """Whether its client had already written this, or something later: such a write stands in the log again."""
+        """Return whether the write's client has already used this sequence number or a later one."""
         return 0 < done.sequence <= self.sequences.get(done.client_id, 0)
 
 
-# What servers do, round by round
+# Steps
 
 
 def note_votes(ledger: Ledger, step: Step) -> None:
-    """Votes, pre-votes, and candidates that a leader told to stand in the term after its own."""
+    """Record granted votes, granted pre-votes and leadership transfers."""
     before = step.before
     for message in step.effects.messages:
         if isinstance(message, RequestVoteResponse) and message.granted:
@@ -217,8 +216,7 @@ def note_votes(ledger: Ledger, step: Step) -> None:
 
 
 def note_contact(ledger: Ledger, step: Step) -> None:
-    """That a server heard from a leader, even if the entries did not fit its log. A vote that it gave in a later term
-    came after that."""
+    """Record leader contact, even if the entries were rejected. A vote in a later term takes precedence."""
     _, voted_in = step.before.last_vote
     for item in step.inbox:
         if isinstance(item, (Heartbeat, Lost, SteppedDown)):
@@ -232,15 +230,17 @@ def note_contact(ledger: Ledger, step: Step) -> None:
 
 
 def note_heard(server: Watched, leader: str, now_s: float) -> None:
-    """What comes soon after the connection to its sender was lost may have been on its way before. It does not bind the
-    server for long, and nobody is judged by it."""
+    """Record contact with a leader.
+
+    A message just after a lost connection may predate the loss, so it does not restart the timeout.
+    """
     server.contact = leader
     if now_s >= server.lost_s.get(leader, -math.inf) + server.raft.timing.round_trip_s:
         server.contact_s = now_s
 
 
 def note_doubt(server: Watched, item: observer.PeerItem, now_s: float) -> None:
-    """Whom a server follows, be it by heartbeats alone, and whether it is told that this one may lead no more."""
+    """Track the current leader through heartbeats, and clear the contact time if it may be gone."""
     if isinstance(item, Heartbeat):
         if item.term >= server.term:
             server.contact = item.sender
@@ -282,7 +282,7 @@ def note_state(ledger: Ledger, step: Step) -> None:
         before.lease_until_s = -math.inf
 
 
-# What becomes of servers and of their disks
+# Restarts and disks
 
 
 def note_start(ledger: Ledger, name: str, raft: Raft, clock: DriftingClock) -> None:
@@ -310,7 +310,7 @@ def note_copy(ledger: Ledger, name: str) -> None:
 
 
 def note_older(ledger: Ledger, name: str) -> None:
-    """It has forgotten what it promised since."""
+    """Roll the disk back to its backup, which counts as losing it."""
     copy = ledger.copies[name]
     note_wipe(ledger, name)
     ledger.disks[name] = replace(copy, terms=dict(copy.terms))
@@ -320,7 +320,7 @@ def note_older(ledger: Ledger, name: str) -> None:
 
 
 def note_performed(ledger: Ledger, done: Performed) -> None:
-    """Called once for each index, in order, for the server that performs it first."""
+    """Record a command's outcome. Called once per index, in order, for the first server that applies it."""
     ledger.performed[done.log_index] = done
     if ledger.repeats(done):
         return
@@ -337,12 +337,14 @@ def note_round(ledger: Ledger, name: str, effects: Effects, at_s: float) -> None
     server.rounds += 1
 
 
-# How events are read, for judging and for noting
+# Helpers
 
 
 def accepts(message: Message, item: observer.PeerItem) -> bool:
-    """Whether `message` says that an `item` of its round's inbox fits the log. An answer of an earlier round is sent
-    again when a connection ends, and is no contact."""
+    """Return whether `message` is the successful response to the AppendEntries `item`.
+
+    Servers resend old responses when a connection closes; those do not prove leader contact.
+    """
     return (
         isinstance(message, AppendEntriesResponse)
         and isinstance(item, AppendEntries)

@@ -1,4 +1,4 @@
-"""What a server keeps: its term, its vote and its log, in memory and on its disk."""
+"""Invariants of the term, vote and log, in memory and on disk."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from node.raft import Entry, Raft, Role, Snapshot
 
 
 def what_is_believed_is_durable(ledger: Ledger, step: Step) -> None:
-    """Term, vote and log are on stable storage before anybody hears of them (Figure 2, persistent state)."""
+    """Check that term, vote and log are durable before the server responds (Figure 2, persistent state)."""
     disk, log = ledger.disks[step.name], step.log
     if disk.term != step.term or disk.voted_for != step.voted_for:
         violated(
             what_is_believed_is_durable,
             f"{step.name} is in term {step.term} and voted for {step.voted_for or 'nobody'}; "
-            f"its disk says term {disk.term}, for {disk.voted_for or 'nobody'}",
+            f"its disk has term {disk.term} and a vote for {disk.voted_for or 'nobody'}",
             [step.name],
         )
     if disk.last_index != log.last_index or not disk.holds(log.last_index, log.last_term):
@@ -25,35 +25,37 @@ def what_is_believed_is_durable(ledger: Ledger, step: Step) -> None:
 
 
 def disk_comes_back_whole(ledger: Ledger, name: str, raft: Raft) -> None:
-    """What was synced before a crash, and nothing else, is there after it: the log, the term and the vote."""
+    """Check that a server restarts with exactly the term, vote and log that it had synced."""
     disk, log = ledger.disks.get(name, Disk()), raft.log
     kept = {index: log.term_at(index) for index in range(max(log.first_index, disk.base_index + 1), log.last_index + 1)}
     synced = {index: term for index, term in disk.terms.items() if index >= log.first_index}
     if kept != synced or (raft.current_term, raft.voted_for) != (disk.term, disk.voted_for):
-        words = f"{name} came back in term {raft.current_term} with a log to {log.last_index}"
+        words = f"{name} restarted in term {raft.current_term} with a log to {log.last_index}"
         violated(
             disk_comes_back_whole,
-            f"{words}; synced were term {disk.term} and a log to {disk.last_index}",
+            f"{words}; it had synced term {disk.term} and a log to {disk.last_index}",
             [name],
             disk.last_index,
         )
 
 
 def only_what_conflicts_goes(ledger: Ledger, name: str, entries: Sequence[Entry], snapshot: Snapshot | None) -> None:
-    """Figure 2, AppendEntries step 3, and Figure 13, step 6: entries are deleted from a disk only from the first
-    conflicting one on, and committed ones never. Called before the save."""
+    """Check that a write truncates the log only from the first conflict on, and never drops a committed entry.
+
+    See Figure 2, AppendEntries step 3, and Figure 13, step 6. Called before the ledger records the write.
+    """
     disk = ledger.disks[name]
     if snapshot is not None:
         meta, kept = snapshot.meta, {entry.index for entry in entries}
         gone = [index for index in disk.terms if index > meta.index and index not in kept]
         if gone and disk.terms.get(meta.index) == meta.term:
-            words = f"{name} drops entries from {min(gone)} on for a snapshot of {meta.index}, which they follow"
+            words = f"{name} drops entries from {min(gone)} on for a snapshot of {meta.index}, which matches its log"
             violated(only_what_conflicts_goes, words, [name], meta.index, min(gone))
     elif entries and entries[0].index <= disk.last_index:
         first = entries[0]
         former = disk.terms.get(first.index)
         if former == first.term:
-            words = f"{name} saves entry {first.index} of term {first.term} again, and drops what followed it"
+            words = f"{name} writes entry {first.index} of term {first.term} again, and drops the entries after it"
             violated(only_what_conflicts_goes, words, [name], first.index)
         if first.index <= ledger.commit_index and former == ledger.committed[first.index]:
             violated(
@@ -65,30 +67,31 @@ def only_what_conflicts_goes(ledger: Ledger, name: str, entries: Sequence[Entry]
 
 
 def only_what_a_snapshot_stands_for_goes(ledger: Ledger, name: str, first_kept: int, trailing_logs: int) -> None:
-    """Raft §7: entries are discarded only for a durable snapshot, and as many before it stay as the owner asked for, so
-    that a follower slightly behind is sent entries."""
+    """Check that compaction drops only entries in a durable snapshot, and keeps `trailing_logs` of them (§7)."""
     snapshot_index = ledger.disks[name].snapshot_index
     if first_kept > max(snapshot_index - trailing_logs, 0) + 1:
-        words = f"{name} lets go of what is before {first_kept}, with a snapshot of {snapshot_index}"
+        words = f"{name} compacts the entries before {first_kept}, with a snapshot of {snapshot_index}"
         violated(
             only_what_a_snapshot_stands_for_goes, f"{words} and {trailing_logs} entries to keep", [name], snapshot_index
         )
 
 
 def logs_match(ledger: Ledger, step: Step) -> None:
-    """Log Matching (Figure 3), by induction: an index and a term determine the entry and the term before it. And terms
-    never decrease along a log (CCF's MonoLog)."""
+    """Check Log Matching (Figure 3), and that terms never decrease along a log (CCF's MonoLog).
+
+    The check is inductive: an index and a term must determine the entry and the preceding term.
+    """
     entries = step.effects.entries
     previous = step.log.term_at(entries[0].index - 1)
     for entry in entries:
         known_previous, known = ledger.entries.get((entry.index, entry.term), (previous, entry))
         if known_previous != previous or (known is not entry and known != entry):
-            words = f"{step.name} has another entry at index {entry.index} of term {entry.term}, or another before it"
+            words = f"{step.name} has a different entry at index {entry.index} of term {entry.term}, or just before it"
             violated(logs_match, words, [step.name], entry.index)
         if entry.term < previous:
             violated(
                 logs_match,
-                f"{step.name} has entry {entry.index} of term {entry.term} behind one of {previous}",
+                f"{step.name} has entry {entry.index} of term {entry.term} after an entry of term {previous}",
                 [step.name],
                 entry.index,
             )
@@ -96,8 +99,10 @@ def logs_match(ledger: Ledger, step: Step) -> None:
 
 
 def match_index_never_goes_back(ledger: Ledger, step: Step) -> None:
-    """CCF's MonotonicMatchIndex, within one reign. A server that was removed and added again in one round begins anew,
-    and so does one whose disk was wiped."""
+    """Check that match indexes never decrease within a term (CCF's MonotonicMatchIndex).
+
+    They may reset to 0 for a server that was wiped, or removed and added again in one step.
+    """
     before = step.before
     reconfigured = step.configuration_index != before.configuration_index
     if step.role is not Role.LEADER or step.begins_reign():
@@ -110,8 +115,10 @@ def match_index_never_goes_back(ledger: Ledger, step: Step) -> None:
 
 
 def matches_are_true(ledger: Ledger, step: Step) -> None:
-    """A follower has synced what the leader takes it to have. A follower that knows of a later term may have lost it
-    again to that term's leader, and one that lost its disk may have said so just before."""
+    """Check that each follower has synced the entry at its match index.
+
+    A follower that was wiped or is in a later term may have lost the entry since, and is exempt.
+    """
     former = step.before.matches
     for name, match_index in step.matches.items():
         if (
@@ -122,5 +129,5 @@ def matches_are_true(ledger: Ledger, step: Step) -> None:
         ):
             continue
         if match_index > step.log.base_index and not disk.holds(match_index, step.log.term_at(match_index)):
-            words = f"{step.name} takes {name} to have entry {match_index} of term {step.log.term_at(match_index)}"
-            violated(matches_are_true, f"{words}, which its disk has not", [step.name, name], match_index)
+            words = f"{step.name} counts {name} as having entry {match_index} of term {step.log.term_at(match_index)}"
+            violated(matches_are_true, f"{words}, which is not on its disk", [step.name, name], match_index)

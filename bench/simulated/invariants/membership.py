@@ -11,43 +11,46 @@ from node.raft.transitions import MembershipChanged, Role
 
 
 def configuration_is_the_logs(ledger: Ledger, step: Step) -> None:
-    """Thesis 4.1: a server uses the latest configuration in its log, committed or not, and returns to the one before
-    when the log is truncated (CCF's LogConfigurationConsistent)."""
+    """Check that the active configuration is still in the log (thesis 4.1, CCF's LogConfigurationConsistent)."""
     index, log = step.configuration_index, step.log
     if index <= log.base_index:
         return
     if index > log.last_index or log[index].kind is not EntryKind.CONFIGURATION:
         violated(
             configuration_is_the_logs,
-            f"{step.name} goes by a configuration at {index} that its log has not",
+            f"{step.name} uses a configuration at {index} that is not in its log",
             [step.name],
             index,
         )
 
 
 def who_begins_to_vote_has_a_log(ledger: Ledger, step: Step) -> None:
-    """Thesis 4.2.1: a server that joins votes only once it has caught up. Until then every majority that counts on it
-    waits for it."""
+    """Check that no server with an empty log becomes a voter, which could stall commits (thesis 4.2.1)."""
     for change in step.effects.transitions:
         if isinstance(change, MembershipChanged) and step.role is Role.LEADER and change.index > 1:
             for name in set(change.voters) - set(step.before.voters):
                 if name not in ledger.disks or not ledger.disks[name].last_index:
-                    words = f"{step.name} lets {name} vote from entry {change.index} on"
+                    words = f"{step.name} makes {name} a voter in entry {change.index}"
                     violated(
-                        who_begins_to_vote_has_a_log, f"{words}, which has no log yet", [step.name, name], change.index
+                        who_begins_to_vote_has_a_log,
+                        f"{words}, but {name} has no log yet",
+                        [step.name, name],
+                        change.index,
                     )
 
 
 def who_may_be_needed_stands(ledger: Ledger, step: Step) -> None:
-    """Thesis 4.2.2: who is removed stands for election as long as that is not committed. It may be the only one with
-    the entry that removes it, and nobody without that entry gets its vote."""
+    """Check that a removed server keeps campaigning until its removal is committed (thesis 4.2.2).
+
+    It may be the only server with that entry, and then it votes for no other candidate.
+    """
     if step.name in step.voters or step.configuration_index <= max(step.commit_index, ledger.commit_index):
         return
     active_faults = next(
         (voters for index, voters in reversed(ledger.configurations) if index <= step.commit_index), ()
     )
     if step.name in active_faults and step.before.raft.deadline == math.inf:
-        words = f"{step.name} will not stand for election, although entry {step.configuration_index}"
+        words = f"{step.name} will not campaign, although entry {step.configuration_index}"
         violated(
             who_may_be_needed_stands,
             f"{words}, which removes it, is not committed",
@@ -57,8 +60,10 @@ def who_may_be_needed_stands(ledger: Ledger, step: Step) -> None:
 
 
 def only_voters_lead(ledger: Ledger, step: Step) -> None:
-    """Thesis 4.2.2: a new leader votes in some configuration from its commit index on. This is stricter than the trace
-    rule `leader_is_voter`, because a trace shows only the latest configuration."""
+    """Check that a new leader is a voter in some configuration from its commit index on (thesis 4.2.2).
+
+    This is stricter than the trace rule `voters_lead`, because a trace shows only the latest configuration.
+    """
     if not step.begins_reign() or step.name in step.voters:
         return
     commit_index = ledger.traces.states[step.name].commit_index

@@ -1,4 +1,4 @@
-"""What operators are promised: what "done" means for a change of members, a transfer of leadership and a snapshot."""
+"""Invariants of admin requests: joins, leaves, leadership transfers and snapshots."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from node.raft import Suffrage, TimeoutNow
 
 
 def joined_is_a_voter(ledger: Ledger, name: str, request: ClientCall, value: Any) -> None:
-    """A server that joined is a voter at the address that was asked for, in a committed configuration."""
+    """Check that a committed configuration has the joined server as a voter at the requested address."""
     join = request.request
     assert isinstance(join, Join)
     for configuration in ledger.configurations_since(request.required_index):
@@ -21,41 +21,42 @@ def joined_is_a_voter(ledger: Ledger, name: str, request: ClientCall, value: Any
         if server is not None and server.address == join.address and server.suffrage is Suffrage.VOTER:
             return
     violated(
-        joined_is_a_voter, f"{name} says that {join.node} at {join.address} is in; that was never committed", [name]
+        joined_is_a_voter,
+        f"{name} acknowledged that {join.node} joined at {join.address}; that was never committed",
+        [name],
     )
 
 
 def who_left_is_gone(ledger: Ledger, name: str, request: ClientCall, value: Any) -> None:
-    """A server that left is missing from a committed configuration that was in force since."""
+    """Check that a configuration without the server is committed and was active during the request."""
     leave = request.request
     assert isinstance(leave, Leave)
     since = ledger.configurations_since(request.required_index)
     if all(configuration.get(leave.node) is not None for configuration in since):
-        violated(who_left_is_gone, f"{name} says that {leave.node} is gone; that was never committed", [name])
+        violated(who_left_is_gone, f"{name} acknowledged that {leave.node} left; that was never committed", [name])
 
 
 def who_takes_over_has_everything(ledger: Ledger, step: Step) -> None:
-    """Thesis 3.10: a leader brings its successor up to date before it tells it to stand; otherwise nobody may elect it.
-    One that is no voter any more leaves to whom it can."""
+    """Check that a leader sends TimeoutNow only to an up-to-date server (thesis 3.10). Removed leaders are exempt."""
     for message in step.effects.messages:
         if not isinstance(message, TimeoutNow) or step.name not in step.voters or message.recipient in ledger.wiped:
             continue
         disk, log = ledger.disks.get(message.recipient, Disk()), step.log
         if disk.term <= step.term and not disk.holds(log.last_index, log.last_term):
-            words = f"{step.name} tells {message.recipient} to stand, which has entries to {disk.last_index}"
+            words = f"{step.name} sends TimeoutNow to {message.recipient}, whose log ends at {disk.last_index}"
             violated(
                 who_takes_over_has_everything,
-                f"{words}; its own log has {log.last_index}",
+                f"{words}; its own ends at {log.last_index}",
                 [step.name, message.recipient],
                 log.last_index,
             )
 
 
 def snapshot_is_there(ledger: Ledger, name: str, request: ClientCall, value: Any) -> None:
-    """A snapshot that was asked for is durable, and includes all that the server had applied when it was asked."""
+    """Check that a requested snapshot is durable and covers all entries applied before the request."""
     index = ledger.disks[name].snapshot_index
     if not request.applied_index <= value <= index:
-        words = f"{name} says that it has a snapshot of {value}, asked at {request.applied_index}; its disk has {index}"
+        words = f"{name} reports a snapshot of {value}, requested at {request.applied_index}; its disk has {index}"
         violated(snapshot_is_there, words, [name], index)
 
 

@@ -1,4 +1,4 @@
-"""How a broken promise is reported."""
+"""Helpers for reporting violations."""
 
 from __future__ import annotations
 

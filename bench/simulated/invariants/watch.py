@@ -44,7 +44,7 @@ ELECTION_MESSAGES = frozenset((RequestVoteResponse, PreVoteResponse, TimeoutNow)
 
 
 def check_round(ledger: Ledger, step: Step) -> None:
-    """Check a durable round and record it. Most rounds change little, so each invariant runs only if it could fail."""
+    """Check a durable step and record it. Most steps change little, so each invariant runs only if it could fail."""
     before, effects = step.before, step.effects
     if effects.news:
         logs.what_is_believed_is_durable(ledger, step)
@@ -81,7 +81,7 @@ class Invariants(Observer):
     def __init__(self) -> None:
         self.ledger = Ledger()
         self._pending: dict[str, Step] = {}
-        """The rounds that are not durable yet."""
+        """The steps that are not durable yet."""
 
     # Nodes
 
@@ -105,7 +105,7 @@ class Invariants(Observer):
     def clocks_differ(self) -> None:
         self.ledger.clocks_alike = False
 
-    # Rounds
+    # Steps
 
     def stepped(self, name: str, raft: Raft, effects: Effects, at_s: float, inbox: Sequence[PeerItem] = ()) -> None:
         server = self.ledger.servers[name]

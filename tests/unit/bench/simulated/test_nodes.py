@@ -253,7 +253,7 @@ def test_a_node_hears_that_its_peer_has_died() -> None:
     leader, (follower, other) = leader_of(world), followers_of(world)
     world.nodes[follower].crash()
     pass_time(world, 0.001)
-    told = {one["node"] for one in world.log if one["words"] == f"notices that a connection to {follower} ended"}
+    told = {one["node"] for one in world.log if one["words"] == f"lost a connection to {follower}"}
     assert told == {leader, other}
 
 

@@ -38,7 +38,7 @@ def test_a_write_that_takes_effect_again_is_seen() -> None:
     servers.perform(2, write(1))
     servers.perform(3, Command(SetKey("k", "w")))
     servers.store = KeyValueStore()
-    with pytest.raises(ViolationError, match="a made of write 1 of me at 1: done, 1; again at 4: done, 4"):
+    with pytest.raises(ViolationError, match="a applied write 1 of me at 1: done, 1; again at 4: done, 4"):
         servers.perform(4, write(1))
 
 
@@ -46,7 +46,7 @@ def test_a_write_that_takes_effect_again_and_does_not_say_so_is_seen() -> None:
     servers = Performing()
     servers.perform(1, write(1))
     servers.store.apply(2, Command(SetKey("k", "v")))
-    with pytest.raises(ViolationError, match="a did write 1 of me again at 2"):
+    with pytest.raises(ViolationError, match="a applied write 1 of me again at 2"):
         servers.perform(2, write(1))
 
 
@@ -57,7 +57,7 @@ def test_a_delete_that_takes_effect_again_and_does_not_say_so_is_seen() -> None:
     servers.perform(3, Command(SetKey("k", "v")))
     servers.perform(4, write(1, DeleteKey("k")))
     servers.store.apply(5, Command(DeleteKey("k")))
-    with pytest.raises(ViolationError, match="a did write 1 of me again at 5"):
+    with pytest.raises(ViolationError, match="a applied write 1 of me again at 5"):
         servers.perform(5, write(1, DeleteKey("k")))
 
 
@@ -72,7 +72,7 @@ def test_a_retry_that_comes_after_the_clients_next_write_must_be_told_that_nobod
 
 def test_a_new_write_that_is_taken_for_an_old_one_is_seen() -> None:
     servers = Performing()
-    with pytest.raises(ViolationError, match="a took write 1 of me for one from before"):
+    with pytest.raises(ViolationError, match="a rejected write 1 of me as superseded"):
         servers.perform(1, write(1), result=Result(Decision.SUPERSEDED, 0))
 
 
@@ -84,7 +84,7 @@ def test_a_server_that_makes_something_else_of_a_command_than_others_did_is_seen
     servers.perform(1, write(1), name="b")
     restored = servers.store = KeyValueStore(servers.store.values())
     assert not restored.sessions()
-    with pytest.raises(ViolationError, match="b made of entry 2: done, 2; others: done, 1"):
+    with pytest.raises(ViolationError, match="b applied entry 2: done, 2; others: done, 1"):
         servers.perform(2, write(1), name="b")
 
 
@@ -97,14 +97,18 @@ def test_an_acknowledged_write_that_is_not_committed_is_seen() -> None:
 
 def test_a_write_put_before_what_was_known_when_it_was_asked_for_is_seen() -> None:
     ledger = Ledger(committed=[0, 1, 2])
-    assert_violated(clients.acknowledged_is_committed, ledger, "a", 2, 2, 2, words="at 2 that was asked for after 2")
+    assert_violated(
+        clients.acknowledged_is_committed, ledger, "a", 2, 2, 2, words="at 2, but clients had already seen index 2"
+    )
 
 
 @pytest.mark.parametrize("freshness", [Freshness.LEASE, Freshness.LINEARIZABLE])
 def test_a_read_that_misses_what_was_known_before_it_is_seen(freshness: Freshness) -> None:
     clients.reads_are_not_stale(Ledger(), "a", freshness, 3, 3)
     clients.reads_are_not_stale(Ledger(), "a", Freshness.STALE, 2, 3)
-    assert_violated(clients.reads_are_not_stale, Ledger(), "a", freshness, 2, 3, words="from index 2; 3 was known")
+    assert_violated(
+        clients.reads_are_not_stale, Ledger(), "a", freshness, 2, 3, words="from index 2; clients had seen 3"
+    )
 
 
 @pytest.mark.parametrize(("until_s", "at_s"), [(math.inf, 1.0), (5.1, 1.0), (5.0, 5.0)])
@@ -112,17 +116,23 @@ def test_a_read_by_a_lease_that_outlives_it_is_seen(until_s: float, at_s: float)
     ledger = Ledger(servers={"a": server(lease_until_s=5.0)})
     clients.lease_reads_end_with_the_lease(ledger, "a", ClientResponse("me", until_s=5.0), 4.9)
     answer = ClientResponse("me", until_s=until_s)
-    assert_violated(clients.lease_reads_end_with_the_lease, ledger, "a", answer, at_s, words="it has one to 5.0")
+    assert_violated(clients.lease_reads_end_with_the_lease, ledger, "a", answer, at_s, words="its lease ends at 5.0")
 
 
 def test_a_linearizable_read_by_a_lease_is_seen() -> None:
     judge = clients.linearizable_reads_rest_on_no_clock
     judge(Ledger(), "a", ClientResponse("me"))
-    assert_violated(judge, Ledger(), "a", ClientResponse("me", until_s=5.0), words="a answered by a lease, until 5.0")
+    assert_violated(
+        judge,
+        Ledger(),
+        "a",
+        ClientResponse("me", until_s=5.0),
+        words="a served a linearizable read from a lease ending at 5.0",
+    )
 
 
 def test_state_machines_with_different_content_at_one_index_are_detected() -> None:
     ledger = Ledger(contents={3: b"x"})
     clients.contents_agree(ledger, "b", 3, b"x")
     clients.contents_agree(ledger, "b", 4, b"y")
-    assert_violated(clients.contents_agree, ledger, "b", 3, b"y", words="b holds something else after index 3")
+    assert_violated(clients.contents_agree, ledger, "b", 3, b"y", words="b has a different state at index 3")

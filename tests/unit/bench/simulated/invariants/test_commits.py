@@ -42,7 +42,7 @@ def test_a_commit_that_is_not_synced_on_a_majority_is_seen() -> None:
     committing = step(before=server(role=Role.LEADER), transitions=[commit(1, entry_term=1, term=1)])
     commits.committed_is_on_a_majority(Ledger(disks=disks(a=[1], b=[], c=[1])), committing)
     alone = Ledger(disks=disks(a=[1], b=[], c=[2]))
-    assert_violated(commits.committed_is_on_a_majority, alone, committing, words="that a of a, b, c hold")
+    assert_violated(commits.committed_is_on_a_majority, alone, committing, words="stored on a of a, b, c")
 
 
 def test_a_majority_is_one_of_the_voters_in_force_when_it_was_counted() -> None:

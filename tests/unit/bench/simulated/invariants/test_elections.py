@@ -57,10 +57,10 @@ def test_a_vote_against_a_leader_that_was_just_heard_is_seen() -> None:
     patient = server("a", contact_s=5.0)
     elections.voters_keep_to_their_leader(ledger, step(before=patient, now_s=6.0, messages=[granted("c", 2)]))
     hasty = step(before=voter, now_s=5.9, messages=[granted("c", 2)])
-    words = r"a voted for c 0\.900 s after it heard from another"
+    words = r"a voted for c 0\.900 s after its last leader contact or vote"
     assert_violated(elections.voters_keep_to_their_leader, ledger, hasty, words=words)
     at_once = step(before=server("a"), term=2, inbox=[heard("b", 1)], messages=[ACCEPTED, granted("c", 2)])
-    words = r"a voted for c 0\.000 s after it heard from another"
+    words = r"a voted for c 0\.000 s after its last leader contact or vote"
     assert_violated(elections.voters_keep_to_their_leader, ledger, at_once, words=words)
 
 
@@ -71,7 +71,7 @@ def test_what_was_on_its_way_when_the_connection_was_lost_keeps_nobody_from_voti
     elections.voters_keep_to_their_leader(ledger, step(before=voter, now_s=5.02, messages=[granted("c", 2)]))
     note_contact(ledger, step(before=voter, now_s=5.6, inbox=[heard("b", 1)], messages=[ACCEPTED]))
     hasty = step(before=voter, now_s=5.62, messages=[granted("c", 2)])
-    words = r"a voted for c 0\.020 s after it heard from another"
+    words = r"a voted for c 0\.020 s after its last leader contact or vote"
     assert_violated(elections.voters_keep_to_their_leader, ledger, hasty, words=words)
 
 
@@ -88,7 +88,7 @@ def test_a_leader_that_was_heard_counts_though_its_term_was_over_later_in_the_ro
     ledger, voter = Ledger(), server("a")
     note_contact(ledger, step(before=voter, term=2, now_s=5.0, inbox=[heard("b", 1)], messages=[ACCEPTED]))
     hasty = step(before=voter, now_s=5.1, messages=[granted("c", 2)])
-    words = r"a voted for c 0\.100 s after it heard from another"
+    words = r"a voted for c 0\.100 s after its last leader contact or vote"
     assert_violated(elections.voters_keep_to_their_leader, ledger, hasty, words=words)
 
 
@@ -203,7 +203,7 @@ def test_a_candidate_whom_no_majority_wanted_is_seen() -> None:
     ledger = Ledger()
     hasty = step("c", messages=[stands("c", 3)], transitions=[candidate(3)])
     note_votes(ledger, step("b", messages=[would_vote("c", 2)]))
-    words = "c stands in term 3, which only c of a, b, c wanted"
+    words = "c campaigns in term 3 with pre-votes from only c of a, b, c"
     assert_violated(elections.candidates_have_asked, ledger, hasty, words=words)
     note_votes(ledger, step("b", messages=[would_vote("c", 3)]))
     elections.candidates_have_asked(ledger, hasty)
@@ -219,7 +219,7 @@ def test_a_server_that_gives_a_candidate_its_term_after_it_heard_from_a_leader_i
     patient = step(before=server("a", term=1, contact_s=5.0), now_s=6.0, **heeding)
     elections.candidates_disturb_nobody(Ledger(), patient)
     hasty = step(before=server("a", term=1, contact_s=5.0), now_s=5.9, **heeding)
-    words = r"a took term 2 from c 0\.900 s after it heard from another"
+    words = r"a adopted term 2 from c 0\.900 s after its last leader contact or vote"
     assert_violated(elections.candidates_disturb_nobody, Ledger(), hasty, words=words)
 
 
@@ -232,7 +232,7 @@ def test_a_leader_deposed_by_a_candidate_while_its_lease_held_is_seen() -> None:
         elections.candidates_disturb_nobody,
         Ledger(),
         step(before=leading, now_s=5.0, **heeding),
-        words=r"a took term 2 from c with 0\.250 s of its lease left",
+        words=r"a adopted term 2 from c with 0\.250 s of its lease left",
     )
 
 

@@ -29,7 +29,7 @@ def test_a_vote_that_is_on_no_disk_is_seen() -> None:
     logs.what_is_believed_is_durable(ledger, step())
     voted = step(voted_for="b")
     assert_violated(
-        logs.what_is_believed_is_durable, ledger, voted, words="voted for b; its disk says term 1, for nobody"
+        logs.what_is_believed_is_durable, ledger, voted, words="voted for b; its disk has term 1 and a vote for nobody"
     )
 
 
@@ -52,14 +52,14 @@ def test_another_content_under_one_index_and_term_is_seen() -> None:
     ledger = Ledger()
     goes_by(logs.logs_match, note_entries, ledger, step("a", log=entries(1), stored=entries(1)))
     other = entry(1, 1, b"other")
-    assert_violated(logs.logs_match, ledger, step("b", log=[other], stored=[other]), words="b has another entry")
+    assert_violated(logs.logs_match, ledger, step("b", log=[other], stored=[other]), words="b has a different entry")
 
 
 def test_another_history_before_one_index_and_term_is_seen() -> None:
     ledger = Ledger()
     goes_by(logs.logs_match, note_entries, ledger, step("a", log=entries(1, 3), stored=entries(1, 3)))
     late = step("b", log=entries(2, 3), stored=entries(2, 3)[1:])
-    assert_violated(logs.logs_match, ledger, late, words="or another before it")
+    assert_violated(logs.logs_match, ledger, late, words="or just before it")
 
 
 def test_a_match_that_is_not_on_the_followers_disk_is_seen() -> None:
@@ -71,7 +71,7 @@ def test_a_match_that_is_not_on_the_followers_disk_is_seen() -> None:
         "before": server("a", matches={"b": 1}),
     }
     logs.matches_are_true(ledger, step(matches={"b": 1}, **new))
-    words = "a takes b to have entry 2 of term 2, which its disk has not"
+    words = "a counts b as having entry 2 of term 2, which is not on its disk"
     assert_violated(logs.matches_are_true, ledger, step(matches={"b": 2}, **new), words=words)
     ledger.disks["b"].term = 3
     logs.matches_are_true(ledger, step(matches={"b": 2}, **new))
@@ -81,7 +81,7 @@ def test_entries_that_go_without_a_conflict_are_seen() -> None:
     """A message that comes late takes back what was acknowledged since (Figure 2, step 3)."""
     ledger = Ledger(disks=disks(a=[1, 1, 1]))
     goes = logs.only_what_conflicts_goes
-    assert_violated(goes, ledger, "a", (entry(2, 1),), None, words="a saves entry 2 of term 1 again, and drops")
+    assert_violated(goes, ledger, "a", (entry(2, 1),), None, words="a writes entry 2 of term 1 again, and drops")
     goes(ledger, "a", (entry(2, 2),), None)
     ledger.committed = [0, 1, 1]
     assert_violated(goes, ledger, "a", (entry(2, 2),), None, words="a drops the committed entry 2 of term 1")
@@ -101,7 +101,7 @@ def test_terms_that_go_back_in_a_log_are_seen() -> None:
     logs.logs_match(Ledger(), goes_back)
     effects = msgspec.structs.replace(NOTHING, entries=(entry(1, 2), entry(2, 1)))
     goes_back.effects = effects
-    assert_violated(logs.logs_match, Ledger(), goes_back, words="a has entry 2 of term 1 behind one of 2")
+    assert_violated(logs.logs_match, Ledger(), goes_back, words="a has entry 2 of term 1 after an entry of term 2")
 
 
 def test_a_disk_that_brings_back_what_was_overwritten_is_seen() -> None:
@@ -111,7 +111,7 @@ def test_a_disk_that_brings_back_what_was_overwritten_is_seen() -> None:
     logs.disk_comes_back_whole(ledger, "a", raft("a", Log(entries(1, 2)), HardState(2)))
     ghost = raft("a", Log([*entries(1, 2), entry(3, 2)]), HardState(2))
     assert_violated(
-        logs.disk_comes_back_whole, ledger, "a", ghost, words="a log to 3; synced were term 2 and a log to 2"
+        logs.disk_comes_back_whole, ledger, "a", ghost, words="a log to 3; it had synced term 2 and a log to 2"
     )
 
 
@@ -119,7 +119,7 @@ def test_a_disk_that_forgets_a_vote_is_seen() -> None:
     ledger = Ledger(disks={"a": Disk(term=2, voted_for="b")})
     logs.disk_comes_back_whole(ledger, "a", raft("a", hard_state=HardState(2, "b")))
     forgetful = raft("a", hard_state=HardState(2))
-    assert_violated(logs.disk_comes_back_whole, ledger, "a", forgetful, words="came back in term 2")
+    assert_violated(logs.disk_comes_back_whole, ledger, "a", forgetful, words="restarted in term 2")
 
 
 @pytest.mark.parametrize(("first_kept", "trailing_logs"), [(9, 0), (6, 3), (2, 9)])

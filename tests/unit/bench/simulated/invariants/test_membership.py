@@ -23,14 +23,14 @@ def test_a_voter_that_has_nothing_of_the_log_yet_is_seen() -> None:
     joins = step(before=leader, role=Role.LEADER, transitions=[members(2, "abcd")])
     membership.who_begins_to_vote_has_a_log(Ledger(disks=disks(d=[1])), joins)
     for ledger in (Ledger(), Ledger(disks=disks(d=[]))):
-        assert_violated(membership.who_begins_to_vote_has_a_log, ledger, joins, words="a lets d vote from entry 2 on")
+        assert_violated(membership.who_begins_to_vote_has_a_log, ledger, joins, words="a makes d a voter in entry 2")
 
 
 def test_one_that_is_removed_and_will_not_stand_though_it_may_be_needed_is_seen() -> None:
     """Thesis 4.2.2. This server knows of no configuration, and so waits for ever."""
     removed = step("a", voters=("b", "c"), configuration_index=2, commit_index=1)
     ledger = Ledger(committed=[0, 1], configurations=[(1, ABC)])
-    assert_violated(membership.who_may_be_needed_stands, ledger, removed, words="a will not stand for election")
+    assert_violated(membership.who_may_be_needed_stands, ledger, removed, words="a will not campaign")
     membership.who_may_be_needed_stands(Ledger(committed=[0, 1, 1], configurations=[(1, ABC)]), removed)
 
 

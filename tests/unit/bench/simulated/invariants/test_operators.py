@@ -38,7 +38,7 @@ def test_a_hand_over_to_who_lacks_entries_is_seen() -> None:
     ledger, log = Ledger(disks=disks(b=(1, 1), c=(1,))), entries(1, 1)
     operators.who_takes_over_has_everything(ledger, tells("b", log=log))
     operators.who_takes_over_has_everything(ledger, tells("c", log=log, voters=("b", "c")))
-    words = "a tells c to stand, which has entries to 1; its own log has 2"
+    words = "a sends TimeoutNow to c, whose log ends at 1; its own ends at 2"
     assert_violated(operators.who_takes_over_has_everything, ledger, tells("c", log=log), words=words)
     ledger.wiped.add("c")
     operators.who_takes_over_has_everything(ledger, tells("c", log=log))
@@ -54,13 +54,13 @@ def test_a_join_that_was_never_committed_is_seen(server: str, address: str) -> N
 def test_a_leave_that_was_never_committed_is_seen() -> None:
     left = asked(Leave("c"), required_index=1)
     operators.who_left_is_gone(committed(FIRST, FIRST.without_server("c")), "a", left, None)
-    assert_violated(operators.who_left_is_gone, committed(FIRST), "a", left, None, words="c is gone; that was never")
+    assert_violated(operators.who_left_is_gone, committed(FIRST), "a", left, None, words="c left; that was never")
 
 
 def test_who_left_before_it_was_asked_for_and_came_back_is_not_gone() -> None:
     ledger = committed(FIRST.without_server("c"), FIRST)
     left = asked(Leave("c"), required_index=2)
-    assert_violated(operators.who_left_is_gone, ledger, "a", left, None, words="c is gone; that was never")
+    assert_violated(operators.who_left_is_gone, ledger, "a", left, None, words="c left; that was never")
 
 
 @pytest.mark.parametrize("index", [4, 8])
