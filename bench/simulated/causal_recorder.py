@@ -17,7 +17,7 @@ from bench.core.evidence import Record
 from bench.core.operations import Outcome, WriteRequest
 from bench.core.phrases import describe_request, listed, short
 from bench.simulated.clock import DriftingClock
-from bench.simulated.digest import Happening
+from bench.simulated.digest import DigestEvent
 from bench.simulated.invariants.ledger import Disk
 from bench.simulated.observer import Observer, PeerItem
 from bench.simulated.requests import Replied
@@ -44,7 +44,7 @@ from node.server import Refusal
 
 LATE_S = 0.1
 """A message that takes longer is shown with its send time."""
-NOT_TAKEN = ("not leader", "no leader")
+NOT_APPENDED = ("not leader", "no leader")
 """The error codes of a write that was never appended."""
 
 
@@ -57,13 +57,13 @@ class Sent(NamedTuple):
     """None if it is in flight or lost."""
 
 
-class _Round(NamedTuple):
+class _Step(NamedTuple):
     """One step of a node."""
 
     at_s: float
     effects: Effects = Effects()
     inbox: Sequence[PeerItem] = ()
-    followed: bool = False
+    never_led: bool = False
     """True if the node was not the leader at any point of the step."""
 
 
@@ -71,9 +71,9 @@ class Both(Observer):
     """An observer that forwards every call to several others, in order."""
 
     def __init__(self, *observers: Observer) -> None:
-        def forward(name: str, /, *arguments: Any, **named: Any) -> None:
+        def forward(name: str, /, *arguments: Any, **keywords: Any) -> None:
             for observer in observers:
-                getattr(observer, name)(*arguments, **named)
+                getattr(observer, name)(*arguments, **keywords)
 
         for name in vars(Observer):
             if not name.startswith("_"):
@@ -91,7 +91,7 @@ class CausalRecorder(Observer):
         self._events: list[Event] = []
         self._added: set[Event] = set()
         self._crashes: list[tuple[float, str]] = []
-        self._unsaved: dict[str, _Round] = {}
+        self._unsaved: dict[str, _Step] = {}
         self._disks: dict[str, Disk] = defaultdict(Disk)
         self._ever_saved: set[tuple[str, int, int]] = set()
         """Node, index and term."""
@@ -132,14 +132,20 @@ class CausalRecorder(Observer):
 
     def add_state(self, node: str, keys: Iterable[str], at_s: float) -> None:
         """Add events for the entry that last changed each key on the node by then, and for its applied index."""
-        writers = {part.key: one for done_s, one in self._commands[node] if done_s <= at_s for part in _parts(one)}
-        facts = [f"had {key} from entry {one.index}: {_content(one)}" for key in keys if (one := writers.get(key))]
+        writers = {
+            part.key: entry for done_s, entry in self._commands[node] if done_s <= at_s for part in _parts(entry)
+        }
+        facts = [
+            f"had {key} from entry {entry.index}: {_describe_entry(entry)}"
+            for key in keys
+            if (entry := writers.get(key))
+        ]
         index = next((index for done_s, index in reversed(self._applied[node]) if done_s <= at_s), 0)
         self._events += [Event(at_s, (node,), did, Kind.MEANWHILE) for did in facts]
         did = f"had applied entries up to {index}" if index else "had applied nothing"
         self._events.append(Event(at_s, (node,), did, Kind.MEANWHILE, entries=(index,)))
 
-    def add_unprocessed(self, delivered: Iterable[Happening]) -> None:
+    def add_unprocessed(self, delivered: Iterable[DigestEvent]) -> None:
         """Add events for the delivered requests that no completed step processed, as when a node crashed on one."""
         deliveries = Counter[int]()
         for at_s, node, message in delivered:
@@ -153,7 +159,7 @@ class CausalRecorder(Observer):
                 indexes = tuple(entry.index for entry in message.entries)
                 did = f"received entry {listed([*map(str, indexes)])} from {message.sender} in term {message.term}"
                 self._add_once(Event(at_s, (node,), did, Kind.CLAIM, entries=indexes), message)
-                self._arrives(message, at_s)
+                self._record_arrival(message, at_s)
 
     # Observer methods
 
@@ -161,7 +167,7 @@ class CausalRecorder(Observer):
         state = {"term": raft.current_term, "voted_for": raft.voted_for, "last_index": raft.log.last_index}
         self.traces[name].append({"event": "start", "at_s": at_s, "snapshot_index": raft.last_applied, **state})
         self.traces[name].append({**msgspec.to_builtins(raft.membership()), "at_s": at_s})
-        self.held(name, raft.last_applied, None, at_s)
+        self.restored(name, raft.last_applied, None, at_s)
 
     def crashed(self, name: str, at_s: float) -> None:
         self._unsaved.pop(name, None)
@@ -170,11 +176,11 @@ class CausalRecorder(Observer):
     def stepped(self, name: str, raft: Raft, effects: Effects, at_s: float, inbox: Sequence[PeerItem] = ()) -> None:
         for message in inbox:
             self._processed[id(message)] += 1
-            if isinstance(message, Message) and self._arrives(message, at_s):
+            if isinstance(message, Message) and self._record_arrival(message, at_s):
                 self._received(message, raft, at_s)
         self.messages.update({id(message): Sent(message, at_s) for message in effects.at_once})
         stepped_down = any(isinstance(change, RoleChanged) and change.cause for change in effects.transitions)
-        step = _Round(at_s, effects, inbox, followed=raft.role is not Role.LEADER and not stepped_down)
+        step = _Step(at_s, effects, inbox, never_led=raft.role is not Role.LEADER and not stepped_down)
         if effects.must_save:
             self._unsaved[name] = step
         else:
@@ -183,7 +189,7 @@ class CausalRecorder(Observer):
     def saved(
         self, name: str, hard_state: HardState | None, entries: Sequence[Entry], snapshot: Snapshot | None, at_s: float
     ) -> None:
-        step = self._unsaved.pop(name, _Round(at_s))
+        step = self._unsaved.pop(name, _Step(at_s))
         if snapshot is not None:
             self._events.append(self._installed(name, snapshot, step))
         for entry in entries:
@@ -197,11 +203,11 @@ class CausalRecorder(Observer):
         self._disks[name].save(hard_state, entries, snapshot)
         self._complete(name, step, at_s)
 
-    def said(self, name: str, words: str, at_s: float) -> None:
-        if isinstance(words, Refusal):
-            self._add_once(Event(at_s, (name,), words, Kind.REFUSED))
+    def logged(self, name: str, line: str, at_s: float) -> None:
+        if isinstance(line, Refusal):
+            self._add_once(Event(at_s, (name,), line, Kind.REFUSED))
 
-    def held(self, name: str, index: int, content: Frozen | None, at_s: float) -> None:
+    def restored(self, name: str, index: int, content: Frozen | None, at_s: float) -> None:
         self._restored[name] = index
         self._applied[name].append((at_s, index))
         self._commands[name].clear()
@@ -226,7 +232,11 @@ class CausalRecorder(Observer):
 
     def replied(self, name: str, replied: Replied) -> None:
         response, write = replied.response, replied.request.request
-        if not isinstance(write, WriteRequest) or response.outcome is Outcome.UNKNOWN or response.reason in NOT_TAKEN:
+        if (
+            not isinstance(write, WriteRequest)
+            or response.outcome is Outcome.UNKNOWN
+            or response.reason in NOT_APPENDED
+        ):
             return
         ok = response.outcome is Outcome.OK
         index = response.modify_index if ok else self._write_indexes.get((write.client_id, write.sequence))
@@ -236,20 +246,22 @@ class CausalRecorder(Observer):
 
     # Disk writes
 
-    def _complete(self, name: str, step: _Round, durable_s: float) -> None:
+    def _complete(self, name: str, step: _Step, durable_s: float) -> None:
         """Record the transitions and messages of a step that is now durable."""
         self.traces[name] += [{**msgspec.to_builtins(change), "at_s": step.at_s} for change in step.effects.transitions]
         self.messages.update({id(message): Sent(message, durable_s) for message in step.effects.afterwards})
 
-    def _appended(self, name: str, entry: Entry, step: _Round) -> Event:
+    def _appended(self, name: str, entry: Entry, step: _Step) -> Event:
         terms, index = self._disks[name].terms, entry.index
         verb = "rewrote" if (name, index, entry.term) in self._ever_saved else "appended"
         did, kind, indexes = f"{verb} entry {index} of term {entry.term}", Kind.SAVE, [index]
         if terms.get(index) not in (None, entry.term):
             did += f" in place of that of term {terms[index]}"
-        message = next((one for one in step.inbox if isinstance(one, AppendEntries) and entry in one.entries), None)
+        message = next((item for item in step.inbox if isinstance(item, AppendEntries) and entry in item.entries), None)
         if message is None:
-            did += f"{', although it was not the leader' if index > 1 and step.followed else ''}: {_content(entry)}"
+            if index > 1 and step.never_led:
+                did += ", although it was not the leader"
+            did += f": {_describe_entry(entry)}"
             kind = Kind.MEMBERS if entry.kind is EntryKind.CONFIGURATION and index > 1 else kind
         else:
             did += f" from {message.sender}"
@@ -258,7 +270,7 @@ class CausalRecorder(Observer):
                 indexes.append(index - 1)
         return Event(step.at_s, (name,), did, kind, (entry.term,), indexes)
 
-    def _installed(self, name: str, snapshot: Snapshot, step: _Round) -> Event:
+    def _installed(self, name: str, snapshot: Snapshot, step: _Step) -> Event:
         index, last_index = snapshot.meta.index, self._disks[name].last_index
         record = {"event": "snapshot_installed", "at_s": step.at_s, "node": name, "index": index}
         event = event_of(record, electorate=snapshot.meta.configuration.voters, replaced=last_index)
@@ -266,7 +278,7 @@ class CausalRecorder(Observer):
 
     # Messages
 
-    def _arrives(self, message: Message, at_s: float) -> bool:
+    def _record_arrival(self, message: Message, at_s: float) -> bool:
         """Record the arrival of a message. Return False for a duplicate."""
         sent = self.messages.get(id(message))
         if sent is None or sent.arrived_s is not None:
@@ -293,8 +305,8 @@ class CausalRecorder(Observer):
                 did = f"received TimeoutNow from {message.sender}, the leader of term {message.term}"
                 self._add_once(Event(at_s, (raft.id,), did, Kind.VOTE, (term,)), message)
             case AppendEntriesResponse():
-                if (found := self._mismatch(message)) is not None:
-                    index, claim = found
+                if (mismatch := self._mismatch(message)) is not None:
+                    index, claim = mismatch
                     did = f"heard that {message.sender} {claim}"
                     self._add_once(Event(at_s, (raft.id,), did, Kind.CLAIM, entries=(index,)), message)
 
@@ -327,7 +339,7 @@ class CausalRecorder(Observer):
             yield Event(min(targets.values()), (sender,), did, Kind.LOST, entries=(index,), unreached=tuple(targets))
 
 
-def _content(entry: Entry) -> str:
+def _describe_entry(entry: Entry) -> str:
     if entry.kind is EntryKind.NOOP:
         return "no-op"
     if entry.kind is EntryKind.CONFIGURATION:

@@ -25,48 +25,48 @@ class SimulatedWorkers:
         self._world = world
         self._random = world.engine.random(f"workers/{scripts[0][0] if scripts else ''}").random
         self._clients = [(number, ClientState(script, nodes, turn)) for turn, (number, script) in enumerate(scripts)]
-        self._pace = pace
+        self._rate = pace
         self._resolve = resolve
         self._working = False
-        self._under_way = 0
+        self._in_flight = 0
 
     @property
     def idle(self) -> bool:
-        return not self._under_way
+        return not self._in_flight
 
     def acknowledged(self) -> int:
-        return sum(talker.acknowledged for _, talker in self._clients)
+        return sum(state.acknowledged for _, state in self._clients)
 
     def start(self, *, at_once: bool = False) -> None:
         self._working = True
         for client in self._clients:
             if at_once:
-                self._ask(client)
+                self._send(client)
             else:
-                self._rest(client, 0.0)
+                self._schedule_next(client, 0.0)
 
     def stop(self) -> None:
         self._working = False
 
-    def _rest(self, client: tuple[int, ClientState], asking_s: float) -> None:
-        self._world.engine.after(self._pace.wait_s(asking_s, self._random()), self._ask, client)
+    def _schedule_next(self, client: tuple[int, ClientState], latency_s: float) -> None:
+        self._world.engine.after(self._rate.wait_s(latency_s, self._random()), self._send, client)
 
-    def _ask(self, client: tuple[int, ClientState]) -> None:
-        number, talker = client
-        if not self._working or talker.asks is None:
+    def _send(self, client: tuple[int, ClientState]) -> None:
+        number, state = client
+        if not self._working or state.asks is None:
             return
         try:
-            node = self._resolve(talker.node)
+            node = self._resolve(state.node)
         except NoSuchNodeError:
-            talker.move_on()
-            self._rest(client, 0.0)
+            state.move_on()
+            self._schedule_next(client, 0.0)
             return
 
-        def told(operation: Operation) -> None:
-            self._under_way -= 1
-            talker.on_response(operation)
-            self._rest(client, operation.completed_s - operation.invoked_s)
+        def on_complete(operation: Operation) -> None:
+            self._in_flight -= 1
+            state.on_response(operation)
+            self._schedule_next(client, operation.completed_s - operation.invoked_s)
 
         # Count the request afterwards: `call` raises ValueError for one that cannot be sent.
-        self._world.call(number, node, talker.asks, told)
-        self._under_way += 1
+        self._world.call(number, node, state.asks, on_complete)
+        self._in_flight += 1

@@ -36,9 +36,9 @@ from node.raft import Entry, Raft
 
 T = TypeVar("T")
 
-LOOK_AGAIN_S = 0.02
+POLL_S = 0.02
 """Maximum interval between checks of a condition. It is also checked after every state change."""
-NODE = Path(inspect.getfile(Raft)).parents[1]
+NODE_PACKAGE = Path(inspect.getfile(Raft)).parents[1]
 
 CANNOT = {
     "memory_limit": "simulated nodes share the memory of one process",
@@ -84,13 +84,13 @@ class SimulatedCluster(Cluster):
         )
         self.network = self.world.network
         self.network.keep_on_failure = self.keep_on_failure
-        self._own_rates = {name: node.clock.rate for name, node in self.world.nodes.items()}
-        self._look_at_clocks()
+        self._base_rates = {name: node.clock.rate for name, node in self.world.nodes.items()}
+        self._check_drift()
         self._boot_random = self.world.engine.random("boots")
         self._booting: dict[str, int] = {}
         """The ID of each booting node's latest boot. Earlier boots are ignored."""
         self._boots = itertools.count()
-        self._addresses_given = itertools.count(1)
+        self._address_counter = itertools.count(1)
 
     @contextlib.contextmanager
     def opened(self) -> Iterator[Self]:
@@ -109,8 +109,8 @@ class SimulatedCluster(Cluster):
         return node in self._booting or self._node(node).running
 
     def status(self, node: str) -> NodeStatus | None:
-        found = self._node(node)
-        return _status_of(found, self.world.engine.now) if found.running else None
+        simulated = self._node(node)
+        return _status_of(simulated, self.world.engine.now) if simulated.running else None
 
     def look(self) -> None:
         """Poll the nodes' statuses, unless the invariants check each status as it is published."""
@@ -119,12 +119,12 @@ class SimulatedCluster(Cluster):
 
     def _says(self, node: str) -> ReportedStatus | None:
         """Read the fields directly: this is called often, and `status` takes five times as long."""
-        found = self._node(node)
-        if not found.running:
+        simulated = self._node(node)
+        if not simulated.running:
             return None
-        assert found.process is not None
-        status = found.process.status
-        role, members = status.state_at(found.clock.at(self.now_s)), status.configuration
+        assert simulated.process is not None
+        status = simulated.process.status
+        role, members = status.state_at(simulated.clock.at(self.now_s)), status.configuration
         return ReportedStatus(
             role, status.term, status.applied_index, status.digest.hex(), members.voters, members.others
         )
@@ -138,11 +138,11 @@ class SimulatedCluster(Cluster):
 
     def black_box_evidence(self) -> Evidence:
         """Return the evidence with only the start and stop records of the traces."""
-        lives = {
+        lifecycles = {
             name: tuple(record for record in node.records if record["event"] in ("start", "stop"))
             for name, node in self.world.nodes.items()
         }
-        return Evidence(tuple(self.history), lives, tuple(self.timeline), self.plan.settings)
+        return Evidence(tuple(self.history), lifecycles, tuple(self.timeline), self.plan.settings)
 
     def check_final_state(self) -> None:
         super().check_final_state()
@@ -151,18 +151,18 @@ class SimulatedCluster(Cluster):
             # The nodes have converged, but one whose messages queue behind delayed ones may lose its leader again.
             self.pass_time(settled_s)
             self.wait_until_converged()
-        with self._telling():
+        with self._catch_violations():
             self.world.drain_requests()
 
     # Clients
 
     def call(self, client: int, node: str, asked: Request) -> Operation:
-        came: list[Operation] = []
-        self.world.call(client, node, asked, came.append)
+        completed: list[Operation] = []
+        self.world.call(client, node, asked, completed.append)
         # This wait always succeeds, because a client timeout also completes the operation.
-        given_up_s = self.plan.settings.client_timeout_s + LOOK_AGAIN_S
+        given_up_s = self.plan.settings.client_timeout_s + POLL_S
         return self.wait_until(
-            lambda: came[0] if came else None, f"a response to {describe_request(asked)}", given_up_s
+            lambda: completed[0] if completed else None, f"a response to {describe_request(asked)}", given_up_s
         )
 
     def workers(
@@ -174,7 +174,7 @@ class SimulatedCluster(Cluster):
     # Time
 
     def pass_time(self, until_s: float) -> None:
-        with self._telling():
+        with self._catch_violations():
             self.world.engine.run(until_s)
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
@@ -182,20 +182,21 @@ class SimulatedCluster(Cluster):
         deadline_s = engine.now + timeout_s
         while True:
             world.changed = False
-            found = condition()
-            if found:
-                return found
+            result = condition()
+            if result:
+                return result
             if engine.now >= deadline_s:
                 seen = "".join(
-                    f"\n  {node}: {status or self._silent(node)}" for node, status in self.statuses().items()
+                    f"\n  {node}: {status or self._describe_unresponsive(node)}"
+                    for node, status in self.statuses().items()
                 )
                 raise WaitTimeoutError(f"not within {timeout_s:g} s: {what}. Seen last:{seen}")
-            look_again_s = min(deadline_s, engine.now + LOOK_AGAIN_S)
-            with self._telling():
-                while not world.changed and engine.step(look_again_s):
+            next_poll_s = min(deadline_s, engine.now + POLL_S)
+            with self._catch_violations():
+                while not world.changed and engine.step(next_poll_s):
                     pass
 
-    def _silent(self, node: str) -> str:
+    def _describe_unresponsive(self, node: str) -> str:
         paused = self.node_faults.state(node).paused
         return f"{'paused' if paused else 'running' if self._has_process(node) else 'down'}, and silent"
 
@@ -207,72 +208,72 @@ class SimulatedCluster(Cluster):
     @contextlib.contextmanager
     def _torn(self, name: str) -> Iterator[None]:
         node = self._node(name)
-        pending, struck = ExitStack(), ExitStack()
+        pending, crashed = ExitStack(), ExitStack()
 
-        def strike() -> None:
+        def crash_torn() -> None:
             pending.close()
             node.crash(torn=True)
             self.note("kill", node=name, torn=True)
-            struck.enter_context(self.node_faults.lasting(name, NodeKind.DOWN, NodeState(down=True)))
+            crashed.enter_context(self.node_faults.lasting(name, NodeKind.DOWN, NodeState(down=True)))
 
         node.disk.transactional = False
-        with struck, pending:
-            pending.enter_context(self.node_faults.lasting(name, NodeKind.STRIKE, NodeState(strikes=(strike,))))
+        with crashed, pending:
+            pending.enter_context(self.node_faults.lasting(name, NodeKind.STRIKE, NodeState(strikes=(crash_torn,))))
             yield
 
     @contextlib.contextmanager
     def moved(self, node: str) -> Iterator[None]:
-        found = self._node(node)
-        former = found.addresses
+        simulated = self._node(node)
+        former = simulated.addresses
         self._crash(node)
-        found.move(self._another_address(node))
-        self.note("move", node=node, address=found.address)
+        simulated.move(self._another_address(node))
+        self.note("move", node=node, address=simulated.address)
         self.start(node)
-        with self._unreached(node, former):
+        with self._unreachable(node, former):
             yield
 
     @contextlib.contextmanager
     def wrong_address(self, node: str) -> Iterator[str]:
         address = self._another_address(node)
-        with self._unreached(node, frozenset((address,))):
+        with self._unreachable(node, frozenset((address,))):
             yield address
 
     @contextlib.contextmanager
-    def _unreached(self, node: str, addresses: frozenset[str]) -> Iterator[None]:
+    def _unreachable(self, node: str, addresses: frozenset[str]) -> Iterator[None]:
         """Route these addresses to the node when the block ends. Until then they are unreachable."""
         try:
             yield
         finally:
-            self._node(node).lead_here(addresses)
+            self._node(node).add_addresses(addresses)
 
     def _another_address(self, node: str) -> str:
-        return f"{node}:{7000 + next(self._addresses_given)}"
+        return f"{node}:{7000 + next(self._address_counter)}"
 
     def _enforce(self, node: str, former: NodeState, state: NodeState) -> None:
-        found = self._node(node)
-        found.disk.full, found.disk.extra_s = state.disk_full, state.disk_latency_ms / 1000
+        simulated = self._node(node)
+        simulated.disk.full, simulated.disk.extra_s = state.disk_full, state.disk_latency_ms / 1000
         if state.fsync_fails != former.fsync_fails:
-            found.disk.fails_next = state.fsync_fails
+            simulated.disk.fails_next = state.fsync_fails
         if state.strikes != former.strikes:
-            found.at_next_fsync = state.at_next_fsync
+            simulated.at_next_fsync = state.at_next_fsync
         if state.clock_rate != former.clock_rate:
-            self._set_clock_rate(node, self._own_rates[node] if state.clock_rate is None else state.clock_rate)
+            self._set_clock_rate(node, self._base_rates[node] if state.clock_rate is None else state.clock_rate)
         if state.down:
             self._crash(node)
         if state.paused != former.paused:
             self.note("pause" if state.paused else "resume", node=node)
             # A resumed node processes its inbox immediately.
-            with self._telling():
-                (found.pause if state.paused else found.resume)()
+            with self._catch_violations():
+                (simulated.pause if state.paused else simulated.resume)()
         if state.may_start and not former.may_start:
             self.start(node)
 
     def _set_clock_rate(self, node: str, rate: float) -> None:
         self._node(node).set_clock_rate(rate)
         self.note("clock_rate", node=node, rate=rate)
-        self._look_at_clocks()
+        self._check_drift()
 
-    def _look_at_clocks(self) -> None:
+    def _check_drift(self) -> None:
         """Notify the observer if the clocks drift more than leases tolerate."""
         if not alike([node.clock.rate for node in self.world.nodes.values()]):
             self.world.observer.clocks_differ()
@@ -284,9 +285,9 @@ class SimulatedCluster(Cluster):
             self.note("kill", node=node)
 
     def _ask_to_stop(self, node: str) -> None:
-        found = self._node(node)
-        found.stop()
-        self.wait_until(lambda: found.process is None, f"{node} has handed over and stopped")
+        simulated = self._node(node)
+        simulated.stop()
+        self.wait_until(lambda: simulated.process is None, f"{node} has handed over and stopped")
 
     def _wipe(self, node: str) -> None:
         self._node(node).wipe()
@@ -295,7 +296,7 @@ class SimulatedCluster(Cluster):
         self._node(node).copy_disk()
 
     def _bring_back_disk(self, node: str) -> None:
-        self._node(node).bring_back_disk()
+        self._node(node).restore_disk()
 
     # Starting
 
@@ -318,16 +319,16 @@ class SimulatedCluster(Cluster):
                 self._run(node, founds)
 
     def _run(self, node: str, founds: bool) -> None:
-        with self._telling():
+        with self._catch_violations():
             self._node(node).start(
-                self.world.found(self.plan.members) if founds and node == self.plan.members[0] else None
+                self.world.initial_configuration(self.plan.members) if founds and node == self.plan.members[0] else None
             )
 
     def _node(self, name: str) -> SimulatedNode:
         return self.world.nodes[name]
 
     @contextlib.contextmanager
-    def _telling(self) -> Iterator[None]:
+    def _catch_violations(self) -> Iterator[None]:
         """Record violations, and turn an exception in node code into one. Wrap every call that runs nodes in this.
 
         Exceptions from the bench or a scenario propagate unchanged.
@@ -340,14 +341,14 @@ class SimulatedCluster(Cluster):
             raise
         except Exception as error:
             where = traceback.extract_tb(error.__traceback__)[-1]
-            if NODE not in Path(where.filename).parents:
+            if NODE_PACKAGE not in Path(where.filename).parents:
                 raise
-            found = _crash(error, where, self.now_s)
-            self.violation = self.violation or found
-            raise found from error
+            violation = _crash_violation(error, where, self.now_s)
+            self.violation = self.violation or violation
+            raise violation from error
 
 
-def _crash(error: Exception, where: traceback.FrameSummary, at_s: float) -> ViolationError:
+def _crash_violation(error: Exception, where: traceback.FrameSummary, at_s: float) -> ViolationError:
     """Return the violation for an exception in a node, with the log entry that the failing function was handling."""
     scopes = [frame.f_locals for frame, _ in traceback.walk_tb(error.__traceback__)]
     nodes = tuple(scope["self"].raft.id for scope in scopes if isinstance(scope.get("self"), Process))[:1]

@@ -7,10 +7,10 @@ from collections import deque
 
 import msgspec
 
-LAST = 2000
+RECENT_EVENTS = 2000
 BUFFER_BYTES = 1 << 16
 
-Happening = tuple[float, str, object]
+DigestEvent = tuple[float, str, object]
 """The time, the node, and a message, transition, request or response. Never prose, so rewording changes no digest."""
 
 
@@ -23,14 +23,14 @@ class RunDigest:
         self._buffer = bytearray()
         self._encode = msgspec.msgpack.Encoder().encode_into
         self._hash = hashlib.blake2b(digest_size=16)
-        self.last: deque[Happening] = deque(maxlen=LAST)
+        self.last: deque[DigestEvent] = deque(maxlen=RECENT_EVENTS)
         """The latest events, which include the message that a node crashed on."""
 
-    def note(self, happening: Happening) -> None:
+    def note(self, event: DigestEvent) -> None:
         """Add an event to the digest."""
-        self.last.append(happening)
+        self.last.append(event)
         buffer = self._buffer
-        self._encode(happening, buffer, len(buffer))
+        self._encode(event, buffer, len(buffer))
         if len(buffer) > BUFFER_BYTES:
             self._hash.update(buffer)
             buffer.clear()

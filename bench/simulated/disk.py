@@ -13,11 +13,11 @@ import msgspec
 
 from node.raft import Entry, HardState, Snapshot
 
-FASTEST_S, USUAL_SPREAD_S, RARE_S = 0.0003, 0.002, 0.02
+MIN_LATENCY_S, USUAL_SPREAD_S, RARE_S = 0.0003, 0.002, 0.02
 """SSD fsync latencies. One fsync in fifty takes up to `RARE_S` longer."""
 
 NO_SPACE = "no space left on device"
-FAILED = "input/output error"
+IO_ERROR = "input/output error"
 
 
 class DiskError(Exception):
@@ -40,7 +40,7 @@ class Content:
     base_index: int = 0
     base_term: int = 0
 
-    def take(self, write: Save) -> None:
+    def apply(self, write: Save) -> None:
         if write.hard_state is not None:
             self.hard_state = write.hard_state
         if write.snapshot is not None:
@@ -56,7 +56,7 @@ class Content:
         if self.snapshot is None or self.snapshot.meta.index <= snapshot.meta.index:
             self.snapshot = snapshot
 
-    def forget(self, first_kept: int) -> None:
+    def compact(self, first_kept: int) -> None:
         """Delete the entries before `first_kept` that the snapshot covers."""
         dropped = min(first_kept - 1, self.snapshot.meta.index if self.snapshot else 0) - self.base_index
         if dropped > 0:
@@ -69,7 +69,7 @@ class SimulatedDisk:
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
         self._synced = Content()
-        self._under_way: Save | None = None
+        self._pending: Save | None = None
         self.extra_s = 0.0
         """Latency added to every fsync."""
         self.full = False
@@ -84,18 +84,18 @@ class SimulatedDisk:
             raise DiskError(NO_SPACE)
         if self.fails_next:
             self.fails_next = False
-            raise DiskError(FAILED)
-        assert self._under_way is None, "a write is already pending"
-        self._under_way = write
+            raise DiskError(IO_ERROR)
+        assert self._pending is None, "a write is already pending"
+        self._pending = write
         chance = self._rng.random()
-        usual_s = FASTEST_S + USUAL_SPREAD_S * chance * chance
+        usual_s = MIN_LATENCY_S + USUAL_SPREAD_S * chance * chance
         return self.extra_s + (usual_s if chance < 0.98 else usual_s + RARE_S * self._rng.random())
 
     def sync(self) -> Save:
         """Complete the pending write and return it."""
-        write, self._under_way = self._under_way, None
+        write, self._pending = self._pending, None
         assert write is not None
-        self._synced.take(write)
+        self._synced.apply(write)
         return write
 
     def keep(self, snapshot: Snapshot) -> int:
@@ -105,29 +105,29 @@ class SimulatedDisk:
         self._synced.keep(snapshot)
         return snapshot.meta.index
 
-    def forget(self, first_kept: int) -> None:
-        self._synced.forget(first_kept)
+    def compact(self, first_kept: int) -> None:
+        self._synced.compact(first_kept)
 
     def crash(self, *, torn: bool = False) -> Save | None:
         """Crash and return the part of the pending write that became durable, if any.
 
         Unless the write is `torn`, all of it survives in half of the crashes.
         """
-        write, self._under_way = self._under_way, None
+        write, self._pending = self._pending, None
         if write is None or (self._rng.random() < 0.5 and not torn):
             return None
         if torn:
             if self.transactional or write.snapshot is not None:
                 return None
             write = Save(None, write.entries[: self._rng.randint(0, len(write.entries))])
-        self._synced.take(write)
+        self._synced.apply(write)
         return write
 
     def copied(self) -> Content:
         return replace(self._synced, entries=list(self._synced.entries))
 
-    def restore(self, former: Content) -> None:
-        self._synced = replace(former, entries=list(former.entries))
+    def restore(self, backup: Content) -> None:
+        self._synced = replace(backup, entries=list(backup.entries))
 
     def load(self) -> Content:
         return self._synced

@@ -18,7 +18,7 @@ from bench.core.operations import Freshness, Get, GetAll, Response
 from bench.simulated import requests
 from bench.simulated.clock import DriftingClock
 from bench.simulated.process import Process
-from bench.simulated.requests import ClientCall, Replied, arriving
+from bench.simulated.requests import ClientCall, Replied, parse_request
 from node.raft import LogPosition
 from node.server import PATIENCE_S, ClientResponse, Read, Requested
 from node.web.endpoints import asks_nobody, reply_to
@@ -27,7 +27,7 @@ from node.web.replies import Reply, turned_away
 if TYPE_CHECKING:
     from bench.simulated.world import VirtualWorld
 
-LATE_S = 0.5
+MAX_WAKEUP_S = 0.5
 """Maximum delay before a waiting handler wakes up. The median is microseconds, but one delay in ten exceeds 0.1 s, so
 that a lease sometimes expires in between."""
 SQUARINGS = 4
@@ -37,7 +37,7 @@ SQUARINGS = 4
 class SimulatedHttpServer:
     """The HTTP handlers of one incarnation. `send` delivers a request's response to the client."""
 
-    __slots__ = ("_chance", "_clock", "_in_hand", "_name", "_process", "_send", "_stopped", "_waiting", "_world")
+    __slots__ = ("_chance", "_clock", "_deferred", "_name", "_process", "_send", "_unsent", "_waiting", "_world")
 
     def __init__(
         self,
@@ -57,9 +57,9 @@ class SimulatedHttpServer:
         self._send = send
         self._waiting: dict[int, ClientCall] = {}
         """Requests that the server has not answered."""
-        self._in_hand: dict[int, ClientResponse] = {}
+        self._unsent: dict[int, ClientResponse] = {}
         """Responses whose handlers have not woken up yet."""
-        self._stopped: list[tuple[Callable[[Any], None], Any]] = []
+        self._deferred: list[tuple[Callable[[Any], None], Any]] = []
         """Callbacks to run when the process resumes."""
 
     @property
@@ -77,9 +77,9 @@ class SimulatedHttpServer:
 
     def resume(self) -> None:
         """Resume the handlers. Call this before resuming the process, so that they see its stale status."""
-        stopped, self._stopped = self._stopped, []
-        for go_on, what in stopped:
-            go_on(what)
+        deferred, self._deferred = self._deferred, []
+        for callback, argument in deferred:
+            callback(argument)
 
     def answer(self, answer: ClientResponse) -> None:
         """Pass the server's response to the waiting handler.
@@ -95,44 +95,44 @@ class SimulatedHttpServer:
         if answer.position is not None:
             self._note_position(request, answer.position)
         if answer.until_s == math.inf:
-            self._tell(answer)
+            self._respond(answer)
             return
-        self._in_hand[id(request)] = answer
+        self._unsent[id(request)] = answer
         late = self._chance()
         for _ in range(SQUARINGS):
             late *= late
-        world.engine.after(LATE_S * late, self._on_woken, answer)
+        world.engine.after(MAX_WAKEUP_S * late, self._on_woken, answer)
 
     def finish(self) -> None:
         """Send the pending responses before a graceful shutdown."""
-        for answer in list(self._in_hand.values()):
-            self._tell(answer)
+        for answer in list(self._unsent.values()):
+            self._respond(answer)
 
     # Handlers
 
-    def _unless_paused(self, go_on: Callable[[Any], None], what: Any) -> None:
+    def _unless_paused(self, callback: Callable[[Any], None], argument: Any) -> None:
         if self._process.paused:
-            self._stopped.append((go_on, what))
+            self._deferred.append((callback, argument))
         else:
-            go_on(what)
+            callback(argument)
 
     def _read(self, request: ClientCall) -> None:
         process, engine = self._process, self._world.engine
-        _, _, read, question = arriving(request.request)
-        if isinstance(question, Reply):
-            self._turn_away(request, question)
+        _, _, read, server_request = parse_request(request.request)
+        if isinstance(server_request, Reply):
+            self._reject(request, server_request)
             return
-        away = turned_away(read, question, process.status, self._clock.at(engine.now))
-        if away is not None:
-            self._turn_away(request, away)
+        rejection = turned_away(read, server_request, process.status, self._clock.at(engine.now))
+        if rejection is not None:
+            self._reject(request, rejection)
             return
-        engine.after(PATIENCE_S[type(question)], self._on_late, request)
-        if asks_nobody(question):
-            self.answer(self._from_store(request, question))
+        engine.after(PATIENCE_S[type(server_request)], self._on_timeout, request)
+        if asks_nobody(server_request):
+            self.answer(self._from_store(request, server_request))
         else:
-            process.deliver(Requested(question, request))
+            process.deliver(Requested(server_request, request))
 
-    def _turn_away(self, request: ClientCall, reply: Reply) -> None:
+    def _reject(self, request: ClientCall, reply: Reply) -> None:
         self._waiting.pop(id(request), None)
         self._reply(request, reply)
 
@@ -143,24 +143,24 @@ class SimulatedHttpServer:
 
     def _on_woken(self, answer: ClientResponse) -> None:
         if not self._process.dead:
-            self._unless_paused(self._tell, answer)
+            self._unless_paused(self._respond, answer)
 
-    def _on_late(self, request: ClientCall) -> None:
+    def _on_timeout(self, request: ClientCall) -> None:
         world, process = self._world, self._process
         if process.dead or request.answered or id(request) not in self._waiting:
             return
         if not process.paused:
             world.observer.unanswered(self._name, request, process.busy, world.engine.now)
-        self._unless_paused(self._give_up, request)
+        self._unless_paused(self._time_out, request)
 
-    def _give_up(self, request: ClientCall) -> None:
+    def _time_out(self, request: ClientCall) -> None:
         if self._waiting.pop(id(request), None) is not None:
-            self._tell(ClientResponse(request, error=TimeoutError()))
+            self._respond(ClientResponse(request, error=TimeoutError()))
 
-    def _tell(self, answer: ClientResponse) -> None:
+    def _respond(self, answer: ClientResponse) -> None:
         request: ClientCall = answer.to
-        self._in_hand.pop(id(request), None)
-        _, endpoint, read, _ = arriving(request.request)
+        self._unsent.pop(id(request), None)
+        _, endpoint, read, _ = parse_request(request.request)
         now = self._clock.at(self._world.engine.now)
         self._reply(request, reply_to(endpoint, read, answer, self._process.status, now))
 
@@ -169,12 +169,12 @@ class SimulatedHttpServer:
             return
         request.answered = True
         world = self._world
-        told = requests.told_by(reply, request.request, world.served_at)
-        replied = Replied(request, told, world.engine.now)
+        response = requests.parse_reply(reply, request.request, world.served_at)
+        replied = Replied(request, response, world.engine.now)
         world.observer.replied(self._name, replied)
-        self._send((request, told))
+        self._send((request, response))
 
     def _note_position(self, request: ClientCall, position: LogPosition) -> None:
         """Track the highest log index returned to a client, ignoring stale reads."""
         if not isinstance(request.request, Get | GetAll) or request.freshness is not Freshness.STALE:
-            self._world.told_index = max(self._world.told_index, position.index)
+            self._world.acknowledged_index = max(self._world.acknowledged_index, position.index)

@@ -24,9 +24,9 @@ from faults.network import LinkFaults
 from node.raft.messages import AnyMessage
 from node.server import Hint, Lost, Origin
 
-FASTEST_S, USUAL_SPREAD_S = 0.0002, 0.0012
+MIN_LATENCY_S, USUAL_SPREAD_S = 0.0002, 0.0012
 """The latency through a proxy on one machine."""
-OVERTAKEN_S = 0.3
+MAX_REORDER_S = 0.3
 """Maximum extra delay of a reordered or duplicated message."""
 KIB = 1024
 MESSAGE_BYTES = 256
@@ -34,9 +34,9 @@ MESSAGE_BYTES = 256
 RESPONSE_TIMEOUT_S = 5.0
 """The next send resets a connection that has had a message in flight for this long."""
 
-MISTAKEN = 0.1
+DETECTOR_ERROR_RATE = 0.1
 """Probability of each failure detector error: missing a lost peer, detecting it late, or a false alarm."""
-LATEST_S = 0.3
+MAX_DETECTION_DELAY_S = 0.3
 
 LATE_MS = 20
 """Link delays up to this are negligible."""
@@ -48,7 +48,7 @@ OnChange = Callable[[str, tuple[Link, ...], str, int | None, Collection[str]], N
 """Arguments: action, links, detail, `FaultEvent.attempted`, and the nodes whose client connections broke."""
 
 
-class Parcel(msgspec.Struct, frozen=True, gc=False):
+class Envelope(msgspec.Struct, frozen=True, gc=False):
     """A `node.server.Delivery` of a single message."""
 
     origin: Origin
@@ -64,26 +64,26 @@ class Bounds(NamedTuple):
     """Maximum queue length; further messages are dropped."""
 
 
-class Sent(msgspec.Struct, frozen=True):
+class InFlight(msgspec.Struct, frozen=True):
     """A message in flight on a faulty link."""
 
     item: Any
     at_s: float
-    weight: int
+    size: int
 
 
 class Stream:
     """One connection. Once closed, it delivers nothing more."""
 
-    __slots__ = ("_noted", "is_open", "last_s", "link", "unanswered", "unanswered_bytes", "waiting")
+    __slots__ = ("_last_number", "is_open", "last_s", "link", "unanswered", "unanswered_bytes", "waiting")
 
     def __init__(self, link: SimulatedLink) -> None:
         self.link = link
         self.is_open = True
         self.last_s = 0.0
         """Arrival time of the last in-order message."""
-        self._noted = 0
-        self.unanswered: dict[int, Sent] = {}
+        self._last_number = 0
+        self.unanswered: dict[int, InFlight] = {}
         self.unanswered_bytes = 0
         self.waiting: deque[Any] = deque()
 
@@ -96,19 +96,19 @@ class Stream:
             return
         link.receive(item)
 
-    def note(self, sent: Sent) -> int:
-        """Record a message as in flight and return its number for `arrive_noted`."""
-        self._noted += 1
-        self.unanswered[self._noted] = sent
-        self.unanswered_bytes += sent.weight
-        return self._noted
+    def track(self, sent: InFlight) -> int:
+        """Record a message as in flight and return its number for `arrive_tracked`."""
+        self._last_number += 1
+        self.unanswered[self._last_number] = sent
+        self.unanswered_bytes += sent.size
+        return self._last_number
 
-    def arrive_noted(self, number: int) -> None:
+    def arrive_tracked(self, number: int) -> None:
         """Deliver a tracked message. It stays in flight while the link is held."""
         if not self.is_open or self.link.holding:
             return
         sent = self.unanswered.pop(number)
-        self.unanswered_bytes -= sent.weight
+        self.unanswered_bytes -= sent.size
         self.link.receive(sent.item)
         self.link.drain()
 
@@ -139,8 +139,8 @@ class SimulatedLink:
         self._engine = engine
         self._random = rng.random
         self.link = link
-        self.receive: Receive = _nowhere
-        self.on_end: Receive = _unheeded
+        self.receive: Receive = _no_receiver
+        self.on_end: Receive = _ignore
         """Delivers `Hint` and `Lost` to the sending node."""
         self.state = UP
         self.attempted = 0
@@ -159,73 +159,73 @@ class SimulatedLink:
 
     def send(self, item: Any) -> None:
         if self.rough:
-            self._send_roughly(item)
+            self._send_faulty(item)
             return
         chance = self._random()
         engine, stream = self._engine, self._stream
-        when_s = engine.now + FASTEST_S + USUAL_SPREAD_S * chance * chance * chance
+        when_s = engine.now + MIN_LATENCY_S + USUAL_SPREAD_S * chance * chance * chance
         if when_s < stream.last_s:
             when_s = stream.last_s
         stream.last_s = when_s
         engine.at(when_s, stream.arrive, item)
 
-    def _send_roughly(self, item: Any) -> None:
+    def _send_faulty(self, item: Any) -> None:
         self.attempted += 1
         if self.state.cut not in LOSSY_CUTS and self._random() >= self.state.loss:
-            self._take_on(item)
+            self._enqueue(item)
 
-    def _take_on(self, item: Any) -> None:
-        bounds, weight = self.bounds, _weight(item)
+    def _enqueue(self, item: Any) -> None:
+        bounds, size = self.bounds, _wire_size(item)
         if bounds is not None:
             if self._stream.is_stuck(self._engine.now):
-                self.break_off()
+                self.reset()
             waiting = self._stream.waiting
-            if waiting or not self._has_room(weight):
+            if waiting or not self._has_room(size):
                 if len(waiting) < bounds.waiting:
                     waiting.append(item)
                 return
-        self._write(item, weight)
+        self._write(item, size)
 
-    def _has_room(self, weight: int) -> bool:
-        under_way, bounds = self._stream.unanswered_bytes, self.bounds
-        return not under_way or bounds is None or under_way + weight <= bounds.unanswered_bytes
+    def _has_room(self, size: int) -> bool:
+        in_flight, bounds = self._stream.unanswered_bytes, self.bounds
+        return not in_flight or bounds is None or in_flight + size <= bounds.unanswered_bytes
 
-    def _write(self, item: Any, weight: int) -> None:
+    def _write(self, item: Any, size: int) -> None:
         engine, state, stream, chance = self._engine, self.state, self._stream, self._random()
-        when_s = engine.now + FASTEST_S + USUAL_SPREAD_S * chance * chance * chance
+        when_s = engine.now + MIN_LATENCY_S + USUAL_SPREAD_S * chance * chance * chance
         jitter_s = state.jitter_ms * (2 * self._random() - 1)
         when_s += max(0.0, state.latency_ms + jitter_s) / 1000
         if state.rate_kib_s is not None:
-            when_s = max(when_s, stream.last_s) + weight / (state.rate_kib_s * KIB)
+            when_s = max(when_s, stream.last_s) + size / (state.rate_kib_s * KIB)
         if self._random() < state.duplication:
-            engine.at(when_s + OVERTAKEN_S * self._random(), stream.arrive, item)
-        number = stream.note(Sent(item, engine.now, weight))
+            engine.at(when_s + MAX_REORDER_S * self._random(), stream.arrive, item)
+        number = stream.track(InFlight(item, engine.now, size))
         if self._random() < state.reordering:
-            engine.at(when_s + OVERTAKEN_S * self._random(), stream.arrive_noted, number)
+            engine.at(when_s + MAX_REORDER_S * self._random(), stream.arrive_tracked, number)
             return
         stream.last_s = max(when_s, stream.last_s)
-        engine.at(stream.last_s, stream.arrive_noted, number)
+        engine.at(stream.last_s, stream.arrive_tracked, number)
 
     def drain(self) -> None:
         """Send queued messages while there is room."""
         waiting = self._stream.waiting
-        while waiting and (not self.rough or self._has_room(_weight(waiting[0]))):
+        while waiting and (not self.rough or self._has_room(_wire_size(waiting[0]))):
             item = waiting.popleft()
-            self._write(item, _weight(item))
+            self._write(item, _wire_size(item))
 
-    def bring_into(self, state: LinkState) -> None:
+    def set_state(self, state: LinkState) -> None:
         former, self.state = self.state, state
         if former.cut is not state.cut:
             if state.cut is Mode.BLACKHOLE:
                 self.close()
             elif state.cut is Mode.REFUSE or former.cut in LOSSY_CUTS:
-                self.break_off(for_good=state.cut is Mode.REFUSE)
+                self.reset(peer_down=state.cut is Mode.REFUSE)
             self.holding = state.cut is Mode.HOLD
         self.rough = state != UP
         self.drain()
         limit_is_over = former.rate_kib_s not in (None, state.rate_kib_s)
         if not self.holding and (former.cut is Mode.HOLD or limit_is_over):
-            self._let_through()
+            self._resend_pending()
 
     def close(self) -> None:
         """Close the connection and drop the messages in flight. The next message opens a new one."""
@@ -233,28 +233,30 @@ class SimulatedLink:
         self._stream = Stream(self)
         self.held.clear()
 
-    def break_off(self, *, for_good: bool = False) -> None:
+    def reset(self, *, peer_down: bool = False) -> None:
         """Close the connection and notify the sender.
 
-        With `for_good`, reconnecting fails too, and the sender also receives `Lost`. That detection is unreliable: see
-        `MISTAKEN`.
+        With `peer_down`, reconnecting fails too, and the sender also receives `Lost`. That detection is unreliable: see
+        `DETECTOR_ERROR_RATE`.
         """
         self.close()
-        self._engine.after(FASTEST_S, self.on_end, Hint(self.link.target))
+        self._engine.after(MIN_LATENCY_S, self.on_end, Hint(self.link.target))
         chance = self._random()
-        notices = chance >= MISTAKEN if for_good else chance < MISTAKEN
+        notices = chance >= DETECTOR_ERROR_RATE if peer_down else chance < DETECTOR_ERROR_RATE
         if notices:
-            late_s = LATEST_S * self._random() if chance < 2 * MISTAKEN else USUAL_SPREAD_S * chance
-            self._engine.after(2 * FASTEST_S + late_s, self.on_end, Lost(self.link.target))
+            late_s = (
+                MAX_DETECTION_DELAY_S * self._random() if chance < 2 * DETECTOR_ERROR_RATE else USUAL_SPREAD_S * chance
+            )
+            self._engine.after(2 * MIN_LATENCY_S + late_s, self.on_end, Lost(self.link.target))
 
-    def _let_through(self) -> None:
+    def _resend_pending(self) -> None:
         """Resend pending messages under the current link state, without counting them or applying loss again."""
         stream = self._stream
-        under_way = [*self.held, *(sent.item for sent in stream.unanswered.values()), *stream.waiting]
+        in_flight = [*self.held, *(sent.item for sent in stream.unanswered.values()), *stream.waiting]
         self.close()
-        go_on = self._take_on if self.rough else self.send
-        for item in under_way:
-            go_on(item)
+        resend = self._enqueue if self.rough else self.send
+        for item in in_flight:
+            resend(item)
 
 
 class SimulatedNetwork(LinkFaults):
@@ -294,30 +296,32 @@ class SimulatedNetwork(LinkFaults):
         for link in (*self.links.values(), *self.answers.values()):
             link.receive = receivers[link.link.target]
 
-    def tell_of_ends(self, senders: Mapping[str, Receive]) -> None:
+    def report_closes_to(self, senders: Mapping[str, Receive]) -> None:
         """Register each node's callback for closed outgoing connections."""
         for source, receive in senders.items():
             for link in self.from_node[source].values():
                 link.on_end = receive
 
     def state(self) -> Mapping[Link, LinkState]:
-        return {link: found.state for link, found in self.links.items()}
+        return {link: simulated.state for link, simulated in self.links.items()}
 
     def disconnect(self, node: str) -> None:
         """Reset every connection to `node`, dropping the messages in flight."""
-        for link, found in self.links.items():
+        for link, simulated in self.links.items():
             if link.target == node:
-                found.break_off()
+                simulated.reset()
 
     def end_connections_to(self, node: str) -> None:
         """Reset the peers' connections to a node that has crashed."""
         for source, links in self.from_node.items():
             if source not in (CLIENT, node):
-                links[node].break_off(for_good=True)
+                links[node].reset(peer_down=True)
 
     def settled_s(self) -> float:
         """Return when the last message now in flight between nodes arrives."""
-        return max((found.settled_s for link, found in self.links.items() if link.source != CLIENT), default=0.0)
+        return max(
+            (simulated.settled_s for link, simulated in self.links.items() if link.source != CLIENT), default=0.0
+        )
 
     def _enforce(self, links: tuple[Link, ...]) -> None:
         clients = [link for link in links if link.source == CLIENT]
@@ -325,10 +329,10 @@ class SimulatedNetwork(LinkFaults):
         for link in links:
             wanted = self._wanted[link]
             if link.source == CLIENT:
-                self.links[link].bring_into(replace(wanted, loss=0.0, reordering=0.0))
-                self.answers[link.target].bring_into(LinkState(cut=wanted.cut))
+                self.links[link].set_state(replace(wanted, loss=0.0, reordering=0.0))
+                self.answers[link.target].set_state(LinkState(cut=wanted.cut))
             else:
-                self.links[link].bring_into(wanted)
+                self.links[link].set_state(wanted)
 
     def _changed(self, action: str, links: tuple[Link, ...], detail: str, attempted: int | None) -> None:
         self._on_change(action, links, detail, attempted, [link.target for link in self._broken if link in links])
@@ -342,17 +346,17 @@ def _breaks(former: Mode | None, wanted: Mode | None) -> bool:
     return wanted is Mode.REFUSE or (former is Mode.BLACKHOLE and wanted is not Mode.BLACKHOLE)
 
 
-def _unheeded(item: Any) -> None:
-    """Do nothing. Client connections are closed by the world's `break_off`."""
+def _ignore(item: Any) -> None:
+    """Do nothing. Client connections are closed by the world's `reset_connections`."""
 
 
-def _nowhere(item: Any) -> None:
+def _no_receiver(item: Any) -> None:
     raise AssertionError(f"{item} arrived on a link without a receiver")
 
 
-def _weight(item: Any) -> int:
+def _wire_size(item: Any) -> int:
     """Estimate a message's size on the wire, in bytes."""
-    message = item.messages[0] if type(item) is Parcel else item
+    message = item.messages[0] if type(item) is Envelope else item
     entries = getattr(message, "entries", ())
     return MESSAGE_BYTES + sum(len(entry.data) for entry in entries) + len(getattr(message, "data", b""))
 
@@ -367,5 +371,5 @@ def client_address(address: str) -> str:
     return f"clients.{address}"
 
 
-def named(links: Collection[Link]) -> str:
+def format_links(links: Collection[Link]) -> str:
     return ",".join(map(str, links))

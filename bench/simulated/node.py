@@ -13,7 +13,7 @@ from bench.simulated import requests
 from bench.simulated.clock import DriftingClock
 from bench.simulated.disk import Content, Save, SimulatedDisk
 from bench.simulated.http_server import SimulatedHttpServer
-from bench.simulated.network import Parcel, client_address, first_address
+from bench.simulated.network import Envelope, client_address, first_address
 from bench.simulated.observer import Observer
 from bench.simulated.process import Process
 from bench.simulated.requests import ClientCall
@@ -26,13 +26,13 @@ from node.server import Applied, ClientResponse, Found, Hint, Leased, Lost, Orig
 if TYPE_CHECKING:
     from bench.simulated.world import VirtualWorld
 
-OFFSET_S = 1000.0
+MAX_CLOCK_OFFSET_S = 1000.0
 """Maximum offset between clocks. It is large to expose code that compares the clocks of different nodes."""
-UNTOLD = (Applied, Leased)
+NOT_DIGESTED = (Applied, Leased)
 """Frequent trace records that the digest omits, because other events determine them."""
 
 
-class WatchedMachine(StateMachine):
+class ObservedMachine(StateMachine):
     """A state machine wrapper that reports each applied entry to the observer."""
 
     def __init__(self, machine: StateMachine, name: str, world: VirtualWorld) -> None:
@@ -61,16 +61,16 @@ class WatchedMachine(StateMachine):
 
 
 class SimulatedNode:
-    """A node across its incarnations. It implements `Surroundings` for its process."""
+    """A node across its incarnations. It implements `ProcessHost` for its process."""
 
     __slots__ = (
         "_answers",
         "_copy",
+        "_http",
+        "_http_random",
         "_incarnations",
-        "_late_answers",
         "_links",
-        "_said_last",
-        "_surface",
+        "_origin",
         "_world",
         "address",
         "addresses",
@@ -90,7 +90,7 @@ class SimulatedNode:
         self._world = world
         self.chance = rng.random
         low, high = world.settings.clock_rates
-        self.clock = DriftingClock(reads_s=OFFSET_S * rng.random(), rate=rng.uniform(low, high))
+        self.clock = DriftingClock(reads_s=MAX_CLOCK_OFFSET_S * rng.random(), rate=rng.uniform(low, high))
         self.disk = SimulatedDisk(world.engine.random(f"disk/{name}"))
         self._copy: Content | None = None
         self.address = first_address(name)
@@ -107,10 +107,10 @@ class SimulatedNode:
         """A callback to run during the next fsync, unless cleared first."""
         self.records: list[Record] = []
         """The node's trace."""
-        self._late_answers = world.engine.random(f"http/{name}").random
-        self._surface: SimulatedHttpServer | None = None
+        self._http_random = world.engine.random(f"http/{name}").random
+        self._http: SimulatedHttpServer | None = None
         self._incarnations = 0
-        self._said_last = Origin(name, "", self.address, client_address(self.address))
+        self._origin = Origin(name, "", self.address, client_address(self.address))
 
     @property
     def running(self) -> bool:
@@ -120,7 +120,7 @@ class SimulatedNode:
     @property
     def unanswered(self) -> ClientCall | None:
         """A request that is still waiting for its response, if any."""
-        return self._surface.unanswered if self._surface is not None else None
+        return self._http.unanswered if self._http is not None else None
 
     # Lifecycle and faults
 
@@ -138,14 +138,14 @@ class SimulatedNode:
             disk=self.disk,
             chance=self.chance,
             watch=partial(world.observer.stepped, self.name),
-            around=self,
+            host=self,
         )
-        self._surface = SimulatedHttpServer(
+        self._http = SimulatedHttpServer(
             self.name,
             self.process,
             world=world,
             clock=self.clock,
-            chance=self._late_answers,
+            chance=self._http_random,
             send=self._answers.send,
         )
         if server.raft.snapshot is not None:
@@ -158,7 +158,7 @@ class SimulatedNode:
         settings, content = self._world.settings, self.disk.load()
         now = self.clock.at(self._world.engine.now)
         parts = settings.parts
-        machine = WatchedMachine(parts.machine(parts.store), self.name, self._world)
+        machine = ObservedMachine(parts.machine(parts.store), self.name, self._world)
         if content.snapshot is not None:
             machine.restore(Frozen.decode(content.snapshot.data))
         raft = parts.raft(
@@ -186,14 +186,14 @@ class SimulatedNode:
         if process is None:
             return
         world = self._world
-        self._surface = None
+        self._http = None
         process.die()
-        left = self.disk.crash(torn=torn)
+        survived = self.disk.crash(torn=torn)
         # Report the crash first, so that the observer does not check the surviving write as a completed step.
         world.observer.crashed(self.name, world.engine.now)
-        if left is not None:
-            self.durable(left)
-        world.break_off(self.name)
+        if survived is not None:
+            self.durable(survived)
+        world.reset_connections(self.name)
         world.network.end_connections_to(self.name)
         world.changed = True
 
@@ -213,12 +213,12 @@ class SimulatedNode:
         self._copy = self.disk.copied()
         self._world.observer.copied(self.name)
 
-    def bring_back_disk(self) -> None:
+    def restore_disk(self) -> None:
         """Restore the disk that `copy_disk` saved."""
         assert self.process is None, f"{self.name} is still running"
         assert self._copy is not None, "nothing was copied"
         self.disk.restore(self._copy)
-        self._world.observer.came_back_older(self.name)
+        self._world.observer.rolled_back(self.name)
 
     def move(self, address: str) -> None:
         """Change the node's address. Messages to the old one are lost."""
@@ -228,7 +228,7 @@ class SimulatedNode:
         self._world.served_at[client_address(address)] = self.name
         self._world.network.disconnect(self.name)
 
-    def lead_here(self, addresses: frozenset[str]) -> None:
+    def add_addresses(self, addresses: frozenset[str]) -> None:
         """Route these addresses to this node too."""
         self.addresses |= addresses
 
@@ -239,15 +239,15 @@ class SimulatedNode:
 
     def resume(self) -> None:
         if self.process is not None:
-            assert self._surface is not None
-            self._surface.resume()
+            assert self._http is not None
+            self._http.resume()
             self.process.resume()
             self._world.changed = True
 
     def set_clock_rate(self, rate: float) -> None:
         self.clock.set_rate(rate, self._world.engine.now)
         if self.process is not None:
-            self.process.look_at_the_clock()
+            self.process.reset_timer()
         self._world.changed = True
 
     # Incoming messages
@@ -255,23 +255,23 @@ class SimulatedNode:
     def receive(self, item: Any) -> None:
         """Handle a peer message, client request or connection event."""
         process, world = self.process, self._world
-        if type(item) is Parcel:
+        if type(item) is Envelope:
             if process is not None:
                 world.run_digest.note((world.engine.now, self.name, item.messages[0]))
                 process.deliver(item)
         elif type(item) is ClientCall:
             self._receive_request(item)
         elif process is not None:
-            world.say(self.name, NOTICED[type(item)].format(item.peer))
+            world.log_line(self.name, CONNECTION_LOG_LINES[type(item)].format(item.peer))
             process.deliver(item)
 
     def _receive_request(self, request: ClientCall) -> None:
         world = self._world
         world.run_digest.note((world.engine.now, self.name, request.request))
-        if self._surface is None:
+        if self._http is None:
             self._answers.send((request, requests.CONNECTION_LOST))
         else:
-            self._surface.receive(request)
+            self._http.receive(request)
 
     # Callbacks from the process
 
@@ -294,7 +294,7 @@ class SimulatedNode:
         for record in records:
             line = msgspec.to_builtins(record)
             line["at_s"] = when(record.at_s)
-            if type(record) not in UNTOLD:
+            if type(record) not in NOT_DIGESTED:
                 world.run_digest.note((line["at_s"], self.name, record))
             elif type(record) is Leased:
                 world.observer.leased(self.name, record, world.engine.now)
@@ -306,54 +306,54 @@ class SimulatedNode:
     def send(self, messages: Sequence[AnyMessage], addresses: Mapping[str, str]) -> None:
         """Send the messages, dropping those whose address does not route to the recipient."""
         assert self.process is not None
-        origin, cluster_id = self._said_last, self.process.status.cluster_id
+        origin, cluster_id = self._origin, self.process.status.cluster_id
         if origin.cluster_id != cluster_id or origin.raft_address != self.address:
             http_address = client_address(self.address)
-            origin = self._said_last = Origin(self.name, cluster_id, self.address, http_address)
+            origin = self._origin = Origin(self.name, cluster_id, self.address, http_address)
         links, nodes = self._links, self._world.nodes
         for message in messages:
             to = message.recipient
             link = links.get(to)
             if link is not None and addresses.get(to) in nodes[to].addresses:
-                link.send(Parcel(origin, (message,)))
+                link.send(Envelope(origin, (message,)))
 
     def answer(self, answer: ClientResponse) -> None:
-        assert self._surface is not None
-        self._surface.answer(answer)
+        assert self._http is not None
+        self._http.answer(answer)
 
     def installed(self) -> None:
         """Report the restored state, which includes entries applied after the snapshot in the same step."""
         world, process = self._world, self.process
         assert process is not None
-        world.observer.held(self.name, process.raft.last_applied, process.machine.freeze(), world.engine.now)
+        world.observer.restored(self.name, process.raft.last_applied, process.machine.freeze(), world.engine.now)
 
     def kept(self, snapshot: Snapshot) -> None:
         world = self._world
-        world.observer.snapshot_kept(self.name, snapshot, world.engine.now)
+        world.observer.snapshot_saved(self.name, snapshot, world.engine.now)
 
-    def let_go(self, first_kept: int) -> None:
+    def compacted(self, first_kept: int) -> None:
         world = self._world
-        world.observer.let_go(self.name, first_kept, world.settings.snapshots.trailing_logs, world.engine.now)
+        world.observer.compacted(self.name, first_kept, world.settings.snapshots.trailing_logs, world.engine.now)
 
     def publish(self, status: Status) -> None:
         self._world.observer.published(self.name, status, self._world.engine.now)
 
-    def say(self, words: str) -> None:
-        self._world.say(self.name, words)
-        self._world.observer.said(self.name, words, self._world.engine.now)
+    def log_line(self, line: str) -> None:
+        self._world.log_line(self.name, line)
+        self._world.observer.logged(self.name, line, self._world.engine.now)
 
     def changed(self) -> None:
         self._world.changed = True
 
     def ended(self, reason: str) -> None:
-        if not reason and self._surface is not None:
-            self._surface.finish()
+        if not reason and self._http is not None:
+            self._http.finish()
         if reason:
-            self._world.say(self.name, reason)
+            self._world.log_line(self.name, reason)
         self.crash()
 
 
-NOTICED = {
+CONNECTION_LOG_LINES = {
     Hint: "lost a connection to {}",
     Lost: "cannot reach {}",
 }

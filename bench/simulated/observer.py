@@ -38,7 +38,7 @@ class Observer:
     def copied(self, name: str) -> None:
         """Handle a backup of a stopped node's disk."""
 
-    def came_back_older(self, name: str) -> None:
+    def rolled_back(self, name: str) -> None:
         """Handle the rollback of a stopped node's disk to its backup."""
 
     def clocks_differ(self) -> None:
@@ -55,10 +55,10 @@ class Observer:
         With a `snapshot` from the leader, `entries` replace the whole log.
         """
 
-    def snapshot_kept(self, name: str, snapshot: Snapshot, at_s: float) -> None:
+    def snapshot_saved(self, name: str, snapshot: Snapshot, at_s: float) -> None:
         """Handle a local snapshot becoming durable."""
 
-    def let_go(self, name: str, first_kept: int, trailing_logs: int, at_s: float) -> None:
+    def compacted(self, name: str, first_kept: int, trailing_logs: int, at_s: float) -> None:
         """Handle the deletion of entries before `first_kept`. `trailing_logs` is the node's retention setting."""
 
     def traced(self, name: str, record: Record, at_s: float) -> None:
@@ -70,7 +70,7 @@ class Observer:
     def published(self, name: str, status: Status, at_s: float) -> None:
         """Handle a new status. The trace records that precede it have already been reported."""
 
-    def said(self, name: str, words: str, at_s: float) -> None:
+    def logged(self, name: str, line: str, at_s: float) -> None:
         """Handle a log line for the operator."""
 
     def applied(self, name: str, entry: Entry, digest: bytes, at_s: float) -> None:
@@ -79,7 +79,7 @@ class Observer:
     def performed(self, name: str, entry: Entry, result: Result, store: KeyValueStore, at_s: float) -> None:
         """Handle the result of a command. `store` is read-only and already includes its effect."""
 
-    def held(self, name: str, index: int, content: Frozen, at_s: float) -> None:
+    def restored(self, name: str, index: int, content: Frozen, at_s: float) -> None:
         """Handle a restore from a snapshot. `content` is the state after `index`."""
 
     def request(self, name: str, request: ClientCall, at_s: float) -> None:

@@ -16,24 +16,24 @@ from typing import Any, Protocol
 from bench.simulated.clock import DriftingClock
 from bench.simulated.disk import DiskError, Save, SimulatedDisk
 from bench.simulated.engine import Engine
-from bench.simulated.network import Parcel
+from bench.simulated.network import Envelope
 from bench.simulated.observer import PeerItem
 from node.machine.state_machine import StateMachine
 from node.raft import Effects, Raft, Snapshot, Transition
 from node.raft.messages import AnyMessage
 from node.server import ClientResponse, Done, Lost, Server, SnapshotDraft, SnapshotWritten, Status
 
-INBOX = 10_000
+MAX_INBOX = 10_000
 """Peer messages beyond this inbox size are dropped."""
-WAKING_S = 0.0003
+MAX_WAKEUP_S = 0.0003
 """Maximum delay between an fsync and the effects that depend on it."""
 RESOLUTION_S = 0.0002
 """Minimum timer delay, so that time advances even if a deadline is always due."""
-ENCODING_S = 0.05
+MAX_SNAPSHOT_WRITE_S = 0.05
 """Maximum time to write a snapshot in the background."""
 
 
-class Surroundings(Protocol):
+class ProcessHost(Protocol):
     """The callbacks through which a process acts on the simulation."""
 
     def saving(self, took_s: float) -> None:
@@ -57,10 +57,10 @@ class Surroundings(Protocol):
     def kept(self, snapshot: Snapshot) -> None:
         """Report that a local snapshot is durable."""
 
-    def let_go(self, first_kept: int) -> None:
+    def compacted(self, first_kept: int) -> None:
         """Report the deletion of the entries before `first_kept`."""
 
-    def say(self, words: str) -> None: ...
+    def log_line(self, line: str) -> None: ...
 
     def changed(self) -> None:
         """Signal that waiting callers should check their conditions again."""
@@ -73,14 +73,14 @@ class Process:
     """The event loop of one server. `chance` returns a random number in [0, 1)."""
 
     __slots__ = (
-        "_around",
-        "_beside",
         "_busy",
         "_chance",
         "_clock",
         "_deadline_s",
         "_disk",
         "_engine",
+        "_host",
+        "_in_slow_fsync",
         "_inbox",
         "_published",
         "_stalled",
@@ -100,7 +100,7 @@ class Process:
         disk: SimulatedDisk,
         chance: Callable[[], float],
         watch: Callable[[Raft, Effects, float, Sequence[PeerItem]], None],
-        around: Surroundings,
+        host: ProcessHost,
     ) -> None:
         """Create the process. `watch` receives each step's core, effects, time and peer input before the fsync."""
         self.server = server
@@ -109,11 +109,11 @@ class Process:
         self._disk = disk
         self._chance = chance
         self._watch = watch
-        self._around = around
+        self._host = host
         self.dead = False
         self.paused = False
         self._busy = False
-        self._beside = False
+        self._in_slow_fsync = False
         """Whether a slow fsync is in progress, during which input also goes to `Server.meanwhile`."""
         self._stalled: Effects | None = None
         self._inbox: list[Any] = []
@@ -142,7 +142,7 @@ class Process:
 
     def begin(self, items: Sequence[Any] = ()) -> None:
         """Take the first step."""
-        self._round(items)
+        self._step(items)
 
     def die(self) -> None:
         """Stop immediately and abandon all pending work."""
@@ -150,7 +150,7 @@ class Process:
 
     def _end(self, reason: str) -> None:
         self.die()
-        self._around.ended(reason)
+        self._host.ended(reason)
 
     def pause(self) -> None:
         self.paused = True
@@ -159,13 +159,13 @@ class Process:
         self.paused = False
         stalled, self._stalled = self._stalled, None
         if stalled is not None:
-            self._go_on(stalled)
+            self._finish_step(stalled)
         elif not self._busy:
             self._wake()
-        elif self._beside:
-            self._keep_in_touch([item for item in self._inbox if type(item) is Parcel])
+        elif self._in_slow_fsync:
+            self._step_during_fsync([item for item in self._inbox if type(item) is Envelope])
 
-    def look_at_the_clock(self) -> None:
+    def reset_timer(self) -> None:
         """Reschedule the timer after a change of the clock rate."""
         self._timer_s = math.inf
         if not self._busy:
@@ -174,35 +174,35 @@ class Process:
     def deliver(self, item: Any) -> None:
         """Process a `node.server.Item`, or queue it if the process is blocked."""
         if self._busy or self.paused:
-            if len(self._inbox) < INBOX or type(item) is not Parcel:
+            if len(self._inbox) < MAX_INBOX or type(item) is not Envelope:
                 self._inbox.append(item)
-                if self._beside and not self.paused and type(item) is Parcel:
-                    self._keep_in_touch((item,))
+                if self._in_slow_fsync and not self.paused and type(item) is Envelope:
+                    self._step_during_fsync((item,))
         else:
-            self._round((item,))
+            self._step((item,))
 
     # The loop
 
     def _wake(self) -> None:
         items, self._inbox = self._inbox, []
-        self._round(items)
+        self._step(items)
 
-    def _round(self, items: Sequence[Any]) -> None:
+    def _step(self, items: Sequence[Any]) -> None:
         now = self._clock.at(self._engine.now)
         server = self.server
         effects = server.step(items, now)
-        heard: Sequence[PeerItem]
-        if len(items) == 1 and type(items[0]) is Parcel:
+        peer_items: Sequence[PeerItem]
+        if len(items) == 1 and type(items[0]) is Envelope:
             # Fast path for the common case.
-            heard = items[0].messages
+            peer_items = items[0].messages
         else:
-            heard = [
-                item.messages[0] if type(item) is Parcel else item for item in items if type(item) in (Parcel, Lost)
+            peer_items = [
+                item.messages[0] if type(item) is Envelope else item for item in items if type(item) in (Envelope, Lost)
             ]
-        self._watch(server.raft, effects, self._engine.now, heard)
+        self._watch(server.raft, effects, self._engine.now, peer_items)
         if effects.news and effects.must_save:
             if effects.ahead:
-                self._around.send(effects.at_once, server.addresses)
+                self._host.send(effects.at_once, server.addresses)
             self._save(effects)
         else:
             self._carry_out(effects, now)
@@ -215,24 +215,24 @@ class Process:
             self._end(str(error))
             return
         self._engine.after(took_s, self._on_synced, effects)
-        self._around.saving(took_s)
+        self._host.saving(took_s)
         if self.server.saves_slowly:
-            self._beside = True
-            self._keep_in_touch(())
+            self._in_slow_fsync = True
+            self._step_during_fsync(())
 
-    def _keep_in_touch(self, arrived: Sequence[Parcel]) -> None:
+    def _step_during_fsync(self, arrived: Sequence[Envelope]) -> None:
         done = self.server.meanwhile(arrived, self._clock.at(self._engine.now))
         if done.trace:
-            self._around.trace(done.trace)
-        self._tell(done)
+            self._host.trace(done.trace)
+        self._publish_and_send(done)
         self._arm()
 
     def _on_synced(self, effects: Effects) -> None:
         if self.dead:
             return
-        self._beside = False
-        self._around.durable(self._disk.sync())
-        self._engine.after(WAKING_S * self._chance(), self._on_saved, effects)
+        self._in_slow_fsync = False
+        self._host.durable(self._disk.sync())
+        self._engine.after(MAX_WAKEUP_S * self._chance(), self._on_saved, effects)
 
     def _on_saved(self, effects: Effects) -> None:
         if self.dead:
@@ -240,9 +240,9 @@ class Process:
         if self.paused:
             self._stalled = effects
         else:
-            self._go_on(effects)
+            self._finish_step(effects)
 
-    def _go_on(self, effects: Effects) -> None:
+    def _finish_step(self, effects: Effects) -> None:
         self._busy = False
         self._carry_out(effects, self._clock.at(self._engine.now))
         if self._inbox and not self.dead:
@@ -250,41 +250,41 @@ class Process:
 
     def _carry_out(self, effects: Effects, now: float) -> None:
         """Carry out the effects of a durable step, in the order of the fields of `Done`."""
-        around = self._around
+        host = self._host
         done = self.server.saved(now)
         if not done.more:
             if done.messages:
-                around.send(done.messages, self.server.addresses)
+                host.send(done.messages, self.server.addresses)
             self._arm()
             return
         if effects.snapshot is not None:
-            around.installed()
+            host.installed()
         if done.trace:
-            around.trace(done.trace)
-            around.changed()
-        self._tell(done)
+            host.trace(done.trace)
+            host.changed()
+        self._publish_and_send(done)
         for answer in done.answers:
-            around.answer(answer)
+            host.answer(answer)
         if done.draft is not None:
-            self._engine.after(ENCODING_S * self._chance(), self._on_drafted, done.draft)
+            self._engine.after(MAX_SNAPSHOT_WRITE_S * self._chance(), self._on_drafted, done.draft)
         if done.first_kept:
-            around.let_go(done.first_kept)
-            self._disk.forget(done.first_kept)
-        for words in done.said:
-            around.say(words)
+            host.compacted(done.first_kept)
+            self._disk.compact(done.first_kept)
+        for line in done.said:
+            host.log_line(line)
         if done.ended:
             for answer in self.server.give_up():
-                around.answer(answer)
+                host.answer(answer)
             self._end("")
         else:
             self._arm()
 
-    def _tell(self, done: Done) -> None:
+    def _publish_and_send(self, done: Done) -> None:
         if done.status is not self._published:
             self._published = done.status
-            self._around.publish(done.status)
+            self._host.publish(done.status)
         if done.messages:
-            self._around.send(done.messages, self.server.addresses)
+            self._host.send(done.messages, self.server.addresses)
 
     # Time
 
@@ -301,14 +301,14 @@ class Process:
         if self.dead or when_s != self._timer_s:
             return
         self._timer_s = math.inf
-        if self.paused or (self._busy and not self._beside):
+        if self.paused or (self._busy and not self._in_slow_fsync):
             return
         if self._clock.at(when_s) < self._deadline_s:
             self._arm()
         elif self._busy:
-            self._keep_in_touch(())
+            self._step_during_fsync(())
         else:
-            self._round(())
+            self._step(())
 
     # Snapshots
 
@@ -322,5 +322,5 @@ class Process:
         except DiskError as error:
             self._end(str(error))
             return
-        self._around.kept(snapshot)
+        self._host.kept(snapshot)
         self.deliver(SnapshotWritten(snapshot, fallback_index))

@@ -24,37 +24,39 @@ CONNECTION_LOST = Response(Outcome.UNKNOWN, "ConnectionError")
 NO_RESPONSE = Response(Outcome.UNKNOWN, "ReadTimeout")
 
 
-WHOLE = {(endpoint.method, endpoint.path): endpoint for endpoint in ENDPOINTS}
-NAMING = [(found.method, found.path.partition("<")[0], found) for found in ENDPOINTS if "<" in found.path]
+EXACT_ROUTES = {(endpoint.method, endpoint.path): endpoint for endpoint in ENDPOINTS}
+PREFIX_ROUTES = [
+    (endpoint.method, endpoint.path.partition("<")[0], endpoint) for endpoint in ENDPOINTS if "<" in endpoint.path
+]
 """Method, path prefix and endpoint of each route that ends in a parameter."""
 
 
-class Arriving(NamedTuple):
+class ParsedRequest(NamedTuple):
     """A request after routing and parsing."""
 
     target: str
     """The path and the query, as the client wrote them."""
     endpoint: Endpoint
     read: HttpRequest
-    question: ServerQuestion | Reply
+    server_request: ServerQuestion | Reply
     """The request for the server, or the error reply if it is malformed."""
 
 
 @lru_cache(maxsize=128)
-def arriving(asked: Request) -> Arriving:
+def parse_request(request: Request) -> ParsedRequest:
     """Route and parse a request. Raises LookupError if no endpoint matches."""
-    sent = konsul_http.request_of(asked, {})
+    sent = konsul_http.request_of(request, {})
     quoted, _, query = sent.path.partition("?")
     path = unquote(quoted)
     endpoint, name = _endpoint_at(sent.method, path)
     read = HttpRequest(path, dict(parse_qsl(query, keep_blank_values=True)), query, name)
     try:
         read = read._replace(body=_body_of(sent, endpoint))
-        return Arriving(sent.path, endpoint, read, endpoint.question_of(read))
+        return ParsedRequest(sent.path, endpoint, read, endpoint.question_of(read))
     except msgspec.ValidationError as error:
-        return Arriving(sent.path, endpoint, read, not_taken(error).reply)
+        return ParsedRequest(sent.path, endpoint, read, not_taken(error).reply)
     except ApiError as error:
-        return Arriving(sent.path, endpoint, read, error.reply)
+        return ParsedRequest(sent.path, endpoint, read, error.reply)
 
 
 def _body_of(sent: konsul_http.HttpRequest, endpoint: Endpoint) -> object:
@@ -64,12 +66,12 @@ def _body_of(sent: konsul_http.HttpRequest, endpoint: Endpoint) -> object:
 
 
 def _endpoint_at(method: str, path: str) -> tuple[Endpoint, str]:
-    whole = WHOLE.get((method, path))
-    if whole is not None:
-        return whole, ""
-    for takes, start, endpoint in NAMING:
-        if method == takes and path.startswith(start):
-            return endpoint, path[len(start) :]
+    exact = EXACT_ROUTES.get((method, path))
+    if exact is not None:
+        return exact, ""
+    for route_method, prefix, endpoint in PREFIX_ROUTES:
+        if method == route_method and path.startswith(prefix):
+            return endpoint, path[len(prefix) :]
     raise LookupError(f"no endpoint for {method} {path}")
 
 
@@ -88,11 +90,16 @@ class ClientCall:
     )
 
     def __init__(
-        self, client: int, node: str, asked: Request, required_index: int, done: Callable[[ClientCall, Response], None]
+        self,
+        client: int,
+        node: str,
+        request: Request,
+        required_index: int,
+        done: Callable[[ClientCall, Response], None],
     ) -> None:
         self.client = client
         self.node = node
-        self.request = asked
+        self.request = request
         self.required_index = required_index
         """The highest log index returned to any client before this call began."""
         self.applied_index = sys.maxsize
@@ -103,11 +110,11 @@ class ClientCall:
         self.settled = False
 
     @property
-    def question(self) -> ServerQuestion:
+    def server_request(self) -> ServerQuestion:
         """The request as the server receives it. It must be well-formed."""
-        question = arriving(self.request).question
-        assert not isinstance(question, Reply)
-        return question
+        server_request = parse_request(self.request).server_request
+        assert not isinstance(server_request, Reply)
+        return server_request
 
     @property
     def freshness(self) -> Freshness:
@@ -123,7 +130,7 @@ class Replied(msgspec.Struct, frozen=True):
     at_s: float
 
 
-def told_by(reply: Reply, asked: Request, served_at: Mapping[str, str]) -> Response:
+def parse_reply(reply: Reply, request: Request, served_at: Mapping[str, str]) -> Response:
     """Parse a reply as the live client does. `served_at` maps HTTP addresses to nodes."""
-    elsewhere = konsul_http.sent_to(reply.location, served_at) if reply.location else ""
-    return konsul_http.parse_response(asked, reply.status, reply.body, elsewhere)
+    redirect_to = konsul_http.sent_to(reply.location, served_at) if reply.location else ""
+    return konsul_http.parse_response(request, reply.status, reply.body, redirect_to)

@@ -11,7 +11,7 @@ from bench.core.operations import Join, Operation, Request, Response, with_chang
 from bench.simulated import requests
 from bench.simulated.digest import RunDigest
 from bench.simulated.engine import Engine
-from bench.simulated.network import SimulatedNetwork, first_address, named
+from bench.simulated.network import SimulatedNetwork, first_address, format_links
 from bench.simulated.node import SimulatedNode
 from bench.simulated.observer import Observer
 from bench.simulated.requests import ClientCall
@@ -46,7 +46,7 @@ class VirtualWorld:
         self.log: list[Record] = []
         self.changed = False
         """Set on state changes, so that waiting callers check their conditions again."""
-        self.told_index = 0
+        self.acknowledged_index = 0
         """The highest log index returned to any client."""
         self.served_at: dict[str, str] = {}
         """The node for each current or former HTTP address."""
@@ -57,23 +57,23 @@ class VirtualWorld:
         self.nodes = {name: SimulatedNode(name, self) for name in names}
         receivers = {name: node.receive for name, node in self.nodes.items()}
         self.network.deliver_to({CLIENT: self._receive_answer} | receivers)
-        self.network.tell_of_ends(receivers)
+        self.network.report_closes_to(receivers)
 
-    def found(self, members: Iterable[str]) -> Configuration:
+    def initial_configuration(self, members: Iterable[str]) -> Configuration:
         """Return the configuration that bootstraps a cluster of these nodes."""
         return Configuration.first((name, first_address(name)) for name in members)
 
-    def say(self, node: str, words: str) -> None:
+    def log_line(self, node: str, line: str) -> None:
         """Add a line to the run's log."""
-        self.log.append({"at_s": self.engine.now, "event": "remark", "node": node, "words": words})
+        self.log.append({"at_s": self.engine.now, "event": "remark", "node": node, "words": line})
 
     def _on_fault(
         self, action: str, links: tuple[Link, ...], detail: str, attempted: int | None, broken: Collection[str]
     ) -> None:
         for node in broken:
-            self.break_off(node)
+            self.reset_connections(node)
         counted = {} if attempted is None else {"attempted": attempted}
-        self._on_event(action, {"links": named(links), "detail": detail, **counted})
+        self._on_event(action, {"links": format_links(links), "detail": detail, **counted})
         self.changed = True
 
     def drain_requests(self) -> None:
@@ -88,40 +88,40 @@ class VirtualWorld:
 
     # Clients
 
-    def call(self, client: int, node: str, asked: Request, done: Callable[[Operation], None]) -> None:
+    def call(self, client: int, node: str, request: Request, done: Callable[[Operation], None]) -> None:
         """Send a client request to a node. Call `done` with the operation when it completes or times out."""
-        number = self.history.invoked(client, node, asked, self.engine.now)
+        number = self.history.invoked(client, node, request, self.engine.now)
 
-        def settled(request: ClientCall, told: Response) -> None:
-            done(self._record(number, request, told))
+        def settled(call: ClientCall, response: Response) -> None:
+            done(self._record(number, call, response))
 
-        if isinstance(asked, Join) and not asked.address:
-            asked = with_changes(asked, address=self.nodes[asked.node].address)
-        request = ClientCall(client, node, asked, self.told_index, settled)
-        self._outstanding[id(request)] = request
-        self.network.from_node[CLIENT][node].send(request)
-        self.engine.after(self.settings.client_timeout_s, self._give_up, request)
+        if isinstance(request, Join) and not request.address:
+            request = with_changes(request, address=self.nodes[request.node].address)
+        call = ClientCall(client, node, request, self.acknowledged_index, settled)
+        self._outstanding[id(call)] = call
+        self.network.from_node[CLIENT][node].send(call)
+        self.engine.after(self.settings.client_timeout_s, self._time_out, call)
 
-    def break_off(self, node: str) -> None:
+    def reset_connections(self, node: str) -> None:
         """Close the connections of a node's clients."""
-        for request in [request for request in self._outstanding.values() if request.node == node]:
-            request.answered = True
-            self._settle(request, requests.CONNECTION_LOST)
+        for call in [call for call in self._outstanding.values() if call.node == node]:
+            call.answered = True
+            self._settle(call, requests.CONNECTION_LOST)
 
     def _receive_answer(self, item: tuple[ClientCall, Response]) -> None:
         self._settle(*item)
 
-    def _give_up(self, request: ClientCall) -> None:
-        self._settle(request, requests.NO_RESPONSE)
+    def _time_out(self, call: ClientCall) -> None:
+        self._settle(call, requests.NO_RESPONSE)
 
-    def _settle(self, request: ClientCall, told: Response) -> None:
-        if not request.settled:
-            request.settled = True
-            del self._outstanding[id(request)]
+    def _settle(self, call: ClientCall, response: Response) -> None:
+        if not call.settled:
+            call.settled = True
+            del self._outstanding[id(call)]
             self.changed = True
-            request.done(request, told)
+            call.done(call, response)
 
-    def _record(self, number: int, request: ClientCall, told: Response) -> Operation:
+    def _record(self, number: int, call: ClientCall, response: Response) -> Operation:
         now_s = self.engine.now
-        self.run_digest.note((now_s, "client", (request.client, told.outcome, told.result, told.modify_index)))
-        return self.history.completed(number, told, now_s)
+        self.run_digest.note((now_s, "client", (call.client, response.outcome, response.result, response.modify_index)))
+        return self.history.completed(number, response, now_s)

@@ -10,7 +10,7 @@ import math
 from bench.core.operations import (
     Freshness,
 )
-from bench.simulated.invariants.ledger import Ledger, Performed
+from bench.simulated.invariants.ledger import AppliedCommand, Ledger
 from bench.simulated.invariants.violation import violated
 from node.machine.kv import Decision, KeyValueStore, Result
 from node.server import ClientResponse
@@ -18,49 +18,51 @@ from node.server import ClientResponse
 # State machines
 
 
-def contents_agree(ledger: Ledger, name: str, index: int, content: bytes) -> None:
+def state_machines_agree(ledger: Ledger, name: str, index: int, content: bytes) -> None:
     """Check State Machine Safety for the store's content, of which `content` is the checksum.
 
     A snapshot carries the hash chain of the entries, so a server that restored the chain but lost every value would
     still pass the trace rule `logs_agree`.
     """
     if ledger.contents.get(index, content) != content:
-        violated(contents_agree, f"{name} has a different state at index {index} than other nodes", [name], index)
+        violated(state_machines_agree, f"{name} has a different state at index {index} than other nodes", [name], index)
 
 
-def commands_have_one_result(ledger: Ledger, name: str, index: int, result: Result, store: KeyValueStore) -> None:
+def commands_are_deterministic(ledger: Ledger, name: str, index: int, result: Result, store: KeyValueStore) -> None:
     """Check that a command yields the same result and values on every server and in every incarnation."""
     first = ledger.performed[index]
     if (result, tuple([store.get(key) for key in first.keys])) != (first.result, first.values):
-        words = f"{name} applied entry {index}: {_outcome(result)}; others: {_outcome(first.result)}"
-        violated(commands_have_one_result, words, [name], index)
+        reason = f"{name} applied entry {index}: {_outcome(result)}; others: {_outcome(first.result)}"
+        violated(commands_are_deterministic, reason, [name], index)
 
 
 # Sessions
 
 
-def writes_take_effect_once(ledger: Ledger, name: str, done: Performed) -> None:
+def writes_take_effect_once(ledger: Ledger, name: str, applied: AppliedCommand) -> None:
     """Check that a duplicate write changes nothing (thesis 6.3).
 
     It returns the original result, or SUPERSEDED if its client has written since. Called once per index, in order, for
     the first server that applies it.
     """
-    if ledger.repeats(done):
-        _must_change_nothing(ledger, name, done)
-    elif done.result.status is Decision.SUPERSEDED:
-        latest = ledger.sequences.get(done.client_id, 0)
-        words = f"{name} rejected write {done.sequence} of {done.client_id} as superseded, but the latest is {latest}"
-        violated(writes_take_effect_once, words, [name])
+    if ledger.repeats(applied):
+        _must_change_nothing(ledger, name, applied)
+    elif applied.result.status is Decision.SUPERSEDED:
+        latest = ledger.sequences.get(applied.client_id, 0)
+        reason = (
+            f"{name} rejected write {applied.sequence} of {applied.client_id} as superseded, but the latest is {latest}"
+        )
+        violated(writes_take_effect_once, reason, [name])
 
 
-def _must_change_nothing(ledger: Ledger, name: str, again: Performed) -> None:
+def _must_change_nothing(ledger: Ledger, name: str, again: AppliedCommand) -> None:
     write = f"write {again.sequence} of {again.client_id}"
     first = ledger.writes.get((again.client_id, again.sequence), again)
     superseded = again.sequence < ledger.sequences[again.client_id]
     if again.result != (Result(Decision.SUPERSEDED, 0) if superseded else first.result):
-        words = f"{name} applied {write} at {first.log_index}: {_outcome(first.result)}; again at {again.log_index}"
+        reason = f"{name} applied {write} at {first.log_index}: {_outcome(first.result)}; again at {again.log_index}"
         violated(
-            writes_take_effect_once, f"{words}: {_outcome(again.result)}", [name], first.log_index, again.log_index
+            writes_take_effect_once, f"{reason}: {_outcome(again.result)}", [name], first.log_index, again.log_index
         )
     if again.values != tuple(ledger.values.get(key) for key in again.keys):
         violated(writes_take_effect_once, f"{name} applied {write} again at {again.log_index}", [name], again.log_index)
@@ -88,15 +90,15 @@ def lease_reads_end_with_the_lease(ledger: Ledger, name: str, answer: ClientResp
     """Check that a lease read is served during the lease and expires with it (thesis 6.4.1)."""
     server = ledger.servers[name]
     if not server.clock.at(at_s) < answer.until_s <= server.lease_until_s:
-        words = f"{name} served a lease read valid until {answer.until_s}; its lease ends at {server.lease_until_s}"
-        violated(lease_reads_end_with_the_lease, words, [name])
+        reason = f"{name} served a lease read valid until {answer.until_s}; its lease ends at {server.lease_until_s}"
+        violated(lease_reads_end_with_the_lease, reason, [name])
 
 
-def linearizable_reads_rest_on_no_clock(ledger: Ledger, name: str, answer: ClientResponse) -> None:
+def linearizable_reads_use_no_lease(ledger: Ledger, name: str, answer: ClientResponse) -> None:
     """Check that a linearizable read does not rely on a lease, which clock drift can break (thesis 6.4)."""
     if answer.until_s != math.inf:
         violated(
-            linearizable_reads_rest_on_no_clock,
+            linearizable_reads_use_no_lease,
             f"{name} served a linearizable read from a lease ending at {answer.until_s}",
             [name],
         )
@@ -107,8 +109,8 @@ def reads_are_not_stale(
 ) -> None:
     """Check that a lease or linearizable read covers every index returned before it began (thesis 6.4)."""
     if freshness is not Freshness.STALE and served_index < required_index:
-        words = f"{name} answered a {freshness} read from index {served_index}; clients had seen {required_index}"
-        violated(reads_are_not_stale, words, [name], required_index)
+        reason = f"{name} answered a {freshness} read from index {served_index}; clients had seen {required_index}"
+        violated(reads_are_not_stale, reason, [name], required_index)
 
 
 def _outcome(result: Result) -> str:

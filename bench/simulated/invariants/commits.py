@@ -16,8 +16,10 @@ def committed_is_on_a_majority(ledger: Ledger, step: Step) -> None:
         index, term = commit.commit_index, commit.entry_term
         holders = [name for name in voters if (disk := ledger.disks.get(name)) and disk.holds(index, term)]
         if not has_majority(holders, voters):
-            words = f"{step.name} commits entry {index} of term {term}, stored on {listed(holders)} of {listed(voters)}"
-            violated(committed_is_on_a_majority, words, [step.name, *voters], index)
+            reason = (
+                f"{step.name} commits entry {index} of term {term}, stored on {listed(holders)} of {listed(voters)}"
+            )
+            violated(committed_is_on_a_majority, reason, [step.name, *voters], index)
 
 
 def _leader_commits(step: Step) -> Iterator[tuple[Committed, tuple[str, ...]]]:
@@ -32,15 +34,15 @@ def _leader_commits(step: Step) -> Iterator[tuple[Committed, tuple[str, ...]]]:
             yield change, voters
 
 
-def leader_has_what_is_committed(ledger: Ledger, step: Step) -> None:
+def leader_completeness(ledger: Ledger, step: Step) -> None:
     """Check that a new leader has every entry committed in earlier terms (Figure 3).
 
     Log Matching makes it enough to check the last one. Later terms are excluded: with delayed votes, a candidate can
     win an outdated term, but its lease has expired and it commits nothing.
     """
-    if step.begins_reign():
+    if step.became_leader():
         index = max((index for term, index in ledger.committed_in.items() if term < step.term), default=0)
         term = ledger.committed[index]
         if not step.log.has(index, term):
-            words = f"{step.name} leads term {step.term} without the committed entry {index} of term {term}"
-            violated(leader_has_what_is_committed, words, [step.name], index)
+            reason = f"{step.name} leads term {step.term} without the committed entry {index} of term {term}"
+            violated(leader_completeness, reason, [step.name], index)

@@ -37,7 +37,7 @@ from node.raft.snapshot import Data
 from node.raft.transitions import Role
 from node.server import Lost
 
-COUNTED_S = 5.0
+STORM_WINDOW_S = 5.0
 """The window over which a server's sending steps are counted."""
 
 
@@ -76,7 +76,7 @@ class Disk:
 
 
 @dataclass(slots=True)
-class Watched:
+class ServerState:
     """The last observed state of a running server."""
 
     name: str
@@ -97,15 +97,15 @@ class Watched:
     """Candidate and term."""
     lease_until_s: float = -math.inf
     """The end of the lease that it last traced, on its own clock."""
-    rounds: int = 0
+    idle_steps: int = 0
     """Steps in the current window that sent messages. New entries and client requests reset the count."""
-    counted_since_s: float = 0.0
+    window_start_s: float = 0.0
 
 
 class Step(msgspec.Struct, gc=False):
     """One step of a server. `before` holds the previous state until the step is recorded."""
 
-    before: Watched
+    before: ServerState
     name: str
     now_s: float
     """Local time of the step, before its fsync."""
@@ -121,13 +121,13 @@ class Step(msgspec.Struct, gc=False):
     inbox: Sequence[observer.PeerItem] = ()
     """Input from peers, in order."""
 
-    def begins_reign(self) -> bool:
+    def became_leader(self) -> bool:
         """Return whether the server won an election in this step."""
         before = self.before
         return self.role is Role.LEADER and (before.role is not Role.LEADER or before.term != self.term)
 
 
-class Performed(NamedTuple):
+class AppliedCommand(NamedTuple):
     """A command and its outcome."""
 
     log_index: int
@@ -139,7 +139,7 @@ class Performed(NamedTuple):
     """The value of each key afterwards; None if the key is absent."""
 
     @classmethod
-    def of(cls, entry: Entry, result: Result, store: KeyValueStore) -> Performed:
+    def of(cls, entry: Entry, result: Result, store: KeyValueStore) -> AppliedCommand:
         command = Command.decode(entry.data)
         keys = tuple([part.key for part in parts(command.operation)])
         values = tuple([store.get(key) for key in keys])
@@ -150,12 +150,12 @@ class Performed(NamedTuple):
 class Ledger:
     """The state that invariants accumulate over a run."""
 
-    servers: dict[str, Watched] = field(default_factory=dict)
+    servers: dict[str, ServerState] = field(default_factory=dict)
     """The running servers."""
     traces: TraceChecker = field(default_factory=TraceChecker)
     pre_votes: dict[tuple[str, int], set[str]] = field(default_factory=dict)
     """The servers that granted a pre-vote, by candidate and term."""
-    told_to_stand: set[tuple[str, int]] = field(default_factory=set)
+    transfer_targets: set[tuple[str, int]] = field(default_factory=set)
     """Recipients of TimeoutNow, with the term in which they may campaign."""
     entries: dict[tuple[int, int], tuple[int, Entry]] = field(default_factory=dict)
     """The preceding entry's term and the entry itself, by index and term."""
@@ -167,9 +167,9 @@ class Ledger:
     """Index and voters of each committed configuration."""
     contents: dict[int, bytes] = field(default_factory=dict)
     """State machine checksums by index."""
-    performed: dict[int, Performed] = field(default_factory=dict)
+    performed: dict[int, AppliedCommand] = field(default_factory=dict)
     """The first outcome of the command at each index."""
-    writes: dict[tuple[str, int], Performed] = field(default_factory=dict)
+    writes: dict[tuple[str, int], AppliedCommand] = field(default_factory=dict)
     """The first outcome of each write, by client and sequence number."""
     sequences: dict[str, int] = field(default_factory=dict)
     """The latest sequence of each client."""
@@ -180,7 +180,7 @@ class Ledger:
     """Disk backups."""
     wiped: set[str] = field(default_factory=set)
     """Servers that have lost a disk. Raft assumes stable storage (Figure 2), so some invariants exempt them."""
-    clocks_alike: bool = True
+    drift_is_bounded: bool = True
     """Whether clock drift has stayed within what leases tolerate."""
 
     @property
@@ -189,14 +189,14 @@ class Ledger:
 
     def configurations_since(self, index: int) -> Iterator[Configuration]:
         """Yield the committed configurations that were active at `index` or later, newest first."""
-        for stands_at, _ in reversed(self.configurations):
-            yield Configuration.from_entry(self.entries[stands_at, self.committed[stands_at]][1])
-            if stands_at <= index:
+        for entry_index, _ in reversed(self.configurations):
+            yield Configuration.from_entry(self.entries[entry_index, self.committed[entry_index]][1])
+            if entry_index <= index:
                 return
 
-    def repeats(self, done: Performed) -> bool:
+    def repeats(self, applied: AppliedCommand) -> bool:
         """Return whether the write's client has already used this sequence number or a later one."""
-        return 0 < done.sequence <= self.sequences.get(done.client_id, 0)
+        return 0 < applied.sequence <= self.sequences.get(applied.client_id, 0)
 
 
 # Steps
@@ -212,7 +212,7 @@ def note_votes(ledger: Ledger, step: Step) -> None:
         elif isinstance(message, PreVoteResponse) and message.granted:
             ledger.pre_votes.setdefault((message.recipient, message.next_term), set()).add(step.name)
         elif isinstance(message, TimeoutNow):
-            ledger.told_to_stand.add((message.recipient, message.term + 1))
+            ledger.transfer_targets.add((message.recipient, message.term + 1))
 
 
 def note_contact(ledger: Ledger, step: Step) -> None:
@@ -220,7 +220,7 @@ def note_contact(ledger: Ledger, step: Step) -> None:
     _, voted_in = step.before.last_vote
     for item in step.inbox:
         if isinstance(item, (Heartbeat, Lost, SteppedDown)):
-            note_doubt(step.before, item, step.now_s)
+            note_leader_signal(step.before, item, step.now_s)
         elif (
             isinstance(item, (AppendEntries, InstallSnapshot))
             and item.term >= voted_in
@@ -229,7 +229,7 @@ def note_contact(ledger: Ledger, step: Step) -> None:
             note_heard(step.before, item.sender, step.now_s)
 
 
-def note_heard(server: Watched, leader: str, now_s: float) -> None:
+def note_heard(server: ServerState, leader: str, now_s: float) -> None:
     """Record contact with a leader.
 
     A message just after a lost connection may predate the loss, so it does not restart the timeout.
@@ -239,7 +239,7 @@ def note_heard(server: Watched, leader: str, now_s: float) -> None:
         server.contact_s = now_s
 
 
-def note_doubt(server: Watched, item: observer.PeerItem, now_s: float) -> None:
+def note_leader_signal(server: ServerState, item: observer.PeerItem, now_s: float) -> None:
     """Track the current leader through heartbeats, and clear the contact time if it may be gone."""
     if isinstance(item, Heartbeat):
         if item.term >= server.term:
@@ -287,7 +287,7 @@ def note_state(ledger: Ledger, step: Step) -> None:
 
 def note_start(ledger: Ledger, name: str, raft: Raft, clock: DriftingClock) -> None:
     ledger.disks.setdefault(name, Disk())
-    ledger.servers[name] = Watched(
+    ledger.servers[name] = ServerState(
         name,
         raft,
         clock,
@@ -309,7 +309,7 @@ def note_copy(ledger: Ledger, name: str) -> None:
     ledger.copies[name] = replace(disk, terms=dict(disk.terms))
 
 
-def note_older(ledger: Ledger, name: str) -> None:
+def note_rollback(ledger: Ledger, name: str) -> None:
     """Roll the disk back to its backup, which counts as losing it."""
     copy = ledger.copies[name]
     note_wipe(ledger, name)
@@ -319,22 +319,22 @@ def note_older(ledger: Ledger, name: str) -> None:
 # Commands and message counts
 
 
-def note_performed(ledger: Ledger, done: Performed) -> None:
+def note_performed(ledger: Ledger, applied: AppliedCommand) -> None:
     """Record a command's outcome. Called once per index, in order, for the first server that applies it."""
-    ledger.performed[done.log_index] = done
-    if ledger.repeats(done):
+    ledger.performed[applied.log_index] = applied
+    if ledger.repeats(applied):
         return
-    ledger.values.update(zip(done.keys, done.values, strict=True))
-    if done.sequence:
-        ledger.sequences[done.client_id] = done.sequence
-        ledger.writes[done.client_id, done.sequence] = done
+    ledger.values.update(zip(applied.keys, applied.values, strict=True))
+    if applied.sequence:
+        ledger.sequences[applied.client_id] = applied.sequence
+        ledger.writes[applied.client_id, applied.sequence] = applied
 
 
-def note_round(ledger: Ledger, name: str, effects: Effects, at_s: float) -> None:
+def note_send(ledger: Ledger, name: str, effects: Effects, at_s: float) -> None:
     server = ledger.servers[name]
-    if effects.entries or at_s > server.counted_since_s + COUNTED_S:
-        server.rounds, server.counted_since_s = 0, at_s
-    server.rounds += 1
+    if effects.entries or at_s > server.window_start_s + STORM_WINDOW_S:
+        server.idle_steps, server.window_start_s = 0, at_s
+    server.idle_steps += 1
 
 
 # Helpers

@@ -9,37 +9,39 @@ from bench.simulated.invariants.violation import violated
 from node.raft import Entry, Raft, Role, Snapshot
 
 
-def what_is_believed_is_durable(ledger: Ledger, step: Step) -> None:
+def state_is_persisted(ledger: Ledger, step: Step) -> None:
     """Check that term, vote and log are durable before the server responds (Figure 2, persistent state)."""
     disk, log = ledger.disks[step.name], step.log
     if disk.term != step.term or disk.voted_for != step.voted_for:
         violated(
-            what_is_believed_is_durable,
+            state_is_persisted,
             f"{step.name} is in term {step.term} and voted for {step.voted_for or 'nobody'}; "
             f"its disk has term {disk.term} and a vote for {disk.voted_for or 'nobody'}",
             [step.name],
         )
     if disk.last_index != log.last_index or not disk.holds(log.last_index, log.last_term):
-        words = f"{step.name} has entries to {log.last_index} of term {log.last_term}, its disk to {disk.last_index}"
-        violated(what_is_believed_is_durable, words, [step.name], max(log.last_index, disk.last_index))
+        reason = f"{step.name} has entries to {log.last_index} of term {log.last_term}, its disk to {disk.last_index}"
+        violated(state_is_persisted, reason, [step.name], max(log.last_index, disk.last_index))
 
 
-def disk_comes_back_whole(ledger: Ledger, name: str, raft: Raft) -> None:
+def restart_recovers_synced_state(ledger: Ledger, name: str, raft: Raft) -> None:
     """Check that a server restarts with exactly the term, vote and log that it had synced."""
     disk, log = ledger.disks.get(name, Disk()), raft.log
     kept = {index: log.term_at(index) for index in range(max(log.first_index, disk.base_index + 1), log.last_index + 1)}
     synced = {index: term for index, term in disk.terms.items() if index >= log.first_index}
     if kept != synced or (raft.current_term, raft.voted_for) != (disk.term, disk.voted_for):
-        words = f"{name} restarted in term {raft.current_term} with a log to {log.last_index}"
+        reason = f"{name} restarted in term {raft.current_term} with a log to {log.last_index}"
         violated(
-            disk_comes_back_whole,
-            f"{words}; it had synced term {disk.term} and a log to {disk.last_index}",
+            restart_recovers_synced_state,
+            f"{reason}; it had synced term {disk.term} and a log to {disk.last_index}",
             [name],
             disk.last_index,
         )
 
 
-def only_what_conflicts_goes(ledger: Ledger, name: str, entries: Sequence[Entry], snapshot: Snapshot | None) -> None:
+def only_conflicts_are_truncated(
+    ledger: Ledger, name: str, entries: Sequence[Entry], snapshot: Snapshot | None
+) -> None:
     """Check that a write truncates the log only from the first conflict on, and never drops a committed entry.
 
     See Figure 2, AppendEntries step 3, and Figure 13, step 6. Called before the ledger records the write.
@@ -47,36 +49,36 @@ def only_what_conflicts_goes(ledger: Ledger, name: str, entries: Sequence[Entry]
     disk = ledger.disks[name]
     if snapshot is not None:
         meta, kept = snapshot.meta, {entry.index for entry in entries}
-        gone = [index for index in disk.terms if index > meta.index and index not in kept]
-        if gone and disk.terms.get(meta.index) == meta.term:
-            words = f"{name} drops entries from {min(gone)} on for a snapshot of {meta.index}, which matches its log"
-            violated(only_what_conflicts_goes, words, [name], meta.index, min(gone))
+        dropped = [index for index in disk.terms if index > meta.index and index not in kept]
+        if dropped and disk.terms.get(meta.index) == meta.term:
+            reason = (
+                f"{name} drops entries from {min(dropped)} on for a snapshot of {meta.index}, which matches its log"
+            )
+            violated(only_conflicts_are_truncated, reason, [name], meta.index, min(dropped))
     elif entries and entries[0].index <= disk.last_index:
         first = entries[0]
         former = disk.terms.get(first.index)
         if former == first.term:
-            words = f"{name} writes entry {first.index} of term {first.term} again, and drops the entries after it"
-            violated(only_what_conflicts_goes, words, [name], first.index)
+            reason = f"{name} writes entry {first.index} of term {first.term} again, and drops the entries after it"
+            violated(only_conflicts_are_truncated, reason, [name], first.index)
         if first.index <= ledger.commit_index and former == ledger.committed[first.index]:
             violated(
-                only_what_conflicts_goes,
+                only_conflicts_are_truncated,
                 f"{name} drops the committed entry {first.index} of term {former}",
                 [name],
                 first.index,
             )
 
 
-def only_what_a_snapshot_stands_for_goes(ledger: Ledger, name: str, first_kept: int, trailing_logs: int) -> None:
+def snapshot_covers_compaction(ledger: Ledger, name: str, first_kept: int, trailing_logs: int) -> None:
     """Check that compaction drops only entries in a durable snapshot, and keeps `trailing_logs` of them (§7)."""
     snapshot_index = ledger.disks[name].snapshot_index
     if first_kept > max(snapshot_index - trailing_logs, 0) + 1:
-        words = f"{name} compacts the entries before {first_kept}, with a snapshot of {snapshot_index}"
-        violated(
-            only_what_a_snapshot_stands_for_goes, f"{words} and {trailing_logs} entries to keep", [name], snapshot_index
-        )
+        reason = f"{name} compacts the entries before {first_kept}, with a snapshot of {snapshot_index}"
+        violated(snapshot_covers_compaction, f"{reason} and {trailing_logs} entries to keep", [name], snapshot_index)
 
 
-def logs_match(ledger: Ledger, step: Step) -> None:
+def log_matching(ledger: Ledger, step: Step) -> None:
     """Check Log Matching (Figure 3), and that terms never decrease along a log (CCF's MonoLog).
 
     The check is inductive: an index and a term must determine the entry and the preceding term.
@@ -86,11 +88,11 @@ def logs_match(ledger: Ledger, step: Step) -> None:
     for entry in entries:
         known_previous, known = ledger.entries.get((entry.index, entry.term), (previous, entry))
         if known_previous != previous or (known is not entry and known != entry):
-            words = f"{step.name} has a different entry at index {entry.index} of term {entry.term}, or just before it"
-            violated(logs_match, words, [step.name], entry.index)
+            reason = f"{step.name} has a different entry at index {entry.index} of term {entry.term}, or just before it"
+            violated(log_matching, reason, [step.name], entry.index)
         if entry.term < previous:
             violated(
-                logs_match,
+                log_matching,
                 f"{step.name} has entry {entry.index} of term {entry.term} after an entry of term {previous}",
                 [step.name],
                 entry.index,
@@ -98,23 +100,23 @@ def logs_match(ledger: Ledger, step: Step) -> None:
         previous = entry.term
 
 
-def match_index_never_goes_back(ledger: Ledger, step: Step) -> None:
+def match_index_is_monotonic(ledger: Ledger, step: Step) -> None:
     """Check that match indexes never decrease within a term (CCF's MonotonicMatchIndex).
 
     They may reset to 0 for a server that was wiped, or removed and added again in one step.
     """
     before = step.before
     reconfigured = step.configuration_index != before.configuration_index
-    if step.role is not Role.LEADER or step.begins_reign():
+    if step.role is not Role.LEADER or step.became_leader():
         return
     for name, match_index in step.matches.items():
-        anew = match_index == 0 and (reconfigured or name in ledger.wiped)
-        if match_index < before.matches.get(name, 0) and not anew:
-            words = f"{step.name}'s match index for {name} went from {before.matches[name]} to {match_index}"
-            violated(match_index_never_goes_back, words, [step.name, name], match_index)
+        reset = match_index == 0 and (reconfigured or name in ledger.wiped)
+        if match_index < before.matches.get(name, 0) and not reset:
+            reason = f"{step.name}'s match index for {name} went from {before.matches[name]} to {match_index}"
+            violated(match_index_is_monotonic, reason, [step.name, name], match_index)
 
 
-def matches_are_true(ledger: Ledger, step: Step) -> None:
+def match_index_is_durable(ledger: Ledger, step: Step) -> None:
     """Check that each follower has synced the entry at its match index.
 
     A follower that was wiped or is in a later term may have lost the entry since, and is exempt.
@@ -129,5 +131,5 @@ def matches_are_true(ledger: Ledger, step: Step) -> None:
         ):
             continue
         if match_index > step.log.base_index and not disk.holds(match_index, step.log.term_at(match_index)):
-            words = f"{step.name} counts {name} as having entry {match_index} of term {step.log.term_at(match_index)}"
-            violated(matches_are_true, f"{words}, which is not on its disk", [step.name, name], match_index)
+            reason = f"{step.name} counts {name} as having entry {match_index} of term {step.log.term_at(match_index)}"
+            violated(match_index_is_durable, f"{reason}, which is not on its disk", [step.name, name], match_index)

@@ -10,50 +10,50 @@ from node.raft import EntryKind
 from node.raft.transitions import MembershipChanged, Role
 
 
-def configuration_is_the_logs(ledger: Ledger, step: Step) -> None:
+def configuration_is_in_log(ledger: Ledger, step: Step) -> None:
     """Check that the active configuration is still in the log (thesis 4.1, CCF's LogConfigurationConsistent)."""
     index, log = step.configuration_index, step.log
     if index <= log.base_index:
         return
     if index > log.last_index or log[index].kind is not EntryKind.CONFIGURATION:
         violated(
-            configuration_is_the_logs,
+            configuration_is_in_log,
             f"{step.name} uses a configuration at {index} that is not in its log",
             [step.name],
             index,
         )
 
 
-def who_begins_to_vote_has_a_log(ledger: Ledger, step: Step) -> None:
+def new_voter_has_log(ledger: Ledger, step: Step) -> None:
     """Check that no server with an empty log becomes a voter, which could stall commits (thesis 4.2.1)."""
     for change in step.effects.transitions:
         if isinstance(change, MembershipChanged) and step.role is Role.LEADER and change.index > 1:
             for name in set(change.voters) - set(step.before.voters):
                 if name not in ledger.disks or not ledger.disks[name].last_index:
-                    words = f"{step.name} makes {name} a voter in entry {change.index}"
+                    reason = f"{step.name} makes {name} a voter in entry {change.index}"
                     violated(
-                        who_begins_to_vote_has_a_log,
-                        f"{words}, but {name} has no log yet",
+                        new_voter_has_log,
+                        f"{reason}, but {name} has no log yet",
                         [step.name, name],
                         change.index,
                     )
 
 
-def who_may_be_needed_stands(ledger: Ledger, step: Step) -> None:
+def campaigns_until_removal_commits(ledger: Ledger, step: Step) -> None:
     """Check that a removed server keeps campaigning until its removal is committed (thesis 4.2.2).
 
     It may be the only server with that entry, and then it votes for no other candidate.
     """
     if step.name in step.voters or step.configuration_index <= max(step.commit_index, ledger.commit_index):
         return
-    active_faults = next(
+    committed_voters = next(
         (voters for index, voters in reversed(ledger.configurations) if index <= step.commit_index), ()
     )
-    if step.name in active_faults and step.before.raft.deadline == math.inf:
-        words = f"{step.name} will not campaign, although entry {step.configuration_index}"
+    if step.name in committed_voters and step.before.raft.deadline == math.inf:
+        reason = f"{step.name} will not campaign, although entry {step.configuration_index}"
         violated(
-            who_may_be_needed_stands,
-            f"{words}, which removes it, is not committed",
+            campaigns_until_removal_commits,
+            f"{reason}, which removes it, is not committed",
             [step.name],
             step.configuration_index,
         )
@@ -64,7 +64,7 @@ def only_voters_lead(ledger: Ledger, step: Step) -> None:
 
     This is stricter than the trace rule `voters_lead`, because a trace shows only the latest configuration.
     """
-    if not step.begins_reign() or step.name in step.voters:
+    if not step.became_leader() or step.name in step.voters:
         return
     commit_index = ledger.traces.states[step.name].commit_index
     if not any(step.name in configuration.voters for configuration in ledger.configurations_since(commit_index)):

@@ -12,7 +12,7 @@ from bench.simulated.requests import ClientCall
 from node.raft import Suffrage, TimeoutNow
 
 
-def joined_is_a_voter(ledger: Ledger, name: str, request: ClientCall, value: Any) -> None:
+def join_is_committed(ledger: Ledger, name: str, request: ClientCall, value: Any) -> None:
     """Check that a committed configuration has the joined server as a voter at the requested address."""
     join = request.request
     assert isinstance(join, Join)
@@ -21,47 +21,47 @@ def joined_is_a_voter(ledger: Ledger, name: str, request: ClientCall, value: Any
         if server is not None and server.address == join.address and server.suffrage is Suffrage.VOTER:
             return
     violated(
-        joined_is_a_voter,
+        join_is_committed,
         f"{name} acknowledged that {join.node} joined at {join.address}; that was never committed",
         [name],
     )
 
 
-def who_left_is_gone(ledger: Ledger, name: str, request: ClientCall, value: Any) -> None:
+def leave_is_committed(ledger: Ledger, name: str, request: ClientCall, value: Any) -> None:
     """Check that a configuration without the server is committed and was active during the request."""
     leave = request.request
     assert isinstance(leave, Leave)
     since = ledger.configurations_since(request.required_index)
     if all(configuration.get(leave.node) is not None for configuration in since):
-        violated(who_left_is_gone, f"{name} acknowledged that {leave.node} left; that was never committed", [name])
+        violated(leave_is_committed, f"{name} acknowledged that {leave.node} left; that was never committed", [name])
 
 
-def who_takes_over_has_everything(ledger: Ledger, step: Step) -> None:
+def transfer_target_is_up_to_date(ledger: Ledger, step: Step) -> None:
     """Check that a leader sends TimeoutNow only to an up-to-date server (thesis 3.10). Removed leaders are exempt."""
     for message in step.effects.messages:
         if not isinstance(message, TimeoutNow) or step.name not in step.voters or message.recipient in ledger.wiped:
             continue
         disk, log = ledger.disks.get(message.recipient, Disk()), step.log
         if disk.term <= step.term and not disk.holds(log.last_index, log.last_term):
-            words = f"{step.name} sends TimeoutNow to {message.recipient}, whose log ends at {disk.last_index}"
+            reason = f"{step.name} sends TimeoutNow to {message.recipient}, whose log ends at {disk.last_index}"
             violated(
-                who_takes_over_has_everything,
-                f"{words}; its own ends at {log.last_index}",
+                transfer_target_is_up_to_date,
+                f"{reason}; its own ends at {log.last_index}",
                 [step.name, message.recipient],
                 log.last_index,
             )
 
 
-def snapshot_is_there(ledger: Ledger, name: str, request: ClientCall, value: Any) -> None:
+def snapshot_is_durable(ledger: Ledger, name: str, request: ClientCall, value: Any) -> None:
     """Check that a requested snapshot is durable and covers all entries applied before the request."""
     index = ledger.disks[name].snapshot_index
     if not request.applied_index <= value <= index:
-        words = f"{name} reports a snapshot of {value}, requested at {request.applied_index}; its disk has {index}"
-        violated(snapshot_is_there, words, [name], index)
+        reason = f"{name} reports a snapshot of {value}, requested at {request.applied_index}; its disk has {index}"
+        violated(snapshot_is_durable, reason, [name], index)
 
 
 ON_DONE: Mapping[type, Callable[[Ledger, str, ClientCall, Any], None]] = {
-    Join: joined_is_a_voter,
-    Leave: who_left_is_gone,
-    TakeSnapshot: snapshot_is_there,
+    Join: join_is_committed,
+    Leave: leave_is_committed,
+    TakeSnapshot: snapshot_is_durable,
 }

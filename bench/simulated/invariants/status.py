@@ -15,5 +15,5 @@ def status_matches_trace(ledger: Ledger, name: str, status: Status) -> None:
     reported = status.term, status.role, status.applied_index, digest, status.lease_until_s
     traced = state.term, state.role, state.applied, traced_digest, ledger.servers[name].lease_until_s
     if reported != traced:
-        words = f"{name} reports term, role, applied index, digest and lease as {reported}; its trace has {traced}"
-        violated(status_matches_trace, words, [name])
+        reason = f"{name} reports term, role, applied index, digest and lease as {reported}; its trace has {traced}"
+        violated(status_matches_trace, reason, [name])

@@ -12,19 +12,19 @@ from bench.core.operations import Freshness, Get, GetAll
 from bench.simulated.clock import DriftingClock
 from bench.simulated.invariants import clients, commits, elections, liveness, logs, membership, operators
 from bench.simulated.invariants.ledger import (
+    AppliedCommand,
     Ledger,
-    Performed,
     Step,
     checksum,
     note_commits,
     note_contact,
     note_copy,
-    note_doubt,
     note_entries,
+    note_leader_signal,
     note_matches,
-    note_older,
     note_performed,
-    note_round,
+    note_rollback,
+    note_send,
     note_start,
     note_state,
     note_votes,
@@ -43,29 +43,29 @@ from node.server import ClientResponse, Leased, Status
 ELECTION_MESSAGES = frozenset((RequestVoteResponse, PreVoteResponse, TimeoutNow))
 
 
-def check_round(ledger: Ledger, step: Step) -> None:
+def check_step(ledger: Ledger, step: Step) -> None:
     """Check a durable step and record it. Most steps change little, so each invariant runs only if it could fail."""
     before, effects = step.before, step.effects
     if effects.news:
-        logs.what_is_believed_is_durable(ledger, step)
-        membership.who_may_be_needed_stands(ledger, step)
+        logs.state_is_persisted(ledger, step)
+        membership.campaigns_until_removal_commits(ledger, step)
     if step.role is not before.role or step.term != before.term:
-        elections.candidates_disturb_nobody(ledger, step)
-        elections.candidates_have_asked(ledger, step)
+        elections.no_disruptive_candidates(ledger, step)
+        elections.pre_vote_precedes_election(ledger, step)
         membership.only_voters_lead(ledger, step)
-        commits.leader_has_what_is_committed(ledger, step)
+        commits.leader_completeness(ledger, step)
     if effects.messages and not ELECTION_MESSAGES.isdisjoint(map(type, effects.messages)):
-        elections.voters_keep_to_their_leader(ledger, step)
-        operators.who_takes_over_has_everything(ledger, step)
+        elections.leader_stickiness(ledger, step)
+        operators.transfer_target_is_up_to_date(ledger, step)
         note_votes(ledger, step)
     if effects.entries:
-        logs.logs_match(ledger, step)
-        membership.configuration_is_the_logs(ledger, step)
-        membership.who_begins_to_vote_has_a_log(ledger, step)
+        logs.log_matching(ledger, step)
+        membership.configuration_is_in_log(ledger, step)
+        membership.new_voter_has_log(ledger, step)
         note_entries(ledger, step)
     if step.matches is not before.matches:
-        logs.match_index_never_goes_back(ledger, step)
-        logs.matches_are_true(ledger, step)
+        logs.match_index_is_monotonic(ledger, step)
+        logs.match_index_is_durable(ledger, step)
         note_matches(ledger, step)
     note_contact(ledger, step)
     if effects.transitions:
@@ -86,7 +86,7 @@ class Invariants(Observer):
     # Nodes
 
     def started(self, name: str, raft: Raft, clock: DriftingClock, at_s: float) -> None:
-        logs.disk_comes_back_whole(self.ledger, name, raft)
+        logs.restart_recovers_synced_state(self.ledger, name, raft)
         note_start(self.ledger, name, raft, clock)
 
     def crashed(self, name: str, at_s: float) -> None:
@@ -99,11 +99,11 @@ class Invariants(Observer):
     def copied(self, name: str) -> None:
         note_copy(self.ledger, name)
 
-    def came_back_older(self, name: str) -> None:
-        note_older(self.ledger, name)
+    def rolled_back(self, name: str) -> None:
+        note_rollback(self.ledger, name)
 
     def clocks_differ(self) -> None:
-        self.ledger.clocks_alike = False
+        self.ledger.drift_is_bounded = False
 
     # Steps
 
@@ -112,11 +112,11 @@ class Invariants(Observer):
         if effects is NOTHING and raft.match_indexes is server.matches:
             # Usually a leader has received the response to a heartbeat.
             for item in inbox:
-                note_doubt(server, item, server.clock.at(at_s))
+                note_leader_signal(server, item, server.clock.at(at_s))
             return
         if effects.messages:
-            liveness.nobody_talks_for_nothing(self.ledger, name)
-            note_round(self.ledger, name, effects, at_s)
+            liveness.no_message_storms(self.ledger, name)
+            note_send(self.ledger, name, effects, at_s)
         step = Step(
             before=server,
             name=name,
@@ -135,17 +135,17 @@ class Invariants(Observer):
         if effects.news and effects.must_save:
             self._pending[name] = step
         else:
-            check_round(self.ledger, step)
+            check_step(self.ledger, step)
 
     def saved(
         self, name: str, hard_state: HardState | None, entries: Sequence[Entry], snapshot: Snapshot | None, at_s: float
     ) -> None:
-        logs.only_what_conflicts_goes(self.ledger, name, entries, snapshot)
+        logs.only_conflicts_are_truncated(self.ledger, name, entries, snapshot)
         self.ledger.disks[name].save(hard_state, entries, snapshot)
         if snapshot is not None:
             self._compare_content(name, snapshot.meta.index, snapshot.data)
         if (step := self._pending.pop(name, None)) is not None:
-            check_round(self.ledger, step)
+            check_step(self.ledger, step)
 
     def traced(self, name: str, record: Record, at_s: float) -> None:
         if (breach := self.ledger.traces.check(name, record)) is not None:
@@ -161,50 +161,50 @@ class Invariants(Observer):
 
     def performed(self, name: str, entry: Entry, result: Result, store: KeyValueStore, at_s: float) -> None:
         if entry.index in self.ledger.performed:
-            clients.commands_have_one_result(self.ledger, name, entry.index, result, store)
+            clients.commands_are_deterministic(self.ledger, name, entry.index, result, store)
         else:
-            done = Performed.of(entry, result, store)
-            clients.writes_take_effect_once(self.ledger, name, done)
-            note_performed(self.ledger, done)
+            applied = AppliedCommand.of(entry, result, store)
+            clients.writes_take_effect_once(self.ledger, name, applied)
+            note_performed(self.ledger, applied)
 
-    def snapshot_kept(self, name: str, snapshot: Snapshot, at_s: float) -> None:
+    def snapshot_saved(self, name: str, snapshot: Snapshot, at_s: float) -> None:
         self._compare_content(name, snapshot.meta.index, snapshot.data)
         self.ledger.disks[name].keep(snapshot)
 
-    def let_go(self, name: str, first_kept: int, trailing_logs: int, at_s: float) -> None:
-        logs.only_what_a_snapshot_stands_for_goes(self.ledger, name, first_kept, trailing_logs)
+    def compacted(self, name: str, first_kept: int, trailing_logs: int, at_s: float) -> None:
+        logs.snapshot_covers_compaction(self.ledger, name, first_kept, trailing_logs)
 
-    def held(self, name: str, index: int, content: Frozen, at_s: float) -> None:
+    def restored(self, name: str, index: int, content: Frozen, at_s: float) -> None:
         self._compare_content(name, index, content.encode())
 
     def _compare_content(self, name: str, index: int, data: Data) -> None:
         content = checksum(data)
-        clients.contents_agree(self.ledger, name, index, content)
+        clients.state_machines_agree(self.ledger, name, index, content)
         self.ledger.contents[index] = content
 
     # Requests
 
     def request(self, name: str, request: ClientCall, at_s: float) -> None:
-        self.ledger.servers[name].rounds = 0
+        self.ledger.servers[name].idle_steps = 0
 
     def answered(self, name: str, request: ClientCall, answer: ClientResponse, at_s: float) -> None:
         ledger, position = self.ledger, answer.position
         if isinstance(request.request, Get | GetAll):
             assert position is not None
             freshness = request.freshness
-            if freshness is not Freshness.LEASE or ledger.clocks_alike:
+            if freshness is not Freshness.LEASE or ledger.drift_is_bounded:
                 clients.reads_are_not_stale(ledger, name, freshness, position.index, request.required_index)
             if freshness is Freshness.LEASE:
                 clients.lease_reads_end_with_the_lease(ledger, name, answer, at_s)
             elif freshness is Freshness.LINEARIZABLE:
-                clients.linearizable_reads_rest_on_no_clock(ledger, name, answer)
+                clients.linearizable_reads_use_no_lease(ledger, name, answer)
         elif position is not None:
             clients.acknowledged_is_committed(ledger, name, position.index, position.term, request.required_index)
         if (invariant := operators.ON_DONE.get(type(request.request))) is not None:
             invariant(ledger, name, request, answer.value)
 
     def unanswered(self, name: str, request: ClientCall, busy: bool, at_s: float) -> None:
-        liveness.nobody_waits_in_vain(self.ledger, name, request.question, busy)
+        liveness.no_needless_timeouts(self.ledger, name, request.server_request, busy)
 
     def never_answered(self, name: str, request: ClientCall) -> None:
-        liveness.questions_are_answered_in_the_end(name, request.question)
+        liveness.requests_eventually_complete(name, request.server_request)

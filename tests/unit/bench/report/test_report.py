@@ -128,7 +128,7 @@ def test_markup_in_keys_and_values_is_escaped(runs: Path) -> None:
 
 
 def test_checks_and_invariants_have_descriptions() -> None:
-    assert describe_check("logs_match").startswith("Log Matching")
+    assert describe_check("log_matching").startswith("Log Matching")
     assert describe_check("linearizable").startswith("Writes, and the reads")
     assert describe_check("nodes_converge")
     assert describe_check("outcome") == "", "a scenario has its own description"

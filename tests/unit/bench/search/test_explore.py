@@ -205,8 +205,8 @@ def test_correct_node_passes_random_schedules() -> None:
 @pytest.mark.parametrize(
     ("flaw", "invariant"),
     [
-        ("heed_every_candidate", "candidates_disturb_nobody"),
-        ("forget_vote", "what_is_believed_is_durable"),
+        ("heed_every_candidate", "no_disruptive_candidates"),
+        ("forget_vote", "state_is_persisted"),
         ("commit_old_term", "traces_follow_raft"),
         ("stuck_terms", "nodes_converge"),
         ("unconfirmed_reads", "service_recovers"),
@@ -230,7 +230,7 @@ def test_empty_restore_is_detected_despite_matching_log_digest(
     monkeypatch.setattr(StateMachine, "restore", forget)
     violation = walk(range(8), SearchSpace()).violation
     assert violation is not None
-    assert violation.finding.check == "contents_agree"
+    assert violation.finding.check == "state_machines_agree"
 
 
 def test_missing_deduplication_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -267,7 +267,7 @@ def test_snapshot_without_sessions_is_detected(monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr(KeyValueStore, "sessions", lambda store: no_sessions.items())
     violation = walk(range(60), SearchSpace()).violation
     assert violation is not None
-    assert violation.finding.check in ("commands_have_one_result", "writes_take_effect_once")
+    assert violation.finding.check in ("commands_are_deterministic", "writes_take_effect_once")
 
 
 def test_every_kind_of_write_is_retried_until_decided() -> None:
@@ -461,7 +461,7 @@ def test_black_box_search_does_not_use_core_invariants() -> None:
     """A candidacy without a pre-vote majority is invisible from outside, but two leaders show in the statuses."""
     white_box = walk(range(2), SearchSpace(flaw="count_own_vote_twice")).violation
     assert white_box is not None
-    assert white_box.finding.check == "candidates_have_asked"
+    assert white_box.finding.check == "pre_vote_precedes_election"
     black_box = walk(range(10), SearchSpace(flaw="count_own_vote_twice", visibility=Visibility.BLACK_BOX)).violation
     assert black_box is not None
     assert black_box.finding.check == "statuses_are_consistent"

@@ -106,7 +106,7 @@ def test_compaction_drops_what_the_snapshot_stands_for_and_keeps_a_tail() -> Non
     disk = SimulatedDisk(random.Random(1))
     saved(disk, Save(HardState(1, "a"), entries(1, 9)))
     assert disk.keep(snapshot(7)) == 7
-    disk.forget(5)
+    disk.compact(5)
     found = disk.load()
     assert (found.base_index, found.base_term, [entry.index for entry in found.entries]) == (4, 1, [5, 6, 7, 8, 9])
     saved(disk, Save(None, entries(9, 10, term=2)))

@@ -6,7 +6,7 @@ import pytest
 
 from bench.core.operations import Freshness, Get, GetAll, Item, Operation, Outcome, Put, Request, SetAll, Transfer
 from bench.simulated.observer import Observer
-from bench.simulated.requests import ClientCall, Replied, arriving
+from bench.simulated.requests import ClientCall, Replied, parse_request
 from bench.simulated.world import VirtualWorld
 from node.machine.kv import Command, SetKey
 from node.server import RESPONSE_TIMEOUT_S, ClientResponse, Consistency, Read, Write
@@ -14,17 +14,17 @@ from node.web.replies import Reply
 from tests.unit.bench.simulated.worlds import asked, followers_of, founded, leader_of, pass_time, put
 
 
-def begun(world: VirtualWorld, node: str, question: Request) -> list[Operation]:
+def begun(world: VirtualWorld, node: str, request: Request) -> list[Operation]:
     """Ask it; the list gets what comes of it."""
     came: list[Operation] = []
-    world.call(1, node, question, came.append)
+    world.call(1, node, request, came.append)
     return came
 
 
 def test_who_does_not_lead_sends_a_client_to_who_does() -> None:
     world = founded()
-    for question in (Put("x", "1"), Get("x", Freshness.LEASE), Transfer()):
-        told = asked(world, followers_of(world)[0], question).response
+    for request in (Put("x", "1"), Get("x", Freshness.LEASE), Transfer()):
+        told = asked(world, followers_of(world)[0], request).response
         assert (told.reason, told.redirect_to) == ("not leader", leader_of(world))
         assert told.message
 
@@ -108,9 +108,9 @@ def test_a_batch_of_which_only_some_keys_expect_an_index_is_refused_as_by_a_real
 
 
 def test_a_question_arrives_as_the_node_reads_it() -> None:
-    found = arriving(Put("a/b?c", "v", client_id="me", sequence=2))
-    assert found.question == Write(Command(SetKey("a/b?c", "v"), "me", 2).encode())
+    found = parse_request(Put("a/b?c", "v", client_id="me", sequence=2))
+    assert found.server_request == Write(Command(SetKey("a/b?c", "v"), "me", 2).encode())
     assert found.target == "/kv/a%2Fb%3Fc"
-    assert arriving(Get("k", Freshness.LINEARIZABLE)).question == Read(("k",), Consistency.CONSISTENT)
-    assert arriving(GetAll(("a", "b"))).question == Read(("a", "b"))
-    assert isinstance(arriving(SetAll((Item("a", "1"), Item("b", "2", 0)))).question, Reply)
+    assert parse_request(Get("k", Freshness.LINEARIZABLE)).server_request == Read(("k",), Consistency.CONSISTENT)
+    assert parse_request(GetAll(("a", "b"))).server_request == Read(("a", "b"))
+    assert isinstance(parse_request(SetAll((Item("a", "1"), Item("b", "2", 0)))).server_request, Reply)

@@ -297,7 +297,7 @@ def test_a_follower_that_is_far_behind_is_sent_a_snapshot() -> None:
 def test_a_node_joins_leaves_and_leadership_moves_when_asked() -> None:
     world = VirtualWorld(1, ["n1", "n2", "n3", "n4"], settings=WorldSettings())
     for node in world.nodes.values():
-        node.start(world.found(["n1", "n2", "n3"]) if node.name == "n1" else None)
+        node.start(world.initial_configuration(["n1", "n2", "n3"]) if node.name == "n1" else None)
     pass_time(world, 3.0)
     old = leader_of(world)
     assert asked(world, old, Join("n4", first_address("n4"))).outcome is Outcome.OK
@@ -333,7 +333,7 @@ def test_a_member_that_is_given_a_wrong_address_hears_nothing_more_until_that_le
     assert asked(world, leader, Join(follower, "nowhere:1")).outcome is Outcome.OK
     put(world, leader)
     assert (last_synced(world, leader), last_synced(world, follower)) == (4, 2)
-    world.nodes[follower].lead_here(frozenset(("nowhere:1",)))
+    world.nodes[follower].add_addresses(frozenset(("nowhere:1",)))
     pass_time(world, 1.0)
     assert last_synced(world, follower) == 4
 
@@ -351,7 +351,7 @@ def test_a_joiner_answers_a_leader_that_it_does_not_know_where_that_says_it_live
 def test_a_joiner_that_is_never_reached_is_given_up() -> None:
     world = VirtualWorld(1, ["n1", "n2", "n3", "n4"])
     for node in world.nodes.values():
-        node.start(world.found(["n1", "n2", "n3"]) if node.name == "n1" else None)
+        node.start(world.initial_configuration(["n1", "n2", "n3"]) if node.name == "n1" else None)
     pass_time(world, 3.0)
     leader = leader_of(world)
     asked(world, leader, Join("n4", "nowhere:1"), seconds=9.0)
@@ -365,7 +365,7 @@ def test_a_joiner_that_is_never_reached_is_given_up() -> None:
 def test_of_two_joins_of_a_server_under_two_addresses_the_later_one_counts() -> None:
     world = VirtualWorld(1, ["n1", "n2"])
     for node in world.nodes.values():
-        node.start(world.found(["n1"]) if node.name == "n1" else None)
+        node.start(world.initial_configuration(["n1"]) if node.name == "n1" else None)
     pass_time(world, 3.0)
     world.nodes["n2"].crash()
     for address in ("nowhere:1", first_address("n2")):

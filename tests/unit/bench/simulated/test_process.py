@@ -47,7 +47,7 @@ SOON_S = 3.0
 
 
 class Watcher:
-    """The `Surroundings` of a process: writes down what happens, in order."""
+    """The `ProcessHost` of a process: writes down what happens, in order."""
 
     def __init__(self) -> None:
         self.seen: list[tuple[str, Any]] = []
@@ -75,10 +75,10 @@ class Watcher:
     def kept(self, snapshot: Snapshot) -> None:
         self.seen.append(("kept", snapshot.meta.index))
 
-    def let_go(self, first_kept: int) -> None:
+    def compacted(self, first_kept: int) -> None:
         self.seen.append(("let go", first_kept))
 
-    def say(self, words: str) -> None: ...
+    def log_line(self, line: str) -> None: ...
 
     def changed(self) -> None: ...
 
@@ -117,7 +117,7 @@ class Alone:
             disk=self.disk,
             chance=lambda: 0.5,
             watch=lambda *_: None,
-            around=self.watcher,
+            host=self.watcher,
         )
         self.process.begin([Found(Configuration.first((name, f"{name}:7000") for name in ("n1", *names)))])
 

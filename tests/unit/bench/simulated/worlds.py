@@ -19,7 +19,7 @@ def founded(
     first, *others = world.nodes.values()
     for node in others:
         node.start()
-    first.start(world.found(world.nodes))
+    first.start(world.initial_configuration(world.nodes))
     pass_time(world, LEADER_S)
     return world
 

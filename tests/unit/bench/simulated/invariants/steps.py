@@ -12,7 +12,7 @@ import pytest
 from bench.core.cluster import ViolationError
 from bench.simulated.clock import DriftingClock
 from bench.simulated.invariants import Ledger
-from bench.simulated.invariants.ledger import Disk, Step, Watched
+from bench.simulated.invariants.ledger import Disk, ServerState, Step
 from node import server as node
 from node.machine.state_machine import StateMachine
 from node.raft import Effects, Entry, EntryKind, FlowLimits, HardState, Log, Raft, Timing
@@ -49,7 +49,7 @@ def entries(*terms: int) -> tuple[Entry, ...]:
     return tuple(entry(index, term) for index, term in enumerate(terms, 1))
 
 
-def step(name: str = "a", *, before: Watched | None = None, log: Sequence[Entry] = (), **changed: Any) -> Step:
+def step(name: str = "a", *, before: ServerState | None = None, log: Sequence[Entry] = (), **changed: Any) -> Step:
     """A round that changed nothing but what is given; `stored`, `messages` and `transitions` are its effects."""
     before = before or server(name)
     effects = msgspec.structs.replace(
@@ -75,8 +75,8 @@ def step(name: str = "a", *, before: Watched | None = None, log: Sequence[Entry]
     return Step(**{**values, **changed})
 
 
-def server(name: str = "a", **known: Any) -> Watched:
-    return Watched(name, raft(name), CLOCK, **{"voters": ABC, **known})
+def server(name: str = "a", **known: Any) -> ServerState:
+    return ServerState(name, raft(name), CLOCK, **{"voters": ABC, **known})
 
 
 def disks(**terms: Sequence[int]) -> dict[str, Disk]:
@@ -105,7 +105,7 @@ def goes_by(invariant: Callable[..., None], note: Callable[..., None], ledger: L
     note(ledger, *happened)
 
 
-def assert_violated(invariant: Callable[..., None], *arguments: Any, words: str) -> None:
-    with pytest.raises(ViolationError, match=words) as caught:
+def assert_violated(invariant: Callable[..., None], *arguments: Any, match: str) -> None:
+    with pytest.raises(ViolationError, match=match) as caught:
         invariant(*arguments)
     assert caught.value.finding.check == invariant.__name__

@@ -91,14 +91,14 @@ def test_a_server_that_makes_something_else_of_a_command_than_others_did_is_seen
 def test_an_acknowledged_write_that_is_not_committed_is_seen() -> None:
     ledger = Ledger(committed=[0, 1, 2])
     clients.acknowledged_is_committed(ledger, "a", 2, 2, 1)
-    assert_violated(clients.acknowledged_is_committed, ledger, "a", 3, 2, 1, words="entry 3 of term 2, not committed")
-    assert_violated(clients.acknowledged_is_committed, ledger, "a", 2, 1, 1, words="entry 2 of term 1, not committed")
+    assert_violated(clients.acknowledged_is_committed, ledger, "a", 3, 2, 1, match="entry 3 of term 2, not committed")
+    assert_violated(clients.acknowledged_is_committed, ledger, "a", 2, 1, 1, match="entry 2 of term 1, not committed")
 
 
 def test_a_write_put_before_what_was_known_when_it_was_asked_for_is_seen() -> None:
     ledger = Ledger(committed=[0, 1, 2])
     assert_violated(
-        clients.acknowledged_is_committed, ledger, "a", 2, 2, 2, words="at 2, but clients had already seen index 2"
+        clients.acknowledged_is_committed, ledger, "a", 2, 2, 2, match="at 2, but clients had already seen index 2"
     )
 
 
@@ -107,7 +107,7 @@ def test_a_read_that_misses_what_was_known_before_it_is_seen(freshness: Freshnes
     clients.reads_are_not_stale(Ledger(), "a", freshness, 3, 3)
     clients.reads_are_not_stale(Ledger(), "a", Freshness.STALE, 2, 3)
     assert_violated(
-        clients.reads_are_not_stale, Ledger(), "a", freshness, 2, 3, words="from index 2; clients had seen 3"
+        clients.reads_are_not_stale, Ledger(), "a", freshness, 2, 3, match="from index 2; clients had seen 3"
     )
 
 
@@ -116,23 +116,23 @@ def test_a_read_by_a_lease_that_outlives_it_is_seen(until_s: float, at_s: float)
     ledger = Ledger(servers={"a": server(lease_until_s=5.0)})
     clients.lease_reads_end_with_the_lease(ledger, "a", ClientResponse("me", until_s=5.0), 4.9)
     answer = ClientResponse("me", until_s=until_s)
-    assert_violated(clients.lease_reads_end_with_the_lease, ledger, "a", answer, at_s, words="its lease ends at 5.0")
+    assert_violated(clients.lease_reads_end_with_the_lease, ledger, "a", answer, at_s, match="its lease ends at 5.0")
 
 
 def test_a_linearizable_read_by_a_lease_is_seen() -> None:
-    judge = clients.linearizable_reads_rest_on_no_clock
+    judge = clients.linearizable_reads_use_no_lease
     judge(Ledger(), "a", ClientResponse("me"))
     assert_violated(
         judge,
         Ledger(),
         "a",
         ClientResponse("me", until_s=5.0),
-        words="a served a linearizable read from a lease ending at 5.0",
+        match="a served a linearizable read from a lease ending at 5.0",
     )
 
 
 def test_state_machines_with_different_content_at_one_index_are_detected() -> None:
     ledger = Ledger(contents={3: b"x"})
-    clients.contents_agree(ledger, "b", 3, b"x")
-    clients.contents_agree(ledger, "b", 4, b"y")
-    assert_violated(clients.contents_agree, ledger, "b", 3, b"y", words="b has a different state at index 3")
+    clients.state_machines_agree(ledger, "b", 3, b"x")
+    clients.state_machines_agree(ledger, "b", 4, b"y")
+    assert_violated(clients.state_machines_agree, ledger, "b", 3, b"y", match="b has a different state at index 3")

@@ -10,7 +10,7 @@ import pytest
 from bench.core.cluster import ViolationError
 from bench.core.operations import Get
 from bench.simulated.invariants import Invariants, Ledger, liveness
-from bench.simulated.invariants.ledger import note_round
+from bench.simulated.invariants.ledger import note_send
 from bench.simulated.requests import ClientCall
 from node.raft import Entry, Role, TimeoutNow
 from node.server import AddServer, ClientRequest, Consistency, MakeSnapshot, Read, TransferLeadership, Write
@@ -29,8 +29,8 @@ def talks(rounds: int, *, each_s: float, stored: Sequence[Entry] = ()) -> None:
     effects = msgspec.structs.replace(NOTHING, messages=(said,))
     writes = msgspec.structs.replace(effects, entries=stored)
     for number in range(rounds):
-        note_round(ledger, "a", effects if number % 10 else writes, number * each_s)
-        liveness.nobody_talks_for_nothing(ledger, "a")
+        note_send(ledger, "a", effects if number % 10 else writes, number * each_s)
+        liveness.no_message_storms(ledger, "a")
 
 
 def test_a_server_that_talks_for_nothing_is_seen_and_one_that_writes_or_rests_is_not() -> None:
@@ -47,8 +47,8 @@ def test_a_server_that_is_asked_again_and_again_does_not_talk_for_nothing() -> N
     for number in range(30_000):
         if number % 1000 == 0:
             watcher.request("a", ClientCall(1, "a", Get("k"), 0, lambda *_: None), 1.0)
-        note_round(ledger, "a", said, number * 0.0001)
-        liveness.nobody_talks_for_nothing(ledger, "a")
+        note_send(ledger, "a", said, number * 0.0001)
+        liveness.no_message_storms(ledger, "a")
 
 
 WRITE, OLD, FRESH = Write(b""), Read(("k",)), Read(("k",), Consistency.CONSISTENT)
@@ -66,12 +66,12 @@ WRITE, OLD, FRESH = Write(b""), Read(("k",)), Read(("k",), Consistency.CONSISTEN
 )
 def test_whoever_waits_for_what_cannot_come_is_seen(role: Role, question: ClientRequest) -> None:
     ledger = Ledger(servers={"a": server(role=role)})
-    liveness.nobody_waits_in_vain(ledger, "a", question, True)
-    assert_violated(liveness.nobody_waits_in_vain, ledger, "a", question, False, words="a, .* has never answered")
+    liveness.no_needless_timeouts(ledger, "a", question, True)
+    assert_violated(liveness.no_needless_timeouts, ledger, "a", question, False, match="a, .* has never answered")
 
 
 @pytest.mark.parametrize(
     ("role", "question"), [(Role.LEADER, WRITE), (Role.LEADER, FRESH), (Role.FOLLOWER, TransferLeadership("b"))]
 )
 def test_whoever_waits_for_others_may_have_to(role: Role, question: ClientRequest) -> None:
-    liveness.nobody_waits_in_vain(Ledger(servers={"a": server(role=role)}), "a", question, False)
+    liveness.no_needless_timeouts(Ledger(servers={"a": server(role=role)}), "a", question, False)

@@ -12,26 +12,26 @@ from tests.unit.bench.simulated.invariants.steps import ABC, assert_violated, di
 def test_a_configuration_that_its_log_has_no_more_is_seen() -> None:
     """Thesis 4.1: it goes back when its entry is cut."""
     follows = [entry(1, 1, kind=EntryKind.CONFIGURATION), entry(2, 1)]
-    membership.configuration_is_the_logs(Ledger(), step(log=follows, configuration_index=1))
+    membership.configuration_is_in_log(Ledger(), step(log=follows, configuration_index=1))
     for index in (2, 3):
         stale = step(log=follows, configuration_index=index)
-        assert_violated(membership.configuration_is_the_logs, Ledger(), stale, words=f"a configuration at {index}")
+        assert_violated(membership.configuration_is_in_log, Ledger(), stale, match=f"a configuration at {index}")
 
 
 def test_a_voter_that_has_nothing_of_the_log_yet_is_seen() -> None:
     leader = server(role=Role.LEADER, configuration_index=1)
     joins = step(before=leader, role=Role.LEADER, transitions=[members(2, "abcd")])
-    membership.who_begins_to_vote_has_a_log(Ledger(disks=disks(d=[1])), joins)
+    membership.new_voter_has_log(Ledger(disks=disks(d=[1])), joins)
     for ledger in (Ledger(), Ledger(disks=disks(d=[]))):
-        assert_violated(membership.who_begins_to_vote_has_a_log, ledger, joins, words="a makes d a voter in entry 2")
+        assert_violated(membership.new_voter_has_log, ledger, joins, match="a makes d a voter in entry 2")
 
 
 def test_one_that_is_removed_and_will_not_stand_though_it_may_be_needed_is_seen() -> None:
     """Thesis 4.2.2. This server knows of no configuration, and so waits for ever."""
     removed = step("a", voters=("b", "c"), configuration_index=2, commit_index=1)
     ledger = Ledger(committed=[0, 1], configurations=[(1, ABC)])
-    assert_violated(membership.who_may_be_needed_stands, ledger, removed, words="a will not campaign")
-    membership.who_may_be_needed_stands(Ledger(committed=[0, 1, 1], configurations=[(1, ABC)]), removed)
+    assert_violated(membership.campaigns_until_removal_commits, ledger, removed, match="a will not campaign")
+    membership.campaigns_until_removal_commits(Ledger(committed=[0, 1, 1], configurations=[(1, ABC)]), removed)
 
 
 def test_a_node_that_is_being_removed_may_be_elected_but_one_that_never_voted_may_not() -> None:
@@ -39,4 +39,4 @@ def test_a_node_that_is_being_removed_may_be_elected_but_one_that_never_voted_ma
     ledger = Ledger(committed=[0, 1], configurations=[(1, ABC)], entries={(1, 1): (0, first)})
     ledger.traces.states = {name: NodeState(name, commit_index=1) for name in "cd"}
     membership.only_voters_lead(ledger, step("c", role=Role.LEADER, voters=("a", "b")))
-    assert_violated(membership.only_voters_lead, ledger, step("d", role=Role.LEADER), words="not a voter")
+    assert_violated(membership.only_voters_lead, ledger, step("d", role=Role.LEADER), match="not a voter")

@@ -36,36 +36,36 @@ def tells(recipient: str, **changed: Any) -> Step:
 
 def test_a_hand_over_to_who_lacks_entries_is_seen() -> None:
     ledger, log = Ledger(disks=disks(b=(1, 1), c=(1,))), entries(1, 1)
-    operators.who_takes_over_has_everything(ledger, tells("b", log=log))
-    operators.who_takes_over_has_everything(ledger, tells("c", log=log, voters=("b", "c")))
-    words = "a sends TimeoutNow to c, whose log ends at 1; its own ends at 2"
-    assert_violated(operators.who_takes_over_has_everything, ledger, tells("c", log=log), words=words)
+    operators.transfer_target_is_up_to_date(ledger, tells("b", log=log))
+    operators.transfer_target_is_up_to_date(ledger, tells("c", log=log, voters=("b", "c")))
+    match = "a sends TimeoutNow to c, whose log ends at 1; its own ends at 2"
+    assert_violated(operators.transfer_target_is_up_to_date, ledger, tells("c", log=log), match=match)
     ledger.wiped.add("c")
-    operators.who_takes_over_has_everything(ledger, tells("c", log=log))
+    operators.transfer_target_is_up_to_date(ledger, tells("c", log=log))
 
 
 @pytest.mark.parametrize(("server", "address"), [("d", "d:1"), ("c", "c:2")])
 def test_a_join_that_was_never_committed_is_seen(server: str, address: str) -> None:
     ledger = committed(FIRST)
-    operators.joined_is_a_voter(ledger, "a", asked(Join("c", "c:1")), None)
-    assert_violated(operators.joined_is_a_voter, ledger, "a", asked(Join(server, address)), None, words="never commit")
+    operators.join_is_committed(ledger, "a", asked(Join("c", "c:1")), None)
+    assert_violated(operators.join_is_committed, ledger, "a", asked(Join(server, address)), None, match="never commit")
 
 
 def test_a_leave_that_was_never_committed_is_seen() -> None:
     left = asked(Leave("c"), required_index=1)
-    operators.who_left_is_gone(committed(FIRST, FIRST.without_server("c")), "a", left, None)
-    assert_violated(operators.who_left_is_gone, committed(FIRST), "a", left, None, words="c left; that was never")
+    operators.leave_is_committed(committed(FIRST, FIRST.without_server("c")), "a", left, None)
+    assert_violated(operators.leave_is_committed, committed(FIRST), "a", left, None, match="c left; that was never")
 
 
 def test_who_left_before_it_was_asked_for_and_came_back_is_not_gone() -> None:
     ledger = committed(FIRST.without_server("c"), FIRST)
     left = asked(Leave("c"), required_index=2)
-    assert_violated(operators.who_left_is_gone, ledger, "a", left, None, words="c left; that was never")
+    assert_violated(operators.leave_is_committed, ledger, "a", left, None, match="c left; that was never")
 
 
 @pytest.mark.parametrize("index", [4, 8])
 def test_a_snapshot_that_is_not_on_the_disk_or_lacks_what_was_applied_is_seen(index: int) -> None:
     ledger, request = Ledger(disks={"a": Disk(snapshot_index=7)}), asked(TakeSnapshot())
     request.applied_index = 5
-    operators.snapshot_is_there(ledger, "a", request, 7)
-    assert_violated(operators.snapshot_is_there, ledger, "a", request, index, words=f"a snapshot of {index}")
+    operators.snapshot_is_durable(ledger, "a", request, 7)
+    assert_violated(operators.snapshot_is_durable, ledger, "a", request, index, match=f"a snapshot of {index}")
