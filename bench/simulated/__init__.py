@@ -17,7 +17,7 @@ Modules
 * `engine`, `clock`: the event queue and the nodes' drifting clocks.
 * `network`, `disk`: the live faults, plus message loss, duplication, reordering and torn writes.
 * `process`: the counterpart of `node.driver`. `requests`, `http_server`: HTTP without sockets.
-* `node`, `world`, `settings`: one node, all nodes together, and their configuration.
+* `node`, `environment`, `world`, `settings`: one node, the state that nodes share, the whole, and its configuration.
 * `cluster`, `clients`: the `Cluster` and the workload clients that scenarios use.
 * `observer`: hooks for every event. `invariants` checks events; `causal_recorder` collects them for explanations.
 * `digest`: the hash of a run. `flaws`: the seeded bugs.

@@ -224,7 +224,7 @@ class SimulatedCluster(Cluster):
     @contextlib.contextmanager
     def moved(self, node: str) -> Iterator[None]:
         simulated = self._node(node)
-        former = simulated.addresses
+        former = self.world.addresses[node]
         self._crash(node)
         simulated.move(self._another_address(node))
         self.note("move", node=node, address=simulated.address)

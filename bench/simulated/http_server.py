@@ -12,20 +12,18 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from bench.core.operations import Freshness, Get, GetAll, Response
 from bench.simulated import requests
 from bench.simulated.clock import DriftingClock
+from bench.simulated.environment import Environment
 from bench.simulated.process import Process
 from bench.simulated.requests import ClientCall, Replied, parse_request
 from node.raft import LogPosition
 from node.server import PATIENCE_S, ClientResponse, Read, Requested
 from node.web.endpoints import asks_nobody, reply_to
 from node.web.replies import Reply, turned_away
-
-if TYPE_CHECKING:
-    from bench.simulated.world import VirtualWorld
 
 MAX_WAKEUP_S = 0.5
 """Maximum delay before a waiting handler wakes up. The median is microseconds, but one delay in ten exceeds 0.1 s, so
@@ -44,7 +42,7 @@ class SimulatedHttpServer:
         name: str,
         process: Process,
         *,
-        world: VirtualWorld,
+        world: Environment,
         clock: DriftingClock,
         chance: Callable[[], float],
         send: Callable[[tuple[ClientCall, Response]], None],

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
@@ -12,6 +12,7 @@ from bench.core.evidence import Record
 from bench.simulated import requests
 from bench.simulated.clock import DriftingClock
 from bench.simulated.disk import Content, Save, SimulatedDisk
+from bench.simulated.environment import Environment
 from bench.simulated.http_server import SimulatedHttpServer
 from bench.simulated.network import Envelope, client_address, first_address
 from bench.simulated.observer import Observer
@@ -23,9 +24,6 @@ from node.raft import Configuration, Entry, Log, Snapshot, Transition
 from node.raft.messages import AnyMessage
 from node.server import Applied, ClientResponse, Found, Hint, Leased, Lost, Origin, Server, Status, Stop
 
-if TYPE_CHECKING:
-    from bench.simulated.world import VirtualWorld
-
 MAX_CLOCK_OFFSET_S = 1000.0
 """Maximum offset between clocks. It is large to expose code that compares the clocks of different nodes."""
 NOT_DIGESTED = (Applied, Leased)
@@ -35,7 +33,7 @@ NOT_DIGESTED = (Applied, Leased)
 class ObservedMachine(StateMachine):
     """A state machine wrapper that reports each applied entry to the observer."""
 
-    def __init__(self, machine: StateMachine, name: str, world: VirtualWorld) -> None:
+    def __init__(self, machine: StateMachine, name: str, world: Environment) -> None:
         super().__init__()
         self._machine = machine
         self.store = machine.store
@@ -73,7 +71,6 @@ class SimulatedNode:
         "_origin",
         "_world",
         "address",
-        "addresses",
         "at_next_fsync",
         "chance",
         "clock",
@@ -84,7 +81,7 @@ class SimulatedNode:
         "started",
     )
 
-    def __init__(self, name: str, world: VirtualWorld) -> None:
+    def __init__(self, name: str, world: Environment) -> None:
         rng = world.engine.random(f"node/{name}")
         self.name = name
         self._world = world
@@ -96,8 +93,7 @@ class SimulatedNode:
         self.address = first_address(name)
         """The address that the node advertises to its peers."""
         world.served_at[client_address(self.address)] = name
-        self.addresses = frozenset((self.address,))
-        """All addresses that route to this node."""
+        world.addresses[name] = frozenset((self.address,))
         self._links = world.network.from_node[name]
         self._answers = world.network.answers[name]
         self.process: Process | None = None
@@ -224,13 +220,13 @@ class SimulatedNode:
         """Change the node's address. Messages to the old one are lost."""
         assert self.process is None, f"{self.name} is still running"
         self.address = address
-        self.addresses = frozenset((address,))
+        self._world.addresses[self.name] = frozenset((address,))
         self._world.served_at[client_address(address)] = self.name
         self._world.network.disconnect(self.name)
 
     def add_addresses(self, addresses: frozenset[str]) -> None:
         """Route these addresses to this node too."""
-        self.addresses |= addresses
+        self._world.addresses[self.name] |= addresses
 
     def pause(self) -> None:
         if self.process is not None:
@@ -310,11 +306,11 @@ class SimulatedNode:
         if origin.cluster_id != cluster_id or origin.raft_address != self.address:
             http_address = client_address(self.address)
             origin = self._origin = Origin(self.name, cluster_id, self.address, http_address)
-        links, nodes = self._links, self._world.nodes
+        links, routes = self._links, self._world.addresses
         for message in messages:
             to = message.recipient
             link = links.get(to)
-            if link is not None and addresses.get(to) in nodes[to].addresses:
+            if link is not None and addresses.get(to) in routes[to]:
                 link.send(Envelope(origin, (message,)))
 
     def answer(self, answer: ClientResponse) -> None:

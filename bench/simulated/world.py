@@ -2,30 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
-from typing import Any
+from collections.abc import Callable, Iterable
 
-from bench.core.evidence import Record
 from bench.core.history import History
 from bench.core.operations import Join, Operation, Request, Response, with_changes
 from bench.simulated import requests
-from bench.simulated.digest import RunDigest
-from bench.simulated.engine import Engine
-from bench.simulated.network import SimulatedNetwork, first_address, format_links
+from bench.simulated.environment import Environment, OnEvent
+from bench.simulated.network import first_address
 from bench.simulated.node import SimulatedNode
 from bench.simulated.observer import Observer
 from bench.simulated.requests import ClientCall
 from bench.simulated.settings import WorldSettings
-from faults.links import CLIENT, Link
+from faults.links import CLIENT
 from node.raft import Configuration
 from node.server import RESPONSE_TIMEOUT_S
 
-OnEvent = Callable[[str, dict[str, Any]], None]
 POLL_S = 0.05
 """Interval between checks for unanswered requests."""
 
 
-class VirtualWorld:
+class VirtualWorld(Environment):
     """A simulation of a fixed set of nodes, each of which is down until `SimulatedNode.start`."""
 
     def __init__(
@@ -39,21 +35,8 @@ class VirtualWorld:
         history: History | None = None,
     ) -> None:
         names = tuple(names)
-        self.engine = Engine(seed)
-        self.settings = settings or WorldSettings()
-        self.observer = observer or Observer()
-        self.run_digest = RunDigest()
-        self.log: list[Record] = []
-        self.changed = False
-        """Set on state changes, so that waiting callers check their conditions again."""
-        self.acknowledged_index = 0
-        """The highest log index returned to any client."""
-        self.served_at: dict[str, str] = {}
-        """The node for each current or former HTTP address."""
-        self.network = SimulatedNetwork(self.engine, names, self._on_fault, self.settings.bounds)
-        self._on_event = on_event or (lambda event, fields: None)
+        super().__init__(seed, names, settings or WorldSettings(), observer or Observer(), on_event)
         self.history = history or History()
-        self._outstanding: dict[int, ClientCall] = {}
         self.nodes = {name: SimulatedNode(name, self) for name in names}
         receivers = {name: node.receive for name, node in self.nodes.items()}
         self.network.deliver_to({CLIENT: self._receive_answer} | receivers)
@@ -62,19 +45,6 @@ class VirtualWorld:
     def initial_configuration(self, members: Iterable[str]) -> Configuration:
         """Return the configuration that bootstraps a cluster of these nodes."""
         return Configuration.first((name, first_address(name)) for name in members)
-
-    def log_line(self, node: str, line: str) -> None:
-        """Add a line to the run's log."""
-        self.log.append({"at_s": self.engine.now, "event": "remark", "node": node, "words": line})
-
-    def _on_fault(
-        self, action: str, links: tuple[Link, ...], detail: str, attempted: int | None, broken: Collection[str]
-    ) -> None:
-        for node in broken:
-            self.reset_connections(node)
-        counted = {} if attempted is None else {"attempted": attempted}
-        self._on_event(action, {"links": format_links(links), "detail": detail, **counted})
-        self.changed = True
 
     def drain_requests(self) -> None:
         """Wait for the open requests, and report to the observer those that get no answer."""
@@ -102,24 +72,11 @@ class VirtualWorld:
         self.network.from_node[CLIENT][node].send(call)
         self.engine.after(self.settings.client_timeout_s, self._time_out, call)
 
-    def reset_connections(self, node: str) -> None:
-        """Close the connections of a node's clients."""
-        for call in [call for call in self._outstanding.values() if call.node == node]:
-            call.answered = True
-            self._settle(call, requests.CONNECTION_LOST)
-
     def _receive_answer(self, item: tuple[ClientCall, Response]) -> None:
         self._settle(*item)
 
     def _time_out(self, call: ClientCall) -> None:
         self._settle(call, requests.NO_RESPONSE)
-
-    def _settle(self, call: ClientCall, response: Response) -> None:
-        if not call.settled:
-            call.settled = True
-            del self._outstanding[id(call)]
-            self.changed = True
-            call.done(call, response)
 
     def _record(self, number: int, call: ClientCall, response: Response) -> Operation:
         now_s = self.engine.now
