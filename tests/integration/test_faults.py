@@ -1,4 +1,4 @@
-"""Faults on a real Toxiproxy, seen with plain sockets."""
+"""Network faults on a real Toxiproxy, observed through plain sockets."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ FULL_S = 1.0
 BASE = 21000
 
 
-class Bench:
-    """One link to a server that echoes, and whatever else."""
+class EchoProxy:
+    """A Toxiproxy with one link to an echo server, and optional extra routes."""
 
     def __init__(self, toxiproxy: Path, folder: Path, ports: Ports, *others: Route) -> None:
         self._echo = socket.create_server(("127.0.0.1", 0), backlog=1024)
@@ -41,14 +41,14 @@ class Bench:
         self.server = ToxiproxyServer(toxiproxy, ports.first_free(BASE), routes, folder / "toxiproxy.log")
         self.server.start()
         self.events: list[FaultEvent] = []
-        self.meant = itertools.count()
+        self.attempted = itertools.count()
         self.down: list[str] = []
         self.network = ToxiproxyNetwork(
-            self.server, routes, self.events.append, self._messages_meant, down=lambda: self.down
+            self.server, routes, self.events.append, self._count_attempted, down=lambda: self.down
         )
 
-    def _messages_meant(self, links: Collection[Link]) -> dict[Link, int]:
-        return {link: next(self.meant) for link in links}
+    def _count_attempted(self, links: Collection[Link]) -> dict[Link, int]:
+        return {link: next(self.attempted) for link in links}
 
     def _serve(self) -> None:
         while True:
@@ -74,13 +74,13 @@ class Bench:
 
 
 @pytest.fixture
-def bench(toxiproxy: Path, tmp_path: Path, ports: Ports) -> Iterator[Bench]:
-    found = Bench(toxiproxy, tmp_path, ports)
-    yield found
-    found.close()
+def proxy(toxiproxy: Path, tmp_path: Path, ports: Ports) -> Iterator[EchoProxy]:
+    started = EchoProxy(toxiproxy, tmp_path, ports)
+    yield started
+    started.close()
 
 
-def runs(process: psutil.Process) -> bool:
+def is_running(process: psutil.Process) -> bool:
     try:
         return process.status() not in (psutil.STATUS_STOPPED, psutil.STATUS_ZOMBIE)
     except psutil.NoSuchProcess:
@@ -92,50 +92,48 @@ def echoes(connection: socket.socket) -> bool:
     return connection.recv(1) == b"?"
 
 
-def test_a_blackhole_swallows_and_its_healing_closes(bench: Bench) -> None:
-    with bench.connect() as connection:
+def test_blackhole_drops_data_and_healing_closes_the_connection(proxy: EchoProxy) -> None:
+    with proxy.connect() as connection:
         assert echoes(connection)
-        with bench.network.cutting([LINK], Mode.BLACKHOLE):
+        with proxy.network.cutting([LINK], Mode.BLACKHOLE):
             connection.sendall(b"lost")
             connection.settimeout(SILENCE_S)
             with pytest.raises(TimeoutError):
                 connection.recv(1)
         connection.settimeout(5)
-        assert connection.recv(1) == b"", "a stream with a hole in it must not go on"
-    with bench.connect() as connection:
+        assert connection.recv(1) == b"", "a connection that lost bytes must close"
+    with proxy.connect() as connection:
         assert echoes(connection)
 
 
-def test_a_cut_that_was_interrupted_while_it_was_made_is_healed_like_any_other(
-    bench: Bench, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    call_ahead = bench.server.call_ahead
+def test_interrupted_cut_can_be_healed(proxy: EchoProxy, monkeypatch: pytest.MonkeyPatch) -> None:
+    call_ahead = proxy.server.call_ahead
 
     def interrupted(requests: Iterable[Callable[[], object]]) -> None:
         call_ahead(requests)
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(bench.server, "call_ahead", interrupted)
-    with pytest.raises(KeyboardInterrupt), bench.network.cutting([LINK], Mode.BLACKHOLE):
+    monkeypatch.setattr(proxy.server, "call_ahead", interrupted)
+    with pytest.raises(KeyboardInterrupt), proxy.network.cutting([LINK], Mode.BLACKHOLE):
         pytest.fail("the block has not begun")
-    bench.network.heal()
-    with bench.connect() as connection:
+    proxy.network.heal()
+    with proxy.connect() as connection:
         assert echoes(connection)
 
 
-def test_refusing_closes_what_is_open_and_lets_nothing_in(bench: Bench) -> None:
-    with bench.connect() as connection:
+def test_refuse_closes_connections_and_rejects_new_ones(proxy: EchoProxy) -> None:
+    with proxy.connect() as connection:
         assert echoes(connection)
-        with bench.network.cutting([LINK], Mode.REFUSE):
+        with proxy.network.cutting([LINK], Mode.REFUSE):
             assert connection.recv(1) == b""
             with pytest.raises(ConnectionRefusedError):
-                bench.connect()
+                proxy.connect()
 
 
-def test_what_is_held_arrives_late_and_whole(bench: Bench) -> None:
-    with bench.connect() as connection:
+def test_held_data_arrives_after_healing(proxy: EchoProxy) -> None:
+    with proxy.connect() as connection:
         assert echoes(connection)
-        with bench.network.cutting([LINK], Mode.HOLD):
+        with proxy.network.cutting([LINK], Mode.HOLD):
             connection.sendall(b"late")
             connection.settimeout(SILENCE_S)
             with pytest.raises(TimeoutError):
@@ -145,27 +143,27 @@ def test_what_is_held_arrives_late_and_whole(bench: Bench) -> None:
 
 
 @pytest.mark.parametrize("mode", list(Mode))
-def test_the_state_is_what_the_server_says_and_heals_on_an_exception(bench: Bench, mode: Mode) -> None:
-    def fail_on_the_way() -> None:
-        with bench.network.cutting([LINK], mode):
-            assert bench.network.state() == {LINK: LinkState(cut=mode)}
+def test_cut_shows_in_the_state_and_heals_on_exception(proxy: EchoProxy, mode: Mode) -> None:
+    def fail_during_cut() -> None:
+        with proxy.network.cutting([LINK], mode):
+            assert proxy.network.state() == {LINK: LinkState(cut=mode)}
             raise RuntimeError("on the way")
 
     with pytest.raises(RuntimeError, match="on the way"):
-        fail_on_the_way()
-    assert bench.network.state() == {LINK: LinkState()}
-    assert [event.action for event in bench.events] == ["cut", "heal"]
+        fail_during_cut()
+    assert proxy.network.state() == {LINK: LinkState()}
+    assert [event.action for event in proxy.events] == ["cut", "heal"]
 
 
 @pytest.mark.parametrize("mode", list(Mode))
-def test_where_both_ends_send_on_a_connection_a_link_is_what_one_of_them_says(
+def test_cut_affects_one_direction_of_a_shared_connection(
     mode: Mode, toxiproxy: Path, tmp_path: Path, ports: Ports
 ) -> None:
-    """b answers on a connection that a has opened: who does not hear b is not heard less."""
+    """b responds on a connection that a opened. Cutting b -> a must not affect a -> b."""
     back = Route(Link("b", "a"), ports.first_free(BASE + 50), Address("127.0.0.1", 9))
-    with contextlib.closing(Bench(toxiproxy, tmp_path, ports, back)) as bench:
-        network = ToxiproxyNetwork(bench.server, [bench.route, back], bench.events.append, both_ways=True)
-        with bench.connect() as connection:
+    with contextlib.closing(EchoProxy(toxiproxy, tmp_path, ports, back)) as proxy:
+        network = ToxiproxyNetwork(proxy.server, [proxy.route, back], proxy.events.append, both_ways=True)
+        with proxy.connect() as connection:
             assert echoes(connection)
             with network.cutting([back.link], mode):
                 assert network.state() == {LINK: LinkState(), back.link: LinkState(cut=mode)}
@@ -180,71 +178,71 @@ def test_where_both_ends_send_on_a_connection_a_link_is_what_one_of_them_says(
 @pytest.mark.parametrize("mode", list(Mode))
 def test_a_link_heals_while_another_stays_faulty(mode: Mode, toxiproxy: Path, tmp_path: Path, ports: Ports) -> None:
     other = Route(Link("b", "a"), ports.first_free(BASE + 50), Address("127.0.0.1", 9))
-    with contextlib.closing(Bench(toxiproxy, tmp_path, ports, other)) as bench:
-        bench.network.delay([other.link], 10)
-        bench.network.cut([LINK], mode)
-        bench.network.heal([LINK])
-        assert bench.network.state() == {LINK: LinkState(), other.link: LinkState(latency_ms=10)}
-        with bench.connect() as connection:
+    with contextlib.closing(EchoProxy(toxiproxy, tmp_path, ports, other)) as proxy:
+        proxy.network.delay([other.link], 10)
+        proxy.network.cut([LINK], mode)
+        proxy.network.heal([LINK])
+        assert proxy.network.state() == {LINK: LinkState(), other.link: LinkState(latency_ms=10)}
+        with proxy.connect() as connection:
             assert echoes(connection)
 
 
-def test_a_healing_tells_what_was_meant_for_its_links_since_they_were_broken(bench: Bench) -> None:
-    """And of no others: what was up before was not healed."""
-    bench.network.heal()
-    bench.network.cut([LINK], Mode.HOLD)
-    bench.network.delay([LINK], 10)
+def test_heal_reports_messages_attempted_during_the_fault(proxy: EchoProxy) -> None:
+    """Healing a healthy link reports nothing."""
+    proxy.network.heal()
+    proxy.network.cut([LINK], Mode.HOLD)
+    proxy.network.delay([LINK], 10)
     for _ in range(5):
-        next(bench.meant)
-    bench.network.heal()
-    assert bench.events[-1].links == (LINK,)
-    attempted = [(event.action, event.attempted) for event in bench.events]
+        next(proxy.attempted)
+    proxy.network.heal()
+    assert proxy.events[-1].links == (LINK,)
+    attempted = [(event.action, event.attempted) for event in proxy.events]
     assert attempted == [("cut", None), ("delay", None), ("heal", 6)]
 
 
-def test_what_a_fault_has_met_can_be_asked_while_it_lasts(bench: Bench) -> None:
-    assert bench.network.met() == {}
-    bench.network.cut([LINK], Mode.HOLD)
+def test_attempted_messages_can_be_counted_during_a_fault(proxy: EchoProxy) -> None:
+    assert proxy.network.met() == {}
+    proxy.network.cut([LINK], Mode.HOLD)
     for _ in range(5):
-        next(bench.meant)
-    assert bench.network.met([LINK]) == {LINK: 6}
-    bench.network.heal()
-    assert bench.network.met() == {}
+        next(proxy.attempted)
+    assert proxy.network.met([LINK]) == {LINK: 6}
+    proxy.network.heal()
+    assert proxy.network.met() == {}
 
 
-def test_faults_of_several_kinds_are_in_force_together(bench: Bench) -> None:
-    bench.network.delay([LINK], 30, 5)
-    bench.network.limit([LINK], 64)
-    bench.network.cut([LINK], Mode.HOLD)
-    assert str(bench.network.state()[LINK]) == "cut (hold), 30ms±5ms, 64 KiB/s"
-    bench.network.heal()
-    assert str(bench.network.state()[LINK]) == "up"
+def test_faults_of_different_kinds_combine(proxy: EchoProxy) -> None:
+    proxy.network.delay([LINK], 30, 5)
+    proxy.network.limit([LINK], 64)
+    proxy.network.cut([LINK], Mode.HOLD)
+    assert str(proxy.network.state()[LINK]) == "cut (hold), 30ms±5ms, 64 KiB/s"
+    proxy.network.heal()
+    assert str(proxy.network.state()[LINK]) == "up"
 
 
-def test_a_command_given_twice_counts_as_it_was_given_last_and_a_block_is_a_fault_of_its_own(bench: Bench) -> None:
-    bench.network.delay([LINK], 40)
-    with bench.network.delayed([LINK], 3):
-        bench.network.delay([LINK], 20)
-        assert bench.network.state() == {LINK: LinkState(latency_ms=23)}
-    assert bench.network.state() == {LINK: LinkState(latency_ms=20)}
+def test_repeated_command_replaces_and_block_adds(proxy: EchoProxy) -> None:
+    proxy.network.delay([LINK], 40)
+    with proxy.network.delayed([LINK], 3):
+        proxy.network.delay([LINK], 20)
+        assert proxy.network.state() == {LINK: LinkState(latency_ms=23)}
+    assert proxy.network.state() == {LINK: LinkState(latency_ms=20)}
 
 
-def test_healing_undoes_what_a_block_did_and_the_end_of_the_block_then_does_nothing(bench: Bench) -> None:
-    with bench.network.cutting([LINK]), bench.network.limited([LINK], 64):
-        bench.network.heal([LINK], Kind.CUT)
-        assert bench.network.state() == {LINK: LinkState(rate_kib_s=64)}
-        bench.network.heal([LINK])
-        bench.network.delay([LINK], 20)
-    assert bench.network.state() == {LINK: LinkState(latency_ms=20)}
-    assert [event.action for event in bench.events] == ["cut", "limit", "end", "heal", "delay"]
+def test_block_exit_does_nothing_after_heal(proxy: EchoProxy) -> None:
+    with proxy.network.cutting([LINK]), proxy.network.limited([LINK], 64):
+        proxy.network.heal([LINK], Kind.CUT)
+        assert proxy.network.state() == {LINK: LinkState(rate_kib_s=64)}
+        proxy.network.heal([LINK])
+        proxy.network.delay([LINK], 20)
+    assert proxy.network.state() == {LINK: LinkState(latency_ms=20)}
+    assert [event.action for event in proxy.events] == ["cut", "limit", "end", "heal", "delay"]
 
 
 @pytest.fixture(scope="module")
-def shared(toxiproxy: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bench]:
+def shared(toxiproxy: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[EchoProxy]:
     """One server for all pairs of faults."""
     with contextlib.ExitStack() as exits:
         ports = exits.enter_context(contextlib.closing(Ports()))
-        yield exits.enter_context(contextlib.closing(Bench(toxiproxy, tmp_path_factory.mktemp("pairs"), ports)))
+        yield exits.enter_context(contextlib.closing(EchoProxy(toxiproxy, tmp_path_factory.mktemp("pairs"), ports)))
 
 
 Begin = Callable[[ToxiproxyNetwork], AbstractContextManager[None]]
@@ -256,13 +254,13 @@ FAULTS: dict[str, tuple[Begin, LinkState]] = {
     "delay": (lambda network: network.delayed([LINK], 10, 5), LinkState(latency_ms=10, jitter_ms=5)),
     "limit": (lambda network: network.limited([LINK], 64), LinkState(rate_kib_s=64)),
 }
-"""How a fault begins, and what it alone does to the link."""
+"""For each fault, a function that injects it and the resulting link state."""
 
 
 @pytest.mark.parametrize("over", ["the first", "the second"])
 @pytest.mark.parametrize("first", long_except([Mode.HOLD, "delay"], FAULTS))
 @pytest.mark.parametrize("second", FAULTS)
-def test_of_two_faults_on_a_link_each_ends_alone(shared: Bench, first: str, second: str, over: str) -> None:
+def test_overlapping_link_faults_end_independently(shared: EchoProxy, first: str, second: str, over: str) -> None:
     network, server = shared.network, shared.server.pid
     (begin, alone), (begin_also, also) = FAULTS[first], FAULTS[second]
     with contextlib.ExitStack() as one, contextlib.ExitStack() as other:
@@ -275,19 +273,19 @@ def test_of_two_faults_on_a_link_each_ends_alone(shared: Bench, first: str, seco
     assert network.state() == {LINK: LinkState()}
     with shared.connect() as connection:
         assert echoes(connection)
-    assert shared.server.pid == server, "it did what it was told at once"
+    assert shared.server.pid == server, "Toxiproxy had to be restarted"
 
 
 @pytest.mark.parametrize("kind", ["delay", "limit", Mode.HOLD])
-def test_what_is_held_stays_held_and_whole_while_other_faults_come_and_go(kind: str, bench: Bench) -> None:
-    with bench.connect() as connection:
+def test_held_data_survives_other_faults(kind: str, proxy: EchoProxy) -> None:
+    with proxy.connect() as connection:
         assert echoes(connection)
         connection.settimeout(SILENCE_S)
-        with bench.network.cutting([LINK], Mode.HOLD):
+        with proxy.network.cutting([LINK], Mode.HOLD):
             connection.sendall(b"so ")
             with pytest.raises(TimeoutError):
                 connection.recv(1)
-            with FAULTS[kind][0](bench.network):
+            with FAULTS[kind][0](proxy.network):
                 connection.sendall(b"late")
             with pytest.raises(TimeoutError):
                 connection.recv(1)
@@ -298,80 +296,78 @@ def test_what_is_held_stays_held_and_whole_while_other_faults_come_and_go(kind: 
         assert received == b"so late"
 
 
-def test_what_is_held_is_lost_to_a_blackhole_that_begins_and_ends_meanwhile(bench: Bench) -> None:
-    with bench.connect() as connection:
+def test_blackhole_drops_held_data(proxy: EchoProxy) -> None:
+    with proxy.connect() as connection:
         assert echoes(connection)
-        with bench.network.cutting([LINK], Mode.HOLD):
+        with proxy.network.cutting([LINK], Mode.HOLD):
             connection.sendall(b"lost")
-            with bench.network.cutting([LINK], Mode.BLACKHOLE):
+            with proxy.network.cutting([LINK], Mode.BLACKHOLE):
                 pass
             assert connection.recv(1) == b""
-            again = bench.connect()
+            again = proxy.connect()
             again.sendall(b"late")
         with again:
             assert again.recv(4) == b"late"
 
 
-def test_a_delay_that_changes_under_a_cut_is_in_force_when_the_cut_is_over(bench: Bench) -> None:
-    """Toxiproxy 2.12.0 answers nobody for seconds if a toxic beside one that holds is taken away."""
-    bench.network.delay([LINK], 300)
-    with bench.connect() as connection:
+def test_delay_changed_during_a_cut_applies_after_it(proxy: EchoProxy) -> None:
+    """Toxiproxy 2.12.0 hangs for seconds if a toxic is removed from a held link."""
+    proxy.network.delay([LINK], 300)
+    with proxy.connect() as connection:
         connection.sendall(b"held")
-        with bench.network.cutting([LINK], Mode.HOLD):
-            bench.network.delay([LINK], 1)
-            assert bench.network.state() == {LINK: LinkState(cut=Mode.HOLD, latency_ms=1)}
-            (toxic,) = (one for one in bench.server.proxies()[str(LINK)]["toxics"] if one["name"] == "delay_upstream")
+        with proxy.network.cutting([LINK], Mode.HOLD):
+            proxy.network.delay([LINK], 1)
+            assert proxy.network.state() == {LINK: LinkState(cut=Mode.HOLD, latency_ms=1)}
+            (toxic,) = (one for one in proxy.server.proxies()[str(LINK)]["toxics"] if one["name"] == "delay_upstream")
             assert toxic["attributes"]["latency"] == 300
         assert connection.recv(4) == b"held"
-    assert bench.network.state() == {LINK: LinkState(latency_ms=1)}
-    (toxic,) = bench.server.proxies()[str(LINK)]["toxics"]
+    assert proxy.network.state() == {LINK: LinkState(latency_ms=1)}
+    (toxic,) = proxy.server.proxies()[str(LINK)]["toxics"]
     assert toxic["attributes"]["latency"] == 1
 
 
-def test_all_links_can_be_healed_at_once_when_one_is_slow_and_holds_as_well(bench: Bench) -> None:
-    """Toxiproxy 2.12.0 never ends a reset that takes the delay away from before what holds."""
-    bench.network.delay([LINK], 200)
-    with bench.connect() as connection:
-        bench.network.cut([LINK], Mode.HOLD)
+def test_delayed_and_held_link_heals_without_a_restart(proxy: EchoProxy) -> None:
+    """Toxiproxy 2.12.0 never finishes a reset that removes a delay in front of a hold."""
+    proxy.network.delay([LINK], 200)
+    with proxy.connect() as connection:
+        proxy.network.cut([LINK], Mode.HOLD)
         connection.sendall(bytes(256 * 1024))
-        bench.network.heal()
+        proxy.network.heal()
         assert connection.recv(1) == b"\0"
-    assert RESTARTED not in {event.action for event in bench.events}
+    assert RESTARTED not in {event.action for event in proxy.events}
 
 
-PIECES = 6
-"""Of one that is late, Toxiproxy reads so many one by one. It may wait five seconds for each, and is given up after
-eleven."""
+CHUNKS = 6
+"""Delayed chunks to send. Toxiproxy may wait 5 s for each, and the bench restarts it after 11 s."""
 
 
 @pytest.mark.parametrize("both_ways", [True, False])
-def test_a_link_that_is_late_can_refuse_and_be_healed_whatever_is_on_its_way(
+def test_delayed_link_can_refuse_and_heal_with_data_in_flight(
     both_ways: bool, toxiproxy: Path, tmp_path: Path, ports: Ports
 ) -> None:
     back = Route(Link("b", "a"), ports.first_free(BASE + 50), Address("127.0.0.1", 9))
-    with contextlib.closing(Bench(toxiproxy, tmp_path, ports, back)) as bench, bench.connect() as connection:
+    with contextlib.closing(EchoProxy(toxiproxy, tmp_path, ports, back)) as proxy, proxy.connect() as connection:
         links = [LINK, back.link]
-        network = ToxiproxyNetwork(bench.server, [bench.route, back], bench.events.append, both_ways=both_ways)
+        network = ToxiproxyNetwork(proxy.server, [proxy.route, back], proxy.events.append, both_ways=both_ways)
         with network.delayed(links, 2000):
             connection.settimeout(0.1)
-            for _ in range(PIECES):
+            for _ in range(CHUNKS):
                 connection.sendall(b"late")
                 with pytest.raises(TimeoutError):
                     connection.recv(1)
             network.cut(links, Mode.REFUSE)
         network.heal()
-        assert [event.action for event in bench.events] == ["delay", "cut", "end", "heal"]
-        with bench.connect() as again:
+        assert [event.action for event in proxy.events] == ["delay", "cut", "end", "heal"]
+        with proxy.connect() as again:
             assert echoes(again)
 
 
 @pytest.mark.parametrize("noticed", [True, False])
 @pytest.mark.parametrize("faults", [LinkState(latency_ms=600), LinkState(latency_ms=600, cut=Mode.HOLD)], ids=str)
-def test_a_delay_can_change_when_the_node_has_died_that_it_was_keeping_something_for(
+def test_delay_can_change_after_the_receiver_dies(
     toxiproxy: Path, tmp_path: Path, ports: Ports, faults: LinkState, noticed: bool
 ) -> None:
-    """What is kept has nowhere to go. Toxiproxy 2.12.0 would wait for that, and had to be started again. A node
-    may have died by itself just before a link changes."""
+    """Toxiproxy 2.12.0 used to hang on the undeliverable data. The bench may not have noticed the crash yet."""
     node = socket.create_server(("127.0.0.1", 0))
     route = Route(LINK, ports.first_free(BASE), Address("127.0.0.1", node.getsockname()[1]))
     server = ToxiproxyServer(toxiproxy, ports.first_free(BASE), [route], tmp_path / "toxiproxy.log")
@@ -399,92 +395,92 @@ def test_a_delay_can_change_when_the_node_has_died_that_it_was_keeping_something
 
 
 @pytest.mark.parametrize("faults", [LinkState(), LinkState(latency_ms=1), LinkState(cut=Mode.REFUSE)], ids=str)
-def test_a_link_refuses_while_its_node_is_down_and_has_its_faults_afterwards(bench: Bench, faults: LinkState) -> None:
-    with bench.connect() as connection, contextlib.ExitStack() as lasting:
+def test_link_refuses_while_its_node_is_down_and_keeps_its_faults(proxy: EchoProxy, faults: LinkState) -> None:
+    with proxy.connect() as connection, contextlib.ExitStack() as active:
         assert echoes(connection)
-        bench.down.append("b")
-        bench.network.follow_nodes()
+        proxy.down.append("b")
+        proxy.network.follow_nodes()
         assert connection.recv(1) == b""
         if faults.latency_ms:
-            bench.network.delay([LINK], faults.latency_ms)
+            proxy.network.delay([LINK], faults.latency_ms)
         if faults.cut:
-            lasting.enter_context(bench.network.cutting([LINK], faults.cut))
-        assert bench.network.state() == {LINK: faults}, "a node that is down is no fault of its links"
+            active.enter_context(proxy.network.cutting([LINK], faults.cut))
+        assert proxy.network.state() == {LINK: faults}, "a node that is down is not a link fault"
         with pytest.raises(ConnectionRefusedError):
-            bench.connect()
-        bench.down.clear()
-        bench.network.follow_nodes()
-        assert bench.network.state() == {LINK: faults}
-    with bench.connect() as connection:
+            proxy.connect()
+        proxy.down.clear()
+        proxy.network.follow_nodes()
+        assert proxy.network.state() == {LINK: faults}
+    with proxy.connect() as connection:
         assert echoes(connection)
 
 
-def test_a_link_refuses_until_the_node_that_was_started_listens(toxiproxy: Path, tmp_path: Path, ports: Ports) -> None:
+def test_link_refuses_until_the_started_node_listens(toxiproxy: Path, tmp_path: Path, ports: Ports) -> None:
     starting = Route(Link("a", "c"), ports.first_free(BASE + 50), ports.first_free(BASE + 50))
-    with contextlib.closing(Bench(toxiproxy, tmp_path, ports, starting)) as bench:
+    with contextlib.closing(EchoProxy(toxiproxy, tmp_path, ports, starting)) as proxy:
         for down in (["c"], []):
-            bench.down[:] = down
-            bench.network.follow_nodes()
+            proxy.down[:] = down
+            proxy.network.follow_nodes()
             with pytest.raises(ConnectionRefusedError):
                 socket.create_connection(starting.listen)
         with socket.create_server(starting.upstream) as node:
-            bench.network.follow_nodes()
+            proxy.network.follow_nodes()
             with socket.create_connection(starting.listen), node.accept()[0]:
                 pass
 
 
 @pytest.mark.parametrize("mode", [Mode.BLACKHOLE, Mode.HOLD])
 @pytest.mark.parametrize("first", ["the cut", "the death"])
-def test_nobody_hears_through_a_silent_link_that_its_node_is_down(bench: Bench, mode: Mode, first: str) -> None:
+def test_silent_cut_hides_that_the_node_is_down(proxy: EchoProxy, mode: Mode, first: str) -> None:
     def die() -> None:
-        bench.down.append("b")
-        bench.network.follow_nodes()
+        proxy.down.append("b")
+        proxy.network.follow_nodes()
 
     if first == "the death":
         die()
-    with bench.network.cutting([LINK], mode):
+    with proxy.network.cutting([LINK], mode):
         if first == "the cut":
             die()
-        with bench.connect() as connection:
+        with proxy.connect() as connection:
             connection.sendall(b"?")
             connection.settimeout(SILENCE_S)
             with pytest.raises(TimeoutError):
                 connection.recv(1)
-        bench.down.clear()
-        bench.network.follow_nodes()
-        late = bench.connect()
+        proxy.down.clear()
+        proxy.network.follow_nodes()
+        late = proxy.connect()
         late.sendall(b"?")
         late.settimeout(SILENCE_S)
         with pytest.raises(TimeoutError):
             late.recv(1)
-        assert bench.network.state() == {LINK: LinkState(cut=mode)}
+        assert proxy.network.state() == {LINK: LinkState(cut=mode)}
     with late:
         late.settimeout(5)
         assert late.recv(1) == (b"?" if mode is Mode.HOLD else b"")
-    with bench.connect() as connection:
+    with proxy.connect() as connection:
         assert echoes(connection)
-    assert RESTARTED not in {event.action for event in bench.events}
+    assert RESTARTED not in {event.action for event in proxy.events}
 
 
-def test_a_name_that_is_no_node_is_told_with_those_that_are(bench: Bench) -> None:
+def test_unknown_node_error_lists_the_known_nodes(proxy: EchoProxy) -> None:
     with pytest.raises(ValueError, match="there are b, client"):
-        bench.network.cut([Link("a", "z")])
+        proxy.network.cut([Link("a", "z")])
 
 
 @pytest.mark.parametrize("end", ["kill", "suspend"])
-def test_a_toxiproxy_that_stops_answering_comes_back_with_all_that_was_wanted(bench: Bench, end: str) -> None:
-    bench.network.delay([LINK], 10)
-    bench.network.cut([LINK], Mode.HOLD)
-    former = bench.server.pid
+def test_unresponsive_toxiproxy_restarts_with_its_faults(proxy: EchoProxy, end: str) -> None:
+    proxy.network.delay([LINK], 10)
+    proxy.network.cut([LINK], Mode.HOLD)
+    former = proxy.server.pid
     process = psutil.Process(former)
     getattr(process, end)()
     deadline = time.monotonic() + 10
-    while runs(process):
+    while is_running(process):
         assert time.monotonic() < deadline, "the signal was not delivered"
-    assert bench.network.state() == {LINK: LinkState(cut=Mode.HOLD, latency_ms=10)}
-    assert bench.server.pid != former
-    bench.network.heal()
-    with bench.connect() as connection:
+    assert proxy.network.state() == {LINK: LinkState(cut=Mode.HOLD, latency_ms=10)}
+    assert proxy.server.pid != former
+    proxy.network.heal()
+    with proxy.connect() as connection:
         assert echoes(connection)
 
 
@@ -500,77 +496,76 @@ while connection.recv(65536):
 
 @pytest.fixture
 def sink() -> Iterator[subprocess.Popen[str]]:
-    """A process that reads whatever comes; it prints its port, and a line for each piece."""
+    """Start a process that prints its port, then a line for each chunk that it reads."""
     with subprocess.Popen([sys.executable, "-c", SINK], stdout=subprocess.PIPE, text=True) as process:
         yield process
         process.kill()
 
 
 def fill(connection: socket.socket) -> None:
-    """Send until nothing between here and there takes any more."""
+    """Send until all buffers on the path are full."""
     connection.setblocking(False)
     while select.select([], [connection], [], FULL_S)[1]:
         connection.send(bytes(65536))
 
 
 @pytest.mark.parametrize("mode", long_except([Mode.BLACKHOLE], [Mode.BLACKHOLE, Mode.HOLD]))
-def test_a_toxiproxy_that_a_stopped_node_has_wedged_is_replaced(
+def test_toxiproxy_wedged_by_a_paused_node_is_replaced(
     mode: Mode, sink: subprocess.Popen[str], toxiproxy: Path, tmp_path: Path, ports: Ports
 ) -> None:
-    """Its API hangs for good once a toxic is put on a link whose reader was stopped with megabytes on their way."""
+    """The API hangs forever if a toxic is added while a paused reader has megabytes in flight."""
     assert sink.stdout is not None
     upstream = Address("127.0.0.1", int(sink.stdout.readline()))
     stuck = Route(Link("a", "c"), ports.first_free(BASE), upstream)
-    bench = Bench(toxiproxy, tmp_path, ports, stuck)
-    with contextlib.closing(bench), socket.create_connection(stuck.listen) as full:
-        bench.network.delay([LINK], 10)
+    proxy = EchoProxy(toxiproxy, tmp_path, ports, stuck)
+    with contextlib.closing(proxy), socket.create_connection(stuck.listen) as full:
+        proxy.network.delay([LINK], 10)
         full.sendall(b"?")
         assert sink.stdout.readline() == "more\n"
         sink.send_signal(signal.SIGSTOP)
         fill(full)
-        wedged = bench.server.pid
-        bench.network.cut([stuck.link], mode)
-        assert bench.server.pid != wedged, "it answered, so this test has not provoked what it is about"
+        wedged = proxy.server.pid
+        proxy.network.cut([stuck.link], mode)
+        assert proxy.server.pid != wedged, "the test failed to wedge Toxiproxy"
         sink.kill()
-        assert bench.network.state() == {LINK: LinkState(latency_ms=10), stuck.link: LinkState(cut=mode)}
-        bench.network.heal()
-        with bench.connect() as connection:
+        assert proxy.network.state() == {LINK: LinkState(latency_ms=10), stuck.link: LinkState(cut=mode)}
+        proxy.network.heal()
+        with proxy.connect() as connection:
             assert echoes(connection)
 
 
-def test_what_is_held_for_a_connection_that_is_over_keeps_nobody_from_healing(
+def test_data_held_for_a_closed_connection_does_not_block_healing(
     toxiproxy: Path, tmp_path: Path, ports: Ports
 ) -> None:
-    """etcd gives up on who has been silent for five seconds, and dials again. Of what was held for it, Toxiproxy 2.12.0
-    could hand on two pieces, and answered nobody any more."""
+    """etcd reconnects after 5 s of silence. Toxiproxy 2.12.0 used to hang on the old connection's held data."""
     with contextlib.ExitStack() as exits:
         node = exits.enter_context(socket.create_server(("127.0.0.1", 0)))
         stream = Route(Link("a", "c"), ports.first_free(BASE + 50), Address("127.0.0.1", node.getsockname()[1]))
-        bench = exits.enter_context(contextlib.closing(Bench(toxiproxy, tmp_path, ports, stream)))
-        connection = exits.enter_context(bench.connect())
+        proxy = exits.enter_context(contextlib.closing(EchoProxy(toxiproxy, tmp_path, ports, stream)))
+        connection = exits.enter_context(proxy.connect())
         assert echoes(connection)
         sender = exits.enter_context(socket.create_connection(stream.listen))
         reader, _ = node.accept()
-        bench.network.cut([LINK, stream.link], Mode.HOLD)
+        proxy.network.cut([LINK, stream.link], Mode.HOLD)
         connection.sendall(b"late")
         fill(sender)
         reader.close()
-        bench.network.heal()
+        proxy.network.heal()
         assert connection.recv(4) == b"late"
-        assert [event.action for event in bench.events] == ["cut", "heal"]
+        assert [event.action for event in proxy.events] == ["cut", "heal"]
 
 
-def test_two_servers_in_one_process_do_not_mix(bench: Bench, toxiproxy: Path, tmp_path: Path, ports: Ports) -> None:
-    other = Bench(toxiproxy, tmp_path, ports)
+def test_two_servers_are_independent(proxy: EchoProxy, toxiproxy: Path, tmp_path: Path, ports: Ports) -> None:
+    other = EchoProxy(toxiproxy, tmp_path, ports)
     try:
-        bench.network.cut([LINK], Mode.REFUSE)
+        proxy.network.cut([LINK], Mode.REFUSE)
         assert other.network.state() == {LINK: LinkState()}
-        assert bench.network.state() == {LINK: LinkState(cut=Mode.REFUSE)}
+        assert proxy.network.state() == {LINK: LinkState(cut=Mode.REFUSE)}
     finally:
         other.close()
 
 
-def test_a_server_whose_port_is_taken_is_not_mistaken_for_the_one_that_has_it(toxiproxy: Path, tmp_path: Path) -> None:
+def test_start_fails_if_the_api_port_is_taken(toxiproxy: Path, tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         api = Address("127.0.0.1", taken.getsockname()[1])
         server = ToxiproxyServer(toxiproxy, api, [], tmp_path / "log", start_deadline_s=1.0)

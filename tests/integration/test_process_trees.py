@@ -1,4 +1,4 @@
-"""A node is all that its command has started: whatever is done to the node is done to each of its processes."""
+"""Node faults reach every process that the node's command has started."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ STARTED_BY = {
 
 
 @pytest.fixture
-def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+def workdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("PYTHON", sys.executable)
     monkeypatch.chdir(tmp_path)
     (tmp_path / "database.py").write_text(textwrap.dedent(DATABASE))
@@ -52,34 +52,34 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 @pytest.fixture
 def peer() -> Iterator[socket.socket]:
-    with socket.create_server(("127.0.0.1", 0)) as found:
-        found.settimeout(20)
-        yield found
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        server.settimeout(20)
+        yield server
 
 
 @pytest.fixture(params=STARTED_BY)
-def node(request: pytest.FixtureRequest, here: Path, peer: socket.socket) -> Iterator[ManagedProcess]:
-    """A database that is connected to the peer."""
+def node(request: pytest.FixtureRequest, workdir: Path, peer: socket.socket) -> Iterator[ManagedProcess]:
+    """Start a database that is connected to the peer."""
     script = STARTED_BY[request.param]
     argv = ["/bin/sh", "-c", script, "sh", *map(str, peer.getsockname())]
-    found = launch_program(argv, env={"PYTHON": sys.executable}, output=here / "said", name="node")
+    process = launch_program(argv, env={"PYTHON": sys.executable}, output=workdir / "output", name="node")
     connection, _ = peer.accept()
     with connection:
-        yield found
-        found.kill()
+        yield process
+        process.kill()
 
 
-def wait_for_saves(here: Path) -> None:
-    log, before = here / "log", (here / "log").stat().st_size if (here / "log").exists() else 0
+def wait_for_writes(workdir: Path) -> None:
+    log, before = workdir / "log", (workdir / "log").stat().st_size if (workdir / "log").exists() else 0
     wait_until(lambda: log.exists() and log.stat().st_size > before, "the database writes")
 
 
-def test_all_of_a_paused_node_stands_still_until_it_is_resumed(node: ManagedProcess, here: Path) -> None:
-    wait_for_saves(here)
+def test_pause_and_resume_reach_all_processes(node: ManagedProcess, workdir: Path) -> None:
+    wait_for_writes(workdir)
     node.pause()
     assert {process.status() for process in tree(node.pid)} == {psutil.STATUS_STOPPED}
     node.resume()
-    wait_for_saves(here)
+    wait_for_writes(workdir)
 
 
 def test_a_killed_node_leaves_no_process(node: ManagedProcess) -> None:
@@ -88,28 +88,31 @@ def test_a_killed_node_leaves_no_process(node: ManagedProcess) -> None:
     wait_until(lambda: all(not each.is_running() or each.status() == psutil.STATUS_ZOMBIE for each in processes), "end")
 
 
-def test_a_full_disk_is_full_for_all_of_a_node(node: ManagedProcess, here: Path) -> None:
-    wait_for_saves(here)
+def test_full_disk_applies_to_all_processes(node: ManagedProcess, workdir: Path) -> None:
+    wait_for_writes(workdir)
     full = NodeState(disk_full=True)
     rlimits.change(node.pid, HEALTHY, full)
     wait_until(lambda: {process.rlimit(psutil.RLIMIT_FSIZE)[0] for process in tree(node.pid)} == {0}, "no room")
     rlimits.change(node.pid, full, HEALTHY)
-    wait_for_saves(here)
+    wait_for_writes(workdir)
 
 
-def test_the_connections_of_all_of_a_node_are_seen(node: ManagedProcess, peer: socket.socket) -> None:
+def test_connections_of_all_processes_are_listed(node: ManagedProcess, peer: socket.socket) -> None:
     assert Address(*peer.getsockname()) in [far for _, far in connections_of(node.pid)]
 
 
 @pytest.mark.usefixtures("interceptor")
 @pytest.mark.parametrize("how", ["a script", "a script in another session"])
-def test_a_node_dies_whole_in_its_next_fsync(here: Path, toxiproxy: Path, how: str) -> None:
-    (here / "start.sh").write_text(STARTED_BY[how])
-    with unopened(plan(1, system=command_system_name("sh start.sh", {}, "saved")), here, toxiproxy) as found, found:
-        folder, log = found.node_plan("n1").folder, here / "log"
+def test_kill_during_fsync_ends_all_processes(workdir: Path, toxiproxy: Path, how: str) -> None:
+    (workdir / "start.sh").write_text(STARTED_BY[how])
+    with (
+        unopened(plan(1, system=command_system_name("sh start.sh", {}, "saved")), workdir, toxiproxy) as cluster,
+        cluster,
+    ):
+        folder, log = cluster.node_plan("n1").folder, workdir / "log"
         assert started_by(folder)
-        found.kill_during_next_fsync("n1")
-        wait_until(lambda: found.state("n1") == "down", "n1 is down")
+        cluster.kill_during_next_fsync("n1")
+        wait_until(lambda: cluster.state("n1") == "down", "n1 is down")
         wait_until(lambda: not started_by(folder), "no process of n1 is left")
         completed = (folder / "stdout.log").read_text().count("saved")
         assert completed == log.stat().st_size - 1, "the last fsync was reported as done"

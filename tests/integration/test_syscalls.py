@@ -1,4 +1,4 @@
-"""What a door does to programs that know nothing of it."""
+"""The syscall interceptor with unmodified programs."""
 
 from __future__ import annotations
 
@@ -32,30 +32,30 @@ BASE = 22000
 FOREVER_S = 3600.0
 
 
-class Stock:
-    """Starts programs of Python that are told nothing of a door."""
+class Launcher:
+    """A launcher of Python programs under an interceptor."""
 
     def __init__(self, folder: Path) -> None:
-        self._output = folder / "said"
+        self._output = folder / "output"
         self._started: list[ManagedProcess] = []
 
-    def start(self, door: SyscallInterceptor, program: str, *arguments: object) -> ManagedProcess:
+    def start(self, interceptor: SyscallInterceptor, program: str, *arguments: object) -> ManagedProcess:
         argv = [sys.executable, "-c", IMPORTS + program, *map(str, arguments)]
-        self._started.append(launch_program(argv, env={}, output=self._output, name="stock", door=door))
+        self._started.append(launch_program(argv, env={}, output=self._output, name="stock", door=interceptor))
         return self._started[-1]
 
-    def said(self) -> list[str]:
+    def output(self) -> list[str]:
         return self._output.read_text().splitlines() if self._output.exists() else []
 
-    def says(self, word: str) -> None:
-        wait_until(lambda: word in self.said(), f"{word} is said", seen=lambda: str(self.said()))
+    def wait_for_line(self, line: str) -> None:
+        wait_until(lambda: line in self.output(), f"{line} is printed", seen=lambda: str(self.output()))
 
-    def run(self, door: SyscallInterceptor, program: str, *arguments: object) -> list[str]:
-        """What it says by its end, which is a good one."""
-        process = self.start(door, program, *arguments)
+    def run(self, interceptor: SyscallInterceptor, program: str, *arguments: object) -> list[str]:
+        """Run a program, assert that it succeeds, and return its output lines."""
+        process = self.start(interceptor, program, *arguments)
         process.join(20)
-        assert process.exit_code == 0, self.said()
-        return self.said()
+        assert process.exit_code == 0, self.output()
+        return self.output()
 
     def end(self) -> None:
         while self._started:
@@ -66,28 +66,28 @@ IMPORTS = "import errno, os, select, signal, socket, subprocess, sys, threading,
 
 
 @pytest.fixture
-def stock(tmp_path: Path) -> Iterator[Stock]:
-    found = Stock(tmp_path)
-    yield found
-    found.end()
+def launcher(tmp_path: Path) -> Iterator[Launcher]:
+    launcher = Launcher(tmp_path)
+    yield launcher
+    launcher.end()
 
 
 @pytest.fixture
 def link() -> Iterator[socket.socket]:
-    with socket.create_server((LOCAL, 0)) as found:
-        found.settimeout(10)
-        yield found
+    with socket.create_server((LOCAL, 0)) as server:
+        server.settimeout(10)
+        yield server
 
 
 @pytest.fixture
 def peer() -> Iterator[socket.socket]:
-    """Where a peer listens whom nobody may reach past the link."""
-    with socket.create_server((LOCAL, 0)) as found:
-        found.settimeout(10)
-        yield found
+    """Listen as a peer that must be reached only through the link."""
+    with socket.create_server((LOCAL, 0)) as server:
+        server.settimeout(10)
+        yield server
 
 
-def at(server: socket.socket) -> Address:
+def address_of(server: socket.socket) -> Address:
     return Address(*server.getsockname())
 
 
@@ -112,32 +112,38 @@ t.join()""",
 code = f"import socket; socket.create_connection(('{host}', {port})).sendall(b'hello')"
 subprocess.run([sys.executable, "-c", code], check=True)""",
 }
-TO = "host, port = sys.argv[1], int(sys.argv[2])\n"
+PARSE_ADDRESS = "host, port = sys.argv[1], int(sys.argv[2])\n"
 
 
-def heard(server: socket.socket) -> bytes:
+def received(server: socket.socket) -> bytes:
     connection, _ = server.accept()
     with connection:
         return connection.recv(5, socket.MSG_WAITALL)
 
 
 @pytest.mark.parametrize("how", CONNECTS)
-def test_a_program_that_connects_to_a_peer_is_on_the_link(
-    stock: Stock, link: socket.socket, peer: socket.socket, how: str
+def test_connection_to_a_peer_is_redirected_to_the_link(
+    launcher: Launcher, link: socket.socket, peer: socket.socket, how: str
 ) -> None:
-    stock.run(SyscallInterceptor({at(peer): at(link)}), TO + CONNECTS[how], *at(peer))
-    assert heard(link) == b"hello"
+    launcher.run(
+        SyscallInterceptor({address_of(peer): address_of(link)}), PARSE_ADDRESS + CONNECTS[how], *address_of(peer)
+    )
+    assert received(link) == b"hello"
 
 
-def test_a_program_that_connects_elsewhere_gets_there(stock: Stock, link: socket.socket, peer: socket.socket) -> None:
-    stock.run(SyscallInterceptor({Address(LOCAL, 1): at(link)}), TO + CONNECTS["blocking"], *at(peer))
-    assert heard(peer) == b"hello"
+def test_other_connections_are_not_redirected(launcher: Launcher, link: socket.socket, peer: socket.socket) -> None:
+    launcher.run(
+        SyscallInterceptor({Address(LOCAL, 1): address_of(link)}),
+        PARSE_ADDRESS + CONNECTS["blocking"],
+        *address_of(peer),
+    )
+    assert received(peer) == b"hello"
 
 
-def test_a_caller_that_ends_meanwhile_takes_no_other_with_it(
-    stock: Stock, link: socket.socket, peer: socket.socket, monkeypatch: pytest.MonkeyPatch
+def test_interceptor_survives_a_caller_that_exits(
+    launcher: Launcher, link: socket.socket, peer: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Seen in stories that kill nodes: the door had closed for all that was behind it."""
+    """Regression: in scenarios that kill nodes, one exit stopped the interceptor for all its processes."""
     opened, ending = os.open, ["the first"]
 
     def open_or_not(path: Any, *arguments: Any, **named: Any) -> int:
@@ -147,24 +153,28 @@ def test_a_caller_that_ends_meanwhile_takes_no_other_with_it(
         return opened(path, *arguments, **named)
 
     monkeypatch.setattr(os, "open", open_or_not)
-    stock.run(SyscallInterceptor({at(peer): at(link)}), f"{TO}for _ in range(2): {CONNECTS['blocking']}", *at(peer))
+    launcher.run(
+        SyscallInterceptor({address_of(peer): address_of(link)}),
+        f"{PARSE_ADDRESS}for _ in range(2): {CONNECTS['blocking']}",
+        *address_of(peer),
+    )
     assert not ending
-    assert heard(link) == b"hello"
+    assert received(link) == b"hello"
 
 
-def test_a_call_with_an_address_that_is_none_fails_as_ever(stock: Stock, link: socket.socket) -> None:
+def test_invalid_address_pointer_fails_with_efault(launcher: Launcher, link: socket.socket) -> None:
     program = """
 import ctypes
 libc, s = ctypes.CDLL(None, use_errno=True), socket.socket()
 assert libc.connect(s.fileno(), ctypes.c_void_p(8), 16) == -1
 print(errno.errorcode[ctypes.get_errno()])"""
-    assert stock.run(SyscallInterceptor({Address(LOCAL, 1): at(link)}), program) == ["EFAULT"]
+    assert launcher.run(SyscallInterceptor({Address(LOCAL, 1): address_of(link)}), program) == ["EFAULT"]
 
 
 # Cuts
 
 SENDS = (
-    TO
+    PARSE_ADDRESS
     + """
 control, peer = socket.create_connection((host, int(sys.argv[3]))), None
 while True:
@@ -175,11 +185,11 @@ while True:
         peer = None
     control.sendall(b"x")"""
 )
-"""For each byte to a peer, and for each that could not be sent, there is one on a way that nobody cuts."""
+"""A program that sends one byte on an uncut control connection for each attempt to send to its peer."""
 
 
-class Heard:
-    """What comes to an address."""
+class ByteCounter:
+    """A listener that counts received bytes."""
 
     def __init__(self, address: Address) -> None:
         self._server = socket.create_server(address, backlog=1024)
@@ -188,16 +198,16 @@ class Heard:
 
     @property
     def address(self) -> Address:
-        return at(self._server)
+        return address_of(self._server)
 
-    def more(self) -> int:
-        """How many bytes there are by now that were not there before."""
+    def new_bytes(self) -> int:
+        """Return the number of bytes received since the last call."""
         with contextlib.suppress(BlockingIOError):
             while True:
                 self._connections.append(self._server.accept()[0])
-        return sum(map(self._taken, self._connections))
+        return sum(map(self._drain, self._connections))
 
-    def _taken(self, connection: socket.socket) -> int:
+    def _drain(self, connection: socket.socket) -> int:
         count = 0
         with contextlib.suppress(BlockingIOError, ConnectionResetError):
             while data := connection.recv(65536, socket.MSG_DONTWAIT):
@@ -211,7 +221,7 @@ class Heard:
 
 @pytest.fixture
 def proxied(toxiproxy: Path, tmp_path: Path, ports: Ports) -> Iterator[tuple[ToxiproxyNetwork, dict[str, Route]]]:
-    """The links between a and b."""
+    """Proxy the links between a and b."""
     raft = {node: ports.first_free(BASE) for node in "ab"}
     routes = {link.source: Route(link, ports.first_free(BASE), raft[link.target]) for link in (AB, BA)}
     server = ToxiproxyServer(toxiproxy, ports.first_free(BASE), list(routes.values()), tmp_path / "toxiproxy.log")
@@ -225,35 +235,35 @@ ROUNDS = 10
 
 
 @pytest.mark.parametrize("mode", Mode)
-def test_once_a_link_is_cut_one_way_no_byte_gets_through_and_the_other_way_is_open(
-    proxied: tuple[ToxiproxyNetwork, dict[str, Route]], stock: Stock, mode: Mode
+def test_one_way_cut_blocks_only_its_direction(
+    proxied: tuple[ToxiproxyNetwork, dict[str, Route]], launcher: Launcher, mode: Mode
 ) -> None:
     network, routes = proxied
     with contextlib.ExitStack() as exits:
-        heard, sent = {}, {}
+        received, sent = {}, {}
         for source, route in routes.items():
-            heard[source] = exits.enter_context(contextlib.closing(Heard(route.upstream)))
-            sent[source] = exits.enter_context(contextlib.closing(Heard(Address(LOCAL, 0))))
-            stock.start(
+            received[source] = exits.enter_context(contextlib.closing(ByteCounter(route.upstream)))
+            sent[source] = exits.enter_context(contextlib.closing(ByteCounter(Address(LOCAL, 0))))
+            launcher.start(
                 SyscallInterceptor({route.upstream: route.listen}), SENDS, *route.upstream, sent[source].address.port
             )
         for _ in range(ROUNDS):
-            wait_until(heard["a"].more, "a is heard")
+            wait_until(received["a"].new_bytes, "a is heard")
             network.cut([AB], mode)
-            sent["a"].more()
-            # What had passed the cut is written by another thread of Toxiproxy, on a busy machine after its answer.
-            wait_until(lambda: sent["a"].more() > 20, "a has sent more")
-            heard["a"].more()
-            wait_until(lambda: sent["a"].more() > 20, "a has sent more once again")
-            wait_until(heard["b"].more, "b is heard")
-            assert heard["a"].more() == 0
+            sent["a"].new_bytes()
+            # On a busy machine, Toxiproxy may still forward earlier bytes after it has confirmed the cut.
+            wait_until(lambda: sent["a"].new_bytes() > 20, "a has sent more")
+            received["a"].new_bytes()
+            wait_until(lambda: sent["a"].new_bytes() > 20, "a has sent more once again")
+            wait_until(received["b"].new_bytes, "b is heard")
+            assert received["a"].new_bytes() == 0
             network.heal()
 
 
-# Saves
+# fsync
 
-SAVES = "file = os.open(sys.argv[1], os.O_CREAT | os.O_WRONLY)\nos.write(file, b'x')\n"
-EACH_SAVE = {
+WRITES = "file = os.open(sys.argv[1], os.O_CREAT | os.O_WRONLY)\nos.write(file, b'x')\n"
+SYNC_CALLS = {
     "fsync": "os.fsync(file)",
     "fdatasync": "os.fdatasync(file)",
     "msync": "import mmap; os.truncate(file, 4096); mmap.mmap(os.open(sys.argv[1], os.O_RDWR), 4096).flush()",
@@ -267,55 +277,55 @@ for _ in range(2):
         print(errno.errorcode[error.errno])"""
 
 
-@pytest.mark.parametrize("save", EACH_SAVE)
-def test_a_save_takes_as_much_longer_as_is_said(stock: Stock, tmp_path: Path, save: str) -> None:
-    door = SyscallInterceptor({})
-    door.extra_s = 0.2
-    timed = f"began_s = time.monotonic()\n{EACH_SAVE[save]}\nprint(time.monotonic() - began_s)"
-    (took_s,) = stock.run(door, SAVES + timed, tmp_path / "file")
+@pytest.mark.parametrize("call", SYNC_CALLS)
+def test_fsync_is_delayed_by_the_configured_latency(launcher: Launcher, tmp_path: Path, call: str) -> None:
+    interceptor = SyscallInterceptor({})
+    interceptor.extra_s = 0.2
+    timed = f"began_s = time.monotonic()\n{SYNC_CALLS[call]}\nprint(time.monotonic() - began_s)"
+    (took_s,) = launcher.run(interceptor, WRITES + timed, tmp_path / "file")
     assert float(took_s) >= 0.2
 
 
-def test_a_save_fails_once(stock: Stock, tmp_path: Path) -> None:
-    door = SyscallInterceptor({})
-    door.fails_next = True
-    assert stock.run(door, SAVES + TWICE, tmp_path / "file") == ["EIO", "saved"]
+def test_fsync_fails_once(launcher: Launcher, tmp_path: Path) -> None:
+    interceptor = SyscallInterceptor({})
+    interceptor.fails_next = True
+    assert launcher.run(interceptor, WRITES + TWICE, tmp_path / "file") == ["EIO", "saved"]
 
 
-def test_a_program_is_killed_in_a_save_with_all_written_and_nothing_said(stock: Stock, tmp_path: Path) -> None:
-    door = SyscallInterceptor({})
-    door.kill_during_next_fsync(lambda: os.kill(process.pid, signal.SIGKILL))
-    process = stock.start(door, SAVES + TWICE, tmp_path / "file")
+def test_kill_during_fsync_comes_before_the_call_returns(launcher: Launcher, tmp_path: Path) -> None:
+    interceptor = SyscallInterceptor({})
+    interceptor.kill_during_next_fsync(lambda: os.kill(process.pid, signal.SIGKILL))
+    process = launcher.start(interceptor, WRITES + TWICE, tmp_path / "file")
     process.join(20)
-    assert (process.exit_code, stock.said()) == (-signal.SIGKILL, [])
+    assert (process.exit_code, launcher.output()) == (-signal.SIGKILL, [])
     assert (tmp_path / "file").read_bytes() == b"x"
 
 
-def test_a_save_that_hangs_keeps_only_its_own_thread(stock: Stock, link: socket.socket, tmp_path: Path) -> None:
-    door = SyscallInterceptor({Address(LOCAL, 1): at(link)})
-    door.extra_s = FOREVER_S
+def test_hanging_fsync_blocks_only_its_thread(launcher: Launcher, link: socket.socket, tmp_path: Path) -> None:
+    interceptor = SyscallInterceptor({Address(LOCAL, 1): address_of(link)})
+    interceptor.extra_s = FOREVER_S
     program = "threading.Thread(target=os.fsync, args=[file]).start()\nsocket.create_connection(('127.0.0.1', 1))"
-    stock.start(door, SAVES + program, tmp_path / "file")
+    launcher.start(interceptor, WRITES + program, tmp_path / "file")
     link.accept()[0].close()
 
 
-def test_a_slow_save_comes_to_an_end_however_many_signals_its_program_gets(stock: Stock, tmp_path: Path) -> None:
-    door = SyscallInterceptor({})
-    door.extra_s = 0.3
+def test_slow_fsync_completes_despite_signals(launcher: Launcher, tmp_path: Path) -> None:
+    interceptor = SyscallInterceptor({})
+    interceptor.extra_s = 0.3
     program = """
 signal.signal(signal.SIGALRM, lambda *_: None)
 signal.setitimer(signal.ITIMER_REAL, 0.02, 0.02)
 os.fsync(file)
 signal.setitimer(signal.ITIMER_REAL, 0)
 print("saved")"""
-    assert stock.run(door, SAVES + program, tmp_path / "file") == ["saved"]
+    assert launcher.run(interceptor, WRITES + program, tmp_path / "file") == ["saved"]
 
 
-def test_a_program_is_paused_in_a_save_and_goes_on(stock: Stock, tmp_path: Path) -> None:
-    door = SyscallInterceptor({})
-    door.extra_s = 0.3
-    process = stock.start(door, SAVES + "print('begins', flush=True)\nos.fsync(file)", tmp_path / "file")
-    stock.says("begins")
+def test_program_paused_during_fsync_resumes(launcher: Launcher, tmp_path: Path) -> None:
+    interceptor = SyscallInterceptor({})
+    interceptor.extra_s = 0.3
+    process = launcher.start(interceptor, WRITES + "print('begins', flush=True)\nos.fsync(file)", tmp_path / "file")
+    launcher.wait_for_line("begins")
     process.pause()
     process.resume()
     process.join(20)
@@ -332,15 +342,13 @@ print("all is written", flush=True)
 time.sleep(1000)"""
 
 
-def test_what_a_program_has_synced_outlasts_a_loss_of_power_and_what_it_has_only_written_does_not(
-    stock: Stock, tmp_path: Path
-) -> None:
-    data, door = tmp_path / "data", SyscallInterceptor({})
+def test_power_loss_keeps_only_synced_data(launcher: Launcher, tmp_path: Path) -> None:
+    data, interceptor = tmp_path / "data", SyscallInterceptor({})
     data.mkdir()
-    process = stock.start(door, APPENDS, data / "log")
-    stock.says("all is written")
+    process = launcher.start(interceptor, APPENDS, data / "log")
+    launcher.wait_for_line("all is written")
     process.kill()
-    assert door.synced.discard_unsynced(data).bytes_of == {data / "log": 12}
+    assert interceptor.synced.discard_unsynced(data).bytes_of == {data / "log": 12}
     assert (data / "log").read_bytes() == b"synced" * 3
 
 
@@ -379,7 +387,7 @@ mapped[3:7] = b"kept"
 mapped.flush()""",
     "sync": SYNCED_MIDWAY + "os.write(log, b'kept'); os.sync()",
 }
-"""Ways to have something on the disk without fsync or fdatasync."""
+"""Ways to persist data without fsync or fdatasync."""
 VOLATILE = {
     "written": "os.write(os.open(path, os.O_CREAT | os.O_WRONLY), b'lost')",
     "beside a file with O_SYNC": """
@@ -392,63 +400,63 @@ log = os.open(path, os.O_CREAT | os.O_WRONLY)
 os.write(log, b"lost")
 assert ctypes.CDLL(None).sync_file_range(log, ctypes.c_long(0), ctypes.c_long(0), 7) == 0""",
 }
-"""Ways that promise nothing."""
+"""Ways to write data that do not persist it."""
 THEN_WAITS = "\nprint('written', flush=True)\ntime.sleep(1000)"
 
 
-def after_a_loss_of_power(stock: Stock, data: Path, program: str) -> bytes:
-    """What is left of the file that this program writes as `path`."""
+def after_power_loss(launcher: Launcher, data: Path, program: str) -> bytes:
+    """Run the program, cut the power, and return the content of the file that it wrote as `path`."""
     data.mkdir()
-    door = SyscallInterceptor({}, data)
-    process = stock.start(door, f"os.chdir(sys.argv[1]); path = 'log'\n{program}{THEN_WAITS}", data)
-    stock.says("written")
+    interceptor = SyscallInterceptor({}, data)
+    process = launcher.start(interceptor, f"os.chdir(sys.argv[1]); path = 'log'\n{program}{THEN_WAITS}", data)
+    launcher.wait_for_line("written")
     process.kill()
-    door.synced.discard_unsynced(data)
+    interceptor.synced.discard_unsynced(data)
     return (data / "log").read_bytes()
 
 
 @pytest.mark.parametrize("how", DURABLE)
-def test_what_is_durable_without_fsync_outlasts_a_loss_of_power(stock: Stock, tmp_path: Path, how: str) -> None:
-    assert b"kept" in after_a_loss_of_power(stock, tmp_path / "data", DURABLE[how])
+def test_data_persisted_without_fsync_survives_power_loss(launcher: Launcher, tmp_path: Path, how: str) -> None:
+    assert b"kept" in after_power_loss(launcher, tmp_path / "data", DURABLE[how])
 
 
 @pytest.mark.parametrize("how", VOLATILE)
-def test_what_only_looks_synced_is_lost_with_the_power(stock: Stock, tmp_path: Path, how: str) -> None:
-    assert after_a_loss_of_power(stock, tmp_path / "data", VOLATILE[how]) == b""
+def test_volatile_writes_are_lost_on_power_loss(launcher: Launcher, tmp_path: Path, how: str) -> None:
+    assert after_power_loss(launcher, tmp_path / "data", VOLATILE[how]) == b""
 
 
-def test_a_program_is_told_that_there_is_no_io_uring(stock: Stock) -> None:
+def test_io_uring_is_denied(launcher: Launcher) -> None:
     program = """
 import ctypes
 libc = ctypes.CDLL(None, use_errno=True)
 assert libc.syscall(425, 1, None) == -1
 print(errno.errorcode[ctypes.get_errno()])"""
-    assert stock.run(SyscallInterceptor({}), program) == ["EPERM"]
+    assert launcher.run(SyscallInterceptor({}), program) == ["EPERM"]
 
 
-# What is left
+# Cleanup
 
 
-def test_what_a_program_has_started_is_paused_and_killed_with_it(stock: Stock) -> None:
+def test_children_are_paused_and_killed_with_the_program(launcher: Launcher) -> None:
     program = "print(subprocess.Popen(['sleep', '1000']).pid, flush=True); time.sleep(1000)"
-    process = stock.start(SyscallInterceptor({}), program)
-    sleeps = psutil.Process(int(wait_until(stock.said, "it has started another")[0]))
+    process = launcher.start(SyscallInterceptor({}), program)
+    child = psutil.Process(int(wait_until(launcher.output, "it has started another")[0]))
     process.pause()
-    wait_until(lambda: sleeps.status() == psutil.STATUS_STOPPED, "the other is paused")
+    wait_until(lambda: child.status() == psutil.STATUS_STOPPED, "the other is paused")
     process.kill()
-    wait_until(lambda: not sleeps.is_running() or sleeps.status() == psutil.STATUS_ZOMBIE, "the other is dead")
+    wait_until(lambda: not child.is_running() or child.status() == psutil.STATUS_ZOMBIE, "the other is dead")
 
 
-def test_what_a_program_has_left_behind_is_killed(stock: Stock) -> None:
-    process = stock.start(SyscallInterceptor({}), "print(subprocess.Popen(['sleep', '1000']).pid, flush=True)")
+def test_orphaned_children_are_killed(launcher: Launcher) -> None:
+    process = launcher.start(SyscallInterceptor({}), "print(subprocess.Popen(['sleep', '1000']).pid, flush=True)")
     process.join(20)
     assert process.exit_code == 0
-    sleeps = int(stock.said()[0])
-    wait_until(lambda: not psutil.pid_exists(sleeps) or psutil.Process(sleeps).status() == "zombie", "it is dead")
+    child = int(launcher.output()[0])
+    wait_until(lambda: not psutil.pid_exists(child) or psutil.Process(child).status() == "zombie", "it is dead")
 
 
 BUSY = (
-    TO
+    PARSE_ADDRESS
     + """
 def save():
     file = os.open(sys.argv[3], os.O_CREAT | os.O_WRONLY)
@@ -466,23 +474,21 @@ while True:
 )
 
 
-def test_whatever_is_done_to_a_program_at_whatever_time_nothing_is_left(
-    stock: Stock, link: socket.socket, tmp_path: Path
-) -> None:
+def test_random_faults_leak_no_resources(launcher: Launcher, link: socket.socket, tmp_path: Path) -> None:
     rng, peer = random.Random(7), Address(LOCAL, 1)
     before = open_things()
     for turn in range(30):
-        door = SyscallInterceptor({peer: at(link)})
-        process = stock.start(door, BUSY, *peer, tmp_path / "file")
+        interceptor = SyscallInterceptor({peer: address_of(link)})
+        process = launcher.start(interceptor, BUSY, *peer, tmp_path / "file")
         if turn % 3:
             link.accept()[0].close()
         for _ in range(rng.randrange(4)):
-            door.extra_s = rng.choice((0.0, 0.001, FOREVER_S))
-            door.fails_next = rng.random() < 0.5
+            interceptor.extra_s = rng.choice((0.0, 0.001, FOREVER_S))
+            interceptor.fails_next = rng.random() < 0.5
             process.pause()
             if rng.random() < 0.5:
                 process.resume()
-        # Whoever remembers a process keeps two descriptors of it.
+        # A process object keeps two file descriptors open.
         del process
-        stock.end()
+        launcher.end()
     assert open_things() == before

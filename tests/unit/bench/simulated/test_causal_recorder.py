@@ -1,4 +1,4 @@
-"""What a scribe makes of the rounds and messages that it sees."""
+"""The events that the causal recorder derives from steps and messages."""
 
 from __future__ import annotations
 
@@ -22,35 +22,35 @@ def log(*terms: int) -> Iterator[Entry]:
     return (Entry(index, term, EntryKind.NOOP, b"") for index, term in enumerate(terms, 1))
 
 
-def parted(*logs: tuple[int, ...]) -> tuple[int, ...]:
-    scribe = CausalRecorder()
+def divergence(*logs: tuple[int, ...]) -> tuple[int, ...]:
+    recorder = CausalRecorder()
     for number, terms in enumerate(logs):
-        scribe.saved(f"n{number}", None, tuple(log(*terms)), None, 1.0)
-    return scribe.parted()
+        recorder.saved(f"n{number}", None, tuple(log(*terms)), None, 1.0)
+    return recorder.parted()
 
 
-def test_logs_part_at_the_first_entry_that_differs_or_that_one_lacks() -> None:
-    assert parted((1, 2, 2, 2), (1, 2, 3, 3), (1, 2, 3, 3)) == (3,)
-    assert parted((1, 2, 2), (1, 2)) == (3,)
-    assert parted((1, 2), (1, 2), ()) == ()
+def test_logs_diverge_at_the_first_different_or_missing_entry() -> None:
+    assert divergence((1, 2, 2, 2), (1, 2, 3, 3), (1, 2, 3, 3)) == (3,)
+    assert divergence((1, 2, 2), (1, 2)) == (3,)
+    assert divergence((1, 2), (1, 2), ()) == ()
 
 
-def test_states_part_where_an_entry_was_first_applied_otherwise_whatever_follows() -> None:
-    scribe = CausalRecorder()
+def test_states_diverge_at_the_first_different_digest() -> None:
+    recorder = CausalRecorder()
     for name, terms in (("n1", (1, 2, 2, 2)), ("n2", (1, 3, 3, 3))):
         for entry in log(*terms):
-            scribe.applied(name, entry, repr((name, entry)).encode() if entry.term > 1 else b"alike", 1.0)
-    assert scribe.parted() == (2,)
-    (apart,) = [str(event) for event in scribe.events() if "had applied that" in str(event)]
-    assert apart == "n2 applied entry 2 of term 3, where n1 had applied that of term 2"
+            recorder.applied(name, entry, repr((name, entry)).encode() if entry.term > 1 else b"alike", 1.0)
+    assert recorder.parted() == (2,)
+    (diverged,) = [str(event) for event in recorder.events() if "had applied that" in str(event)]
+    assert diverged == "n2 applied entry 2 of term 3, where n1 had applied that of term 2"
 
 
-def test_a_client_that_was_told_of_its_write_is_told_of_with_what_it_was_told() -> None:
-    scribe = CausalRecorder()
+def test_acknowledgement_is_recorded_but_timeout_is_not() -> None:
+    recorder = CausalRecorder()
     request = ClientCall(7, "n1", Put("k", "v"), 0, lambda *_: None)
-    for told in (Response(Outcome.OK, modify_index=3), Response(Outcome.UNKNOWN, "timeout")):
-        scribe.replied("n1", Replied(request, told, 1.0))
-    (event,) = scribe.events()
+    for response in (Response(Outcome.OK, modify_index=3), Response(Outcome.UNKNOWN, "timeout")):
+        recorder.replied("n1", Replied(request, response, 1.0))
+    (event,) = recorder.events()
     assert (str(event), event.entries) == ("n1 acknowledged client 7's put k = v", (3,))
 
 
@@ -71,13 +71,13 @@ def test_a_client_that_was_told_of_its_write_is_told_of_with_what_it_was_told() 
         ("erase_on_stale_append", "n3 received entry 3 from n2 in term 3 (sent at 1.0041)"),
     ],
 )
-def test_the_story_of_a_bug_names_what_did_it(bug: str, line: str) -> None:
+def test_explanation_names_the_cause_of_a_bug(bug: str, line: str) -> None:
     case = case_file.load(BUGS[bug].case_file)
-    seen = detect(case)
-    assert seen is not None
-    told = explain_case(case, seen[0])
-    assert told is not None
-    assert any(line in str(event) for event in told.events), "\n".join(told.lines())
+    detected = detect(case)
+    assert detected is not None
+    explanation = explain_case(case, detected[0])
+    assert explanation is not None
+    assert any(line in str(event) for event in explanation.events), "\n".join(explanation.lines())
 
 
 def test_rewording_the_event_table_changes_neither_explanation_nor_digest(monkeypatch: pytest.MonkeyPatch) -> None:

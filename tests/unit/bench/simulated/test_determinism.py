@@ -1,4 +1,4 @@
-"""The same seed is the same run, byte for byte."""
+"""Reproducibility of a run from its seed."""
 
 from __future__ import annotations
 
@@ -24,35 +24,35 @@ def digest(seed: int, scenario: str = "kill_leader") -> str:
     return cluster.world.run_digest.digest()
 
 
-def test_the_same_seed_gives_the_same_digest_and_another_another() -> None:
+def test_seed_determines_the_digest() -> None:
     digests = [digest(seed) for seed in (1, 2, 3, 1, 2, 3)]
     assert digests[:3] == digests[3:]
     assert len(set(digests)) == 3
 
 
-def test_neither_the_process_nor_the_hash_seed_shows_in_the_digest(tmp_path: Path) -> None:
+def test_digest_is_independent_of_process_and_hash_seed(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "bench", "run", "kill_leader", "--world", "simulated", "--seed", "1"]
     for hash_seed in ("0", "4711"):
         environment = {**os.environ, "PYTHONHASHSEED": hash_seed, "BENCH_RUNS": str(tmp_path / hash_seed)}
         subprocess.run(command, cwd=ROOT, env=environment, check=True, capture_output=True)
-    written = [found.manifest.digest for seed in ("0", "4711") for found in runs_in(tmp_path / seed).runs]
+    written = [run.manifest.digest for seed in ("0", "4711") for run in runs_in(tmp_path / seed).runs]
     assert written == [digest(1)] * 2
 
 
 @pytest.mark.long
-def test_what_exploring_finds_it_finds_in_every_process(tmp_path: Path) -> None:
-    """Down to the last events before it: crashes, cuts, changes of membership and clients' requests included."""
-    asked = "explore --seeds 99 --jobs 1 --flaw no_prev_check --no-shrink --json"
-    command = [sys.executable, "-m", "bench", *asked.split()]
-    found = []
+def test_exploration_is_reproducible_across_processes(tmp_path: Path) -> None:
+    """The digest covers crashes, cuts, membership changes and client requests."""
+    arguments = "explore --seeds 99 --jobs 1 --flaw no_prev_check --no-shrink --json"
+    command = [sys.executable, "-m", "bench", *arguments.split()]
+    violations = []
     for hash_seed in ("0", "4711"):
         environment = {**os.environ, "PYTHONHASHSEED": hash_seed, "BENCH_RUNS": str(tmp_path)}
-        told = subprocess.run(command, cwd=ROOT, env=environment, check=False, capture_output=True)
-        found.append(json.loads(told.stdout)["violation"])
-    assert found[0]["digest"] == found[1]["digest"]
+        result = subprocess.run(command, cwd=ROOT, env=environment, check=False, capture_output=True)
+        violations.append(json.loads(result.stdout)["violation"])
+    assert violations[0]["digest"] == violations[1]["digest"]
 
 
-def test_a_part_that_draws_more_does_not_shift_the_others_chances() -> None:
-    one, other = (SimulatedCluster(plan(3, seed=5)).world.engine for _ in range(2))
-    one.random("network").random()
-    assert one.random("disk").random() == other.random("disk").random()
+def test_random_generators_are_independent() -> None:
+    first, second = (SimulatedCluster(plan(3, seed=5)).world.engine for _ in range(2))
+    first.random("network").random()
+    assert first.random("disk").random() == second.random("disk").random()

@@ -1,4 +1,4 @@
-"""What a crash leaves of what was saved."""
+"""The simulated disk's durability and faults."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def entries(first: int, last: int, term: int = 1) -> tuple[Entry, ...]:
     return tuple(Entry(index, term, EntryKind.COMMAND, b"x") for index in range(first, last + 1))
 
 
-def saved(disk: SimulatedDisk, *writes: Save) -> None:
+def persist(disk: SimulatedDisk, *writes: Save) -> None:
     for write in writes:
         disk.begin(write)
         disk.sync()
@@ -27,35 +27,35 @@ def snapshot(index: int) -> Snapshot:
     return Snapshot(SnapshotMeta(index, 1, Configuration(), 0), b"state")
 
 
-def test_what_was_synced_survives_and_entries_replace_all_from_their_first_on() -> None:
+def test_synced_writes_survive_and_replace_the_log_tail() -> None:
     disk = SimulatedDisk(random.Random(1))
-    saved(disk, Save(HardState(1, "a"), entries(1, 5)), Save(HardState(2, None), entries(3, 4, term=2)))
+    persist(disk, Save(HardState(1, "a"), entries(1, 5)), Save(HardState(2, None), entries(3, 4, term=2)))
     disk.crash()
-    found = disk.load()
-    assert found.hard_state == HardState(2, None)
-    assert [(entry.index, entry.term) for entry in found.entries] == [(1, 1), (2, 1), (3, 2), (4, 2)]
+    content = disk.load()
+    assert content.hard_state == HardState(2, None)
+    assert [(entry.index, entry.term) for entry in content.entries] == [(1, 1), (2, 1), (3, 2), (4, 2)]
 
 
-def test_a_save_cut_short_by_a_crash_is_there_whole_or_not_at_all_and_both_happen() -> None:
+def test_interrupted_write_is_atomic() -> None:
     left = set()
     for seed in SEEDS:
         disk = SimulatedDisk(random.Random(seed))
-        saved(disk, Save(HardState(1, "a"), entries(1, 2)))
+        persist(disk, Save(HardState(1, "a"), entries(1, 2)))
         disk.begin(Save(HardState(2, "b"), entries(3, 9, term=2)))
         disk.crash()
         left.add((disk.load().hard_state, len(disk.load().entries)))
     assert left == {(HardState(1, "a"), 2), (HardState(2, "b"), 9)}
 
 
-def test_a_disk_is_fresh_until_anything_is_on_it() -> None:
+def test_disk_is_empty_until_the_first_write() -> None:
     for write in (Save(HardState(1, None), ()), Save(None, entries(1, 1)), Save(None, (), snapshot(3))):
         disk = SimulatedDisk(random.Random(1))
         assert disk.load() == Content()
-        saved(disk, write)
+        persist(disk, write)
         assert disk.load() != Content()
 
 
-def test_a_torn_save_is_rolled_back_by_the_transaction() -> None:
+def test_transaction_rolls_back_a_torn_write() -> None:
     for seed in SEEDS:
         disk = SimulatedDisk(random.Random(seed))
         disk.begin(Save(HardState(2, "b"), entries(1, 9)))
@@ -63,7 +63,7 @@ def test_a_torn_save_is_rolled_back_by_the_transaction() -> None:
         assert (disk.load().hard_state, disk.load().entries) == (HardState(), [])
 
 
-def test_without_a_transaction_a_torn_save_leaves_a_part() -> None:
+def test_torn_write_without_a_transaction_leaves_a_prefix() -> None:
     parts = set()
     for seed in SEEDS:
         disk = SimulatedDisk(random.Random(seed))
@@ -75,19 +75,19 @@ def test_without_a_transaction_a_torn_save_leaves_a_part() -> None:
     assert parts == set(range(10)), "from nothing to everything but the hard state"
 
 
-def test_a_torn_snapshot_is_not_there_on_any_disk() -> None:
+def test_torn_snapshot_is_always_discarded() -> None:
     for seed in SEEDS:
         disk = SimulatedDisk(random.Random(seed))
         disk.transactional = False
-        saved(disk, Save(HardState(1, "a"), entries(1, 3)))
+        persist(disk, Save(HardState(1, "a"), entries(1, 3)))
         disk.begin(Save(None, entries(8, 9), snapshot(7)))
         assert disk.crash(torn=True) is None
         assert [entry.index for entry in disk.load().entries] == [1, 2, 3]
 
 
-def test_a_full_disk_refuses_a_save_and_keeps_what_it_has() -> None:
+def test_full_disk_rejects_writes_and_keeps_its_content() -> None:
     disk = SimulatedDisk(random.Random(1))
-    saved(disk, Save(HardState(1, "a"), entries(1, 2)))
+    persist(disk, Save(HardState(1, "a"), entries(1, 2)))
     disk.full = True
     with pytest.raises(DiskError):
         disk.begin(Save(HardState(2, "b"), ()))
@@ -96,26 +96,30 @@ def test_a_full_disk_refuses_a_save_and_keeps_what_it_has() -> None:
     assert (disk.load().hard_state, disk.load().snapshot) == (HardState(1, "a"), None)
 
 
-def test_a_slow_disk_takes_longer_by_what_was_asked() -> None:
+def test_slow_disk_adds_its_latency() -> None:
     usual, slow = SimulatedDisk(random.Random(1)), SimulatedDisk(random.Random(1))
     slow.extra_s = 0.5
     assert slow.begin(Save(HardState(1, None), ())) == pytest.approx(usual.begin(Save(HardState(1, None), ())) + 0.5)
 
 
-def test_compaction_drops_what_the_snapshot_stands_for_and_keeps_a_tail() -> None:
+def test_compaction_keeps_trailing_entries() -> None:
     disk = SimulatedDisk(random.Random(1))
-    saved(disk, Save(HardState(1, "a"), entries(1, 9)))
+    persist(disk, Save(HardState(1, "a"), entries(1, 9)))
     assert disk.keep(snapshot(7)) == 7
     disk.compact(5)
-    found = disk.load()
-    assert (found.base_index, found.base_term, [entry.index for entry in found.entries]) == (4, 1, [5, 6, 7, 8, 9])
-    saved(disk, Save(None, entries(9, 10, term=2)))
+    content = disk.load()
+    assert (content.base_index, content.base_term, [entry.index for entry in content.entries]) == (
+        4,
+        1,
+        [5, 6, 7, 8, 9],
+    )
+    persist(disk, Save(None, entries(9, 10, term=2)))
     assert [entry.index for entry in disk.load().entries] == [5, 6, 7, 8, 9, 10]
 
 
 def test_a_snapshot_from_the_leader_replaces_everything() -> None:
     disk = SimulatedDisk(random.Random(1))
-    saved(disk, Save(HardState(1, "a"), entries(1, 3)), Save(None, entries(8, 9), snapshot(7)))
-    found = disk.load()
-    assert (found.base_index, [entry.index for entry in found.entries]) == (7, [8, 9])
-    assert found.snapshot == snapshot(7)
+    persist(disk, Save(HardState(1, "a"), entries(1, 3)), Save(None, entries(8, 9), snapshot(7)))
+    content = disk.load()
+    assert (content.base_index, [entry.index for entry in content.entries]) == (7, [8, 9])
+    assert content.snapshot == snapshot(7)

@@ -1,4 +1,4 @@
-"""What becomes of a client's request at a simulated node: the node's own rules, at the moments at which they count."""
+"""Request handling on a simulated node."""
 
 from __future__ import annotations
 
@@ -11,32 +11,32 @@ from bench.simulated.world import VirtualWorld
 from node.machine.kv import Command, SetKey
 from node.server import RESPONSE_TIMEOUT_S, ClientResponse, Consistency, Read, Write
 from node.web.replies import Reply
-from tests.unit.bench.simulated.worlds import asked, followers_of, founded, leader_of, pass_time, put
+from tests.unit.bench.simulated.worlds import call, followers_of, leader_of, pass_time, put, start_cluster
 
 
-def begun(world: VirtualWorld, node: str, request: Request) -> list[Operation]:
-    """Ask it; the list gets what comes of it."""
-    came: list[Operation] = []
-    world.call(1, node, request, came.append)
-    return came
+def begin_call(world: VirtualWorld, node: str, request: Request) -> list[Operation]:
+    """Send a request. The returned list receives the operation when it completes."""
+    completed: list[Operation] = []
+    world.call(1, node, request, completed.append)
+    return completed
 
 
-def test_who_does_not_lead_sends_a_client_to_who_does() -> None:
-    world = founded()
+def test_follower_redirects_to_the_leader() -> None:
+    world = start_cluster()
     for request in (Put("x", "1"), Get("x", Freshness.LEASE), Transfer()):
-        told = asked(world, followers_of(world)[0], request).response
-        assert (told.reason, told.redirect_to) == ("not leader", leader_of(world))
-        assert told.message
+        response = call(world, followers_of(world)[0], request).response
+        assert (response.reason, response.redirect_to) == ("not leader", leader_of(world))
+        assert response.message
 
 
-def test_where_peers_reach_a_node_no_client_is_served() -> None:
-    world = founded()
+def test_raft_address_serves_no_clients() -> None:
+    world = start_cluster()
     assert world.nodes["n1"].address not in world.served_at
     assert "n1" in world.served_at.values()
 
 
-class PauseWithTheAnswer(Observer):
-    """Stops the node named as soon as its server has answered a read."""
+class PauseOnResponse(Observer):
+    """An observer that pauses `victim` as soon as its server has answered a read."""
 
     def __init__(self) -> None:
         self.world: VirtualWorld | None = None
@@ -48,37 +48,35 @@ class PauseWithTheAnswer(Observer):
 
 
 @pytest.mark.parametrize(("paused_s", "outcome"), [(0.01, Outcome.OK), (3.0, Outcome.UNKNOWN)])
-def test_a_value_that_was_read_before_a_pause_is_told_after_it_only_within_the_lease(
-    paused_s: float, outcome: Outcome
-) -> None:
-    observer = PauseWithTheAnswer()
-    world = founded(observer=observer)
+def test_read_before_a_pause_is_returned_only_within_the_lease(paused_s: float, outcome: Outcome) -> None:
+    observer = PauseOnResponse()
+    world = start_cluster(observer=observer)
     put(world, leader_of(world))
     observer.victim, observer.world = leader_of(world), world
-    came = begun(world, observer.victim, Get("x", Freshness.LEASE))
+    completed = begin_call(world, observer.victim, Get("x", Freshness.LEASE))
     pass_time(world, paused_s)
-    assert came == []
+    assert completed == []
     observer.world = None
     world.nodes[observer.victim].resume()
     pass_time(world, 1.0)
-    assert came[0].outcome is outcome
-    assert came[0].reason == ("" if outcome is Outcome.OK else "leadership lost")
+    assert completed[0].outcome is outcome
+    assert completed[0].reason == ("" if outcome is Outcome.OK else "leadership lost")
 
 
-def test_a_request_that_arrives_during_a_pause_is_read_after_it() -> None:
-    world = founded()
+def test_request_during_a_pause_is_handled_after_it() -> None:
+    world = start_cluster()
     put(world, leader_of(world))
     node = world.nodes[followers_of(world)[0]]
     node.pause()
-    came = begun(world, node.name, Get("x"))
+    completed = begin_call(world, node.name, Get("x"))
     pass_time(world, 1.0)
-    assert came == []
+    assert completed == []
     node.resume()
     pass_time(world, 0.1)
-    assert came[0].value == "1"
+    assert completed[0].value == "1"
 
 
-class Listening(Observer):
+class ReplyRecorder(Observer):
     def __init__(self) -> None:
         self.replies: list[Replied] = []
 
@@ -86,12 +84,12 @@ class Listening(Observer):
         self.replies.append(replied)
 
 
-def test_who_was_stopped_longer_than_a_client_may_wait_says_that_nothing_is_known() -> None:
-    observer = Listening()
-    world = founded(observer=observer)
+def test_pause_beyond_the_timeout_gives_an_unknown_outcome() -> None:
+    observer = ReplyRecorder()
+    world = start_cluster(observer=observer)
     leader = leader_of(world)
     world.nodes[leader].disk.extra_s = RESPONSE_TIMEOUT_S + 1
-    begun(world, leader, Put("x", "1"))
+    begin_call(world, leader, Put("x", "1"))
     pass_time(world, 1.0)
     world.nodes[leader].pause()
     pass_time(world, RESPONSE_TIMEOUT_S)
@@ -101,16 +99,16 @@ def test_who_was_stopped_longer_than_a_client_may_wait_says_that_nothing_is_know
     assert [replied.response.outcome for replied in observer.replies] == [Outcome.UNKNOWN]
 
 
-def test_a_batch_of_which_only_some_keys_expect_an_index_is_refused_as_by_a_real_node() -> None:
-    world = founded()
-    told = asked(world, leader_of(world), SetAll((Item("a", "1"), Item("b", "2", 0)))).response
-    assert (told.outcome, told.reason) == (Outcome.FAILED, "bad request")
+def test_batch_with_partial_cas_indexes_is_rejected() -> None:
+    world = start_cluster()
+    response = call(world, leader_of(world), SetAll((Item("a", "1"), Item("b", "2", 0)))).response
+    assert (response.outcome, response.reason) == (Outcome.FAILED, "bad request")
 
 
-def test_a_question_arrives_as_the_node_reads_it() -> None:
-    found = parse_request(Put("a/b?c", "v", client_id="me", sequence=2))
-    assert found.server_request == Write(Command(SetKey("a/b?c", "v"), "me", 2).encode())
-    assert found.target == "/kv/a%2Fb%3Fc"
+def test_requests_are_parsed_by_the_real_endpoints() -> None:
+    parsed = parse_request(Put("a/b?c", "v", client_id="me", sequence=2))
+    assert parsed.server_request == Write(Command(SetKey("a/b?c", "v"), "me", 2).encode())
+    assert parsed.target == "/kv/a%2Fb%3Fc"
     assert parse_request(Get("k", Freshness.LINEARIZABLE)).server_request == Read(("k",), Consistency.CONSISTENT)
     assert parse_request(GetAll(("a", "b"))).server_request == Read(("a", "b"))
     assert isinstance(parse_request(SetAll((Item("a", "1"), Item("b", "2", 0)))).server_request, Reply)

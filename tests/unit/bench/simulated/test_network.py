@@ -1,4 +1,4 @@
-"""What faults do to messages in virtual time."""
+"""The simulated network and its faults."""
 
 from __future__ import annotations
 
@@ -39,12 +39,12 @@ class Wire:
             self.engine.run(self.engine.now + 0.001)
 
     def settle(self) -> list[int]:
-        """Everything that ever arrived, in order."""
+        """Wait for all deliveries and return the messages in order of arrival."""
         self.engine.run(self.engine.now + 60)
         return [item for _, item in self.arrived]
 
 
-def test_messages_arrive_in_order_and_late_by_milliseconds() -> None:
+def test_messages_arrive_in_order_within_milliseconds() -> None:
     wire = Wire()
     wire.send(200)
     assert wire.settle() == list(range(200))
@@ -52,7 +52,7 @@ def test_messages_arrive_in_order_and_late_by_milliseconds() -> None:
 
 
 @pytest.mark.parametrize("mode", [Mode.BLACKHOLE, Mode.REFUSE])
-def test_a_cut_loses_what_is_sent_and_what_is_under_way(mode: Mode) -> None:
+def test_cut_drops_new_and_in_flight_messages(mode: Mode) -> None:
     wire = Wire()
     wire.network.delay([LINK], 50)
     wire.send(5)
@@ -74,7 +74,7 @@ def test_a_held_link_delivers_late_and_in_order_once_healed() -> None:
     assert wire.settle() == list(range(9))
 
 
-def test_a_cut_is_of_one_direction_and_one_link() -> None:
+def test_cut_affects_one_directed_link() -> None:
     wire = Wire()
     wire.network.cut([Link("b", "a"), Link("a", "c")])
     wire.send(5)
@@ -82,7 +82,7 @@ def test_a_cut_is_of_one_direction_and_one_link() -> None:
     assert {link for link, state in wire.network.state().items() if state.cut} == {Link("b", "a"), Link("a", "c")}
 
 
-def test_a_delay_is_felt_by_all_and_lets_none_overtake() -> None:
+def test_delay_applies_to_all_messages_and_keeps_their_order() -> None:
     wire = Wire()
     with wire.network.delayed([LINK], 200, jitter_ms=100):
         wire.send(50)
@@ -90,7 +90,7 @@ def test_a_delay_is_felt_by_all_and_lets_none_overtake() -> None:
     assert all(0.1 <= at_s - item / 1000 < 0.4 for at_s, item in wire.arrived)
 
 
-def test_a_limited_link_takes_its_time_for_each_message() -> None:
+def test_rate_limit_spaces_out_messages() -> None:
     wire = Wire()
     wire.network.limit([LINK], 1)
     wire.send(4)
@@ -98,7 +98,7 @@ def test_a_limited_link_takes_its_time_for_each_message() -> None:
     assert [round(at_s, 1) for at_s, _ in wire.arrived] == [0.3, 0.5, 0.8, 1.0], "256 bytes each, 1024 a second"
 
 
-def test_what_a_limit_has_kept_back_comes_through_in_order_when_it_is_over() -> None:
+def test_backlog_arrives_in_order_when_a_rate_limit_ends() -> None:
     wire = Wire()
     wire.network.limit([LINK], 1)
     wire.send(40)
@@ -109,15 +109,15 @@ def test_what_a_limit_has_kept_back_comes_through_in_order_when_it_is_over() -> 
     assert all(at_s < 0.1 for at_s, _ in wire.arrived), "and at once: 40 messages would have taken ten seconds"
 
 
-def test_beyond_what_may_be_under_way_messages_wait_and_beyond_what_may_wait_they_are_lost() -> None:
+def test_excess_messages_queue_and_then_drop() -> None:
     wire = Wire(bounds=Bounds(unanswered_bytes=1024, waiting=3))
     wire.network.delay([LINK], 1000)
     wire.send(9)
-    assert wire.settle() == [0, 1, 2, 3, 4, 5, 6], "four of 256 bytes are under way, three wait"
+    assert wire.settle() == [0, 1, 2, 3, 4, 5, 6], "four of 256 bytes are in flight, three wait"
     assert [round(at_s) for at_s, _ in wire.arrived] == [1, 1, 1, 1, 2, 2, 2]
 
 
-def test_a_message_that_is_larger_than_the_bound_goes_alone() -> None:
+def test_oversized_message_is_sent_alone() -> None:
     wire = Wire(bounds=Bounds(unanswered_bytes=100, waiting=3))
     wire.network.delay([LINK], 1000)
     wire.send(3)
@@ -135,7 +135,7 @@ def test_a_small_message_does_not_overtake_a_large_one_that_waits() -> None:
     assert wire.settle() == [0, large, 1]
 
 
-def test_what_waits_when_a_link_becomes_clear_goes_before_what_is_sent_then() -> None:
+def test_queued_messages_precede_new_ones_after_healing() -> None:
     wire = Wire(bounds=Bounds(unanswered_bytes=256, waiting=9))
     wire.network.delay([LINK], 1000)
     wire.send(4)
@@ -144,7 +144,7 @@ def test_what_waits_when_a_link_becomes_clear_goes_before_what_is_sent_then() ->
     assert wire.settle() == list(range(6))
 
 
-def test_a_connection_on_which_nothing_has_come_through_for_long_is_given_up_with_what_waits_on_it() -> None:
+def test_stuck_connection_is_reset_and_drops_its_queue() -> None:
     wire = Wire(bounds=Bounds(unanswered_bytes=256, waiting=9))
     wire.network.cut([LINK], Mode.HOLD)
     wire.send(3)
@@ -154,7 +154,7 @@ def test_a_connection_on_which_nothing_has_come_through_for_long_is_given_up_wit
     assert wire.settle() == [3]
 
 
-def test_a_held_link_keeps_what_was_under_way_when_it_was_clear() -> None:
+def test_hold_keeps_messages_already_in_flight() -> None:
     wire = Wire(bounds=Bounds())
     wire.network.from_node["a"]["b"].send(-1)
     wire.network.cut([LINK], Mode.HOLD)
@@ -164,7 +164,7 @@ def test_a_held_link_keeps_what_was_under_way_when_it_was_clear() -> None:
     assert wire.settle() == [-1, 0, 1, 2]
 
 
-def test_loss_loses_about_its_share() -> None:
+def test_loss_drops_the_expected_share() -> None:
     wire = Wire()
     with wire.network.noisy(loss=0.3):
         wire.send(1000)
@@ -182,7 +182,7 @@ def test_duplication_delivers_some_twice_and_loses_none() -> None:
     assert 1100 < len(arrived) < 1300
 
 
-def test_reordering_lets_some_be_overtaken_and_loses_none() -> None:
+def test_reordering_loses_nothing() -> None:
     wire = Wire()
     with wire.network.noisy(reordering=0.2):
         wire.send(1000)
@@ -191,7 +191,7 @@ def test_reordering_lets_some_be_overtaken_and_loses_none() -> None:
     assert arrived != sorted(arrived)
 
 
-def test_a_node_that_is_disconnected_gets_nothing_of_what_was_under_way_and_everything_after_it() -> None:
+def test_disconnect_drops_only_messages_in_flight() -> None:
     wire = Wire()
     wire.network.delay([LINK], 50)
     wire.send(3)
@@ -212,17 +212,17 @@ def test_noise_ends_with_its_block() -> None:
     assert wire.settle() == [3, 4, 5]
 
 
-def test_what_is_no_probability_is_refused() -> None:
+def test_invalid_probability_is_rejected() -> None:
     with pytest.raises(ValueError, match=r"1\.5 is not a probability"), Wire().network.noisy(loss=1.5):
         pass
 
 
-def test_a_name_that_is_no_node_is_refused_as_on_real_links() -> None:
+def test_unknown_node_is_rejected() -> None:
     with pytest.raises(ValueError, match="no link leads to or from z"):
         Wire().network.cut([Link("a", "z")])
 
 
-def test_leaving_a_cut_heals_its_links_alone() -> None:
+def test_block_exit_heals_only_its_own_links() -> None:
     wire = Wire()
     wire.network.cut([Link("c", "a")])
     with wire.network.isolated("b", Mode.HOLD):
@@ -232,7 +232,7 @@ def test_leaving_a_cut_heals_its_links_alone() -> None:
     assert {link for link, state in wire.network.state().items() if state != LinkState()} == {Link("c", "a")}
 
 
-def test_clients_notice_a_refused_connection_and_one_that_healing_closes() -> None:
+def test_refusing_and_healing_a_blackhole_close_client_connections() -> None:
     wire = Wire()
     client = Link(CLIENT, "a")
     for mode in (Mode.BLACKHOLE, Mode.REFUSE, Mode.HOLD):

@@ -1,4 +1,4 @@
-"""What simulated nodes do, and what crashes, pauses, clocks and disks do to them."""
+"""Simulated nodes under crashes, pauses, clock drift and disk faults."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from faults.links import Mode
 from node.raft import Configuration, Entry, HardState, Role, Snapshot
 from node.raft.transitions import RoleChanged, SnapshotInstalled, TermChanged
 from node.server import SnapshotPolicy
-from tests.unit.bench.simulated.worlds import asked, followers_of, founded, leader_of, pass_time, put
+from tests.unit.bench.simulated.worlds import call, followers_of, leader_of, pass_time, put, start_cluster
 
 T = TypeVar("T", bound=msgspec.Struct)
 SMALL_SNAPSHOTS = WorldSettings(snapshots=SnapshotPolicy(threshold=20, trailing_logs=5))
@@ -35,47 +35,47 @@ def events(world: VirtualWorld, name: str, kind: type[T]) -> list[tuple[float, T
     return [(record["at_s"], msgspec.convert(record, kind)) for record in records]
 
 
-def test_what_a_leader_acknowledges_is_synced_on_every_disk() -> None:
-    world = founded()
+def test_acknowledged_write_reaches_every_disk() -> None:
+    world = start_cluster()
     written = put(world, leader_of(world))
     assert (written.outcome, written.modify_index) == (Outcome.OK, 3)
     assert [last_synced(world, name) for name in world.nodes] == [3, 3, 3]
 
 
-def test_a_follower_refuses_a_write_and_a_consistent_read_and_serves_a_stale_one() -> None:
-    world = founded()
+def test_follower_serves_only_stale_reads() -> None:
+    world = start_cluster()
     put(world, leader_of(world))
     follower = followers_of(world)[0]
-    refused = [put(world, follower), asked(world, follower, Get("x", Freshness.LINEARIZABLE))]
+    refused = [put(world, follower), call(world, follower, Get("x", Freshness.LINEARIZABLE))]
     assert [(operation.outcome, operation.reason) for operation in refused] == [(Outcome.FAILED, "not leader")] * 2
-    assert asked(world, follower, Get("x")).value == "1"
+    assert call(world, follower, Get("x")).value == "1"
 
 
 @pytest.mark.parametrize("freshness", [Freshness.LINEARIZABLE, Freshness.LEASE])
-def test_a_leader_serves_reads_that_are_not_stale(freshness: Freshness) -> None:
-    world = founded()
+def test_leader_serves_fresh_reads(freshness: Freshness) -> None:
+    world = start_cluster()
     put(world, leader_of(world))
-    assert asked(world, leader_of(world), Get("x", freshness)).value == "1"
+    assert call(world, leader_of(world), Get("x", freshness)).value == "1"
 
 
-def test_a_cas_that_comes_too_late_has_failed_and_says_what_it_found() -> None:
-    world = founded()
+def test_failed_cas_returns_the_current_index() -> None:
+    world = start_cluster()
     index = put(world, leader_of(world)).modify_index
-    cas = asked(world, leader_of(world), Cas("x", "2", 1))
+    cas = call(world, leader_of(world), Cas("x", "2", 1))
     assert (cas.outcome, cas.reason, cas.modify_index) == (Outcome.FAILED, "cas mismatch", index)
 
 
-def test_a_write_that_is_asked_for_again_is_answered_as_the_first_time_and_an_older_one_is_not_known() -> None:
-    world = founded()
+def test_retry_returns_the_first_result_until_superseded() -> None:
+    world = start_cluster()
     first = Cas("x", "1", 0, client_id="me", sequence=1)
     second = Put("x", "2", client_id="me", sequence=2)
-    done, again, _, late = [asked(world, leader_of(world), write) for write in (first, first, second, first)]
+    done, again, _, late = [call(world, leader_of(world), write) for write in (first, first, second, first)]
     assert (again.outcome, again.modify_index) == (Outcome.OK, done.modify_index)
     assert (late.outcome, late.reason) == (Outcome.UNKNOWN, "superseded")
 
 
 class CrashAfterSaving(Observer):
-    """Kills the node named as soon as it has saved entries, before it can send a message."""
+    """An observer that kills `victim` right after it has synced entries, before it can send a message."""
 
     def __init__(self) -> None:
         self.world: VirtualWorld | None = None
@@ -89,9 +89,9 @@ class CrashAfterSaving(Observer):
             self.world.engine.after(0.0, lambda _: node.crash())
 
 
-def test_a_leader_that_crashes_between_saving_and_telling_has_told_no_client_and_remembers() -> None:
+def test_leader_crash_after_fsync_keeps_the_unacknowledged_entry() -> None:
     observer = CrashAfterSaving()
-    world = founded(observer=observer)
+    world = start_cluster(observer=observer)
     observer.world, observer.victim = world, leader_of(world)
     others = followers_of(world)
     written = put(world, observer.victim, seconds=0.1)
@@ -100,9 +100,9 @@ def test_a_leader_that_crashes_between_saving_and_telling_has_told_no_client_and
     assert [last_synced(world, name) for name in others] == [3, 3], "they were sent the entry while it was saved"
 
 
-def test_a_leader_that_crashes_before_it_has_saved_is_given_back_what_it_lacks() -> None:
-    """The others have its entry, and it has not, so only one of them can be elected."""
-    world = founded()
+def test_leader_that_crashes_before_fsync_catches_up() -> None:
+    """Only the followers have the entry, so one of them must win the election."""
+    world = start_cluster()
     leader, others = leader_of(world), followers_of(world)
     world.nodes[leader].disk.extra_s = 1.0
     world.call(0, leader, Put("x", "1"), lambda _: None)
@@ -116,8 +116,8 @@ def test_a_leader_that_crashes_before_it_has_saved_is_given_back_what_it_lacks()
     assert len({tuple(node.disk.load().entries) for node in world.nodes.values()}) == 1
 
 
-def test_a_node_that_crashes_during_a_save_comes_back_with_what_is_on_its_disk() -> None:
-    world = founded()
+def test_node_that_crashes_during_fsync_restarts_from_its_disk() -> None:
+    world = start_cluster()
     follower = followers_of(world)[0]
     world.nodes[follower].disk.extra_s = 1.0
     put(world, leader_of(world), seconds=0.5)
@@ -128,8 +128,8 @@ def test_a_node_that_crashes_during_a_save_comes_back_with_what_is_on_its_disk()
     assert last_synced(world, follower) == 3
 
 
-def test_a_paused_leader_ends_its_reign_when_its_lease_runs_out_and_not_when_it_wakes() -> None:
-    world = founded()
+def test_paused_leader_loses_leadership_when_its_lease_expires() -> None:
+    world = start_cluster()
     old = leader_of(world)
     paused_s = world.engine.now
     world.nodes[old].pause()
@@ -141,14 +141,14 @@ def test_a_paused_leader_ends_its_reign_when_its_lease_runs_out_and_not_when_it_
     assert isinstance(last, RoleChanged)
     assert last.role is Role.FOLLOWER
     assert paused_s <= at_s < paused_s + 0.6, "half a second of lease, by its own clock"
-    assert at_s < min(since_s for since_s, what in events(world, new, RoleChanged) if what.role is Role.LEADER)
+    assert at_s < min(since_s for since_s, change in events(world, new, RoleChanged) if change.role is Role.LEADER)
 
 
 @pytest.mark.parametrize("latency_ms", [20, 60, 150])
 @pytest.mark.parametrize("seed", range(5))
 def test_votes_are_not_split_on_slow_links(seed: int, latency_ms: int) -> None:
-    """Requests that cross on their way were both granted. Then neither was elected, and both waited for a timeout."""
-    world = founded(seed=seed)
+    """Regression: two crossing requests were both granted, so neither node won and both waited for a timeout."""
+    world = start_cluster(seed=seed)
     with world.network.delayed(cuts.split(*([name] for name in world.nodes)), latency_ms):
         pass_time(world, 1.0)
         old = leader_of(world)
@@ -158,22 +158,22 @@ def test_votes_are_not_split_on_slow_links(seed: int, latency_ms: int) -> None:
     assert set(terms.values()) == {terms[old], terms[old] + 1}
 
 
-def test_what_reaches_a_paused_node_waits_for_it() -> None:
-    world = founded()
+def test_paused_node_queues_requests() -> None:
+    world = start_cluster()
     follower = followers_of(world)[0]
     put(world, leader_of(world))
     world.nodes[follower].pause()
-    came: list[object] = []
-    world.call(0, follower, Get("x"), came.append)
+    completed: list[object] = []
+    world.call(0, follower, Get("x"), completed.append)
     pass_time(world, 3.0)
-    assert came == []
+    assert completed == []
     world.nodes[follower].resume()
     pass_time(world, 0.1)
     assert [operation.value for operation in world.history][-1] == "1"
 
 
-def test_a_client_of_a_paused_node_gives_up_and_knows_nothing() -> None:
-    world = founded()
+def test_request_to_a_paused_node_times_out() -> None:
+    world = start_cluster()
     leader = leader_of(world)
     world.nodes[leader].pause()
     written = put(world, leader)
@@ -181,8 +181,8 @@ def test_a_client_of_a_paused_node_gives_up_and_knows_nothing() -> None:
     assert written.completed_s - written.invoked_s == pytest.approx(8.0)
 
 
-def test_a_client_of_a_dead_node_knows_nothing_at_once() -> None:
-    world = founded()
+def test_request_to_a_crashed_node_gets_an_immediate_connection_error() -> None:
+    world = start_cluster()
     follower = followers_of(world)[0]
     world.nodes[follower].crash()
     written = put(world, follower)
@@ -191,7 +191,7 @@ def test_a_client_of_a_dead_node_knows_nothing_at_once() -> None:
 
 
 def test_a_node_whose_disk_is_full_stops_and_acknowledges_nothing() -> None:
-    world = founded()
+    world = start_cluster()
     leader = leader_of(world)
     world.nodes[leader].disk.full = True
     written = put(world, leader)
@@ -200,8 +200,8 @@ def test_a_node_whose_disk_is_full_stops_and_acknowledges_nothing() -> None:
     assert leader_of(world) != leader, "the others go on"
 
 
-def test_a_node_that_cannot_keep_its_snapshot_stops() -> None:
-    world = founded(settings=SMALL_SNAPSHOTS)
+def test_node_stops_if_it_cannot_persist_a_snapshot() -> None:
+    world = start_cluster(settings=SMALL_SNAPSHOTS)
     follower = world.nodes[followers_of(world)[0]]
     world.call(0, follower.name, TakeSnapshot(), lambda _: None)
     pass_time(world, 0.005)
@@ -211,10 +211,10 @@ def test_a_node_that_cannot_keep_its_snapshot_stops() -> None:
     assert follower.disk.load().snapshot is None
 
 
-def test_a_node_comes_back_from_a_torn_save_and_agrees_with_the_others() -> None:
+def test_node_converges_after_a_torn_write() -> None:
     kept = set()
     for seed in range(10):
-        world = founded(seed=seed)
+        world = start_cluster(seed=seed)
         follower = world.nodes[followers_of(world)[0]]
         follower.disk.transactional = False
         follower.at_next_fsync = partial(follower.crash, torn=True)
@@ -227,8 +227,8 @@ def test_a_node_comes_back_from_a_torn_save_and_agrees_with_the_others() -> None
     assert kept == {2, 3}
 
 
-def test_what_was_to_be_done_in_a_save_and_is_taken_back_is_not_done() -> None:
-    world = founded()
+def test_cancelled_fsync_callback_does_not_run() -> None:
+    world = start_cluster()
     follower = world.nodes[followers_of(world)[0]]
     follower.disk.extra_s, follower.at_next_fsync = 1.0, follower.crash
     put(world, leader_of(world), seconds=0.01)
@@ -237,9 +237,9 @@ def test_what_was_to_be_done_in_a_save_and_is_taken_back_is_not_done() -> None:
     assert follower.process is not None
 
 
-def test_a_follower_whose_link_is_healed_hears_of_its_leader_at_once() -> None:
-    """The end of the connection is a hint, as it is to the live node; the next heartbeat would be up to 0.1 s later."""
-    world = founded()
+def test_follower_catches_up_immediately_after_healing() -> None:
+    """The closed connection triggers a resend, as on a live node. The next heartbeat could take 0.1 s."""
+    world = start_cluster()
     leader, (follower, *_) = leader_of(world), followers_of(world)
     for _ in range(10):
         with world.network.isolated(follower):
@@ -248,25 +248,25 @@ def test_a_follower_whose_link_is_healed_hears_of_its_leader_at_once() -> None:
         assert last_synced(world, follower) == last_synced(world, leader)
 
 
-def test_a_node_hears_that_its_peer_has_died() -> None:
-    world = founded()
+def test_peers_detect_a_crash() -> None:
+    world = start_cluster()
     leader, (follower, other) = leader_of(world), followers_of(world)
     world.nodes[follower].crash()
     pass_time(world, 0.001)
-    told = {one["node"] for one in world.log if one["words"] == f"lost a connection to {follower}"}
-    assert told == {leader, other}
+    notified = {record["node"] for record in world.log if record["words"] == f"lost a connection to {follower}"}
+    assert notified == {leader, other}
 
 
-def test_clocks_that_disagree_about_the_time_and_its_rate_elect_and_write() -> None:
-    world = founded(5, settings=WorldSettings(clock_rates=(0.9, 1.1)))
+def test_cluster_works_with_clock_offset_and_drift() -> None:
+    world = start_cluster(5, settings=WorldSettings(clock_rates=(0.9, 1.1)))
     rates = {node.clock.rate for node in world.nodes.values()}
     assert len(rates) == 5
     assert put(world, leader_of(world)).outcome is Outcome.OK
 
 
-def test_a_clock_that_runs_faster_brings_the_timeout_forward() -> None:
+def test_faster_clock_times_out_earlier() -> None:
     def elected_after(rate: float) -> float:
-        world = founded(settings=WorldSettings(clock_rates=(1.0, 1.0)))
+        world = start_cluster(settings=WorldSettings(clock_rates=(1.0, 1.0)))
         world.nodes[leader_of(world)].crash()
         crashed_s = world.engine.now
         for node in world.nodes.values():
@@ -278,7 +278,7 @@ def test_a_clock_that_runs_faster_brings_the_timeout_forward() -> None:
 
 
 def test_a_follower_that_is_far_behind_is_sent_a_snapshot() -> None:
-    world = founded(settings=SMALL_SNAPSHOTS)
+    world = start_cluster(settings=SMALL_SNAPSHOTS)
     follower = followers_of(world)[0]
     world.nodes[follower].crash()
     for count in range(60):
@@ -291,46 +291,46 @@ def test_a_follower_that_is_far_behind_is_sent_a_snapshot() -> None:
     world.nodes[follower].crash()
     world.nodes[follower].start()
     pass_time(world, 5.0)
-    assert asked(world, follower, Get("k0")).value == "1", "the snapshot is on its disk"
+    assert call(world, follower, Get("k0")).value == "1", "the snapshot is on its disk"
 
 
-def test_a_node_joins_leaves_and_leadership_moves_when_asked() -> None:
+def test_join_transfer_and_leave_succeed() -> None:
     world = VirtualWorld(1, ["n1", "n2", "n3", "n4"], settings=WorldSettings())
     for node in world.nodes.values():
         node.start(world.initial_configuration(["n1", "n2", "n3"]) if node.name == "n1" else None)
     pass_time(world, 3.0)
     old = leader_of(world)
-    assert asked(world, old, Join("n4", first_address("n4"))).outcome is Outcome.OK
-    assert asked(world, old, Transfer("n4")).outcome is Outcome.OK
+    assert call(world, old, Join("n4", first_address("n4"))).outcome is Outcome.OK
+    assert call(world, old, Transfer("n4")).outcome is Outcome.OK
     assert leader_of(world) == "n4"
-    assert asked(world, "n4", Leave("n4")).outcome is Outcome.OK
+    assert call(world, "n4", Leave("n4")).outcome is Outcome.OK
     pass_time(world, 5.0)
     process = world.nodes[next(name for name in ("n1", "n2", "n3") if name != old)].process
     assert process is not None
     assert process.raft.configuration.names == ("n1", "n2", "n3")
 
 
-def moved(world: VirtualWorld, name: str, address: str) -> None:
+def move(world: VirtualWorld, name: str, address: str) -> None:
     node = world.nodes[name]
     node.crash()
     node.move(address)
     node.start()
 
 
-def test_a_node_that_has_moved_hears_nothing_until_it_joins_under_its_new_address() -> None:
-    world = founded()
+def test_moved_node_is_unreachable_until_it_rejoins() -> None:
+    world = start_cluster()
     leader, follower = leader_of(world), followers_of(world)[0]
-    moved(world, follower, "elsewhere:1")
+    move(world, follower, "elsewhere:1")
     assert put(world, leader).outcome is Outcome.OK
     assert (last_synced(world, leader), last_synced(world, follower)) == (3, 2)
-    assert asked(world, leader, Join(follower, "elsewhere:1")).outcome is Outcome.OK
+    assert call(world, leader, Join(follower, "elsewhere:1")).outcome is Outcome.OK
     assert (last_synced(world, leader), last_synced(world, follower)) == (4, 4)
 
 
-def test_a_member_that_is_given_a_wrong_address_hears_nothing_more_until_that_leads_to_it() -> None:
-    world = founded()
+def test_member_with_a_wrong_address_is_unreachable_until_it_is_routed() -> None:
+    world = start_cluster()
     leader, follower = leader_of(world), followers_of(world)[0]
-    assert asked(world, leader, Join(follower, "nowhere:1")).outcome is Outcome.OK
+    assert call(world, leader, Join(follower, "nowhere:1")).outcome is Outcome.OK
     put(world, leader)
     assert (last_synced(world, leader), last_synced(world, follower)) == (4, 2)
     world.nodes[follower].add_addresses(frozenset(("nowhere:1",)))
@@ -338,23 +338,23 @@ def test_a_member_that_is_given_a_wrong_address_hears_nothing_more_until_that_le
     assert last_synced(world, follower) == 4
 
 
-def test_a_joiner_answers_a_leader_that_it_does_not_know_where_that_says_it_lives() -> None:
+def test_joiner_responds_to_the_advertised_address_of_an_unknown_leader() -> None:
     world = VirtualWorld(1, ["n1", "n2"])
-    moved(world, "n1", "elsewhere:1")
+    move(world, "n1", "elsewhere:1")
     for node, first in zip(world.nodes.values(), (Configuration.first([("n1", "elsewhere:1")]), None), strict=True):
         node.crash()
         node.start(first)
     pass_time(world, 3.0)
-    assert asked(world, "n1", Join("n2", first_address("n2"))).outcome is Outcome.OK
+    assert call(world, "n1", Join("n2", first_address("n2"))).outcome is Outcome.OK
 
 
-def test_a_joiner_that_is_never_reached_is_given_up() -> None:
+def test_unreachable_joiner_is_removed() -> None:
     world = VirtualWorld(1, ["n1", "n2", "n3", "n4"])
     for node in world.nodes.values():
         node.start(world.initial_configuration(["n1", "n2", "n3"]) if node.name == "n1" else None)
     pass_time(world, 3.0)
     leader = leader_of(world)
-    asked(world, leader, Join("n4", "nowhere:1"), seconds=9.0)
+    call(world, leader, Join("n4", "nowhere:1"), seconds=9.0)
     process = world.nodes[leader].process
     assert process is not None
     assert process.raft.configuration.others == ("n4",)
@@ -362,7 +362,7 @@ def test_a_joiner_that_is_never_reached_is_given_up() -> None:
     assert process.raft.configuration.names == ("n1", "n2", "n3")
 
 
-def test_of_two_joins_of_a_server_under_two_addresses_the_later_one_counts() -> None:
+def test_later_join_with_another_address_wins() -> None:
     world = VirtualWorld(1, ["n1", "n2"])
     for node in world.nodes.values():
         node.start(world.initial_configuration(["n1"]) if node.name == "n1" else None)
@@ -378,24 +378,24 @@ def test_of_two_joins_of_a_server_under_two_addresses_the_later_one_counts() -> 
     assert [o.outcome for o in world.history] == [Outcome.FAILED, Outcome.OK]
 
 
-def test_a_client_of_a_follower_is_sent_to_the_leader() -> None:
-    world = founded()
+def test_follower_redirects_a_write_to_the_leader() -> None:
+    world = start_cluster()
     refused = put(world, followers_of(world)[0])
     assert (refused.reason, refused.response.redirect_to) == ("not leader", leader_of(world))
 
 
-def test_a_leave_of_a_stranger_and_a_transfer_to_one_are_refused() -> None:
-    world = founded()
-    for question in (Leave("n9"), Transfer("n9")):
-        refused = asked(world, leader_of(world), question)
+def test_leave_and_transfer_reject_an_unknown_node() -> None:
+    world = start_cluster()
+    for request in (Leave("n9"), Transfer("n9")):
+        refused = call(world, leader_of(world), request)
         assert (refused.outcome, refused.reason) == (Outcome.FAILED, "bad request")
 
 
-def test_a_client_link_that_is_cut_swallows_the_answer_of_a_write_that_happened() -> None:
-    world = founded()
+def test_cut_client_link_drops_the_response_to_a_committed_write() -> None:
+    world = start_cluster()
     leader = leader_of(world)
-    came: list[object] = []
-    world.call(0, leader, Put("x", "1"), came.append)
+    completed: list[object] = []
+    world.call(0, leader, Put("x", "1"), completed.append)
     pass_time(world, 0.0015)
     world.network.cut(cuts.between("client", leader))
     pass_time(world, 10.0)
@@ -404,11 +404,11 @@ def test_a_client_link_that_is_cut_swallows_the_answer_of_a_write_that_happened(
     assert [last_synced(world, name) for name in world.nodes] == [3, 3, 3]
 
 
-def test_a_write_that_its_client_gave_up_may_take_effect_yet() -> None:
-    world = founded()
+def test_timed_out_write_can_still_take_effect() -> None:
+    world = start_cluster()
     leader = leader_of(world)
     with world.network.cutting(cuts.between("client", leader), Mode.HOLD):
         written = put(world, leader)
     assert written.outcome is Outcome.UNKNOWN
     pass_time(world, 1.0)
-    assert asked(world, leader, Get("x", Freshness.LINEARIZABLE)).value == "1"
+    assert call(world, leader, Get("x", Freshness.LINEARIZABLE)).value == "1"

@@ -1,4 +1,4 @@
-"""The trace of a simulated node: the records that a real one writes, line by line."""
+"""The format of simulated traces."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ def kinds(of: type[Transition] = Transition) -> list[type[Transition]]:
     return [kind for child in of.__subclasses__() for kind in (child, *kinds(child))]
 
 
-def test_both_worlds_yield_the_same_records(tmp_path: Path) -> None:
-    """Each line of a simulated trace, made the record it says it is and written by the real trace, is that line."""
+def test_simulated_and_live_records_match(tmp_path: Path) -> None:
+    """Each simulated record survives a round trip through the real trace writer."""
     with SimulatedCluster(plan(3, seed=1)) as cluster:
         old = cluster.wait_for_leader()
         cluster.client(old).put("k", "v")

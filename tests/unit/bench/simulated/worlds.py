@@ -1,4 +1,4 @@
-"""Worlds to test in: a cluster of its own, founded and led."""
+"""Helpers for tests with a simulated cluster."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from bench.simulated.world import VirtualWorld
 from node.raft import Role
 
 LEADER_S = 3.0
-"""By then a leader has been elected."""
+"""Enough time to elect a leader."""
 
 
-def founded(
+def start_cluster(
     nodes: int = 3, *, seed: int = 1, settings: WorldSettings | None = None, observer: Observer | None = None
 ) -> VirtualWorld:
     world = VirtualWorld(seed, [f"n{number}" for number in range(1, nodes + 1)], settings=settings, observer=observer)
@@ -37,13 +37,13 @@ def followers_of(world: VirtualWorld) -> list[str]:
     return [name for name in world.nodes if name != leader_of(world)]
 
 
-def asked(world: VirtualWorld, node: str, question: Request, seconds: float = 10.0) -> Operation:
-    """What came of it."""
-    came: list[Operation] = []
-    world.call(0, node, question, came.append)
+def call(world: VirtualWorld, node: str, request: Request, seconds: float = 10.0) -> Operation:
+    """Send a request, run for `seconds`, and return the completed operation."""
+    completed: list[Operation] = []
+    world.call(0, node, request, completed.append)
     pass_time(world, seconds)
-    return came[0]
+    return completed[0]
 
 
 def put(world: VirtualWorld, node: str, key: str = "x", value: str = "1", *, seconds: float = 10.0) -> Operation:
-    return asked(world, node, Put(key, value), seconds)
+    return call(world, node, Put(key, value), seconds)

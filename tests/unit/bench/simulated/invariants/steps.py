@@ -1,4 +1,4 @@
-"""Rounds of servers, made by hand, to be judged."""
+"""Builders of steps and ledger state for invariant tests."""
 
 from __future__ import annotations
 
@@ -37,8 +37,7 @@ def raft(name: str, log: Log | None = None, hard_state: HardState | None = None)
     )
 
 
-SAID = node.Server(raft("a"), StateMachine(), policy=node.SnapshotPolicy(), process=1, now=0.0).status
-"""What a server says of itself that has done nothing yet."""
+INITIAL_STATUS = node.Server(raft("a"), StateMachine(), policy=node.SnapshotPolicy(), process=1, now=0.0).status
 
 
 def entry(index: int, term: int, data: bytes = b"", kind: EntryKind = EntryKind.COMMAND) -> Entry:
@@ -50,7 +49,7 @@ def entries(*terms: int) -> tuple[Entry, ...]:
 
 
 def step(name: str = "a", *, before: ServerState | None = None, log: Sequence[Entry] = (), **changed: Any) -> Step:
-    """A round that changed nothing but what is given; `stored`, `messages` and `transitions` are its effects."""
+    """Build a step with the given fields. `stored`, `messages` and `transitions` become its effects."""
     before = before or server(name)
     effects = msgspec.structs.replace(
         NOTHING,
@@ -80,11 +79,11 @@ def server(name: str = "a", **known: Any) -> ServerState:
 
 
 def disks(**terms: Sequence[int]) -> dict[str, Disk]:
-    found = {}
-    for name, of in terms.items():
-        found[name] = Disk()
-        found[name].save(None, entries(*of), None)
-    return found
+    by_name = {}
+    for name, log_terms in terms.items():
+        by_name[name] = Disk()
+        by_name[name].save(None, entries(*log_terms), None)
+    return by_name
 
 
 def elected(term: int) -> Transition:
@@ -99,10 +98,10 @@ def members(index: int, voters: Collection[str]) -> Transition:
     return MembershipChanged(at_s=1.0, term=1, index=index, voters=tuple(voters), others=())
 
 
-def goes_by(invariant: Callable[..., None], note: Callable[..., None], ledger: Ledger, *happened: Any) -> None:
-    """It breaks nothing, and is noted."""
-    invariant(ledger, *happened)
-    note(ledger, *happened)
+def check_and_record(invariant: Callable[..., None], note: Callable[..., None], ledger: Ledger, *event: Any) -> None:
+    """Check an event that must pass, and record it in the ledger."""
+    invariant(ledger, *event)
+    note(ledger, *event)
 
 
 def assert_violated(invariant: Callable[..., None], *arguments: Any, match: str) -> None:

@@ -1,4 +1,4 @@
-"""State machines that part, writes that take effect twice, and answers that are not true."""
+"""Invariants of state machines, sessions and responses."""
 
 from __future__ import annotations
 
@@ -16,24 +16,24 @@ from node.server import ClientResponse
 from tests.unit.bench.simulated.invariants.steps import assert_violated, entry, server
 
 
-class Performing:
-    """A store that is told to perform commands, by one server and then by another; `store` may be made to err."""
+class CheckedStore:
+    """A store that reports its commands to the invariants. Tests tamper with `store` to cause violations."""
 
     def __init__(self) -> None:
         self.watcher = Invariants()
         self.store = KeyValueStore()
 
     def perform(self, index: int, command: Command, *, name: str = "a", result: Result | None = None) -> None:
-        came = self.store.apply(index, command)
-        self.watcher.performed(name, entry(index, 1, command.encode()), result or came, self.store, 1.0)
+        actual = self.store.apply(index, command)
+        self.watcher.performed(name, entry(index, 1, command.encode()), result or actual, self.store, 1.0)
 
 
 def write(sequence: int, operation: SetKey | DeleteKey | None = None) -> Command:
     return Command(operation or SetKey("k", "v"), "me", sequence)
 
 
-def test_a_write_that_takes_effect_again_is_seen() -> None:
-    servers = Performing()
+def test_detects_write_applied_twice() -> None:
+    servers = CheckedStore()
     servers.perform(1, write(1))
     servers.perform(2, write(1))
     servers.perform(3, Command(SetKey("k", "w")))
@@ -42,16 +42,16 @@ def test_a_write_that_takes_effect_again_is_seen() -> None:
         servers.perform(4, write(1))
 
 
-def test_a_write_that_takes_effect_again_and_does_not_say_so_is_seen() -> None:
-    servers = Performing()
+def test_detects_write_silently_applied_twice() -> None:
+    servers = CheckedStore()
     servers.perform(1, write(1))
     servers.store.apply(2, Command(SetKey("k", "v")))
     with pytest.raises(ViolationError, match="a applied write 1 of me again at 2"):
         servers.perform(2, write(1))
 
 
-def test_a_delete_that_takes_effect_again_and_does_not_say_so_is_seen() -> None:
-    servers = Performing()
+def test_detects_delete_silently_applied_twice() -> None:
+    servers = CheckedStore()
     servers.perform(1, Command(SetKey("k", "v")))
     servers.perform(2, write(1, DeleteKey("k")))
     servers.perform(3, Command(SetKey("k", "v")))
@@ -61,8 +61,8 @@ def test_a_delete_that_takes_effect_again_and_does_not_say_so_is_seen() -> None:
         servers.perform(5, write(1, DeleteKey("k")))
 
 
-def test_a_retry_that_comes_after_the_clients_next_write_must_be_told_that_nobody_knows() -> None:
-    servers = Performing()
+def test_retry_after_a_later_write_must_be_superseded() -> None:
+    servers = CheckedStore()
     servers.perform(1, write(1))
     servers.perform(2, write(2))
     servers.perform(3, write(1))
@@ -70,14 +70,14 @@ def test_a_retry_that_comes_after_the_clients_next_write_must_be_told_that_nobod
         servers.perform(4, write(1), result=Result(Decision.DONE, 1))
 
 
-def test_a_new_write_that_is_taken_for_an_old_one_is_seen() -> None:
-    servers = Performing()
+def test_detects_new_write_rejected_as_superseded() -> None:
+    servers = CheckedStore()
     with pytest.raises(ViolationError, match="a rejected write 1 of me as superseded"):
         servers.perform(1, write(1), result=Result(Decision.SUPERSEDED, 0))
 
 
-def test_a_server_that_makes_something_else_of_a_command_than_others_did_is_seen() -> None:
-    servers = Performing()
+def test_detects_different_results_for_one_command() -> None:
+    servers = CheckedStore()
     servers.perform(1, write(1))
     servers.perform(2, write(1))
     servers.store = KeyValueStore()
@@ -88,14 +88,14 @@ def test_a_server_that_makes_something_else_of_a_command_than_others_did_is_seen
         servers.perform(2, write(1), name="b")
 
 
-def test_an_acknowledged_write_that_is_not_committed_is_seen() -> None:
+def test_detects_acknowledged_uncommitted_write() -> None:
     ledger = Ledger(committed=[0, 1, 2])
     clients.acknowledged_is_committed(ledger, "a", 2, 2, 1)
     assert_violated(clients.acknowledged_is_committed, ledger, "a", 3, 2, 1, match="entry 3 of term 2, not committed")
     assert_violated(clients.acknowledged_is_committed, ledger, "a", 2, 1, 1, match="entry 2 of term 1, not committed")
 
 
-def test_a_write_put_before_what_was_known_when_it_was_asked_for_is_seen() -> None:
+def test_detects_write_ordered_before_an_earlier_response() -> None:
     ledger = Ledger(committed=[0, 1, 2])
     assert_violated(
         clients.acknowledged_is_committed, ledger, "a", 2, 2, 2, match="at 2, but clients had already seen index 2"
@@ -103,7 +103,7 @@ def test_a_write_put_before_what_was_known_when_it_was_asked_for_is_seen() -> No
 
 
 @pytest.mark.parametrize("freshness", [Freshness.LEASE, Freshness.LINEARIZABLE])
-def test_a_read_that_misses_what_was_known_before_it_is_seen(freshness: Freshness) -> None:
+def test_detects_stale_read(freshness: Freshness) -> None:
     clients.reads_are_not_stale(Ledger(), "a", freshness, 3, 3)
     clients.reads_are_not_stale(Ledger(), "a", Freshness.STALE, 2, 3)
     assert_violated(
@@ -112,18 +112,18 @@ def test_a_read_that_misses_what_was_known_before_it_is_seen(freshness: Freshnes
 
 
 @pytest.mark.parametrize(("until_s", "at_s"), [(math.inf, 1.0), (5.1, 1.0), (5.0, 5.0)])
-def test_a_read_by_a_lease_that_outlives_it_is_seen(until_s: float, at_s: float) -> None:
+def test_detects_read_that_outlives_its_lease(until_s: float, at_s: float) -> None:
     ledger = Ledger(servers={"a": server(lease_until_s=5.0)})
     clients.lease_reads_end_with_the_lease(ledger, "a", ClientResponse("me", until_s=5.0), 4.9)
     answer = ClientResponse("me", until_s=until_s)
     assert_violated(clients.lease_reads_end_with_the_lease, ledger, "a", answer, at_s, match="its lease ends at 5.0")
 
 
-def test_a_linearizable_read_by_a_lease_is_seen() -> None:
-    judge = clients.linearizable_reads_use_no_lease
-    judge(Ledger(), "a", ClientResponse("me"))
+def test_detects_linearizable_read_served_from_a_lease() -> None:
+    invariant = clients.linearizable_reads_use_no_lease
+    invariant(Ledger(), "a", ClientResponse("me"))
     assert_violated(
-        judge,
+        invariant,
         Ledger(),
         "a",
         ClientResponse("me", until_s=5.0),
@@ -131,7 +131,7 @@ def test_a_linearizable_read_by_a_lease_is_seen() -> None:
     )
 
 
-def test_state_machines_with_different_content_at_one_index_are_detected() -> None:
+def test_detects_different_content_at_one_index() -> None:
     ledger = Ledger(contents={3: b"x"})
     clients.state_machines_agree(ledger, "b", 3, b"x")
     clients.state_machines_agree(ledger, "b", 4, b"y")

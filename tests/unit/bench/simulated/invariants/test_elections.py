@@ -1,5 +1,4 @@
-"""Two leaders, two votes, candidates that nobody asked: each invariant is fed a history that breaks it, and the nearest
-one that does not."""
+"""Election invariants, each tested with a violating history and a similar valid one."""
 
 from __future__ import annotations
 
@@ -48,73 +47,73 @@ ACCEPTED = AppendEntriesResponse(
     conflict_index=0,
     sent_at_s=0.0,
 )
-"""What a says to `heard("b", 1)`."""
+"""The response to `append_entries("b", 1)`."""
 
 
-def test_a_vote_against_a_leader_that_was_just_heard_is_seen() -> None:
+def test_detects_vote_soon_after_leader_contact() -> None:
     ledger, voter = Ledger(), server("a")
-    note_contact(ledger, step(before=voter, now_s=5.0, inbox=[heard("b", 1)], messages=[ACCEPTED]))
-    patient = server("a", contact_s=5.0)
-    elections.leader_stickiness(ledger, step(before=patient, now_s=6.0, messages=[granted("c", 2)]))
-    hasty = step(before=voter, now_s=5.9, messages=[granted("c", 2)])
+    note_contact(ledger, step(before=voter, now_s=5.0, inbox=[append_entries("b", 1)], messages=[ACCEPTED]))
+    in_time = server("a", contact_s=5.0)
+    elections.leader_stickiness(ledger, step(before=in_time, now_s=6.0, messages=[granted("c", 2)]))
+    too_early = step(before=voter, now_s=5.9, messages=[granted("c", 2)])
     match = r"a voted for c 0\.900 s after its last leader contact or vote"
-    assert_violated(elections.leader_stickiness, ledger, hasty, match=match)
-    at_once = step(before=server("a"), term=2, inbox=[heard("b", 1)], messages=[ACCEPTED, granted("c", 2)])
+    assert_violated(elections.leader_stickiness, ledger, too_early, match=match)
+    at_once = step(before=server("a"), term=2, inbox=[append_entries("b", 1)], messages=[ACCEPTED, granted("c", 2)])
     match = r"a voted for c 0\.000 s after its last leader contact or vote"
     assert_violated(elections.leader_stickiness, ledger, at_once, match=match)
 
 
-def test_what_was_on_its_way_when_the_connection_was_lost_keeps_nobody_from_voting_for_another() -> None:
+def test_message_just_after_a_lost_connection_is_not_contact() -> None:
     ledger, voter = Ledger(), server("a")
-    inbox = [heard("b", 1), Lost("b"), heard("b", 1)]
+    inbox = [append_entries("b", 1), Lost("b"), append_entries("b", 1)]
     note_contact(ledger, step(before=voter, now_s=5.0, inbox=inbox, messages=[ACCEPTED]))
     elections.leader_stickiness(ledger, step(before=voter, now_s=5.02, messages=[granted("c", 2)]))
-    note_contact(ledger, step(before=voter, now_s=5.6, inbox=[heard("b", 1)], messages=[ACCEPTED]))
-    hasty = step(before=voter, now_s=5.62, messages=[granted("c", 2)])
+    note_contact(ledger, step(before=voter, now_s=5.6, inbox=[append_entries("b", 1)], messages=[ACCEPTED]))
+    too_early = step(before=voter, now_s=5.62, messages=[granted("c", 2)])
     match = r"a voted for c 0\.020 s after its last leader contact or vote"
-    assert_violated(elections.leader_stickiness, ledger, hasty, match=match)
+    assert_violated(elections.leader_stickiness, ledger, too_early, match=match)
 
 
-def test_who_lost_a_leader_of_which_it_had_heard_heartbeats_alone_may_vote_for_another() -> None:
-    """Found by exploring, at seed 62,765: the voter was held to the leader before, whose entries it had heard."""
+def test_vote_is_allowed_after_losing_a_leader_known_from_heartbeats() -> None:
+    """Seed 62765: the invariant still tracked the previous leader, which had sent entries."""
     ledger, voter = Ledger(), server("a")
-    note_contact(ledger, step(before=voter, now_s=5.0, inbox=[heard("b", 1)], messages=[ACCEPTED]))
+    note_contact(ledger, step(before=voter, now_s=5.0, inbox=[append_entries("b", 1)], messages=[ACCEPTED]))
     note_leader_signal(voter, Heartbeat(sender="c", recipient="a", term=2, lease_s=0.5, sent_at_s=0.0), 5.7)
     note_leader_signal(voter, Lost("c"), 5.8)
     elections.leader_stickiness(ledger, step(before=voter, now_s=5.8, messages=[granted("b", 3)]))
 
 
-def test_a_leader_that_was_heard_counts_though_its_term_was_over_later_in_the_round() -> None:
+def test_contact_counts_even_if_the_term_ends_in_the_same_step() -> None:
     ledger, voter = Ledger(), server("a")
-    note_contact(ledger, step(before=voter, term=2, now_s=5.0, inbox=[heard("b", 1)], messages=[ACCEPTED]))
-    hasty = step(before=voter, now_s=5.1, messages=[granted("c", 2)])
+    note_contact(ledger, step(before=voter, term=2, now_s=5.0, inbox=[append_entries("b", 1)], messages=[ACCEPTED]))
+    too_early = step(before=voter, now_s=5.1, messages=[granted("c", 2)])
     match = r"a voted for c 0\.100 s after its last leader contact or vote"
-    assert_violated(elections.leader_stickiness, ledger, hasty, match=match)
+    assert_violated(elections.leader_stickiness, ledger, too_early, match=match)
 
 
-def test_a_vote_that_follows_what_a_leader_said_in_one_round_is_the_last_contact() -> None:
-    """Found by exploring: a voter whose candidate then died was taken to wait for the leader before."""
+def test_vote_after_contact_in_one_step_is_the_last_contact() -> None:
+    """Regression: after the candidate crashed, the invariant still tracked the previous leader."""
     ledger, voter = Ledger(), server("a")
-    both = step(before=voter, term=2, now_s=5.0, inbox=[heard("b", 1)], messages=[ACCEPTED, granted("c", 2)])
+    both = step(before=voter, term=2, now_s=5.0, inbox=[append_entries("b", 1)], messages=[ACCEPTED, granted("c", 2)])
     note_votes(ledger, both)
     note_contact(ledger, both)
     assert (voter.contact, voter.contact_s) == ("c", 5.0)
 
 
-def test_a_vote_given_in_the_instant_in_which_the_timeout_is_over_is_in_time() -> None:
-    """Found by exploring, at seed 20,832: by the rounding of its clock it was too early."""
-    patient = step(before=server("a", contact_s=255.9353), now_s=256.9353 - 1e-9, messages=[granted("c", 2)])
-    elections.leader_stickiness(Ledger(), patient)
+def test_vote_exactly_at_the_timeout_is_allowed() -> None:
+    """Seed 20832: clock rounding made the vote look early."""
+    in_time = step(before=server("a", contact_s=255.9353), now_s=256.9353 - 1e-9, messages=[granted("c", 2)])
+    elections.leader_stickiness(Ledger(), in_time)
 
 
-def test_who_repeats_an_answer_has_heard_from_nobody() -> None:
-    """Found by exploring, when it was told of broken connections: then a follower says again what it last answered."""
+def test_resent_response_is_not_contact() -> None:
+    """A follower resends its last response when a connection closes."""
     ledger, voter = Ledger(), server("a")
     note_contact(ledger, step(before=voter, now_s=5.0, messages=[ACCEPTED]))
     elections.leader_stickiness(ledger, step(before=voter, now_s=5.1, messages=[granted("c", 2)]))
 
 
-def test_a_vote_for_whom_a_leader_told_to_stand_need_not_wait() -> None:
+def test_vote_for_a_transfer_target_need_not_wait() -> None:
     ledger = Ledger()
     note_votes(ledger, step("b", messages=[TimeoutNow(sender="b", recipient="c", term=1)]))
     at_once = step(before=server("a", contact_s=5.0), now_s=5.1, messages=[granted("c", 2)])
@@ -124,7 +123,7 @@ def test_a_vote_for_whom_a_leader_told_to_stand_need_not_wait() -> None:
     assert_violated(elections.leader_stickiness, ledger, later, match=match)
 
 
-def heard(leader: str, term: int, *, prev_log_index: int = 0) -> AppendEntries:
+def append_entries(leader: str, term: int, *, prev_log_index: int = 0) -> AppendEntries:
     return AppendEntries(
         sender=leader,
         recipient="a",
@@ -138,7 +137,7 @@ def heard(leader: str, term: int, *, prev_log_index: int = 0) -> AppendEntries:
     )
 
 
-def stands(candidate: str, term: int, *, leadership_transfer: bool = False) -> RequestVote:
+def request_vote(candidate: str, term: int, *, leadership_transfer: bool = False) -> RequestVote:
     return RequestVote(
         sender=candidate,
         recipient="a",
@@ -155,43 +154,43 @@ def in_term(term: int) -> Transition:
     return TermChanged(at_s=1.0, term=term)
 
 
-def test_a_leader_that_was_heard_counts_though_what_it_said_was_refused() -> None:
+def test_rejected_entries_count_as_contact() -> None:
     ledger, voter = Ledger(), server("a")
-    refused = step(before=voter, now_s=5.0, inbox=[heard("b", 1, prev_log_index=9)])
+    refused = step(before=voter, now_s=5.0, inbox=[append_entries("b", 1, prev_log_index=9)])
     note_contact(ledger, refused)
-    hasty = step(before=voter, now_s=5.9, messages=[granted("c", 2)])
-    assert_violated(elections.leader_stickiness, ledger, hasty, match="a voted for c 0.900 s after")
+    too_early = step(before=voter, now_s=5.9, messages=[granted("c", 2)])
+    assert_violated(elections.leader_stickiness, ledger, too_early, match="a voted for c 0.900 s after")
 
 
-def test_a_server_that_lived_before_counts_its_start() -> None:
-    watcher, core = Invariants(), raft("a", hard_state=HardState(1, "b"))
-    watcher.ledger.disks["a"] = Disk(term=1, voted_for="b")
-    watcher.started("a", core, CLOCK, 5.0)
+def test_repeated_vote_after_a_restart_counts_as_contact() -> None:
+    observer, core = Invariants(), raft("a", hard_state=HardState(1, "b"))
+    observer.ledger.disks["a"] = Disk(term=1, voted_for="b")
+    observer.started("a", core, CLOCK, 5.0)
     again = msgspec.structs.replace(NOTHING, messages=(granted("b", 1),))
-    watcher.stepped("a", core, again, 5.1)
-    hasty = msgspec.structs.replace(NOTHING, messages=(granted("c", 2),))
+    observer.stepped("a", core, again, 5.1)
+    too_early = msgspec.structs.replace(NOTHING, messages=(granted("c", 2),))
     with pytest.raises(ViolationError, match="leader_stickiness"):
-        watcher.stepped("a", core, hasty, 5.9)
+        observer.stepped("a", core, too_early, 5.9)
 
 
-def test_a_round_in_which_a_leader_was_heard_is_remembered() -> None:
-    watcher, core = Invariants(), raft("a")
-    watcher.started("a", core, CLOCK, 0.0)
+def test_observer_records_leader_contact() -> None:
+    observer, core = Invariants(), raft("a")
+    observer.started("a", core, CLOCK, 0.0)
     accepted = msgspec.structs.replace(ACCEPTED, term=0)
     hears = msgspec.structs.replace(NOTHING, messages=(accepted,))
-    watcher.stepped("a", core, hears, 5.0, [heard("b", 0)])
+    observer.stepped("a", core, hears, 5.0, [append_entries("b", 0)])
     votes = msgspec.structs.replace(NOTHING, messages=(granted("c", 1),))
     with pytest.raises(ViolationError, match="leader_stickiness"):
-        watcher.stepped("a", core, votes, 5.9)
+        observer.stepped("a", core, votes, 5.9)
 
 
-def test_a_leader_of_the_past_that_was_heard_does_not_count() -> None:
+def test_stale_leader_is_not_contact() -> None:
     ledger, voter = Ledger(), server("a", term=2)
-    note_contact(ledger, step(before=voter, term=2, now_s=5.0, inbox=[heard("b", 1)]))
+    note_contact(ledger, step(before=voter, term=2, now_s=5.0, inbox=[append_entries("b", 1)]))
     elections.leader_stickiness(ledger, step(before=voter, now_s=5.9, messages=[granted("c", 3)]))
 
 
-def would_vote(candidate: str, next_term: int) -> PreVoteResponse:
+def pre_vote_granted(candidate: str, next_term: int) -> PreVoteResponse:
     return PreVoteResponse(sender="b", recipient=candidate, term=next_term - 1, next_term=next_term, granted=True)
 
 
@@ -199,68 +198,68 @@ def candidate(term: int) -> Transition:
     return RoleChanged(at_s=1.0, term=term, role=Role.CANDIDATE)
 
 
-def test_a_candidate_whom_no_majority_wanted_is_seen() -> None:
+def test_detects_candidate_without_a_pre_vote_majority() -> None:
     ledger = Ledger()
-    hasty = step("c", messages=[stands("c", 3)], transitions=[candidate(3)])
-    note_votes(ledger, step("b", messages=[would_vote("c", 2)]))
+    too_early = step("c", messages=[request_vote("c", 3)], transitions=[candidate(3)])
+    note_votes(ledger, step("b", messages=[pre_vote_granted("c", 2)]))
     match = "c campaigns in term 3 with pre-votes from only c of a, b, c"
-    assert_violated(elections.pre_vote_precedes_election, ledger, hasty, match=match)
-    note_votes(ledger, step("b", messages=[would_vote("c", 3)]))
-    elections.pre_vote_precedes_election(ledger, hasty)
+    assert_violated(elections.pre_vote_precedes_election, ledger, too_early, match=match)
+    note_votes(ledger, step("b", messages=[pre_vote_granted("c", 3)]))
+    elections.pre_vote_precedes_election(ledger, too_early)
 
 
-def test_a_candidate_whom_a_leader_told_to_stand_need_not_have_asked() -> None:
-    told = step("c", messages=[stands("c", 3, leadership_transfer=True)], transitions=[candidate(3)])
-    elections.pre_vote_precedes_election(Ledger(transfer_targets={("c", 3)}), told)
+def test_transfer_target_needs_no_pre_vote() -> None:
+    transfer = step("c", messages=[request_vote("c", 3, leadership_transfer=True)], transitions=[candidate(3)])
+    elections.pre_vote_precedes_election(Ledger(transfer_targets={("c", 3)}), transfer)
 
 
-def test_a_server_that_gives_a_candidate_its_term_after_it_heard_from_a_leader_is_seen() -> None:
-    heeding: dict[str, Any] = {"term": 2, "transitions": [in_term(2)], "inbox": [stands("c", 2)]}
-    patient = step(before=server("a", term=1, contact_s=5.0), now_s=6.0, **heeding)
-    elections.no_disruptive_candidates(Ledger(), patient)
-    hasty = step(before=server("a", term=1, contact_s=5.0), now_s=5.9, **heeding)
+def test_detects_candidate_term_adopted_soon_after_leader_contact() -> None:
+    adopts_term: dict[str, Any] = {"term": 2, "transitions": [in_term(2)], "inbox": [request_vote("c", 2)]}
+    in_time = step(before=server("a", term=1, contact_s=5.0), now_s=6.0, **adopts_term)
+    elections.no_disruptive_candidates(Ledger(), in_time)
+    too_early = step(before=server("a", term=1, contact_s=5.0), now_s=5.9, **adopts_term)
     match = r"a adopted term 2 from c 0\.900 s after its last leader contact or vote"
-    assert_violated(elections.no_disruptive_candidates, Ledger(), hasty, match=match)
+    assert_violated(elections.no_disruptive_candidates, Ledger(), too_early, match=match)
 
 
-def test_a_leader_deposed_by_a_candidate_while_its_lease_held_is_seen() -> None:
-    heeding: dict[str, Any] = {"term": 2, "transitions": [in_term(2)], "inbox": [stands("c", 2)]}
+def test_detects_leader_deposed_by_a_candidate_during_its_lease() -> None:
+    adopts_term: dict[str, Any] = {"term": 2, "transitions": [in_term(2)], "inbox": [request_vote("c", 2)]}
     over = server("a", term=1, role=Role.LEADER, lease_until_s=5.0)
-    elections.no_disruptive_candidates(Ledger(), step(before=over, now_s=5.0, **heeding))
+    elections.no_disruptive_candidates(Ledger(), step(before=over, now_s=5.0, **adopts_term))
     leading = server("a", term=1, role=Role.LEADER, lease_until_s=5.25)
     assert_violated(
         elections.no_disruptive_candidates,
         Ledger(),
-        step(before=leading, now_s=5.0, **heeding),
+        step(before=leading, now_s=5.0, **adopts_term),
         match=r"a adopted term 2 from c with 0\.250 s of its lease left",
     )
 
 
 @pytest.mark.parametrize(
-    "told",
+    "inbox",
     [
-        pytest.param([stands("c", 2), heard("d", 2)], id="its leader"),
+        pytest.param([request_vote("c", 2), append_entries("d", 2)], id="its leader"),
         pytest.param([PreVoteResponse(sender="d", recipient="a", term=2, next_term=2, granted=False)], id="an answer"),
         pytest.param([], id="nobody"),
     ],
 )
-def test_a_term_that_came_by_another_way_is_no_candidates_doing(told: list[Message]) -> None:
+def test_term_from_another_source_is_not_disruption(inbox: list[Message]) -> None:
     voter = server("a", term=1, contact_s=5.0)
     elections.no_disruptive_candidates(
-        Ledger(), step(before=voter, term=2, now_s=5.1, transitions=[in_term(2)], inbox=[*told, stands("d", 3)])
+        Ledger(), step(before=voter, term=2, now_s=5.1, transitions=[in_term(2)], inbox=[*inbox, request_vote("d", 3)])
     )
 
 
-def test_a_term_that_a_server_stood_in_itself_is_its_own() -> None:
+def test_own_candidacy_is_not_disruption() -> None:
     voter = server("a", term=1, contact_s=5.0)
     itself = [in_term(2), Voted(at_s=1.0, term=2, candidate="a")]
     elections.no_disruptive_candidates(
-        Ledger(), step(before=voter, term=2, now_s=5.1, transitions=itself, inbox=[stands("c", 2)])
+        Ledger(), step(before=voter, term=2, now_s=5.1, transitions=itself, inbox=[request_vote("c", 2)])
     )
 
 
-def test_the_term_of_whom_a_leader_told_to_stand_may_be_taken_at_once() -> None:
+def test_term_of_a_transfer_target_may_be_adopted_immediately() -> None:
     ledger = Ledger(transfer_targets={("c", 2)})
     voter = server("a", term=1, contact_s=5.0)
-    at_once = step(before=voter, term=2, now_s=5.1, transitions=[in_term(2)], inbox=[stands("c", 2)])
+    at_once = step(before=voter, term=2, now_s=5.1, transitions=[in_term(2)], inbox=[request_vote("c", 2)])
     elections.no_disruptive_candidates(ledger, at_once)

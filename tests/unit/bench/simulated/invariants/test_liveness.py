@@ -22,56 +22,56 @@ from tests.unit.bench.simulated.invariants.steps import (
 )
 
 
-def talks(rounds: int, *, each_s: float, stored: Sequence[Entry] = ()) -> None:
-    """A server takes so many rounds. It may write something in each tenth of them."""
+def run_steps(steps: int, *, each_s: float, stored: Sequence[Entry] = ()) -> None:
+    """Run steps that each send a message. Every tenth also writes `stored`."""
     ledger = Ledger(servers={"a": server("a")})
-    said = TimeoutNow(sender="a", recipient="b", term=1)
-    effects = msgspec.structs.replace(NOTHING, messages=(said,))
+    sent = TimeoutNow(sender="a", recipient="b", term=1)
+    effects = msgspec.structs.replace(NOTHING, messages=(sent,))
     writes = msgspec.structs.replace(effects, entries=stored)
-    for number in range(rounds):
+    for number in range(steps):
         note_send(ledger, "a", effects if number % 10 else writes, number * each_s)
         liveness.no_message_storms(ledger, "a")
 
 
-def test_a_server_that_talks_for_nothing_is_seen_and_one_that_writes_or_rests_is_not() -> None:
-    talks(30_000, each_s=0.0002, stored=entries(1))
-    talks(30_000, each_s=0.001)
+def test_detects_message_storm_unless_the_server_writes_or_is_slow() -> None:
+    run_steps(30_000, each_s=0.0002, stored=entries(1))
+    run_steps(30_000, each_s=0.001)
     with pytest.raises(ViolationError, match="a has sent messages 20001 times since"):
-        talks(30_000, each_s=0.0002)
+        run_steps(30_000, each_s=0.0002)
 
 
-def test_a_server_that_is_asked_again_and_again_does_not_talk_for_nothing() -> None:
-    watcher = Invariants()
-    ledger = watcher.ledger = Ledger(servers={"a": server("a")})
-    said = msgspec.structs.replace(NOTHING, messages=(TimeoutNow(sender="a", recipient="b", term=1),))
+def test_serving_requests_is_not_a_message_storm() -> None:
+    observer = Invariants()
+    ledger = observer.ledger = Ledger(servers={"a": server("a")})
+    sent = msgspec.structs.replace(NOTHING, messages=(TimeoutNow(sender="a", recipient="b", term=1),))
     for number in range(30_000):
         if number % 1000 == 0:
-            watcher.request("a", ClientCall(1, "a", Get("k"), 0, lambda *_: None), 1.0)
-        note_send(ledger, "a", said, number * 0.0001)
+            observer.request("a", ClientCall(1, "a", Get("k"), 0, lambda *_: None), 1.0)
+        note_send(ledger, "a", sent, number * 0.0001)
         liveness.no_message_storms(ledger, "a")
 
 
-WRITE, OLD, FRESH = Write(b""), Read(("k",)), Read(("k",), Consistency.CONSISTENT)
+WRITE, STALE, FRESH = Write(b""), Read(("k",)), Read(("k",), Consistency.CONSISTENT)
 
 
 @pytest.mark.parametrize(
-    ("role", "question"),
+    ("role", "client_request"),
     [
         (Role.FOLLOWER, WRITE),
         (Role.FOLLOWER, FRESH),
         (Role.FOLLOWER, AddServer("d", "d:1")),
-        (Role.LEADER, OLD),
+        (Role.LEADER, STALE),
         (Role.LEADER, MakeSnapshot()),
     ],
 )
-def test_whoever_waits_for_what_cannot_come_is_seen(role: Role, question: ClientRequest) -> None:
+def test_detects_needless_timeout(role: Role, client_request: ClientRequest) -> None:
     ledger = Ledger(servers={"a": server(role=role)})
-    liveness.no_needless_timeouts(ledger, "a", question, True)
-    assert_violated(liveness.no_needless_timeouts, ledger, "a", question, False, match="a, .* has never answered")
+    liveness.no_needless_timeouts(ledger, "a", client_request, True)
+    assert_violated(liveness.no_needless_timeouts, ledger, "a", client_request, False, match="a, .* has never answered")
 
 
 @pytest.mark.parametrize(
-    ("role", "question"), [(Role.LEADER, WRITE), (Role.LEADER, FRESH), (Role.FOLLOWER, TransferLeadership("b"))]
+    ("role", "client_request"), [(Role.LEADER, WRITE), (Role.LEADER, FRESH), (Role.FOLLOWER, TransferLeadership("b"))]
 )
-def test_whoever_waits_for_others_may_have_to(role: Role, question: ClientRequest) -> None:
-    liveness.no_needless_timeouts(Ledger(servers={"a": server(role=role)}), "a", question, False)
+def test_timeout_while_waiting_for_peers_is_allowed(role: Role, client_request: ClientRequest) -> None:
+    liveness.no_needless_timeouts(Ledger(servers={"a": server(role=role)}), "a", client_request, False)

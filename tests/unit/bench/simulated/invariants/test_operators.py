@@ -1,4 +1,4 @@
-"""Changes, hand-overs and snapshots that are told as done and are not."""
+"""Invariants of joins, leaves, leadership transfers and snapshots."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from tests.unit.bench.simulated.invariants.steps import ABC, assert_violated, di
 FIRST = Configuration.first([("a", "a:1"), ("b", "b:1"), ("c", "c:1")])
 
 
-def asked(question: Request, *, required_index: int = 0) -> ClientCall:
-    return ClientCall(1, "a", question, required_index, lambda request, told: None)
+def client_call(request: Request, *, required_index: int = 0) -> ClientCall:
+    return ClientCall(1, "a", request, required_index, lambda request, response: None)
 
 
 def committed(*configurations: Configuration) -> Ledger:
-    """One after the other, from entry 1 on."""
+    """Return a ledger with these configurations committed from index 1 on."""
     entries = [entry(index, 1, each.encode(), EntryKind.CONFIGURATION) for index, each in enumerate(configurations, 1)]
     return Ledger(
         committed=[0, *(1 for _ in entries)],
@@ -30,42 +30,44 @@ def committed(*configurations: Configuration) -> Ledger:
     )
 
 
-def tells(recipient: str, **changed: Any) -> Step:
+def transfer_to(recipient: str, **changed: Any) -> Step:
     return step("a", messages=[TimeoutNow(sender="a", recipient=recipient, term=1)], **changed)
 
 
-def test_a_hand_over_to_who_lacks_entries_is_seen() -> None:
+def test_detects_transfer_to_a_lagging_server() -> None:
     ledger, log = Ledger(disks=disks(b=(1, 1), c=(1,))), entries(1, 1)
-    operators.transfer_target_is_up_to_date(ledger, tells("b", log=log))
-    operators.transfer_target_is_up_to_date(ledger, tells("c", log=log, voters=("b", "c")))
+    operators.transfer_target_is_up_to_date(ledger, transfer_to("b", log=log))
+    operators.transfer_target_is_up_to_date(ledger, transfer_to("c", log=log, voters=("b", "c")))
     match = "a sends TimeoutNow to c, whose log ends at 1; its own ends at 2"
-    assert_violated(operators.transfer_target_is_up_to_date, ledger, tells("c", log=log), match=match)
+    assert_violated(operators.transfer_target_is_up_to_date, ledger, transfer_to("c", log=log), match=match)
     ledger.wiped.add("c")
-    operators.transfer_target_is_up_to_date(ledger, tells("c", log=log))
+    operators.transfer_target_is_up_to_date(ledger, transfer_to("c", log=log))
 
 
 @pytest.mark.parametrize(("server", "address"), [("d", "d:1"), ("c", "c:2")])
-def test_a_join_that_was_never_committed_is_seen(server: str, address: str) -> None:
+def test_detects_uncommitted_join(server: str, address: str) -> None:
     ledger = committed(FIRST)
-    operators.join_is_committed(ledger, "a", asked(Join("c", "c:1")), None)
-    assert_violated(operators.join_is_committed, ledger, "a", asked(Join(server, address)), None, match="never commit")
+    operators.join_is_committed(ledger, "a", client_call(Join("c", "c:1")), None)
+    assert_violated(
+        operators.join_is_committed, ledger, "a", client_call(Join(server, address)), None, match="never commit"
+    )
 
 
-def test_a_leave_that_was_never_committed_is_seen() -> None:
-    left = asked(Leave("c"), required_index=1)
+def test_detects_uncommitted_leave() -> None:
+    left = client_call(Leave("c"), required_index=1)
     operators.leave_is_committed(committed(FIRST, FIRST.without_server("c")), "a", left, None)
     assert_violated(operators.leave_is_committed, committed(FIRST), "a", left, None, match="c left; that was never")
 
 
-def test_who_left_before_it_was_asked_for_and_came_back_is_not_gone() -> None:
+def test_earlier_removal_does_not_satisfy_a_leave() -> None:
     ledger = committed(FIRST.without_server("c"), FIRST)
-    left = asked(Leave("c"), required_index=2)
+    left = client_call(Leave("c"), required_index=2)
     assert_violated(operators.leave_is_committed, ledger, "a", left, None, match="c left; that was never")
 
 
 @pytest.mark.parametrize("index", [4, 8])
-def test_a_snapshot_that_is_not_on_the_disk_or_lacks_what_was_applied_is_seen(index: int) -> None:
-    ledger, request = Ledger(disks={"a": Disk(snapshot_index=7)}), asked(TakeSnapshot())
+def test_detects_unpersisted_or_outdated_snapshot(index: int) -> None:
+    ledger, request = Ledger(disks={"a": Disk(snapshot_index=7)}), client_call(TakeSnapshot())
     request.applied_index = 5
     operators.snapshot_is_durable(ledger, "a", request, 7)
     assert_violated(operators.snapshot_is_durable, ledger, "a", request, index, match=f"a snapshot of {index}")

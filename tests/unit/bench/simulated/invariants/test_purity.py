@@ -1,4 +1,4 @@
-"""Whoever judges only reads, which is read from the files: nothing there could write to what a judge was given."""
+"""A static check that invariants never mutate their arguments."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ import pytest
 
 from bench.simulated import invariants
 
-ROOM = Path(invariants.__file__).parent
-WRITING = {"__init__", "ledger", "violation", "watch"}
-"""What is noted, who notes or lets time pass, and what judges nothing; every other file of the room judges."""
-JUDGING = sorted(file for file in ROOM.glob("*.py") if file.stem not in WRITING)
-NOTING = ("ledger",)
+PACKAGE = Path(invariants.__file__).parent
+SUPPORT_MODULES = {"__init__", "ledger", "violation", "watch"}
+"""The package's modules that contain no invariants."""
+INVARIANT_FILES = sorted(file for file in PACKAGE.glob("*.py") if file.stem not in SUPPORT_MODULES)
+LEDGER_MODULES = ("ledger",)
 BUILT_IN = {"setattr", "delattr"} | {
     name
     for mutable, frozen in ((dict, MappingProxyType), (set, frozenset), (list, tuple))
     for name in set(dir(mutable)) - set(dir(frozen))
 }
-"""What a container can do that its unchanging kin cannot: setdefault, update, add, pop, append, clear and the like."""
+"""Built-in mutators, such as setdefault, update, add, pop, append and clear."""
 
 
 def name_of(node: ast.AST) -> str:
@@ -31,9 +31,9 @@ def is_stored(node: ast.AST) -> bool:
     return isinstance(node, ast.Attribute | ast.Subscript) and not isinstance(node.ctx, ast.Load)
 
 
-def own() -> set[str]:
-    """The functions and methods of the ledger, and of all that is in it, that write."""
-    files = [ast.parse((ROOM / f"{stem}.py").read_text()) for stem in NOTING]
+def ledger_mutators() -> set[str]:
+    """Return the names of the mutating functions and methods in the ledger module."""
+    files = [ast.parse((PACKAGE / f"{stem}.py").read_text()) for stem in LEDGER_MODULES]
     functions = [node for file in files for node in ast.walk(file) if isinstance(node, ast.FunctionDef)]
     return {
         function.name
@@ -43,11 +43,11 @@ def own() -> set[str]:
     }
 
 
-WRITERS = BUILT_IN | own()
+WRITERS = BUILT_IN | ledger_mutators()
 
 
 def writes(source: str) -> list[str]:
-    """Every place that could change what was there before. Something new, a judge builds in one go."""
+    """Return every expression or statement that could mutate an object, even a local one."""
     return [
         ast.unparse(node)
         for node in ast.walk(ast.parse(source))
@@ -57,14 +57,14 @@ def writes(source: str) -> list[str]:
     ]
 
 
-@pytest.mark.parametrize("file", JUDGING, ids=lambda file: str(file.stem))
-def test_who_judges_writes_nothing(file: Path) -> None:
+@pytest.mark.parametrize("file", INVARIANT_FILES, ids=lambda file: str(file.stem))
+def test_invariants_mutate_nothing(file: Path) -> None:
     assert writes(file.read_text()) == []
 
 
-def test_the_subjects_judge() -> None:
+def test_all_invariant_modules_are_checked() -> None:
     subjects = {"elections", "logs", "commits", "membership", "clients", "operators", "status", "liveness"}
-    assert {file.stem for file in JUDGING} == subjects
+    assert {file.stem for file in INVARIANT_FILES} == subjects
 
 
 @pytest.mark.parametrize(
@@ -76,7 +76,7 @@ def test_the_subjects_judge() -> None:
         "step.at_s += 1",
         "del ledger.leases[step.name]",
         "votes = ledger.votes; votes.update({})",
-        "ledger.told_to_stand.add(('c', 3))",
+        "ledger.transfer_targets.add(('c', 3))",
         "ledger.committed.append(1)",
         "ledger.disks['a'].save(None, (), None)",
         "note_votes(ledger, step)",
@@ -85,12 +85,12 @@ def test_the_subjects_judge() -> None:
         "for ledger.touch in (): pass",
     ],
 )
-def test_a_judge_that_writes_is_seen(line: str) -> None:
-    assert writes(f"def judge(ledger, step, server):\n    {line}\n")
+def test_detects_mutation(line: str) -> None:
+    assert writes(f"def invariant(ledger, step, server):\n    {line}\n")
 
 
-def test_a_judge_that_reads_and_remembers_for_itself_is_none_that_writes() -> None:
+def test_reads_and_local_assignments_are_allowed() -> None:
     reads = (
         "contact_s = step.before.contact_s\n    known = [i for i in ledger.votes.items() if i in ledger.disks.get('a')]"
     )
-    assert not writes(f"def judge(ledger, step):\n    {reads}\n")
+    assert not writes(f"def invariant(ledger, step):\n    {reads}\n")
