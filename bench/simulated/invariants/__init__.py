@@ -8,6 +8,7 @@ An invariant is a function that reads the `Ledger` and one event, and raises on 
 cost does not grow with the length of the run. `watch` checks each event first and records it in the ledger afterwards.
 
 A step is checked once it is durable, because until then a crash undoes it and no other node has seen it.
+Reports quote the first paragraph of an invariant's docstring, so it states the property.
 """
 
 from bench.simulated.invariants.ledger import Ledger

@@ -19,7 +19,7 @@ from node.server import ClientResponse
 
 
 def state_machines_agree(ledger: Ledger, name: str, index: int, content: bytes) -> None:
-    """Check State Machine Safety for the store's content, of which `content` is the checksum.
+    """State Machine Safety: all servers hold the same data at a given log index.
 
     A snapshot carries the hash chain of the entries, so a server that restored the chain but lost every value would
     still pass the trace rule `logs_agree`.
@@ -29,7 +29,7 @@ def state_machines_agree(ledger: Ledger, name: str, index: int, content: bytes) 
 
 
 def commands_are_deterministic(ledger: Ledger, name: str, index: int, result: Result, store: KeyValueStore) -> None:
-    """Check that a command yields the same result and values on every server and in every incarnation."""
+    """A command yields the same result and values on every server and in every incarnation."""
     first = ledger.performed[index]
     if (result, tuple([store.get(key) for key in first.keys])) != (first.result, first.values):
         reason = f"{name} applied entry {index}: {_outcome(result)}; others: {_outcome(first.result)}"
@@ -40,7 +40,7 @@ def commands_are_deterministic(ledger: Ledger, name: str, index: int, result: Re
 
 
 def writes_take_effect_once(ledger: Ledger, name: str, applied: AppliedCommand) -> None:
-    """Check that a duplicate write changes nothing (thesis 6.3).
+    """A duplicate write changes nothing (thesis 6.3).
 
     It returns the original result, or SUPERSEDED if its client has written since. Called once per index, in order, for
     the first server that applies it.
@@ -72,7 +72,7 @@ def _must_change_nothing(ledger: Ledger, name: str, again: AppliedCommand) -> No
 
 
 def acknowledged_is_committed(ledger: Ledger, name: str, index: int, term: int, required_index: int) -> None:
-    """Check that an acknowledged write is committed, and ordered after all that clients saw before it began."""
+    """An acknowledged write is committed, and ordered after all that clients saw before it began."""
     if index > ledger.commit_index or ledger.committed[index] != term:
         violated(
             acknowledged_is_committed, f"{name} acknowledged entry {index} of term {term}, not committed", [name], index
@@ -87,7 +87,7 @@ def acknowledged_is_committed(ledger: Ledger, name: str, index: int, term: int, 
 
 
 def lease_reads_end_with_the_lease(ledger: Ledger, name: str, answer: ClientResponse, at_s: float) -> None:
-    """Check that a lease read is served during the lease and expires with it (thesis 6.4.1)."""
+    """A lease read is served during the lease and expires with it (thesis 6.4.1)."""
     server = ledger.servers[name]
     if not server.clock.at(at_s) < answer.until_s <= server.lease_until_s:
         reason = f"{name} served a lease read valid until {answer.until_s}; its lease ends at {server.lease_until_s}"
@@ -95,7 +95,7 @@ def lease_reads_end_with_the_lease(ledger: Ledger, name: str, answer: ClientResp
 
 
 def linearizable_reads_use_no_lease(ledger: Ledger, name: str, answer: ClientResponse) -> None:
-    """Check that a linearizable read does not rely on a lease, which clock drift can break (thesis 6.4)."""
+    """A linearizable read does not rely on a lease, which clock drift can break (thesis 6.4)."""
     if answer.until_s != math.inf:
         violated(
             linearizable_reads_use_no_lease,
@@ -107,7 +107,7 @@ def linearizable_reads_use_no_lease(ledger: Ledger, name: str, answer: ClientRes
 def reads_are_not_stale(
     ledger: Ledger, name: str, freshness: Freshness, served_index: int, required_index: int
 ) -> None:
-    """Check that a lease or linearizable read covers every index returned before it began (thesis 6.4)."""
+    """A lease or linearizable read covers every index returned before it began (thesis 6.4)."""
     if freshness is not Freshness.STALE and served_index < required_index:
         reason = f"{name} answered a {freshness} read from index {served_index}; clients had seen {required_index}"
         violated(reads_are_not_stale, reason, [name], required_index)

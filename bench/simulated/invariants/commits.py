@@ -11,7 +11,7 @@ from node.raft.transitions import Committed, MembershipChanged, Role, RoleChange
 
 
 def committed_is_on_a_majority(ledger: Ledger, step: Step) -> None:
-    """Check that an entry is durable on a majority of the voters when the leader commits it (QuorumLog)."""
+    """An entry is durable on a majority of the voters when the leader commits it (QuorumLog)."""
     for commit, voters in _leader_commits(step):
         index, term = commit.commit_index, commit.entry_term
         holders = [name for name in voters if (disk := ledger.disks.get(name)) and disk.holds(index, term)]
@@ -35,7 +35,7 @@ def _leader_commits(step: Step) -> Iterator[tuple[Committed, tuple[str, ...]]]:
 
 
 def leader_completeness(ledger: Ledger, step: Step) -> None:
-    """Check that a new leader has every entry committed in earlier terms (Figure 3).
+    """A new leader has every entry committed in earlier terms (Figure 3).
 
     Log Matching makes it enough to check the last one. Later terms are excluded: with delayed votes, a candidate can
     win an outdated term, but its lease has expired and it commits nothing.

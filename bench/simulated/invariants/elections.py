@@ -13,7 +13,7 @@ EPSILON_S = 1e-6
 
 
 def leader_stickiness(ledger: Ledger, step: Step) -> None:
-    """Check that a server grants no vote within a heartbeat timeout of leader contact or a vote (thesis 4.2.3).
+    """A server grants no vote within a heartbeat timeout of leader contact or a vote (thesis 4.2.3).
 
     The exceptions are a leadership transfer and a sign that the leader is gone.
     """
@@ -37,7 +37,7 @@ def leader_stickiness(ledger: Ledger, step: Step) -> None:
 
 
 def pre_vote_precedes_election(ledger: Ledger, step: Step) -> None:
-    """Check that a server campaigns only after winning a pre-vote or receiving TimeoutNow (thesis 9.6).
+    """A server campaigns only after winning a pre-vote or receiving TimeoutNow (thesis 9.6).
 
     Otherwise an unelectable server could depose the leader by responding with a higher term.
     """
@@ -59,7 +59,7 @@ def pre_vote_precedes_election(ledger: Ledger, step: Step) -> None:
 
 
 def no_disruptive_candidates(ledger: Ledger, step: Step) -> None:
-    """Check that neither an active leader nor its followers adopt a candidate's term (thesis 4.2.3).
+    """Neither an active leader nor its followers adopt a candidate's term (thesis 4.2.3).
 
     The higher term alone would depose the leader. Leadership transfers are exempt.
     """

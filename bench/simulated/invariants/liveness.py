@@ -13,7 +13,7 @@ thousands after a held link heals."""
 
 
 def no_message_storms(ledger: Ledger, name: str) -> None:
-    """Check that an idle server sends little but heartbeats. A message loop would stall the exploration."""
+    """An idle server sends little but heartbeats. A message loop would stall the exploration."""
     server = ledger.servers[name]
     if server.idle_steps > MAX_IDLE_STEPS:
         reason = f"{name} has sent messages {server.idle_steps} times since {server.window_start_s:.3f}"
@@ -21,7 +21,7 @@ def no_message_storms(ledger: Ledger, name: str) -> None:
 
 
 def no_needless_timeouts(ledger: Ledger, name: str, request: ClientRequest, busy: bool) -> None:
-    """Check that a request timed out only because the server was waiting for other nodes.
+    """A request times out only if the server is waiting for other nodes.
 
     A leader may wait for its followers, and a former leader for its successor. Stale reads and snapshots are local. A
     `busy` server may not have read the request yet.
@@ -40,5 +40,5 @@ def no_needless_timeouts(ledger: Ledger, name: str, request: ClientRequest, busy
 
 
 def requests_eventually_complete(name: str, request: ClientRequest) -> None:
-    """Report a request that a running server has not answered after all faults have healed."""
+    """A running server answers every request once all faults have healed."""
     violated(requests_eventually_complete, f"{name} has not answered {request}", [name], since_s=0.0)

@@ -10,7 +10,7 @@ from node.raft import Entry, Raft, Role, Snapshot
 
 
 def state_is_persisted(ledger: Ledger, step: Step) -> None:
-    """Check that term, vote and log are durable before the server responds (Figure 2, persistent state)."""
+    """Term, vote and log are durable before the server responds (Figure 2, persistent state)."""
     disk, log = ledger.disks[step.name], step.log
     if disk.term != step.term or disk.voted_for != step.voted_for:
         violated(
@@ -25,7 +25,7 @@ def state_is_persisted(ledger: Ledger, step: Step) -> None:
 
 
 def restart_recovers_synced_state(ledger: Ledger, name: str, raft: Raft) -> None:
-    """Check that a server restarts with exactly the term, vote and log that it had synced."""
+    """A server restarts with exactly the term, vote and log that it had synced."""
     disk, log = ledger.disks.get(name, Disk()), raft.log
     kept = {index: log.term_at(index) for index in range(max(log.first_index, disk.base_index + 1), log.last_index + 1)}
     synced = {index: term for index, term in disk.terms.items() if index >= log.first_index}
@@ -42,7 +42,7 @@ def restart_recovers_synced_state(ledger: Ledger, name: str, raft: Raft) -> None
 def only_conflicts_are_truncated(
     ledger: Ledger, name: str, entries: Sequence[Entry], snapshot: Snapshot | None
 ) -> None:
-    """Check that a write truncates the log only from the first conflict on, and never drops a committed entry.
+    """A write truncates the log only from the first conflict on, and never drops a committed entry.
 
     See Figure 2, AppendEntries step 3, and Figure 13, step 6. Called before the ledger records the write.
     """
@@ -71,7 +71,7 @@ def only_conflicts_are_truncated(
 
 
 def snapshot_covers_compaction(ledger: Ledger, name: str, first_kept: int, trailing_logs: int) -> None:
-    """Check that compaction drops only entries in a durable snapshot, and keeps `trailing_logs` of them (§7)."""
+    """Compaction drops only entries in a durable snapshot, and keeps the configured trailing entries (§7)."""
     snapshot_index = ledger.disks[name].snapshot_index
     if first_kept > max(snapshot_index - trailing_logs, 0) + 1:
         reason = f"{name} compacts the entries before {first_kept}, with a snapshot of {snapshot_index}"
@@ -79,7 +79,7 @@ def snapshot_covers_compaction(ledger: Ledger, name: str, first_kept: int, trail
 
 
 def log_matching(ledger: Ledger, step: Step) -> None:
-    """Check Log Matching (Figure 3), and that terms never decrease along a log (CCF's MonoLog).
+    """Log Matching (Figure 3): logs that share an entry are identical up to it, and their terms never decrease.
 
     The check is inductive: an index and a term must determine the entry and the preceding term.
     """
@@ -101,7 +101,7 @@ def log_matching(ledger: Ledger, step: Step) -> None:
 
 
 def match_index_is_monotonic(ledger: Ledger, step: Step) -> None:
-    """Check that match indexes never decrease within a term (CCF's MonotonicMatchIndex).
+    """Match indexes never decrease within a term (CCF's MonotonicMatchIndex).
 
     They may reset to 0 for a server that was wiped, or removed and added again in one step.
     """
@@ -117,7 +117,7 @@ def match_index_is_monotonic(ledger: Ledger, step: Step) -> None:
 
 
 def match_index_is_durable(ledger: Ledger, step: Step) -> None:
-    """Check that each follower has synced the entry at its match index.
+    """Each follower has synced the entry at its match index.
 
     A follower that was wiped or is in a later term may have lost the entry since, and is exempt.
     """

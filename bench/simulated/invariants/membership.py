@@ -11,7 +11,7 @@ from node.raft.transitions import MembershipChanged, Role
 
 
 def configuration_is_in_log(ledger: Ledger, step: Step) -> None:
-    """Check that the active configuration is still in the log (thesis 4.1, CCF's LogConfigurationConsistent)."""
+    """The active configuration is still in the log (thesis 4.1, CCF's LogConfigurationConsistent)."""
     index, log = step.configuration_index, step.log
     if index <= log.base_index:
         return
@@ -25,7 +25,7 @@ def configuration_is_in_log(ledger: Ledger, step: Step) -> None:
 
 
 def new_voter_has_log(ledger: Ledger, step: Step) -> None:
-    """Check that no server with an empty log becomes a voter, which could stall commits (thesis 4.2.1)."""
+    """No server with an empty log becomes a voter, which could stall commits (thesis 4.2.1)."""
     for change in step.effects.transitions:
         if isinstance(change, MembershipChanged) and step.role is Role.LEADER and change.index > 1:
             for name in set(change.voters) - set(step.before.voters):
@@ -40,7 +40,7 @@ def new_voter_has_log(ledger: Ledger, step: Step) -> None:
 
 
 def campaigns_until_removal_commits(ledger: Ledger, step: Step) -> None:
-    """Check that a removed server keeps campaigning until its removal is committed (thesis 4.2.2).
+    """A removed server keeps campaigning until its removal is committed (thesis 4.2.2).
 
     It may be the only server with that entry, and then it votes for no other candidate.
     """
@@ -60,7 +60,7 @@ def campaigns_until_removal_commits(ledger: Ledger, step: Step) -> None:
 
 
 def only_voters_lead(ledger: Ledger, step: Step) -> None:
-    """Check that a new leader is a voter in some configuration from its commit index on (thesis 4.2.2).
+    """A new leader is a voter in some configuration from its commit index on (thesis 4.2.2).
 
     This is stricter than the trace rule `voters_lead`, because a trace shows only the latest configuration.
     """

@@ -13,7 +13,7 @@ from node.raft import Suffrage, TimeoutNow
 
 
 def join_is_committed(ledger: Ledger, name: str, request: ClientCall, value: Any) -> None:
-    """Check that a committed configuration has the joined server as a voter at the requested address."""
+    """A committed configuration has the joined server as a voter at the requested address."""
     join = request.request
     assert isinstance(join, Join)
     for configuration in ledger.configurations_since(request.required_index):
@@ -28,7 +28,7 @@ def join_is_committed(ledger: Ledger, name: str, request: ClientCall, value: Any
 
 
 def leave_is_committed(ledger: Ledger, name: str, request: ClientCall, value: Any) -> None:
-    """Check that a configuration without the server is committed and was active during the request."""
+    """A configuration without the server is committed and was active during the request."""
     leave = request.request
     assert isinstance(leave, Leave)
     since = ledger.configurations_since(request.required_index)
@@ -37,7 +37,7 @@ def leave_is_committed(ledger: Ledger, name: str, request: ClientCall, value: An
 
 
 def transfer_target_is_up_to_date(ledger: Ledger, step: Step) -> None:
-    """Check that a leader sends TimeoutNow only to an up-to-date server (thesis 3.10). Removed leaders are exempt."""
+    """A leader sends TimeoutNow only to an up-to-date server (thesis 3.10). Removed leaders are exempt."""
     for message in step.effects.messages:
         if not isinstance(message, TimeoutNow) or step.name not in step.voters or message.recipient in ledger.wiped:
             continue
@@ -53,7 +53,7 @@ def transfer_target_is_up_to_date(ledger: Ledger, step: Step) -> None:
 
 
 def snapshot_is_durable(ledger: Ledger, name: str, request: ClientCall, value: Any) -> None:
-    """Check that a requested snapshot is durable and covers all entries applied before the request."""
+    """A requested snapshot is durable and covers all entries applied before the request."""
     index = ledger.disks[name].snapshot_index
     if not request.applied_index <= value <= index:
         reason = f"{name} reports a snapshot of {value}, requested at {request.applied_index}; its disk has {index}"

@@ -8,7 +8,7 @@ from node.server import Status
 
 
 def status_matches_trace(ledger: Ledger, name: str, status: Status) -> None:
-    """Check that the status matches the trace, so that the trace rules also hold for it."""
+    """The status matches the trace, so that the trace rules also hold for it."""
     state = ledger.traces.states[name]
     digest = status.digest.hex()
     _, traced_digest = ledger.traces.seen.digests.get(state.applied, (name, digest))
