@@ -22,7 +22,7 @@ def state_machines_agree(ledger: Ledger, name: str, index: int, content: bytes) 
     """State Machine Safety: all servers hold the same data at a given log index.
 
     A snapshot carries the hash chain of the entries, so a server that restored the chain but lost every value would
-    still pass the trace rule `logs_agree`.
+    still pass the trace rule `state_machine_safety`.
     """
     if ledger.contents.get(index, content) != content:
         violated(state_machines_agree, f"{name} has a different state at index {index} than other nodes", [name], index)

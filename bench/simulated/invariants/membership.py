@@ -62,7 +62,7 @@ def campaigns_until_removal_commits(ledger: Ledger, step: Step) -> None:
 def only_voters_lead(ledger: Ledger, step: Step) -> None:
     """A new leader is a voter in some configuration from its commit index on (thesis 4.2.2).
 
-    This is stricter than the trace rule `voters_lead`, because a trace shows only the latest configuration.
+    This is stricter than the trace rule `leader_is_voter`, because a trace shows only the latest configuration.
     """
     if not step.became_leader() or step.name in step.voters:
         return

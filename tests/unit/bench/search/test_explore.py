@@ -321,7 +321,7 @@ def test_bench_exception_is_not_a_verdict(monkeypatch: pytest.MonkeyPatch) -> No
     def fail(world: VirtualWorld, node: str) -> None:
         raise ZeroDivisionError
 
-    monkeypatch.setattr(VirtualWorld, "break_off", fail)
+    monkeypatch.setattr(VirtualWorld, "reset_connections", fail)
     with pytest.raises(ZeroDivisionError):
         walk(range(8), SearchSpace())
 

@@ -39,7 +39,7 @@ from faults.links import Mode
 
 
 @pytest.mark.parametrize(
-    ("what", "said"),
+    ("client_request", "phrase"),
     [
         (Put("k3", "7"), "put k3 = 7"),
         (Put("k3", "7", client_id="client-2", sequence=4), "put k3 = 7 (write 4)"),
@@ -56,12 +56,12 @@ from faults.links import Mode
         (Put("k3", "7" * 300), f"put k3 = {'7' * 20}... (300 characters)"),
     ],
 )
-def test_a_request_has_a_phrase(what: Request, said: str) -> None:
-    assert phrases.describe_request(what) == said
+def test_a_request_has_a_phrase(client_request: Request, phrase: str) -> None:
+    assert phrases.describe_request(client_request) == phrase
 
 
 @pytest.mark.parametrize(
-    ("fault", "said"),
+    ("fault", "phrase"),
     [
         (Pause(at_s=6.6, for_s=0.8, node="n2"), "n2 is paused for 0.8 s"),
         (Crash(at_s=1, for_s=2, node="leader"), "the leader is killed for 2 s"),
@@ -88,5 +88,5 @@ def test_a_request_has_a_phrase(what: Request, said: str) -> None:
         ),
     ],
 )
-def test_a_fault_has_a_phrase(fault: AnyFault, said: str) -> None:
-    assert phrases.fault(fault) == said
+def test_a_fault_has_a_phrase(fault: AnyFault, phrase: str) -> None:
+    assert phrases.fault(fault) == phrase
