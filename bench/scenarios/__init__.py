@@ -1,26 +1,15 @@
-"""The scenarios: what Raft promises, each told as a story that must come out right.
+"""The built-in scenarios, and the public API for writing your own.
 
-A scenario is a function of a `Cluster` with the promise as its docstring, marked by `@scenario` with the number of
-nodes it takes and the checks that its evidence goes through. Its run is INVALID when an assertion fails, when a wait
-runs out, and when a check finds the promise broken; whatever else goes wrong in the function leaves it UNKNOWN. It
-names no process and no clock, so ``python -m bench run`` plays it on real processes and in virtual time, and so do the
-tests.
+A scenario is a function that takes a `Cluster` and is decorated with `@scenario`. The first line of its docstring
+states the property under test. A failed assertion, a wait that times out or a violation found by a check makes the run
+INVALID; any other exception makes it UNKNOWN. The run is SKIPPED if the cluster lacks a capability listed in `needs`.
+The same function runs on live and simulated clusters.
 
-A story may have nodes in reserve that can join (`spare`), and `settings` of its own. What not every world or system can
-do (clocks that drift, links that lose messages, files that are damaged) it `needs`, by the names of
-`bench.core.cluster.NEEDS`. Where a cluster cannot do that, the scenario is SKIPPED with the cluster's reason.
+A family is a scenario with parameters. ``split_brain[leader_alone-both_ways-hold]`` selects one combination, and
+``split_brain`` selects all.
 
-* `elections`, `partitions`, `crashes`, `clocks`: what fails, alone and together.
-* `membership`: who belongs, and who leads by request.
-* `snapshots`: what stands for the log.
-* `consistency`, `batches`: what clients may see.
-* `random_faults`: what nobody has thought of.
-* `alerts`: what a Prometheus makes of it.
-
-A family (`split_brain`) is one function with every combination of its parameters. A member is named
-``split_brain[leader_alone-both_ways-hold]``; the family's own name means all its members.
-
-Users write theirs in files of their own (`files`), and import from here all that a story is told with.
+`MODULES` lists the modules that define scenarios. `steps` has shared helpers, `registry` the decorator and lookup,
+`files` the loader for user files, and `asserts` the assertion rewriting.
 """
 
 from importlib import import_module
@@ -96,7 +85,7 @@ MODULES = (
 
 explain_in(__name__)
 SCENARIOS = by_name(member for name in MODULES for member in gather(import_module(f"{__name__}.{name}")).values())
-"""The bench's own."""
+"""The built-in scenarios, by name."""
 
 __all__ = [
     "CLIENT",

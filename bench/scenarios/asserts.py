@@ -1,8 +1,6 @@
-"""Stories are compiled so that a failed assertion says what stood on both of its sides, as under pytest.
+"""Assertion rewriting for scenarios, so that a failed assertion shows its operands as under pytest.
 
-Python's own AssertionError says nothing of the values, and they cannot be had afterwards: to ask the cluster a second
-time would be another story. So the code of stories goes through pytest's rewriting of assertions, a user's file when it
-is loaded (`files`) and our own modules when they are imported (`explain_in`).
+The values cannot be recomputed after the failure, because the cluster's state has changed by then.
 """
 
 from __future__ import annotations
@@ -18,7 +16,7 @@ from _pytest.assertion.rewrite import rewrite_asserts
 
 
 def compiled(source: bytes, path: str) -> CodeType:
-    """The code of a file of stories. Raises SyntaxError, and ValueError for a null byte.
+    """Compile source with rewritten assertions. Raises SyntaxError, and ValueError for a null byte.
 
     Written for pytest 9.2, whose function has been the same since 5.0.
     """
@@ -29,7 +27,7 @@ def compiled(source: bytes, path: str) -> CodeType:
 
 
 def explain_in(package: str) -> None:
-    """From now on the modules of this package are compiled so when they are imported."""
+    """Rewrite the assertions in modules of `package` that are imported from now on."""
     sys.meta_path.insert(0, _Finder(f"{package}."))
 
 
@@ -48,6 +46,6 @@ class _Finder(MetaPathFinder):
 
 class _Loader(SourceFileLoader):
     def get_code(self, fullname: str) -> CodeType:
-        """Compiled anew each time: the cached file of a module has its assertions as Python compiles them."""
+        """Compile from source, because cached bytecode has plain assertions."""
         path = self.get_filename(fullname)
         return compiled(self.get_data(path), path)

@@ -1,4 +1,4 @@
-"""Batches: several keys in one log entry, all or nothing."""
+"""Scenarios for batches: atomic operations on several keys."""
 
 from __future__ import annotations
 
@@ -13,41 +13,40 @@ from bench.core.workload import OpGenerator
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import read_back, undisturbed, write_more
 
-LOOKS = 100
-WIDTH = 5
-"""How many keys a batch has."""
-TOGETHER = 100 * WIDTH
-"""How many keys are read in one request: whole batches."""
+READ_ROUNDS = 100
+BATCH_SIZE = 5
+KEYS_PER_READ = 100 * BATCH_SIZE
+"""A multiple of the batch size, so that no batch spans two reads."""
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], needs=["batches"])
 def batches(cluster: Cluster) -> None:
-    """A batch is set, replaced and deleted as a whole, and not at all when one of its keys is not as expected."""
+    """Batches are set, replaced and deleted atomically, and rejected whole if one key's version does not match."""
 
-    def story(client: Client, key: str) -> Sequence[Operation]:
-        keys = [f"{key}-{number}" for number in range(WIDTH)]
-        made = client.set_all(dict.fromkeys(keys, "a"))
-        found = dict.fromkeys(keys, made.modify_index or 0)
-        refused = client.set_all(dict.fromkeys(keys, "b"), found | {keys[-1]: 1})
+    def run_operations(client: Client, key: str) -> Sequence[Operation]:
+        keys = [f"{key}-{number}" for number in range(BATCH_SIZE)]
+        created = client.set_all(dict.fromkeys(keys, "a"))
+        versions = dict.fromkeys(keys, created.modify_index or 0)
+        refused = client.set_all(dict.fromkeys(keys, "b"), versions | {keys[-1]: 1})
         kept = client.get_all(keys)
-        replaced = client.set_all(dict.fromkeys(keys, "c"), found)
-        late = client.delete_all(keys, found)
+        replaced = client.set_all(dict.fromkeys(keys, "c"), versions)
+        stale = client.delete_all(keys, versions)
         changed = client.get_all(keys)
         deleted = client.delete_all(keys)
-        return made, refused, kept, replaced, late, changed, deleted, client.get_all(keys)
+        return created, refused, kept, replaced, stale, changed, deleted, client.get_all(keys)
 
-    made, refused, kept, replaced, late, changed, deleted, gone = undisturbed(cluster, story)
-    assert {tried.outcome for tried in (made, replaced, deleted)} == {Outcome.OK}
-    assert {tried.reason for tried in (refused, late)} == {"cas mismatch"}
-    assert list(kept.values.values()) == ["a"] * WIDTH
-    assert list(changed.values.values()) == ["c"] * WIDTH
+    created, refused, kept, replaced, stale, changed, deleted, gone = undisturbed(cluster, run_operations)
+    assert {operation.outcome for operation in (created, replaced, deleted)} == {Outcome.OK}
+    assert {operation.reason for operation in (refused, stale)} == {"cas mismatch"}
+    assert list(kept.values.values()) == ["a"] * BATCH_SIZE
+    assert list(changed.values.values()) == ["c"] * BATCH_SIZE
     assert not gone.values
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["batches"], fresh=True)
 def batches_across_leaders(cluster: Cluster) -> None:
-    """Of every batch that was asked for while leaders were killed, every node has all keys or none."""
-    with cluster.working([_always_new(client) for client in range(3)]) as load:
+    """Every node has all keys or none of each batch written while leaders were killed."""
+    with cluster.working([_distinct_batches(client) for client in range(3)]) as load:
         for _ in range(2):
             write_more(cluster, load)
             old = cluster.kill(cluster.wait_for_leader())
@@ -56,35 +55,35 @@ def batches_across_leaders(cluster: Cluster) -> None:
             cluster.restart(old)
     cluster.wait_until_converged()
     read_back(cluster)
-    made = [operation.request for operation in cluster.history if isinstance(operation.request, SetAll)]
-    asked = [item.key for batch in made for item in batch.items]
+    requests = [operation.request for operation in cluster.history if isinstance(operation.request, SetAll)]
+    keys = [item.key for batch in requests for item in batch.items]
     for node in cluster.nodes:
         client = cluster.client(node)
-        for start in range(0, len(asked), TOGETHER):
-            found = client.get_all(asked[start : start + TOGETHER]).values
-            parts = Counter(key.rpartition("-")[0] for key in found)
-            assert set(parts.values()) <= {WIDTH}, f"{node} has parts of batches: {parts}"
+        for start in range(0, len(keys), KEYS_PER_READ):
+            values = client.get_all(keys[start : start + KEYS_PER_READ]).values
+            parts = Counter(key.rpartition("-")[0] for key in values)
+            assert set(parts.values()) <= {BATCH_SIZE}, f"{node} has parts of batches: {parts}"
 
 
-def _always_new(client: int) -> OpGenerator:
+def _distinct_batches(client: int) -> OpGenerator:
     for count in itertools.count():
         yield _batch(f"{client}-{count}", str(count))
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], needs=["batches"])
 def batches_are_read_whole(cluster: Cluster) -> None:
-    """While the same keys are set again and again, whoever reads them together reads the values of one batch."""
+    """A multi-key read returns the values of a single batch while those keys are being overwritten."""
     clients = {node: cluster.client(node) for node in cluster.nodes}
-    with cluster.working([_over_and_over()]) as load:
+    with cluster.working([_overwriting_batches()]) as load:
         write_more(cluster, load, 1)
-        for _ in range(LOOKS):
+        for _ in range(READ_ROUNDS):
             for node, client in clients.items():
                 values = client.get_all(_keys("x")).values.values()
                 assert len(set(values)) <= 1, f"{node} read {sorted(values)} together"
     cluster.wait_until_converged()
 
 
-def _over_and_over() -> OpGenerator:
+def _overwriting_batches() -> OpGenerator:
     for count in itertools.count():
         yield _batch("x", str(count))
 
@@ -94,4 +93,4 @@ def _batch(name: str, value: str) -> SetAll:
 
 
 def _keys(name: str) -> list[str]:
-    return [f"{name}-{number}" for number in range(WIDTH)]
+    return [f"{name}-{number}" for number in range(BATCH_SIZE)]

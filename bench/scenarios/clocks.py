@@ -1,4 +1,4 @@
-"""Clocks that disagree about how long a second is."""
+"""Scenarios with drifting and frozen clocks."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from bench.scenarios.registry import scenario
 from bench.scenarios.steps import followers, put, read_back, read_newest, write, write_more
 
 FAST, SLOW = 1.04, 0.96
-"""Much further apart than clocks of one kind are, and just within what leases allow for (`bench.checkers.clocks`)."""
+"""Clock rates far beyond realistic drift, and just within the tolerance of leases."""
 
 
 @scenario(
@@ -19,7 +19,7 @@ FAST, SLOW = 1.04, 0.96
     needs=["clocks"],
 )
 def clock_skew(cluster: Cluster, leader_rate: float) -> None:
-    """Clocks that run fast and slow make no two leaders, neither when the leader is cut off nor when it is stopped."""
+    """Clock drift never produces two leaders, whether the leader is partitioned or paused."""
     old = write(cluster, "before")
     others = followers(cluster, old)
     cluster.set_clock_rate(old, leader_rate)
@@ -40,14 +40,14 @@ def clock_skew(cluster: Cluster, leader_rate: float) -> None:
 
 @scenario(nodes=3, checks=[traces_follow_raft, *CLIENTS], needs=["clocks"])
 def clock_stands_still(cluster: Cluster) -> None:
-    """A leader whose clock stands still and that is cut off acknowledges nothing, and reads nothing old."""
+    """A partitioned leader with a frozen clock acknowledges no write and serves no stale linearizable read."""
     old = put(cluster, "x", "old")
     others = followers(cluster, old)
     cluster.set_clock_rate(old, 0)
     with cluster.network.partitioned([old], others):
         put(cluster, "x", "new", among=others)
-        assert cluster.client(old).put("x", "lost").outcome is not Outcome.OK, "it acknowledged a write"
-        assert cluster.client(old).get("x", consistent=True).outcome is not Outcome.OK, "it answered a stale read"
+        assert cluster.client(old).put("x", "lost").outcome is not Outcome.OK, "the old leader acknowledged a write"
+        assert cluster.client(old).get("x", consistent=True).outcome is not Outcome.OK, "the old leader served a stale read"
     cluster.set_clock_rate(old, 1)
     cluster.wait_until_converged()
     assert read_newest(cluster, "x") == "new"

@@ -1,4 +1,4 @@
-"""Killing nodes, and what must not get lost."""
+"""Scenarios with crashes, power loss, disk faults and memory pressure."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ LARGE = "x" * 10_000
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS])
 def kill_leader(cluster: Cluster) -> None:
-    """kill -9 of the leader under writes: another takes over, nothing acknowledged is lost, the old one catches up."""
+    """After kill -9 of the leader, another takes over, no acknowledged write is lost, and the old one catches up."""
     old = cluster.wait_for_leader()
     with cluster.writing() as load:
         write_more(cluster, load)
@@ -34,14 +34,14 @@ def kill_leader(cluster: Cluster) -> None:
         cluster.wait_for_leader(other_than=old)
         write_more(cluster, load)
         cluster.restart(old)
-        cluster.wait_until(lambda: cluster.status(old) is not None, f"{old} answers again")
+        cluster.wait_until(lambda: cluster.status(old) is not None, f"{old} responds again")
     cluster.wait_until_converged()
     read_back(cluster)
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS])
 def rolling_restart(cluster: Cluster) -> None:
-    """Every node killed and started again, one after the other, under writes: nothing acknowledged is lost."""
+    """Killing and restarting each node in turn under load loses no acknowledged write."""
     cluster.wait_for_leader()
     with cluster.writing() as load:
         for node in cluster.nodes:
@@ -53,25 +53,25 @@ def rolling_restart(cluster: Cluster) -> None:
     read_back(cluster)
 
 
-def everybody(cluster: Cluster) -> list[str]:
+def all_nodes(cluster: Cluster) -> list[str]:
     return list(cluster.nodes)
 
 
 def all_followers(cluster: Cluster) -> list[str]:
-    leader = cluster.wait_for_leader()
-    return [node for node in cluster.nodes if node != leader]
+    current = cluster.wait_for_leader()
+    return [node for node in cluster.nodes if node != current]
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], each={"victims_of": [everybody, all_followers]})
+@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], each={"victims_of": [all_nodes, all_followers]})
 def restart_at_once(cluster: Cluster, victims_of: Callable[[Cluster], list[str]]) -> None:
-    """All nodes, or all followers, are down at once: nobody acknowledges anything, and nothing acknowledged is lost."""
+    """With all nodes or all followers down, no write is acknowledged, and earlier writes survive."""
     with cluster.writing() as load:
         write_more(cluster, load)
         victims = victims_of(cluster)
         for node in victims:
             cluster.kill(node)
         if cluster.why_unsupported("lease") is None:
-            cluster.wait_until(lambda: cluster.leader() is None, "nobody leads without a majority")
+            cluster.wait_until(lambda: cluster.leader() is None, "no node leads without a majority")
         refused = [cluster.client(node).put(f"alone-{node}", "lost") for node in cluster.nodes if node not in victims]
         assert not [put for put in refused if put.outcome is Outcome.OK], "a minority acknowledged a write"
         for node in victims:
@@ -83,7 +83,7 @@ def restart_at_once(cluster: Cluster, victims_of: Callable[[Cluster], list[str]]
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["power_loss"])
 def power_loss(cluster: Cluster) -> None:
-    """The power goes for all nodes at once: what was acknowledged had been synced, and is there when it is back."""
+    """Acknowledged writes survive a simultaneous power loss on all nodes."""
     with cluster.writing() as load:
         write_more(cluster, load)
         cluster.power_off(cluster.nodes)
@@ -96,20 +96,20 @@ def power_loss(cluster: Cluster) -> None:
 
 @scenario(nodes=5, checks=[*SAFETY, *CLIENTS])
 def cascading_failures(cluster: Cluster) -> None:
-    """One leader after the other is killed: the rest goes on while it is a majority, and then waits to be one again."""
-    fallen: list[str] = []
+    """As successive leaders are killed, the cluster accepts writes only while a majority is up."""
+    killed: list[str] = []
     with cluster.writing() as load:
-        while 2 * (len(fallen) + 1) < len(cluster.nodes):
+        while 2 * (len(killed) + 1) < len(cluster.nodes):
             write_more(cluster, load)
-            fallen.append(cluster.kill(cluster.wait_for_leader()))
+            killed.append(cluster.kill(cluster.wait_for_leader()))
         write_more(cluster, load)
         last = cluster.kill(cluster.wait_for_leader())
-        rest = [node for node in cluster.nodes if node not in (*fallen, last)]
+        rest = [node for node in cluster.nodes if node not in (*killed, last)]
         refused = [cluster.client(node).put(f"alone-{node}", "lost") for node in rest]
         assert not [put for put in refused if put.outcome is Outcome.OK], "a minority acknowledged a write"
         cluster.restart(last)
         write_more(cluster, load)
-        for node in fallen:
+        for node in killed:
             restart_and_catch_up(cluster, node)
     cluster.wait_until_converged()
     read_back(cluster)
@@ -117,37 +117,37 @@ def cascading_failures(cluster: Cluster) -> None:
 
 @scenario(nodes=5, checks=[*SAFETY, *CLIENTS])
 def several_faults_at_once(cluster: Cluster) -> None:
-    """One node dead, one stopped, one that hears late and is heard late: the majority that is left loses nothing."""
-    leader = write(cluster, "before")
-    dead, stopped, late, *_ = (node for node in cluster.nodes if node != leader)
-    slow = {link for link in peer_links(cluster.nodes) if late in (link.source, link.target)}
+    """No acknowledged write is lost with one node killed, one paused and one behind slow links."""
+    old = write(cluster, "before")
+    dead, paused, delayed, *_ = (node for node in cluster.nodes if node != old)
+    slow = {link for link in peer_links(cluster.nodes) if delayed in (link.source, link.target)}
     with cluster.writing() as load, cluster.network.delayed(slow, latency_ms=40, jitter_ms=20):
-        cluster.pause(stopped)
+        cluster.pause(paused)
         cluster.kill(dead)
         write_more(cluster, load)
         cluster.restart(dead)
-        cluster.kill(leader)
-        cluster.resume(stopped)
-        cluster.wait_for_leader(other_than=leader)
+        cluster.kill(old)
+        cluster.resume(paused)
+        cluster.wait_for_leader(other_than=old)
         write_more(cluster, load)
-        cluster.restart(leader)
+        cluster.restart(old)
     cluster.wait_until_converged()
     read_back(cluster)
 
 
-def leader_of(cluster: Cluster) -> str:
+def leader(cluster: Cluster) -> str:
     return cluster.wait_for_leader()
 
 
-def follower_of(cluster: Cluster) -> str:
+def follower(cluster: Cluster) -> str:
     return all_followers(cluster)[0]
 
 
-def goes_on_without(cluster: Cluster, strike: Callable[[], str]) -> None:
-    """Amid writes a node is struck and stops; the others go on, it comes back, and nothing is lost."""
+def crash_and_recover(cluster: Cluster, inject_fault: Callable[[], str]) -> None:
+    """Crash a node with `inject_fault` under load, keep writing, restart it and read all keys back."""
     with cluster.writing() as load:
         write_more(cluster, load)
-        write_without_then_restart(cluster, load, strike())
+        write_without_then_restart(cluster, load, inject_fault())
     cluster.wait_until_converged()
     read_back(cluster)
 
@@ -155,31 +155,31 @@ def goes_on_without(cluster: Cluster, strike: Callable[[], str]) -> None:
 @scenario(
     nodes=3,
     checks=[*SAFETY, *CLIENTS],
-    each={"victim_of": [leader_of, follower_of]},
+    each={"victim_of": [leader, follower]},
     needs=["full_disk"],
 )
 def full_disk(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
-    """A node whose disk is full acknowledges nothing that it cannot keep; when it stops, the others go on."""
-    goes_on_without(cluster, lambda: cluster.fill_disk(victim_of(cluster)))
+    """A full disk on one node loses no acknowledged write, and the others continue when that node exits."""
+    crash_and_recover(cluster, lambda: cluster.fill_disk(victim_of(cluster)))
 
 
 @scenario(
     nodes=3,
     checks=[*SAFETY, *CLIENTS],
-    each={"victim_of": [leader_of, follower_of]},
+    each={"victim_of": [leader, follower]},
     needs=["failed_fsync"],
 )
 def failed_fsync(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
-    """A node one of whose saves fails loses nothing that it acknowledges; when it stops, the others go on."""
-    goes_on_without(cluster, lambda: cluster.fail_fsync(victim_of(cluster)))
+    """A failed fsync on one node loses no acknowledged write, and the others continue when that node exits."""
+    crash_and_recover(cluster, lambda: cluster.fail_fsync(victim_of(cluster)))
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["older_disk"])
 def older_disk(cluster: Cluster) -> None:
-    """A follower that comes back with an older copy of its disk is given what it lacks, while the others hold all."""
+    """A follower restarted from an older copy of its disk catches up."""
     with cluster.writing() as load:
         write_more(cluster, load)
-        victim = cluster.kill(follower_of(cluster))
+        victim = cluster.kill(follower(cluster))
         cluster.copy_disk(victim)
         write_without_then_restart(cluster, load, victim)
         write_more(cluster, load)
@@ -192,10 +192,10 @@ def older_disk(cluster: Cluster) -> None:
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["lost_files", "snapshot"])
 def lost_log(cluster: Cluster) -> None:
-    """A node that has snapshots and no log does not start: it cannot know for whom it has voted. The others go on."""
+    """A node that has snapshots but lost its log, and with it its vote, refuses to start. The others continue."""
     with cluster.writing() as load:
         write_more(cluster, load)
-        victim = follower_of(cluster)
+        victim = follower(cluster)
         cluster.client(victim).snapshot()
         try:
             cluster.restart(victim, without="log")
@@ -212,11 +212,11 @@ def lost_log(cluster: Cluster) -> None:
 @scenario(
     nodes=3,
     checks=[*SAFETY, *CLIENTS],
-    each={"victim_of": [leader_of, follower_of]},
+    each={"victim_of": [leader, follower]},
     needs=["memory_limit"],
 )
 def memory_pressure(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
-    """A node that gets no more memory acknowledges nothing that is lost; when it stops, the others go on."""
+    """A node that runs out of memory loses no acknowledged write, and the others continue when it exits."""
     with cluster.writing() as load, cluster.working([large_values(client) for client in range(2)]):
         write_more(cluster, load)
         victim = cluster.exhaust_memory(victim_of(cluster))
@@ -226,7 +226,7 @@ def memory_pressure(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> No
 
 
 def large_values(client: int) -> OpGenerator:
-    """What fills a memory within seconds, and is not too much to be read back."""
+    """Yield writes large enough to exhaust memory in seconds, but small enough to read back."""
     for count in itertools.count():
         yield Put(f"large-{client}-{count}", LARGE)
 
@@ -234,11 +234,11 @@ def large_values(client: int) -> OpGenerator:
 @scenario(
     nodes=3,
     checks=[*SAFETY, *CLIENTS],
-    each={"victim_of": [leader_of, follower_of]},
+    each={"victim_of": [leader, follower]},
     needs=["slow_disk"],
 )
 def slow_disk(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
-    """A disk that takes long to save delays what is acknowledged, and loses none of it."""
+    """A slow disk on one node may delay writes but loses none."""
     with cluster.writing() as load:
         write_more(cluster, load)
         victim = cluster.slow_disk(victim_of(cluster), latency_ms=150)
@@ -251,7 +251,7 @@ def slow_disk(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["slow_disk"])
 def slow_disks(cluster: Cluster) -> None:
-    """A slow disk is no dead node: while every save takes long, a leader is believed to live, and writes go on."""
+    """The cluster keeps accepting writes while every node's fsync is slow."""
     with cluster.writing() as load:
         write_more(cluster, load)
         for node in cluster.nodes:
@@ -263,28 +263,28 @@ def slow_disks(cluster: Cluster) -> None:
     read_back(cluster)
 
 
-def hangs_on(cluster: Cluster, node: str) -> None:
-    """Until the end of the run."""
+def stays_hung(cluster: Cluster, node: str) -> None:
+    """Leave the disk hung until the run ends."""
 
 
-def is_killed(cluster: Cluster, node: str) -> None:
+def killed_afterwards(cluster: Cluster, node: str) -> None:
     cluster.kill(node)
 
 
 @scenario(
     nodes=3,
     checks=[*SAFETY, *CONSISTENCY],
-    each={"then": [hangs_on, is_killed]},
+    each={"then": [stays_hung, killed_afterwards]},
     needs=["slow_disk", "lease"],
     fresh=True,
 )
 def hung_disk(cluster: Cluster, then: Callable[[Cluster, str], None]) -> None:
-    """A leader whose disk hangs says no more that it leads once its lease is over, and others lead and write on."""
+    """A leader with a hung disk stops reporting itself leader when its lease expires, and another takes over."""
     old = write(cluster, "before")
     others = followers(cluster, old)
     cluster.slow_disk(old, latency_ms=30_000)
-    # Whether it is acknowledged is up to the followers, which may have saved it.
+    # This write may or may not take effect, since the followers may have persisted it.
     cluster.client(old).put("on a hung disk", "x")
-    cluster.wait_until(lambda: not cluster.leads(old), f"{old} leads no more")
+    cluster.wait_until(lambda: not cluster.leads(old), f"{old} stops leading")
     write(cluster, "after", among=others)
     then(cluster, old)

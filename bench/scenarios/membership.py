@@ -1,4 +1,4 @@
-"""Who belongs to the cluster, and who leads it, by request."""
+"""Scenarios for membership changes and leadership transfer."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ CHANGES = 100
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], spare=1, needs=["join", "leave"])
 def join_and_leave(cluster: Cluster) -> None:
-    """A node joins, is given everything, and leaves again, under writes."""
+    """A node joins, catches up and leaves again under load."""
     write(cluster, "before")
     (newcomer,) = (node for node in cluster.nodes if node not in members(cluster))
     with cluster.writing() as load:
@@ -45,16 +45,16 @@ def join_and_leave(cluster: Cluster) -> None:
 
 @scenario(nodes=4, checks=[*SAFETY, *CLIENTS, no_disruptive_elections], needs=["leave", "candidates"])
 def removed_node(cluster: Cluster) -> None:
-    """A node that was let go while it was cut off, and does not know that, disturbs nobody (thesis 4.2.3)."""
+    """A node that was removed while partitioned does not disrupt the cluster when it returns (thesis 4.2.3)."""
     leader = write(cluster, "before")
     cluster.wait_until_converged()
-    removed, *stayed = followers(cluster, leader)
+    removed, *remaining = followers(cluster, leader)
     with cluster.network.isolated(removed):
         remove_member(cluster, removed)
         cluster.wait_until(lambda: cluster.role(removed) == "Candidate", f"{removed} stands for election")
-    with cluster.writing(nodes=[leader, *stayed]) as load:
+    with cluster.writing(nodes=[leader, *remaining]) as load:
         write_more(cluster, load, 300)
-    # It may hand the write on to a member. If it acknowledges one that no member has, that shows when all is read back.
+    # The removed node may forward this write. If it acknowledges it on its own, the final read detects the loss.
     cluster.client(removed).put("outside", "kept")
     cluster.wait_until_converged()
     read_back(cluster)
@@ -62,7 +62,7 @@ def removed_node(cluster: Cluster) -> None:
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["join", "leave"])
 def leader_leaves(cluster: Cluster) -> None:
-    """A leader that is let go leads until that is committed; then another does, and it may come back (thesis 4.2.2)."""
+    """A removed leader hands over once its removal is committed, and can rejoin (thesis 4.2.2)."""
     with cluster.writing() as load:
         write_more(cluster, load)
         old = cluster.wait_for_leader()
@@ -77,7 +77,7 @@ def leader_leaves(cluster: Cluster) -> None:
     read_back(cluster)
 
 
-def comes_and_goes(node: str) -> OpGenerator:
+def joins_and_leaves(node: str) -> OpGenerator:
     while True:
         yield Join(node)
         yield Leave(node)
@@ -85,25 +85,25 @@ def comes_and_goes(node: str) -> OpGenerator:
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], spare=2, needs=["join", "leave"])
 def many_changes(cluster: Cluster) -> None:
-    """A hundred joins and leaves, two of them at any time, under writes: one configuration is left, and all is kept."""
+    """After 100 joins and leaves under load, two at a time, nodes agree on the membership and no write is lost."""
     cluster.wait_for_leader()
-    founders = members(cluster)
-    spare = [node for node in cluster.nodes if node not in founders]
-    # Whoever has joined may lead from then on, and founders alone would send their clients there for ever.
-    with cluster.writing(), cluster.working(list(map(comes_and_goes, spare))) as changes:
+    initial_members = members(cluster)
+    spare = [node for node in cluster.nodes if node not in initial_members]
+    # Clients must use all nodes: a new member may become leader, and the others would redirect to it forever.
+    with cluster.writing(), cluster.working(list(map(joins_and_leaves, spare))) as changes:
         write_more(cluster, changes, CHANGES)
     for node in spare:
         add_member(cluster, node)
     cluster.wait_until_converged()
-    told = {status.members for node in cluster.nodes if (status := cluster.status(node)) is not None}
-    assert len(told) == 1, f"the nodes have {told} for members"
-    assert set(told.pop()) == set(cluster.nodes)
+    memberships = {status.members for node in cluster.nodes if (status := cluster.status(node)) is not None}
+    assert len(memberships) == 1, f"the nodes disagree on the membership: {memberships}"
+    assert set(memberships.pop()) == set(cluster.nodes)
     read_back(cluster)
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS, leadership_transfer_is_prompt], needs=["transfer"])
 def leadership_transfer(cluster: Cluster) -> None:
-    """Leadership goes to each node that an operator names, under writes, and nobody has to time out (thesis 3.10)."""
+    """Leadership transfers to each node in turn under load, without an election timeout (thesis 3.10)."""
     with cluster.writing() as load:
         for node in (*cluster.nodes, *cluster.nodes):
             transfer_leadership(cluster, node)
@@ -114,7 +114,7 @@ def leadership_transfer(cluster: Cluster) -> None:
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS, leadership_transfer_is_prompt], needs=["transfer"])
 def rolling_restart_in_order(cluster: Cluster) -> None:
-    """Every node told to stop and started again: a leader hands over first, so nobody waits for a time-out."""
+    """In a graceful rolling restart, the leader hands over before it exits, avoiding an election timeout."""
     with cluster.writing() as load:
         for node in cluster.nodes:
             write_more(cluster, load)

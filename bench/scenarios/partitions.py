@@ -1,4 +1,4 @@
-"""Splitting the brain, in every shape, direction and manner that the links know; and links that are bad, not cut."""
+"""Scenarios with network partitions and degraded links."""
 
 from __future__ import annotations
 
@@ -43,12 +43,12 @@ def both_ways(near: Side, far: Side) -> frozenset[Link]:
 
 
 def nothing_out(near: Side, far: Side) -> frozenset[Link]:
-    """The leader's side is heard by nobody on the other side, and hears it."""
+    """Return the links from the leader's side to the other side."""
     return cuts.one_way(near, far)
 
 
 def nothing_in(near: Side, far: Side) -> frozenset[Link]:
-    """The leader's side is heard on the other side, and hears nothing from it."""
+    """Return the links from the other side to the leader's side."""
     return cuts.one_way(far, near)
 
 
@@ -66,22 +66,22 @@ def split_brain(
     direction: Callable[[Side, Side], frozenset[Link]],
     mode: Mode,
 ) -> None:
-    """A leader without a majority acknowledges nothing, a majority goes on, and after healing all are of one mind."""
+    """Only a majority acknowledges writes during a partition, and all nodes converge after it heals."""
     old = write(cluster, "before")
     near, far = shape(old, [node for node in cluster.nodes if node != old])
     with cluster.network.cutting(direction(near, far), mode=mode):
-        with asking(cluster, {old: Put("early", "lost")}) as early:
-            goes_on = len(far) * 2 > len(cluster.nodes)
-            if goes_on or cluster.why_unsupported("lease") is None:
+        with asking(cluster, {old: Put("early", "lost")}) as early_writes:
+            far_has_majority = len(far) * 2 > len(cluster.nodes)
+            if far_has_majority or cluster.why_unsupported("lease") is None:
                 wait_until_deposed(cluster, old)
-            if goes_on:
+            if far_has_majority:
                 write(cluster, "meanwhile", among=list(far))
-            without = _without_majority(cluster, near, far)
-            with asking(cluster, {node: Put(f"late-{node}", "lost") for node in without}) as late:
-                # A leader on a starved machine may have lost its majority just before: then nobody sends until an
+            minority = _without_majority(cluster, near, far)
+            with asking(cluster, {node: Put(f"late-{node}", "lost") for node in minority}) as late_writes:
+                # On a busy machine the leader may have just stepped down, and then there is no traffic until an
                 # election.
                 cluster.wait_until_faults_hit()
-        acknowledged = [put for put in (*early, *late) if put.outcome is Outcome.OK]
+        acknowledged = [put for put in (*early_writes, *late_writes) if put.outcome is Outcome.OK]
         assert not acknowledged, "a write was acknowledged without a majority"
     cluster.wait_until_converged()
     write(cluster, "after")
@@ -95,7 +95,7 @@ def _without_majority(cluster: Cluster, near: Side, far: Side) -> list[str]:
 
 @scenario(nodes=5, checks=[*SAFETY, *CLIENTS])
 def majorities_ring(cluster: Cluster) -> None:
-    """Every node hears a majority, and no two hear the same one: one of them leads, writes go on, and none is lost."""
+    """When every node reaches a different majority, a leader is elected, writes continue and none is lost."""
     write(cluster, "before")
     with cluster.network.cutting(cuts.majorities_ring(cluster.nodes)), cluster.writing() as load:
         write_more(cluster, load)
@@ -108,7 +108,7 @@ def majorities_ring(cluster: Cluster) -> None:
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS])
 def flapping_network(cluster: Cluster) -> None:
-    """Each node in turn is cut off and back again and again, the leader too: writes go on, and none is lost."""
+    """Writes continue and none is lost while each node in turn is isolated and reconnected."""
     with cluster.writing() as load:
         for node in [*cluster.nodes, *cluster.nodes]:
             with cluster.network.isolated(node):
@@ -120,7 +120,7 @@ def flapping_network(cluster: Cluster) -> None:
 
 @scenario(nodes=5, checks=[*SAFETY, *CLIENTS], needs=["noise"])
 def noisy_network(cluster: Cluster) -> None:
-    """A tenth of the messages is lost, doubled and overtaken, and a leader killed: nothing acknowledged is lost."""
+    """Acknowledged writes survive a leader crash with 10% message loss, duplication and reordering."""
     with cluster.writing() as load, cluster.noise(loss=0.1, duplication=0.1, reordering=0.1):
         write_more(cluster, load)
         old = cluster.kill(cluster.wait_for_leader())
@@ -132,53 +132,53 @@ def noisy_network(cluster: Cluster) -> None:
     read_back(cluster)
 
 
-def late(cluster: Cluster, links: Collection[Link]) -> AbstractContextManager[None]:
+def delayed(cluster: Cluster, links: Collection[Link]) -> AbstractContextManager[None]:
     return cluster.network.delayed(links, latency_ms=100, jitter_ms=50)
 
 
-def little(cluster: Cluster, links: Collection[Link]) -> AbstractContextManager[None]:
-    """A tenth of what it would hear."""
+def throttled(cluster: Cluster, links: Collection[Link]) -> AbstractContextManager[None]:
+    """Limit the links to about a tenth of their normal traffic."""
     return cluster.network.limited(links, rate_kib_s=16)
 
 
-def held_back(cluster: Cluster, links: Collection[Link]) -> AbstractContextManager[None]:
+def held(cluster: Cluster, links: Collection[Link]) -> AbstractContextManager[None]:
     return cluster.network.cutting(links, Mode.HOLD)
 
 
-def lost(cluster: Cluster, links: Collection[Link]) -> AbstractContextManager[None]:
+def blackholed(cluster: Cluster, links: Collection[Link]) -> AbstractContextManager[None]:
     return cluster.network.cutting(links, Mode.BLACKHOLE)
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], each={"how": [late, little, held_back, lost]})
+@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], each={"degrade": [delayed, throttled, held, blackholed]})
 def lagging_follower(
-    cluster: Cluster, how: Callable[[Cluster, Collection[Link]], AbstractContextManager[None]]
+    cluster: Cluster, degrade: Callable[[Cluster, Collection[Link]], AbstractContextManager[None]]
 ) -> None:
-    """A follower that hears late, little, or nothing for long, holds nobody up and catches up when it hears again."""
+    """A follower behind slow or cut links does not block writes, and catches up after they heal."""
     leader = write(cluster, "before")
     follower = followers(cluster, leader)[0]
     links = [link for link in peer_links(cluster.nodes) if follower in (link.source, link.target)]
     with cluster.writing() as load:
-        with how(cluster, links):
+        with degrade(cluster, links):
             write_more(cluster, load, 5 * WRITES)
         cluster.wait_until(partial(cluster.caught_up, follower), f"{follower} has caught up")
     cluster.wait_until_converged()
     read_back(cluster)
 
 
-TAIL = 8
-"""Clients that each leave a write undecided: more entries than a new leader needs to acknowledge one."""
+TAIL_CLIENTS = 8
+"""Clients that each leave one uncommitted entry, enough to make the old leader's log the longest."""
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS])
 def conflicting_tails(cluster: Cluster) -> None:
-    """What a leader that was cut off still wrote to its own log, however long, gives way to what a majority has.
+    """A partitioned leader's uncommitted entries are overwritten, even if its log is the longest.
 
     Raft §5.3 and §5.4.1: the one other node that has the acknowledged write must win, though its log is shorter.
     """
     old = write(cluster, "before")
     others = followers(cluster, old)
     with cluster.network.partitioned([old], others):
-        with cluster.writing(TAIL, nodes=[old]):
+        with cluster.writing(TAIL_CLIENTS, nodes=[old]):
             wait_until_deposed(cluster, old)
         new = write(cluster, "meanwhile", among=others)
         cluster.kill(new)

@@ -1,4 +1,4 @@
-"""What nobody has thought of: faults at random, under every workload."""
+"""A random fault schedule under each workload."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from bench.scenarios.registry import scenario
 from bench.scenarios.steps import play_faults
 
 RATE_PER_S = 20.0
-"""How often each client asks."""
+"""Requests per second for each client."""
 
 
 @scenario(
@@ -22,6 +22,6 @@ RATE_PER_S = 20.0
     each={"workload": list(WORKLOADS)},
 )
 def faults_at_random(cluster: Cluster, workload: str) -> None:
-    """Clients are told one story while faults come at random, and once all faults are over, they are served again."""
+    """The client history stays consistent under random faults, and service resumes after they heal."""
     schedule = generate(random.Random(f"{cluster.plan.seed}/faults"), len(cluster.nodes))
     play_faults(cluster, schedule.faults, length_s=schedule.length_s, workload=workload, rate_per_s=RATE_PER_S)

@@ -1,4 +1,4 @@
-"""How a function becomes a scenario, and how scenarios are found."""
+"""The `@scenario` decorator and lookup of scenarios by name."""
 
 from __future__ import annotations
 
@@ -23,41 +23,39 @@ from faults.errors import UserError
 ScenarioBody = TypeVar("ScenarioBody", bound=Callable[..., None])
 
 MARK = "scenarios"
-"""The attribute of a function that has what was made of it."""
+"""The function attribute in which the decorator stores its scenarios."""
 EVERY = "all"
-"""The name that means all scenarios."""
 LIMIT_S = 300.0
-"""So long a story may take, unless it says otherwise: many times what the longest of ours takes."""
+"""Default time limit, many times the duration of the longest built-in scenario."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Scenario:
-    """A story with the promise that it tells of, and all that it takes to play it."""
+    """A scenario function with its cluster requirements and checks."""
 
     name: str
     family: str
     description: str
     play: Callable[..., None]
-    """Of one `Cluster`."""
+    """The function, with all arguments bound except the `Cluster`."""
     nodes: int
     minimum: int = 1
-    """The smallest cluster in which the story makes sense."""
+    """The smallest supported cluster size."""
     spare: int = 0
-    """How many nodes run beside the members, until they are joined."""
+    """Number of extra nodes that run outside the cluster until they join."""
     checks: tuple[Check, ...] = ()
-    """What the evidence goes through."""
     needs: tuple[str, ...] = ()
-    """What a cluster must be able to do (`bench.core.cluster.NEEDS`); where it cannot, the scenario is SKIPPED."""
+    """Required capabilities (`bench.core.cluster.NEEDS`). The scenario is SKIPPED if one is missing."""
     settings: Settings = field(default_factory=Settings)
-    """What nodes and clients are told before they start, but for the timings of the profile."""
+    """Node and client settings. Timeouts come from the profile."""
     limit_s: float = LIMIT_S
-    """So long the story may take, by the clock on the wall in either world."""
+    """Wall-clock time limit, for simulated runs too."""
     starts_nodes: bool = True
-    """Whether every node runs when the story begins; otherwise the story starts them, as `play_faults` does."""
+    """Whether the bench starts the nodes. If False the scenario does, for example through `play_faults`."""
     fresh: bool = False
-    """Whether it needs a cluster of its own: one that nobody has asked anything before, or that is ill after it."""
+    """Whether the scenario needs its own cluster, because it requires an empty one or leaves it broken."""
     file: Path | None = None
-    """Where it is from, unless it is one of the bench's own."""
+    """The user's file, or None for a built-in scenario."""
 
     def plan(
         self,
@@ -68,7 +66,7 @@ class Scenario:
         system: str = "konsul",
         flaw: str | None = None,
     ) -> Plan:
-        """What its cluster is made of; `nodes` is another size than its own."""
+        """Return the cluster plan. `nodes` overrides the scenario's default size."""
         return case.plan(
             nodes or self.nodes,
             spare=self.spare,
@@ -93,27 +91,27 @@ def scenario(
     fresh: bool = False,
     each: Mapping[str, Sequence[Any]] | None = None,
 ) -> Callable[[ScenarioBody], ScenarioBody]:
-    """Mark a function, whose docstring begins with its promise, as a scenario, or as a family of one for every
-    combination of `each`'s parameters; `nodes` may depend on these. The fields of `Scenario` say what the rest means.
+    """Declare a function as a scenario. The first line of its docstring states the property under test.
 
-    Raises UserError.
+    `each` creates one scenario per combination of parameter values, and `nodes` may be a function of those parameters.
+    See `Scenario` for the other arguments. Raises UserError.
     """
 
     def mark(function: ScenarioBody) -> ScenarioBody:
-        title = function.__name__
-        promise = inspect.cleandoc(function.__doc__ or "").strip().partition("\n")[0]
-        if not promise:
-            raise UserError(f"{title} has no docstring; its first line says what is promised")
-        if scenarios_of(function.__globals__.get(title)) or scenarios_of(function):
-            raise UserError(f"two scenarios are called {title}; the second would take the first one's place")
+        family = function.__name__
+        description = inspect.cleandoc(function.__doc__ or "").strip().partition("\n")[0]
+        if not description:
+            raise UserError(f"{family} has no docstring; add one that states the property under test")
+        if scenarios_of(function.__globals__.get(family)) or scenarios_of(function):
+            raise UserError(f"two scenarios are called {family}; rename one of them")
         members = []
         for values in itertools.product(*(each or {}).values()):
             arguments = dict(zip(each or {}, values, strict=True))
             size = nodes(**arguments) if callable(nodes) else nodes
             member = Scenario(
-                name=f"{title}[{'-'.join(map(_label, values))}]" if values else title,
-                family=title,
-                description=promise,
+                name=f"{family}[{'-'.join(map(_label, values))}]" if values else family,
+                family=family,
+                description=description,
                 play=partial(function, **arguments),
                 nodes=size,
                 minimum=size if minimum is None else minimum,
@@ -125,7 +123,7 @@ def scenario(
                 starts_nodes=starts_nodes,
                 fresh=fresh,
             )
-            _check(member)
+            _validate(member)
             members.append(member)
         vars(function)[MARK] = tuple(by_name(members).values())
         return function
@@ -134,33 +132,32 @@ def scenario(
 
 
 def scenarios_of(function: object) -> tuple[Scenario, ...]:
-    """What `scenario` has made of a function: nothing, if it is not marked."""
+    """Return the scenarios declared on a function, if any."""
     return getattr(function, MARK, ())
 
 
-def _check(made: Scenario) -> None:
-    """Raises UserError for what nobody can play."""
-    if not 1 <= made.minimum <= made.nodes <= MAX_NODES:
-        raise UserError(f"{made.name}: 1 <= minimum <= nodes <= {MAX_NODES} must hold")
-    if made.spare < 0:
-        raise UserError(f"{made.name}: no cluster has {made.spare} nodes to spare")
-    if not made.limit_s > 0:
-        raise UserError(f"{made.name}: no story ends within {made.limit_s:g} s; limit_s must be more than 0")
-    unknown = [need for need in made.needs if need not in NEEDS]
+def _validate(scenario: Scenario) -> None:
+    """Raise UserError if the scenario's arguments are invalid."""
+    if not 1 <= scenario.minimum <= scenario.nodes <= MAX_NODES:
+        raise UserError(f"{scenario.name}: 1 <= minimum <= nodes <= {MAX_NODES} must hold")
+    if scenario.spare < 0:
+        raise UserError(f"{scenario.name}: spare must be at least 0, not {scenario.spare}")
+    if not scenario.limit_s > 0:
+        raise UserError(f"{scenario.name}: limit_s must be more than 0, not {scenario.limit_s:g}")
+    unknown = [need for need in scenario.needs if need not in NEEDS]
     if unknown:
-        raise UserError(f"{made.name}: nobody can need {', '.join(unknown)}; there are {', '.join(NEEDS)}")
+        raise UserError(f"{scenario.name}: unknown capability {', '.join(unknown)}; choose from {', '.join(NEEDS)}")
 
 
 def gather(module: ModuleType) -> dict[str, Scenario]:
-    """The scenarios that are defined in this module, by name, in the order of their definition. What a module has only
-    imported is another's. Raises UserError for two of one name."""
+    """Return the scenarios that a module defines (not imports), in order. Raises UserError for duplicate names."""
     functions = [value for value in vars(module).values() if inspect.isfunction(value)]
     own = dict.fromkeys(function for function in functions if function.__module__ == module.__name__)
     return by_name(member for function in own for member in scenarios_of(function))
 
 
 def by_name(scenarios: Iterable[Scenario]) -> dict[str, Scenario]:
-    """Raises UserError for two of one name."""
+    """Index scenarios by name. Raises UserError for duplicates."""
     named: dict[str, Scenario] = {}
     for scenario in scenarios:
         if scenario.name in named:
@@ -170,25 +167,26 @@ def by_name(scenarios: Iterable[Scenario]) -> dict[str, Scenario]:
 
 
 def find(name: str, among: Mapping[str, Scenario], listing: str = "python -m bench list") -> list[Scenario]:
-    """What is meant by this name: the scenario or the family that is called so; otherwise all of them for `all`, and
-    those that a pattern such as ``split_*`` fits. `listing` is the command that shows them. Raises
-    UserError."""
-    meanings: list[Callable[[Scenario], bool]] = [
+    """Return the scenarios selected by a scenario name, a family name, `all` or a glob, tried in that order.
+
+    If none matches, raises a UserError that suggests the command `listing`.
+    """
+    matchers: list[Callable[[Scenario], bool]] = [
         lambda scenario: name in (scenario.name, scenario.family),
         lambda _: name == EVERY,
-        lambda scenario: _fits(scenario, name),
+        lambda scenario: _matches_glob(scenario, name),
     ]
-    for is_meant in meanings:
-        if found := [scenario for scenario in among.values() if is_meant(scenario)]:
-            return found
+    for matches in matchers:
+        if selected := [scenario for scenario in among.values() if matches(scenario)]:
+            return selected
     known = {*among, *(scenario.family for scenario in among.values())}
-    near = difflib.get_close_matches(name, known, n=3)
-    guess = f"; did you mean {', '.join(near)}?" if near else "."
-    raise UserError(f"there is no scenario {name!r}{guess} See: {listing}")
+    similar = difflib.get_close_matches(name, known, n=3)
+    hint = f"; did you mean {', '.join(similar)}?" if similar else "."
+    raise UserError(f"there is no scenario {name!r}{hint} See: {listing}")
 
 
-def _fits(scenario: Scenario, pattern: str) -> bool:
-    """Brackets stand for themselves, as in members' names."""
+def _matches_glob(scenario: Scenario, pattern: str) -> bool:
+    """Match a glob in which brackets are literal, since scenario names contain them."""
     literal = pattern.replace("[", "[[]")
     return any(fnmatch.fnmatchcase(name, literal) for name in (scenario.name, scenario.family))
 

@@ -1,4 +1,4 @@
-"""Snapshots: taken while writes go on, started from, given to nodes that are too far behind, damaged."""
+"""Scenarios for taking, restoring, installing and corrupting snapshots."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ from bench.scenarios.registry import scenario
 from bench.scenarios.steps import add_member, followers, members, read_back, restart_and_catch_up, write, write_more
 
 OFTEN = Settings(snapshot_threshold=60, trailing_logs=10)
-BY_HAND = Settings(trailing_logs=1)
-BATCH = 100
+MANUAL_SNAPSHOTS = Settings(trailing_logs=1)
+BATCH_SIZE = 100
 RETAINED = 2
-"""How many snapshots a node keeps; its log reaches back to the older one."""
+"""Number of snapshots that a node keeps. Its log reaches back to the oldest."""
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["snapshot_index"], settings=OFTEN)
 def snapshots_under_writes(cluster: Cluster) -> None:
-    """Nodes take snapshots by themselves while writes go on, and each starts again from one and what followed."""
+    """Nodes take snapshots automatically under load, and each restarts from its snapshot and log."""
     with cluster.writing() as load:
         for node in cluster.nodes:
             cluster.wait_until(partial(snapshot_index, cluster, node), f"{node} takes a snapshot")
@@ -36,7 +36,7 @@ def snapshots_under_writes(cluster: Cluster) -> None:
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["snapshot"])
 def snapshot_by_hand(cluster: Cluster) -> None:
-    """A node asked for a snapshot takes one, under writes; when all are killed at once, nothing is lost."""
+    """Nodes take snapshots on request under load, and lose no write when all are then killed at once."""
     with cluster.writing() as load:
         write_more(cluster, load)
         for node in cluster.nodes:
@@ -54,7 +54,7 @@ def snapshot_by_hand(cluster: Cluster) -> None:
 
 @contextmanager
 def joined(cluster: Cluster) -> Iterator[str]:
-    """A node that was never there before."""
+    """Yield a spare node, then add it to the cluster."""
     newcomer = next(node for node in cluster.nodes if node not in members(cluster))
     yield newcomer
     add_member(cluster, newcomer)
@@ -62,15 +62,15 @@ def joined(cluster: Cluster) -> Iterator[str]:
 
 @contextmanager
 def wiped(cluster: Cluster) -> Iterator[str]:
-    """A node that has lost all it had."""
+    """Yield a follower, then restart it with an empty disk."""
     victim = followers(cluster, cluster.wait_for_leader())[0]
     yield victim
     cluster.restart(victim, wipe=True)
 
 
 @contextmanager
-def away(cluster: Cluster) -> Iterator[str]:
-    """A node that was cut off all the time."""
+def isolated(cluster: Cluster) -> Iterator[str]:
+    """Yield a follower that is isolated for the duration of the block."""
     victim = followers(cluster, cluster.wait_for_leader())[0]
     with cluster.network.isolated(victim):
         yield victim
@@ -79,13 +79,13 @@ def away(cluster: Cluster) -> Iterator[str]:
 @scenario(
     nodes=3,
     checks=[*SAFETY, *CLIENTS],
-    each={"behind": [joined, wiped, away]},
+    each={"behind": [joined, wiped, isolated]},
     spare=1,
     needs=["join", "snapshot", "batches"],
-    settings=BY_HAND,
+    settings=MANUAL_SNAPSHOTS,
 )
 def snapshot_is_installed(cluster: Cluster, behind: Callable[[Cluster], AbstractContextManager[str]]) -> None:
-    """A node that lacks entries which no log has any more is given a snapshot, and then what followed (Raft §7)."""
+    """A node that needs compacted entries receives a snapshot and then the rest of the log (Raft §7)."""
     write(cluster, "before")
     cluster.wait_until_converged()
     with behind(cluster) as node:
@@ -96,7 +96,7 @@ def snapshot_is_installed(cluster: Cluster, behind: Callable[[Cluster], Abstract
             for other in others:
                 take_snapshot(cluster, other)
     with cluster.writing(nodes=others) as load:
-        cluster.wait_until(lambda: snapshot_index(cluster, node) > 0, f"{node} is given a snapshot")
+        cluster.wait_until(lambda: snapshot_index(cluster, node) > 0, f"{node} receives a snapshot")
         cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
         write_more(cluster, load)
     cluster.wait_until_converged()
@@ -107,10 +107,10 @@ def snapshot_is_installed(cluster: Cluster, behind: Callable[[Cluster], Abstract
     nodes=3,
     checks=[*SAFETY, *CLIENTS],
     needs=["snapshot", "snapshot_files"],
-    settings=BY_HAND,
+    settings=MANUAL_SNAPSHOTS,
 )
 def damaged_snapshot(cluster: Cluster) -> None:
-    """Two snapshots are kept; with a bit of the newest turned over, a node starts from the one before and the log."""
+    """After a bit flip in its latest snapshot, a node restarts from the previous snapshot and its log."""
     victim = followers(cluster, cluster.wait_for_leader())[0]
     for _ in range(2 * RETAINED):
         with cluster.writing() as load:
@@ -127,9 +127,9 @@ def damaged_snapshot(cluster: Cluster) -> None:
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["batches", "snapshot_index"], settings=OFTEN)
 def ten_thousand_keys(cluster: Cluster) -> None:
-    """Ten thousand keys, written while snapshots are taken, all come back after every node was killed at once."""
+    """Ten thousand keys written while snapshots are taken survive a simultaneous crash of all nodes."""
     with cluster.working([batches(0, client) for client in range(4)]) as load:
-        write_more(cluster, load, 10_000 // BATCH)
+        write_more(cluster, load, 10_000 // BATCH_SIZE)
         cluster.wait_until(lambda: all(snapshot_index(cluster, node) for node in cluster.nodes), "snapshots everywhere")
     for node in cluster.nodes:
         cluster.kill(node)
@@ -141,9 +141,9 @@ def ten_thousand_keys(cluster: Cluster) -> None:
 
 
 def batches(series: int, client: int) -> OpGenerator:
-    """Keys that are never written twice, a hundred at a time."""
+    """Yield batches of distinct keys."""
     for count in itertools.count():
-        yield SetAll(tuple(Item(f"b{series}-{client}-{count}-{number}", "kept") for number in range(BATCH)))
+        yield SetAll(tuple(Item(f"b{series}-{client}-{count}-{number}", "kept") for number in range(BATCH_SIZE)))
 
 
 def snapshot_index(cluster: Cluster, node: str) -> int:
@@ -152,7 +152,7 @@ def snapshot_index(cluster: Cluster, node: str) -> int:
 
 
 def take_snapshot(cluster: Cluster, node: str) -> None:
-    """Have the node take a snapshot of more than its last one."""
+    """Request snapshots until the node's snapshot index advances."""
     before = snapshot_index(cluster, node)
 
     def taken() -> bool:

@@ -1,4 +1,4 @@
-"""What several scenarios begin or end with."""
+"""Steps shared by scenarios."""
 
 from __future__ import annotations
 
@@ -15,16 +15,15 @@ from bench.core.schedule import AnyFault, Schedule
 from bench.core.workload import OpGenerator, needs_of
 
 WRITES = 30
-"""Enough to have several under way whenever something happens."""
+"""Default for `write_more`: enough that several writes are in flight when a fault starts."""
 AT_ONCE = 500
-"""How many keys are read in one request."""
 
 
 def write(cluster: Cluster, key: str, among: Sequence[str] | None = None) -> str:
-    """Have a write acknowledged, and return by whom. This is what a majority owes: that a write succeeds before long.
+    """Write until a leader acknowledges, and return that leader.
 
-    Not that the first one does: on a starved machine a leader goes without answers for longer than its lease, steps
-    down as it must, and the write is refused. Each try has a key of its own, since one that failed may yet take effect.
+    An attempt can fail on a busy machine, where a correct leader may lose its lease. Each attempt uses a new key with
+    the prefix `key`, because a failed write may still take effect.
     """
     keys = (f"{key}-{number}" for number in itertools.count())
 
@@ -36,7 +35,7 @@ def write(cluster: Cluster, key: str, among: Sequence[str] | None = None) -> str
 
 
 def put(cluster: Cluster, key: str, value: str, among: Sequence[str] | None = None) -> str:
-    """As `write`, for a key that is written again and again; returns who acknowledged this value of it."""
+    """Set `key` to `value`, retrying until a leader acknowledges, and return that leader."""
 
     def acknowledged() -> str | None:
         leader = cluster.wait_for_leader(among=among)
@@ -46,47 +45,51 @@ def put(cluster: Cluster, key: str, value: str, among: Sequence[str] | None = No
 
 
 def decide(cluster: Cluster, write: WriteRequest) -> Operation:
-    """What became of a write that names its client: it may be asked for until somebody knows."""
+    """Retry a write until its outcome is known. The write must carry a client ID, which makes retries safe."""
 
     def decided() -> Operation | None:
-        told = cluster.client(cluster.wait_for_leader()).call(write)
-        return told if told.decided else None
+        operation = cluster.client(cluster.wait_for_leader()).call(write)
+        return operation if operation.decided else None
 
     return cluster.wait_until(decided, f"a leader decides {write}")
 
 
 @contextmanager
-def asking(cluster: Cluster, questions: Mapping[str, Request]) -> Iterator[list[Operation]]:
-    """Ask each of these nodes its question at once, and go on. What came of them is in the list when the block has
-    ended: a node without a majority may let its client wait for many seconds."""
-    told: list[Operation] = []
+def asking(cluster: Cluster, requests: Mapping[str, Request]) -> Iterator[list[Operation]]:
+    """Send each node its request in the background, and wait for the results when the block exits.
 
-    def once(asked: Request) -> OpGenerator:
-        told.append((yield asked))
+    The yielded list then holds the operations. A node without a majority can take many seconds to respond.
+    """
+    operations: list[Operation] = []
 
-    workers = cluster.workers([once(asked) for asked in questions.values()], list(questions))
+    def send_once(request: Request) -> OpGenerator:
+        operations.append((yield request))
+
+    workers = cluster.workers([send_once(request) for request in requests.values()], list(requests))
     workers.start(at_once=True)
-    yield told
-    cluster.wait_until(lambda: workers.idle, "the answers of all who were asked")
+    yield operations
+    cluster.wait_until(lambda: workers.idle, "all background requests complete")
 
 
 def read_newest(cluster: Cluster, key: str, among: Sequence[str] | None = None) -> str | None:
-    """What a linearizable read of it has, once a leader answers one; or anybody does, where nobody knows who leads."""
+    """Return the value of a linearizable read, retrying on the leader, or on each node if the system reports none."""
     reads: list[Operation] = []
     turns = itertools.cycle(among or cluster.nodes)
 
-    def answered() -> bool:
+    def try_read() -> bool:
         node = cluster.wait_for_leader(among=among) if cluster.why_unsupported("leader") is None else next(turns)
         reads.append(cluster.client(node).get(key, consistent=True))
         return reads[-1].outcome is Outcome.OK
 
-    cluster.wait_until(answered, f"a leader reads {key}")
+    cluster.wait_until(try_read, f"a leader reads {key}")
     return reads[-1].value
 
 
 def read_back(cluster: Cluster) -> None:
-    """Read every acknowledged key from every member; to be called when all agree. The checker judges what came back.
-    Where nobody knows what a member has, the newest value of each key is read."""
+    """Read every acknowledged key from every member, for the checks to verify. Call this after convergence.
+
+    If the system does not report replication progress, do one linearizable read per key instead.
+    """
     keys = acknowledged_keys(cluster.history)
     if cluster.why_unsupported("progress") is not None:
         for key in keys:
@@ -95,22 +98,21 @@ def read_back(cluster: Cluster) -> None:
     for node in members(cluster):
         client = cluster.client(node)
         for start in range(0, len(keys), AT_ONCE):
-            cluster.wait_until(partial(_answers, client, keys[start : start + AT_ONCE]), f"{node} answers a read")
+            cluster.wait_until(partial(_try_read_all, client, keys[start : start + AT_ONCE]), f"{node} answers a read")
 
 
-def _answers(client: Client, keys: Sequence[str]) -> bool:
+def _try_read_all(client: Client, keys: Sequence[str]) -> bool:
     return client.get_all(keys).outcome is Outcome.OK
 
 
 def wait_until_deposed(cluster: Cluster, leader: str) -> None:
-    """Wait until a leader that has lost its majority leads no more, or another node leads. Without a lease it may go on
-    to report itself leader."""
+    """Wait until `leader` steps down or is replaced. Without a lease it may keep reporting itself leader."""
 
     def deposed() -> bool:
-        found = cluster.leader()
-        return found is None or found.name != leader
+        current = cluster.leader()
+        return current is None or current.name != leader
 
-    cluster.wait_until(deposed, f"{leader} leads no more, or another node does")
+    cluster.wait_until(deposed, f"{leader} steps down or is replaced")
 
 
 def write_more(cluster: Cluster, load: Workers, count: int = WRITES) -> None:
@@ -119,30 +121,29 @@ def write_more(cluster: Cluster, load: Workers, count: int = WRITES) -> None:
 
 
 def restart_and_catch_up(cluster: Cluster, node: str) -> None:
-    """Start a node again, and wait until it has what the others have."""
     cluster.restart(node)
     cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
 
 
 def write_without_then_restart(cluster: Cluster, load: Workers, gone: str) -> None:
-    """The others write on without a node that has gone down, and then it comes back."""
+    """Keep writing while the node `gone` is down, then restart it and wait for it to catch up."""
     cluster.wait_for_leader(other_than=gone)
     write_more(cluster, load)
     restart_and_catch_up(cluster, gone)
 
 
-def undisturbed(cluster: Cluster, story: Callable[[Client, str], Sequence[Operation]]) -> list[Operation]:
-    """What a leader answers to all of a story, told of a key of its own, when it was leader until the end."""
+def undisturbed(cluster: Cluster, steps: Callable[[Client, str], Sequence[Operation]]) -> list[Operation]:
+    """Call `steps` with a client of the leader and a new key, repeating until every outcome is known."""
     keys = (f"story-{number}" for number in itertools.count())
 
-    def told() -> list[Operation]:
-        operations = list(story(cluster.client(cluster.wait_for_leader()), next(keys)))
+    def attempt() -> list[Operation]:
+        operations = list(steps(cluster.client(cluster.wait_for_leader()), next(keys)))
         return operations if all(operation.decided for operation in operations) else []
 
-    return cluster.wait_until(told, "a leader that answers all")
+    return cluster.wait_until(attempt, "a leader completes all operations")
 
 
-# Faults that come by the clock
+# Scheduled faults
 
 
 def play_faults(
@@ -154,15 +155,16 @@ def play_faults(
     rate_per_s: float | None = None,
     retries: bool = True,
 ) -> None:
-    """Let each of these faults begin and end at its time, `Clients` among them, and then wait until all nodes agree and
-    clients are served. What this cluster cannot do is left out, and the timeline says so. Raises UnsupportedError for
-    what clients cannot ask here."""
+    """Run a schedule of faults and `Clients`, then wait until the cluster converges and serves requests.
+
+    Unsupported faults are skipped and noted in the timeline. Raises UnsupportedError for an unsupported workload.
+    """
     plan, retries = cluster.plan, retries and cluster.why_unsupported("identity") is None
     for need in needs_of(workload, retries=retries):
         if (reason := cluster.why_unsupported(need)) is not None:
             raise UnsupportedError(reason)
     length_s = max((fault.at_s + fault.for_s for fault in faults), default=0.0) if length_s is None else length_s
-    whole = Case(
+    case = Case(
         schedule=Schedule(nodes=plan.nodes, members=plan.members, length_s=length_s, faults=tuple(faults)),
         settings=plan.settings,
         seed=plan.seed,
@@ -170,17 +172,17 @@ def play_faults(
         rate_per_s=rate_per_s,
         retries=retries,
     )
-    cannot = {need: reason for need in whole.needs if (reason := cluster.why_unsupported(need)) is not None}
-    for need, reason in cannot.items():
+    unsupported = {need: reason for need in case.needs if (reason := cluster.why_unsupported(need)) is not None}
+    for need, reason in unsupported.items():
         cluster.remark(f"leaves out what needs {need}: {reason}")
-    Nemesis(cluster, whole.without(frozenset(cannot))).play()
+    Nemesis(cluster, case.without(frozenset(unsupported))).play()
 
 
 # Members
 
 
 def members(cluster: Cluster) -> tuple[str, ...]:
-    """As the leader has them."""
+    """Return the members according to the leader."""
     status = cluster.wait_until(lambda: cluster.status(cluster.wait_for_leader()), "a leader that answers")
     return status.members if status else ()
 
@@ -190,26 +192,26 @@ def followers(cluster: Cluster, leader: str) -> list[str]:
 
 
 def add_member(cluster: Cluster, node: str) -> None:
-    """Join the node, asking again where a leader could not see to it; who votes already is told that all is well."""
+    """Add the node, retrying until it is a voter."""
 
-    def votes() -> bool:
+    def try_join() -> bool:
         return cluster.client(cluster.wait_for_leader()).join(node).outcome is Outcome.OK
 
-    cluster.wait_until(votes, f"{node} has joined")
+    cluster.wait_until(try_join, f"{node} has joined")
 
 
 def remove_member(cluster: Cluster, node: str) -> None:
-    """Have the node leave, asking again until it is no member any more."""
+    """Remove the node, retrying until it is no longer a member."""
 
     def gone() -> bool:
-        left = cluster.client(cluster.wait_for_leader()).leave(node)
-        return left.outcome is Outcome.OK or node not in members(cluster)
+        operation = cluster.client(cluster.wait_for_leader()).leave(node)
+        return operation.outcome is Outcome.OK or node not in members(cluster)
 
     cluster.wait_until(gone, f"{node} has left")
 
 
 def transfer_leadership(cluster: Cluster, to: str) -> None:
-    """Have this node lead."""
+    """Transfer leadership to `to`, retrying until it leads."""
 
     def leads() -> bool:
         leader = cluster.wait_for_leader()

@@ -1,12 +1,10 @@
-"""Seeded bugs, to see whether what watches would notice: each breaks one promise, and nothing else.
+"""Seeded bugs that test whether the bench detects violations.
 
-A flaw is a module with a class `Flawed`, which stands where the real bug stood: in the core, in the server around it,
-in who waits for what, in the state machine or in its store. It is a subclass of that part (`Parts`) and overrides
-exactly one of its methods. The module's first words name a system that had the bug. Every rule of `node.raft.rules` has
-a flaw, which a unit test holds true: a rule that nobody has broken may be one that does nothing.
+A flaw is a module whose class `Flawed` subclasses one of a node's `Parts` and overrides exactly one method. Its
+docstring starts with the real systems that had the bug, if any. A unit test checks that every rule in `node.raft.rules`
+has a flaw.
 
-Every world builds its nodes of what `load` returns, so a flaw is the same in virtual time and in a real process.
-Nothing imports a flaw. It is asked for by name:
+Simulated and live nodes are both built from the result of `load`. Select a flaw by name:
 
     python -m bench explore --flaw forget_vote
     python -m bench run kill_leader --flaw forget_vote
@@ -27,7 +25,7 @@ from node.server import Server
 
 
 class Parts(NamedTuple):
-    """What a node is made of in every world, as it is shipped unless it says otherwise."""
+    """The classes that make up a node. The defaults are the correct implementations."""
 
     raft: type[Raft] = Raft
     server: type[Server] = Server
@@ -37,12 +35,12 @@ class Parts(NamedTuple):
 
 
 def names() -> tuple[str, ...]:
-    """Every flaw there is, by name."""
+    """Return the names of all flaws, sorted."""
     return tuple(sorted(module.name for module in pkgutil.iter_modules(__path__)))
 
 
 def about(name: str) -> str:
-    """Which systems had it, and what it is, in a line. Raises LookupError for a name that is none."""
+    """Return a flaw's one-line description. Raises LookupError for an unknown name."""
     return " ".join((_module(name).__doc__ or "").split())
 
 
@@ -53,9 +51,9 @@ def _module(name: str) -> ModuleType:
 
 
 def load(name: str | None) -> Parts:
-    """What a node with this flaw is made of; None is no flaw. Raises LookupError for a name that is none."""
-    shipped = Parts()
+    """Return a node's parts with this flaw, or the correct parts for None. Raises LookupError for an unknown name."""
+    correct = Parts()
     if name is None:
-        return shipped
+        return correct
     flawed = _module(name).Flawed
-    return shipped._replace(**{place: flawed for place, part in shipped._asdict().items() if issubclass(flawed, part)})
+    return correct._replace(**{field: flawed for field, part in correct._asdict().items() if issubclass(flawed, part)})

@@ -1,4 +1,4 @@
-"""NATS JetStream 2.12.1 (nats-server#7564): entries are acknowledged at once, and saved now and then."""
+"""NATS JetStream 2.12.1 (nats-server#7564): entries are acknowledged immediately but persisted only periodically."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""CCF: a success vouches for the whole log, own tail included."""
+"""CCF: a follower acknowledges its whole log, including a divergent tail."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""redpanda PR#3003: a write is acknowledged as soon as it stands in the leader's log."""
+"""redpanda PR#3003: the leader acknowledges a write as soon as it appends it."""
 
 from __future__ import annotations
 

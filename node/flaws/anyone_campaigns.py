@@ -1,4 +1,4 @@
-"""hashicorp#524: who is no voter, any more or yet, stands for election all the same."""
+"""hashicorp#524: a non-voter starts elections."""
 
 from __future__ import annotations
 

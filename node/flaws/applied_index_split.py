@@ -1,4 +1,4 @@
-"""etcd#13766: a state is saved with the index of a moment before, so that a restart applies an entry again."""
+"""etcd#13766: a snapshot records a stale applied index, so a restart applies an entry twice."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""etcd 3.5.0 to 3.5.4 (etcd#14370): the only voter takes an entry for committed that it has yet to save."""
+"""etcd 3.5.0 to 3.5.4 (etcd#14370): a single voter reports an entry committed before persisting it."""
 
 from __future__ import annotations
 

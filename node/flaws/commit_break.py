@@ -1,4 +1,4 @@
-"""raftos PR#30: a leader looks for what it may commit entry by entry, and stops at the first of an earlier term."""
+"""raftos PR#30: the leader stops advancing the commit index at the first entry from an earlier term."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""logcabin#44, PySyncObj#110: copies of an older term's entry are counted (Raft, Figure 8)."""
+"""logcabin#44, PySyncObj#110: the leader commits an older term's entry by counting replicas (Raft, Figure 8)."""
 
 from __future__ import annotations
 

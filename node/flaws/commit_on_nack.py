@@ -1,4 +1,4 @@
-"""CCF: the index that a refusal names, to go on from there, counts as a match."""
+"""CCF: the leader treats the conflict index of a rejection as a match."""
 
 from __future__ import annotations
 

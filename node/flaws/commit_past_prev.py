@@ -1,4 +1,4 @@
-"""copycat#265, WRaft PR#118: as far as the leader has committed, our own tail is held for committed."""
+"""copycat#265, WRaft PR#118: a follower commits its own divergent tail up to the leader's commit index."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""PySyncObj#166: a follower takes over the commit index of a new leader that knows less than it does."""
+"""PySyncObj#166: a follower lowers its commit index to that of a new leader."""
 
 from __future__ import annotations
 

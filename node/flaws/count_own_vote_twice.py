@@ -1,4 +1,4 @@
-"""akka-raft#45, xraft#27: votes are counted, not voters, and one's own comes twice."""
+"""akka-raft#45, xraft#27: a candidate counts its own vote twice."""
 
 from __future__ import annotations
 

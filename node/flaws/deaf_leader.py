@@ -1,4 +1,4 @@
-"""cockroach#92089: a leader that nobody answers leads on, and answers reads on a lease long over."""
+"""cockroach#92089: a leader that gets no responses keeps leading and serves reads on an expired lease."""
 
 from __future__ import annotations
 

@@ -1,6 +1,4 @@
-"""raftos#26: whatever an AppendEntries brings replaces what is there with all that follows, so that one
-that comes late erases what has been acknowledged since.
-"""
+"""raftos#26: AppendEntries truncates even matching entries, so a delayed one erases acknowledged entries."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Thesis 4.2.3 violated: a voter elects another while its leader may live, so that two lead at one instant."""
+"""Thesis 4.2.3 violated: a follower grants votes while its leader may still be alive."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""PySyncObj#201: the term is not made durable, and begins anew at every start."""
+"""PySyncObj#201: the term is not persisted and resets on every restart."""
 
 from __future__ import annotations
 

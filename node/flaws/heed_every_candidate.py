@@ -1,4 +1,4 @@
-"""Thesis 4.2.3 violated: whoever stands for election is heard at once, so that who was let go deposes a leader."""
+"""Thesis 4.2.3 violated: servers adopt any candidate's term, so a removed server can depose the leader."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""tikv/pd#11236: a server that joins votes at once, so that majorities wait for one that has nothing of the log yet."""
+"""tikv/pd#11236: a new server joins as a voter, so the quorum can depend on a server with an empty log."""
 
 from __future__ import annotations
 

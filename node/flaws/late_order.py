@@ -1,4 +1,4 @@
-"""An order to stand that comes late is obeyed, and the votes go with it that a living leader's lease holds back."""
+"""A server obeys a stale TimeoutNow, and its election bypasses the current leader's lease."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A vote that was given in an earlier term elects a candidate of this one."""
+"""A candidate counts votes from an earlier term."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""hashicorp/raft: the lease runs from an answer's receipt. A leader that slept finds old answers."""
+"""hashicorp/raft: the lease starts when a response arrives, so a paused leader renews it from old responses."""
 
 from __future__ import annotations
 

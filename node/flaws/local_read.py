@@ -1,4 +1,4 @@
-"""etcd#741, consul#54: a leader answers a read without asking whether it still leads."""
+"""etcd#741, consul#54: a leader serves a read without confirming its leadership."""
 
 from __future__ import annotations
 

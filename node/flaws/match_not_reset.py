@@ -1,4 +1,4 @@
-"""copycat#29, MongoDB SERVER-16570: what a follower answered in an earlier reign counts in this one."""
+"""copycat#29, MongoDB SERVER-16570: the leader counts follower responses from an earlier term."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""PySyncObj#167, raftos#25: an answer that comes late takes the match index back."""
+"""PySyncObj#167, raftos#25: a delayed response lowers the match index."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""jetcd 0.8.2, redisraft#13: a write that a client sends again takes effect again."""
+"""jetcd 0.8.2, redisraft#13: a retried write takes effect twice."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Thesis 9.6 left out: who was cut off spends a term at every time-out, and deposes the leader when it is back."""
+"""Thesis 9.6 left out: a partitioned server raises its term at every timeout and deposes the leader on return."""
 
 from __future__ import annotations
 

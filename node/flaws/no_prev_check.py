@@ -1,4 +1,4 @@
-"""akka-raft#32: entries are taken behind whatever stands there, only not behind a hole."""
+"""akka-raft#32: a follower appends entries without checking the term of the preceding entry."""
 
 from __future__ import annotations
 

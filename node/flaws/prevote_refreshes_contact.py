@@ -1,4 +1,4 @@
-"""hashicorp PR#609: to be asked for a pre-vote counts as contact with a leader."""
+"""hashicorp PR#609: a pre-vote request counts as contact with a leader."""
 
 from __future__ import annotations
 

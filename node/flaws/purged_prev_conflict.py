@@ -1,4 +1,4 @@
-"""openraft#511: an entry that only a snapshot has any more is taken for a conflict, and the log is cut there."""
+"""openraft#511: a follower treats a compacted entry as a conflict and truncates its log there."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""etcd#20418: an answer to what was sent before the read was asked for confirms it, if it only comes after."""
+"""etcd#20418: a late response to a heartbeat sent before a read confirms that read."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""CCF PR#5973: a server that is removed retires at once, although it may be needed until that is committed."""
+"""CCF PR#5973: a server stops campaigning before its removal is committed, although it may still be needed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Thesis 6.4.1 violated: whoever is elected leads at once, while the lease of the leader before it may still run."""
+"""Thesis 6.4.1 violated: a new leader serves before the previous leader's lease has expired."""
 
 from __future__ import annotations
 

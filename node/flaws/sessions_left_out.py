@@ -1,6 +1,4 @@
-"""Thesis 6.3 violated: a snapshot has the keys, and not what clients were told, so that a write which is sent again
-after it takes effect again.
-"""
+"""Thesis 6.3 violated: snapshots omit client sessions, so a write retried after a restore takes effect twice."""
 
 from __future__ import annotations
 

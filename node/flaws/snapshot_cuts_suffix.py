@@ -1,4 +1,4 @@
-"""zeebe#6092: a snapshot that comes late takes away what follows it in the log."""
+"""zeebe#6092: installing a delayed snapshot discards the log entries after it."""
 
 from __future__ import annotations
 

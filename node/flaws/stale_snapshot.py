@@ -1,4 +1,4 @@
-"""openraft PR#543, zeebe#6092: a snapshot that comes late is installed over what is newer."""
+"""openraft PR#543, zeebe#6092: a delayed snapshot overwrites newer state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""zeebe#5360: a deposed leader still appends what clients ask of it, as entries of its successor's term."""
+"""zeebe#5360: a deposed leader keeps appending client writes, under its successor's term."""
 
 from __future__ import annotations
 

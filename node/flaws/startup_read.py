@@ -1,6 +1,4 @@
-"""consul#2644, etcd#3879, redisraft#18: a read that is confirmed is answered before the state machine has caught up, as
-after a restart.
-"""
+"""consul#2644, etcd#3879, redisraft#18: a read is served before the state machine catches up, as after a restart."""
 
 from __future__ import annotations
 

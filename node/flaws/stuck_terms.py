@@ -1,4 +1,4 @@
-"""etcd#8243: a candidate's higher term is adopted by nobody, so that it waits for votes it cannot get."""
+"""etcd#8243: voters never adopt a candidate's higher term, so it cannot get their votes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""hashicorp PR#487, redpanda#2606: leadership is handed to a server that lacks entries, which nobody elects."""
+"""hashicorp PR#487, redpanda#2606: leadership is transferred to a lagging server, which cannot win the election."""
 
 from __future__ import annotations
 

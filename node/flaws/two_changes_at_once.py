@@ -1,4 +1,4 @@
-"""Thesis 4.1 violated: a second change is begun before the first has committed."""
+"""Thesis 4.1 violated: a second membership change starts before the first is committed."""
 
 from __future__ import annotations
 

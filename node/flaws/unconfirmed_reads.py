@@ -1,4 +1,4 @@
-"""etcd#20418: no answer counts as the confirmation of a read, which waits for ever."""
+"""etcd#20418: reads are never confirmed and wait forever."""
 
 from __future__ import annotations
 

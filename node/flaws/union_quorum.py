@@ -1,4 +1,4 @@
-"""CCF: copies are counted on all members of all configurations that may be in force, against the size of one."""
+"""CCF: the leader counts replicas across all active configurations against the quorum size of one."""
 
 from __future__ import annotations
 

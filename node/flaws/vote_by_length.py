@@ -1,4 +1,4 @@
-"""MongoDB's protocol 0: the longer log wins, whatever the terms in it (against §5.4.1)."""
+"""MongoDB's protocol 0: voters compare logs by length and ignore terms (violates §5.4.1)."""
 
 from __future__ import annotations
 

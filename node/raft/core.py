@@ -1,4 +1,4 @@
-"""`Raft`: one server's consensus state, stepped by its owner. The package's docstring states the rules it keeps."""
+"""The public interface of the Raft core. The package docstring lists the caller's obligations."""
 
 from __future__ import annotations
 
@@ -46,20 +46,19 @@ from node.raft.transitions import (
 
 
 class Raft(Following, Leading):
-    """One server. Its errors are in `node.raft.errors`, and each of them leaves the server unchanged.
+    """One Raft server. A call that raises an error from `node.raft.errors` leaves it unchanged.
 
-    With a `snapshot`, `log` may still hold entries that the snapshot stands for. The owner has restored its state
-    machine from the snapshot, so the next entry handed out to be applied is the first one after it.
+    `log` may overlap `snapshot`. The caller has restored its state machine from the snapshot, so applying resumes at
+    the first entry after it.
 
-    A server whose `hard_state` is not the initial one has run before, and may have promised a leader or a candidate not
-    to vote. It keeps that promise by counting its start as contact.
+    A restarted server may have granted a lease before it crashed, so it treats its start as contact with a leader.
     """
 
     __slots__ = ()
 
     @property
     def deadline(self) -> float:
-        """When `tick` is next due and the effects should be taken."""
+        """The time at which `tick` and `take_effects` are next due."""
         if self.last_applied < self.commit_index and self._serves:
             return self._now
         if self.role is LEADER:
@@ -74,10 +73,10 @@ class Raft(Following, Leading):
             return NEVER
         return min(self._election_due_s, self._next_heartbeat_s)
 
-    # What the core is told
+    # Inputs
 
     def receive(self, message: AnyMessage, now: float) -> None:
-        """A message arrived. Raises ProtocolViolationError for one that no correct peer sends."""
+        """Handle a message. Raises ProtocolViolationError if no correct peer could have sent it."""
         self._advance_clock(now)
         self._check_protocol(message)
         lease = self._leases.get(message.sender)
@@ -87,7 +86,7 @@ class Raft(Following, Leading):
         HANDLERS[type(message)](self, message)
 
     def tick(self, now: float) -> None:
-        """The time is now `now`: do what `deadline` announced."""
+        """Advance the clock and run the timers that are due."""
         self._advance_clock(now)
         if self.role is LEADER:
             self._tick_leader()
@@ -95,10 +94,11 @@ class Raft(Following, Leading):
             self._tick_election()
 
     def keep_in_touch(self, waiting: Iterable[AnyMessage], now: float) -> tuple[AnyMessage, ...]:
-        """The entries that were last handed out are still being saved, and `waiting` has arrived, to be received when
-        that is over. Returns what may be sent at once: that this server leads, or follows.
+        """Return the heartbeats and heartbeat responses to send while entries are being persisted.
 
-        Neither rests on an entry. Both rest on the term and on the vote, so no hard state may be under way."""
+        `waiting` holds the queued messages, which must still be passed to `receive` afterwards. Do not call this while
+        hard state is being persisted: heartbeats depend on the term and the vote.
+        """
         self._advance_clock(now)
         for message in waiting:
             if (message.term, message.recipient) == (self.current_term, self.id):
@@ -110,14 +110,14 @@ class Raft(Following, Leading):
 
     @property
     def next_beat_s(self) -> float:
-        """When `keep_in_touch` is next due, whether anything arrives or not."""
+        """The time at which `keep_in_touch` is next due if no message arrives."""
         return self._beaten_s + self.timing.heartbeat_interval_s if self.role is LEADER else NEVER
 
     def propose(self, data: bytes, now: float) -> LogPosition:
-        """Append a command.
+        """Append a command and return its position.
 
-        It is decided once an entry at this index is committed, and that entry is ours if it has this term. Raises
-        NotLeaderError and TransferInProgressError.
+        The command takes effect if the entry committed at that index has that term. Raises NotLeaderError and
+        TransferInProgressError.
         """
         self._require_leadership(now)
         if self._transfer is not None:
@@ -125,10 +125,10 @@ class Raft(Following, Leading):
         return self._append(EntryKind.COMMAND, data)
 
     def read(self, now: float) -> int:
-        """Ask for a linearizable read; its ticket comes back in `Effects.reads` (ReadIndex, thesis 6.4).
+        """Start a linearizable read and return its ticket, which later appears in `Effects.reads`.
 
-        A read rests on a round of messages and on no clock. So a leader that wakes with its lease over accepts it too,
-        and answers it only if a majority still follows. Raises NotLeaderError if the role is not even leader.
+        ReadIndex (thesis 6.4) relies on a heartbeat round and not on clocks, so a leader whose lease has expired also
+        accepts the read. Raises NotLeaderError in any other role.
         """
         self._require_role(now)
         ticket, self._next_ticket = self._next_ticket, self._next_ticket + 1
@@ -138,18 +138,18 @@ class Raft(Following, Leading):
         return ticket
 
     def lease_read(self, now: float) -> int:
-        """The index that must be applied before a read may be answered on the strength of the lease (thesis 6.4.1).
+        """Return the index that must be applied before serving a lease read (thesis 6.4.1).
 
-        The answer must be given before `lease_until_s`, so the owner looks at the clock once more before it answers.
+        The caller must check that `lease_until_s` has not passed when it responds.
         """
         self._require_leadership(now)
         return self._read_index()
 
     def join(self, server_id: str, address: str, now: float) -> bool:
-        """Add a server, or give it a new address; True once it is a voter at that address and the change is committed.
+        """Add a server or change its address. Return True once it is a committed voter at that address.
 
-        Call again until it is True: the server is staged first, and one change is made at a time. Raises
-        NotLeaderError, and MembershipChangeError for an address that another server has.
+        Call repeatedly: the server starts as a learner, and only one change runs at a time. Raises NotLeaderError, and
+        MembershipChangeError if another server has the address.
         """
         self._require_leadership(now)
         known = self.configuration.get(server_id)
@@ -164,15 +164,15 @@ class Raft(Following, Leading):
         return False
 
     def leave(self, server_id: str, now: float) -> LogPosition | None:
-        """Remove a server; done when the entry at the position returned is committed.
+        """Remove a server and return the position of the configuration entry.
 
-        None means that another change is under way: ask again. A leader may remove itself; it leads until its removal
+        None means that another change is in progress: retry. A leader may remove itself; it leads until its removal
         is committed, and then hands over (thesis 4.2.2). Raises NotLeaderError, and MembershipChangeError for a server
         that is not a member and for the last voter.
         """
         self._require_leadership(now)
         if self.configuration.get(server_id) is None:
-            raise MembershipChangeError(f"{server_id} is no member; there are {', '.join(self.configuration.names)}")
+            raise MembershipChangeError(f"{server_id} is not a member; the members are {', '.join(self.configuration.names)}")
         remaining = self.configuration.without_server(server_id)
         if not remaining.voters:
             raise MembershipChangeError(f"{server_id} is the last voter; a cluster cannot be left without one")
@@ -181,7 +181,7 @@ class Raft(Following, Leading):
         return self._change_membership(remaining)
 
     def transfer_leadership(self, to: str | None, now: float) -> str:
-        """Begin to hand leadership to a voter, by default the one whose log matches furthest; returns the voter's name.
+        """Start a leadership transfer and return its target, by default the most up-to-date voter.
 
         The transfer is done when this node no longer leads. It has failed when `transfer_target` is None and this node
         still leads. Raises NotLeaderError, TransferInProgressError and TransferError.
@@ -193,15 +193,15 @@ class Raft(Following, Leading):
         if target is None or target == self.id:
             raise TransferError(f"{self.id} leads already" if to else "there is no other voter to hand leadership to")
         if target not in self._memberships.voters:
-            raise TransferError(f"{target} is no voter; there are {', '.join(self._memberships.voters)}")
+            raise TransferError(f"{target} is not a voter; the voters are {', '.join(self._memberships.voters)}")
         self._transfer = Handover(target, self._now, self._now + self.timing.election_timeout_s)
         self._request_heartbeats()
         return target
 
     def nudge(self, peer: str, now: float) -> None:
-        """A hint, not a proof, that the connection to `peer` broke or came back: say something to the peer at once.
+        """Contact `peer` immediately, because the connection to it may have broken or recovered.
 
-        A leader sends a heartbeat in place of what was in flight and may be lost. A follower repeats its last answer to
+        A leader sends a heartbeat in place of what was in flight and may be lost. A follower repeats its last response to
         its leader. Both are needed: when a partition heals link by link, the first heartbeat gets through before the
         way back is open.
         """
@@ -214,8 +214,7 @@ class Raft(Following, Leading):
             self._send(self._last_answer)
 
     def lose(self, peer: str, now: float) -> None:
-        """The connection to `peer` ended, and nobody answered on a new one. That is reason to believe that the peer is
-        gone, and no proof: it may have been cut off, or slow to answer."""
+        """Record that the connection to `peer` broke and reconnecting failed. The peer may still be alive."""
         self._advance_clock(now)
         self._refused.pop(peer, None)
         progress = self._progress.get(peer)
@@ -228,34 +227,34 @@ class Raft(Following, Leading):
                 self._suspect()
 
     def describe_snapshot(self) -> SnapshotMeta:
-        """What a snapshot of everything handed out to be applied stands for."""
+        """Return the metadata for a snapshot at `last_applied`."""
         index = self.last_applied
         configuration_index, configuration = self._memberships.at(index)
         return SnapshotMeta(index, self.log.term_at(index), configuration, configuration_index)
 
     def compact(self, snapshot: Snapshot, *, first_kept: int) -> None:
-        """The owner has made `snapshot` durable: forget the entries before `first_kept`, as far as it stands for them.
+        """Adopt a durable snapshot and discard the entries that it covers before `first_kept`.
 
         A snapshot older than the one held is ignored. One of the same index replaces it, since it may have the same
         bytes in a file instead of in memory.
         """
-        held = self.snapshot.meta.index if self.snapshot else 0
-        if snapshot.meta.index < held:
+        current_index = self.snapshot.meta.index if self.snapshot else 0
+        if snapshot.meta.index < current_index:
             return
-        assert snapshot.meta.index <= self.last_applied, "a snapshot of what was never applied"
+        assert snapshot.meta.index <= self.last_applied, "the snapshot covers unapplied entries"
         self.snapshot = snapshot
         self.log.compact_to(min(first_kept - 1, snapshot.meta.index))
         self._memberships.compact_to(snapshot.meta.index)
-        if snapshot.meta.index == held:
+        if snapshot.meta.index == current_index:
             return
         self._pending.transitions.append(
             SnapshotTaken(at_s=self._now, term=self.current_term, index=snapshot.meta.index)
         )
 
     def abandon_join(self, server_id: str, now: float) -> None:
-        """Remove a server that is still staged; does nothing when it is not, or when another change is under way.
+        """Remove a learner, so that the leader does not replicate forever to a server that never responds.
 
-        Otherwise a server that never answers would be sent the log for ever.
+        Does nothing if the server is not a learner or another change is in progress.
         """
         self._require_leadership(now)
         server = self.configuration.get(server_id)
@@ -263,11 +262,8 @@ class Raft(Following, Leading):
             self._change_membership(self.configuration.without_server(server_id))
 
     def bootstrap(self, configuration: Configuration, now: float) -> None:
-        """Found a cluster: this configuration becomes entry 1 of term 1, and this node stands for election at once.
-
-        Bootstrapping a node that has a history is the caller's mistake, and fails an assertion.
-        """
-        assert (self.log.last_index, self.current_term) == (0, 0), "only a node without a history can found a cluster"
+        """Create a cluster: append `configuration` as entry 1 of term 1 and campaign. The node must have no state."""
+        assert (self.log.last_index, self.current_term) == (0, 0), "only a node without state can bootstrap a cluster"
         assert self.id in configuration.voters
         self._advance_clock(now)
         self._set_term(1)
@@ -275,25 +271,25 @@ class Raft(Following, Leading):
         self.campaign(now)
 
     def campaign(self, now: float) -> None:
-        """Stand for election now instead of at the timeout, if this node may stand at all."""
+        """Start an election now, if this node is eligible."""
         self._advance_clock(now)
         if self.role is not LEADER and self._may_campaign():
             self._become_pre_candidate()
 
     def take_effects(self) -> Effects:
-        """Everything that follows from what the core was told since the last call; the caller now owes it rule 1."""
-        led = self.role is LEADER
-        if led:
+        """Return the effects accumulated since the last call. The caller must persist before sending."""
+        was_leader = self.role is LEADER
+        if was_leader:
             self._look_after_members()
             self._hand_over()
-        leads = self.role is LEADER
+        is_leader = self.role is LEADER
         pending, ahead = self._pending, 0
-        if leads:
+        if is_leader:
             runs_ahead, others = self._may_run_ahead(), len(pending.messages)
             self._replicate(self._commit_told_ahead() if runs_ahead else self.commit_index)
             ahead = len(pending.messages) - others if runs_ahead else 0
-        # Who is elected while another's lease may run applies nothing, and so tells no client of a write, before it is
-        # over; not even if it is deposed meanwhile.
+        # A new leader applies nothing, and so acknowledges no write, until earlier leases expire, even if it is deposed
+        # meanwhile.
         last = self.commit_index if self._serves else self.last_applied
         if self.last_applied == last and pending.quiet:
             if not pending.messages:
@@ -302,8 +298,8 @@ class Raft(Following, Leading):
             return Effects(messages=messages)
         self._pending = Due()
         first = pending.first_unsaved
-        if leads or not led:
-            # A leader that has just handed over hands out everything, so that its clients are still told what is done.
+        if is_leader or not was_leader:
+            # The limit is skipped right after a leadership transfer, so that waiting clients get their responses.
             last = min(last, self.last_applied + self.limits.entries_applied_at_once)
         committed = self.log.between(self.last_applied + 1, last)
         self.last_applied, self._written_commit = last, self.commit_index
@@ -320,13 +316,15 @@ class Raft(Following, Leading):
         )
 
     def _may_run_ahead(self) -> bool:
-        """Whether followers may be sent our entries before we have stored them. Nobody should hear from others of a
-        leader, a term or a member that we have yet to write down, and that a crash may undo."""
+        """Return whether entries may be sent before they are persisted locally.
+
+        Peers must not see a change of role, term or membership that a crash could undo.
+        """
         pending = self._pending
         return pending.first_unsaved is not None and all(type(change) is Committed for change in pending.transitions)
 
     def _heed(self, message: AnyMessage) -> None:
-        """Take from it only that its sender leads, or follows us."""
+        """Treat a message as a heartbeat or heartbeat response, ignoring its payload."""
         if isinstance(message, FollowerResponse):
             self._answered(message)
         elif isinstance(message, FROM_LEADERS) and message.sender == self.leader:
@@ -336,7 +334,7 @@ class Raft(Following, Leading):
     # Guards
 
     def _check_protocol(self, message: AnyMessage) -> None:
-        """Refuse what would break our own invariants before it touches anything."""
+        """Reject a message that would break an invariant, before any state changes."""
         if message.recipient != self.id or message.sender == self.id:
             raise ProtocolViolationError(f"{message.sender} sent {self.id} a message for {message.recipient}")
         if message.term < self.current_term:
@@ -359,7 +357,7 @@ class Raft(Following, Leading):
                 self._check_configuration(entry.data, entry.index)
 
     def _check_answer(self, response: AppendEntriesResponse) -> None:
-        """An answer is about our own log, and a leader's log only grows (Leader Append-Only, §5.3)."""
+        """Reject a response about entries never sent; a leader's log only grows (§5.3)."""
         beyond = self.role is LEADER and response.match_index > self.log.last_index
         if response.term == self.current_term and (beyond or not (response.success or response.conflict_index)):
             raise ProtocolViolationError(f"{response.sender} answers what it was never sent")

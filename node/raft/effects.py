@@ -1,4 +1,4 @@
-"""What follows from a step, as one value: see rule 1 of the package."""
+"""The output of a Raft step."""
 
 from __future__ import annotations
 
@@ -25,22 +25,22 @@ class ReadReady(msgspec.Struct, frozen=True):
 
 
 class Effects(msgspec.Struct, frozen=True, kw_only=True):
-    """What follows from everything the core was told since the last time, in the order in which to carry it out."""
+    """The work that the caller must do, in field order."""
 
     hard_state: HardState | None = None
     snapshot: Snapshot | None = None
     """Received from the leader. Store it, and restore the state machine from it before anything is applied."""
     entries: tuple[Entry, ...] = ()
-    """To be stored, in place of every entry from `entries[0].index` on; with a snapshot, in place of the whole log."""
+    """Entries to persist. They replace the log from `entries[0].index` on, or all of it if there is a snapshot."""
     messages: tuple[AnyMessage, ...] = ()
     ahead: int = 0
-    """How many of them may be sent before anything is stored (`Rules._commit_told_ahead`): the last ones."""
+    """Number of trailing `messages` that may be sent before persisting."""
     committed: tuple[Entry, ...] = ()
-    """To be applied, in order. Entries beyond `FlowLimits.entries_applied_at_once` come next time."""
+    """Entries to apply, in order. Those beyond `FlowLimits.entries_applied_at_once` follow in the next step."""
     reads: tuple[ReadReady, ...] = ()
     transitions: tuple[Transition, ...] = ()
     news: bool = False
-    """Whether there may be anything besides messages."""
+    """False if there is nothing besides messages."""
 
     @property
     def must_save(self) -> bool:
@@ -53,7 +53,7 @@ class Effects(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def afterwards(self) -> tuple[AnyMessage, ...]:
-        """The messages that must wait for that."""
+        """The messages that must wait for fsync."""
         return self.messages[: len(self.messages) - self.ahead] if self.ahead else self.messages
 
 
@@ -61,7 +61,7 @@ NOTHING = Effects()
 
 
 class Due(msgspec.Struct):
-    """Effects in the making."""
+    """Effects accumulated since the last `take_effects`."""
 
     hard_state: bool = False
     snapshot: Snapshot | None = None
@@ -72,7 +72,7 @@ class Due(msgspec.Struct):
 
     @property
     def quiet(self) -> bool:
-        """Whether nothing follows besides messages. A hard state or a snapshot comes with a transition."""
+        """Whether only messages are pending. A snapshot always comes with a transition."""
         return not (self.transitions or self.reads or self.hard_state or self.first_unsaved is not None)
 
     def mark_unsaved(self, index: int) -> None:

@@ -1,4 +1,4 @@
-"""`Elections`: roles, and how a server becomes leader (§5.2; pre-vote, thesis 9.6).
+"""Role changes and leader election (§5.2; pre-vote, thesis 9.6).
 
 A role changes in `_become_follower`, `_become_pre_candidate`, `_become_candidate`, `_become_leader`, and nowhere else.
 """
@@ -33,14 +33,14 @@ from node.raft.transitions import (
 
 
 class Elections(Rules):
-    """Standing for election, voting, winning and stepping down."""
+    """The layer that campaigns, votes and steps down."""
 
     __slots__ = ()
 
     # Roles
 
     def _become_follower(self, term: int, *, leader: str | None = None, by: str | None = None) -> None:
-        """`by` is the sender of the message that brings the term, if one does."""
+        """Become a follower in `term`. `by` is the sender of the message that carried the term, if any."""
         ended = self._end_of_reign(term, by) if self.role is LEADER else None
         if term > self.current_term:
             self._set_term(term)
@@ -64,8 +64,10 @@ class Elections(Rules):
             self._reads = []
 
     def _end_of_reign(self, term: int, by: str | None) -> RoleChanged:
-        """A leader that was stopped may hear of its successor before it looks at its own lease. An expired lease is
-        then what ended its leadership."""
+        """Return the transition that ends this leadership.
+
+        A paused leader may see a higher term before it checks its lease. An expired lease still counts as the cause.
+        """
         until_s = self._followed_until_s
         if self._now >= until_s:
             return RoleChanged(at_s=until_s, term=term, role=Role.FOLLOWER, cause=Cause.LEASE_OVER)
@@ -107,7 +109,7 @@ class Elections(Rules):
         self._first_index_of_reign = self._append(EntryKind.NOOP, b"").index
 
     def _adopt_term(self, message: AnyMessage) -> None:
-        """§5.1: whoever hears of a later term enters it, as a follower."""
+        """Become a follower on seeing a higher term (§5.1)."""
         if message.term > self.current_term and self._settles_term(message):
             self._become_follower(message.term, by=message.sender)
 
@@ -131,41 +133,41 @@ class Elections(Rules):
             f"a second vote in term {self.current_term}, for {candidate} after {self.voted_for}"
         )
 
-    # Who may lead
+    # Leases and failure detection
 
     def _note_contact(self, leader: str, lease_s: float) -> None:
-        """`leader` leads, or may be elected with our vote: promise it that for so long nobody else serves.
+        """Grant a lease to the leader, or to the candidate we voted for, and reset the election timer.
 
-        If the connection to it was lost less than a round trip ago, this may be the last that was on its way: a cut
-        ends one link after another. If nothing more comes for a turn, the leader is taken for gone once more."""
+        A partition cuts links one by one, so a message that arrives within a round trip of a lost connection may be the
+        last. In that case the timer runs for only one turn.
+        """
         if leader != self._contact:
             self._contact, self._lost_contact_s = leader, LONG_AGO
-        doubted = self._now < self._lost_contact_s + self.timing.round_trip_s
+        recently_lost = self._now < self._lost_contact_s + self.timing.round_trip_s
         self._last_contact_s = self._now
         self._suspects = False
-        self._election_due_s = self._now + (self.timing.turn_s if doubted else self.timing.heartbeat_timeout_s)
+        self._election_due_s = self._now + (self.timing.turn_s if recently_lost else self.timing.heartbeat_timeout_s)
         self._refused.clear()
         self._note_lease(leader, self.current_term, self._now + CLOCK_RATIO * lease_s)
 
     def _note_lease(self, leader: str | None, term: int, until_s: float) -> None:
-        """`leader` may lead in this term until then, unless it is known to have entered a later one."""
+        """Record a lease, unless a later one is already recorded for `leader`."""
         lease = Lease(term, until_s)
         if lease >= self._leases.get(leader, NO_LEASE):
             self._leases[leader] = lease
 
     def _note_end_of_leases(self, leader: str, term: int) -> None:
-        """`leader` leads no more in any term before this one."""
+        """Expire the leases that `leader` held before `term`."""
         self._note_lease(leader, term, LONG_AGO)
         if self.role is LEADER:
             self._serves_from_s = self._former_leases_end_s()
 
     def _end_leases_before(self, term: int) -> None:
-        """Who led last before this term has handed over, and had waited for the leases of all before it."""
+        """Drop all leases before `term`. A leader that transfers leadership has already waited for them."""
         self._leases = {name: lease for name, lease in self._leases.items() if lease.term >= term}
 
     def _suspect(self) -> None:
-        """Nobody leads, as far as this server can tell. It stands for election when its turn has come, and does not
-        hold up who was faster."""
+        """Suspect the leader: schedule our turn to campaign and reconsider the vote requests we rejected."""
         self._suspects = True
         self._election_due_s = self._now + self.timing.turn_s * self._place_of(self.id)
         refused, self._refused = self._refused, {}
@@ -177,16 +179,16 @@ class Elections(Rules):
                 self._on_request_vote(request)
 
     def _place_of(self, name: str) -> int:
-        """Which turn a server has among the voters that may succeed the last leader: all count alike."""
-        heirs = [voter for voter in self._memberships.voters if voter != self._contact]
-        return heirs.index(name) if name in heirs else len(heirs)
+        """Return a server's position in the campaign order, which all voters compute alike."""
+        successors = [voter for voter in self._memberships.voters if voter != self._contact]
+        return successors.index(name) if name in successors else len(successors)
 
     def _is_cut_off(self) -> bool:
-        """As leader, whether a majority could not be reached for a heartbeat interval, although it was sent another."""
+        """Return whether this leader has been unable to reach a majority for a heartbeat interval."""
         if not self._unreachable:
             return False
-        lately_s, voters = self._now - self.timing.heartbeat_interval_s, self._memberships.voters
-        return not has_majority([name for name in voters if self._unreachable.get(name, NEVER) > lately_s], voters)
+        cutoff_s, voters = self._now - self.timing.heartbeat_interval_s, self._memberships.voters
+        return not has_majority([name for name in voters if self._unreachable.get(name, NEVER) > cutoff_s], voters)
 
     # Elections (§5.2, thesis 9.6)
 
@@ -200,12 +202,12 @@ class Elections(Rules):
             self._count_votes()
 
     def _ask_for_votes(self) -> None:
-        """Ask every voter that has not granted its vote, and again each heartbeat interval (§5.1: RPCs are retried)."""
+        """Request the missing votes, and schedule a retry after one heartbeat interval (§5.1)."""
         self._next_heartbeat_s = self._now + self.timing.heartbeat_interval_s
-        ask = self._pre_vote_to if self.role is Role.PRE_CANDIDATE else self._request_vote_to
+        make_request = self._pre_vote_to if self.role is Role.PRE_CANDIDATE else self._request_vote_to
         for voter in self._memberships.voters:
             if voter not in self._votes:
-                self._send(ask(voter))
+                self._send(make_request(voter))
 
     def _pre_vote_to(self, voter: str) -> PreVote:
         return PreVote(
@@ -242,7 +244,7 @@ class Elections(Rules):
         if granted and request.sender != self._preferred[0]:
             self._preferred = request.sender, self._now
         if not granted and request.sender in self._progress:
-            # It has lost sight of us, and should not have to wait for the next heartbeat.
+            # The sender has lost contact with us, so send it a heartbeat now.
             self._progress[request.sender].heartbeat_due = True
         if not granted:
             self._mind(request)
@@ -257,28 +259,30 @@ class Elections(Rules):
         )
 
     def _may_prefer(self, candidate: str) -> bool:
-        """Whoever has just been told that it would be elected is given a moment for that, also by who stands itself. If
-        two were told so at once, the votes would be split. But no other is preferred twice in a row: it may be cut off
-        from all others.
+        """Return whether `candidate` may get our pre-vote without risking a split vote.
 
-        Whoever stands itself prefers itself until it can have been answered, however slow the links. Of two that stand
-        at once each would otherwise grant the other's request, which comes when the moment is over."""
+        A granted pre-vote is exclusive for `moment_s`. Repeating the request does not extend that, because the
+        candidate may be cut off from the other voters. A candidate prefers itself for a full round trip: on slow links,
+        two simultaneous candidates would otherwise grant each other's requests.
+        """
         name, since_s = self._preferred
-        patience_s = self.timing.round_trip_s if name == self.id else self.timing.moment_s
-        return name == candidate or self._now >= since_s + patience_s
+        exclusive_s = self.timing.round_trip_s if name == self.id else self.timing.moment_s
+        return name == candidate or self._now >= since_s + exclusive_s
 
     def _gives_way(self, request: PreVote) -> bool:
-        """Of two that stand at once, and prefer themselves, one has to."""
+        """Break a tie between simultaneous candidates: return whether the sender outranks us."""
         return self._preferred[0] == self.id and self._rank(request) < self._rank(self._pre_vote_to(self.id))
 
     def _rank(self, request: PreVote | RequestVote) -> tuple[int, int, int]:
-        """Of several candidates the lowest goes first: with the best log, then with the first place."""
+        """Return a candidate's sort key: most up-to-date log first, then campaign order."""
         return -request.last_log_term, -request.last_log_index, self._place_of(request.sender)
 
     def _mind(self, request: PreVote | RequestVote) -> None:
-        """What was refused may have come a moment before our own reason to believe that the leader is gone; then it is
-        answered again. And a candidate that lacks entries that we have should not have to find out that nobody elects
-        it. It may have been told that it would be elected, a moment before we got these entries."""
+        """Follow up on a rejected vote request.
+
+        If the leader seems alive, keep the request in case we suspect the leader shortly. If the candidate's log is
+        stale, campaign now instead of waiting for it to fail, even if it got our pre-vote earlier.
+        """
         if self.role is not Role.FOLLOWER:
             return
         if self._leader_may_live():
@@ -289,7 +293,7 @@ class Elections(Rules):
 
     def _on_pre_vote_response(self, response: PreVoteResponse) -> None:
         if response.sender == self._contact:
-            # The leader has answered what it was asked since, so the connection to it is not lost any more.
+            # A response from the leader proves that the connection works again.
             self._lost_contact_s = LONG_AGO
         if self.role is Role.PRE_CANDIDATE and response.granted and response.next_term == self.current_term + 1:
             self._votes[response.sender] = self._now
@@ -316,7 +320,7 @@ class Elections(Rules):
         )
 
     def _promises_besides(self, candidate: str) -> tuple[Promise, ...]:
-        """The leases that may still run, besides one of the candidate's own."""
+        """Return the unexpired leases of all servers except the candidate."""
         return tuple(
             Promise(name, lease.term, lease.until_s - self._now)
             for name, lease in self._leases.items()

@@ -1,10 +1,10 @@
-"""What `Raft` refuses. When it raises one of these errors, it has changed nothing."""
+"""Errors raised by `Raft`. None of them changes its state."""
 
 from __future__ import annotations
 
 
 class NotLeaderError(Exception):
-    """Only the leader can do this; `leader` is its name, if this node knows it."""
+    """The operation requires the leader. `leader` is its name, if known."""
 
     def __init__(self, leader: str | None) -> None:
         super().__init__(f"not leader (the leader is {leader or 'not known'})")
@@ -12,15 +12,15 @@ class NotLeaderError(Exception):
 
 
 class MembershipChangeError(Exception):
-    """This change cannot be made; the text says why and, where there is one, what to do."""
+    """An invalid membership change."""
 
 
 class TransferError(Exception):
-    """Leadership cannot be handed to that server; the text says why."""
+    """An invalid target for a leadership transfer."""
 
 
 class TransferInProgressError(Exception):
-    """The leader is handing over and takes nothing new meanwhile; ask again in a moment."""
+    """The leader rejects new requests during a leadership transfer; retry shortly."""
 
     def __init__(self, target: str) -> None:
         super().__init__(f"leadership is being transferred to {target}")

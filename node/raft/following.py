@@ -1,4 +1,4 @@
-"""`Following`: taking entries and snapshots from a leader (§5.3, §7)."""
+"""The follower's side of log replication and snapshot transfer (§5.3, §7)."""
 
 from __future__ import annotations
 
@@ -42,13 +42,13 @@ class Following(Elections):
         self._answer_heartbeat(heartbeat)
 
     def _answer_heartbeat(self, heartbeat: AppendEntries | Heartbeat | InstallSnapshot) -> None:
-        answer = HeartbeatResponse(
+        response = HeartbeatResponse(
             sender=self.id, recipient=heartbeat.sender, term=self.current_term, sent_at_s=heartbeat.sent_at_s
         )
-        self._send(answer)
+        self._send(response)
 
     def _follow(self, request: AppendEntries | Heartbeat | InstallSnapshot) -> bool:
-        """Whether this comes from the leader of our term, and so counts as contact. Our answer names our term."""
+        """Accept the sender as leader and record the contact. Return False if its term is stale."""
         if request.term < self.current_term:
             return False
         self._become_follower(request.term, leader=request.sender)
@@ -56,7 +56,7 @@ class Following(Elections):
         return True
 
     def _store(self, entries: Iterable[Entry]) -> None:
-        """Keep what agrees, replace from the first conflict on (Figure 2, AppendEntries steps 3 and 4)."""
+        """Append entries, truncating the log at the first conflict (Figure 2, AppendEntries steps 3 and 4)."""
         for entry in entries:
             if not self._conflicts(entry):
                 continue
@@ -78,7 +78,7 @@ class Following(Elections):
         self._send(self._last_answer)
 
     def _conflict_index(self, prev_log_index: int) -> int:
-        """Where the leader should try next: past our end, or before the whole conflicting term (§5.3)."""
+        """Return the index for the leader to try next: past our log, or the start of the conflicting term (§5.3)."""
         if prev_log_index > self.log.last_index:
             return self.log.last_index + 1
         return self.log.first_index_of_term_at(max(prev_log_index, self.log.base_index))
@@ -115,7 +115,7 @@ class Following(Elections):
         )
 
     def _install(self, snapshot: Snapshot) -> None:
-        """Figure 13, steps 5 to 8: what follows the snapshot's last entry stays if that entry is ours too."""
+        """Install a snapshot, keeping later entries if the log contains its last entry (Figure 13, steps 5 to 8)."""
         meta = snapshot.meta
         if self._is_prefix(meta):
             self.log.compact_to(meta.index)

@@ -1,4 +1,4 @@
-"""`Leading`: replicating, committing, answering reads, changing the membership, handing over."""
+"""The leader's work: replication, commits, reads, membership changes and leadership transfer."""
 
 from __future__ import annotations
 
@@ -41,13 +41,15 @@ class Leading(Elections):
             return
         if self._transfer is not None and self._now >= self._transfer.deadline_s:
             self._transfer = None
-        commit_is_news = self._now >= self._commit_unheard_since_s + self.timing.commit_timeout_s
-        if self._now >= self._next_heartbeat_s or commit_is_news:
+        commit_due = self._now >= self._commit_unheard_since_s + self.timing.commit_timeout_s
+        if self._now >= self._next_heartbeat_s or commit_due:
             self._request_heartbeats()
 
     def _gives_up_at_s(self) -> float:
-        """When nobody has followed us for a whole lease. Who is elected by votes that were long under way has no lease
-        left, and is given time to be answered."""
+        """Return when to step down for lack of responses.
+
+        Slow votes can use up the first lease, so a new leader always gets one full lease timeout.
+        """
         return max(self._followed_until_s, self._elected_s + self.timing.leader_lease_timeout_s)
 
     def _request_heartbeats(self) -> None:
@@ -56,8 +58,7 @@ class Leading(Elections):
             progress.heartbeat_due = True
 
     def _replicate(self, commit: int) -> None:
-        """Send each follower what it lacks. One message carries all that was proposed since the last call. It is told
-        that entries up to `commit` are committed."""
+        """Send each follower its missing entries in batches, with `commit` as the commit index."""
         for name, progress in self._progress.items():
             while self._owes(progress):
                 self._send_append(name, progress, commit)
@@ -77,7 +78,7 @@ class Leading(Elections):
         return progress.next_index <= self.log.last_index and self._has_room(progress)
 
     def _has_room(self, progress: Progress) -> bool:
-        """Whether more entries may be under way: a follower that does not answer is not sent the whole log."""
+        """Return whether the follower's in-flight limits allow more entries."""
         limits = self.limits
         entries = progress.next_index - 1 - progress.match_index
         return entries < limits.entries_in_flight and progress.bytes_under_way < limits.bytes_in_flight
@@ -114,7 +115,7 @@ class Leading(Elections):
             progress.note_sent(message.last_index, sum([len(entry.data) for entry in entries]))
 
     def _send_chunk(self, name: str, progress: Progress) -> None:
-        """Send the next chunk of the snapshot; when a heartbeat is due, go back to the first chunk not answered."""
+        """Send the next snapshot chunk. If a heartbeat is due, resend from the first unacknowledged one."""
         if progress.sending is None:
             assert self.snapshot is not None, "entries are compacted only behind a snapshot"
             progress.sending = Sending(self.snapshot)
@@ -142,8 +143,8 @@ class Leading(Elections):
         sending.started = True
         sending.sent += len(data)
         progress.heartbeat_due = False
-        # The follower cannot take a newer commit index before it has the snapshot. If we still owed it one, the
-        # deadline would stay in the past, and the owner would never sleep.
+        # The follower cannot use a newer commit index before it has the snapshot. Mark it as sent, or the deadline
+        # stays in the past and the caller never sleeps.
         progress.told_commit = self.commit_index
 
     def _on_append_entries_response(self, response: AppendEntriesResponse) -> None:
@@ -162,11 +163,13 @@ class Leading(Elections):
         self._answer_reads()
 
     def _is_behind(self, progress: Progress, response: AppendEntriesResponse) -> bool:
-        """Whether a refusal is news. One about an index that has matched since, or of a message from before we last
-        backed up, comes late. A link that held everything back may deliver hundreds of these when it heals, and backing
-        up on each would send the same entries again and again."""
-        news = response.prev_log_index > progress.match_index and response.sent_at_s >= progress.probing_since_s
-        return news and progress.sending is None
+        """Return whether a rejection is current and requires lowering `next_index`.
+
+        It is stale if its index has matched since or its request predates the last probe. A healed link can deliver
+        hundreds of stale rejections, and each would resend the same entries.
+        """
+        is_current = response.prev_log_index > progress.match_index and response.sent_at_s >= progress.probing_since_s
+        return is_current and progress.sending is None
 
     def _on_install_snapshot_response(self, response: InstallSnapshotResponse) -> None:
         progress = self._answered(response)
@@ -174,9 +177,9 @@ class Leading(Elections):
             return
         sending = progress.sending
         if sending is not None and sending.snapshot.meta.index == response.last_index:
-            news = progress.take_install(min(response.offset, sending.total))
+            advanced = progress.take_install(min(response.offset, sending.total))
             progress.matched_at_s = self._now
-            if news:
+            if advanced:
                 self._matches_cache = None
                 self._advance_commit()
         self._answer_reads()
@@ -186,7 +189,7 @@ class Leading(Elections):
         self._answer_reads()
 
     def _beat(self) -> None:
-        """Say that we lead, once an interval, while what we have appended is still being saved."""
+        """Send a `Heartbeat` once per interval while entries are being persisted."""
         if self._now < self._beaten_s + self.timing.heartbeat_interval_s:
             return
         self._beaten_s = self._now
@@ -201,7 +204,7 @@ class Leading(Elections):
             self._send(heartbeat)
 
     def _answered(self, response: FollowerResponse) -> Progress | None:
-        """The progress of the follower that answered, whose answer extends the lease; None if it does not count."""
+        """Extend the lease and return the sender's progress, or None if the response must be ignored."""
         if self.role is not LEADER or not self._counts_answer(response):
             return None
         if self._unreachable:
@@ -215,27 +218,24 @@ class Leading(Elections):
         return progress
 
     def _has_lost_its_log(self, progress: Progress, response: AppendEntriesResponse) -> bool:
-        """Whether a follower refuses what we knew it had when we sent the message: then its disk was wiped.
+        """Return whether a follower rejects entries that it had acknowledged, which means that its disk was wiped.
 
-        A refusal of a message sent before we knew proves nothing. Say the message with entry 5 is late, and one that
-        builds on entry 5 arrives first. The second is refused, entry 5 is accepted, and the refusal may still arrive
-        after the success.
+        Only requests sent after the acknowledgement count; a rejection of an earlier one may just be reordered.
 
-        Raft's argument does not cover a wiped disk (Figure 2: the log is persistent), and the follower's vote may do
-        harm. But an operator who wipes one node of a healthy cluster expects it to be filled again, and not refused for
-        ever.
+        Raft's safety proof assumes a persistent log (Figure 2), so the follower's vote may do harm. But an operator who
+        wipes one node of a healthy cluster expects it to catch up.
         """
         return response.prev_log_index <= progress.match_index and response.sent_at_s > progress.matched_at_s
 
     def _take_match(self, progress: Progress, match_index: int) -> None:
-        # A late answer may report a match while a snapshot is being sent. It does not end the sending.
+        # A late response may report a match during a snapshot transfer. The transfer continues.
         if progress.take_match(match_index):
             self._matches_cache = None
             if match_index > self.commit_index:
                 self._advance_commit()
 
     def _advance_commit(self) -> None:
-        """Figure 2, the last rule for leaders."""
+        """Commit the entries stored on a majority (Figure 2, last rule for leaders)."""
         index = self._replicated_index()
         if not self._may_commit(index):
             return
@@ -252,11 +252,13 @@ class Leading(Elections):
             read = self._reads.pop(0)
             self._pending.reads.append(ReadReady(read.ticket, read.index))
 
-    # Handing over (thesis 3.10, 4.2.2)
+    # Leadership transfer (thesis 3.10, 4.2.2)
 
     def _hand_over(self) -> None:
-        """Step down once a transfer has become possible, or once our own removal is committed. Who is told to stand
-        waits for nobody's lease, so we must have done so."""
+        """Step down once the transfer target is ready or our own removal is committed.
+
+        The successor does not wait for earlier leases, so they must have expired first.
+        """
         if not self._serves:
             return
         if self.id not in self._memberships.voters and self.commit_index >= self.configuration_index:
@@ -265,15 +267,14 @@ class Leading(Elections):
             self._abdicate(self._transfer.target)
 
     def _may_abdicate(self, transfer: Handover) -> bool:
-        """A target that is known to be alive and has our whole log will win. Once everything is committed, no client
-        waits for an answer that we could no longer give."""
+        """Return whether the target is alive and caught up, and no client is waiting for a commit."""
         progress = self._progress.get(transfer.target)
         if progress is None or progress.answered_sent_at_s < transfer.asked_at_s:
             return False
         return progress.match_index == self.log.last_index == self.commit_index
 
     def _abdicate(self, successor: str | None) -> None:
-        """Step down before telling the successor: from the moment it may stand for election, we must not lead."""
+        """Step down, then send `TimeoutNow`, so that the two leaderships cannot overlap."""
         self._become_follower(self.current_term)
         if successor is not None:
             self._send(TimeoutNow(sender=self.id, recipient=successor, term=self.current_term))
@@ -282,14 +283,14 @@ class Leading(Elections):
             )
 
     def _step_down(self) -> None:
-        """Give up the lease too: who hears of it need not wait."""
+        """Step down and release the lease, so that the next leader need not wait for it."""
         others = list(self._progress)
         self._become_follower(self.current_term)
         for name in others:
             self._send(SteppedDown(sender=self.id, recipient=name, term=self.current_term))
 
     def _furthest_voter(self) -> str | None:
-        """The other voter whose log is known to match furthest; among equals, the one heard from last."""
+        """Return the other voter with the highest match index; the latest response breaks ties."""
         others = [name for name in self._memberships.voters if name in self._progress]
         return max(others, key=lambda name: self._progress[name].standing, default=None)
 
@@ -301,15 +302,15 @@ class Leading(Elections):
 
     def _look_after_members(self) -> None:
         if len(self._memberships.voters) == 1:
-            # The only voter gets no answers, so nothing else would commit what it appended.
+            # A single voter gets no responses, so nothing else would advance the commit index.
             self._advance_commit()
         if self._memberships.staged:
             self._promote_who_caught_up()
 
     def _promote_who_caught_up(self) -> None:
-        """A staged server becomes a voter once it is within one message of the end of the log (thesis 4.2.1).
+        """Promote a learner that is within one message of the end of the log (thesis 4.2.1).
 
-        A staged server can be the leader itself, if it left and came back before it had handed over. Its successor will
+        The learner can be the leader itself, if it left and came back before it had handed over. Its successor will
         promote it.
         """
         for server in self._memberships.staged:
@@ -322,7 +323,7 @@ class Leading(Elections):
                 self._change_membership(self.configuration.with_server(voter))
 
     def _dismiss_who_left(self) -> None:
-        """A change of membership is committed: drop each server that left, after a last message that tells it so."""
+        """Send removed servers the commit of their removal, then stop replicating to them."""
         staying = self.configuration.names
         for name, progress in self._progress.items():
             if name not in staying:

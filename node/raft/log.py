@@ -1,7 +1,6 @@
-"""The log: entries without a hole, of which a prefix may have given way to a snapshot (Raft §7).
+"""The in-memory Raft log (§7 for compaction).
 
-What is gone ends at `base_index`, whose term is still known. Before the first compaction that is index 0, which is
-before the first entry and has term 0.
+`base_index` and `base_term` identify the last compacted entry. Both are 0 before the first compaction.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ from node.raft.messages import Entry
 
 
 class Log:
-    """Entries in memory, in order. Raises AssertionError for what would leave a hole or reach behind the end."""
+    """Contiguous entries. A gap or an index out of range fails an assertion."""
 
     def __init__(self, entries: Iterable[Entry] = (), *, base_index: int = 0, base_term: int = 0) -> None:
         self._entries: list[Entry] = []
@@ -24,7 +23,6 @@ class Log:
 
     @property
     def first_index(self) -> int:
-        """The first index whose entry is here, if there is any."""
         return self.base_index + 1
 
     @property
@@ -43,14 +41,14 @@ class Log:
         return self.base_term if index == self.base_index else self[index].term
 
     def between(self, first: int, last: int) -> tuple[Entry, ...]:
-        """The entries from `first` to `last`, both included."""
+        """Return the entries from `first` to `last`, inclusive."""
         if first > last:
             return ()
         assert first > self.base_index, f"entries from {first} on are only in a snapshot up to {self.base_index}"
         return tuple(self._entries[first - self.base_index - 1 : last - self.base_index])
 
     def batch(self, first: int, *, max_entries: int, max_bytes: int) -> tuple[Entry, ...]:
-        """Entries from `first` on, as many as both bounds allow, and at least one where there is one."""
+        """Return entries from `first` on, within both limits. The first entry may exceed `max_bytes`."""
         entries = self.between(first, min(self.last_index, first - 1 + max_entries))
         size = 0
         for count, entry in enumerate(entries):
@@ -66,36 +64,35 @@ class Log:
         self.last_index = entry.index
 
     def truncate_from(self, index: int) -> None:
-        """Forget the entry at `index` and all that follow."""
+        """Delete the entry at `index` and all that follow."""
         assert index > self.base_index
         del self._entries[index - self.base_index - 1 :]
         self.last_index = self.base_index + len(self._entries)
 
     def compact_to(self, index: int) -> None:
-        """Forget everything up to and including `index`; does nothing when that is gone already."""
+        """Discard the entries up to and including `index`, if any remain."""
         if index > self.base_index:
             self.base_term = self.term_at(index)
             del self._entries[: index - self.base_index]
             self.base_index = index
 
     def reset(self, index: int, term: int) -> None:
-        """Forget everything; a snapshot stands for what is up to `index`, whose term is `term`."""
+        """Discard all entries and continue after a snapshot at `index` and `term`."""
         self._entries.clear()
         self.base_index = self.last_index = index
         self.base_term = term
 
     def has(self, index: int, term: int) -> bool:
-        """Whether an entry of this term stands at this index (the consistency check of §5.3).
+        """Return whether the entry at `index` has this term (the consistency check of §5.3).
 
-        What lies before the base was committed before it was compacted, and is the same in every leader's log (Leader
-        Completeness, §5.4.3), so it is there by whatever term a leader names.
+        Entries before the base always match: they are committed, so every leader has the same ones (§5.4.3).
         """
         if index <= self.base_index:
             return index < self.base_index or term == self.base_term
         return index <= self.last_index and self._entries[index - self.base_index - 1].term == term
 
     def first_index_of_term_at(self, index: int) -> int:
-        """The first index here of the run of entries that share the term at `index`."""
+        """Return the first retained index that has the same term as `index`."""
         term = self.term_at(index)
         while index > self.first_index and self.term_at(index - 1) == term:
             index -= 1

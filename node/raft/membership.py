@@ -1,8 +1,8 @@
-"""Who is in the cluster, and how that changes: one server at a time (thesis 4.1), learners first (4.2.1).
+"""Cluster membership: single-server changes (thesis 4.1), with new servers starting as learners (4.2.1).
 
 A configuration is an ordinary log entry. It is in force on each server as soon as it is in that server's log, committed
 or not. Each configuration also carries the cluster's id, derived from the first configuration, and a message must name
-that id to be let in. A stricter check, that the receiver's own configuration has the sender, would be wrong. Say a
+that id to be accepted. A stricter check, that the receiver's own configuration has the sender, would be wrong. Say a
 fifth server joined. Its promotion and a write are stored on it and on two of the four old servers, and those two die.
 Only the fifth has the write, so only the fifth may be elected. It needs the votes of the other two, one of which may
 never have heard of it, and both must listen to it (thesis 4.1: requests are processed without consulting the
@@ -25,25 +25,25 @@ class Suffrage(StrEnum):
     VOTER = "Voter"
     NONVOTER = "Nonvoter"
     STAGING = "Staging"
-    """Receives the log and does not vote; becomes a voter as soon as it has caught up."""
+    """A learner, promoted to voter as soon as it has caught up."""
 
 
 class Member(msgspec.Struct, frozen=True):
     id: Name
     address: Name
-    """host:port of its Raft port, as the others are told."""
+    """Advertised Raft address, as host:port."""
     suffrage: Suffrage = Suffrage.VOTER
 
 
 class Configuration(msgspec.Struct, frozen=True, dict=True):
-    """Every server of a cluster. No two share an id or an address; the empty configuration names no cluster yet."""
+    """The servers of a cluster, with unique ids and addresses. The empty configuration has no cluster id."""
 
     cluster_id: str = ""
     servers: tuple[Member, ...] = ()
 
     @classmethod
     def first(cls, members: Iterable[tuple[str, str]]) -> Configuration:
-        """The first configuration of a cluster, from (id, address) pairs.
+        """Build a cluster's initial configuration from (id, address) pairs.
 
         The same pairs give the same bytes: nodes that all bootstrap with one list write the same entry, so their logs
         cannot differ at index 1.
@@ -59,7 +59,7 @@ class Configuration(msgspec.Struct, frozen=True, dict=True):
 
     @classmethod
     def decode(cls, data: bytes) -> Configuration:
-        """Raises msgspec.MsgspecError."""
+        """Parse an encoded configuration. Raises msgspec.MsgspecError."""
         return msgspec.json.decode(data, type=cls)
 
     def encode(self) -> bytes:
@@ -85,7 +85,7 @@ class Configuration(msgspec.Struct, frozen=True, dict=True):
         return next((server for server in self.servers if server.address == address), None)
 
     def with_server(self, server: Member) -> Configuration:
-        """This configuration with `server` in place of the one with its id, or at the end."""
+        """Return a copy with `server` added, or replacing the member with the same id."""
         if self.get(server.id) is None:
             return msgspec.structs.replace(self, servers=(*self.servers, server))
         return msgspec.structs.replace(self, servers=tuple(server if s.id == server.id else s for s in self.servers))
@@ -101,52 +101,51 @@ class Memberships:
     """
 
     def __init__(self, base: tuple[int, Configuration] = (0, Configuration()), entries: Iterable[Entry] = ()) -> None:
-        """`base` is the configuration in force before `entries`, with its index."""
+        """Start from `base`, the (index, configuration) in force before `entries`."""
         self._by_index: list[tuple[int, Configuration]] = [base]
-        self._look_up()
+        self._refresh()
         for entry in entries:
             self.note(entry)
 
-    def _look_up(self) -> None:
-        """Every step needs these, so they are found once for each change."""
+    def _refresh(self) -> None:
+        """Cache the values that every step reads."""
         self.index, self.current = self._by_index[-1]
         self.voters = self.current.voters
         self.staged = tuple(server for server in self.current.servers if server.suffrage is Suffrage.STAGING)
 
     def at(self, index: int) -> tuple[int, Configuration]:
-        """The configuration in force at `index`, with its own index."""
-        return next(found for found in reversed(self._by_index) if found[0] <= index)
+        """Return the (index, configuration) in force at `index`."""
+        return next(pair for pair in reversed(self._by_index) if pair[0] <= index)
 
     def since(self, index: int) -> list[Configuration]:
-        """The configuration in force at `index` and all later ones, oldest first: any of them may be in force while no
-        entry after `index` is known to be committed."""
+        """Return the configuration in force at `index` and all later ones, oldest first."""
         start, _ = self.at(index)
-        return [configuration for stood, configuration in self._by_index if stood >= start]
+        return [configuration for entry_index, configuration in self._by_index if entry_index >= start]
 
     def names_since(self, index: int) -> list[str]:
-        """The members of all these configurations, each once."""
+        """Return the distinct members of the configurations in `since(index)`."""
         return list(dict.fromkeys(name for configuration in self.since(index) for name in configuration.names))
 
     def may_vote(self, name: str, committed: int) -> bool:
-        """Whether `name` is a voter in any configuration that may still be in force."""
+        """Return whether `name` is a voter in any configuration that may still be in force."""
         return any(name in configuration.voters for configuration in self.since(committed))
 
     def note(self, entry: Entry) -> bool:
-        """Take an appended entry into account; returns whether the configuration changed."""
+        """Record an appended entry and return whether the configuration changed."""
         if entry.kind is not EntryKind.CONFIGURATION:
             return False
         self._by_index.append((entry.index, Configuration.from_entry(entry)))
-        self._look_up()
+        self._refresh()
         return True
 
     def truncate_from(self, index: int) -> bool:
         """Go back to the configuration in force before `index`; returns whether it changed."""
         before = len(self._by_index)
-        self._by_index = [found for found in self._by_index if found[0] < index]
-        self._look_up()
+        self._by_index = [pair for pair in self._by_index if pair[0] < index]
+        self._refresh()
         return len(self._by_index) != before
 
     def compact_to(self, index: int) -> None:
-        """Forget the configurations that were no longer in force at `index`."""
+        """Discard the configurations already superseded at `index`."""
         base = self.at(index)
-        self._by_index = [base, *(found for found in self._by_index if found[0] > base[0])]
+        self._by_index = [base, *(pair for pair in self._by_index if pair[0] > base[0])]

@@ -1,7 +1,7 @@
-"""The values Raft keeps and sends. All are frozen, and all can be decoded from JSON with every field checked.
+"""Raft messages, log entries and hard state. All are frozen, and validated when decoded.
 
-A response is a message of its own, travelling on the reverse link. `sent_at_s` is a reading of the sender's clock, and
-the response echoes it. The leader counts its lease and its reads from it, and nobody else interprets it.
+A response is a separate message on the reverse link. It echoes the request's `sent_at_s`, a reading of the requester's
+clock that the leader uses for leases and reads.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ Name = Annotated[str, msgspec.Meta(min_length=1, max_length=128)]
 class EntryKind(StrEnum):
     COMMAND = "command"
     NOOP = "noop"
-    """What a leader appends on its election, to learn what is committed (§8)."""
+    """Appended by a new leader to establish the commit index (§8)."""
     CONFIGURATION = "configuration"
 
 
 class Entry(msgspec.Struct, frozen=True, gc=False):
-    """One place in the log. `data` means nothing to Raft unless the kind is CONFIGURATION."""
+    """A log entry. `data` is opaque to Raft unless the kind is CONFIGURATION."""
 
     index: Count
     term: Count
@@ -32,14 +32,14 @@ class Entry(msgspec.Struct, frozen=True, gc=False):
 
 
 class HardState(msgspec.Struct, frozen=True):
-    """What must survive a crash besides the log (Figure 2, persistent state)."""
+    """The persistent state besides the log (Figure 2)."""
 
     current_term: Count = 0
     voted_for: Name | None = None
 
 
 class Message(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """What every message carries: its sender, its recipient, and the sender's term."""
+    """Fields common to all messages. `term` is the sender's term."""
 
     sender: Name
     recipient: Name
@@ -47,17 +47,17 @@ class Message(msgspec.Struct, frozen=True, kw_only=True, tag=True):
 
 
 class Promise(msgspec.Struct, frozen=True, gc=False):
-    """A lease that a voter has granted and that may still run: whoever is elected with its vote waits for the end."""
+    """An unexpired lease reported by a voter. The new leader waits for it to expire."""
 
     leader: Name | None
-    """None for whoever led before the voter started: it has forgotten who that was."""
+    """None for a lease that the voter may have granted before it restarted."""
     term: Count
     for_s: float
-    """How much longer, from when this is sent."""
+    """Time remaining when the vote was sent."""
 
 
 class PreVote(Message, frozen=True, kw_only=True):
-    """Would you vote for me in `next_term`? Asked before a term is spent (thesis 9.6)."""
+    """A trial vote request for `next_term` that changes no server's term (thesis 9.6)."""
 
     next_term: Count
     last_log_index: Count
@@ -70,33 +70,33 @@ class PreVoteResponse(Message, frozen=True, kw_only=True):
 
 
 class RequestVote(Message, frozen=True, kw_only=True):
-    """§5.2, Figure 2."""
+    """A candidate's request for a vote (§5.2, Figure 2)."""
 
     last_log_index: Count
     last_log_term: Count
     leadership_transfer: bool = False
-    """The leader asked for this election and no longer leads, so nobody needs to protect it (thesis 4.2.3)."""
+    """Set after `TimeoutNow`, so that voters disregard recent contact with the old leader (thesis 4.2.3)."""
     lease_s: float
-    """How long the sender will lead, if it is elected, from when it sent what a majority answered."""
+    """Duration of the sender's lease if it is elected."""
     sent_at_s: float
 
 
 class RequestVoteResponse(Message, frozen=True, kw_only=True):
     granted: bool
     promises: tuple[Promise, ...] = ()
-    """With a vote: what its giver has promised to others."""
+    """Leases granted to other servers. Sent only with a granted vote."""
     sent_at_s: float
 
 
 class AppendEntries(Message, frozen=True, kw_only=True):
-    """§5.3, Figure 2; with no entries, a heartbeat. Its entries follow `prev_log_index` without a gap."""
+    """Contiguous entries that follow `prev_log_index`, or a heartbeat if empty (§5.3, Figure 2)."""
 
     prev_log_index: Count
     prev_log_term: Count
     entries: tuple[Entry, ...]
     leader_commit: Count
     lease_s: float
-    """How long the sender leads from when it sent this, if a majority answers."""
+    """Duration of the sender's lease from `sent_at_s`, if a majority responds."""
     sent_at_s: float
 
     def __post_init__(self) -> None:
@@ -111,12 +111,11 @@ class AppendEntries(Message, frozen=True, kw_only=True):
 
     @property
     def last_index(self) -> int:
-        """The last index this message speaks for."""
         return self.prev_log_index + len(self.entries)
 
 
 class AppendEntriesResponse(Message, frozen=True, kw_only=True):
-    """`match_index` is how far the request proved the logs equal, never more: a tail after that proves nothing.
+    """The result of `AppendEntries`. On success, `match_index` is the request's last index, not the follower's.
 
     On failure `conflict_index` is where the leader should try next: the first index of the conflicting term, or one
     past the follower's last entry (§5.3, the paragraph on reducing rejected messages).
@@ -130,14 +129,14 @@ class AppendEntriesResponse(Message, frozen=True, kw_only=True):
 
 
 class Heartbeat(Message, frozen=True, kw_only=True):
-    """I lead, and am busy saving. It speaks of no entry, so it may be sent and answered while a disk is writing."""
+    """A lease renewal. It refers to no entry, so it can be sent and acknowledged during an fsync."""
 
     lease_s: float
     sent_at_s: float
 
 
 class HeartbeatResponse(Message, frozen=True, kw_only=True):
-    """I follow you. What I have of your log you are told once it is saved."""
+    """An acknowledgement of the leader that implies nothing about the follower's log."""
 
     sent_at_s: float
 
@@ -162,7 +161,7 @@ class InstallSnapshot(Message, frozen=True, kw_only=True):
 
 
 class InstallSnapshotResponse(Message, frozen=True, kw_only=True):
-    """`offset` is how many bytes the follower has without a gap: all, once the snapshot is installed and durable."""
+    """Snapshot progress. `offset` counts contiguous bytes, and reaches the total once the snapshot is durable."""
 
     last_index: Count
     offset: Count
@@ -170,15 +169,14 @@ class InstallSnapshotResponse(Message, frozen=True, kw_only=True):
 
 
 class TimeoutNow(Message, frozen=True, kw_only=True):
-    """Stand for election at once: I have ceased to lead (thesis 3.10)."""
+    """A request to campaign immediately, from a leader that has stepped down (thesis 3.10)."""
 
 
 class SteppedDown(Message, frozen=True, kw_only=True):
-    """I have ceased to lead this term, and told nobody to stand: elect whom you like, and wait for no lease of mine."""
+    """A notice that the leader has stepped down without a successor and released its lease."""
 
 
 FollowerResponse = AppendEntriesResponse | HeartbeatResponse | InstallSnapshotResponse
-"""What a follower says to its leader."""
 AnyMessage = (
     PreVote
     | PreVoteResponse

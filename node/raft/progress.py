@@ -1,4 +1,4 @@
-"""`Progress`: what a leader knows of one follower, and what it owes it."""
+"""The leader's replication state for each follower."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ LONG_AGO = -math.inf
 
 @dataclass(slots=True)
 class Sending:
-    """A snapshot on its way to a follower. It is kept although a newer one may have been taken meanwhile."""
+    """A snapshot transfer in progress. It continues even if the leader takes a newer snapshot."""
 
     snapshot: Snapshot
     sent: int = 0
     answered: int = 0
     started: bool = False
-    """An empty snapshot is one chunk too."""
+    """Needed because an empty snapshot still takes one chunk."""
 
     @property
     def total(self) -> int:
@@ -31,32 +31,32 @@ class Sending:
 
 @dataclass(slots=True)
 class Progress:
-    """nextIndex and matchIndex of Figure 2, and how messages to this follower flow.
+    """A follower's nextIndex and matchIndex (Figure 2), plus flow control.
 
-    As long as its log is not known to match it is *probing*: one message at a time. Then entries are sent ahead of
-    their answers. A follower that needs entries which are only in a snapshot any more is *sending* that.
+    The leader is `probing`, one message at a time, until the logs match; then it pipelines entries. If the follower
+    needs compacted entries, `sending` holds the snapshot transfer.
     """
 
     next_index: int
     match_index: int = 0
     answered_sent_at_s: float = LONG_AGO
-    """When the latest message that the follower answered was sent: the base of the lease."""
+    """Send time of the latest request that the follower responded to. The lease counts from it."""
     matched_at_s: float = LONG_AGO
-    """When we last heard that it had accepted something."""
+    """Arrival time of the latest successful response."""
     probing: bool = True
     probing_since_s: float = LONG_AGO
-    """When it was last begun to be looked for: a refusal of what was sent before tells nothing new."""
+    """Start of the latest probe. Rejections of earlier requests are stale."""
     awaiting_probe: bool = False
     told_commit: int = 0
     heartbeat_due: bool = False
     under_way: deque[tuple[int, int]] = field(default_factory=deque)
-    """Messages with entries sent ahead, oldest first: the last index of each, and its bytes."""
+    """The (last index, bytes) of each unacknowledged message, oldest first."""
     bytes_under_way: int = 0
     sending: Sending | None = None
 
     @property
     def standing(self) -> tuple[int, float]:
-        """How good a successor this follower would be."""
+        """Sort key for choosing a successor; higher is better."""
         return (self.match_index, self.answered_sent_at_s)
 
     def probe_from(self, index: int, now: float) -> None:
@@ -67,19 +67,18 @@ class Progress:
         self.sending = None
 
     def send_again(self, first_index: int, now: float) -> None:
-        """What was sent ahead may be lost: begin behind what the follower is known to have, but no earlier than the log
-        does; if it lacks what is gone from there, it will say so."""
+        """Treat in-flight entries as lost and probe again after `match_index`, but not before `first_index`."""
         if not self.probing and self.sending is None:
             self.probe_from(max(self.match_index + 1, first_index), now)
 
     def note_sent(self, last_index: int, size: int) -> None:
-        """Entries up to `last_index`, of `size` bytes, were sent ahead."""
+        """Record an in-flight message of `size` bytes."""
         self.next_index = last_index + 1
         self.under_way.append((last_index, size))
         self.bytes_under_way += size
 
     def take_match(self, index: int) -> bool:
-        """The follower's log is known to match up to `index`; whether that is news."""
+        """Record that the logs match up to `index`. Return whether `match_index` advanced."""
         self.next_index = max(self.next_index, index + 1)
         self.probing = self.awaiting_probe = False
         if index <= self.match_index:
@@ -90,7 +89,7 @@ class Progress:
         return True
 
     def take_install(self, offset: int) -> bool:
-        """The follower has so many bytes of the snapshot; whether that was all of it, which proves a match."""
+        """Record that the follower has `offset` bytes of the snapshot. Return whether `match_index` advanced."""
         assert self.sending is not None
         self.sending.answered = offset
         if offset < self.sending.total:

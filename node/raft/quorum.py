@@ -1,4 +1,4 @@
-"""Majorities: pure arithmetic over sets of names."""
+"""Majority arithmetic."""
 
 from __future__ import annotations
 
@@ -10,19 +10,18 @@ N = TypeVar("N", int, float)
 
 
 def majority(size: int) -> int:
-    """The smallest number of `size` voters of which any two sets share a member."""
     return size // 2 + 1
 
 
 def has_majority(names: Collection[str], voters: Collection[str]) -> bool:
-    """Whether `names` holds a majority of `voters`. Names that are no voters do not count, and none counts twice."""
+    """Return whether `names` includes a majority of `voters`, ignoring duplicates and non-voters."""
     return bool(voters) and len(set(names) & set(voters)) >= majority(len(voters))
 
 
 def reached_by_majority(values: Mapping[str, N], voters: Collection[str], floor: N) -> N:
-    """The largest value that a majority of `voters` has reached; a voter without a value has `floor`.
+    """Return the largest value that a majority of `voters` has reached. Missing values count as `floor`.
 
-    With match indexes it is what may be committed (§5.3), with send times it is when the lease began (thesis 6.4.1).
+    Match indexes give the index to commit (§5.3); send times give the start of the lease (thesis 6.4.1).
     """
     if not voters:
         return floor

@@ -1,4 +1,4 @@
-"""How long Raft waits, and how much it sends before it is answered."""
+"""Raft timeouts and flow-control limits."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 MOST_TURN_S = 0.015
 CLOCK_RATIO = 1.1
-"""No clock runs so many times as fast as another: a voter keeps its promise longer than the lease by this much."""
+"""Assumed bound on the ratio of two clock rates. Voters lengthen the leases they grant by this factor."""
 
 
 @dataclass(frozen=True)
@@ -14,13 +14,11 @@ class Timing:
     """Konsul's three timeouts and its commit timeout, in seconds."""
 
     heartbeat_timeout_s: float = 1.0
-    """A follower that has heard nothing for this long takes its leader for gone, if nothing told it so before. Until
-    then it refuses other candidates."""
+    """Silence after which a follower suspects its leader and stops rejecting candidates."""
     election_timeout_s: float = 1.0
-    """A candidate gives up an election after once to twice this long, and a leader a transfer after once."""
+    """An election times out after one to two times this duration, and a leadership transfer after exactly this."""
     leader_lease_timeout_s: float = 0.5
-    """A leader stops leading this long after it sent what a majority last answered, and its successor waits for that.
-    """
+    """Lease duration, from the send time of the last request that a majority acknowledged."""
     commit_timeout_s: float = 0.05
     """Followers are sent a new commit index within this time, even if there is nothing else to send."""
 
@@ -33,32 +31,30 @@ class Timing:
 
     @property
     def turn_s(self) -> float:
-        """Of several that may stand for election each waits this much longer than the one before it: time enough to ask
-        for votes and to get them, so that they are not split."""
+        """The delay between successive candidates: long enough to collect votes, so that they do not split."""
         return min(self.heartbeat_interval_s, MOST_TURN_S)
 
     @property
     def moment_s(self) -> float:
-        """Whoever was told that it would be elected has so long to stand, before another may be told so."""
+        """The time for which a granted pre-vote excludes other candidates."""
         return 3 * self.turn_s
 
     @property
     def round_trip_s(self) -> float:
-        """A message and its answer take no longer. On slower links nobody could lead, for a lease rests on answers to
-        what was sent since it began."""
+        """The longest supported round trip. On slower links a leader could not renew its lease."""
         return self.leader_lease_timeout_s
 
 
 @dataclass(frozen=True)
 class FlowLimits:
-    """How much a leader sends to one follower without an answer, and how much a server applies at once."""
+    """Limits on unacknowledged data per follower, and on entries applied per step."""
 
     entries_per_message: int = 64
     bytes_per_message: int = 256 * 1024
     entries_in_flight: int = 8192
     bytes_in_flight: int = 1024 * 1024
-    """Of entries' data; as much as a transport takes on. The last message may exceed this and the number of entries."""
+    """Entry payload, sized to the transport's capacity. The last message may exceed both in-flight limits."""
     entries_applied_at_once: int = 128
-    """A follower that has much to catch up on receives more entries between the batches that it applies."""
+    """Batch size for applying, so that a lagging follower keeps receiving between batches."""
     snapshot_chunk_bytes: int = 128 * 1024
     snapshot_bytes_in_flight: int = 512 * 1024

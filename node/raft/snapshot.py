@@ -1,7 +1,7 @@
 """Snapshots: the state machine's bytes in place of a prefix of the log (Raft §7).
 
 Raft does not look into `Snapshot.data`. The data may be bytes or anything that slices to bytes, such as a mapped file,
-so a snapshot need not fit in memory twice. A snapshot travels in chunks. Each chunk says which snapshot it belongs to,
+so a snapshot need not fit in memory twice. A snapshot travels in chunks. Each chunk identifies its snapshot,
 and `Incoming` puts the chunks together again.
 """
 
@@ -21,7 +21,7 @@ Data = bytes | memoryview | mmap.mmap
 
 
 class SnapshotMeta(msgspec.Struct, frozen=True):
-    """What a snapshot stands for: every entry up to `index`, and the configuration in force there."""
+    """The last entry that a snapshot covers, and the configuration in force there."""
 
     index: Count
     term: Count
@@ -36,7 +36,6 @@ class Snapshot:
 
     @cached_property
     def checksum(self) -> str:
-        """Of the data; a snapshot that arrives in chunks is checked against it."""
         return hashlib.blake2b(self.data, digest_size=16).hexdigest()
 
     def chunk(self, offset: int, size: int) -> bytes:
@@ -44,7 +43,7 @@ class Snapshot:
 
 
 class Incoming:
-    """A snapshot on its way in, chunk by chunk."""
+    """A partly received snapshot."""
 
     def __init__(self, first: InstallSnapshot) -> None:
         self._meta = SnapshotMeta(
@@ -59,7 +58,7 @@ class Incoming:
 
     @property
     def received(self) -> int:
-        """How many bytes are here, from the beginning without a gap: the offset of the next chunk wanted."""
+        """The number of contiguous bytes received, which is the offset of the next chunk."""
         return len(self._data)
 
     @property
@@ -67,16 +66,16 @@ class Incoming:
         return self.received == self._total
 
     def is_of(self, chunk: InstallSnapshot) -> bool:
-        """Whether the chunk belongs to this snapshot: two servers' snapshots of one index may differ in their bytes."""
-        mine = (self._meta.index, self._meta.term, self._total, self._checksum)
-        return mine == (chunk.last_index, chunk.last_term, chunk.total, chunk.checksum)
+        """Return whether the chunk belongs to this snapshot. Two servers' snapshots at one index can differ."""
+        expected = (self._meta.index, self._meta.term, self._total, self._checksum)
+        return expected == (chunk.last_index, chunk.last_term, chunk.total, chunk.checksum)
 
     def take(self, chunk: InstallSnapshot) -> None:
-        """Add the chunk if it is the next one wanted; one that comes twice or too early is dropped."""
+        """Append the chunk, unless it is a duplicate or out of order."""
         if chunk.offset == self.received:
             self._data += chunk.data
 
     def finished(self) -> Snapshot | None:
-        """The snapshot, or None when its bytes do not have the checksum that they were sent with."""
+        """Return the snapshot, or None on a checksum mismatch."""
         snapshot = Snapshot(self._meta, bytes(self._data))
         return snapshot if snapshot.checksum == self._checksum else None

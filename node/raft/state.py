@@ -1,4 +1,4 @@
-"""`State`: what a server holds (Figure 2), what others can see of it, and the few ways in which it changes."""
+"""A server's state (Figure 2) and the primitives that change it."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ from node.raft.transitions import (
 )
 
 NEVER = math.inf
-GREETING = 2
-"""After so many heartbeat intervals whoever has started takes the leader that it has not heard for gone."""
+STARTUP_GRACE_INTERVALS = 2
+"""Heartbeat intervals for which a restarted server waits for a leader before suspecting it."""
 
 
 @dataclass(slots=True)
@@ -52,7 +52,7 @@ class Handover:
 
 
 class Lease(msgspec.Struct, frozen=True, order=True):
-    """The latest term in which a server may lead, and until when. A later term ends what was before."""
+    """A server's latest lease. One from a later term supersedes earlier ones."""
 
     term: int
     until_s: float
@@ -63,10 +63,10 @@ NOBODY = "", LONG_AGO
 
 
 class State:
-    """The fields of Figure 2 and what this core adds to them. `Raft` is the whole; this is its lowest layer.
+    """The lowest layer of `Raft`: the fields of Figure 2 plus those of the extensions.
 
-    The core's owner and observers may read the fields without an underscore. Only this layer and those above write
-    them, which a unit test checks. They are plain attributes because that makes exploring a good deal faster.
+    Public fields are read-only outside this package, which a unit test checks. They are plain attributes because
+    properties slow down the simulation.
     """
 
     __slots__ = (
@@ -135,27 +135,24 @@ class State:
         self.current_term = hard_state.current_term
         self.voted_for = hard_state.voted_for
         self.snapshot = snapshot
-        """The newest one. A follower is sent it when it needs entries that are no longer in the log."""
+        """The latest snapshot, sent to followers that need compacted entries."""
         self._memberships = memberships_of(log, snapshot)
         self.role = Role.FOLLOWER
         self.leader: str | None = None
-        """The leader of this node's term, as far as it knows."""
         self.commit_index = self.last_applied = snapshot.meta.index if snapshot else 0
-        """The last entry known here to be committed, and the last one handed out to be applied."""
         self._written_commit = self.commit_index
-        """How far entries were committed when the owner was last told so."""
+        """The commit index at the last `take_effects`."""
         self._votes: dict[str, float] = {}
         self._progress: dict[str, Progress] = {}
         self._reads: list[PendingRead] = []
         self._next_ticket = 1
         self._next_heartbeat_s = NEVER
         self._beaten_s = LONG_AGO
-        """When `Heartbeat` was last sent."""
         self._commit_unheard_since_s = NEVER
         self._first_index_of_reign = 0
         self._confirmed_cache: float | None = None
         self._counted_since_s = now
-        """As leader, since when the present members have counted."""
+        """As leader, when the set of tracked members last changed."""
         self._matches_cache: Mapping[str, int] | None = None
         self._transfer: Handover | None = None
         self._elected_by_transfer = False
@@ -165,33 +162,35 @@ class State:
         self._know_no_leader()
 
     def _know_no_leader(self) -> None:
-        """Who may lead is known from this life alone. A server that has run before may have promised a lease in an
-        earlier one, and does not know to whom, nor for how long but by its own settings."""
+        """Initialize leases and failure detection, which are not persisted.
+
+        A restarted server assumes that it has just granted a lease of the configured duration to an unknown leader.
+        """
         now, timing = self._now, self.timing
         self._contact: str | None = None
-        """Who was last heard to lead, or voted for: who may lead now, as far as this server can tell."""
+        """The presumed leader: the last one heard from, or the last candidate voted for."""
         self._last_contact_s = self._lost_contact_s = LONG_AGO
-        """When it was last heard, and when the connection to it was last lost."""
+        """When `_contact` was last heard from, and when the connection to it last broke."""
         self._suspects = False
-        """Whether there is reason to believe that nobody leads, since the last contact."""
+        """Whether the leader is suspected to have failed."""
         self._leases: dict[str | None, Lease] = {}
-        """What this server has promised to each that may have led, and heard of others' promises."""
+        """Leases by holder, granted by this server or reported by its voters."""
         self._elected_s = self._serves_from_s = LONG_AGO
-        """As leader, since when, and when the last lease of those before it ends."""
+        """As leader, the election time and the expiry of the last earlier lease."""
         self._refused: dict[str, PreVote | RequestVote] = {}
-        """Who was refused a vote or a pre-vote while a leader may live."""
+        """Requests rejected while the leader seemed alive, by sender."""
         self._preferred = NOBODY
-        """Who was last told that it would be elected, and when it was first told so."""
+        """The candidate that last got our pre-vote, and when it first got it."""
         self._unreachable: dict[str, float] = {}
-        """As leader, who cannot be reached, and since when."""
+        """As leader, the time at which each peer became unreachable."""
         self._election_due_s = now + timing.heartbeat_timeout_s
         if self.current_term:
             self._leases[None] = Lease(self.current_term, now + CLOCK_RATIO * timing.leader_lease_timeout_s)
-            # If a leader lives, it says so now. Until then nobody who has lost sight of it should get our vote.
-            self._election_due_s = now + GREETING * timing.heartbeat_interval_s
+            # Withhold votes until a live leader has had time to contact us.
+            self._election_due_s = now + STARTUP_GRACE_INTERVALS * timing.heartbeat_interval_s
             self._last_contact_s = self._election_due_s - timing.heartbeat_timeout_s
 
-    # What can be seen from outside
+    # Public properties
 
     @property
     def configuration(self) -> Configuration:
@@ -203,7 +202,7 @@ class State:
 
     @property
     def match_indexes(self) -> Mapping[str, int]:
-        """As leader, how far each follower's log is known to match."""
+        """As leader, the match index of each follower."""
         if self._matches_cache is None:
             self._matches_cache = {name: progress.match_index for name, progress in self._progress.items()}
         return self._matches_cache
@@ -215,18 +214,17 @@ class State:
 
     @property
     def lease_until_s(self) -> float:
-        """Until when this node is leader; an answer given later must not claim that it leads. -inf when it does not, or
-        not yet."""
+        """The time until which this node may report itself leader; -inf if it is not serving as leader."""
         return self._followed_until_s if self.role is LEADER and self._serves else LONG_AGO
 
     @property
     def _serves(self) -> bool:
-        """Whether no lease can still run that was promised when this server was last elected."""
+        """Whether all leases from before this server's last election have expired."""
         return self._now >= self._serves_from_s
 
     @property
     def _followed_until_s(self) -> float:
-        """As leader, until when a majority has promised to elect nobody that does not wait for us.
+        """As leader, the expiry of the lease granted by a majority.
 
         A change of members never ends the lease in the past. This node may not have heard from the new members, but up
         to the change the lease held with the old ones."""
@@ -236,11 +234,11 @@ class State:
         return max(confirmed_s + self.timing.leader_lease_timeout_s, self._counted_since_s)
 
     def _confirmed_s(self) -> float:
-        """Until when a majority is known to have followed us: the time at which we sent what that majority answered."""
+        """Return the latest send time that a majority has acknowledged."""
         if self._confirmed_cache is None:
-            answered = {name: progress.answered_sent_at_s for name, progress in self._progress.items()}
-            answered[self.id] = NEVER
-            self._confirmed_cache = quorum.reached_by_majority(answered, self._memberships.voters, LONG_AGO)
+            send_times = {name: progress.answered_sent_at_s for name, progress in self._progress.items()}
+            send_times[self.id] = NEVER
+            self._confirmed_cache = quorum.reached_by_majority(send_times, self._memberships.voters, LONG_AGO)
         return self._confirmed_cache
 
     # The log
@@ -269,7 +267,7 @@ class State:
         self._pending.transitions.append(self.membership())
 
     def membership(self) -> MembershipChanged:
-        """The configuration that is in force now, as the trace tells of it."""
+        """Return the current configuration as a trace record."""
         return MembershipChanged(
             at_s=self._now,
             term=self.current_term,
@@ -297,14 +295,14 @@ class State:
         self._confirmed_cache = self._matches_cache = None
         self._counted_since_s = self._now
 
-    # Small things
+    # Helpers
 
     def _advance_clock(self, now: float) -> None:
         if now > self._now:
             self._now = now
 
     def _draw(self, timeout_s: float) -> float:
-        """A time once to twice the timeout from now, drawn at random so that split votes are rare (§5.2)."""
+        """Return a random deadline one to two timeouts from now, which makes split votes rare (§5.2)."""
         return self._now + timeout_s * self._rng.uniform(1, 2)
 
     def _send(self, message: AnyMessage) -> None:
@@ -312,7 +310,7 @@ class State:
 
 
 def memberships_of(log: Log, snapshot: Snapshot | None) -> Memberships:
-    """The configurations in a log and in the snapshot before it."""
+    """Collect the configurations in a log and its snapshot."""
     if snapshot is None:
         return Memberships(entries=log.between(log.first_index, log.last_index))
     meta = snapshot.meta

@@ -1,4 +1,4 @@
-"""What can change in a node, as values: the lines of its trace.
+"""State changes that a node records in its trace.
 
 `at_s` is the instant from which the change holds, on the clock the core was given. It can be earlier than the step that
 noticed the change: a leader stopped past its lease ceased to lead when the lease ran out, not when it woke.
@@ -28,14 +28,14 @@ class Transition(msgspec.Struct, frozen=True, kw_only=True, tag_field="event", t
 
 
 class Cause(StrEnum):
-    """Why a leader no longer leads."""
+    """The reason why a leader stepped down."""
 
     LEASE_OVER = "lease over"
-    """Too few servers answered in time, or the leader was stopped. What it heard afterwards made no difference."""
+    """Too few followers responded in time, or the leader was paused."""
     HIGHER_TERM = "higher term"
     """The lease still held when a message of a later term came."""
     ABORTED = "cut off"
-    """Its connections to a majority had ended, and no new ones were answered."""
+    """The connections to a majority broke, and reconnecting failed."""
     HANDED_OVER = "handed over"
 
 
@@ -62,17 +62,17 @@ class Committed(Transition, frozen=True, kw_only=True, tag="commit"):
 
 
 class MembershipChanged(Transition, frozen=True, kw_only=True, tag="membership"):
-    """The configuration in force is now this one; a node that starts says which one it found."""
+    """A new configuration. A node also records its configuration at startup."""
 
     index: int
-    """Where the configuration is in the log, committed or not; 0 means that there is none."""
+    """Log index of the configuration, committed or not; 0 if there is none."""
     voters: tuple[str, ...]
     others: tuple[str, ...]
 
 
 class SnapshotTaken(Transition, frozen=True, kw_only=True, tag="snapshot_taken"):
     index: int
-    """The last entry that the snapshot stands for."""
+    """The last entry that the snapshot covers."""
 
 
 class SnapshotInstalled(Transition, frozen=True, kw_only=True, tag="snapshot_installed"):
@@ -80,6 +80,6 @@ class SnapshotInstalled(Transition, frozen=True, kw_only=True, tag="snapshot_ins
 
 
 class LeadershipTransferred(Transition, frozen=True, kw_only=True, tag="transfer"):
-    """The leader ceased to lead and told `to` to stand for election."""
+    """The leader stepped down and sent `TimeoutNow` to `to`."""
 
     to: str
