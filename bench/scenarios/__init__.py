@@ -49,7 +49,7 @@ from bench.core.operations import (
 )
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import OpGenerator, distinct_writes, retrying
-from bench.scenarios.asserts import explain_in
+from bench.scenarios.asserts import rewrite_asserts_in
 from bench.scenarios.registry import Scenario, by_name, find, gather, scenario
 from bench.scenarios.steps import (
     add_member,
@@ -83,7 +83,7 @@ MODULES = (
     "alerts",
 )
 
-explain_in(__name__)
+rewrite_asserts_in(__name__)
 SCENARIOS = by_name(member for name in MODULES for member in gather(import_module(f"{__name__}.{name}")).values())
 """The built-in scenarios, by name."""
 

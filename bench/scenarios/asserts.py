@@ -15,7 +15,7 @@ from types import CodeType, ModuleType
 from _pytest.assertion.rewrite import rewrite_asserts
 
 
-def compiled(source: bytes, path: str) -> CodeType:
+def compile_with_asserts(source: bytes, path: str) -> CodeType:
     """Compile source with rewritten assertions. Raises SyntaxError, and ValueError for a null byte.
 
     Written for pytest 9.2, whose function has been the same since 5.0.
@@ -26,7 +26,7 @@ def compiled(source: bytes, path: str) -> CodeType:
     return compile(tree, path, "exec", dont_inherit=True)
 
 
-def explain_in(package: str) -> None:
+def rewrite_asserts_in(package: str) -> None:
     """Rewrite the assertions in modules of `package` that are imported from now on."""
     sys.meta_path.insert(0, _Finder(f"{package}."))
 
@@ -48,4 +48,4 @@ class _Loader(SourceFileLoader):
     def get_code(self, fullname: str) -> CodeType:
         """Compile from source, because cached bytecode has plain assertions."""
         path = self.get_filename(fullname)
-        return compiled(self.get_data(path), path)
+        return compile_with_asserts(self.get_data(path), path)

@@ -71,7 +71,7 @@ def _distinct_batches(client: int) -> OpGenerator:
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], needs=["batches"])
-def batches_are_read_whole(cluster: Cluster) -> None:
+def atomic_batch_reads(cluster: Cluster) -> None:
     """A multi-key read returns the values of a single batch while those keys are being overwritten."""
     clients = {node: cluster.client(node) for node in cluster.nodes}
     with cluster.working([_overwriting_batches()]) as load:

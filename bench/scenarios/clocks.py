@@ -39,7 +39,7 @@ def clock_skew(cluster: Cluster, leader_rate: float) -> None:
 
 
 @scenario(nodes=3, checks=[traces_follow_raft, *CLIENTS], needs=["clocks"])
-def clock_stands_still(cluster: Cluster) -> None:
+def frozen_clock(cluster: Cluster) -> None:
     """A partitioned leader with a frozen clock acknowledges no write and serves no stale linearizable read."""
     old = put(cluster, "x", "old")
     others = followers(cluster, old)
@@ -47,7 +47,9 @@ def clock_stands_still(cluster: Cluster) -> None:
     with cluster.network.partitioned([old], others):
         put(cluster, "x", "new", among=others)
         assert cluster.client(old).put("x", "lost").outcome is not Outcome.OK, "the old leader acknowledged a write"
-        assert cluster.client(old).get("x", consistent=True).outcome is not Outcome.OK, "the old leader served a stale read"
+        assert cluster.client(old).get("x", consistent=True).outcome is not Outcome.OK, (
+            "the old leader served a stale read"
+        )
     cluster.set_clock_rate(old, 1)
     cluster.wait_until_converged()
     assert read_newest(cluster, "x") == "new"

@@ -11,7 +11,7 @@ from bench.core.cluster import Client, Cluster, Workers
 from bench.core.operations import Cas, Operation, Outcome, Put
 from bench.core.workload import OpGenerator, retrying
 from bench.scenarios.registry import scenario
-from bench.scenarios.snapshots import OFTEN, snapshot_index
+from bench.scenarios.snapshots import FREQUENT_SNAPSHOTS, snapshot_index
 from bench.scenarios.steps import (
     decide,
     followers,
@@ -51,7 +51,7 @@ def _assert_not_stale(read: Operation) -> None:
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY])
-def reads_of_a_leader_that_wakes(cluster: Cluster) -> None:
+def paused_leader_reads(cluster: Cluster) -> None:
     """A leader that was replaced while paused serves no stale linearizable read when it resumes (thesis 6.4)."""
     old = put(cluster, "x", "old")
     others = followers(cluster, old)
@@ -157,7 +157,7 @@ def _racing_cas(key: str) -> OpGenerator:
     checks=[*SAFETY, *CONSISTENCY],
     each={"mode": list(Mode)},
     needs=["identity", "transfer"],
-    settings=OFTEN,
+    settings=FREQUENT_SNAPSHOTS,
     fresh=True,
 )
 def retries_take_effect_once(cluster: Cluster, mode: Mode) -> None:
@@ -202,4 +202,6 @@ def _assert_once(cluster: Cluster, key: str) -> None:
     assert not refused, f"{key} = {refused[0]} took effect, but its retry reported a mismatch"
     acknowledged = sum(op.outcome is Outcome.OK for op, _ in writes)
     value = int(read_newest(cluster, key) or 0)
-    assert value - acknowledged in (0, 1), f"{key} = {value} after {acknowledged} acknowledged writes and at most one unknown"
+    assert value - acknowledged in (0, 1), (
+        f"{key} = {value} after {acknowledged} acknowledged writes and at most one unknown"
+    )

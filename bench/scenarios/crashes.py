@@ -63,7 +63,7 @@ def all_followers(cluster: Cluster) -> list[str]:
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], each={"victims_of": [all_nodes, all_followers]})
-def restart_at_once(cluster: Cluster, victims_of: Callable[[Cluster], list[str]]) -> None:
+def simultaneous_restart(cluster: Cluster, victims_of: Callable[[Cluster], list[str]]) -> None:
     """With all nodes or all followers down, no write is acknowledged, and earlier writes survive."""
     with cluster.writing() as load:
         write_more(cluster, load)

@@ -15,11 +15,11 @@ from types import ModuleType
 from bench.core.timeouts import TimeLimitError, time_limit
 from bench.runs.tracebacks import user_traceback
 from bench.scenarios import SCENARIOS
-from bench.scenarios.asserts import compiled
+from bench.scenarios.asserts import compile_with_asserts
 from bench.scenarios.registry import Scenario, find, gather
 from faults.errors import UserCodeError, UserError
 
-LOADING_S = 60.0
+LOAD_TIMEOUT_S = 60.0
 """Time limit for executing a file's top level."""
 
 
@@ -60,8 +60,8 @@ def execute_file(path: Path) -> ModuleType:
     module = ModuleType(str(path.with_suffix("")).replace(".", "_"))
     module.__file__ = str(path)
     try:
-        with time_limit(LOADING_S), _script_imports(module, path.parent):
-            exec(compiled(source, str(path)), vars(module))
+        with time_limit(LOAD_TIMEOUT_S), _script_imports(module, path.parent):
+            exec(compile_with_asserts(source, str(path)), vars(module))
     except (Exception, SystemExit, TimeLimitError) as error:
         raise UserCodeError(user_traceback(error)) from error
     return module

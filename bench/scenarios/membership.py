@@ -84,7 +84,7 @@ def joins_and_leaves(node: str) -> OpGenerator:
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], spare=2, needs=["join", "leave"])
-def many_changes(cluster: Cluster) -> None:
+def membership_churn(cluster: Cluster) -> None:
     """After 100 joins and leaves under load, two at a time, nodes agree on the membership and no write is lost."""
     cluster.wait_for_leader()
     initial_members = members(cluster)
@@ -113,7 +113,7 @@ def leadership_transfer(cluster: Cluster) -> None:
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS, leadership_transfer_is_prompt], needs=["transfer"])
-def rolling_restart_in_order(cluster: Cluster) -> None:
+def graceful_rolling_restart(cluster: Cluster) -> None:
     """In a graceful rolling restart, the leader hands over before it exits, avoiding an election timeout."""
     with cluster.writing() as load:
         for node in cluster.nodes:

@@ -12,7 +12,7 @@ from bench.core.operations import Outcome, Put
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import (
     WRITES,
-    asking,
+    background_requests,
     followers,
     read_back,
     restart_and_catch_up,
@@ -70,14 +70,14 @@ def split_brain(
     old = write(cluster, "before")
     near, far = shape(old, [node for node in cluster.nodes if node != old])
     with cluster.network.cutting(direction(near, far), mode=mode):
-        with asking(cluster, {old: Put("early", "lost")}) as early_writes:
+        with background_requests(cluster, {old: Put("early", "lost")}) as early_writes:
             far_has_majority = len(far) * 2 > len(cluster.nodes)
             if far_has_majority or cluster.why_unsupported("lease") is None:
                 wait_until_deposed(cluster, old)
             if far_has_majority:
                 write(cluster, "meanwhile", among=list(far))
             minority = _without_majority(cluster, near, far)
-            with asking(cluster, {node: Put(f"late-{node}", "lost") for node in minority}) as late_writes:
+            with background_requests(cluster, {node: Put(f"late-{node}", "lost") for node in minority}) as late_writes:
                 # On a busy machine the leader may have just stepped down, and then there is no traffic until an
                 # election.
                 cluster.wait_until_faults_hit()

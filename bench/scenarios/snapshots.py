@@ -15,14 +15,14 @@ from bench.core.workload import OpGenerator
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import add_member, followers, members, read_back, restart_and_catch_up, write, write_more
 
-OFTEN = Settings(snapshot_threshold=60, trailing_logs=10)
+FREQUENT_SNAPSHOTS = Settings(snapshot_threshold=60, trailing_logs=10)
 MANUAL_SNAPSHOTS = Settings(trailing_logs=1)
 BATCH_SIZE = 100
 RETAINED = 2
 """Number of snapshots that a node keeps. Its log reaches back to the oldest."""
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["snapshot_index"], settings=OFTEN)
+@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["snapshot_index"], settings=FREQUENT_SNAPSHOTS)
 def snapshots_under_writes(cluster: Cluster) -> None:
     """Nodes take snapshots automatically under load, and each restarts from its snapshot and log."""
     with cluster.writing() as load:
@@ -35,7 +35,7 @@ def snapshots_under_writes(cluster: Cluster) -> None:
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["snapshot"])
-def snapshot_by_hand(cluster: Cluster) -> None:
+def manual_snapshot(cluster: Cluster) -> None:
     """Nodes take snapshots on request under load, and lose no write when all are then killed at once."""
     with cluster.writing() as load:
         write_more(cluster, load)
@@ -125,7 +125,7 @@ def damaged_snapshot(cluster: Cluster) -> None:
     read_back(cluster)
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["batches", "snapshot_index"], settings=OFTEN)
+@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["batches", "snapshot_index"], settings=FREQUENT_SNAPSHOTS)
 def ten_thousand_keys(cluster: Cluster) -> None:
     """Ten thousand keys written while snapshots are taken survive a simultaneous crash of all nodes."""
     with cluster.working([batches(0, client) for client in range(4)]) as load:

@@ -16,7 +16,7 @@ from bench.core.workload import OpGenerator, needs_of
 
 WRITES = 30
 """Default for `write_more`: enough that several writes are in flight when a fault starts."""
-AT_ONCE = 500
+KEYS_PER_READ = 500
 
 
 def write(cluster: Cluster, key: str, among: Sequence[str] | None = None) -> str:
@@ -55,7 +55,7 @@ def decide(cluster: Cluster, write: WriteRequest) -> Operation:
 
 
 @contextmanager
-def asking(cluster: Cluster, requests: Mapping[str, Request]) -> Iterator[list[Operation]]:
+def background_requests(cluster: Cluster, requests: Mapping[str, Request]) -> Iterator[list[Operation]]:
     """Send each node its request in the background, and wait for the results when the block exits.
 
     The yielded list then holds the operations. A node without a majority can take many seconds to respond.
@@ -97,8 +97,10 @@ def read_back(cluster: Cluster) -> None:
         return
     for node in members(cluster):
         client = cluster.client(node)
-        for start in range(0, len(keys), AT_ONCE):
-            cluster.wait_until(partial(_try_read_all, client, keys[start : start + AT_ONCE]), f"{node} answers a read")
+        for start in range(0, len(keys), KEYS_PER_READ):
+            cluster.wait_until(
+                partial(_try_read_all, client, keys[start : start + KEYS_PER_READ]), f"{node} answers a read"
+            )
 
 
 def _try_read_all(client: Client, keys: Sequence[str]) -> bool:

@@ -6,5 +6,5 @@ from node.raft import Raft
 
 
 class Flawed(Raft):
-    def _commit_told_ahead(self) -> int:
+    def _commit_before_fsync(self) -> int:
         return self.commit_index

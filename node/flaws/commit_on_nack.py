@@ -7,8 +7,8 @@ from node.raft.progress import Progress
 
 
 class Flawed(Raft):
-    def _answered(self, response: FollowerResponse) -> Progress | None:
-        progress = super()._answered(response)
+    def _record_response(self, response: FollowerResponse) -> Progress | None:
+        progress = super()._record_response(response)
         if progress is not None and isinstance(response, AppendEntriesResponse) and not response.success:
             self._take_match(progress, response.conflict_index - 1)
         return progress

@@ -6,5 +6,5 @@ from node.raft import Raft
 
 
 class Flawed(Raft):
-    def _leader_may_live(self) -> bool:
+    def _leader_may_be_alive(self) -> bool:
         return False

@@ -6,5 +6,5 @@ from node.raft import Raft, TimeoutNow
 
 
 class Flawed(Raft):
-    def _is_told_to_stand(self, request: TimeoutNow) -> bool:
+    def _accepts_timeout_now(self, request: TimeoutNow) -> bool:
         return True

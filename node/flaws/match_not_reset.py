@@ -6,5 +6,5 @@ from node.raft import FollowerResponse, Raft
 
 
 class Flawed(Raft):
-    def _counts_answer(self, response: FollowerResponse) -> bool:
+    def _counts_response(self, response: FollowerResponse) -> bool:
         return True

@@ -12,4 +12,4 @@ class Flawed(Raft):
     def _is_confirmed(self, read: PendingRead) -> bool:
         received_s = {name: progress.matched_at_s for name, progress in self._progress.items()}
         voters = self._memberships.voters
-        return read.asked_at_s <= reached_by_majority(received_s | {self.id: NEVER}, voters, LONG_AGO)
+        return read.requested_at_s <= reached_by_majority(received_s | {self.id: NEVER}, voters, LONG_AGO)

@@ -7,6 +7,6 @@ from node.raft import EntryKind, LogPosition, Raft, Role
 
 class Flawed(Raft):
     def propose(self, data: bytes, now: float) -> LogPosition:
-        if self.role is Role.FOLLOWER and self._first_index_of_reign:
+        if self.role is Role.FOLLOWER and self._first_index_of_term:
             return self._append(EntryKind.COMMAND, data)
         return super().propose(data, now)

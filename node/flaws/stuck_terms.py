@@ -7,5 +7,5 @@ from node.raft.messages import AnyMessage
 
 
 class Flawed(Raft):
-    def _settles_term(self, message: AnyMessage) -> bool:
+    def _may_adopt_term(self, message: AnyMessage) -> bool:
         return not isinstance(message, PreVote | RequestVote)

@@ -7,5 +7,5 @@ from node.raft.state import Handover
 
 
 class Flawed(Raft):
-    def _may_abdicate(self, transfer: Handover) -> bool:
+    def _may_complete_transfer(self, transfer: Handover) -> bool:
         return True

@@ -7,4 +7,4 @@ from node.raft import Raft
 
 class Flawed(Raft):
     def _may_change_membership(self) -> bool:
-        return self.commit_index >= self._first_index_of_reign
+        return self.commit_index >= self._first_index_of_term

@@ -10,5 +10,5 @@ class Flawed(Raft):
         return (
             request.term == self.current_term
             and self._log_is_up_to_date(request.last_log_index, request.last_log_term)
-            and (request.leadership_transfer or not self._leader_may_live())
+            and (request.leadership_transfer or not self._leader_may_be_alive())
         )

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from node.raft.effects import NOTHING, Due, Effects, LogPosition
+from node.raft.effects import NOTHING, Effects, LogPosition, PendingEffects
 from node.raft.errors import (
     MembershipChangeError,
     NotLeaderError,
@@ -64,9 +64,9 @@ class Raft(Following, Leading):
         if self.role is LEADER:
             return min(
                 self._next_heartbeat_s,
-                self._gives_up_at_s(),
+                self._step_down_at_s(),
                 NEVER if self._serves else self._serves_from_s,
-                self._commit_unheard_since_s + self.timing.commit_timeout_s,
+                self._commit_unsent_since_s + self.timing.commit_timeout_s,
                 self._transfer.deadline_s if self._transfer else NEVER,
             )
         if not self._may_campaign():
@@ -102,16 +102,16 @@ class Raft(Following, Leading):
         self._advance_clock(now)
         for message in waiting:
             if (message.term, message.recipient) == (self.current_term, self.id):
-                self._heed(message)
+                self._receive_as_heartbeat(message)
         if self.role is LEADER:
-            self._beat()
+            self._send_keepalives()
         messages, self._pending.messages = self._pending.messages, []
         return tuple(messages)
 
     @property
     def next_beat_s(self) -> float:
         """The time at which `keep_in_touch` is next due if no message arrives."""
-        return self._beaten_s + self.timing.heartbeat_interval_s if self.role is LEADER else NEVER
+        return self._last_keepalive_s + self.timing.heartbeat_interval_s if self.role is LEADER else NEVER
 
     def propose(self, data: bytes, now: float) -> LogPosition:
         """Append a command and return its position.
@@ -172,7 +172,9 @@ class Raft(Following, Leading):
         """
         self._require_leadership(now)
         if self.configuration.get(server_id) is None:
-            raise MembershipChangeError(f"{server_id} is not a member; the members are {', '.join(self.configuration.names)}")
+            raise MembershipChangeError(
+                f"{server_id} is not a member; the members are {', '.join(self.configuration.names)}"
+            )
         remaining = self.configuration.without_server(server_id)
         if not remaining.voters:
             raise MembershipChangeError(f"{server_id} is the last voter; a cluster cannot be left without one")
@@ -201,8 +203,8 @@ class Raft(Following, Leading):
     def nudge(self, peer: str, now: float) -> None:
         """Contact `peer` immediately, because the connection to it may have broken or recovered.
 
-        A leader sends a heartbeat in place of what was in flight and may be lost. A follower repeats its last response to
-        its leader. Both are needed: when a partition heals link by link, the first heartbeat gets through before the
+        A leader sends a heartbeat in place of what was in flight and may be lost. A follower repeats its last response
+        to its leader. Both are needed: when a partition heals link by link, the first heartbeat gets through before the
         way back is open.
         """
         self._advance_clock(now)
@@ -210,8 +212,8 @@ class Raft(Following, Leading):
         if progress is not None:
             progress.send_again(self.log.first_index, self._now)
             progress.heartbeat_due = True
-        elif peer == self.leader and self._last_answer is not None:
-            self._send(self._last_answer)
+        elif peer == self.leader and self._last_response is not None:
+            self._send(self._last_response)
 
     def lose(self, peer: str, now: float) -> None:
         """Record that the connection to `peer` broke and reconnecting failed. The peer may still be alive."""
@@ -280,13 +282,13 @@ class Raft(Following, Leading):
         """Return the effects accumulated since the last call. The caller must persist before sending."""
         was_leader = self.role is LEADER
         if was_leader:
-            self._look_after_members()
+            self._maintain_membership()
             self._hand_over()
         is_leader = self.role is LEADER
         pending, ahead = self._pending, 0
         if is_leader:
-            runs_ahead, others = self._may_run_ahead(), len(pending.messages)
-            self._replicate(self._commit_told_ahead() if runs_ahead else self.commit_index)
+            runs_ahead, others = self._may_send_before_fsync(), len(pending.messages)
+            self._replicate(self._commit_before_fsync() if runs_ahead else self.commit_index)
             ahead = len(pending.messages) - others if runs_ahead else 0
         # A new leader applies nothing, and so acknowledges no write, until earlier leases expire, even if it is deposed
         # meanwhile.
@@ -296,7 +298,7 @@ class Raft(Following, Leading):
                 return NOTHING
             messages, pending.messages = tuple(pending.messages), []
             return Effects(messages=messages)
-        self._pending = Due()
+        self._pending = PendingEffects()
         first = pending.first_unsaved
         if is_leader or not was_leader:
             # The limit is skipped right after a leadership transfer, so that waiting clients get their responses.
@@ -315,7 +317,7 @@ class Raft(Following, Leading):
             news=True,
         )
 
-    def _may_run_ahead(self) -> bool:
+    def _may_send_before_fsync(self) -> bool:
         """Return whether entries may be sent before they are persisted locally.
 
         Peers must not see a change of role, term or membership that a crash could undo.
@@ -323,10 +325,10 @@ class Raft(Following, Leading):
         pending = self._pending
         return pending.first_unsaved is not None and all(type(change) is Committed for change in pending.transitions)
 
-    def _heed(self, message: AnyMessage) -> None:
+    def _receive_as_heartbeat(self, message: AnyMessage) -> None:
         """Treat a message as a heartbeat or heartbeat response, ignoring its payload."""
         if isinstance(message, FollowerResponse):
-            self._answered(message)
+            self._record_response(message)
         elif isinstance(message, FROM_LEADERS) and message.sender == self.leader:
             self._note_contact(message.sender, message.lease_s)
             self._answer_heartbeat(message)
@@ -340,7 +342,7 @@ class Raft(Following, Leading):
         if message.term < self.current_term:
             return
         if isinstance(message, AppendEntriesResponse):
-            self._check_answer(message)
+            self._check_response(message)
             return
         if not isinstance(message, FROM_LEADERS):
             return
@@ -356,7 +358,7 @@ class Raft(Following, Leading):
             if entry.kind is EntryKind.CONFIGURATION:
                 self._check_configuration(entry.data, entry.index)
 
-    def _check_answer(self, response: AppendEntriesResponse) -> None:
+    def _check_response(self, response: AppendEntriesResponse) -> None:
         """Reject a response about entries never sent; a leader's log only grows (§5.3)."""
         beyond = self.role is LEADER and response.match_index > self.log.last_index
         if response.term == self.current_term and (beyond or not (response.success or response.conflict_index)):

@@ -60,7 +60,7 @@ class Effects(msgspec.Struct, frozen=True, kw_only=True):
 NOTHING = Effects()
 
 
-class Due(msgspec.Struct):
+class PendingEffects(msgspec.Struct):
     """Effects accumulated since the last `take_effects`."""
 
     hard_state: bool = False

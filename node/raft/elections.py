@@ -21,7 +21,7 @@ from node.raft.progress import LONG_AGO
 from node.raft.quorum import has_majority
 from node.raft.rules import Rules
 from node.raft.settings import CLOCK_RATIO
-from node.raft.state import NEVER, NO_LEASE, NOBODY, Lease
+from node.raft.state import NEVER, NO_LEASE, NO_PREFERENCE, Lease
 from node.raft.transitions import (
     LEADER,
     Cause,
@@ -41,34 +41,34 @@ class Elections(Rules):
 
     def _become_follower(self, term: int, *, leader: str | None = None, by: str | None = None) -> None:
         """Become a follower in `term`. `by` is the sender of the message that carried the term, if any."""
-        ended = self._end_of_reign(term, by) if self.role is LEADER else None
+        ended = self._end_of_leadership(term, by) if self.role is LEADER else None
         if term > self.current_term:
             self._set_term(term)
             self._incoming = None
         elif self.role is Role.FOLLOWER and self.leader == leader:
             return
         self.leader = leader
-        self._last_answer = None
+        self._last_response = None
         self._votes = {}
         self._progress = {}
         self._confirmed_cache = self._matches_cache = None
         self._transfer = None
         self._unreachable = {}
         self._next_heartbeat_s = NEVER
-        self._commit_unheard_since_s = NEVER
+        self._commit_unsent_since_s = NEVER
         if self.role is not Role.FOLLOWER:
             self._set_role(Role.FOLLOWER, ended)
-            self._election_due_s = self._draw(self.timing.heartbeat_timeout_s)
+            self._election_due_s = self._random_deadline(self.timing.heartbeat_timeout_s)
         if ended is not None:
             self._pending.reads += [ReadReady(read.ticket, None) for read in self._reads]
             self._reads = []
 
-    def _end_of_reign(self, term: int, by: str | None) -> RoleChanged:
+    def _end_of_leadership(self, term: int, by: str | None) -> RoleChanged:
         """Return the transition that ends this leadership.
 
         A paused leader may see a higher term before it checks its lease. An expired lease still counts as the cause.
         """
-        until_s = self._followed_until_s
+        until_s = self._lease_expiry_s
         if self._now >= until_s:
             return RoleChanged(at_s=until_s, term=term, role=Role.FOLLOWER, cause=Cause.LEASE_OVER)
         if term > self.current_term:
@@ -90,7 +90,7 @@ class Elections(Rules):
         self._set_role(role)
         if role is Role.CANDIDATE or self._may_prefer(self.id):
             self._preferred = self.id, self._now
-        self._election_due_s = self._draw(self.timing.election_timeout_s)
+        self._election_due_s = self._random_deadline(self.timing.election_timeout_s)
         self._votes = {self.id: NEVER}
         self._ask_for_votes()
         self._count_votes()
@@ -102,15 +102,15 @@ class Elections(Rules):
         self._track_members()
         for voter, sent_at_s in self._votes.items():
             if voter in self._progress:
-                self._progress[voter].answered_sent_at_s = self._lease_base_s(sent_at_s)
+                self._progress[voter].acked_sent_at_s = self._lease_base_s(sent_at_s)
         self._next_heartbeat_s = self._now + self.timing.heartbeat_interval_s
         self._elected_s = self._now
         self._serves_from_s = self._former_leases_end_s()
-        self._first_index_of_reign = self._append(EntryKind.NOOP, b"").index
+        self._first_index_of_term = self._append(EntryKind.NOOP, b"").index
 
     def _adopt_term(self, message: AnyMessage) -> None:
         """Become a follower on seeing a higher term (§5.1)."""
-        if message.term > self.current_term and self._settles_term(message):
+        if message.term > self.current_term and self._may_adopt_term(message):
             self._become_follower(message.term, by=message.sender)
 
     def _set_role(self, role: Role, change: RoleChanged | None = None) -> None:
@@ -247,7 +247,7 @@ class Elections(Rules):
             # The sender has lost contact with us, so send it a heartbeat now.
             self._progress[request.sender].heartbeat_due = True
         if not granted:
-            self._mind(request)
+            self._on_vote_rejected(request)
         self._send(
             PreVoteResponse(
                 sender=self.id,
@@ -261,12 +261,12 @@ class Elections(Rules):
     def _may_prefer(self, candidate: str) -> bool:
         """Return whether `candidate` may get our pre-vote without risking a split vote.
 
-        A granted pre-vote is exclusive for `moment_s`. Repeating the request does not extend that, because the
+        A granted pre-vote is exclusive for `pre_vote_hold_s`. Repeating the request does not extend that, because the
         candidate may be cut off from the other voters. A candidate prefers itself for a full round trip: on slow links,
         two simultaneous candidates would otherwise grant each other's requests.
         """
         name, since_s = self._preferred
-        exclusive_s = self.timing.round_trip_s if name == self.id else self.timing.moment_s
+        exclusive_s = self.timing.round_trip_s if name == self.id else self.timing.pre_vote_hold_s
         return name == candidate or self._now >= since_s + exclusive_s
 
     def _gives_way(self, request: PreVote) -> bool:
@@ -277,7 +277,7 @@ class Elections(Rules):
         """Return a candidate's sort key: most up-to-date log first, then campaign order."""
         return -request.last_log_term, -request.last_log_index, self._place_of(request.sender)
 
-    def _mind(self, request: PreVote | RequestVote) -> None:
+    def _on_vote_rejected(self, request: PreVote | RequestVote) -> None:
         """Follow up on a rejected vote request.
 
         If the leader seems alive, keep the request in case we suspect the leader shortly. If the candidate's log is
@@ -285,11 +285,11 @@ class Elections(Rules):
         """
         if self.role is not Role.FOLLOWER:
             return
-        if self._leader_may_live():
+        if self._leader_may_be_alive():
             self._refused[request.sender] = request
         elif not self._log_is_up_to_date(request.last_log_index, request.last_log_term):
             self._election_due_s = min(self._election_due_s, self._now)
-            self._preferred = NOBODY
+            self._preferred = NO_PREFERENCE
 
     def _on_pre_vote_response(self, response: PreVoteResponse) -> None:
         if response.sender == self._contact:
@@ -307,7 +307,7 @@ class Elections(Rules):
             self._vote_for(request.sender)
             self._note_contact(request.sender, request.lease_s)
         else:
-            self._mind(request)
+            self._on_vote_rejected(request)
         self._send(
             RequestVoteResponse(
                 sender=self.id,
@@ -335,7 +335,7 @@ class Elections(Rules):
             self._count_votes()
 
     def _on_timeout_now(self, request: TimeoutNow) -> None:
-        if self._is_told_to_stand(request) and self.role is not LEADER and self._may_campaign():
+        if self._accepts_timeout_now(request) and self.role is not LEADER and self._may_campaign():
             self._end_leases_before(self.current_term + 1)
             self._become_candidate(by_transfer=True)
 

@@ -65,7 +65,7 @@ class Following(Elections):
             self._store_entry(entry)
 
     def _answer_append(self, request: AppendEntries, *, success: bool) -> None:
-        self._last_answer = AppendEntriesResponse(
+        self._last_response = AppendEntriesResponse(
             sender=self.id,
             recipient=request.sender,
             term=self.current_term,
@@ -75,7 +75,7 @@ class Following(Elections):
             conflict_index=0 if success else self._conflict_index(request.prev_log_index),
             sent_at_s=request.sent_at_s,
         )
-        self._send(self._last_answer)
+        self._send(self._last_response)
 
     def _conflict_index(self, prev_log_index: int) -> int:
         """Return the index for the leader to try next: past our log, or the start of the conflicting term (§5.3)."""

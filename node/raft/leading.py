@@ -36,21 +36,21 @@ class Leading(Elections):
     # Replication, as leader (§5.3)
 
     def _tick_leader(self) -> None:
-        if (self._now >= self._gives_up_at_s() and not self._lease_holds()) or self._is_cut_off():
+        if (self._now >= self._step_down_at_s() and not self._lease_holds()) or self._is_cut_off():
             self._step_down()
             return
         if self._transfer is not None and self._now >= self._transfer.deadline_s:
             self._transfer = None
-        commit_due = self._now >= self._commit_unheard_since_s + self.timing.commit_timeout_s
+        commit_due = self._now >= self._commit_unsent_since_s + self.timing.commit_timeout_s
         if self._now >= self._next_heartbeat_s or commit_due:
             self._request_heartbeats()
 
-    def _gives_up_at_s(self) -> float:
+    def _step_down_at_s(self) -> float:
         """Return when to step down for lack of responses.
 
         Slow votes can use up the first lease, so a new leader always gets one full lease timeout.
         """
-        return max(self._followed_until_s, self._elected_s + self.timing.leader_lease_timeout_s)
+        return max(self._lease_expiry_s, self._elected_s + self.timing.leader_lease_timeout_s)
 
     def _request_heartbeats(self) -> None:
         self._next_heartbeat_s = self._now + self.timing.heartbeat_interval_s
@@ -60,15 +60,15 @@ class Leading(Elections):
     def _replicate(self, commit: int) -> None:
         """Send each follower its missing entries in batches, with `commit` as the commit index."""
         for name, progress in self._progress.items():
-            while self._owes(progress):
+            while self._should_send(progress):
                 self._send_append(name, progress, commit)
-        if self._commit_unheard_since_s is not NEVER and self._all_know_the_commit():
-            self._commit_unheard_since_s = NEVER
+        if self._commit_unsent_since_s is not NEVER and self._commit_sent_to_all():
+            self._commit_unsent_since_s = NEVER
 
-    def _all_know_the_commit(self) -> bool:
-        return all(progress.told_commit == self.commit_index for progress in self._progress.values())
+    def _commit_sent_to_all(self) -> bool:
+        return all(progress.sent_commit == self.commit_index for progress in self._progress.values())
 
-    def _owes(self, progress: Progress) -> bool:
+    def _should_send(self, progress: Progress) -> bool:
         if progress.heartbeat_due:
             return True
         if progress.sending is not None:
@@ -81,7 +81,7 @@ class Leading(Elections):
         """Return whether the follower's in-flight limits allow more entries."""
         limits = self.limits
         entries = progress.next_index - 1 - progress.match_index
-        return entries < limits.entries_in_flight and progress.bytes_under_way < limits.bytes_in_flight
+        return entries < limits.entries_in_flight and progress.bytes_in_flight < limits.bytes_in_flight
 
     def _send_append(self, name: str, progress: Progress, commit: int) -> None:
         if progress.sending is not None or progress.next_index <= self.log.base_index:
@@ -108,7 +108,7 @@ class Leading(Elections):
         )
         self._send(message)
         progress.heartbeat_due = False
-        progress.told_commit = commit
+        progress.sent_commit = commit
         if progress.probing:
             progress.awaiting_probe = True
         elif entries:
@@ -145,10 +145,10 @@ class Leading(Elections):
         progress.heartbeat_due = False
         # The follower cannot use a newer commit index before it has the snapshot. Mark it as sent, or the deadline
         # stays in the past and the caller never sleeps.
-        progress.told_commit = self.commit_index
+        progress.sent_commit = self.commit_index
 
     def _on_append_entries_response(self, response: AppendEntriesResponse) -> None:
-        progress = self._answered(response)
+        progress = self._record_response(response)
         if progress is None:
             return
         if response.success:
@@ -172,7 +172,7 @@ class Leading(Elections):
         return is_current and progress.sending is None
 
     def _on_install_snapshot_response(self, response: InstallSnapshotResponse) -> None:
-        progress = self._answered(response)
+        progress = self._record_response(response)
         if progress is None:
             return
         sending = progress.sending
@@ -185,14 +185,14 @@ class Leading(Elections):
         self._answer_reads()
 
     def _on_heartbeat_response(self, response: HeartbeatResponse) -> None:
-        self._answered(response)
+        self._record_response(response)
         self._answer_reads()
 
-    def _beat(self) -> None:
+    def _send_keepalives(self) -> None:
         """Send a `Heartbeat` once per interval while entries are being persisted."""
-        if self._now < self._beaten_s + self.timing.heartbeat_interval_s:
+        if self._now < self._last_keepalive_s + self.timing.heartbeat_interval_s:
             return
-        self._beaten_s = self._now
+        self._last_keepalive_s = self._now
         for name in self._progress:
             heartbeat = Heartbeat(
                 sender=self.id,
@@ -203,17 +203,17 @@ class Leading(Elections):
             )
             self._send(heartbeat)
 
-    def _answered(self, response: FollowerResponse) -> Progress | None:
+    def _record_response(self, response: FollowerResponse) -> Progress | None:
         """Extend the lease and return the sender's progress, or None if the response must be ignored."""
-        if self.role is not LEADER or not self._counts_answer(response):
+        if self.role is not LEADER or not self._counts_response(response):
             return None
         if self._unreachable:
             self._unreachable.pop(response.sender, None)
         progress = self._progress.get(response.sender)
         if progress is not None:
             since_s = self._lease_base_s(response.sent_at_s)
-            if since_s > progress.answered_sent_at_s:
-                progress.answered_sent_at_s = since_s
+            if since_s > progress.acked_sent_at_s:
+                progress.acked_sent_at_s = since_s
                 self._confirmed_cache = None
         return progress
 
@@ -240,10 +240,10 @@ class Leading(Elections):
         if not self._may_commit(index):
             return
         changed = self.commit_index < self.configuration_index <= index
-        self._commit_unheard_since_s = min(self._commit_unheard_since_s, self._now)
+        self._commit_unsent_since_s = min(self._commit_unsent_since_s, self._now)
         self._commit_to(index)
         if changed:
-            self._dismiss_who_left()
+            self._drop_removed_members()
 
     # Reads (thesis 6.4)
 
@@ -262,18 +262,18 @@ class Leading(Elections):
         if not self._serves:
             return
         if self.id not in self._memberships.voters and self.commit_index >= self.configuration_index:
-            self._abdicate(self._furthest_voter())
-        elif self._transfer is not None and self._may_abdicate(self._transfer):
-            self._abdicate(self._transfer.target)
+            self._complete_transfer(self._furthest_voter())
+        elif self._transfer is not None and self._may_complete_transfer(self._transfer):
+            self._complete_transfer(self._transfer.target)
 
-    def _may_abdicate(self, transfer: Handover) -> bool:
+    def _may_complete_transfer(self, transfer: Handover) -> bool:
         """Return whether the target is alive and caught up, and no client is waiting for a commit."""
         progress = self._progress.get(transfer.target)
-        if progress is None or progress.answered_sent_at_s < transfer.asked_at_s:
+        if progress is None or progress.acked_sent_at_s < transfer.requested_at_s:
             return False
         return progress.match_index == self.log.last_index == self.commit_index
 
-    def _abdicate(self, successor: str | None) -> None:
+    def _complete_transfer(self, successor: str | None) -> None:
         """Step down, then send `TimeoutNow`, so that the two leaderships cannot overlap."""
         self._become_follower(self.current_term)
         if successor is not None:
@@ -300,14 +300,14 @@ class Leading(Elections):
         assert self._may_change_membership()
         return self._append(EntryKind.CONFIGURATION, configuration.encode())
 
-    def _look_after_members(self) -> None:
+    def _maintain_membership(self) -> None:
         if len(self._memberships.voters) == 1:
             # A single voter gets no responses, so nothing else would advance the commit index.
             self._advance_commit()
         if self._memberships.staged:
-            self._promote_who_caught_up()
+            self._promote_learners()
 
-    def _promote_who_caught_up(self) -> None:
+    def _promote_learners(self) -> None:
         """Promote a learner that is within one message of the end of the log (thesis 4.2.1).
 
         The learner can be the leader itself, if it left and came back before it had handed over. Its successor will
@@ -322,7 +322,7 @@ class Leading(Elections):
                 voter = msgspec.structs.replace(server, suffrage=Suffrage.VOTER)
                 self._change_membership(self.configuration.with_server(voter))
 
-    def _dismiss_who_left(self) -> None:
+    def _drop_removed_members(self) -> None:
         """Send removed servers the commit of their removal, then stop replicating to them."""
         staying = self.configuration.names
         for name, progress in self._progress.items():

@@ -39,7 +39,7 @@ class Progress:
 
     next_index: int
     match_index: int = 0
-    answered_sent_at_s: float = LONG_AGO
+    acked_sent_at_s: float = LONG_AGO
     """Send time of the latest request that the follower responded to. The lease counts from it."""
     matched_at_s: float = LONG_AGO
     """Arrival time of the latest successful response."""
@@ -47,23 +47,23 @@ class Progress:
     probing_since_s: float = LONG_AGO
     """Start of the latest probe. Rejections of earlier requests are stale."""
     awaiting_probe: bool = False
-    told_commit: int = 0
+    sent_commit: int = 0
     heartbeat_due: bool = False
-    under_way: deque[tuple[int, int]] = field(default_factory=deque)
+    in_flight: deque[tuple[int, int]] = field(default_factory=deque)
     """The (last index, bytes) of each unacknowledged message, oldest first."""
-    bytes_under_way: int = 0
+    bytes_in_flight: int = 0
     sending: Sending | None = None
 
     @property
     def standing(self) -> tuple[int, float]:
         """Sort key for choosing a successor; higher is better."""
-        return (self.match_index, self.answered_sent_at_s)
+        return (self.match_index, self.acked_sent_at_s)
 
     def probe_from(self, index: int, now: float) -> None:
         self.next_index = index
         self.probing, self.probing_since_s, self.awaiting_probe = True, now, False
-        self.under_way.clear()
-        self.bytes_under_way = 0
+        self.in_flight.clear()
+        self.bytes_in_flight = 0
         self.sending = None
 
     def send_again(self, first_index: int, now: float) -> None:
@@ -74,8 +74,8 @@ class Progress:
     def note_sent(self, last_index: int, size: int) -> None:
         """Record an in-flight message of `size` bytes."""
         self.next_index = last_index + 1
-        self.under_way.append((last_index, size))
-        self.bytes_under_way += size
+        self.in_flight.append((last_index, size))
+        self.bytes_in_flight += size
 
     def take_match(self, index: int) -> bool:
         """Record that the logs match up to `index`. Return whether `match_index` advanced."""
@@ -84,8 +84,8 @@ class Progress:
         if index <= self.match_index:
             return False
         self.match_index = index
-        while self.under_way and self.under_way[0][0] <= index:
-            self.bytes_under_way -= self.under_way.popleft()[1]
+        while self.in_flight and self.in_flight[0][0] <= index:
+            self.bytes_in_flight -= self.in_flight.popleft()[1]
         return True
 
     def take_install(self, offset: int) -> bool:

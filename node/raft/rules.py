@@ -41,7 +41,7 @@ class Rules(State):
             request.term == self.current_term
             and self.voted_for in (None, request.sender)
             and self._log_is_up_to_date(request.last_log_index, request.last_log_term)
-            and (self.voted_for is not None or request.leadership_transfer or not self._leader_may_live())
+            and (self.voted_for is not None or request.leadership_transfer or not self._leader_may_be_alive())
         )
 
     def _would_grant_vote(self, request: PreVote) -> bool:
@@ -51,7 +51,7 @@ class Rules(State):
         """
         return (
             request.next_term > self.current_term
-            and not self._leader_may_live()
+            and not self._leader_may_be_alive()
             and self._log_is_up_to_date(request.last_log_index, request.last_log_term)
         )
 
@@ -78,7 +78,7 @@ class Rules(State):
         """Acknowledge only up to the request's last entry; our log may diverge after it."""
         return request.last_index
 
-    def _counts_answer(self, response: FollowerResponse) -> bool:
+    def _counts_response(self, response: FollowerResponse) -> bool:
         """Ignore responses from earlier terms: the follower's log may have been truncated since (§5.3, copycat#29)."""
         return response.term == self.current_term
 
@@ -87,7 +87,7 @@ class Rules(State):
         matched = {**self.match_indexes, self.id: self.log.last_index}
         return quorum.reached_by_majority(matched, self._memberships.voters, 0)
 
-    def _commit_told_ahead(self) -> int:
+    def _commit_before_fsync(self) -> int:
         """Return the commit index to send with entries that the leader has not yet persisted (thesis 10.2.1).
 
         It must not advance: a single voter commits on its own copy, which a crash can still lose (etcd#14370).
@@ -105,7 +105,7 @@ class Rules(State):
         """Count only votes granted in the current term (§5.2)."""
         return response.granted and response.term == self.current_term
 
-    def _is_told_to_stand(self, request: TimeoutNow) -> bool:
+    def _accepts_timeout_now(self, request: TimeoutNow) -> bool:
         """Obey `TimeoutNow` only from the current term; a stale one would bypass a newer lease (thesis 3.10)."""
         return request.term == self.current_term
 
@@ -123,7 +123,7 @@ class Rules(State):
 
     def _lease_holds(self) -> bool:
         """Stop leading when the lease expires, since another leader may exist by then (thesis 6.2)."""
-        return self._now < self._followed_until_s
+        return self._now < self._lease_expiry_s
 
     def _former_leases_end_s(self) -> float:
         """Return when the last lease of any earlier leader expires (thesis 6.4.1).
@@ -139,11 +139,11 @@ class Rules(State):
 
         A new leader's commit index may be stale, so the read waits at least for its no-op.
         """
-        return max(self.commit_index, self._first_index_of_reign)
+        return max(self.commit_index, self._first_index_of_term)
 
     def _is_confirmed(self, read: PendingRead) -> bool:
         """Require a majority to acknowledge a message sent after the read arrived (thesis 6.4, step 3)."""
-        return read.asked_at_s <= self._confirmed_s()
+        return read.requested_at_s <= self._confirmed_s()
 
     def _may_install(self, chunk: InstallSnapshot) -> bool:
         """Install only snapshots beyond the commit index; an older one would drop committed entries (Figure 13)."""
@@ -156,7 +156,7 @@ class Rules(State):
         """
         return self.log.has(meta.index, meta.term)
 
-    def _leader_may_live(self) -> bool:
+    def _leader_may_be_alive(self) -> bool:
         """Presume an unsuspected leader alive for a heartbeat timeout after contact or a vote (thesis 4.2.3).
 
         This keeps a partitioned server from deposing a working leader. Safety does not depend on it, because a new
@@ -166,14 +166,14 @@ class Rules(State):
             return self._lease_holds()
         return not self._suspects and self._now < self._last_contact_s + self.timing.heartbeat_timeout_s
 
-    def _settles_term(self, message: AnyMessage) -> bool:
+    def _may_adopt_term(self, message: AnyMessage) -> bool:
         """Adopt a higher term (§5.1), except from a pre-vote or from a candidate while a leader may be alive.
 
         A removed or partitioned server must not depose the leader (thesis 4.2.3, 9.6). A leadership transfer is exempt,
         because the leader has already stepped down.
         """
         if isinstance(message, RequestVote):
-            return message.leadership_transfer or not self._leader_may_live()
+            return message.leadership_transfer or not self._leader_may_be_alive()
         return not isinstance(message, PreVote)
 
     def _may_change_membership(self) -> bool:
@@ -182,7 +182,7 @@ class Rules(State):
         Otherwise concurrent changes by two leaders can have disjoint majorities. Also wait for earlier leases: after
         two changes, a majority might contain no voter that has a record of them.
         """
-        decided = self.commit_index >= max(self.configuration_index, self._first_index_of_reign)
+        decided = self.commit_index >= max(self.configuration_index, self._first_index_of_term)
         return decided and self._serves and self._transfer is None
 
     def _may_campaign(self) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-MOST_TURN_S = 0.015
+MAX_TURN_S = 0.015
 CLOCK_RATIO = 1.1
 """Assumed bound on the ratio of two clock rates. Voters lengthen the leases they grant by this factor."""
 
@@ -32,10 +32,10 @@ class Timing:
     @property
     def turn_s(self) -> float:
         """The delay between successive candidates: long enough to collect votes, so that they do not split."""
-        return min(self.heartbeat_interval_s, MOST_TURN_S)
+        return min(self.heartbeat_interval_s, MAX_TURN_S)
 
     @property
-    def moment_s(self) -> float:
+    def pre_vote_hold_s(self) -> float:
         """The time for which a granted pre-vote excludes other candidates."""
         return 3 * self.turn_s
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 import msgspec
 
 from node.raft import quorum
-from node.raft.effects import Due, LogPosition
+from node.raft.effects import LogPosition, PendingEffects
 from node.raft.log import Log
 from node.raft.membership import Configuration, Memberships
 from node.raft.messages import (
@@ -40,14 +40,14 @@ STARTUP_GRACE_INTERVALS = 2
 @dataclass(slots=True)
 class PendingRead:
     ticket: int
-    asked_at_s: float
+    requested_at_s: float
     index: int
 
 
 @dataclass(frozen=True)
 class Handover:
     target: str
-    asked_at_s: float
+    requested_at_s: float
     deadline_s: float
 
 
@@ -59,7 +59,7 @@ class Lease(msgspec.Struct, frozen=True, order=True):
 
 
 NO_LEASE = Lease(0, LONG_AGO)
-NOBODY = "", LONG_AGO
+NO_PREFERENCE = "", LONG_AGO
 
 
 class State:
@@ -70,18 +70,18 @@ class State:
     """
 
     __slots__ = (
-        "_beaten_s",
-        "_commit_unheard_since_s",
+        "_commit_unsent_since_s",
         "_confirmed_cache",
         "_contact",
         "_counted_since_s",
         "_elected_by_transfer",
         "_elected_s",
         "_election_due_s",
-        "_first_index_of_reign",
+        "_first_index_of_term",
         "_incoming",
-        "_last_answer",
         "_last_contact_s",
+        "_last_keepalive_s",
+        "_last_response",
         "_leases",
         "_lost_contact_s",
         "_matches_cache",
@@ -147,9 +147,9 @@ class State:
         self._reads: list[PendingRead] = []
         self._next_ticket = 1
         self._next_heartbeat_s = NEVER
-        self._beaten_s = LONG_AGO
-        self._commit_unheard_since_s = NEVER
-        self._first_index_of_reign = 0
+        self._last_keepalive_s = LONG_AGO
+        self._commit_unsent_since_s = NEVER
+        self._first_index_of_term = 0
         self._confirmed_cache: float | None = None
         self._counted_since_s = now
         """As leader, when the set of tracked members last changed."""
@@ -157,11 +157,11 @@ class State:
         self._transfer: Handover | None = None
         self._elected_by_transfer = False
         self._incoming: Incoming | None = None
-        self._last_answer: AppendEntriesResponse | None = None
-        self._pending = Due()
-        self._know_no_leader()
+        self._last_response: AppendEntriesResponse | None = None
+        self._pending = PendingEffects()
+        self._init_leader_tracking()
 
-    def _know_no_leader(self) -> None:
+    def _init_leader_tracking(self) -> None:
         """Initialize leases and failure detection, which are not persisted.
 
         A restarted server assumes that it has just granted a lease of the configured duration to an unknown leader.
@@ -179,7 +179,7 @@ class State:
         """As leader, the election time and the expiry of the last earlier lease."""
         self._refused: dict[str, PreVote | RequestVote] = {}
         """Requests rejected while the leader seemed alive, by sender."""
-        self._preferred = NOBODY
+        self._preferred = NO_PREFERENCE
         """The candidate that last got our pre-vote, and when it first got it."""
         self._unreachable: dict[str, float] = {}
         """As leader, the time at which each peer became unreachable."""
@@ -215,7 +215,7 @@ class State:
     @property
     def lease_until_s(self) -> float:
         """The time until which this node may report itself leader; -inf if it is not serving as leader."""
-        return self._followed_until_s if self.role is LEADER and self._serves else LONG_AGO
+        return self._lease_expiry_s if self.role is LEADER and self._serves else LONG_AGO
 
     @property
     def _serves(self) -> bool:
@@ -223,7 +223,7 @@ class State:
         return self._now >= self._serves_from_s
 
     @property
-    def _followed_until_s(self) -> float:
+    def _lease_expiry_s(self) -> float:
         """As leader, the expiry of the lease granted by a majority.
 
         A change of members never ends the lease in the past. This node may not have heard from the new members, but up
@@ -236,7 +236,7 @@ class State:
     def _confirmed_s(self) -> float:
         """Return the latest send time that a majority has acknowledged."""
         if self._confirmed_cache is None:
-            send_times = {name: progress.answered_sent_at_s for name, progress in self._progress.items()}
+            send_times = {name: progress.acked_sent_at_s for name, progress in self._progress.items()}
             send_times[self.id] = NEVER
             self._confirmed_cache = quorum.reached_by_majority(send_times, self._memberships.voters, LONG_AGO)
         return self._confirmed_cache
@@ -301,7 +301,7 @@ class State:
         if now > self._now:
             self._now = now
 
-    def _draw(self, timeout_s: float) -> float:
+    def _random_deadline(self, timeout_s: float) -> float:
         """Return a random deadline one to two timeouts from now, which makes split votes rare (§5.2)."""
         return self._now + timeout_s * self._rng.uniform(1, 2)
 

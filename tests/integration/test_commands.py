@@ -145,7 +145,7 @@ def test_member_and_limit_commands_change_the_cluster(terminal: Terminal) -> Non
     assert terminal.run("status", "--leader").stdout == "n4\n"
     assert terminal.run("member", "leave", "n1").stdout == "n1 is no longer a member\n"
     again = terminal.run("member", "leave", "n1")
-    assert (again.returncode, "n1 is no member; there are n2, n3, n4" in again.stderr) == (2, True)
+    assert (again.returncode, "n1 is not a member; the members are n2, n3, n4" in again.stderr) == (2, True)
     assert terminal.run("member", "snapshot", "n4").stdout == "n4 has taken a snapshot\n"
     assert terminal.run("limit", "n2", "n3", "16").stdout == "limited to 16 KiB/s: n2->n3, n3->n2\n"
     assert terminal.status()["links"] == {"n2->n3": "16 KiB/s", "n3->n2": "16 KiB/s"}

@@ -117,7 +117,7 @@ def nats_server(interceptor: None) -> None:
 def test_nats_survives_kills_but_not_power_loss(tmp_path: Path, toxiproxy: Path) -> None:
     killed, dark = (
         run_scenario(SCENARIOS[name], runs=tmp_path, world="live", system=str(NATS))
-        for name in ("restart_at_once[everybody]", "power_loss")
+        for name in ("simultaneous_restart[all_nodes]", "power_loss")
     )
     assert killed.verdict is Verdict.VALID, killed.explain()
     found = first_violation(dark.findings)

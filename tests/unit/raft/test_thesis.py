@@ -463,7 +463,7 @@ def test_of_two_that_ask_at_once_one_is_told_no_for_a_moment_and_not_twice_in_a_
     node = follower()
     asked = [("n2", 0.0), ("n3", 0.0), ("n2", 0.0), ("n3", 1.1), ("n2", 1.1), ("n2", 2.2)]
     answers = [
-        ask_pre_vote(node, sender=name, next_term=2, last=(1, 1), now=NOW + turns * TIMING.moment_s)
+        ask_pre_vote(node, sender=name, next_term=2, last=(1, 1), now=NOW + turns * TIMING.pre_vote_hold_s)
         for name, turns in asked
     ]
     assert answers == [True, False, True, True, False, True]
@@ -580,7 +580,7 @@ def joining_in_vain(network: Network) -> Raft:
 
 def deliver_from(network: Network, sender: str, *, to: str) -> None:
     """Deliver what is under way on this one link."""
-    under_way: list[AnyMessage] = [m for m in network.in_flight if (m.sender, m.recipient) == (sender, to)]
-    for message in under_way:
+    in_flight: list[AnyMessage] = [m for m in network.in_flight if (m.sender, m.recipient) == (sender, to)]
+    for message in in_flight:
         network.in_flight.remove(message)
         network.deliver(message)

@@ -363,7 +363,7 @@ def test_correct_nodes_follow_raft(seed: int) -> None:
     assert (finding.verdict, finding.details) == (Verdict.VALID, ()), finding.reason
 
 
-@pytest.mark.parametrize("name", ["kill_leader", "join_and_leave", "older_disk", "clock_stands_still"])
+@pytest.mark.parametrize("name", ["kill_leader", "join_and_leave", "older_disk", "frozen_clock"])
 def test_scenarios_follow_raft(name: str) -> None:
     scenario = SCENARIOS[name]
     cluster = SimulatedCluster(scenario.plan(seed=1))

@@ -61,7 +61,7 @@ def test_runs_are_listed_newest_first_in_a_hundred_columns(runs: Path, monkeypat
     first, second, third = (
         stored_run(runs),
         stored_run(runs, LONG, play=doomed),
-        stored_run(runs, "memory_pressure[leader_of]"),
+        stored_run(runs, "memory_pressure[leader]"),
     )
     heading, *printed = bench("runs").output.splitlines()
     assert heading.split() == ["run", "name", "world", "verdict", "age", "size"]

@@ -99,7 +99,7 @@ def test_scenario_runs_on_the_existing_cluster(cluster: SimulatedCluster) -> Non
 
 def test_only_suitable_scenarios_are_offered(cluster: SimulatedCluster) -> None:
     offered = BackgroundScenario(cluster).descriptions()
-    assert offered["kill_leader"].startswith("kill -9 of the leader")
+    assert offered["kill_leader"].startswith("After kill -9 of the leader")
     assert "cas_race" not in offered, "it needs a fresh cluster"
     assert "majorities_ring" not in offered, "it needs five nodes"
     assert "join_and_leave" not in offered, "it needs a spare node"

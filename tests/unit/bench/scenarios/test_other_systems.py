@@ -65,9 +65,9 @@ class WithoutLeases(SimulatedCluster):
 @pytest.mark.parametrize(
     ("kind", "name"),
     [
-        *((RefusingReads, name) for name in names("stale_and_linearizable_reads", "reads_of_a_leader_that_wakes")),
+        *((RefusingReads, name) for name in names("stale_and_linearizable_reads", "paused_leader_reads")),
         *((LosingReads, name) for name in names("stale_and_linearizable_reads", "reads_never_go_back")),
-        *((WithoutLeases, name) for name in names("split_brain", "restart_at_once", "conflicting_tails")),
+        *((WithoutLeases, name) for name in names("split_brain", "simultaneous_restart", "conflicting_tails")),
     ],
 )
 def test_a_system_that_refuses_or_reports_more_than_our_node_passes(kind: type[SimulatedCluster], name: str) -> None:

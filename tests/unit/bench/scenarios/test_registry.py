@@ -62,11 +62,11 @@ def test_a_family_has_a_member_for_every_combination() -> None:
 @pytest.mark.parametrize(
     ("wrong", "words"),
     [
-        ({"needs": ["slow_disc"]}, f"nobody can need slow_disc; there are {', '.join(NEEDS)}"),
+        ({"needs": ["slow_disc"]}, f"unknown capability slow_disc; choose from {', '.join(NEEDS)}"),
         ({"nodes": 0}, "1 <= minimum <= nodes <= 9"),
         ({"nodes": 10}, "1 <= minimum <= nodes <= 9"),
         ({"minimum": 4}, "1 <= minimum <= nodes <= 9"),
-        ({"spare": -1}, "-1 nodes to spare"),
+        ({"spare": -1}, "spare must be at least 0, not -1"),
         ({"limit_s": 0}, "must be more than 0"),
         ({"limit_s": math.nan}, "must be more than 0"),
         ({"each": {"size": [3, "3"]}}, r"two scenarios are called story\[3\]"),

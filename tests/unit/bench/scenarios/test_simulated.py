@@ -112,7 +112,7 @@ def test_a_story_cannot_keep_a_broken_promise_to_itself(tmp_path: Path, monkeypa
 
 
 def test_a_story_that_breaks_what_a_promise_rests_on_is_told_so_and_the_rest_is_judged(tmp_path: Path) -> None:
-    scenario = replace(SCENARIOS["clock_stands_still"], checks=(*SAFETY, acknowledged_writes_survive))
+    scenario = replace(SCENARIOS["frozen_clock"], checks=(*SAFETY, acknowledged_writes_survive))
     finished = run_scenario(scenario, runs=tmp_path, world="simulated", seed=SEED)
     unknown = [finding for finding in finished.findings if finding.verdict is not Verdict.VALID]
     assert [(one.check, one.verdict) for one in unknown] == [("one_leader_at_a_time", Verdict.UNKNOWN)]

@@ -127,7 +127,7 @@ def test_two_files_of_one_name_are_two_files(write: Write, tmp_path: Path) -> No
         ("import sys\nsys.exit(0)\n", "sys.exit(0)", "SystemExit: 0"),
         ("open('/no/such/file')\n", "open(", "FileNotFoundError"),
         (GOOD.replace("each=", "every="), "@scenario(nodes=3", "unexpected keyword argument 'every'"),
-        (GOOD.replace("each=", "needs=['luck'], each="), "@scenario(nodes=3", "nobody can need luck; there are"),
+        (GOOD.replace("each=", "needs=['luck'], each="), "@scenario(nodes=3", "unknown capability luck; choose from"),
         (GOOD.replace('"It is kept too."', "pass"), "@scenario(nodes=5", "other has no docstring"),
         (GOOD.replace("def other", "def mine"), "@scenario(nodes=5", "two scenarios are called mine"),
         (b"x = 'caf\xe9'\n", "x = 'caf", "SyntaxError: (unicode error) 'utf-8' codec can't decode byte 0xe9"),
@@ -162,7 +162,7 @@ def test_what_went_wrong_before_is_told_without_the_benchs_frames_too(write: Wri
 
 
 def test_a_file_that_never_ends_is_given_up_at_its_line(write: Write, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bench.scenarios.files.LOADING_S", 0.1)
+    monkeypatch.setattr("bench.scenarios.files.LOAD_TIMEOUT_S", 0.1)
     with pytest.raises(UserCodeError, match=r"(?s)line 2, in <module>.*still running after 0\.1 s"):
         load(write("import time\ntime.sleep(600)\n"))
 
