@@ -1,4 +1,4 @@
-"""Raft nodes by name, a list of messages under way, and a clock that moves when told."""
+"""An in-memory network of Raft cores with a manual clock."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ TIMING = Timing(heartbeat_timeout_s=1.0, election_timeout_s=1.0, leader_lease_ti
 
 
 class Network:
-    """Nodes n1..nN that were told of one another. What a node saved is what it restarts with.
+    """Nodes n1..nN, which restart from their persisted state.
 
-    The state machine is the list of applied entries; a snapshot's data is how many there are, which says which ones,
-    since `applied_anywhere` has them all.
+    The state machine is the list of applied entries. A snapshot stores only their count, and is restored from
+    `applied_anywhere`.
     """
 
     def __init__(self, size: int, seed: int = 1, limits: FlowLimits | None = None) -> None:
@@ -53,7 +53,7 @@ class Network:
         )
 
     def bootstrap(self) -> Raft:
-        """Found the cluster on n1 and let it become leader."""
+        """Bootstrap the cluster on n1 and let it become leader."""
         founder = self.nodes["n1"]
         founder.bootstrap(
             Configuration.first((name, f"127.0.0.1:{7000 + i}") for i, name in enumerate(self.names)), self.now
@@ -63,10 +63,10 @@ class Network:
         return founder
 
     def collect(self, names: Iterable[str] | None = None) -> None:
-        """Save, apply and send what follows for these nodes, in the order of the package's rule 1."""
+        """Carry out the effects of these nodes, persisting before sending."""
         for name in names or list(self.nodes):
             effects = self.nodes[name].take_effects()
-            self.carried_out(name, effects)
+            self.on_effects(name, effects)
             if effects.hard_state is not None:
                 self.hard_states[name] = effects.hard_state
             if effects.snapshot is not None:
@@ -82,14 +82,14 @@ class Network:
                 if isinstance(change, RoleChanged) and change.role is Role.LEADER:
                     self.leaders_of_term.setdefault(change.term, set()).add(name)
 
-    def carried_out(self, name: str, effects: Effects) -> None:
-        """Called with what followed for a node, for who wants to tell of it."""
+    def on_effects(self, name: str, effects: Effects) -> None:
+        """Observe a node's effects; a hook for subclasses."""
 
     def _restore(self, name: str, snapshot: Snapshot) -> None:
         self.applied[name] = self.applied_anywhere[: int(bytes(snapshot.data))]
 
     def compact(self, name: str, *, keep: int = 0) -> Snapshot:
-        """Take a snapshot of all that `name` has applied, and keep only `keep` of the entries it stands for."""
+        """Take a snapshot on `name`, keeping `keep` of the entries that it covers."""
         node = self.nodes[name]
         snapshot = Snapshot(node.describe_snapshot(), b"%d" % len(self.applied[name]))
         self.snapshots[name] = snapshot
@@ -98,7 +98,7 @@ class Network:
         return snapshot
 
     def add(self, name: str) -> Raft:
-        """A server without a history, to be joined."""
+        """Start an empty server that can join later."""
         self.names.append(name)
         self.hard_states[name], self.logs[name], self.snapshots[name] = HardState(), [], None
         self.applied[name] = []
@@ -106,7 +106,7 @@ class Network:
         return self.nodes[name]
 
     def join(self, name: str) -> None:
-        """Have the leader bring `name` in, and wait until it votes."""
+        """Add `name` to the cluster and wait until it is a voter."""
         while not self.leader().join(name, f"h:{name}", self.now):
             self.settle()
 
@@ -115,7 +115,7 @@ class Network:
             self.nodes[message.recipient].receive(message, self.now)
 
     def settle(self) -> None:
-        """Deliver everything, and what follows from it, without time passing."""
+        """Deliver messages until none is left, without advancing the clock."""
         self.collect()
         while self.in_flight:
             self.deliver(self.in_flight.pop(0))
@@ -149,5 +149,7 @@ class Network:
         return self.nodes[name]
 
     def leader(self) -> Raft:
-        (found,) = [node for node in self.nodes.values() if node.role is Role.LEADER and self.now < node.lease_until_s]
-        return found
+        (current,) = [
+            node for node in self.nodes.values() if node.role is Role.LEADER and self.now < node.lease_until_s
+        ]
+        return current

@@ -1,4 +1,4 @@
-"""One server of three, and what the others say to it."""
+"""Helpers that build one server of a three-node cluster and send it messages."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ MEMBERS = [("n1", "h:1"), ("n2", "h:2"), ("n3", "h:3")]
 
 
 def follower(*terms: int, term: int | None = None, voted_for: str | None = None, now: float = NOW) -> Raft:
-    """n1 of three, with a configuration at index 1 and entries of these terms behind it, long without contact."""
+    """Return follower n1, with a configuration entry, then entries of these terms, and no recent leader contact."""
     configuration = Entry(1, 1, EntryKind.CONFIGURATION, Configuration.first(MEMBERS).encode())
     entries = [Entry(index, t, EntryKind.COMMAND, b"") for index, t in enumerate(terms, 2)]
     current = term if term is not None else max([1, *terms])
@@ -42,7 +42,7 @@ def follower(*terms: int, term: int | None = None, voted_for: str | None = None,
 
 
 def ask_vote(node: Raft, *, sender: str = "n2", term: int, last: tuple[int, int], now: float = NOW) -> bool:
-    """Whether the node grants a vote to a candidate whose last entry is (index, term)."""
+    """Return whether the node votes for a candidate whose last entry is (index, term)."""
     request = RequestVote(
         sender=sender,
         recipient="n1",
@@ -61,7 +61,7 @@ def ask_vote(node: Raft, *, sender: str = "n2", term: int, last: tuple[int, int]
 def append(
     node: Raft, *, term: int, prev: tuple[int, int], terms: list[int], commit: int = 0, now: float = NOW
 ) -> AppendEntriesResponse:
-    """The node's answer to entries of these terms behind the entry prev."""
+    """Send entries of these terms after `prev`, and return the response."""
     entries = tuple(Entry(prev[0] + i, t, EntryKind.COMMAND, b"new") for i, t in enumerate(terms, 1))
     request = AppendEntries(
         sender="n2",
@@ -81,7 +81,7 @@ def append(
 
 
 def candidate(*terms: int) -> Raft:
-    """n1 of three as the candidate of term 2 that won its pre-vote; what it asks for is not taken yet."""
+    """Return n1 as candidate in term 2, with its vote requests still pending in its effects."""
     node = follower(*terms)
     node.campaign(NOW)
     node.take_effects()
@@ -91,7 +91,7 @@ def candidate(*terms: int) -> Raft:
 
 
 def elected(*terms: int) -> Raft:
-    """The same, with the vote of n2."""
+    """Return n1 as leader of term 2, elected by n2."""
     node = candidate(*terms)
     vote(node)
     return node
@@ -103,24 +103,24 @@ def vote(node: Raft, *, sender: str = "n2", granted: bool = True) -> None:
 
 
 def appends(node: Raft) -> dict[str, AppendEntries]:
-    """What it sends to each, one message."""
+    """Return the node's pending AppendEntries by recipient."""
     sent = [message for message in node.take_effects().messages if isinstance(message, AppendEntries)]
     assert len(sent) == len({message.recipient for message in sent})
     return {message.recipient: message for message in sent}
 
 
-def answer(node: Raft, asked: AppendEntries, *, success: bool = True, conflict_index: int = 0) -> None:
-    """The follower's answer to what the leader `node` asked of it."""
+def answer(node: Raft, request: AppendEntries, *, success: bool = True, conflict_index: int = 0) -> None:
+    """Deliver a follower's response to the leader `node`."""
     node.receive(
         AppendEntriesResponse(
-            sender=asked.recipient,
+            sender=request.recipient,
             recipient=node.id,
             term=node.current_term,
             success=success,
-            prev_log_index=asked.prev_log_index,
-            match_index=asked.last_index if success else 0,
+            prev_log_index=request.prev_log_index,
+            match_index=request.last_index if success else 0,
             conflict_index=conflict_index,
-            sent_at_s=asked.sent_at_s,
+            sent_at_s=request.sent_at_s,
         ),
         NOW,
     )

@@ -1,4 +1,4 @@
-"""Hypothesis delivers, loses and doubles messages in any order it likes, and shrinks what breaks a promise."""
+"""A Hypothesis state machine that reorders, drops and duplicates messages and checks Raft's invariants."""
 
 from __future__ import annotations
 
@@ -11,23 +11,23 @@ from tests.unit.raft.harness import Network
 from tests.unit.raft.test_schedules import TINY, check
 
 PLACES = st.integers(min_value=0, max_value=10_000)
-"""Taken modulo what there is to choose from."""
+"""An index, taken modulo the number of choices."""
 
 
 class AnyOrder(RuleBasedStateMachine):
-    """Three servers; each rule is one thing that a network, a clock, a client or a crash can do."""
+    """Three servers, with one rule per network, clock, client or crash event."""
 
     def __init__(self) -> None:
         super().__init__()
         self.network = Network(0)
 
     @initialize(seed=st.integers(0, 3), limits=st.sampled_from([FlowLimits(), TINY]))
-    def found(self, seed: int, limits: FlowLimits) -> None:
+    def bootstrap(self, seed: int, limits: FlowLimits) -> None:
         self.network = Network(3, seed, limits)
         self.network.bootstrap()
 
-    def some(self, place: int) -> str:
-        """Some node that is up."""
+    def pick_node(self, place: int) -> str:
+        """Pick a running node."""
         up = sorted(self.network.nodes)
         return up[place % len(up)]
 
@@ -46,13 +46,13 @@ class AnyOrder(RuleBasedStateMachine):
 
     @precondition(lambda self: self.network.in_flight)
     @rule(place=PLACES)
-    def double(self, place: int) -> None:
+    def duplicate(self, place: int) -> None:
         messages = self.network.in_flight
         messages.append(messages[place % len(messages)])
 
     @rule(milliseconds=st.sampled_from([1, 60, 120, 600, 1100, 2100]))
     def let_time_pass(self, milliseconds: int) -> None:
-        """Every node wakes late, once, and nothing arrives meanwhile."""
+        """Advance the clock and tick each node once, delivering nothing."""
         self.network.now += milliseconds / 1000
         for node in self.network.nodes.values():
             node.tick(self.network.now)
@@ -60,13 +60,13 @@ class AnyOrder(RuleBasedStateMachine):
 
     @rule(milliseconds=st.sampled_from([0, 500, 2500]))
     def run(self, milliseconds: int) -> None:
-        """For a while everything that is sent is delivered, in order."""
+        """Advance the clock while delivering all messages in order."""
         self.network.advance(milliseconds / 1000)
 
     @rule(place=PLACES)
     def isolate(self, place: int) -> None:
         self.network.heal()
-        self.network.isolate(self.some(place))
+        self.network.isolate(self.pick_node(place))
 
     @rule()
     def heal(self) -> None:
@@ -74,7 +74,7 @@ class AnyOrder(RuleBasedStateMachine):
 
     @rule(place=PLACES, count=st.integers(1, 5))
     def propose(self, place: int, count: int) -> None:
-        node = self.network.nodes[self.some(place)]
+        node = self.network.nodes[self.pick_node(place)]
         for number in range(count):
             try:
                 node.propose(b"%d" % number, self.network.now)
@@ -84,7 +84,7 @@ class AnyOrder(RuleBasedStateMachine):
 
     @rule(place=PLACES)
     def transfer(self, place: int) -> None:
-        node = self.network.nodes[self.some(place)]
+        node = self.network.nodes[self.pick_node(place)]
         try:
             node.transfer_leadership(None, self.network.now)
         except (NotLeaderError, TransferError, TransferInProgressError):
@@ -93,19 +93,19 @@ class AnyOrder(RuleBasedStateMachine):
 
     @rule(place=PLACES)
     def compact(self, place: int) -> None:
-        name = self.some(place)
+        name = self.pick_node(place)
         if self.network.nodes[name].last_applied > self.network.nodes[name].log.base_index:
             self.network.compact(name)
             self.network.collect()
 
     @rule(place=PLACES)
     def crash_and_restart(self, place: int) -> None:
-        name = self.some(place)
+        name = self.pick_node(place)
         self.network.crash(name)
         self.network.restart(name)
 
     @invariant()
-    def nothing_is_broken(self) -> None:
+    def invariants_hold(self) -> None:
         check(self.network)
 
 

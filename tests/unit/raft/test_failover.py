@@ -1,4 +1,4 @@
-"""How a cluster comes to its next leader soon after the last one died, and never has two."""
+"""Fast failover without overlapping leaders."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ from tests.unit.raft.servers import NOW, append, ask_vote, candidate, elected, f
 LEASE_S = TIMING.leader_lease_timeout_s
 
 
-def test_a_leader_that_died_is_followed_by_another_at_once_which_serves_when_its_lease_is_over() -> None:
-    """It is elected and replicates meanwhile; the other may only be cut off, and read from its own store still."""
+def test_successor_is_elected_at_once_and_serves_after_the_old_lease() -> None:
+    """The old leader may only be partitioned and still serve lease reads."""
     network = Network(3)
     leader = network.bootstrap()
     network.advance(0.25)
@@ -47,8 +47,8 @@ def test_a_leader_that_died_is_followed_by_another_at_once_which_serves_when_its
     assert network.leader() is successor
 
 
-def test_a_new_leader_changes_no_members_while_the_lease_of_another_may_run() -> None:
-    """Two changes later, those who elect the next leader might all be new, and know nothing of that lease."""
+def test_new_leader_defers_membership_changes_until_the_old_lease_expires() -> None:
+    """After two changes, the next leader's voters might have no record of that lease."""
     network = Network(3)
     network.bootstrap()
     network.advance(0.25)
@@ -63,8 +63,8 @@ def test_a_new_leader_changes_no_members_while_the_lease_of_another_may_run() ->
     assert successor.leave("n1", network.now) is not None
 
 
-def test_a_new_leader_hands_over_only_when_the_lease_of_another_is_over() -> None:
-    """Whoever is told to stand waits for nobody, so the one that tells it must have waited."""
+def test_new_leader_defers_transfer_until_the_old_lease_expires() -> None:
+    """The transfer target does not wait for leases itself."""
     network = Network(3)
     network.bootstrap()
     network.advance(0.25)
@@ -79,8 +79,8 @@ def test_a_new_leader_hands_over_only_when_the_lease_of_another_is_over() -> Non
     assert network.leader() is network.nodes["n3"]
 
 
-def test_one_that_has_lost_sight_of_a_living_leader_costs_no_term_and_no_leader() -> None:
-    """The others hear it, and say so; and it hears the leader again at once, not with the next heartbeat."""
+def test_false_suspicion_changes_neither_term_nor_leader() -> None:
+    """The others reject the pre-vote, and the leader sends a heartbeat immediately."""
     network = Network(3)
     leader = network.bootstrap()
     network.advance(0.25)
@@ -91,12 +91,12 @@ def test_one_that_has_lost_sight_of_a_living_leader_costs_no_term_and_no_leader(
     assert network.nodes["n2"].leader == "n1"
 
 
-def test_a_pre_vote_that_comes_before_its_voter_has_lost_the_leader_is_answered_again_then() -> None:
+def test_rejected_pre_vote_is_reconsidered_when_the_leader_is_lost() -> None:
     """All notice that a leader has died, but not in the same millisecond."""
     node = follower()
     append(node, term=1, prev=(1, 1), terms=[])
-    asked = PreVote(sender="n3", recipient="n1", term=1, next_term=2, last_log_index=1, last_log_term=1)
-    node.receive(asked, NOW)
+    request = PreVote(sender="n3", recipient="n1", term=1, next_term=2, last_log_index=1, last_log_term=1)
+    node.receive(request, NOW)
     (refusal,) = node.take_effects().messages
     node.lose("n2", NOW + 0.005)
     (consent,) = node.take_effects().messages
@@ -105,8 +105,8 @@ def test_a_pre_vote_that_comes_before_its_voter_has_lost_the_leader_is_answered_
     assert (refusal.granted, consent.granted) == (False, True)
 
 
-def test_a_leader_that_is_heard_once_more_after_its_connection_was_lost_is_soon_taken_for_gone_again() -> None:
-    """A cut ends one link after another. The last message that got through put the election off for a whole timeout."""
+def test_last_message_over_a_lost_connection_delays_the_election_only_briefly() -> None:
+    """A partition cuts links one by one. The last message used to delay the election by a full timeout."""
     network = Network(3)
     leader = network.bootstrap()
     network.advance(0.25)
@@ -121,8 +121,7 @@ def test_a_leader_that_is_heard_once_more_after_its_connection_was_lost_is_soon_
     assert network.nodes["n2"].role is Role.LEADER
 
 
-def test_a_leader_that_answers_is_doubted_no_more() -> None:
-    """Whoever was told falsely that it was lost asks for votes, and hears of the leader itself that it lives."""
+def test_response_from_the_leader_clears_suspicion() -> None:
     network = Network(3)
     leader = network.bootstrap()
     network.advance(0.25)
@@ -132,7 +131,7 @@ def test_a_leader_that_answers_is_doubted_no_more() -> None:
     assert network.leader() is leader
 
 
-def test_a_leader_that_is_heard_on_and_on_is_not_doubted_for_longer_than_a_message_may_have_been_on_its_way() -> None:
+def test_steady_heartbeats_clear_suspicion_after_a_round_trip() -> None:
     node = follower()
     append(node, term=1, prev=(1, 1), terms=[])
     node.lose("n2", NOW)
@@ -143,7 +142,7 @@ def test_a_leader_that_is_heard_on_and_on_is_not_doubted_for_longer_than_a_messa
     assert node.deadline == late_s + TIMING.heartbeat_timeout_s
 
 
-def test_a_vote_that_was_refused_while_the_leader_was_heard_is_given_when_it_is_lost() -> None:
+def test_rejected_vote_is_granted_when_the_leader_is_lost() -> None:
     node = follower()
     append(node, term=1, prev=(1, 1), terms=[])
     assert not ask_vote(node, sender="n3", term=2, last=(1, 1))
@@ -153,8 +152,8 @@ def test_a_vote_that_was_refused_while_the_leader_was_heard_is_given_when_it_is_
     assert (vote.recipient, vote.term, vote.granted) == ("n3", 2, True)
 
 
-def test_of_votes_that_were_refused_while_the_leader_was_heard_only_one_is_given_and_no_later_term_taken() -> None:
-    """An answer in the later term would depose whoever was just elected."""
+def test_only_one_reconsidered_vote_is_granted_and_no_later_term_adopted() -> None:
+    """A response in the later term would depose the new leader."""
     node = follower()
     append(node, term=1, prev=(1, 1), terms=[])
     for term, name in ((2, "n3"), (3, "n4")):
@@ -165,7 +164,7 @@ def test_of_votes_that_were_refused_while_the_leader_was_heard_only_one_is_given
     assert node.current_term == 2
 
 
-def test_no_vote_waits_for_a_candidate_that_was_lost_meanwhile() -> None:
+def test_vote_for_an_unreachable_candidate_is_not_reconsidered() -> None:
     node = follower()
     append(node, term=1, prev=(1, 1), terms=[])
     assert not ask_vote(node, sender="n3", term=2, last=(1, 1))
@@ -174,7 +173,7 @@ def test_no_vote_waits_for_a_candidate_that_was_lost_meanwhile() -> None:
     assert node.take_effects().messages == ()
 
 
-def test_who_has_the_last_entry_stands_at_once_though_it_told_another_that_it_would_be_elected() -> None:
+def test_node_with_a_newer_log_campaigns_despite_granting_a_pre_vote() -> None:
     """The other could not win, and each waited for up to two timeouts."""
     node = follower()
     append(node, term=1, prev=(1, 1), terms=[])
@@ -193,20 +192,20 @@ def test_who_has_the_last_entry_stands_at_once_though_it_told_another_that_it_wo
     assert (node.role, node.current_term) == (Role.CANDIDATE, 3)
 
 
-def test_of_several_pre_votes_that_wait_for_one_voter_only_the_first_in_line_is_granted() -> None:
-    """Found by exploring: a voter that noticed late told two that they would be elected, and the votes were split."""
+def test_only_the_best_ranked_waiting_pre_vote_is_granted() -> None:
+    """Regression: a voter that noticed the failure late granted two pre-votes, which split the vote."""
     node = follower(1)
     append(node, term=1, prev=(2, 1), terms=[])
     for name, last_index in (("n3", 2), ("n4", 3)):
-        asked = PreVote(sender=name, recipient="n1", term=1, next_term=2, last_log_index=last_index, last_log_term=1)
-        node.receive(asked, NOW)
+        request = PreVote(sender=name, recipient="n1", term=1, next_term=2, last_log_index=last_index, last_log_term=1)
+        node.receive(request, NOW)
     node.take_effects()
     node.lose("n2", NOW)
-    said = {m.recipient: m.granted for m in node.take_effects().messages if isinstance(m, PreVoteResponse)}
-    assert said == {"n4": True, "n3": False}
+    granted = {m.recipient: m.granted for m in node.take_effects().messages if isinstance(m, PreVoteResponse)}
+    assert granted == {"n4": True, "n3": False}
 
 
-def test_a_vote_tells_what_its_giver_has_promised_to_others() -> None:
+def test_vote_reports_leases_granted_to_others() -> None:
     node = follower()
     append(node, term=1, prev=(1, 1), terms=[])
     node.lose("n2", NOW + 0.1)
@@ -223,8 +222,8 @@ def test_a_vote_tells_what_its_giver_has_promised_to_others() -> None:
 
 
 @pytest.mark.parametrize("saving", [True, False])
-def test_whoever_answers_a_heartbeat_has_promised_the_lease_that_it_asks_for(saving: bool) -> None:
-    """Its leader counts on that, and serves as long; whether the answer was given during a save or not."""
+def test_heartbeat_response_grants_the_requested_lease(saving: bool) -> None:
+    """The leader relies on the lease even if the response was sent during an fsync."""
     node = follower()
     append(node, term=1, prev=(1, 1), terms=[1])
     heartbeat = Heartbeat(sender="n2", recipient="n1", term=1, lease_s=LEASE_S, sent_at_s=NOW)
@@ -246,7 +245,7 @@ def test_whoever_answers_a_heartbeat_has_promised_the_lease_that_it_asks_for(sav
     assert abs(promise.for_s - (CLOCK_RATIO * LEASE_S - 0.1)) < 1e-9
 
 
-def test_a_leader_of_an_earlier_term_learns_that_from_its_heartbeat() -> None:
+def test_stale_heartbeat_gets_the_current_term_in_response() -> None:
     leader = elected()
     leader.take_effects()
     later = HeartbeatResponse(sender="n2", recipient="n1", term=3, sent_at_s=NOW)
@@ -258,7 +257,7 @@ def test_a_leader_of_an_earlier_term_learns_that_from_its_heartbeat() -> None:
     assert leader.role is Role.FOLLOWER
 
 
-def test_during_a_save_only_the_leader_of_the_own_term_is_answered() -> None:
+def test_only_the_current_leader_gets_a_response_during_fsync() -> None:
     node = follower()
     append(node, term=1, prev=(1, 1), terms=[1])
     own = Heartbeat(sender="n2", recipient="n1", term=1, lease_s=LEASE_S, sent_at_s=NOW)
@@ -267,8 +266,8 @@ def test_during_a_save_only_the_leader_of_the_own_term_is_answered() -> None:
     assert len(node.keep_in_touch([own], NOW)) == 1
 
 
-def test_whoever_starts_anew_has_promised_it_does_not_know_what() -> None:
-    """It may have answered a leader just before it died, who counts on that."""
+def test_restarted_node_assumes_a_lease_to_an_unknown_leader() -> None:
+    """It may have granted a lease just before it crashed."""
     node = follower(now=NOW + 10)
     request = RequestVote(
         sender="n3", recipient="n1", term=2, last_log_index=1, last_log_term=1, lease_s=LEASE_S, sent_at_s=NOW
@@ -279,14 +278,14 @@ def test_whoever_starts_anew_has_promised_it_does_not_know_what() -> None:
     assert [promise.leader for promise in vote.promises] == [None]
 
 
-def test_a_leader_that_has_stepped_down_is_waited_for_no_longer() -> None:
-    """Whether it says so itself, or is heard in a later term."""
+def test_stepping_down_releases_the_lease() -> None:
+    """Both `SteppedDown` and a message from a later term release it."""
     promise = Promise("n3", 1, 0.4)
-    heard = (
+    messages = (
         SteppedDown(sender="n3", recipient="n1", term=1),
         RequestVoteResponse(sender="n3", recipient="n1", term=2, granted=False, sent_at_s=NOW),
     )
-    for message in heard:
+    for message in messages:
         node = candidate()
         vote = RequestVoteResponse(
             sender="n2", recipient="n1", term=2, granted=True, promises=(promise,), sent_at_s=NOW
@@ -297,8 +296,8 @@ def test_a_leader_that_has_stepped_down_is_waited_for_no_longer() -> None:
         assert node.lease_until_s == NOW + LEASE_S
 
 
-def test_a_leader_that_can_reach_no_majority_steps_down_before_its_lease_is_over() -> None:
-    """It sends each of them one heartbeat more, in case that they live."""
+def test_leader_cut_off_from_the_majority_steps_down_early() -> None:
+    """It first sends one more heartbeat, in case the followers are reachable."""
     network = Network(3)
     leader = network.bootstrap()
     network.advance(0.25)
@@ -311,7 +310,7 @@ def test_a_leader_that_can_reach_no_majority_steps_down_before_its_lease_is_over
     assert network.now < lease_s
 
 
-def test_a_leader_that_is_answered_after_all_leads_on() -> None:
+def test_leader_stays_if_an_unreachable_follower_responds() -> None:
     network = Network(3)
     leader = network.bootstrap()
     network.advance(0.25)
@@ -322,8 +321,8 @@ def test_a_leader_that_is_answered_after_all_leads_on() -> None:
     assert network.leader() is leader
 
 
-def test_who_is_elected_by_votes_that_were_long_under_way_is_given_time_to_be_followed() -> None:
-    """Found by exploring: its lease, which counts from its request, was over when it won, and it gave up at once."""
+def test_leader_elected_by_slow_votes_gets_time_to_renew_its_lease() -> None:
+    """Regression: the lease had expired by the time the votes arrived, so the leader stepped down at once."""
     node = candidate()
     late_s = NOW + 2 * LEASE_S
     node.receive(RequestVoteResponse(sender="n2", recipient="n1", term=2, granted=True, sent_at_s=NOW), late_s)
@@ -334,8 +333,7 @@ def test_who_is_elected_by_votes_that_were_long_under_way_is_given_time_to_be_fo
     assert node.role.value == "Follower"
 
 
-def test_a_voter_that_was_told_of_a_hand_over_still_tells_of_the_leader_that_it_follows() -> None:
-    """An order to stand that comes late must not make it forget the lease of who was elected meanwhile."""
+def test_stale_transfer_does_not_erase_the_current_lease() -> None:
     node = follower(term=2)
     append(node, term=2, prev=(1, 1), terms=[])
     late = RequestVote(
@@ -350,12 +348,12 @@ def test_a_voter_that_was_told_of_a_hand_over_still_tells_of_the_leader_that_it_
     )
     node.receive(late, NOW)
     node.take_effects()
-    told = next_vote(node, term=3, now=NOW + 0.1)
-    assert ("n2", 2) in {(promise.leader, promise.term) for promise in told.promises}
+    response = next_vote(node, term=3, now=NOW + 0.1)
+    assert ("n2", 2) in {(promise.leader, promise.term) for promise in response.promises}
 
 
 def next_vote(node: Raft, *, term: int, now: float) -> RequestVoteResponse:
-    """The vote that it gives to a candidate of which its leader has told it to take note."""
+    """Return the node's response to a vote request in `term`."""
     request = RequestVote(
         sender="n4",
         recipient="n1",
@@ -375,7 +373,7 @@ def next_vote(node: Raft, *, term: int, now: float) -> RequestVoteResponse:
     return vote
 
 
-def test_a_vote_is_refused_while_nobody_has_lost_the_leader() -> None:
+def test_vote_is_rejected_while_the_leader_is_not_suspected() -> None:
     node = follower()
     append(node, term=1, prev=(1, 1), terms=[])
     assert not ask_vote(node, sender="n3", term=2, last=(1, 1), now=NOW + 0.1)

@@ -1,8 +1,4 @@
-"""Figure 2 of the Raft paper from its top to its bottom: each sentence that no test of `test_paper` is about.
-
-Those whose breach is a famous bug (a second vote, a commit that was not proven, a conflict that is none, an entry of an
-older term) stand there, with the bug.
-"""
+"""The rules of Figure 2 of the Raft paper, in order. Those behind well-known bugs are in `test_paper`."""
 
 from __future__ import annotations
 
@@ -27,21 +23,21 @@ def commands(entries: list[Entry]) -> list[bytes]:
 # AppendEntries, receiver
 
 
-def test_a_leader_of_an_earlier_term_is_refused_and_told_the_term() -> None:
+def test_follower_rejects_stale_term() -> None:
     """Step 1."""
     node = follower(term=5)
     refusal = append(node, term=4, prev=(1, 1), terms=[4])
     assert (refusal.success, refusal.term, node.log.last_index) == (False, 5, 1)
 
 
-def test_entries_that_are_not_in_the_log_yet_are_appended() -> None:
+def test_missing_entries_are_appended() -> None:
     """Step 4; those that are there already are not appended again."""
     node = follower(1)
     assert append(node, term=1, prev=(1, 1), terms=[1, 1, 1]).match_index == 4
     assert [entry.data for entry in node.log.between(2, 4)] == [b"", b"new", b"new"]
 
 
-def test_an_entry_is_durable_before_it_is_vouched_for() -> None:
+def test_entry_is_durable_before_it_is_acknowledged() -> None:
     """Persistent state: log[] is updated on stable storage before responding."""
     node = follower()
     request = AppendEntries(
@@ -63,7 +59,7 @@ def test_an_entry_is_durable_before_it_is_vouched_for() -> None:
 # All servers
 
 
-def test_what_is_committed_is_applied_once_and_in_order() -> None:
+def test_committed_entries_are_applied_once_in_order() -> None:
     """commitIndex > lastApplied: increment lastApplied, apply log[lastApplied]."""
     network = Network(3)
     leader = network.bootstrap()
@@ -79,8 +75,8 @@ def test_what_is_committed_is_applied_once_and_in_order() -> None:
 # Followers
 
 
-def test_a_follower_that_hears_nothing_stands_for_election() -> None:
-    """Between once and twice the time-out after it last heard; it asks whether it would be elected first (9.6)."""
+def test_follower_campaigns_after_the_timeout() -> None:
+    """The campaign starts with a pre-vote (thesis 9.6)."""
     node = follower()
     append(node, term=1, prev=(1, 1), terms=[], now=NOW)
     roles = []
@@ -91,7 +87,7 @@ def test_a_follower_that_hears_nothing_stands_for_election() -> None:
 
 
 @pytest.mark.parametrize("contact", ["entries", "a vote"])
-def test_hearing_from_the_leader_and_granting_a_vote_put_the_election_off(contact: str) -> None:
+def test_leader_contact_and_granted_vote_reset_the_election_timer(contact: str) -> None:
     """Without receiving AppendEntries from current leader or granting vote to candidate."""
     node = follower()
     due_s = node.deadline
@@ -102,8 +98,8 @@ def test_hearing_from_the_leader_and_granting_a_vote_put_the_election_off(contac
     assert due_s < NOW < NOW + TIMING.heartbeat_timeout_s <= node.deadline
 
 
-def test_refusing_a_vote_does_not_put_the_election_off() -> None:
-    """The other side of the same sentence: a candidate that cannot win must not keep out those who can."""
+def test_rejected_vote_does_not_reset_the_election_timer() -> None:
+    """A candidate that cannot win must not block the others."""
     node = follower(1, 1)
     due_s = node.deadline
     assert not ask_vote(node, term=9, last=(1, 1), now=NOW)
@@ -113,19 +109,19 @@ def test_refusing_a_vote_does_not_put_the_election_off() -> None:
 # Candidates
 
 
-def test_a_candidate_enters_a_new_term_votes_for_itself_and_asks_all_others() -> None:
+def test_candidate_increments_term_and_requests_votes() -> None:
     """On conversion to candidate."""
     node = candidate()
     effects = node.take_effects()
     assert effects.hard_state is not None
     assert (effects.hard_state.current_term, effects.hard_state.voted_for) == (2, "n1")
-    asked = [message for message in effects.messages if isinstance(message, RequestVote)]
-    assert [(message.recipient, message.term) for message in asked] == [("n2", 2), ("n3", 2)]
-    assert all((message.last_log_index, message.last_log_term) == (1, 1) for message in asked)
+    requests = [message for message in effects.messages if isinstance(message, RequestVote)]
+    assert [(message.recipient, message.term) for message in requests] == [("n2", 2), ("n3", 2)]
+    assert all((message.last_log_index, message.last_log_term) == (1, 1) for message in requests)
 
 
-def test_a_candidate_that_a_majority_votes_for_leads() -> None:
-    """And not before: of three, its own vote is none, a refusal is none, and one more is a majority."""
+def test_candidate_with_a_majority_becomes_leader() -> None:
+    """Of three voters it needs one besides itself; a rejection does not count."""
     node = candidate()
     roles = []
     for voter, granted in (("n3", False), ("n2", True)):
@@ -134,7 +130,7 @@ def test_a_candidate_that_a_majority_votes_for_leads() -> None:
     assert roles == [Role.CANDIDATE, Role.LEADER]
 
 
-def test_a_candidate_that_hears_of_a_leader_of_its_term_follows_it() -> None:
+def test_candidate_follows_a_leader_of_its_term() -> None:
     """AppendEntries received from new leader: convert to follower."""
     node = candidate()
     node.take_effects()
@@ -142,7 +138,7 @@ def test_a_candidate_that_hears_of_a_leader_of_its_term_follows_it() -> None:
     assert (node.role, node.leader) == (Role.FOLLOWER, "n2")
 
 
-def test_an_election_that_nobody_wins_is_followed_by_another() -> None:
+def test_failed_election_is_retried() -> None:
     """Reset election timer; election timeout elapses: start new election."""
     node = candidate()
     node.tick(NOW + 0.99 * TIMING.election_timeout_s)
@@ -156,7 +152,7 @@ def test_an_election_that_nobody_wins_is_followed_by_another() -> None:
 # Leaders
 
 
-def test_a_new_leader_is_heard_of_at_once_and_then_again_and_again() -> None:
+def test_new_leader_sends_heartbeats_immediately_and_periodically() -> None:
     """Upon election, and during idle periods, to prevent election timeouts."""
     node = elected()
     assert appends(node).keys() == {"n2", "n3"}
@@ -164,7 +160,7 @@ def test_a_new_leader_is_heard_of_at_once_and_then_again_and_again() -> None:
     assert appends(node).keys() == {"n2", "n3"}
 
 
-def test_a_new_leader_tries_each_follower_at_the_end_of_its_own_log() -> None:
+def test_new_leader_probes_from_the_end_of_its_log() -> None:
     """Volatile state on leaders: nextIndex is initialized to leader last log index + 1, matchIndex to 0."""
     node = elected(1, 1)
     first = appends(node)["n2"]
@@ -172,7 +168,7 @@ def test_a_new_leader_tries_each_follower_at_the_end_of_its_own_log() -> None:
     assert node.match_indexes == {"n2": 0, "n3": 0}
 
 
-def test_a_command_is_appended_at_once_and_decided_by_a_majority() -> None:
+def test_command_is_appended_at_once_and_committed_by_a_majority() -> None:
     """Append entry to local log, respond after entry applied to state machine."""
     network = Network(3)
     leader = network.bootstrap()
@@ -186,7 +182,7 @@ def test_a_command_is_appended_at_once_and_decided_by_a_majority() -> None:
     assert network.applied["n1"][-1].data == b"c"
 
 
-def test_a_follower_is_sent_what_its_log_lacks() -> None:
+def test_leader_sends_missing_entries() -> None:
     """last log index >= nextIndex: AppendEntries with log entries starting at nextIndex; on success both indices
     move."""
     node = elected()
@@ -200,7 +196,7 @@ def test_a_follower_is_sent_what_its_log_lacks() -> None:
     assert node.match_indexes["n2"] == node.log.last_index
 
 
-def test_after_a_refusal_the_leader_tries_further_back() -> None:
+def test_rejection_lowers_next_index() -> None:
     """If AppendEntries fails because of log inconsistency: decrement nextIndex and retry."""
     node = elected(1, 1, 1)
     probe = appends(node)["n2"]
@@ -209,8 +205,8 @@ def test_after_a_refusal_the_leader_tries_further_back() -> None:
     assert again.prev_log_index == 1 < probe.prev_log_index
 
 
-def test_a_leader_never_takes_back_what_is_in_its_log() -> None:
-    """Leader Append-Only (Figure 3): also not for a refusal that claims to know better."""
+def test_leader_never_truncates_its_log() -> None:
+    """Leader Append-Only (Figure 3)."""
     node = elected(1, 1)
     before = node.log.between(1, node.log.last_index)
     probe = appends(node)["n2"]

@@ -1,4 +1,4 @@
-"""How much is under way and taken on at once, and what is done when something was lost."""
+"""Flow control and retransmission."""
 
 from __future__ import annotations
 
@@ -9,20 +9,20 @@ from node.raft.messages import AnyMessage
 from tests.unit.raft.harness import Network
 
 
-def founded(limits: FlowLimits) -> tuple[Network, Raft]:
+def bootstrapped(limits: FlowLimits) -> tuple[Network, Raft]:
     network = Network(3, limits=limits)
     return network, network.bootstrap()
 
 
 def append(network: Network, leader: Raft, *sizes: int) -> None:
-    """Have the leader append entries of these sizes, and send what it may."""
+    """Append entries of these sizes on the leader and send as many as the limits allow."""
     for size in sizes:
         leader.propose(b"x" * size, network.now)
         network.collect([leader.id])
 
 
 def sizes_sent(messages: Sequence[AnyMessage], to: str) -> list[int]:
-    """Of the entries that are under way to one follower."""
+    """Return the sizes of the entries in flight to one follower."""
     return [
         len(entry.data)
         for message in messages
@@ -31,20 +31,20 @@ def sizes_sent(messages: Sequence[AnyMessage], to: str) -> list[int]:
     ]
 
 
-def test_no_more_entries_are_under_way_than_may_be() -> None:
-    network, leader = founded(FlowLimits(entries_in_flight=2))
+def test_entries_in_flight_are_limited() -> None:
+    network, leader = bootstrapped(FlowLimits(entries_in_flight=2))
     append(network, leader, 1, 2, 3, 4)
     assert sizes_sent(network.in_flight, "n2") == [1, 2]
 
 
-def test_no_more_bytes_are_under_way_than_may_be_and_one_message() -> None:
-    network, leader = founded(FlowLimits(bytes_in_flight=100))
+def test_bytes_in_flight_exceed_the_limit_by_at_most_one_message() -> None:
+    network, leader = bootstrapped(FlowLimits(bytes_in_flight=100))
     append(network, leader, 60, 60, 1)
     assert sizes_sent(network.in_flight, "n2") == [60, 60]
 
 
-def test_what_was_answered_makes_room_for_more() -> None:
-    network, leader = founded(FlowLimits(bytes_in_flight=100))
+def test_acknowledgement_frees_capacity() -> None:
+    network, leader = bootstrapped(FlowLimits(bytes_in_flight=100))
     append(network, leader, 60, 60, 1)
     network.settle()
     assert {node.log.last_index for node in network.nodes.values()} == {leader.log.last_index}
@@ -52,9 +52,9 @@ def test_what_was_answered_makes_room_for_more() -> None:
     assert sizes_sent(network.in_flight, "n2") == [60, 60]
 
 
-def test_a_follower_that_is_looked_for_anew_has_nothing_under_way() -> None:
+def test_probing_resets_bytes_in_flight() -> None:
     """Lost bytes would otherwise count for ever, and the leader would send it nothing more."""
-    network, leader = founded(FlowLimits(bytes_in_flight=100))
+    network, leader = bootstrapped(FlowLimits(bytes_in_flight=100))
     leader.propose(b"x" * 60, network.now)
     leader.propose(b"x" * 60, network.now)
     network.collect(["n1"])
@@ -64,10 +64,9 @@ def test_a_follower_that_is_looked_for_anew_has_nothing_under_way() -> None:
     assert {node.log.last_index for node in network.nodes.values()} == {leader.log.last_index}
 
 
-def test_what_is_committed_is_handed_out_in_portions_that_leave_time_for_messages() -> None:
-    """As etcd's MaxCommittedSizePerReady: a follower that applies all it has missed at once takes in nothing meanwhile
-    and has fallen behind again when it is done."""
-    network, leader = founded(FlowLimits(entries_applied_at_once=2))
+def test_committed_entries_are_applied_in_batches() -> None:
+    """Like etcd's MaxCommittedSizePerReady: a follower that applies its whole backlog at once falls behind again."""
+    network, leader = bootstrapped(FlowLimits(entries_applied_at_once=2))
     for _ in range(5):
         leader.propose(b"x", network.now)
     network.collect(["n1"])
@@ -86,9 +85,9 @@ def test_what_is_committed_is_handed_out_in_portions_that_leave_time_for_message
     assert leader.last_applied == applied + 5 == leader.commit_index
 
 
-def test_a_leader_hands_over_when_everything_committed_can_be_handed_out() -> None:
-    """Whoever asked for what is committed would else be told that leadership was lost, and nobody knows."""
-    network, leader = founded(FlowLimits(entries_applied_at_once=1))
+def test_leader_applies_all_committed_entries_on_transfer() -> None:
+    """Otherwise clients would get an unknown outcome for committed writes."""
+    network, leader = bootstrapped(FlowLimits(entries_applied_at_once=1))
     for _ in range(3):
         leader.propose(b"x", network.now)
     leader.transfer_leadership("n2", network.now)
@@ -100,8 +99,8 @@ def test_a_leader_hands_over_when_everything_committed_can_be_handed_out() -> No
     assert leader.last_applied == leader.commit_index
 
 
-def test_what_a_broken_connection_may_have_lost_is_sent_again_without_being_asked_for() -> None:
-    network, leader = founded(FlowLimits())
+def test_entries_are_resent_after_a_broken_connection() -> None:
+    network, leader = bootstrapped(FlowLimits())
     append(network, leader, 1, 2, 3)
     network.in_flight = []
     for name in ("n2", "n3"):
@@ -117,10 +116,9 @@ def test_what_a_broken_connection_may_have_lost_is_sent_again_without_being_aske
     assert refusals == 0
 
 
-def test_of_many_refusals_of_what_was_sent_before_only_the_first_backs_the_leader_up() -> None:
-    """Found by measuring: a link that had held everything back for 12 s was healed, and 450 refusals came in, each of
-    which made the leader look again for a place that it had found."""
-    network, leader = founded(FlowLimits())
+def test_burst_of_stale_rejections_causes_one_probe() -> None:
+    """Regression: a link held for 12 s delivered 450 rejections on healing, and each restarted the probe."""
+    network, leader = bootstrapped(FlowLimits())
     append(network, leader, 1)
     network.in_flight = []
     for _ in range(3):
@@ -143,8 +141,8 @@ def test_of_many_refusals_of_what_was_sent_before_only_the_first_backs_the_leade
     assert sizes_sent(network.in_flight, "n2") == [1]
 
 
-def test_a_leader_that_lets_itself_go_hands_over_however_much_is_asked_of_it_meanwhile() -> None:
-    network, leader = founded(FlowLimits(entries_applied_at_once=1))
+def test_removed_leader_hands_over_under_load() -> None:
+    network, leader = bootstrapped(FlowLimits(entries_applied_at_once=1))
     leader.leave("n1", network.now)
     for _ in range(20):
         if leader.role is Role.LEADER:
@@ -157,9 +155,9 @@ def test_a_leader_that_lets_itself_go_hands_over_however_much_is_asked_of_it_mea
     assert leader.role is Role.FOLLOWER
 
 
-def test_a_broken_connection_is_no_reason_for_a_snapshot() -> None:
-    """The follower may have what is gone from the leader's log: its answers were under way."""
-    network, leader = founded(FlowLimits())
+def test_broken_connection_does_not_trigger_a_snapshot() -> None:
+    """The follower may already have the compacted entries, and only its responses were lost."""
+    network, leader = bootstrapped(FlowLimits())
     append(network, leader, 1, 1, 1)
     for name in ("n2", "n3"):
         for message in [message for message in network.in_flight if message.recipient == name]:

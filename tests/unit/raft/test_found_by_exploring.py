@@ -1,4 +1,4 @@
-"""What `explore` found in the core, told again in a few steps."""
+"""Minimal reproductions of bugs that `explore` found in the core."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from node.raft import AppendEntries, AppendEntriesResponse, PreVoteResponse, Req
 from .harness import TIMING, Network
 
 
-def test_a_refusal_that_a_late_entry_has_overtaken_is_no_sign_of_a_wiped_disk() -> None:
+def test_reordered_rejection_is_not_mistaken_for_a_wiped_disk() -> None:
     network = Network(3)
     leader = network.bootstrap()
     network.advance(1.0)
@@ -27,7 +27,7 @@ def test_a_refusal_that_a_late_entry_has_overtaken_is_no_sign_of_a_wiped_disk() 
     assert leader.match_indexes["n2"] == accepted.match_index
 
 
-def test_a_leader_may_leave_and_come_back_before_it_has_handed_over() -> None:
+def test_leader_can_leave_and_rejoin_before_handing_over() -> None:
     network = Network(3)
     leader = network.bootstrap()
     address = next(server.address for server in leader.configuration.servers if server.id == "n1")
@@ -50,8 +50,8 @@ def test_a_leader_may_leave_and_come_back_before_it_has_handed_over() -> None:
     assert server.suffrage is Suffrage.VOTER
 
 
-def test_a_term_learnt_from_another_message_lets_no_candidate_in_while_a_leader_may_live() -> None:
-    """It was adopted from an answer, a moment after the leader was heard; a request in that term found the way open."""
+def test_term_adopted_from_a_response_does_not_bypass_leader_contact() -> None:
+    """The follower used to grant a vote in that term although it had just heard from the leader."""
     network = Network(3)
     network.bootstrap()
     network.advance(1.0)

@@ -1,4 +1,4 @@
-"""The sentences of the Raft paper (§) and of Ongaro's thesis that the core is held to, one test each."""
+"""One test per requirement of the Raft paper (§) and Ongaro's thesis."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ def test_a_higher_term_makes_any_server_a_follower() -> None:
     assert (leader.role, leader.current_term) == (Role.FOLLOWER, 9)
 
 
-def test_entries_that_do_not_follow_a_shared_one_are_refused() -> None:
+def test_entries_without_a_matching_predecessor_are_rejected() -> None:
     """§5.3, the consistency check."""
     node = follower(1, 1)
     assert not append(node, term=2, prev=(4, 1), terms=[2]).success
@@ -108,28 +108,28 @@ def test_a_conflicting_entry_is_replaced_with_all_that_follow_it() -> None:
     assert [entry.term for entry in node.log.between(1, node.log.last_index)] == [1, 1, 3]
 
 
-def test_an_old_message_takes_nothing_away_that_agrees() -> None:
+def test_stale_append_keeps_matching_entries() -> None:
     """Figure 2, step 3 again: only a conflict truncates. A late short message must not erase acknowledged entries."""
     node = follower(1, 2, 2)
     assert append(node, term=2, prev=(1, 1), terms=[1]).success
     assert node.log.last_index == 4
 
 
-def test_an_answer_claims_only_what_the_message_proved() -> None:
-    """Figure 2: a follower's own tail behind the message is not matched (CCF's AE-ACK bug)."""
+def test_response_matches_only_up_to_the_last_entry_sent() -> None:
+    """Figure 2: the follower's tail after those entries may diverge (CCF's AE-ACK bug)."""
     node = follower(1, 2, 2)
     assert append(node, term=3, prev=(2, 1), terms=[]).match_index == 2
 
 
-def test_a_follower_commits_only_as_far_as_the_message_proved() -> None:
+def test_follower_commits_only_up_to_the_last_entry_sent() -> None:
     """Figure 2, step 5: min(leaderCommit, index of last new entry), also for a heartbeat (copycat#265)."""
     node = follower(1, 2, 2)
     append(node, term=3, prev=(2, 1), terms=[], commit=4)
     assert node.commit_index == 2
 
 
-def test_a_refusal_names_the_first_index_of_the_conflicting_term() -> None:
-    """§5.3: one refusal a term, not one an entry."""
+def test_rejection_reports_the_start_of_the_conflicting_term() -> None:
+    """§5.3: one rejection per term instead of one per entry."""
     assert append(follower(1, 2, 2, 2), term=4, prev=(5, 3), terms=[]).conflict_index == 3
     assert append(follower(1), term=4, prev=(9, 3), terms=[]).conflict_index == 3
 
@@ -155,7 +155,7 @@ def test_a_leader_commits_an_older_entry_only_through_one_of_its_own() -> None:
     assert node.commit_index == 3
 
 
-def test_a_pre_vote_spends_no_term_and_no_vote() -> None:
+def test_pre_vote_changes_neither_term_nor_vote() -> None:
     """Thesis 9.6."""
     node = follower(term=3)
     node.receive(PreVote(sender="n2", recipient="n1", term=3, next_term=4, last_log_index=9, last_log_term=3), 100.0)
@@ -165,7 +165,7 @@ def test_a_pre_vote_spends_no_term_and_no_vote() -> None:
 
 
 def test_a_pre_vote_of_a_higher_term_deposes_nobody() -> None:
-    """Thesis 9.6: a partitioned server that comes back must not raise the term of those who never missed it."""
+    """Thesis 9.6: a server returning from a partition must not raise the others' term."""
     network = Network(3)
     leader = network.bootstrap()
     request = PreVote(sender="n3", recipient="n1", term=9, next_term=10, last_log_index=2, last_log_term=2)
@@ -173,13 +173,13 @@ def test_a_pre_vote_of_a_higher_term_deposes_nobody() -> None:
     assert (leader.role, leader.current_term) == (Role.LEADER, 2)
 
 
-def test_an_answer_says_when_the_request_was_sent_and_not_when_it_came() -> None:
+def test_response_echoes_the_send_time() -> None:
     """Thesis 6.4.1: the lease is counted from the send, on the leader's clock; hashicorp/raft counts from receipt."""
     assert append(follower(), term=2, prev=(1, 1), terms=[2], now=100.0).sent_at_s == 7.0
 
 
 def test_a_server_that_hears_from_a_leader_refuses_every_candidate() -> None:
-    """Thesis 4.2.3: not even the candidate's higher term is taken over."""
+    """Thesis 4.2.3: it does not adopt the candidate's term either."""
     node = follower()
     append(node, term=2, prev=(1, 1), terms=[2], now=100.0)
     assert not ask_vote(node, sender="n3", term=9, last=(9, 8), now=100.9)
@@ -187,8 +187,8 @@ def test_a_server_that_hears_from_a_leader_refuses_every_candidate() -> None:
     assert ask_vote(node, sender="n3", term=9, last=(9, 8), now=101.1)
 
 
-def test_a_server_that_lived_before_keeps_its_promise_over_a_restart() -> None:
-    """Thesis 4.2.3: who may have promised a leader not to vote counts its start as contact."""
+def test_restarted_server_withholds_its_vote() -> None:
+    """Thesis 4.2.3: a restart counts as contact with a leader."""
     network = Network(3)
     network.bootstrap()
     network.crash("n2")
@@ -200,8 +200,8 @@ def test_a_server_that_lived_before_keeps_its_promise_over_a_restart() -> None:
     assert restarted.current_term < 9
 
 
-def test_a_leader_cut_off_from_its_majority_stops_leading_when_its_lease_ends() -> None:
-    """Thesis 6.2, check-quorum; the lease counts from the send of what was last answered."""
+def test_partitioned_leader_steps_down_when_its_lease_expires() -> None:
+    """Thesis 6.2, check-quorum."""
     network = Network(3)
     leader = network.bootstrap()
     network.advance(0.3)
@@ -212,36 +212,35 @@ def test_a_leader_cut_off_from_its_majority_stops_leading_when_its_lease_ends() 
     assert until <= network.now
 
 
-def ends(effects: Effects) -> list[tuple[Cause | None, str | None]]:
-    """Why reigns ended, and by whom."""
+def step_down_causes(effects: Effects) -> list[tuple[Cause | None, str | None]]:
+    """Return the cause of each step-down and the server that triggered it."""
     changes = [change for change in effects.transitions if isinstance(change, RoleChanged)]
     return [(change.cause, change.by) for change in changes if change.role is Role.FOLLOWER]
 
 
-def late_answer(term: int) -> PreVoteResponse:
+def late_response(term: int) -> PreVoteResponse:
     return PreVoteResponse(sender="n3", recipient="n1", term=term, next_term=term, granted=False)
 
 
-def test_a_leader_says_whose_higher_term_deposed_it() -> None:
+def test_step_down_records_the_sender_of_the_higher_term() -> None:
     leader = Network(3).bootstrap()
-    leader.receive(late_answer(9), 10.0)
-    assert ends(leader.take_effects()) == [(Cause.HIGHER_TERM, "n3")]
+    leader.receive(late_response(9), 10.0)
+    assert step_down_causes(leader.take_effects()) == [(Cause.HIGHER_TERM, "n3")]
 
 
-def test_a_leader_whose_lease_was_over_was_not_deposed_by_what_it_hears_then() -> None:
+def test_expired_lease_takes_precedence_over_a_higher_term_as_cause() -> None:
     leader = Network(3).bootstrap()
-    leader.receive(late_answer(9), leader.lease_until_s)
-    assert ends(leader.take_effects()) == [(Cause.LEASE_OVER, None)]
+    leader.receive(late_response(9), leader.lease_until_s)
+    assert step_down_causes(leader.take_effects()) == [(Cause.LEASE_OVER, None)]
 
 
-def test_a_leader_that_nobody_answers_says_that_its_lease_is_over() -> None:
+def test_leader_without_responses_records_lease_expiry() -> None:
     leader = Network(3).bootstrap()
     leader.tick(leader.lease_until_s)
-    assert ends(leader.take_effects()) == [(Cause.LEASE_OVER, None)]
+    assert step_down_causes(leader.take_effects()) == [(Cause.LEASE_OVER, None)]
 
 
-def test_a_leader_that_was_stopped_past_its_lease_does_not_lead_when_it_wakes() -> None:
-    """The package's promise in time: neither the role nor a waiting proposal says otherwise."""
+def test_leader_paused_past_its_lease_does_not_lead_on_resume() -> None:
     network = Network(3)
     leader = network.bootstrap()
     network.now += 4
@@ -277,7 +276,7 @@ def test_an_acknowledged_entry_is_in_every_later_leader() -> None:
     assert b"kept" in [entry.data for entry in successor.log.between(1, successor.log.last_index)]
 
 
-def test_what_a_leader_without_a_majority_appended_is_overwritten() -> None:
+def test_uncommitted_entries_of_a_minority_leader_are_overwritten() -> None:
     """§5.3, Figure 7."""
     network = Network(3)
     old = network.bootstrap()
@@ -293,7 +292,7 @@ def test_what_a_leader_without_a_majority_appended_is_overwritten() -> None:
 
 
 def test_a_follower_that_was_wiped_is_sent_everything_again() -> None:
-    """Found on the bench: its refusals stood below the match index and were taken for old news, for ever."""
+    """Regression: its rejections were below the match index, so the leader ignored them as stale."""
     network = Network(3)
     leader = network.bootstrap()
     network.advance(0.3)
@@ -305,8 +304,7 @@ def test_a_follower_that_was_wiped_is_sent_everything_again() -> None:
     assert wiped.commit_index == leader.commit_index
 
 
-def test_a_refusal_that_comes_late_backs_nobody_up() -> None:
-    """A message from before the follower matched, answered and delivered after: nothing is sent twice for it."""
+def test_stale_rejection_causes_no_retransmission() -> None:
     network = Network(3)
     leader = network.bootstrap()
     network.advance(0.3)
@@ -324,8 +322,8 @@ def test_a_refusal_that_comes_late_backs_nobody_up() -> None:
     assert leader.match_indexes["n2"] == leader.log.last_index
 
 
-def have_confirmed(network: Network, leader: Raft) -> None:
-    """Deliver what it asks of n2 and n3 now, and what they answer; before that it answers no read."""
+def confirm_leadership(network: Network, leader: Raft) -> None:
+    """Deliver a heartbeat round with n2 and n3, asserting that no read is ready before it."""
     asking = leader.take_effects()
     assert not asking.reads
     for message in asking.messages:
@@ -335,18 +333,18 @@ def have_confirmed(network: Network, leader: Raft) -> None:
         network.deliver(message)
 
 
-def test_a_read_is_confirmed_by_what_was_sent_after_it_was_asked() -> None:
+def test_read_is_confirmed_by_a_later_heartbeat() -> None:
     """Thesis 6.4."""
     network = Network(3)
     leader = network.bootstrap()
     network.now += 0.01
     ticket = leader.read(network.now)
-    have_confirmed(network, leader)
+    confirm_leadership(network, leader)
     assert [ready.ticket for ready in leader.take_effects().reads] == [ticket]
 
 
 def test_a_read_waits_for_an_entry_of_the_leaders_own_term() -> None:
-    """Thesis 6.4, step 1 (etcd#7331): what the entries before it are worth, a new leader does not know."""
+    """Thesis 6.4, step 1 (etcd#7331): a new leader's commit index may be stale."""
     node = elected(1, 1)
     ticket = node.read(NOW + 1e-3)
     answer(node, appends(node)["n2"])
@@ -365,8 +363,8 @@ def test_many_reads_share_one_round_of_heartbeats() -> None:
     assert [ready.ticket for ready in node.take_effects().reads] == tickets
 
 
-def test_a_server_that_comes_back_from_a_partition_disturbs_nobody() -> None:
-    """Thesis 9.6: it has spent no term, whatever it tried meanwhile."""
+def test_server_returning_from_a_partition_does_not_disrupt() -> None:
+    """Thesis 9.6: failed pre-votes leave its term unchanged."""
     network = Network(3)
     leader = network.bootstrap()
     network.isolate("n3")
@@ -376,19 +374,19 @@ def test_a_server_that_comes_back_from_a_partition_disturbs_nobody() -> None:
     assert (network.leader(), leader.current_term) == (leader, 2)
 
 
-def test_a_read_rests_on_a_round_of_messages_and_on_no_clock() -> None:
-    """Thesis 6.4: a leader that wakes with its lease over answers once a majority has said that it leads still."""
+def test_read_index_does_not_depend_on_the_lease() -> None:
+    """Thesis 6.4: a leader with an expired lease serves the read once a majority confirms its leadership."""
     network = Network(3)
     leader = network.bootstrap()
     network.now += 4
     assert network.now >= leader.lease_until_s
     ticket = leader.read(network.now)
-    have_confirmed(network, leader)
+    confirm_leadership(network, leader)
     assert [ready.ticket for ready in leader.take_effects().reads] == [ticket]
 
 
-def test_a_read_asked_of_a_leader_that_slept_while_another_was_elected_is_given_up() -> None:
-    """etcd#741: it holds the role still, and what it has applied is stale."""
+def test_read_fails_on_a_leader_replaced_while_paused() -> None:
+    """etcd#741: it still has the leader role, but its state is stale."""
     network = Network(3)
     sleeper = network.bootstrap()
     network.crash("n1")
@@ -396,12 +394,11 @@ def test_a_read_asked_of_a_leader_that_slept_while_another_was_elected_is_given_
     assert network.leader().id != "n1"
     network.nodes["n1"] = sleeper
     ticket = sleeper.read(network.now)
-    have_confirmed(network, sleeper)
+    confirm_leadership(network, sleeper)
     assert sleeper.take_effects().reads == (ReadReady(ticket, None),)
 
 
-def test_a_read_that_nobody_confirms_is_given_up_at_the_first_look_at_the_lease() -> None:
-    """Whoever asked is always told in the end."""
+def test_unconfirmed_read_fails_at_the_next_lease_check() -> None:
     network = Network(3)
     leader = network.bootstrap()
     network.now += 4
@@ -430,7 +427,7 @@ def test_membership_changes_one_server_at_a_time() -> None:
 
 
 @pytest.mark.parametrize("wrong", [{"success": True, "match_index": 99}, {"success": False, "conflict_index": 0}])
-def test_an_answer_that_no_correct_peer_gives_changes_nothing(wrong: dict[str, Any]) -> None:
+def test_invalid_response_changes_nothing(wrong: dict[str, Any]) -> None:
     network = Network(3)
     leader = network.bootstrap()
     before = leader.match_indexes
@@ -441,7 +438,7 @@ def test_an_answer_that_no_correct_peer_gives_changes_nothing(wrong: dict[str, A
     assert leader.match_indexes == before
 
 
-def test_a_message_that_no_correct_peer_sends_changes_nothing() -> None:
+def test_invalid_message_changes_nothing() -> None:
     node = follower(1, term=1)
     append(node, term=2, prev=(2, 1), terms=[2], commit=3)
     with pytest.raises(ProtocolViolationError):
@@ -453,7 +450,7 @@ def test_a_message_that_no_correct_peer_sends_changes_nothing() -> None:
 # Snapshots (§7, Figure 13)
 
 
-def test_a_snapshot_stands_for_the_log_up_to_its_index() -> None:
+def test_snapshot_replaces_the_log_up_to_its_index() -> None:
     """§7: it keeps the last index and term for the consistency check, and the latest configuration."""
     network = Network(3)
     leader = network.bootstrap()
@@ -465,7 +462,7 @@ def test_a_snapshot_stands_for_the_log_up_to_its_index() -> None:
     assert leader.log.term_at(snapshot.meta.index) == snapshot.meta.term
 
 
-def test_a_follower_that_needs_what_was_compacted_is_sent_the_snapshot() -> None:
+def test_follower_needing_compacted_entries_gets_the_snapshot() -> None:
     """§7: when the leader has discarded the next entry it needs to send."""
     network = Network(3, limits=FlowLimits(snapshot_chunk_bytes=1, snapshot_bytes_in_flight=2))
     leader = network.bootstrap()
@@ -480,8 +477,8 @@ def test_a_follower_that_needs_what_was_compacted_is_sent_the_snapshot() -> None
     assert network.applied["n3"] == network.applied["n1"]
 
 
-def test_a_snapshot_comes_through_lost_doubled_and_disordered_chunks() -> None:
-    """Figure 13, in chunks: what is lost is sent again with the next heartbeat, what is too early is dropped."""
+def test_snapshot_survives_lost_duplicated_and_reordered_chunks() -> None:
+    """Figure 13: lost chunks are resent with the next heartbeat, and early ones are dropped."""
     network = Network(3, limits=FlowLimits(snapshot_chunk_bytes=1, snapshot_bytes_in_flight=2))
     leader = network.bootstrap()
     network.crash("n3")
@@ -496,7 +493,6 @@ def test_a_snapshot_comes_through_lost_doubled_and_disordered_chunks() -> None:
 
 
 def test_a_snapshot_with_damaged_bytes_is_not_installed() -> None:
-    """What arrives is held against the checksum it was sent under."""
     node = follower(1, term=2)
     node.receive(chunk(index=9, data=b"damaged", checksum=Snapshot(META, b"healthy").checksum), 100.0)
     effects = node.take_effects()
@@ -517,7 +513,7 @@ def test_a_snapshot_replaces_a_log_that_does_not_hold_its_last_entry() -> None:
     assert (node.log.first_index, node.log.last_index, node.commit_index) == (3, 2, 2)
 
 
-def test_what_follows_a_snapshot_stays_if_its_last_entry_is_in_the_log() -> None:
+def test_matching_snapshot_keeps_later_entries() -> None:
     """Figure 13, step 6: retain log entries following it; they may be acknowledged."""
     node = follower(1, 1, 1, term=2)
     node.receive(chunk(index=2, term=1, data=b"state"), 100.0)
@@ -526,7 +522,7 @@ def test_what_follows_a_snapshot_stays_if_its_last_entry_is_in_the_log() -> None
     assert node.log.last_index == 4
 
 
-def test_a_snapshot_of_what_is_committed_already_changes_nothing() -> None:
+def test_snapshot_of_committed_entries_is_ignored() -> None:
     """Figure 13: an old one, delivered late, would take committed entries away."""
     node = follower(1, term=1)
     append(node, term=2, prev=(1, 1), terms=[2, 2], commit=3)
@@ -540,7 +536,6 @@ def test_a_snapshot_of_what_is_committed_already_changes_nothing() -> None:
 
 
 def test_an_installed_snapshot_may_be_moved_to_a_file() -> None:
-    """The owner has stored it: it is held once, and nothing else changes."""
     node = follower(1, 1, term=2)
     node.receive(chunk(index=2, term=2, data=b"state"), 100.0)
     node.take_effects()
@@ -551,7 +546,7 @@ def test_an_installed_snapshot_may_be_moved_to_a_file() -> None:
     assert node.take_effects().transitions == ()
 
 
-def test_a_restart_goes_on_from_the_snapshot() -> None:
+def test_restart_resumes_from_the_snapshot() -> None:
     """§7: the state machine is restored, and what follows is committed again by the leader."""
     network = Network(3)
     leader = network.bootstrap()
@@ -582,7 +577,7 @@ def test_a_configuration_outlives_its_compaction() -> None:
 # Leaving (thesis 4.2)
 
 
-def test_a_server_that_left_is_counted_no_more() -> None:
+def test_removed_server_does_not_count_toward_the_quorum() -> None:
     """Thesis 4.1: the new configuration is in force as soon as it is in the log."""
     network = Network(3)
     leader = network.bootstrap()
@@ -594,7 +589,7 @@ def test_a_server_that_left_is_counted_no_more() -> None:
 
 
 def test_a_server_that_left_cannot_disrupt() -> None:
-    """Thesis 4.2.3: it does not stand for election, and if it did not learn of it, nobody listens."""
+    """Thesis 4.2.3: if it missed its removal and campaigns, the others ignore it."""
     network = Network(3)
     leader = network.bootstrap()
     network.isolate("n3")
@@ -607,7 +602,7 @@ def test_a_server_that_left_cannot_disrupt() -> None:
     assert (network.leader().id, leader.current_term) == ("n1", term)
 
 
-def test_a_server_that_is_told_it_left_stands_for_election_no_more() -> None:
+def test_removed_server_stops_campaigning() -> None:
     network = Network(3)
     leader = network.bootstrap()
     leader.leave("n3", network.now)
@@ -616,7 +611,7 @@ def test_a_server_that_is_told_it_left_stands_for_election_no_more() -> None:
     assert network.nodes["n3"].deadline == float("inf")
 
 
-def test_a_leader_that_leaves_leads_until_that_is_committed_and_hands_over() -> None:
+def test_removed_leader_hands_over_after_the_commit() -> None:
     """Thesis 4.2.2: it manages the cluster without counting itself, and steps down once its removal is committed."""
     network = Network(3)
     leader = network.bootstrap()
@@ -640,7 +635,7 @@ def test_a_leader_that_leaves_does_not_count_itself() -> None:
     assert leader.commit_index < position.index, "one of two voters is no majority"
 
 
-def test_a_server_stands_for_election_as_long_as_its_removal_may_need_it() -> None:
+def test_server_campaigns_until_its_removal_is_committed() -> None:
     """Thesis 4.2.2. Found by random schedules: n1 alone held the entry that removes n1, so n2 could not win without
     its vote, did not get it, and n1 did not stand."""
     network = Network(2)
@@ -655,7 +650,7 @@ def test_a_server_stands_for_election_as_long_as_its_removal_may_need_it() -> No
     assert network.leader().configuration.voters == ("n2",)
 
 
-def test_who_is_no_member_cannot_leave_and_the_last_voter_may_not() -> None:
+def test_non_member_and_last_voter_cannot_leave() -> None:
     network = Network(1)
     leader = network.bootstrap()
     before = leader.log.last_index
@@ -677,7 +672,7 @@ def test_no_membership_changes_before_an_entry_of_the_term_is_committed() -> Non
     assert fresh.leave("n1", network.now) is not None
 
 
-# Handing over (thesis 3.10)
+# Leadership transfer (thesis 3.10)
 
 
 def test_a_transfer_makes_the_target_leader_without_an_election_timeout() -> None:
@@ -705,7 +700,7 @@ def test_a_transfer_waits_until_the_target_has_the_whole_log() -> None:
     assert network.leader().id == "n3"
 
 
-def test_a_leader_takes_nothing_new_while_it_hands_over() -> None:
+def test_leader_rejects_requests_during_transfer() -> None:
     """Thesis 3.10, step 1."""
     network = Network(3)
     leader = network.bootstrap()
@@ -717,7 +712,7 @@ def test_a_leader_takes_nothing_new_while_it_hands_over() -> None:
         leader.propose(b"late", network.now)
 
 
-def test_a_transfer_that_does_not_come_about_is_given_up() -> None:
+def test_stalled_transfer_times_out() -> None:
     """Thesis 3.10: after about an election timeout the leader goes on."""
     network = Network(3)
     leader = network.bootstrap()
@@ -739,8 +734,7 @@ def test_leadership_goes_to_a_voter_only() -> None:
     assert leader.transfer_target is None
 
 
-def test_whoever_hands_over_leads_no_more_when_it_says_so() -> None:
-    """The package's promise in time: it steps down before TimeoutNow leaves."""
+def test_leader_steps_down_before_sending_timeout_now() -> None:
     network = Network(3)
     leader = network.bootstrap()
     leader.transfer_leadership("n2", network.now)
@@ -752,8 +746,7 @@ def test_whoever_hands_over_leads_no_more_when_it_says_so() -> None:
     assert network.now >= leader.lease_until_s
 
 
-def test_an_order_to_stand_that_comes_late_elects_nobody_beside_a_leader() -> None:
-    """It speaks of a term that is over."""
+def test_stale_timeout_now_is_ignored() -> None:
     network = Network(3)
     leader = network.bootstrap()
     stale = TimeoutNow(sender="n3", recipient="n2", term=leader.current_term - 1)
@@ -762,10 +755,10 @@ def test_an_order_to_stand_that_comes_late_elects_nobody_beside_a_leader() -> No
     assert network.leader() is leader
 
 
-# Reads by the lease (thesis 6.4.1)
+# Lease reads (thesis 6.4.1)
 
 
-def test_a_read_by_the_lease_waits_for_an_entry_of_the_leaders_own_term() -> None:
+def test_lease_read_waits_for_an_entry_of_the_current_term() -> None:
     """Thesis 6.4, step 1 (etcd#7331): before that, a leader may not know the latest commit."""
     network = Network(3)
     network.bootstrap()
@@ -785,12 +778,11 @@ def test_a_leader_whose_lease_is_over_serves_no_read() -> None:
         leader.lease_read(network.now)
 
 
-# Hints
+# Connection changes
 
 
-def test_a_follower_repeats_its_answer_when_the_way_back_to_its_leader_opens() -> None:
-    """Found by measuring: a partition that heals link by link swallowed the answer to the first heartbeat, and the
-    follower stayed behind until the next."""
+def test_follower_repeats_its_response_on_reconnect() -> None:
+    """Regression: a partition healing link by link dropped the first response, and catch-up waited a heartbeat."""
     network = Network(3)
     leader = network.bootstrap()
     network.isolate("n3")
@@ -809,7 +801,7 @@ META = SnapshotMeta(9, 2, Configuration.first(MEMBERS), 1)
 
 
 def chunk(*, index: int, term: int = 2, data: bytes, checksum: str | None = None) -> InstallSnapshot:
-    """A whole snapshot in one message."""
+    """Return a whole snapshot as one message."""
     return InstallSnapshot(
         sender="n2",
         recipient="n1",

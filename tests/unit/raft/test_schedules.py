@@ -13,11 +13,11 @@ from tests.unit.raft.harness import Network
 
 STEPS = 150
 TINY = FlowLimits(entries_per_message=3, entries_in_flight=8, snapshot_chunk_bytes=1, snapshot_bytes_in_flight=2)
-"""So small that every bound is met."""
+"""Small enough that every limit is reached."""
 
 
 @pytest.mark.parametrize("seed", long_except(range(12), range(60)))
-def test_random_schedules_break_no_promise(seed: int) -> None:
+def test_random_schedules_preserve_safety(seed: int) -> None:
     """Figure 3: election safety, log matching, state machine safety; and one leader at any instant."""
     dice = random.Random(seed)
     network = Network(dice.choice([3, 5]), seed, dice.choice([FlowLimits(), TINY]))
@@ -34,15 +34,15 @@ def test_random_schedules_break_no_promise(seed: int) -> None:
         del network.in_flight[: dice.randint(0, len(network.in_flight) // 3)]
         network.advance(dice.uniform(0, 0.6))
         check(network)
-    heal_and_agree(network)
+    heal_and_converge(network)
 
 
 def leaders(network: Network) -> list[Raft]:
     return [node for node in network.nodes.values() if network.now < node.lease_until_s]
 
 
-def nothing(network: Network, dice: random.Random) -> None:
-    """Most of the time, time only passes."""
+def idle(network: Network, dice: random.Random) -> None:
+    """Inject no fault."""
 
 
 def heal(network: Network, dice: random.Random) -> None:
@@ -96,7 +96,7 @@ def transfer(network: Network, dice: random.Random) -> None:
 
 
 ACTS: list[Callable[[Network, random.Random], None]] = [crash, restart, cut, heal, compact, join, leave, transfer]
-ACTS += [nothing] * len(ACTS)
+ACTS += [idle] * len(ACTS)
 
 
 def check(network: Network) -> None:
@@ -110,8 +110,8 @@ def check(network: Network) -> None:
         assert entries == network.applied_anywhere[: len(entries)]
 
 
-def heal_and_agree(network: Network) -> None:
-    """With everything up and connected, the members elect, and all come to one log."""
+def heal_and_converge(network: Network) -> None:
+    """Heal all faults and assert that the members' logs converge."""
     network.heal()
     for name in set(network.names) - set(network.nodes):
         network.restart(name)

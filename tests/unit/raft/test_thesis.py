@@ -1,7 +1,4 @@
-"""Ongaro's thesis (2014) from its front to its back: each sentence that no test of `test_paper` is about.
-
-Where the thesis repeats the paper, the paper's section (§) stands beside its own.
-"""
+"""The requirements of Ongaro's thesis (2014) that `test_paper` does not cover. A § cites the Raft paper."""
 
 from __future__ import annotations
 
@@ -37,11 +34,11 @@ AFTER_TIMEOUT = NOW + 1.1 * TIMING.heartbeat_timeout_s
 
 
 def test_a_vote_of_an_earlier_term_does_not_count() -> None:
-    """A majority of the votes *in the same term*: the vote of term 2 is late, and its voter may have another's in 3."""
+    """The voter of term 2 may have voted for another candidate in term 3."""
     node = candidate()
     later = NOW + 2 * TIMING.election_timeout_s
     node.tick(later)
-    node.receive(would_vote(term=3), later)
+    node.receive(granted_pre_vote(term=3), later)
     roles = [(node.role, node.current_term)]
     for term in (2, 3):
         node.receive(RequestVoteResponse(sender="n2", recipient="n1", term=term, granted=True, sent_at_s=NOW), later)
@@ -49,8 +46,7 @@ def test_a_vote_of_an_earlier_term_does_not_count() -> None:
     assert roles == [(Role.CANDIDATE, 3), (Role.CANDIDATE, 3), (Role.LEADER, 3)]
 
 
-def test_a_vote_that_comes_when_another_leads_elects_nobody() -> None:
-    """Whoever has recognised the leader of its term is no candidate any more."""
+def test_vote_is_ignored_once_another_leader_is_known() -> None:
     node = candidate()
     node.take_effects()
     append(node, term=2, prev=(1, 1), terms=[2])
@@ -62,8 +58,8 @@ def test_a_vote_that_comes_when_another_leads_elects_nobody() -> None:
 # Log replication (thesis 3.5, §5.3)
 
 
-def test_an_answer_of_an_earlier_reign_proves_no_match() -> None:
-    """nextIndex and matchIndex are reinitialized after election: what it speaks of may have been replaced since."""
+def test_response_from_an_earlier_term_does_not_advance_match_index() -> None:
+    """The entries that it acknowledges may have been replaced since."""
     network = Network(5)
     leader = network.bootstrap()
     network.advance(0.3)
@@ -92,11 +88,11 @@ def test_an_answer_of_an_earlier_reign_proves_no_match() -> None:
     assert leader.match_indexes["n2"] == 0, "n2 has x, y and z still, which nobody else has"
 
 
-def test_a_leaders_entries_may_be_sent_before_it_has_saved_them_and_without_news_of_what_is_committed() -> None:
-    """Thesis 10.2.1. What is committed in this round is not written down yet."""
+def test_entries_sent_before_fsync_carry_the_old_commit_index() -> None:
+    """Thesis 10.2.1."""
     leader = elected()
     answer(leader, appends(leader)["n2"])
-    told = []
+    observed = []
     for _ in range(2):
         leader.propose(b"", NOW)
         effects = leader.take_effects()
@@ -104,34 +100,34 @@ def test_a_leaders_entries_may_be_sent_before_it_has_saved_them_and_without_news
         assert isinstance(sent, AppendEntries)
         assert (sent.recipient, sent.entries) == ("n2", effects.entries)
         assert sent not in effects.afterwards
-        told.append(sent.leader_commit)
-    assert (told, leader.commit_index) == ([0, 2], 2)
+        observed.append(sent.leader_commit)
+    assert (observed, leader.commit_index) == ([0, 2], 2)
 
 
-def test_a_commit_that_was_no_news_yet_is_told_within_the_commit_timeout() -> None:
+def test_withheld_commit_index_is_sent_within_the_commit_timeout() -> None:
     leader = elected()
-    for asked in appends(leader).values():
-        answer(leader, asked)
+    for sent in appends(leader).values():
+        answer(leader, sent)
     leader.propose(b"", NOW)
     assert {sent.leader_commit for sent in appends(leader).values()} == {0}
     leader.tick(NOW + TIMING.commit_timeout_s)
     assert {name: sent.leader_commit for name, sent in appends(leader).items()} == {"n2": 2, "n3": 2}
 
 
-def test_who_has_just_been_elected_says_so_only_once_that_is_saved() -> None:
+def test_new_leader_persists_before_its_first_append() -> None:
     effects = elected().take_effects()
     assert effects.entries
     assert effects.afterwards
     assert effects.at_once == ()
 
 
-def test_an_answer_of_an_earlier_reign_extends_no_lease() -> None:
-    """Its `sent_at_s` is a reading of a clock that may have begun anew, with the machine, before this reign."""
-    asked = appends(elected())["n2"]
+def test_response_from_an_earlier_term_does_not_extend_the_lease() -> None:
+    """Its `sent_at_s` may come from before a reboot that reset the clock."""
+    sent = appends(elected())["n2"]
     restarted_s = NOW / 2
     node = follower(2, term=2, now=restarted_s)
     node.campaign(restarted_s)
-    node.receive(would_vote(term=3), restarted_s)
+    node.receive(granted_pre_vote(term=3), restarted_s)
     node.receive(
         RequestVoteResponse(sender="n2", recipient="n1", term=3, granted=True, sent_at_s=restarted_s), restarted_s
     )
@@ -139,12 +135,12 @@ def test_an_answer_of_an_earlier_reign_extends_no_lease() -> None:
     late = AppendEntriesResponse(
         sender="n2",
         recipient="n1",
-        term=asked.term,
+        term=sent.term,
         success=True,
-        prev_log_index=asked.prev_log_index,
-        match_index=asked.last_index,
+        prev_log_index=sent.prev_log_index,
+        match_index=sent.last_index,
         conflict_index=0,
-        sent_at_s=asked.sent_at_s,
+        sent_at_s=sent.sent_at_s,
     )
     node.receive(late, restarted_s)
     assert node.lease_until_s == restarted_s + TIMING.leader_lease_timeout_s
@@ -153,8 +149,8 @@ def test_an_answer_of_an_earlier_reign_extends_no_lease() -> None:
 # Leadership transfer (thesis 3.10)
 
 
-def test_a_leader_hands_over_when_all_is_committed_and_not_when_the_successor_alone_has_it() -> None:
-    """Whoever asked for what is not committed yet waits for an answer that only the leader can give."""
+def test_transfer_waits_until_all_entries_are_committed() -> None:
+    """Only this leader can respond to the clients of those entries."""
     network = Network(5)
     leader = network.bootstrap()
     network.advance(1.0)
@@ -169,8 +165,8 @@ def test_a_leader_hands_over_when_all_is_committed_and_not_when_the_successor_al
     assert network.leader().id == "n2"
 
 
-def test_a_leader_hands_over_only_to_who_has_its_whole_log() -> None:
-    """Step 2; that the target has all that is committed does not do."""
+def test_transfer_target_needs_the_whole_log() -> None:
+    """Step 2: having all committed entries is not enough."""
     node = elected()
     answer(node, appends(node)["n2"])
     node.propose(b"c", NOW)
@@ -184,7 +180,7 @@ def test_a_leader_hands_over_only_to_who_has_its_whole_log() -> None:
     assert node.role is Role.FOLLOWER
 
 
-def test_a_leader_that_may_choose_hands_over_to_whose_log_is_furthest() -> None:
+def test_default_transfer_target_is_the_most_up_to_date_voter() -> None:
     """Step 2 again: the fewer entries it lacks, the sooner it can win."""
     for furthest in ("n2", "n3"):
         node = elected()
@@ -196,7 +192,7 @@ def test_a_leader_that_may_choose_hands_over_to_whose_log_is_furthest() -> None:
 
 
 @pytest.mark.parametrize("agreed", [1, 2, 3, 4])
-def test_a_configuration_that_is_truncated_gives_way_to_the_one_before(agreed: int) -> None:
+def test_truncation_restores_the_previous_configuration(agreed: int) -> None:
     """A server uses the latest configuration in its log, committed or not, and must be prepared to fall back."""
     node = follower()
     staged = Configuration.first(MEMBERS).with_server(Member("n4", "h:4", Suffrage.STAGING))
@@ -226,14 +222,14 @@ def test_a_configuration_that_is_truncated_gives_way_to_the_one_before(agreed: i
 # Catching up new servers (thesis 4.2.1)
 
 
-def test_a_joiner_that_has_begun_to_catch_up_does_not_vote_yet() -> None:
-    """Not before its log is within one message of the leader's."""
+def test_lagging_learner_is_not_promoted() -> None:
+    """Its log must first be within one message of the leader's."""
     node = elected(*[1] * 100)
     answer(node, appends(node)["n2"])
     node.join("n9", "h:9", NOW)
-    asked = appends(node)
-    answer(node, asked["n2"])
-    answer(node, asked["n9"], success=False, conflict_index=1)
+    sent = appends(node)
+    answer(node, sent["n2"])
+    answer(node, sent["n9"], success=False, conflict_index=1)
     answer(node, appends(node)["n9"])
     rest = [m for m in node.take_effects().messages if isinstance(m, AppendEntries) and m.recipient == "n9"]
     assert 0 < node.match_indexes["n9"] < node.log.last_index
@@ -243,10 +239,10 @@ def test_a_joiner_that_has_begun_to_catch_up_does_not_vote_yet() -> None:
     assert node.configuration.voters == ("n1", "n2", "n3", "n9")
 
 
-def test_a_joiner_that_does_not_catch_up_is_let_go_again() -> None:
+def test_abandoned_learner_is_removed() -> None:
     """The leader aborts the change, and sends it nothing more."""
     network = Network(3)
-    leader = joining_in_vain(network)
+    leader = leader_with_dead_learner(network)
     network.settle()
     leader.abandon_join("n9", network.now)
     network.settle()
@@ -255,15 +251,14 @@ def test_a_joiner_that_does_not_catch_up_is_let_go_again() -> None:
     assert "n9" not in leader.match_indexes
 
 
-def test_a_joiner_is_not_let_go_while_its_coming_is_not_committed() -> None:
+def test_learner_is_not_removed_before_its_addition_commits() -> None:
     """One change at a time (4.1) holds for this one too."""
-    leader = joining_in_vain(Network(3))
+    leader = leader_with_dead_learner(Network(3))
     leader.abandon_join("n9", 10.0)
     assert leader.configuration.others == ("n9",)
 
 
-def test_a_joiner_that_has_caught_up_is_not_let_go() -> None:
-    """It is a voter like all others, and leaves as they do."""
+def test_abandon_join_keeps_a_promoted_voter() -> None:
     network = Network(3)
     leader = network.bootstrap()
     leader.abandon_join("n3", network.now)
@@ -274,17 +269,17 @@ def test_a_joiner_that_has_caught_up_is_not_let_go() -> None:
 
 
 def test_a_leader_that_leaves_does_not_count_itself_for_its_lease() -> None:
-    """A majority of the configuration without it: of n2 and n3 that is both, and either alone could elect the other."""
+    """The lease needs a majority of the new configuration: both n2 and n3."""
     node = elected()
-    asked = appends(node)
+    sent = appends(node)
     for name in ("n2", "n3"):
-        answer(node, asked[name])
+        answer(node, sent[name])
     node.leave("n1", NOW)
     node.tick(NOW + 0.3)
-    asked = appends(node)
-    answer(node, asked["n2"])
+    sent = appends(node)
+    answer(node, sent["n2"])
     assert node.lease_until_s == NOW + TIMING.leader_lease_timeout_s
-    answer(node, asked["n3"])
+    answer(node, sent["n3"])
     assert node.lease_until_s == NOW + 0.3 + TIMING.leader_lease_timeout_s
 
 
@@ -292,7 +287,7 @@ def test_a_leader_that_leaves_does_not_count_itself_for_its_lease() -> None:
 
 
 def test_a_vote_given_counts_as_contact() -> None:
-    """Whoever won with it leads from when it was asked for, and its first heartbeat may be under way still."""
+    """The winner's lease counts from its vote request, and its first heartbeat may still be in flight."""
     node = follower()
     assert ask_vote(node, sender="n2", term=2, last=(1, 1), now=NOW)
     assert not ask_vote(node, sender="n3", term=3, last=(1, 1), now=WITHIN_TIMEOUT)
@@ -300,8 +295,7 @@ def test_a_vote_given_counts_as_contact() -> None:
     assert ask_vote(node, sender="n3", term=3, last=(1, 1), now=AFTER_TIMEOUT)
 
 
-def test_a_leader_whose_lease_holds_is_deposed_by_no_candidate() -> None:
-    """It is itself the leader whose heartbeats it would hear."""
+def test_leader_with_a_lease_rejects_candidates() -> None:
     node = elected()
     node.take_effects()
     assert not ask_vote(node, sender="n3", term=9, last=(9, 8), now=NOW)
@@ -313,53 +307,51 @@ def test_a_leader_whose_lease_holds_is_deposed_by_no_candidate() -> None:
 # Routing requests to the leader (thesis 6.2)
 
 
-def test_a_server_that_does_not_lead_says_who_does() -> None:
-    """The client need not try one after the other."""
+def test_follower_redirects_to_the_leader() -> None:
     network = Network(3)
     network.bootstrap()
     for name in ("n2", "n3"):
-        assert referred_by(network.nodes[name], network.now) == "n1"
+        assert redirect_target(network.nodes[name], network.now) == "n1"
 
 
 @pytest.mark.parametrize("why", ["its time-out", "the leader's word"])
-def test_whoever_stands_for_election_names_nobody(why: str) -> None:
-    """It discards what it knew: otherwise two servers might send a client to one another for ever."""
+def test_candidate_reports_no_leader(why: str) -> None:
+    """Otherwise two servers might redirect a client to each other forever."""
     node = follower()
     append(node, term=1, prev=(1, 1), terms=[])
-    assert referred_by(node, NOW) == "n2"
+    assert redirect_target(node, NOW) == "n2"
     if why == "its time-out":
         node.tick(node.deadline)
         assert node.role is Role.PRE_CANDIDATE
     else:
         node.receive(TimeoutNow(sender="n2", recipient="n1", term=1), NOW)
         assert node.role is Role.CANDIDATE
-    assert referred_by(node, NOW) is None
+    assert redirect_target(node, NOW) is None
 
 
-def test_a_follower_in_a_later_term_names_nobody() -> None:
-    """It discards what it knew when the term changes, for the same reason."""
+def test_new_term_clears_the_known_leader() -> None:
     node = follower()
     append(node, term=1, prev=(1, 1), terms=[])
-    node.receive(news_of_term(9), NOW)
-    assert (node.role, referred_by(node, NOW)) == (Role.FOLLOWER, None)
+    node.receive(message_with_term(9), NOW)
+    assert (node.role, redirect_target(node, NOW)) == (Role.FOLLOWER, None)
 
 
 def test_a_deposed_leader_does_not_name_itself() -> None:
     node = elected()
-    node.receive(news_of_term(9), NOW)
-    assert referred_by(node, NOW) is None
+    node.receive(message_with_term(9), NOW)
+    assert redirect_target(node, NOW) is None
 
 
 def test_a_leader_whose_lease_is_over_does_not_name_itself() -> None:
     """It steps down if an election timeout goes by without a round of heartbeats to a majority."""
     node = elected()
-    assert referred_by(node, node.lease_until_s) is None
+    assert redirect_target(node, node.lease_until_s) is None
 
 
 # Read-only queries (thesis 6.4)
 
 
-def test_a_read_waits_for_what_was_committed_when_it_was_asked_and_no_more() -> None:
+def test_read_index_is_the_commit_index_at_request_time() -> None:
     """Step 2: the leader saves its commit index, which may be ahead of what is applied and grow before the answer."""
     node = elected()
     answer(node, appends(node)["n2"])
@@ -374,8 +366,8 @@ def test_a_read_waits_for_what_was_committed_when_it_was_asked_and_no_more() -> 
     assert node.take_effects().reads == (ReadReady(ticket, committed),)
 
 
-def test_an_answer_to_what_was_sent_before_a_read_does_not_confirm_it() -> None:
-    """Step 3, a *new* round: another may have been elected since, by the time the answer comes."""
+def test_earlier_heartbeat_does_not_confirm_a_read() -> None:
+    """Step 3 requires a *new* round, because another leader may have been elected since the last."""
     node = elected()
     before = appends(node)["n2"]
     ticket = node.read(NOW + A_MOMENT)
@@ -388,23 +380,22 @@ def test_an_answer_to_what_was_sent_before_a_read_does_not_confirm_it() -> None:
 
 
 def test_a_read_is_confirmed_by_a_majority() -> None:
-    """Step 3: of five that is two answers, for the leader counts itself."""
+    """Step 3: with five voters the leader needs two responses."""
     network = Network(5)
     leader = network.bootstrap()
     network.now += A_MOMENT
     ticket = leader.read(network.now)
     network.collect(["n1"])
-    told = []
+    observed = []
     for name in ("n2", "n3"):
         deliver_from(network, "n1", to=name)
         network.collect([name])
         deliver_from(network, name, to="n1")
-        told.append([ready.ticket for ready in leader.take_effects().reads])
-    assert told == [[], [ticket]]
+        observed.append([ready.ticket for ready in leader.take_effects().reads])
+    assert observed == [[], [ticket]]
 
 
 def test_the_only_voter_confirms_its_reads_itself() -> None:
-    """Step 3: it is a majority, and nobody's answer will come."""
     network = Network(1)
     leader = network.bootstrap()
     network.now += A_MOMENT
@@ -425,8 +416,7 @@ def test_a_pre_vote_goes_only_to_a_log_that_is_up_to_date(last: tuple[int, int],
 
 
 @pytest.mark.parametrize(("next_term", "granted"), [(4, False), (5, False), (6, True)])
-def test_a_pre_vote_is_for_a_term_later_than_ones_own(next_term: int, granted: bool) -> None:
-    """In any other the vote itself would be refused, or is given already."""
+def test_pre_vote_requires_a_later_term(next_term: int, granted: bool) -> None:
     assert ask_pre_vote(follower(term=5), next_term=next_term, last=(9, 4)) is granted
 
 
@@ -438,19 +428,18 @@ def test_a_pre_vote_is_refused_while_a_leader_may_live() -> None:
     assert ask_pre_vote(node, next_term=2, last=(1, 1), now=AFTER_TIMEOUT)
 
 
-def test_a_pre_candidate_spends_no_term_and_no_vote() -> None:
+def test_pre_candidate_changes_neither_term_nor_vote() -> None:
     """A candidate increments its term only after it has learnt that a majority would vote for it."""
     node = follower()
     node.campaign(NOW)
-    node.receive(would_vote(sender="n3", term=2, granted=False), NOW)
+    node.receive(granted_pre_vote(sender="n3", term=2, granted=False), NOW)
     assert (node.role, node.current_term, node.voted_for) == (Role.PRE_CANDIDATE, 1, None)
     assert node.take_effects().hard_state is None
-    node.receive(would_vote(sender="n2", term=2), NOW)
+    node.receive(granted_pre_vote(sender="n2", term=2), NOW)
     assert (node.role, node.current_term, node.voted_for) == (Role.CANDIDATE, 2, "n1")
 
 
-def test_to_be_asked_for_a_pre_vote_is_no_contact_and_to_grant_it_is_no_vote() -> None:
-    """It binds nobody: a vote is free still, and the election comes when it was due."""
+def test_granting_a_pre_vote_affects_neither_vote_nor_timer() -> None:
     node = follower(1)
     due_s = node.deadline
     assert ask_pre_vote(node, sender="n2", next_term=2, last=(2, 1))
@@ -458,13 +447,13 @@ def test_to_be_asked_for_a_pre_vote_is_no_contact_and_to_grant_it_is_no_vote() -
     assert ask_vote(node, sender="n3", term=2, last=(2, 1))
 
 
-def test_of_two_that_ask_at_once_one_is_told_no_for_a_moment_and_not_twice_in_a_row() -> None:
-    """Each would believe that it is elected, and the votes would be split; but the first may hear from nobody else."""
+def test_competing_pre_votes_are_granted_in_turns() -> None:
+    """Granting both would split the vote, but the first candidate may be unable to win."""
     node = follower()
-    asked = [("n2", 0.0), ("n3", 0.0), ("n2", 0.0), ("n3", 1.1), ("n2", 1.1), ("n2", 2.2)]
+    requests = [("n2", 0.0), ("n3", 0.0), ("n2", 0.0), ("n3", 1.1), ("n2", 1.1), ("n2", 2.2)]
     answers = [
         ask_pre_vote(node, sender=name, next_term=2, last=(1, 1), now=NOW + turns * TIMING.pre_vote_hold_s)
-        for name, turns in asked
+        for name, turns in requests
     ]
     assert answers == [True, False, True, True, False, True]
 
@@ -477,18 +466,18 @@ def test_of_two_that_ask_at_once_one_is_told_no_for_a_moment_and_not_twice_in_a_
         (TIMING.round_trip_s, (1, 1), True),
     ],
 )
-def test_whoever_stands_itself_gives_way_only_to_one_before_it_until_it_can_have_been_answered(
+def test_pre_candidate_yields_only_to_a_better_rank_within_a_round_trip(
     later_s: float, last: tuple[int, int], granted: bool
 ) -> None:
-    """On slow links the request of the other comes when its own is still under way."""
+    """On slow links the rival's request arrives while its own is still in flight."""
     node = follower()
     node.campaign(NOW)
     node.take_effects()
     assert ask_pre_vote(node, sender="n3", next_term=2, last=last, now=NOW + later_s) is granted
 
 
-def test_whoever_has_entries_that_a_pre_candidate_lacks_stands_at_once() -> None:
-    """Nobody else that has them may be there, and then the other could ask for ever."""
+def test_pre_vote_with_a_stale_log_makes_the_voter_campaign() -> None:
+    """This voter may be the only server that can win."""
     node = follower(1)
     append(node, term=1, prev=(2, 1), terms=[], now=NOW)
     assert not ask_pre_vote(node, next_term=2, last=(1, 1), now=WITHIN_TIMEOUT)
@@ -499,44 +488,43 @@ def test_whoever_has_entries_that_a_pre_candidate_lacks_stands_at_once() -> None
     assert node.deadline == WITHIN_TIMEOUT
 
 
-def test_the_answer_to_a_pre_vote_is_no_contact() -> None:
-    """No leader speaks from it, so the pre-candidate votes for whoever stands first."""
+def test_pre_vote_response_is_not_leader_contact() -> None:
     node = follower()
     node.campaign(NOW)
-    node.receive(would_vote(term=2, granted=False), NOW)
+    node.receive(granted_pre_vote(term=2, granted=False), NOW)
     node.take_effects()
     assert ask_vote(node, sender="n3", term=2, last=(1, 1))
 
 
 def test_a_pre_vote_does_not_count_as_a_vote() -> None:
-    """Whoever said that it would vote may have voted for another meanwhile."""
+    """Its sender may have voted for another candidate since."""
     node = candidate()
-    node.receive(would_vote(sender="n3", term=2), NOW)
+    node.receive(granted_pre_vote(sender="n3", term=2), NOW)
     assert node.role is Role.CANDIDATE
 
 
 def test_a_pre_vote_for_an_earlier_term_does_not_count() -> None:
-    """It was granted for term 2; in term 4 its giver may refuse."""
+    """A server that granted it for term 2 may refuse in term 4."""
     node = follower()
     node.campaign(NOW)
-    node.receive(news_of_term(3), NOW)
+    node.receive(message_with_term(3), NOW)
     node.campaign(NOW)
-    node.receive(would_vote(term=2), NOW)
+    node.receive(granted_pre_vote(term=2), NOW)
     assert (node.role, node.current_term) == (Role.PRE_CANDIDATE, 3)
 
 
-def test_a_pre_vote_that_comes_when_a_leader_was_heard_elects_nobody() -> None:
+def test_pre_vote_is_ignored_after_leader_contact() -> None:
     node = follower()
     node.campaign(NOW)
     node.take_effects()
     append(node, term=1, prev=(1, 1), terms=[])
     for name in ("n2", "n3"):
-        node.receive(would_vote(sender=name, term=2), NOW)
+        node.receive(granted_pre_vote(sender=name, term=2), NOW)
     assert (node.role, node.current_term, node.leader) == (Role.FOLLOWER, 1, "n2")
 
 
 def ask_pre_vote(node: Raft, *, sender: str = "n2", next_term: int, last: tuple[int, int], now: float = NOW) -> bool:
-    """Whether the node says that it would vote for a candidate whose last entry is (index, term)."""
+    """Return whether the node grants a pre-vote to a candidate whose last entry is (index, term)."""
     node.receive(
         PreVote(
             sender=sender,
@@ -548,30 +536,30 @@ def ask_pre_vote(node: Raft, *, sender: str = "n2", next_term: int, last: tuple[
         ),
         now,
     )
-    (said,) = node.take_effects().messages
-    assert isinstance(said, PreVoteResponse)
-    return said.granted
+    (response,) = node.take_effects().messages
+    assert isinstance(response, PreVoteResponse)
+    return response.granted
 
 
-def would_vote(*, sender: str = "n2", term: int, granted: bool = True) -> PreVoteResponse:
-    """What n1 is answered that asked for a pre-vote for this term."""
+def granted_pre_vote(*, sender: str = "n2", term: int, granted: bool = True) -> PreVoteResponse:
+    """Return a granted pre-vote for n1 in this term."""
     return PreVoteResponse(sender=sender, recipient="n1", term=term - 1, next_term=term, granted=granted)
 
 
-def news_of_term(term: int) -> PreVoteResponse:
-    """A message that says that its sender lives in this term, and nothing else that matters."""
+def message_with_term(term: int) -> PreVoteResponse:
+    """Return a message whose only effect is to carry this term."""
     return PreVoteResponse(sender="n3", recipient="n1", term=term, next_term=term, granted=False)
 
 
-def referred_by(node: Raft, now: float) -> str | None:
-    """Whom a client that asks a node that does not lead is sent to."""
+def redirect_target(node: Raft, now: float) -> str | None:
+    """Return the leader to which the node redirects clients."""
     with pytest.raises(NotLeaderError) as refusal:
         node.propose(b"c", now)
     return refusal.value.leader
 
 
-def joining_in_vain(network: Network) -> Raft:
-    """The leader that has just staged n9, which does not live."""
+def leader_with_dead_learner(network: Network) -> Raft:
+    """Return a leader that has just added the unreachable learner n9."""
     leader = network.bootstrap()
     leader.join("n9", "h:9", network.now)
     assert leader.configuration.others == ("n9",)
@@ -579,7 +567,7 @@ def joining_in_vain(network: Network) -> Raft:
 
 
 def deliver_from(network: Network, sender: str, *, to: str) -> None:
-    """Deliver what is under way on this one link."""
+    """Deliver the messages in flight on one link."""
     in_flight: list[AnyMessage] = [m for m in network.in_flight if (m.sender, m.recipient) == (sender, to)]
     for message in in_flight:
         network.in_flight.remove(message)

@@ -1,4 +1,4 @@
-"""The stories in tests/unit/testdata: each must go on as it is written."""
+"""Golden transcripts in tests/unit/testdata."""
 
 from __future__ import annotations
 
@@ -8,20 +8,22 @@ import pytest
 
 from tests.unit.raft.transcript import play
 
-STORIES = sorted((Path(__file__).parents[1] / "testdata").glob("*.txt"))
+TRANSCRIPTS = sorted((Path(__file__).parents[1] / "testdata").glob("*.txt"))
 
 
-@pytest.mark.parametrize("story", STORIES, ids=lambda story: story.stem)
-def test_the_story_goes_as_it_is_written(story: Path, request: pytest.FixtureRequest) -> None:
-    written = story.read_text()
-    told = play(written)
+@pytest.mark.parametrize("path", TRANSCRIPTS, ids=lambda path: path.stem)
+def test_transcript_matches(path: Path, request: pytest.FixtureRequest) -> None:
+    expected = path.read_text()
+    actual = play(expected)
     if request.config.getoption("--regenerate"):
-        story.write_text(told)
+        path.write_text(actual)
     else:
-        assert told.splitlines() == written.splitlines(), f"read the difference; then: pytest --regenerate {story.name}"
+        assert actual.splitlines() == expected.splitlines(), (
+            f"read the difference; then: pytest --regenerate {path.name}"
+        )
 
 
-def test_a_story_that_was_changed_is_told_apart() -> None:
-    written = "> cluster 1\n    n1: Follower in term 7\n"
-    assert play(written) != written
-    assert play(play(written)) == play(written)
+def test_edited_transcript_does_not_match() -> None:
+    expected = "> cluster 1\n    n1: Follower in term 7\n"
+    assert play(expected) != expected
+    assert play(play(expected)) == play(expected)

@@ -1,9 +1,10 @@
-"""Transcripts: a story told to a network of cores, and what they said and did, line for line.
+"""The interpreter for golden transcripts.
 
-A transcript is a text file. A line that begins with `#` or is empty is prose; one that begins with `> ` is a command to
-the network; the indented lines under it are what followed: `n1 -> n2 RequestVote ...` for a message that was delivered,
-`n1 -x n2` for one that a cut swallowed, `n2: Leader in term 2` for what changed. The commands are `Teller`'s methods.
-`pytest tests/unit/raft/test_transcripts.py --regenerate` writes down what follows now; the diff is then to be read.
+A line that starts with `#` is a comment, and one that starts with `> ` calls a method of `Interpreter`. The indented
+lines below it are the output: `n1 -> n2 RequestVote ...` for a delivered message, `n1 -x n2` for a dropped one, and
+`n2: Leader in term 2` for a state change.
+
+To update the files, run `pytest tests/unit/raft/test_transcripts.py --regenerate` and review the diff.
 """
 
 from __future__ import annotations
@@ -32,49 +33,49 @@ from tests.unit.raft.harness import Network
 
 
 def play(text: str) -> str:
-    """The transcript of the commands in `text`, with its prose."""
+    """Run the commands in `text` and return the transcript, keeping comments."""
     return "".join(f"{line}\n" for line in _lines(text))
 
 
 def _lines(text: str) -> Iterator[str]:
-    teller = Teller()
+    interpreter = Interpreter()
     for line in text.splitlines():
         if line.startswith("> "):
             yield line
             name, *arguments = line[2:].split()
-            command: Callable[..., None] = getattr(teller, name)
+            command: Callable[..., None] = getattr(interpreter, name)
             command(*arguments)
-            yield from (f"    {said}" for said in teller.said)
-            teller.said.clear()
+            yield from (f"    {output}" for output in interpreter.output)
+            interpreter.output.clear()
         elif not line.startswith("    "):
             yield line
 
 
-class Teller:
+class Interpreter:
     """The commands. Nodes are named n1, n2, ...; times are in milliseconds."""
 
     def __init__(self) -> None:
-        self.said: list[str] = []
-        self._network = _Told(0, self.said)
+        self.output: list[str] = []
+        self._network = _Told(0, self.output)
 
     def found(self, size: str) -> None:
-        """Found a cluster of so many, led by n1."""
-        self._network = _Told(int(size), self.said)
+        """Bootstrap a cluster led by n1."""
+        self._network = _Told(int(size), self.output)
         self._network.bootstrap()
 
     def cluster(self, size: str) -> None:
-        """The same, without a word."""
+        """Bootstrap a cluster without output."""
         self.found(size)
-        self.said.clear()
+        self.output.clear()
 
     def propose(self, node: str, text: str) -> None:
         self._try(lambda: self._raft(node).propose(text.encode(), self._network.now))
 
     def read(self, node: str) -> None:
-        self._try(lambda: self.said.append(f"ticket {self._raft(node).read(self._network.now)}"))
+        self._try(lambda: self.output.append(f"ticket {self._raft(node).read(self._network.now)}"))
 
     def lease_read(self, node: str) -> None:
-        self._try(lambda: self.said.append(f"wait for index {self._raft(node).lease_read(self._network.now)}"))
+        self._try(lambda: self.output.append(f"wait for index {self._raft(node).lease_read(self._network.now)}"))
 
     def join(self, leader: str, node: str) -> None:
         if node not in self._network.names:
@@ -104,34 +105,34 @@ class Teller:
         self._network.isolate(*nodes)
 
     def cut(self, source: str, target: str) -> None:
-        """What `source` sends to `target` is lost."""
+        """Drop messages from `source` to `target`."""
         self._network.cut.add((source, target))
 
     def heal(self) -> None:
         self._network.heal()
 
     def settle(self) -> None:
-        """Deliver everything, and what follows from it, without time passing."""
+        """Deliver messages until none is left, without advancing the clock."""
         self._network.settle()
 
     def advance(self, milliseconds: str) -> None:
         self._network.advance(int(milliseconds) / 1000)
 
     def quietly(self, milliseconds: str) -> None:
-        """Let time pass and say only who leads then."""
-        told = len(self.said)
+        """Advance the clock and print only the resulting leader."""
+        length = len(self.output)
         self.advance(milliseconds)
-        del self.said[told:]
+        del self.output[length:]
         leaders = [node.id for node in self._network.nodes.values() if self._network.now < node.lease_until_s]
-        self.said.append(f"leading: {', '.join(leaders) or 'nobody'}")
+        self.output.append(f"leading: {', '.join(leaders) or 'nobody'}")
 
     def state(self) -> None:
-        """Each node's role, term, commit index and log."""
+        """Print each node's role, term, commit index and log."""
         for node in self._network.nodes.values():
             log = node.log.between(node.log.first_index, node.log.last_index)
             base = [f"(up to {node.log.base_index}/{node.log.base_term})"] if node.log.base_index else []
-            entries = " ".join([*base, *map(_entry, log)])
-            self.said.append(
+            entries = " ".join([*base, *map(_format_entry, log)])
+            self.output.append(
                 f"{node.id} {node.role.value} term={node.current_term} commit={node.commit_index} {entries}"
             )
 
@@ -142,38 +143,38 @@ class Teller:
         try:
             action()
         except (NotLeaderError, MembershipChangeError, TransferError, TransferInProgressError) as error:
-            self.said.append(f"refused: {error}")
+            self.output.append(f"refused: {error}")
 
 
 class _Told(Network):
-    """A network that says what it does."""
+    """A network that records its messages and state changes."""
 
-    def __init__(self, size: int, said: list[str]) -> None:
-        self._said = said
+    def __init__(self, size: int, output: list[str]) -> None:
+        self._output = output
         super().__init__(size)
 
-    def carried_out(self, name: str, effects: Effects) -> None:
-        self._said += [f"{name}: {phrase(msgspec.to_builtins(transition))}" for transition in effects.transitions]
-        self._said += [f"{name}: {_read(ready)}" for ready in effects.reads]
-        self._said += [
-            f"{message.sender} -x {message.recipient} {_message(message)}"
+    def on_effects(self, name: str, effects: Effects) -> None:
+        self._output += [f"{name}: {phrase(msgspec.to_builtins(transition))}" for transition in effects.transitions]
+        self._output += [f"{name}: {_format_read(ready)}" for ready in effects.reads]
+        self._output += [
+            f"{message.sender} -x {message.recipient} {_format_message(message)}"
             for message in effects.messages
             if (message.sender, message.recipient) in self.cut
         ]
 
     def deliver(self, message: AnyMessage) -> None:
         if message.recipient in self.nodes:
-            self._said.append(f"{message.sender} -> {message.recipient} {_message(message)}")
+            self._output.append(f"{message.sender} -> {message.recipient} {_format_message(message)}")
         super().deliver(message)
 
 
-def _read(ready: ReadReady) -> str:
+def _format_read(ready: ReadReady) -> str:
     if ready.index is None:
         return f"gives up read {ready.ticket}"
     return f"answers read {ready.ticket} once {ready.index} is applied"
 
 
-def _entry(entry: Entry) -> str:
+def _format_entry(entry: Entry) -> str:
     match entry.kind:
         case EntryKind.COMMAND:
             what = entry.data.decode()
@@ -185,12 +186,12 @@ def _entry(entry: Entry) -> str:
     return f"{entry.index}/{entry.term}:{what}"
 
 
-def _message(sent: AnyMessage) -> str:
+def _format_message(sent: AnyMessage) -> str:
     """Format a message without its sender, recipient and clock readings."""
     match sent:
         case AppendEntries():
             after = f"after {sent.prev_log_index}/{sent.prev_log_term} commit={sent.leader_commit}"
-            what = f"{_listed(sent.entries)} {after}"
+            what = f"{_format_list(sent.entries)} {after}"
         case AppendEntriesResponse():
             what = f"match={sent.match_index}" if sent.success else f"refused, try {sent.conflict_index}"
         case InstallSnapshot():
@@ -204,5 +205,5 @@ def _message(sent: AnyMessage) -> str:
     return f"{type(sent).__name__} term={sent.term} {what}".rstrip()
 
 
-def _listed(entries: Sequence[Entry]) -> str:
-    return f"[{' '.join(map(_entry, entries))}]"
+def _format_list(entries: Sequence[Entry]) -> str:
+    return f"[{' '.join(map(_format_entry, entries))}]"

@@ -1,4 +1,4 @@
-"""A failed assertion of a story says what stood on both of its sides."""
+"""Assertion rewriting in scenarios."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from bench.scenarios.asserts import compile_with_asserts, rewrite_asserts_in
 SOURCE = "def fails():\n    led = 'n1'\n    assert led in ('n9',), 'somebody else leads'\n"
 
 
-def test_both_sides_stand_behind_the_authors_words() -> None:
+def test_failure_shows_the_message_and_both_operands() -> None:
     names: dict[str, object] = {}
     exec(compile_with_asserts(SOURCE.encode(), "mine.py"), names)
     with pytest.raises(AssertionError) as caught:
@@ -22,9 +22,7 @@ def test_both_sides_stand_behind_the_authors_words() -> None:
     assert str(caught.value).splitlines() == ["somebody else leads", "assert 'n1' in ('n9',)"]
 
 
-def test_a_module_of_a_package_is_explained_though_its_code_was_cached_before(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_rewriting_ignores_cached_bytecode(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     package = tmp_path / "explained_stories"
     package.mkdir()
     (package / "__init__.py").write_text("")
@@ -39,8 +37,8 @@ def test_a_module_of_a_package_is_explained_though_its_code_was_cached_before(
         importlib.import_module("explained_stories.mine").fails()
 
 
-def test_our_own_stories_are_explained_too() -> None:
+def test_built_in_scenarios_are_rewritten() -> None:
     code = compile(Path(crashes.__file__).read_text(), "plain", "exec")
-    (plain,) = [found for found in code.co_consts if getattr(found, "co_name", "") == "simultaneous_restart"]
+    (plain,) = [constant for constant in code.co_consts if getattr(constant, "co_name", "") == "simultaneous_restart"]
     explained = crashes.simultaneous_restart.__code__
     assert len(explained.co_names) > len(plain.co_names), "nothing tells of the values that an assertion compares"

@@ -1,4 +1,4 @@
-"""Scenarios require of a system what Raft and a store guarantee, and no habit of our node."""
+"""Scenarios must pass on correct systems that behave differently from the built-in node."""
 
 from __future__ import annotations
 
@@ -19,24 +19,24 @@ def names(*families: str) -> list[str]:
 
 
 class RefusingReads(SimulatedCluster):
-    """A node that is cut off answers no read at all, not even one that may be old."""
+    """A cluster whose partitioned nodes reject even stale reads."""
 
-    def call(self, client: int, node: str, asked: Request) -> Operation:
-        done = super().call(client, node, asked)
+    def call(self, client: int, node: str, request: Request) -> Operation:
+        done = super().call(client, node, request)
         cut = sum(link.source == self.resolve(node) for link in self.blockers().cut)
-        if isinstance(asked, Get) and cut == len(self.nodes) - 1:
+        if isinstance(request, Get) and cut == len(self.nodes) - 1:
             return msgspec.structs.replace(done, response=Response(Outcome.FAILED, "no leader"))
         return done
 
 
 class LosingReads(SimulatedCluster):
-    """Each fourth plain read gets no answer."""
+    """A cluster that drops every fourth plain read."""
 
     reads = 0
 
-    def call(self, client: int, node: str, asked: Request) -> Operation:
-        done = super().call(client, node, asked)
-        if isinstance(asked, Get) and asked.freshness is Freshness.STALE:
+    def call(self, client: int, node: str, request: Request) -> Operation:
+        done = super().call(client, node, request)
+        if isinstance(request, Get) and request.freshness is Freshness.STALE:
             self.reads += 1
             if self.reads % 4 == 0:
                 return msgspec.structs.replace(done, response=Response(Outcome.UNKNOWN, "ReadTimeout"))
@@ -70,14 +70,14 @@ class WithoutLeases(SimulatedCluster):
         *((WithoutLeases, name) for name in names("split_brain", "simultaneous_restart", "conflicting_tails")),
     ],
 )
-def test_a_system_that_refuses_or_reports_more_than_our_node_passes(kind: type[SimulatedCluster], name: str) -> None:
+def test_correct_system_with_different_behaviour_passes(kind: type[SimulatedCluster], name: str) -> None:
     scenario = SCENARIOS[name]
     with kind(scenario.plan(seed=1)) as cluster:
         scenario.play(cluster)
 
 
-def test_a_node_that_goes_on_with_a_full_disk_is_killed_in_the_end() -> None:
-    """Nothing is written here, so our node does not notice either."""
+def test_node_that_survives_a_full_disk_is_killed() -> None:
+    """Nothing is written here, so the node never notices the full disk."""
     with SimulatedCluster(SCENARIOS["kill_leader"].plan(seed=1)) as cluster:
         cluster.wait_until_converged()
         victim = cluster.fill_disk("follower")

@@ -1,4 +1,4 @@
-"""How functions become scenarios, and how scenarios are found."""
+"""Declaring and selecting scenarios."""
 
 from __future__ import annotations
 
@@ -26,24 +26,24 @@ def module_of(*parts: str) -> ModuleType:
     return module
 
 
-def made(**more: Any) -> tuple[Scenario, ...]:
+def declare(**more: Any) -> tuple[Scenario, ...]:
     @scenario(**{"nodes": 3, "checks": SAFETY, **more})
-    def story(cluster: Cluster) -> None:
-        """What is promised.
+    def example(cluster: Cluster) -> None:
+        """The property.
 
-        And what else there is to say.
+        More detail.
         """
 
-    return scenarios_of(story)
+    return scenarios_of(example)
 
 
-def test_the_first_line_of_a_docstring_is_the_promise() -> None:
-    (member,) = made()
-    assert (member.name, member.description, member.checks) == ("story", "What is promised.", SAFETY)
+def test_description_is_the_first_docstring_line() -> None:
+    (member,) = declare()
+    assert (member.name, member.description, member.checks) == ("example", "The property.", SAFETY)
 
 
-def test_a_scenario_says_what_its_cluster_is_made_of() -> None:
-    (member,) = made(spare=1, settings=Settings(trailing_logs=1, heartbeat_timeout_s=3, election_timeout_s=3))
+def test_scenario_builds_its_cluster_plan() -> None:
+    (member,) = declare(spare=1, settings=Settings(trailing_logs=1, heartbeat_timeout_s=3, election_timeout_s=3))
     plan = member.plan(profile="tight", seed=7)
     assert (plan.nodes, plan.members, plan.seed) == (("n1", "n2", "n3", "n4"), ("n1", "n2", "n3"), 7)
     assert (plan.settings.trailing_logs, plan.settings.heartbeat_timeout_s) == (1, 0.1), "timings are the profile's"
@@ -60,7 +60,7 @@ def test_a_family_has_a_member_for_every_combination() -> None:
 
 
 @pytest.mark.parametrize(
-    ("wrong", "words"),
+    ("wrong", "message"),
     [
         ({"needs": ["slow_disc"]}, f"unknown capability slow_disc; choose from {', '.join(NEEDS)}"),
         ({"nodes": 0}, "1 <= minimum <= nodes <= 9"),
@@ -69,55 +69,53 @@ def test_a_family_has_a_member_for_every_combination() -> None:
         ({"spare": -1}, "spare must be at least 0, not -1"),
         ({"limit_s": 0}, "must be more than 0"),
         ({"limit_s": math.nan}, "must be more than 0"),
-        ({"each": {"size": [3, "3"]}}, r"two scenarios are called story\[3\]"),
+        ({"each": {"size": [3, "3"]}}, r"two scenarios are called example\[3\]"),
     ],
 )
-def test_what_nobody_can_play_is_refused_where_it_is_written(wrong: dict[str, Any], words: str) -> None:
-    with pytest.raises(UserError, match=words):
-        made(**wrong)
+def test_invalid_arguments_are_rejected_at_declaration(wrong: dict[str, Any], message: str) -> None:
+    with pytest.raises(UserError, match=message):
+        declare(**wrong)
 
 
 @pytest.mark.parametrize("docstring", [None, "", "\n   \n"])
-def test_a_scenario_that_promises_nothing_is_refused(docstring: str | None) -> None:
-    def story(cluster: Cluster) -> None:
+def test_scenario_without_docstring_is_rejected(docstring: str | None) -> None:
+    def example(cluster: Cluster) -> None:
         pass
 
-    story.__doc__ = docstring
-    with pytest.raises(UserError, match="story has no docstring"):
-        scenario(nodes=3, checks=SAFETY)(story)
+    example.__doc__ = docstring
+    with pytest.raises(UserError, match="example has no docstring"):
+        scenario(nodes=3, checks=SAFETY)(example)
 
 
-def test_a_modules_scenarios_come_in_the_order_of_their_definition() -> None:
+def test_scenarios_keep_definition_order() -> None:
     assert list(gather(module_of(SECOND, FIRST))) == ["second", "first"]
 
 
-def test_what_a_module_has_only_imported_is_another_modules() -> None:
+def test_imported_scenarios_are_not_collected() -> None:
     borrowed = "from bench.scenarios.crashes import kill_leader\nfrom bench.scenarios import crashes\n"
     assert list(gather(module_of(borrowed, FIRST))) == ["first"]
 
 
-def test_a_second_name_for_a_scenario_makes_no_second_scenario() -> None:
+def test_alias_is_not_a_second_scenario() -> None:
     assert list(gather(module_of(FIRST, "other_name = first\n"))) == ["first"]
 
 
-def test_two_scenarios_of_one_name_are_refused() -> None:
+def test_duplicate_names_are_rejected() -> None:
     with pytest.raises(UserError, match="two scenarios are called first"):
         module_of(FIRST, SECOND, FIRST)
-    shared = (
-        "def story(cluster):\n    'It is.'\nfirst, second = (scenario(nodes=n, checks=SAFETY)(story) for n in (3, 5))"
-    )
-    with pytest.raises(UserError, match="two scenarios are called story"):
+    shared = "def example(cluster):\n    'It is.'\nfirst, second = (scenario(nodes=n, checks=SAFETY)(example) for n in (3, 5))"
+    with pytest.raises(UserError, match="two scenarios are called example"):
         gather(module_of(shared))
 
 
-def test_a_familys_name_means_all_its_members() -> None:
+def test_family_name_selects_all_members() -> None:
     assert len(find("split_brain", SCENARIOS)) == 27
     assert [scenario.name for scenario in find("kill_leader", SCENARIOS)] == ["kill_leader"]
 
 
-def test_all_means_every_scenario_unless_one_is_called_so() -> None:
+def test_all_selects_everything_unless_shadowed() -> None:
     assert find("all", SCENARIOS) == list(SCENARIOS.values())
-    assert [one.name for one in find("all", gather(module_of(FIRST, FIRST.replace("first", "all"))))] == ["all"]
+    assert [member.name for member in find("all", gather(module_of(FIRST, FIRST.replace("first", "all"))))] == ["all"]
 
 
 @pytest.mark.parametrize(
@@ -130,24 +128,24 @@ def test_all_means_every_scenario_unless_one_is_called_so() -> None:
         ("grown[*min]", ["grown[3-min]", "grown[5-min]"]),
     ],
 )
-def test_a_pattern_means_what_it_fits_and_its_brackets_are_brackets(pattern: str, names: list[str]) -> None:
+def test_glob_treats_brackets_literally(pattern: str, names: list[str]) -> None:
     grown = "@scenario(nodes=3, checks=SAFETY, each={'size': [3, 5], 'how': [min]})\n"
     there = gather(module_of(FIRST, grown + "def grown(cluster, size, how):\n    'It grows.'\n"))
     assert [scenario.name for scenario in find(pattern, there)] == names
 
 
 @pytest.mark.parametrize("pattern", ["Gr*", "[fg]*", "*hold]", ""])
-def test_a_pattern_that_fits_nothing_is_told_as_a_name_that_is_not_there(pattern: str) -> None:
+def test_glob_without_matches_is_an_error(pattern: str) -> None:
     with pytest.raises(UserError, match="there is no scenario"):
         find(pattern, gather(module_of(FIRST)))
 
 
-def test_a_scenario_that_is_not_there_is_told_with_the_nearest_and_where_all_are_listed() -> None:
+def test_unknown_name_suggests_similar_ones() -> None:
     with pytest.raises(UserError, match=r"kill_leader.*See: python -m bench list"):
         find("kil_leader", SCENARIOS)
     with pytest.raises(UserError, match=r"kill_leader.*See: python -m bench list mine\.py"):
         find("kil_leader", gather(crashes), "python -m bench list mine.py")
 
 
-def test_every_scenario_promises_something_and_is_checked() -> None:
+def test_every_scenario_has_a_description_and_checks() -> None:
     assert all(scenario.description and scenario.checks for scenario in SCENARIOS.values())

@@ -1,4 +1,4 @@
-"""A user's own scenario file: how it is found and loaded, and how its mistakes are told."""
+"""Loading user scenario files and reporting their errors."""
 
 from __future__ import annotations
 
@@ -43,11 +43,11 @@ def write(tmp_path: Path) -> Write:
     return written
 
 
-def test_a_file_stands_for_all_its_scenarios_in_their_order(write: Write) -> None:
+def test_file_selects_all_its_scenarios_in_order(write: Write) -> None:
     path = write(GOOD)
-    found = select_scenarios([str(path)])
-    assert [scenario.name for scenario in found] == ["mine[a]", "mine[b]", "other"]
-    assert {scenario.file for scenario in found} == {path}
+    selected = select_scenarios([str(path)])
+    assert [scenario.name for scenario in selected] == ["mine[a]", "mine[b]", "other"]
+    assert {scenario.file for scenario in selected} == {path}
 
 
 @pytest.mark.parametrize(
@@ -61,22 +61,22 @@ def test_a_file_stands_for_all_its_scenarios_in_their_order(write: Write) -> Non
         ("all", ["mine[a]", "mine[b]", "other"]),
     ],
 )
-def test_some_scenarios_of_a_file_are_named_behind_it(write: Write, name: str, meant: list[str]) -> None:
+def test_name_after_the_path_selects_scenarios(write: Write, name: str, meant: list[str]) -> None:
     assert [scenario.name for scenario in select_scenarios([f"{write(GOOD)}::{name}"])] == meant
 
 
-def test_whatever_is_named_twice_is_meant_once_where_it_was_named_first(write: Write) -> None:
+def test_duplicates_keep_their_first_position(write: Write) -> None:
     path = write(GOOD)
     again = path.parent / "else" / ".." / path.name
     (path.parent / "else").mkdir()
-    found = select_scenarios([f"{path}::other", str(again), "kill_leader", str(path), "kill_*leader"])
-    assert [scenario.name for scenario in found] == ["other", "mine[a]", "mine[b]", "kill_leader"]
+    selected = select_scenarios([f"{path}::other", str(again), "kill_leader", str(path), "kill_*leader"])
+    assert [scenario.name for scenario in selected] == ["other", "mine[a]", "mine[b]", "kill_leader"]
 
 
-def test_files_and_names_of_the_benchs_own_stand_beside_one_another_in_the_order_asked_for(write: Write) -> None:
+def test_files_and_built_in_names_keep_argument_order(write: Write) -> None:
     path = write(GOOD)
-    found = select_scenarios([f"{path}::other", "kill_leader", f"{path}::mine[a]"])
-    assert [(scenario.name, scenario.file) for scenario in found] == [
+    selected = select_scenarios([f"{path}::other", "kill_leader", f"{path}::mine[a]"])
+    assert [(scenario.name, scenario.file) for scenario in selected] == [
         ("other", path),
         ("kill_leader", None),
         ("mine[a]", path),
@@ -90,25 +90,25 @@ def test_a_file_that_is_named_twice_is_loaded_once(write: Write, tmp_path: Path)
     assert (tmp_path / "loads").read_text() == "x"
 
 
-def test_a_file_is_found_from_where_the_user_stands(write: Write, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_path_is_relative_to_the_working_directory(write: Write, monkeypatch: pytest.MonkeyPatch) -> None:
     path = write(GOOD)
     monkeypatch.chdir(path.parent)
     assert {scenario.file for scenario in select_scenarios(["my_scenarios.py"])} == {path}
 
 
-def test_a_file_finds_what_lies_beside_it_and_leaves_the_path_as_it_was(write: Write) -> None:
+def test_file_imports_siblings_and_restores_sys_path(write: Write) -> None:
     write("KEY = 'x'\n", "beside_my_scenarios.py")
     former = list(sys.path)
     assert len(load(write(GOOD + "from beside_my_scenarios import KEY\n"))) == 3
     assert sys.path == former
 
 
-def test_a_file_that_was_mended_is_read_anew(write: Write) -> None:
+def test_edited_file_is_reloaded(write: Write) -> None:
     assert len(load(write(GOOD))) == 3
     assert list(load(write(GOOD.replace("def other", "def mended")))) == ["mine[a]", "mine[b]", "mended"]
 
 
-def test_two_files_of_one_name_are_two_files(write: Write, tmp_path: Path) -> None:
+def test_files_with_the_same_name_stay_distinct(write: Write, tmp_path: Path) -> None:
     (tmp_path / "there").mkdir()
     here, there = write(GOOD), write(GOOD.replace("other", "another"), "there/my_scenarios.py")
     assert [scenario.name for scenario in select_scenarios([f"{here}::other", f"{there}::another"])] == [
@@ -118,7 +118,7 @@ def test_two_files_of_one_name_are_two_files(write: Write, tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize(
-    ("content", "line", "told"),
+    ("content", "line", "message"),
     [
         ("def f(:\n", "def f(:", "SyntaxError: invalid syntax"),
         ("import no_such_thing\n", "import no_such_thing", "ModuleNotFoundError: No module named 'no_such_thing'"),
@@ -134,26 +134,24 @@ def test_two_files_of_one_name_are_two_files(write: Write, tmp_path: Path) -> No
         (b"x = 1\0\n", "", "null bytes"),
     ],
 )
-def test_a_mistake_in_a_file_is_told_as_python_tells_it(
-    write: Write, content: str | bytes, line: str, told: str
-) -> None:
+def test_error_shows_the_users_traceback(write: Write, content: str | bytes, line: str, message: str) -> None:
     path = write(content)
     with pytest.raises(UserCodeError) as error:
         load(path)
     text = str(error.value)
     assert line in text
-    assert told in text.splitlines()[-1]
-    files = [words.split('"')[1] for words in text.splitlines() if words.startswith('  File "')]
+    assert message in text.splitlines()[-1]
+    files = [frame.split('"')[1] for frame in text.splitlines() if frame.startswith('  File "')]
     assert set(files) <= {str(path)}, "the bench's own frames are no help"
 
 
-def test_a_mistake_in_what_lies_beside_a_file_is_told_with_both_lines(write: Write) -> None:
+def test_error_in_a_sibling_module_shows_both_frames(write: Write) -> None:
     write("1 / 0\n", "broken_beside.py")
     with pytest.raises(UserCodeError, match=r"(?s)my_scenarios\.py.*broken_beside\.py.*ZeroDivisionError"):
         load(write("import broken_beside\n"))
 
 
-def test_what_went_wrong_before_is_told_without_the_benchs_frames_too(write: Write) -> None:
+def test_chained_exception_omits_bench_frames(write: Write) -> None:
     content = "from bench.scenarios import Settings\ntry:\n    Settings(heartbeat_timeout_s=9)\nfinally:\n    1 / 0\n"
     with pytest.raises(UserCodeError) as error:
         load(write(content))
@@ -161,26 +159,26 @@ def test_what_went_wrong_before_is_told_without_the_benchs_frames_too(write: Wri
     assert "bench/core/case.py" not in str(error.value)
 
 
-def test_a_file_that_never_ends_is_given_up_at_its_line(write: Write, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_load_timeout_reports_the_line(write: Write, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bench.scenarios.files.LOAD_TIMEOUT_S", 0.1)
     with pytest.raises(UserCodeError, match=r"(?s)line 2, in <module>.*still running after 0\.1 s"):
         load(write("import time\ntime.sleep(600)\n"))
 
 
 @pytest.mark.parametrize(
-    ("content", "words"),
+    ("content", "message"),
     [
         ("x = 1\n", "has no scenario"),
         ("from bench.scenarios.crashes import kill_leader\n", "has no scenario"),
         (GOOD + "mine_too = scenario(nodes=3, checks=SAFETY)(other)\n", "two scenarios are called other"),
     ],
 )
-def test_a_file_without_scenarios_of_its_own_is_refused(write: Write, content: str, words: str) -> None:
-    with pytest.raises((UserError, UserCodeError), match=words):
+def test_a_file_without_scenarios_of_its_own_is_refused(write: Write, content: str, message: str) -> None:
+    with pytest.raises((UserError, UserCodeError), match=message):
         load(write(content))
 
 
-def test_a_file_that_is_not_there_or_no_file_or_not_to_be_read_is_told_in_a_sentence(tmp_path: Path) -> None:
+def test_missing_or_unreadable_file_gives_a_one_line_error(tmp_path: Path) -> None:
     with pytest.raises(UserError, match=r"mine\.py is not there"):
         select_scenarios([str(tmp_path / "mine.py")])
     (tmp_path / "folder.py").mkdir()
@@ -188,7 +186,7 @@ def test_a_file_that_is_not_there_or_no_file_or_not_to_be_read_is_told_in_a_sent
         select_scenarios([str(tmp_path / "folder.py")])
 
 
-def test_a_name_that_is_not_in_the_file_is_told_with_those_that_are(write: Write) -> None:
+def test_unknown_name_suggests_names_from_the_file(write: Write) -> None:
     path = write(GOOD)
     with pytest.raises(UserError, match=rf"'othre'; did you mean other.*bench list {path}"):
         select_scenarios([f"{path}::othre"])
@@ -196,6 +194,6 @@ def test_a_name_that_is_not_in_the_file_is_told_with_those_that_are(write: Write
         select_scenarios([f"{path}::"])
 
 
-def test_all_that_a_story_is_told_with_comes_from_one_place() -> None:
+def test_package_exports_the_scenario_api() -> None:
     exported = vars(bench.scenarios)
     assert [name for name in bench.scenarios.__all__ if name not in exported] == []
