@@ -96,7 +96,7 @@ def power_loss(cluster: Cluster) -> None:
 
 @scenario(nodes=5, checks=[*SAFETY, *CLIENTS])
 def cascading_failures(cluster: Cluster) -> None:
-    """As successive leaders are killed, the cluster accepts writes only while a majority is up."""
+    """When successive leaders are killed, the cluster accepts writes only while a majority is up."""
     killed: list[str] = []
     with cluster.writing() as load:
         while 2 * (len(killed) + 1) < len(cluster.nodes):

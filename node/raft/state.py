@@ -152,7 +152,7 @@ class State:
         self._first_index_of_term = 0
         self._confirmed_cache: float | None = None
         self._counted_since_s = now
-        """As leader, when the set of tracked members last changed."""
+        """Leader only: when the set of tracked members last changed."""
         self._matches_cache: Mapping[str, int] | None = None
         self._transfer: Handover | None = None
         self._elected_by_transfer = False
@@ -176,13 +176,13 @@ class State:
         self._leases: dict[str | None, Lease] = {}
         """Leases by holder, granted by this server or reported by its voters."""
         self._elected_s = self._serves_from_s = LONG_AGO
-        """As leader, the election time and the expiry of the last earlier lease."""
+        """Leader only: the election time and the expiry of the last earlier lease."""
         self._refused: dict[str, PreVote | RequestVote] = {}
         """Requests rejected while the leader seemed alive, by sender."""
         self._preferred = NO_PREFERENCE
         """The candidate that last got our pre-vote, and when it first got it."""
         self._unreachable: dict[str, float] = {}
-        """As leader, the time at which each peer became unreachable."""
+        """Leader only: the time at which each peer became unreachable."""
         self._election_due_s = now + timing.heartbeat_timeout_s
         if self.current_term:
             self._leases[None] = Lease(self.current_term, now + CLOCK_RATIO * timing.leader_lease_timeout_s)
@@ -202,7 +202,7 @@ class State:
 
     @property
     def match_indexes(self) -> Mapping[str, int]:
-        """As leader, the match index of each follower."""
+        """Leader only: the match index of each follower."""
         if self._matches_cache is None:
             self._matches_cache = {name: progress.match_index for name, progress in self._progress.items()}
         return self._matches_cache
@@ -224,7 +224,7 @@ class State:
 
     @property
     def _lease_expiry_s(self) -> float:
-        """As leader, the expiry of the lease granted by a majority.
+        """Leader only: the expiry of the lease granted by a majority.
 
         A change of members never ends the lease in the past. This node may not have heard from the new members, but up
         to the change the lease held with the old ones."""
@@ -286,7 +286,7 @@ class State:
         )
 
     def _track_members(self) -> None:
-        """As leader, keep a Progress for each other member, and for one being removed until its removal is committed.
+        """Keep a Progress for each follower, and for one being removed until its removal is committed.
         It should learn that it is no longer a member, and it is a member again if the change is never committed."""
         next_index = self.log.last_index + 1
         members = self._memberships.names_since(self.commit_index)

@@ -121,7 +121,7 @@ def test_candidate_increments_term_and_requests_votes() -> None:
 
 
 def test_candidate_with_a_majority_becomes_leader() -> None:
-    """Of three voters it needs one besides itself; a rejection does not count."""
+    """With three voters it needs one besides itself; a rejection does not count."""
     node = candidate()
     roles = []
     for voter, granted in (("n3", False), ("n2", True)):

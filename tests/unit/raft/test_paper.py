@@ -654,7 +654,7 @@ def test_non_member_and_last_voter_cannot_leave() -> None:
     network = Network(1)
     leader = network.bootstrap()
     before = leader.log.last_index
-    with pytest.raises(MembershipChangeError, match="n7 is no member"):
+    with pytest.raises(MembershipChangeError, match="n7 is not a member"):
         leader.leave("n7", network.now)
     with pytest.raises(MembershipChangeError, match="last voter"):
         leader.leave("n1", network.now)
@@ -728,7 +728,7 @@ def test_leadership_goes_to_a_voter_only() -> None:
     network = Network(2)
     leader = network.bootstrap()
     leader.join("n9", "h:9", network.now)
-    for target, why in [("n9", "no voter"), ("n7", "no voter"), ("n1", "leads already")]:
+    for target, why in [("n9", "not a voter"), ("n7", "not a voter"), ("n1", "leads already")]:
         with pytest.raises(TransferError, match=why):
             leader.transfer_leadership(target, network.now)
     assert leader.transfer_target is None

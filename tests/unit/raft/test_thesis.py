@@ -106,8 +106,8 @@ def test_entries_sent_before_fsync_carry_the_old_commit_index() -> None:
 
 def test_withheld_commit_index_is_sent_within_the_commit_timeout() -> None:
     leader = elected()
-    for sent in appends(leader).values():
-        answer(leader, sent)
+    for request in appends(leader).values():
+        answer(leader, request)
     leader.propose(b"", NOW)
     assert {sent.leader_commit for sent in appends(leader).values()} == {0}
     leader.tick(NOW + TIMING.commit_timeout_s)

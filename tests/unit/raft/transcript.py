@@ -56,11 +56,11 @@ class Interpreter:
 
     def __init__(self) -> None:
         self.output: list[str] = []
-        self._network = _Told(0, self.output)
+        self._network = _RecordingNetwork(0, self.output)
 
     def found(self, size: str) -> None:
         """Bootstrap a cluster led by n1."""
-        self._network = _Told(int(size), self.output)
+        self._network = _RecordingNetwork(int(size), self.output)
         self._network.bootstrap()
 
     def cluster(self, size: str) -> None:
@@ -146,7 +146,7 @@ class Interpreter:
             self.output.append(f"refused: {error}")
 
 
-class _Told(Network):
+class _RecordingNetwork(Network):
     """A network that records its messages and state changes."""
 
     def __init__(self, size: int, output: list[str]) -> None:

@@ -28,18 +28,18 @@ def module_of(*parts: str) -> ModuleType:
 
 def declare(**more: Any) -> tuple[Scenario, ...]:
     @scenario(**{"nodes": 3, "checks": SAFETY, **more})
-    def example(cluster: Cluster) -> None:
+    def body(cluster: Cluster) -> None:
         """The property.
 
         More detail.
         """
 
-    return scenarios_of(example)
+    return scenarios_of(body)
 
 
 def test_description_is_the_first_docstring_line() -> None:
     (member,) = declare()
-    assert (member.name, member.description, member.checks) == ("example", "The property.", SAFETY)
+    assert (member.name, member.description, member.checks) == ("body", "The property.", SAFETY)
 
 
 def test_scenario_builds_its_cluster_plan() -> None:
@@ -69,7 +69,7 @@ def test_a_family_has_a_member_for_every_combination() -> None:
         ({"spare": -1}, "spare must be at least 0, not -1"),
         ({"limit_s": 0}, "must be more than 0"),
         ({"limit_s": math.nan}, "must be more than 0"),
-        ({"each": {"size": [3, "3"]}}, r"two scenarios are called example\[3\]"),
+        ({"each": {"size": [3, "3"]}}, r"two scenarios are called body\[3\]"),
     ],
 )
 def test_invalid_arguments_are_rejected_at_declaration(wrong: dict[str, Any], message: str) -> None:
@@ -79,12 +79,12 @@ def test_invalid_arguments_are_rejected_at_declaration(wrong: dict[str, Any], me
 
 @pytest.mark.parametrize("docstring", [None, "", "\n   \n"])
 def test_scenario_without_docstring_is_rejected(docstring: str | None) -> None:
-    def example(cluster: Cluster) -> None:
+    def body(cluster: Cluster) -> None:
         pass
 
-    example.__doc__ = docstring
-    with pytest.raises(UserError, match="example has no docstring"):
-        scenario(nodes=3, checks=SAFETY)(example)
+    body.__doc__ = docstring
+    with pytest.raises(UserError, match="body has no docstring"):
+        scenario(nodes=3, checks=SAFETY)(body)
 
 
 def test_scenarios_keep_definition_order() -> None:
@@ -103,8 +103,10 @@ def test_alias_is_not_a_second_scenario() -> None:
 def test_duplicate_names_are_rejected() -> None:
     with pytest.raises(UserError, match="two scenarios are called first"):
         module_of(FIRST, SECOND, FIRST)
-    shared = "def example(cluster):\n    'It is.'\nfirst, second = (scenario(nodes=n, checks=SAFETY)(example) for n in (3, 5))"
-    with pytest.raises(UserError, match="two scenarios are called example"):
+    shared = (
+        "def body(cluster):\n    'It is.'\nfirst, second = (scenario(nodes=n, checks=SAFETY)(body) for n in (3, 5))"
+    )
+    with pytest.raises(UserError, match="two scenarios are called body"):
         gather(module_of(shared))
 
 

@@ -98,7 +98,7 @@ def test_violation_between_steps_is_detected_immediately(tmp_path: Path) -> None
     assert "term_increases" in finished.explain()
 
 
-class Biased(Invariants):
+class ForbidCommands(Invariants):
     """An invariant that any applied command violates."""
 
     def performed(self, name: str, entry: Entry, result: Result, store: KeyValueStore, at_s: float) -> None:
@@ -110,7 +110,7 @@ def test_scenario_cannot_suppress_a_violation(tmp_path: Path, monkeypatch: pytes
         with contextlib.suppress(Exception):
             cluster.client(cluster.wait_for_leader()).put("x", "1")
 
-    monkeypatch.setattr(simulated, "Invariants", Biased)
+    monkeypatch.setattr(simulated, "Invariants", ForbidCommands)
     finished = run_scenario(make_scenario(play), runs=tmp_path, world="simulated")
     assert finished.findings[0].check == "nobody_performs_anything"
 
@@ -169,7 +169,7 @@ def test_noisy_network_detects_erase_on_stale_append() -> None:
 def test_noise_covers_all_links_until_the_block_exits() -> None:
     with SimulatedCluster(plan(3, seed=1)) as cluster:
         links = cluster.network.state()
-        with pytest.raises(AssertionError, match="the story ends"):
+        with pytest.raises(AssertionError, match="the scenario ends"):
             lose_everything(cluster)
         assert cluster.network.state() == links
         assert not any(link.rough for link in cluster.network.links.values())
@@ -179,7 +179,7 @@ def lose_everything(cluster: SimulatedCluster) -> None:
     with cluster.noise(loss=1.0, duplication=0.5, reordering=0.5):
         assert all(link.state.loss == 1.0 for link in cluster.network.from_node["n1"].values())
         cluster.wait_until(lambda: not any(map(cluster.leads, cluster.nodes)), "nobody hears of a leader any more")
-        raise AssertionError("the story ends")
+        raise AssertionError("the scenario ends")
 
 
 def test_wiped_node_catches_up() -> None:
