@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from typing import Generic, Protocol, TypeVar
 
 # Descriptions of a node under a fault, which follow its name.
-SLOW_DISK = "saves {:g} ms late"
+SLOW_DISK = "fsyncs {:g} ms slower"
 FULL_DISK = "has no room on its disk"
 NO_MEMORY = "gets no more memory"
-FAILED_FSYNC = "fails in one save"
+FAILED_FSYNC = "fails its next fsync"
 
 
 class Summable(Protocol):

@@ -32,7 +32,7 @@ TIMEOUT_S = 900
 class Stage(Enum):
     """The stage of an installation attempt."""
 
-    BEGINS = auto()
+    STARTED = auto()
     RUNNING = auto()
     DONE = auto()
     FAILED = auto()
@@ -64,10 +64,10 @@ class UnavailableError(Exception):
 
 def default_cache() -> Path:
     """Return the bench's cache folder. Raises UserError."""
-    return own_folder(platformdirs.user_cache_path)
+    return user_folder(platformdirs.user_cache_path)
 
 
-def own_folder(find: Callable[[str], Path]) -> Path:
+def user_folder(find: Callable[[str], Path]) -> Path:
     """Return the bench's per-user folder, given a platformdirs function. Raises UserError."""
     try:
         return find("raft-bench")
@@ -102,7 +102,7 @@ def try_installers(
             return
         for name, installer in installers.items():
             started_s = time.monotonic()
-            progress(Step(name, Stage.BEGINS, f"getting {program}"))
+            progress(Step(name, Stage.STARTED, f"getting {program}"))
             try:
                 installer(partial(_report_progress, progress, name))
             except UnavailableError as error:
@@ -124,7 +124,7 @@ def _install_lock(program: str, target: Path, progress: Progress) -> Iterator[No
     try:
         lock.acquire(blocking=False)
     except filelock.Timeout:
-        progress(Step("another bench", Stage.BEGINS, f"it is getting {program}; waiting for that"))
+        progress(Step("another bench", Stage.STARTED, f"it is getting {program}; waiting for that"))
         lock.acquire()
     try:
         yield

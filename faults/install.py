@@ -34,7 +34,7 @@ from faults.go_build import (
     try_installers,
 )
 
-__all__ = ["Progress", "Stage", "Step", "describe_sources", "find_server", "server_named"]
+__all__ = ["Progress", "Stage", "Step", "configured_server", "describe_sources", "find_server"]
 
 VERSION = "2.12.0"
 RECIPE = Recipe([["install", "-v", f"github.com/Shopify/toxiproxy/v2/cmd/server@v{VERSION}"]], makes="server")
@@ -88,7 +88,7 @@ def find_server(progress: Progress, locations: Locations | None = None) -> Path:
     )
 
 
-def server_named() -> str:
+def configured_server() -> str:
     """Return the path in TOXIPROXY_SERVER, or "not set". Raises UserError if the path is unusable."""
     try:
         return str(_from_environment(default_locations()))

@@ -29,7 +29,7 @@ class KeepOnFailure:
         self._thread = threading.get_ident()
 
     @contextlib.contextmanager
-    def until_over(self, end: Callback, keep: Callback) -> Iterator[None]:
+    def guard_block(self, end: Callback, keep: Callback) -> Iterator[None]:
         """Call `end` after the block, or `keep` if the cleanup is deferred."""
         try:
             yield
@@ -47,7 +47,7 @@ class KeepOnFailure:
         else:
             end()
 
-    def goes_on(self) -> None:
+    def run_deferred(self) -> None:
         """Run the deferred cleanups. Call this before each scenario action.
 
         Does nothing while the exception is still propagating, or on another thread.
@@ -57,7 +57,7 @@ class KeepOnFailure:
             for _, end in reversed(deferred):
                 end()
 
-    def stay(self) -> None:
+    def keep_faults(self) -> None:
         """Drop the deferred cleanups at the end of the scenario, leaving the faults active."""
         self.wanted = False
         self._deferred.clear()

@@ -62,13 +62,13 @@ def release_forkserver() -> None:
         inherited._forkserver_alive_fd = None
 
 
-def join_parent() -> None:
+def die_with_parent() -> None:
     """Make this worker die with its parent, and leave the process group that Ctrl-C and CI servers signal.
 
     A worker killed while it holds a queue's lock would block its parent forever.
     """
     os.setpgid(0, 0)
-    if wanted() == "pdeathsig":
+    if selected_mechanism() == "pdeathsig":
         ParentDeathSignal().hold()
 
 
@@ -96,7 +96,7 @@ def reap_at_end(reader: Connection, mark: str) -> None:
             change(int(message[1:]))
     for pid in alive:
         with contextlib.suppress(ProcessLookupError):
-            end(pid, signal.SIGKILL)
+            signal_tree(pid, signal.SIGKILL)
     while alive and (survivors := find_by_env(MARK, mark)):
         for process in survivors:
             with contextlib.suppress(psutil.Error):
@@ -104,7 +104,7 @@ def reap_at_end(reader: Connection, mark: str) -> None:
         time.sleep(POLL_S)
 
 
-def end(pid: int, signum: signal.Signals) -> None:
+def signal_tree(pid: int, signum: signal.Signals) -> None:
     """Send a signal to a process, its group and its descendants. Raises ProcessLookupError."""
     # List descendants first: they are reparented once their parent dies.
     others = [process for process in tree(pid) if process.pid != pid]
@@ -147,7 +147,7 @@ def find_by_env(variable: str, value: str) -> list[psutil.Process]:
     return processes
 
 
-def wanted() -> str:
+def selected_mechanism() -> str:
     """Return ``pdeathsig`` or ``pipe``, from BENCH_LIFELINE or the platform. Raises UserError."""
     kind = os.environ.get(VARIABLE) or ("pdeathsig" if sys.platform == "linux" else "pipe")
     if kind not in ("pdeathsig", "pipe"):

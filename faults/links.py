@@ -75,7 +75,7 @@ class Kind(StrEnum):
 
 KEPT = "keep"
 """Event: a fault stays active after an exception ended its block."""
-ONE_OVER = "one_over"
+OVERLAP_ENDED = "one_over"
 """Event: a fault ended, but another of the same kind is still active on the link."""
 RESTARTED = "toxiproxy_restarted"
 """Event: Toxiproxy stopped responding and was restarted, which broke every connection."""
@@ -134,7 +134,7 @@ class LinkState:
         return ", ".join(parts) or "up"
 
     @staticmethod
-    def latest_s(description: str) -> float:
+    def max_delay_s(description: str) -> float:
         """Return the maximum delay in seconds, given a state formatted by `__str__`."""
         return sum(int(ms) for ms in re.findall(r"(\d+)ms", description)) / 1000
 

@@ -25,7 +25,7 @@ from toxiproxy.proxy import Proxy
 from faults import cuts
 from faults.active import ActiveFault, Change, total, with_fault, without, without_kinds
 from faults.keep_on_failure import KeepOnFailure
-from faults.links import CLIENT, KEPT, ONE_OVER, RESTARTED, UP, Kind, Link, LinkState, Mode, Route
+from faults.links import CLIENT, KEPT, OVERLAP_ENDED, RESTARTED, UP, Kind, Link, LinkState, Mode, Route
 from faults.listening import listens
 from faults.toxics import (
     CLEAR,
@@ -58,7 +58,8 @@ class FaultEvent:
 
     at_s: float
     action: str
-    """The `Kind` injected, ``heal`` (links are up), ``end`` (other kinds remain), `ONE_OVER`, `KEPT` or `RESTARTED`."""
+    """The `Kind` injected, ``heal`` (links are up), ``end`` (other kinds remain), `OVERLAP_ENDED`, `KEPT` or
+    `RESTARTED`."""
     links: tuple[Link, ...]
     detail: str
     attempted: int | None = None
@@ -87,7 +88,7 @@ class NetworkFaults(Protocol):
         """Return the desired state of each link. Does no I/O and cannot fail."""
         ...
 
-    def met(self, links: Collection[Link] | None = None) -> Mapping[Link, int]:
+    def affected_counts(self, links: Collection[Link] | None = None) -> Mapping[Link, int]:
         """Return the number of messages sent on each faulty peer link since it became faulty."""
         ...
 
@@ -143,7 +144,7 @@ class LinkFaults(abc.ABC):
         kinds = tuple(Kind) if only is None else (only,)
         self._end(tuple(self._wanted) if links is None else links, without_kinds(kinds), ", ".join(kinds))
 
-    def met(self, links: Collection[Link] | None = None) -> Mapping[Link, int]:
+    def affected_counts(self, links: Collection[Link] | None = None) -> Mapping[Link, int]:
         with self._lock:
             selected = self._validate(tuple(self._wanted) if links is None else links)
             now = self._meter([link for link in selected if self._wanted[link] != UP])
@@ -176,7 +177,7 @@ class LinkFaults(abc.ABC):
     @contextlib.contextmanager
     def _inject_during(self, kind: Kind, links: Collection[Link], effect: LinkState) -> Iterator[None]:
         fault = ActiveFault(kind, effect)
-        with self.keep_on_failure.until_over(partial(self._end_fault, fault), partial(self._keep, fault)):
+        with self.keep_on_failure.guard_block(partial(self._end_fault, fault), partial(self._keep, fault)):
             self._begin(fault, links)
             yield
 
@@ -195,14 +196,14 @@ class LinkFaults(abc.ABC):
         return [link for link, faults in self._active.items() if fault in faults]
 
     def _begin(self, fault: ActiveFault[LinkState], links: Collection[Link]) -> None:
-        self.keep_on_failure.goes_on()
+        self.keep_on_failure.run_deferred()
         with self._lock:
             ordered = self._validate(links)
             attempted = self._change(ordered, with_fault(fault))
             self._changed(fault.kind, ordered, str(fault.effect.cut or fault.effect), attempted)
 
     def _end(self, links: Collection[Link], change: Change[LinkState], kinds: str) -> None:
-        self.keep_on_failure.goes_on()
+        self.keep_on_failure.run_deferred()
         with self._lock:
             ordered, previous, previous_states = self._validate(links), self._active, self._wanted
             attempted = self._change(ordered, change)
@@ -214,7 +215,7 @@ class LinkFaults(abc.ABC):
             if ended := tuple(link for link in still_faulty if link not in same_kinds):
                 self._changed("end", ended, kinds, None)
             if same_kinds:
-                self._changed(ONE_OVER, same_kinds, kinds, None)
+                self._changed(OVERLAP_ENDED, same_kinds, kinds, None)
 
     def _nodes(self) -> list[str]:
         return sorted({link.target for link in self._wanted})
@@ -367,7 +368,7 @@ class ToxiproxyNetwork(LinkFaults):
         if cuts_now := new_cuts(changes.values()):
             # Record the cuts first, so that they are healed even if this call is interrupted.
             self._applied |= {link: change.wanted for link, change in changes.items()}
-            self._server.call_ahead(cuts_now)
+            self._server.call_pipelined(cuts_now)
         for link, change in changes.items():
             for call in remaining_calls(*change):
                 self._server.call(call)

@@ -37,7 +37,7 @@ class NodeKind(StrEnum):
     SLOW_DISK = "slow disk"
     NO_MEMORY = "no memory"
     CLOCK = "clock"
-    STRIKE = "strike"
+    FSYNC_KILL = "strike"
 
 
 @dataclass(frozen=True)
@@ -54,7 +54,7 @@ class NodeState:
     memory_full: bool = False
     clock_rate: float | None = None
     """None means the clock's own rate."""
-    strikes: tuple[Callable[[], None], ...] = ()
+    fsync_callbacks: tuple[Callable[[], None], ...] = ()
     """Callbacks to run during the next fsync."""
 
     def __post_init__(self) -> None:
@@ -73,7 +73,7 @@ class NodeState:
             disk_latency_ms=self.disk_latency_ms + other.disk_latency_ms,
             memory_full=self.memory_full or other.memory_full,
             clock_rate=self.clock_rate if other.clock_rate is None else other.clock_rate,
-            strikes=self.strikes + other.strikes,
+            fsync_callbacks=self.fsync_callbacks + other.fsync_callbacks,
         )
 
     @property
@@ -86,7 +86,7 @@ class NodeState:
         return self.disk_full or self.fsync_fails or self.memory_full
 
     @property
-    def troubles(self) -> list[str]:
+    def resource_faults(self) -> list[str]:
         """Descriptions of the disk and memory faults, to follow the node's name."""
         descriptions = {
             SLOW_DISK.format(self.disk_latency_ms): self.disk_latency_ms > 0,
@@ -96,9 +96,9 @@ class NodeState:
         return [text for text, active in descriptions.items() if active]
 
     @property
-    def awaits(self) -> list[str]:
+    def pending_fsync_faults(self) -> list[str]:
         """Descriptions of the faults that the next fsync triggers."""
-        descriptions = {FAILED_FSYNC: self.fsync_fails, "dies in its next save": bool(self.strikes)}
+        descriptions = {FAILED_FSYNC: self.fsync_fails, "dies in its next save": bool(self.fsync_callbacks)}
         return [text for text, active in descriptions.items() if active]
 
     @property
@@ -106,10 +106,10 @@ class NodeState:
         """One function that runs all fsync callbacks, or None if there are none."""
 
         def run_all() -> None:
-            for callback in self.strikes:
+            for callback in self.fsync_callbacks:
                 callback()
 
-        return run_all if self.strikes else None
+        return run_all if self.fsync_callbacks else None
 
 
 HEALTHY = NodeState()
@@ -139,10 +139,10 @@ class NodeFaults:
         return total(self._active[node], HEALTHY)
 
     @contextlib.contextmanager
-    def lasting(self, node: str, kind: NodeKind, effect: NodeState) -> Iterator[None]:
+    def injected(self, node: str, kind: NodeKind, effect: NodeState) -> Iterator[None]:
         """Inject a fault for the duration of the block."""
         fault = ActiveFault(kind, effect)
-        with self._keep_on_failure.until_over(lambda: self._change(node, without(fault)), lambda: None):
+        with self._keep_on_failure.guard_block(lambda: self._change(node, without(fault)), lambda: None):
             self._change(node, with_fault(fault))
             yield
 
@@ -155,7 +155,7 @@ class NodeFaults:
         self._change(node, without_kinds(kinds))
 
     def _change(self, node: str, change: Change[NodeState]) -> None:
-        self._keep_on_failure.goes_on()
+        self._keep_on_failure.run_deferred()
         with self.lock:
             previous = self.state(node)
             self._active[node] = change(self._active[node])

@@ -44,10 +44,10 @@ class SyncedState(NamedTuple):
     """None if the file is not tracked."""
 
 
-class Lost(NamedTuple):
+class DataLoss(NamedTuple):
     """The effect of a power loss on a folder."""
 
-    bytes_of: dict[Path, int]
+    lost_bytes: dict[Path, int]
     """Bytes lost per file."""
     left: list[Path]
     """Files that were left as they were: written in place, or durable without a sync."""
@@ -63,7 +63,7 @@ class SyncTracker:
         self.unknown_file_synced = False
         """Whether an unidentified file was synced. If so, no file is truncated."""
 
-    def outlived(self, newer: SyncTracker) -> None:
+    def merge(self, newer: SyncTracker) -> None:
         """Merge the record of a later incarnation into this one."""
         self.files |= newer.files
         self.written_durably |= newer.written_durably
@@ -94,9 +94,9 @@ class SyncTracker:
         tracked = previous.checksum is not None and length - previous.length <= MAX_GROWTH_BYTES
         self.files[key] = SyncedState(length, _checksum(file, previous, length) if tracked else None)
 
-    def discard_unsynced(self, folder: Path) -> Lost:
+    def discard_unsynced(self, folder: Path) -> DataLoss:
         """Truncate the folder's files to their synced length. No process may be writing to them."""
-        lost = Lost({}, [])
+        lost = DataLoss({}, [])
         for path in _files(folder):
             with path.open("r+b", buffering=0) as file:
                 info, key = os.fstat(file.fileno()), _identity(file.fileno())
@@ -109,7 +109,7 @@ class SyncTracker:
                     lost.left.append(path)
                 elif info.st_size > synced.length:
                     file.truncate(synced.length)
-                    lost.bytes_of[path] = info.st_size - synced.length
+                    lost.lost_bytes[path] = info.st_size - synced.length
         return lost
 
 

@@ -64,18 +64,18 @@ def preload(modules: Sequence[str]) -> None:
 
 
 def launch(
-    target: Callable[..., None], args: tuple[Any, ...], *, name: str, door: SyscallInterceptor | None = None
+    target: Callable[..., None], args: tuple[Any, ...], *, name: str, interceptor: SyscallInterceptor | None = None
 ) -> ManagedProcess:
     """Run the importable function `target(*args)` in a child that dies with this process.
 
     A syscall interceptor cannot be shared between children.
     """
-    with SPAWN_LOCK, postponed(), door.installer() if door else contextlib.nullcontext() as installer:
+    with SPAWN_LOCK, postponed(), interceptor.installer() if interceptor else contextlib.nullcontext() as installer:
         _start_forkserver()
         lifelines, reaper_pipe = _lifeline()
         process = CONTEXT.Process(target=_child, args=(lifelines, installer, target, args), name=name, daemon=True)
         process.start()
-        return ManagedProcess(process, reaper_pipe, door)
+        return ManagedProcess(process, reaper_pipe, interceptor)
 
 
 def launch_program(
@@ -84,19 +84,19 @@ def launch_program(
     env: Mapping[str, str],
     output: Path,
     name: str,
-    door: SyscallInterceptor | None = None,
+    interceptor: SyscallInterceptor | None = None,
     folder: Path | None = None,
 ) -> ManagedProcess:
     """Run a program in `folder` (default: the current one) and append its output to `output`."""
     marked_env = {**env, lifeline.MARK: _MARK}
-    return launch(_execute, (list(argv), marked_env, output, folder or Path.cwd()), name=name, door=door)
+    return launch(_execute, (list(argv), marked_env, output, folder or Path.cwd()), name=name, interceptor=interceptor)
 
 
 class ManagedProcess:
     """One incarnation of a child."""
 
-    def __init__(self, process: Any, reaper_pipe: Connection, door: SyscallInterceptor | None = None) -> None:
-        self.door = door
+    def __init__(self, process: Any, reaper_pipe: Connection, interceptor: SyscallInterceptor | None = None) -> None:
+        self.interceptor = interceptor
         self._process = process
         self._reaper_pipe = reaper_pipe
         self._status_lock = threading.Lock()
@@ -162,8 +162,8 @@ class ManagedProcess:
             while not _all_are(DEAD, lifeline.group(self.pid)) and time.monotonic() < deadline:
                 time.sleep(POLL_S)
         self._reaper_pipe.send_bytes(b"-%d" % self.pid)
-        if self.door is not None:
-            self.door.close()
+        if self.interceptor is not None:
+            self.interceptor.close()
         self._reaped = True
 
     def _wait(self, timeout_s: float | None) -> None:
@@ -173,7 +173,7 @@ class ManagedProcess:
     def _signal(self, number: signal.Signals) -> None:
         if self.alive:
             with contextlib.suppress(ProcessLookupError):
-                lifeline.end(self.pid, number)
+                lifeline.signal_tree(self.pid, number)
 
 
 def _all_are(states: Collection[str], processes: Iterable[psutil.Process]) -> bool:
@@ -243,7 +243,7 @@ _reaper: list[Connection] = []
 
 def _lifeline() -> tuple[Sequence[Lifeline], Connection]:
     """Return a child's lifelines and the pipe to the reaper, starting the reaper if necessary."""
-    signals = [ParentDeathSignal()] if lifeline.wanted() == "pdeathsig" else []
+    signals = [ParentDeathSignal()] if lifeline.selected_mechanism() == "pdeathsig" else []
     if not _reaper:
         reader, writer = CONTEXT.Pipe(duplex=False)
         process = CONTEXT.Process(target=lifeline.reap_at_end, args=(reader, _MARK), name="reaper")

@@ -18,24 +18,24 @@ PROBE_TIMEOUT_S = 10.0
 
 
 @functools.cache
-def available() -> str | None:
+def why_unavailable() -> str | None:
     """Return why syscalls cannot be intercepted here, or None if they can. Probes once, with a real process."""
     if sys.platform != "linux" or platform.machine() not in seccomp.MACHINES:
         return f"only Linux on x86_64 and aarch64 has it, and this is {platform.system()} on {platform.machine()}"
     try:
-        lifeline.wanted()
+        lifeline.selected_mechanism()
     except UserError as error:
         return f"no process can be started to try it: {error}"
     with socket.socket() as unused, socket.create_server((LOCALHOST, 0)) as link:
         unused.bind((LOCALHOST, 0))
         peer = Address(*unused.getsockname())
-        door = SyscallInterceptor({peer: Address(*link.getsockname())})
-        process = launch(_probe, (peer,), name="probe", door=door)
+        interceptor = SyscallInterceptor({peer: Address(*link.getsockname())})
+        process = launch(_probe, (peer,), name="probe", interceptor=interceptor)
         process.join(PROBE_TIMEOUT_S)
         code = process.exit_code
         process.kill()
-    if door.install_error is not None:
-        return f"the kernel or container forbids seccomp user notification: {door.install_error}"
+    if interceptor.install_error is not None:
+        return f"the kernel or container forbids seccomp user notification: {interceptor.install_error}"
     if code != 0:
         reason = os.strerror(code) if code else "it hangs"
         return f"connections cannot be redirected, which a container may forbid: {reason}"

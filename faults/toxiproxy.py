@@ -139,7 +139,7 @@ class ToxiproxyServer:
                 reason = str(error).partition("\n")[0]
                 raise ToxiproxyError(f"Toxiproxy at {self._api} does not answer as it should: {reason}") from error
 
-    def call_ahead(self, requests: Iterable[Callable[[], object]]) -> None:
+    def call_pipelined(self, requests: Iterable[Callable[[], object]]) -> None:
         """Pipeline these calls in order. Raises ToxiproxyError."""
 
         def send_all() -> None:
@@ -159,7 +159,7 @@ class ToxiproxyServer:
 
     def renew(self, routes: Collection[Route]) -> None:
         """Recreate these proxies, disabled and without toxics."""
-        self.call_ahead(partial(APIConsumer.delete, f"/proxies/{route.link}") for route in routes)
+        self.call_pipelined(partial(APIConsumer.delete, f"/proxies/{route.link}") for route in routes)
         self._populate(routes, enabled=False)
 
     def _populate(self, routes: Iterable[Route], *, enabled: bool = True) -> None:

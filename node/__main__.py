@@ -23,7 +23,7 @@ from node.disk.storage import Storage, StorageError
 from node.driver import Driver
 from node.identity import fetch_identity
 from node.machine.kv import KeyValueStore
-from node.machine.state_machine import Frozen, StateMachine
+from node.machine.state_machine import FrozenState, StateMachine
 from node.raft import Configuration, Raft
 from node.standalone import Standalone
 from node.trace import Trace
@@ -199,7 +199,7 @@ def _open_raft(core: type[Raft], config: RaftConfig, storage: Storage, machine: 
     hard_state, snapshot, log = storage.load()
     if snapshot is not None:
         try:
-            machine.restore(Frozen.decode(snapshot.data))
+            machine.restore(FrozenState.decode(snapshot.data))
         except ValueError as error:
             raise StorageError(f"the snapshot at {snapshot.meta.index} in {config.data_dir}: {error}") from error
     return core(

@@ -86,7 +86,7 @@ class MakeSnapshot:
 
 ClientRequest = Write | Read | AddServer | RemoveServer | TransferLeadership | MakeSnapshot
 
-PATIENCE_S: dict[type, float] = {
+REQUEST_TIMEOUTS_S: dict[type, float] = {
     Write: RESPONSE_TIMEOUT_S,
     Read: RESPONSE_TIMEOUT_S,
     AddServer: CHANGE_TIMEOUT_S + RESPONSE_TIMEOUT_S,

@@ -6,7 +6,7 @@ Other threads use `Driver`'s public methods, which enqueue an item and may retur
 and replaced after each round, so readers never block. They must use `Status.is_leader_at` rather than the role: after a
 pause they may run before the driver notices that the lease has expired.
 
-When the disk is slow, a second thread persists while the driver keeps exchanging heartbeats (`Server.meanwhile`) and
+When the disk is slow, a second thread persists while the driver keeps exchanging heartbeats (`Server.during_fsync`) and
 postpones all other input. On a fast disk the thread switch would cost as much as the fsync.
 
 Snapshots are written by a background thread, whose errors are re-raised on the driver's thread and stop the node. The
@@ -33,7 +33,19 @@ from node.meters import Meters
 from node.raft import Configuration, Effects, Snapshot, Transition
 from node.raft.messages import AnyMessage
 from node.raft.transitions import RoleChanged, SnapshotInstalled
-from node.server import Done, Found, Hint, Item, Lost, Requested, Server, SnapshotDraft, SnapshotWritten, Status, Stop
+from node.server import (
+    Bootstrap,
+    Hint,
+    Item,
+    Lost,
+    Requested,
+    RoundOutput,
+    Server,
+    SnapshotDraft,
+    SnapshotWritten,
+    Status,
+    Stop,
+)
 from node.trace import Trace
 from node.transport import Transport
 
@@ -112,7 +124,7 @@ class Driver:
 
     def found(self, configuration: Configuration) -> None:
         """Bootstrap a cluster, unless the node already has state."""
-        self._inbox.put(Found(configuration))
+        self._inbox.put(Bootstrap(configuration))
 
     def deliver(self, envelope: wire.Envelope) -> None:
         self._inbox.put(envelope)
@@ -188,12 +200,12 @@ class Driver:
         arrived: Sequence[Item | _SnapshotResult] = ()
         while not saving.done():
             envelopes = [item for item in arrived if isinstance(item, wire.Envelope)]
-            self._publish(self._server.meanwhile(envelopes, time.monotonic()))
+            self._publish(self._server.during_fsync(envelopes, time.monotonic()))
             arrived = self._drain(self._until_due())
             self._postponed += arrived
         return saving.result()
 
-    def _publish(self, done: Done) -> None:
+    def _publish(self, done: RoundOutput) -> None:
         """Write the trace, publish the status and send the messages, in that order."""
         self._trace.write(done.trace)
         self.status = done.status
@@ -204,12 +216,12 @@ class Driver:
             if (address := self._server.addresses.get(message.recipient)) is not None:
                 self._transport.send(message, address)
 
-    def _finish_round(self, done: Done) -> None:
+    def _finish_round(self, done: RoundOutput) -> None:
         """Handle all fields of `done`, in order."""
-        self._unsent_responses = done.answers
+        self._unsent_responses = done.responses
         self._publish(done)
         self._unsent_responses = ()
-        _resolve_futures(done.answers)
+        _resolve_futures(done.responses)
         if done.draft is not None:
             self._writer = threading.Thread(target=self._write_snapshot, args=(done.draft,), name="snapshot")
             self._writer.start()
@@ -217,7 +229,7 @@ class Driver:
         for record in done.trace:
             if (describe := LOGGED.get(type(record))) is not None:
                 log.info("%s", describe(record))
-        for line in done.said:
+        for line in done.log_lines:
             log.info("%s", line)
         for waited_s in done.waited_s:
             self.meters.commit_s.observe(waited_s)

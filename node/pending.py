@@ -29,19 +29,19 @@ class Pending:
         self._confirmations: dict[int, tuple[Read, Any]] = {}
         self.reads: list[tuple[int, Read, Any]] = []
         """Each read waits for the entry at this index to be applied."""
-        self.answers: list[ClientResponse] = []
+        self.responses: list[ClientResponse] = []
         """Responses not yet delivered."""
         self.waited_s: list[float] = []
         """Latencies of the writes committed since the last `take_latencies`."""
 
     def answer(self, to: Any, value: Any, position: LogPosition | None = None, until_s: float = math.inf) -> None:
-        self.answers.append(ClientResponse(to, value, None, until_s, position))
+        self.responses.append(ClientResponse(to, value, None, until_s, position))
 
     def refuse(self, to: Any, error: Exception) -> None:
-        self.answers.append(ClientResponse(to, None, error))
+        self.responses.append(ClientResponse(to, None, error))
 
     def take_responses(self) -> list[ClientResponse]:
-        responses, self.answers = self.answers, []
+        responses, self.responses = self.responses, []
         return responses
 
     def take_latencies(self) -> list[float]:

@@ -1,6 +1,6 @@
 """A complete server without I/O.
 
-    items -> step -> Effects (to persist) -> saved -> Done (trace, publish, send, respond, snapshot, compact)
+    items -> step -> Effects (to persist) -> saved -> RoundOutput (trace, publish, send, respond, snapshot, compact)
 
 The caller supplies the clock, disk and network and adds no logic of its own. It is `node.driver` in a live node and the
 bench's simulated process otherwise.
@@ -29,7 +29,7 @@ import msgspec
 from node.changes import CHANGE_ERRORS, CHANGES, Change, Transferring
 from node.client_requests import (
     MEANINGS,
-    PATIENCE_S,
+    REQUEST_TIMEOUTS_S,
     RESPONSE_TIMEOUT_S,
     AddServer,
     ClientRequest,
@@ -41,7 +41,7 @@ from node.client_requests import (
     TransferLeadership,
     Write,
 )
-from node.machine.state_machine import Frozen, StateMachine
+from node.machine.state_machine import FrozenState, StateMachine
 from node.pending import Pending
 from node.raft import (
     FROM_LEADERS,
@@ -65,15 +65,14 @@ from node.status import NO_FOLLOWERS, Status, admits
 
 __all__ = [
     "MEANINGS",
-    "PATIENCE_S",
+    "REQUEST_TIMEOUTS_S",
     "RESPONSE_TIMEOUT_S",
     "AddServer",
     "Applied",
+    "Bootstrap",
     "ClientRequest",
     "ClientResponse",
     "Consistency",
-    "Done",
-    "Found",
     "Hint",
     "Item",
     "Leased",
@@ -83,6 +82,7 @@ __all__ = [
     "Read",
     "RemoveServer",
     "Requested",
+    "RoundOutput",
     "Server",
     "SnapshotDraft",
     "SnapshotPolicy",
@@ -132,7 +132,7 @@ class Delivery(Protocol):
 class Requested(NamedTuple):
     """A client request. `to` is an opaque handle that is returned in the response."""
 
-    question: ClientRequest
+    request: ClientRequest
     to: Any
 
 
@@ -154,7 +154,7 @@ class Lost(NamedTuple):
     peer: str
 
 
-class Found(NamedTuple):
+class Bootstrap(NamedTuple):
     """A command to bootstrap a cluster. A server with existing state ignores it."""
 
     configuration: Configuration
@@ -164,10 +164,10 @@ class Stop(NamedTuple):
     """A command to stop, after transferring leadership if possible."""
 
 
-Item = Delivery | Requested | Hint | Lost | Found | SnapshotWritten | Stop
+Item = Delivery | Requested | Hint | Lost | Bootstrap | SnapshotWritten | Stop
 
 
-class Done(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+class RoundOutput(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The output of a persisted round. The caller must handle the fields in order."""
 
     trace: Sequence[Transition] = ()
@@ -176,13 +176,13 @@ class Done(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """Must be published before sending: a transfer target may win at once, and only one node may claim leadership."""
     messages: Sequence[AnyMessage]
     """Messages to send. Delivery may fail."""
-    answers: Sequence[ClientResponse] = ()
+    responses: Sequence[ClientResponse] = ()
     """Responses to deliver, each before its `until_s`."""
     draft: SnapshotDraft | None = None
     """A snapshot to write in the background. Pass `SnapshotWritten` to `step` once it is durable."""
     first_kept: int = 0
     """Stored entries before this index may be deleted at any time. 0 means no change."""
-    said: Sequence[str] = ()
+    log_lines: Sequence[str] = ()
     """Lines for the node's log."""
     waited_s: Sequence[float] = ()
     """Latencies of the writes committed in this round."""
@@ -258,7 +258,7 @@ class Server:
         self._stepped_s = now
         self._save_took_s = 0.0
         """Duration of the last fsync."""
-        self._restoring: Frozen | None = None
+        self._restoring: FrozenState | None = None
         self._trace: list[Transition] = []
         self._log_lines: list[str] = []
         self.deadline = self._due_s = -math.inf
@@ -307,7 +307,7 @@ class Server:
         effects = self._unsaved_effects = raft.take_effects()
         if effects.snapshot is not None:
             # Decode before persisting: an invalid snapshot on disk would prevent every restart.
-            self._restoring = Frozen.decode(effects.snapshot.data)
+            self._restoring = FrozenState.decode(effects.snapshot.data)
         return effects
 
     @property
@@ -315,7 +315,7 @@ class Server:
         """Whether the last fsync was slow, so that the caller should call `meanwhile` during the next."""
         return self._save_took_s > SLOW_FSYNC_FRACTION * self.raft.timing.heartbeat_interval_s
 
-    def meanwhile(self, arrived: Iterable[Delivery], now: float) -> Done:
+    def during_fsync(self, arrived: Iterable[Delivery], now: float) -> RoundOutput:
         """Exchange heartbeats while the last `step` is being persisted. Pass `arrived` to the next `step` as well.
 
         Heartbeats stop once the fsync takes twice as long as the previous one: the disk may be hung, and the other
@@ -326,18 +326,18 @@ class Server:
         limit_s = min(2 * self._save_took_s, raft.timing.heartbeat_timeout_s)
         if effects.hard_state is not None or self._ended or now >= self._stepped_s + limit_s:
             self.deadline = math.inf
-            return Done(status=self.status, messages=())
+            return RoundOutput(status=self.status, messages=())
         known = [envelope for envelope in arrived if envelope.origin == self._admitted.get(envelope.origin.sender)]
-        messages = raft.keep_in_touch([message for envelope in known for message in envelope.messages], now)
-        self.deadline = raft.next_beat_s
+        messages = raft.keepalives([message for envelope in known for message in envelope.messages], now)
+        self.deadline = raft.next_keepalive_s
         if self._leading and raft.role is Role.LEADER:
             self._note_lease(now)
         trace, self._trace = self._trace, []
         if self._lease_s != self.status.lease_until_s:
             self.status = msgspec.structs.replace(self.status, lease_until_s=self._lease_s)
-        return Done(more=True, trace=trace, status=self.status, messages=messages)
+        return RoundOutput(more=True, trace=trace, status=self.status, messages=messages)
 
-    def saved(self, now: float, stored: Snapshot | None = None) -> Done:
+    def saved(self, now: float, stored: Snapshot | None = None) -> RoundOutput:
         """Finish the round once its effects are durable. `stored` is the on-disk copy of its snapshot, if any."""
         effects = self._unsaved_effects
         assert effects is not None, "saved() called with nothing to save"
@@ -358,24 +358,24 @@ class Server:
             self.deadline = min(self.deadline, now + POLL_S)
         if self._status_stale or raft.leader != self.status.leader:
             self._publish()
-        elif draft is None and not (pending.answers or self._log_lines):
-            return Done(status=self.status, messages=effects.afterwards)
+        elif draft is None and not (pending.responses or self._log_lines):
+            return RoundOutput(status=self.status, messages=effects.afterwards)
         return self._done(effects, draft)
 
-    def _done(self, effects: Effects, draft: SnapshotDraft | None) -> Done:
+    def _done(self, effects: Effects, draft: SnapshotDraft | None) -> RoundOutput:
         pending = self._pending
         trace, self._trace = self._trace, []
         log_lines, self._log_lines = self._log_lines, []
         first_kept, self._first_kept = self._first_kept, 0
-        return Done(
+        return RoundOutput(
             more=True,
             trace=trace,
             status=self.status,
             messages=effects.afterwards,
-            answers=pending.take_responses(),
+            responses=pending.take_responses(),
             draft=draft,
             first_kept=first_kept,
-            said=log_lines,
+            log_lines=log_lines,
             waited_s=pending.take_latencies(),
             ended=self._ended,
         )
@@ -485,7 +485,7 @@ class Server:
     def _on_lost(self, lost: Lost, now: float) -> None:
         self.raft.lose(lost.peer, now)
 
-    def _on_bootstrap(self, bootstrap: Found, now: float) -> None:
+    def _on_bootstrap(self, bootstrap: Bootstrap, now: float) -> None:
         if self.raft.current_term or self.raft.log.last_index:
             self._log_lines.append("skipping bootstrap: the node has existing state")
         else:
@@ -658,7 +658,7 @@ HANDLERS: dict[type, Callable[[Server, Any, float], None]] = {
     Requested: Server._on_request,
     Hint: Server._on_hint,
     Lost: Server._on_lost,
-    Found: Server._on_bootstrap,
+    Bootstrap: Server._on_bootstrap,
     SnapshotWritten: Server._on_written,
     Stop: Server._on_stop,
 }

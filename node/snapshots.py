@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from node.errors import NothingToSnapshotError, StoppingError
-from node.machine.state_machine import Frozen, StateMachine
+from node.machine.state_machine import FrozenState, StateMachine
 from node.pending import Pending
 from node.raft import Raft, Snapshot, SnapshotMeta
 
@@ -33,7 +33,7 @@ class SnapshotDraft(NamedTuple):
     """A snapshot to be written. Any thread may encode its content."""
 
     meta: SnapshotMeta
-    content: Frozen
+    content: FrozenState
 
 
 class SnapshotWritten(NamedTuple):

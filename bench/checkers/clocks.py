@@ -20,7 +20,7 @@ MAX_RATIO = 1.1
 """The drift that the built-in node tolerates (`node.raft.settings`)."""
 
 
-def alike(rates: Collection[float]) -> bool:
+def drift_is_bounded(rates: Collection[float]) -> bool:
     """Return whether leases are safe with clocks that run at these rates."""
     return max(rates) <= MAX_RATIO * min(rates)
 
@@ -44,7 +44,7 @@ def find_excessive_drift(evidence: Evidence) -> ExcessiveDrift | None:
     for record in evidence.timeline:
         if record["event"] == "clock_rate":
             rates[record["node"]] = record["rate"]
-            if not alike((*usual, *rates.values())):
+            if not drift_is_bounded((*usual, *rates.values())):
                 return ExcessiveDrift(record["at_s"], record["node"], record["rate"])
     return None
 

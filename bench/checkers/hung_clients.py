@@ -10,7 +10,7 @@ MARGIN_S = 2.0
 """Allowance for a busy machine."""
 
 
-def hanging(evidence: Evidence) -> str | None:
+def hung_client_reason(evidence: Evidence) -> str | None:
     """Describe a hung client, or return None. Its missing responses are not the nodes' fault."""
     end_s = next((record["at_s"] for record in evidence.timeline if record["event"] == SCENARIO_END), 0.0)
     timeout_s = evidence.settings.client_timeout_s

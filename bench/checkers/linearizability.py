@@ -108,7 +108,7 @@ class Counterexample:
 
 
 @dataclass(frozen=True)
-class Checked:
+class LinearizabilityResult:
     verdict: Verdict
     reason: str
     parts: Mapping[str, int] = field(default_factory=dict)
@@ -151,7 +151,7 @@ def _outcome(call: Call) -> str:
     return f"{outcome}{'' if index is None else f' at index {index}'}, completed at {call.completed_s:.4f}"
 
 
-def check_linearizable(calls: Sequence[Call], model: Model, budget: Budget | None = None) -> Checked:
+def check_linearizable(calls: Sequence[Call], model: Model, budget: Budget | None = None) -> LinearizabilityResult:
     """Check whether the calls are linearizable under the model (Herlihy and Wing, 1990).
 
     An error in the model gives UNKNOWN; KeyboardInterrupt propagates. The budget is checked only between steps, so
@@ -159,12 +159,12 @@ def check_linearizable(calls: Sequence[Call], model: Model, budget: Budget | Non
     """
     problem = why_malformed(calls, model)
     if problem:
-        return Checked(Verdict.UNKNOWN, problem)
+        return LinearizabilityResult(Verdict.UNKNOWN, problem)
     try:
         parts = {name: Part(model, part_calls) for name, part_calls in model.partition(model.settled(calls)).items()}
         return _Check(parts, budget or Budget(), model).result()
     except Exception as error:  # noqa: BLE001  A user's model, or a comparison of its states, can raise anything.
-        return Checked(Verdict.UNKNOWN, f"the model {model.name} failed: {type(error).__name__}: {error}")
+        return LinearizabilityResult(Verdict.UNKNOWN, f"the model {model.name} failed: {type(error).__name__}: {error}")
 
 
 def why_malformed(calls: Sequence[Call], model: Model) -> str:
@@ -218,24 +218,26 @@ class _Check:
         self._began_s = budget.clock() if budget.clock is not None else 0.0
         self._steps = 0
 
-    def result(self) -> Checked:
+    def result(self) -> LinearizabilityResult:
         try:
             counterexample = self._search()
         except ModelFailedError as error:
-            return Checked(Verdict.UNKNOWN, str(error), self._sizes, None, self._steps)
+            return LinearizabilityResult(Verdict.UNKNOWN, str(error), self._sizes, None, self._steps)
         except _OverBudgetError as error:
             undecided = f"{len(self._trials)} of {len(self._sizes)} parts undecided"
-            return Checked(Verdict.UNKNOWN, f"{error}, with {undecided}", self._sizes, None, self._steps)
+            return LinearizabilityResult(Verdict.UNKNOWN, f"{error}, with {undecided}", self._sizes, None, self._steps)
         count = sum(self._sizes.values())
         if counterexample is None:
             keys = f", checked in {len(self._sizes)} parts" if len(self._sizes) > 1 else ""
             calls = "1 call has" if count == 1 else f"{count} calls have"
-            return Checked(Verdict.VALID, f"{calls} an order{keys}", self._sizes, None, self._steps)
+            return LinearizabilityResult(Verdict.VALID, f"{calls} an order{keys}", self._sizes, None, self._steps)
         key = counterexample.call.key or counterexample.part
         of_key = f" of {phrases.short(key)}" if key else ""
         call = counterexample.call
         reason = f"{call.function}{of_key} by client {call.client}, completed at {call.completed_s:.4f}, "
-        return Checked(Verdict.INVALID, f"{reason}fits into no order", self._sizes, counterexample, self._steps)
+        return LinearizabilityResult(
+            Verdict.INVALID, f"{reason}fits into no order", self._sizes, counterexample, self._steps
+        )
 
     def _search(self) -> Counterexample | None:
         self._guess()

@@ -14,7 +14,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from bench.checkers.elections import Leadership, leaderships, reported_leaderships
-from bench.checkers.hung_clients import hanging
+from bench.checkers.hung_clients import hung_client_reason
 from bench.checkers.interference import interference_reason
 from bench.checkers.majorities import Majority, majorities
 from bench.checkers.stable_storage import assumes_stable_storage
@@ -52,7 +52,11 @@ def healthy_majority_is_available(evidence: Evidence) -> Finding:
         if finding := _find_leaderless(majority, sorted([*leaders, *served]), deadline_s):
             return _excused(finding, interference_reason(evidence))
         if finding := _find_outage(majority, requests, deadline_s):
-            excuse = interference_reason(evidence) or hanging(evidence) or _short_timeout_excuse(evidence.settings)
+            excuse = (
+                interference_reason(evidence)
+                or hung_client_reason(evidence)
+                or _short_timeout_excuse(evidence.settings)
+            )
             return _excused(finding, excuse)
     lasted_s = sum(majority.lasted_s for majority in healthy)
     operations = [operation for operation in evidence.history if any(kind.matches(operation) for kind in KINDS)]

@@ -56,7 +56,7 @@ def majorities(evidence: Evidence) -> Iterator[Majority]:
         together = list(group)
         changed = sum(map(cluster.apply, together)) > 0
         # A node that is killed and restarts at the same instant still counts as disturbed.
-        disturbed = {event.whom for event in together if isinstance(event, Change) and event.what}
+        disturbed = {event.target for event in together if isinstance(event, Change) and event.what}
         rest = cluster.majority_of(current.nodes - disturbed) if current is not None and not changed else Nodes()
         if current is not None and rest:
             current = current._replace(nodes=rest, reached=cluster.reached(current.reached & rest))
@@ -123,15 +123,15 @@ class _ClusterState:
         if isinstance(event, Members):
             former, self._members[event.node] = self._members.get(event.node), event
             return former is None or former[2:] != event[2:]
-        faults = self._faults.setdefault(event.whom, {})
+        faults = self._faults.setdefault(event.target, {})
         if event.what:
             faults[event.kind] = event.what
-            self._late_s[event.whom] = self._late_s.get(event.whom, 0.0) + event.late_s
+            self._late_s[event.target] = self._late_s.get(event.target, 0.0) + event.late_s
             return False
         for kind in [kind for kind in faults if event.kind in (kind, ALL)]:
             del faults[kind]
         if not faults:
-            self._settled_s[event.whom] = event.at_s + self._late_s.pop(event.whom, 0.0)
+            self._settled_s[event.target] = event.at_s + self._late_s.pop(event.target, 0.0)
         return False
 
     def majority_of(self, names: Nodes) -> Nodes:

@@ -12,7 +12,7 @@ import click
 
 from bench.checkers import Budget, check_linearizable, history_formats
 from bench.checkers.calls import calls_of
-from bench.checkers.linearizability import Checked
+from bench.checkers.linearizability import LinearizabilityResult
 from bench.checkers.models import MODELS, Call, Model
 from bench.commands.options import runs_path
 from bench.commands.output import VERDICT_COLOURS, console, print_lines
@@ -93,18 +93,20 @@ def _check_history(file: str, model: Model, seconds: float) -> Verdict:
     return checked.verdict
 
 
-def _linearize(calls: list[Call], model: Model, seconds: float) -> Checked:
+def _linearize(calls: list[Call], model: Model, seconds: float) -> LinearizabilityResult:
     """Check linearizability. A user's model that hangs or exits makes the result UNKNOWN."""
     budget = Budget(steps=sys.maxsize, remembered=MAX_CONFIGURATIONS, seconds=seconds, clock=time.monotonic)
     try:
         with time_limit(seconds + 1):
             return check_linearizable(calls, model, budget)
     except TimeLimitError:
-        return Checked(Verdict.UNKNOWN, f"the model {model.name} does not return: it was stopped after {seconds:g} s")
+        return LinearizabilityResult(
+            Verdict.UNKNOWN, f"the model {model.name} does not return: it was stopped after {seconds:g} s"
+        )
     except KeyboardInterrupt:
         raise
     except BaseException as error:  # noqa: BLE001
-        return Checked(Verdict.UNKNOWN, f"the model {model.name} failed: {type(error).__name__}: {error}")
+        return LinearizabilityResult(Verdict.UNKNOWN, f"the model {model.name} failed: {type(error).__name__}: {error}")
 
 
 def _read_history(file: str) -> list[Call]:

@@ -17,7 +17,7 @@ from bench.runs.manifest import code_digest
 from bench.systems import SYSTEMS, find_system
 from faults import lifeline, syscall_probe
 from faults.errors import UserError
-from faults.install import VARIABLE, describe_sources, server_named
+from faults.install import VARIABLE, configured_server, describe_sources
 
 
 @click.command("doctor", epilog="Example: python -m bench doctor")
@@ -63,7 +63,7 @@ def _prometheus() -> tuple[str, bool, str]:
 
 def _interceptor() -> tuple[str, bool, str]:
     """Probe the syscall interceptor, which disk faults and programs without configurable peer addresses need."""
-    reason = syscall_probe.available()
+    reason = syscall_probe.why_unavailable()
     return "syscall interceptor (seccomp)", reason is None, reason or "disk and link faults work for any program"
 
 
@@ -73,8 +73,8 @@ def _environment() -> list[tuple[str, bool, str]]:
         "version": lambda: f"sources {code_digest()[:8]}, Python {platform.python_version()}",
         "runs folder": lambda: runs_folder().absolute(),
         "state folder": state_folder,
-        "lifeline": lifeline.wanted,
-        VARIABLE: server_named,
+        "lifeline": lifeline.selected_mechanism,
+        VARIABLE: configured_server,
     }
     rows = []
     for item, probe in probes.items():

@@ -34,9 +34,9 @@ from bench.core.verdict import Verdict, Visibility
 from bench.live.capabilities import unsupported_here, unsupported_live
 from bench.runs import case_file
 from bench.runs.runner import Run, run_case
-from bench.search.explore import Exploration, SearchSpace, explore, plus
+from bench.search.explore import Exploration, SearchSpace, combine, explore
 from bench.search.live import live_pool
-from bench.systems import OURS, find_system
+from bench.systems import BUILT_IN, find_system
 from faults.errors import UserError
 
 Summary = dict[str, object]
@@ -74,7 +74,7 @@ def explore_command(
     load. The first failing case is shrunk, explained, and written to its run's folder.
     """
     require_simulatable(world, system)
-    system, visibility = system or OURS, visibility or Visibility.WHITE_BOX
+    system, visibility = system or BUILT_IN, visibility or Visibility.WHITE_BOX
     chosen = range(parse_seeds(seeds)[0]) if seeds.isdigit() else parse_seeds(seeds)
     if not chosen:
         raise UserError("--seeds 0 selects nothing; give a count such as 1000, or seeds such as 0-999 or 0,5,7-9")
@@ -85,7 +85,7 @@ def explore_command(
         if visibility is Visibility.TRACES
         else frozenset()
     )
-    search = SearchSpace(nodes or (5 if system == OURS else 3), flaw, length, visibility, without, system)
+    search = SearchSpace(nodes or (5 if system == BUILT_IN else 3), flaw, length, visibility, without, system)
     deadline_s = math.inf if limit_ms is None else time.monotonic() + limit_ms / 1000
     out = console(stderr=wants_json)
     summary: Summary = {"schedules": 0, "violation": None}
@@ -111,7 +111,7 @@ def _explore_simulated(
     try:
         with out.status("exploring") as progress:
             for batch in explore(seeds, search, jobs or os.cpu_count() or 1):
-                total = plus(total, batch)
+                total = combine(total, batch)
                 progress.update(f"exploring: {total.seeds} of {len(seeds)} seeds")
                 if time.monotonic() > deadline_s:
                     break

@@ -21,7 +21,7 @@ from bench.core.verdict import Finding
 from bench.live import registry
 from bench.live.cluster import LiveCluster
 from bench.live.control import Control
-from bench.live.serving import Ended, controlled, registered, wait_for_end
+from bench.live.serving import ShutdownQueue, controlled, registered, wait_for_shutdown
 from bench.report import terminal
 from bench.runs.runner import Run, run_scenario
 from bench.scenarios import Scenario
@@ -52,13 +52,13 @@ def keeping_runner(progress: Status) -> Callable[..., Run]:
 
 def _keep_cluster(progress: Status, exit_signals: list[int], cluster: Cluster, finding: Finding) -> None:
     assert isinstance(cluster, LiveCluster)
-    cluster.stay()
+    cluster.keep_faults()
     name = f"kept-{os.getpid()}"
-    ended: Ended = queue.SimpleQueue()
+    ended: ShutdownQueue = queue.SimpleQueue()
     with _paused(progress), _signals(ended, exit_signals), controlled(cluster, ended) as control:
-        with registry.taken(name), registered(name, cluster, control):
+        with registry.reserved(name), registered(name, cluster, control):
             _print_instructions(name, control, finding, cluster)
-            reason = wait_for_end(ended)
+            reason = wait_for_shutdown(ended)
         _print(f"{reason}; checking the run")
 
 
@@ -79,7 +79,7 @@ def _paused(progress: Status) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _signals(ended: Ended, exit_signals: list[int]) -> Iterator[None]:
+def _signals(ended: ShutdownQueue, exit_signals: list[int]) -> Iterator[None]:
     """End the inspection on a signal. Record SIGTERM and SIGHUP, which also end the program."""
 
     def end(number: int, _: object) -> None:

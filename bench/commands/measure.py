@@ -16,15 +16,17 @@ from bench.commands.options import profile_option, runs_folder
 from bench.commands.output import console
 from bench.commands.prerequisites import fetch_programs
 from bench.core.case import plan
-from bench.measure.experiments import FAULTS, MEASUREMENTS, by_turns
+from bench.measure.experiments import FAULTS, MEASUREMENTS, sample_interleaved
 from bench.measure.results import Series, svg
 from bench.runs.manifest import this_machine
-from bench.systems import OURS, find_system
+from bench.systems import BUILT_IN, find_system
 
 
 @click.command("measure", epilog="Example: python -m bench measure failover --system konsul --system etcd")
 @click.argument("names", nargs=-1, type=click.Choice(list(MEASUREMENTS)))
-@click.option("--system", "systems", multiple=True, default=[OURS], help="The system to measure; repeat it to compare.")
+@click.option(
+    "--system", "systems", multiple=True, default=[BUILT_IN], help="The system to measure; repeat it to compare."
+)
 @profile_option("default")
 @click.option("--fault", type=click.Choice(list(FAULTS)), default="kill", help="How the leader is lost.")
 @click.option("--trials", type=click.IntRange(1), help="Samples per measurement and system.")
@@ -48,7 +50,7 @@ def measure_command(
             count = trials or measurement.default_trials
             series = {cluster_plan: Series(name, cluster_plan.system, measurement.unit, []) for cluster_plan in plans}
             results += series.values()
-            samples = by_turns(measurement, plans, FAULTS[fault], count, server)
+            samples = sample_interleaved(measurement, plans, FAULTS[fault], count, server)
             with closing(samples), console(stderr=True).status(name) as progress:
                 for number, (cluster_plan, sample) in enumerate(samples, 1):
                     series[cluster_plan].samples.append(sample)

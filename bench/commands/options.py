@@ -15,7 +15,7 @@ from bench.core.case import PROFILES
 from bench.core.verdict import Visibility
 from bench.corpus import BUGS
 from bench.live import registry
-from bench.systems import ONLY_OURS, OURS, SYSTEMS, find_system
+from bench.systems import BUILT_IN, CANNOT_SIMULATE, SYSTEMS, find_system
 from faults.errors import UserError, require_known
 from faults.links import Mode
 
@@ -95,8 +95,8 @@ jobs_option = click.option(
 
 def require_simulatable(world: str, system: str | None) -> None:
     """Raise UserError for a third-party system in the simulator."""
-    if world == "simulated" and system not in (None, OURS):
-        raise UserError(ONLY_OURS.format(system))
+    if world == "simulated" and system not in (None, BUILT_IN):
+        raise UserError(CANNOT_SIMULATE.format(system))
 
 
 class Milliseconds(click.ParamType[int]):

@@ -91,9 +91,11 @@ def cluster_table(status: Mapping[str, Any], *, with_events: bool = False) -> Re
         table.add_row(*("-" if cells[field] is None else str(cells[field]) for field in COLUMNS.values()))
     alerts = (Text.assemble((item["alert"], ALERT), f": {item['words']}") for item in status.get("alerts", ()))
     prometheus = [f"Prometheus: {status['prometheus']}"] if status.get("prometheus") else []
-    events = [_event_line(*item) for item in status["happened"][-EVENTS_SHOWN:]] if with_events else []
-    troubles = [f"{row['node']} {trouble}" for row in status["nodes"] for trouble in row.get("troubles", ())]
-    return Group(table, *troubles, _Links(status), *prometheus, *alerts, *events)
+    events = [_event_line(*item) for item in status["events"][-EVENTS_SHOWN:]] if with_events else []
+    resource_faults = [
+        f"{row['node']} {trouble}" for row in status["nodes"] for trouble in row.get("resource_faults", ())
+    ]
+    return Group(table, *resource_faults, _Links(status), *prometheus, *alerts, *events)
 
 
 def watch(out: Console, statuses: Iterable[Mapping[str, Any]]) -> None:
@@ -108,10 +110,10 @@ def watch(out: Console, statuses: Iterable[Mapping[str, Any]]) -> None:
         if printed is None:
             out.print(cluster_table(status), soft_wrap=True)
         else:
-            for event in status["happened"]:
+            for event in status["events"]:
                 if event not in printed:
                     out.print(_event_line(*event))
-        printed = status["happened"]
+        printed = status["events"]
 
 
 def _event_line(at_s: float, subject: str, text: str) -> Text:
@@ -131,6 +133,6 @@ class _Links:
 
     def __rich_console__(self, out: Console, options: ConsoleOptions) -> RenderResult:
         nodes = [row["node"] for row in self.status["nodes"]]
-        faulty = {Link(*name.split("->")): labels for name, labels in self.status["short"].items()}
+        faulty = {Link(*name.split("->")): labels for name, labels in self.status["link_labels"].items()}
         width = options.max_width if out.is_terminal else DEFAULT_WIDTH
         yield from (Text(line) for line in picture(nodes, faulty, width))

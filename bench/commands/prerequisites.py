@@ -14,12 +14,12 @@ from faults.install import Stage, Step, find_server
 
 def fetch_programs(system: str) -> Path:
     """Download or build toxiproxy-server and the system's program if needed; return the former. Raises UserError."""
-    lifeline.wanted()  # Refuse an invalid BENCH_LIFELINE before anything starts.
+    lifeline.selected_mechanism()  # Refuse an invalid BENCH_LIFELINE before anything starts.
     out = console(stderr=True)
 
     def show(step: Step) -> None:
         progress.update(escape(str(step)))
-        if step.stage in (Stage.BEGINS, Stage.DONE, Stage.FAILED):
+        if step.stage in (Stage.STARTED, Stage.DONE, Stage.FAILED):
             print_lines(out, str(step))
 
     with out.status("looking for toxiproxy-server") as progress:

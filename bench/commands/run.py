@@ -37,7 +37,7 @@ from bench.core.verdict import Verdict, worst
 from bench.runs.runner import Run, run_scenario
 from bench.scenarios import SCENARIOS, Scenario
 from bench.scenarios.files import select_scenarios
-from bench.systems import OURS
+from bench.systems import BUILT_IN
 
 MAX_LISTED = 20
 """The maximum number of runs or scenarios that the summary lists."""
@@ -116,9 +116,11 @@ def run_command(
             world, profile, flaw, folder, keep_results=keep_results, explain_failures=junit is not None, waiting=chosen
         )
         with writing_report(report, stdout if as_json else None, junit), out.status("starting") as progress:
-            options = {"nodes": nodes, "profile": profile, "system": system or OURS, "flaw": flaw}
+            options = {"nodes": nodes, "profile": profile, "system": system or BUILT_IN, "flaw": flaw}
             limit_s = limit and limit / 1000
-            play = partial(_runner_for(world, progress, keep, system or OURS), runs=folder, limit_s=limit_s, **options)
+            play = partial(
+                _runner_for(world, progress, keep, system or BUILT_IN), runs=folder, limit_s=limit_s, **options
+            )
             try:
                 for number, scenario in enumerate(chosen, 1):
                     report.waiting = chosen[number:]

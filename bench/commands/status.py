@@ -45,7 +45,7 @@ def status_command(view: str | None, name: str) -> None:
             console().print(cluster_table(send_command(name, "status")), soft_wrap=True)
 
 
-def _statuses(name: str, entry: registry.Registered) -> Iterator[dict[str, Any]]:
+def _statuses(name: str, entry: registry.RegistryEntry) -> Iterator[dict[str, Any]]:
     while registry.look_up(name) == entry:
         try:
             yield send_command(name, "status")

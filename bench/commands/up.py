@@ -36,14 +36,14 @@ from bench.live.capabilities import why_no_prometheus
 from bench.live.cluster import LiveCluster
 from bench.live.control import Control
 from bench.live.control_client import send_command
-from bench.live.serving import Ended, controlled, registered, wait_for_end
-from bench.monitoring.files import FASTEST
+from bench.live.serving import ShutdownQueue, controlled, registered, wait_for_shutdown
+from bench.monitoring.files import MAX_SPEEDUP
 from bench.report.terminal import PROGRAM, storage_summary
 from bench.runs import store
 from bench.runs.checking import name_of
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import StoredRun
-from bench.systems import OURS, find_system
+from bench.systems import BUILT_IN, find_system
 from bench.systems.command import command_system_name
 from faults.errors import UserError
 from faults.processes import redirect_output
@@ -72,7 +72,9 @@ class UpOptions(NamedTuple):
 @profile_option("default")
 @click.option("--spare", type=click.IntRange(0, 6), default=0, help="Extra nodes that can join later.")
 @click.option("--prometheus", is_flag=True, help="Monitor the nodes with Prometheus and its alerts.")
-@click.option("--alerts-faster", type=click.IntRange(1, FASTEST), default=1, help="Divide the alerts' delays by this.")
+@click.option(
+    "--alerts-faster", type=click.IntRange(1, MAX_SPEEDUP), default=1, help="Divide the alerts' delays by this."
+)
 @click.option(
     "--detach", is_flag=True, help="Return once the first write is acknowledged; end it with: python -m bench down."
 )
@@ -106,18 +108,18 @@ def up_command(
         # Warn before detaching, while the user still sees stderr.
         print_lines(console(stderr=True), f"bench: running without Prometheus: {missing}")
         prometheus = False
-    if spare and (reason := find_system(system or OURS).why_unsupported("join")) is not None:
+    if spare and (reason := find_system(system or BUILT_IN).why_unsupported("join")) is not None:
         raise click.UsageError(f"--spare is for nodes that may join: {reason}")
-    planned = plan(nodes, spare=spare, profile=profile, system=system or OURS)
+    planned = plan(nodes, spare=spare, profile=profile, system=system or BUILT_IN)
     if detach:
         _detach(name, planned.system)
         return
-    with registry.taken(name):
+    with registry.reserved(name):
         _run(planned, profile, runs, UpOptions(name, detached, alerts_faster if prometheus else None))
 
 
 def _run(planned: Plan, profile: str, runs: Path, options: UpOptions) -> None:
-    ended: Ended = queue.SimpleQueue()
+    ended: ShutdownQueue = queue.SimpleQueue()
     out = console()
     before_s = time.monotonic()
     server = fetch_programs(system=planned.system)
@@ -165,7 +167,7 @@ def _write_report(run: StoredRun, out: Console) -> None:
         _print(out, message)
 
 
-def _serve(cluster: LiveCluster, options: UpOptions, ended: Ended, out: Console, fetch_s: float) -> str:
+def _serve(cluster: LiveCluster, options: UpOptions, ended: ShutdownQueue, out: Console, fetch_s: float) -> str:
     """Show the cluster until it is stopped, and return the reason. The start time shown excludes `fetch_s`."""
     with controlled(cluster, ended) as control:
         leader = cluster.wait_until(lambda: _first_write(cluster), "a first write") or ""
@@ -180,7 +182,7 @@ def _serve(cluster: LiveCluster, options: UpOptions, ended: Ended, out: Console,
                 _print_instructions(cluster, options.name, leader, seconds, out)
                 # Without a terminal, print the table once and do not poll the nodes.
                 watch(out, _statuses_until(ended, control) if out.is_terminal else [control.commands.status()])
-                return wait_for_end(ended)
+                return wait_for_shutdown(ended)
             except (BrokenPipeError, SystemExit):  # rich ends the program when its reader is gone.
                 return OUTPUT_CLOSED
             except OSError as error:
@@ -227,7 +229,7 @@ def _print_instructions(cluster: LiveCluster, name: str, leader: str, seconds: f
     out.print(f"logs and data: {cluster.recording.folder}", soft_wrap=True)
 
 
-def _statuses_until(ended: Ended, control: Control) -> Iterator[dict[str, Any]]:
+def _statuses_until(ended: ShutdownQueue, control: Control) -> Iterator[dict[str, Any]]:
     while ended.empty():
         yield control.commands.status()
         time.sleep(REFRESH_S)

@@ -92,7 +92,7 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
                 "leader_lease_timeout_s must be more than a tenth of heartbeat_timeout_s, or every lease expires"
             )
 
-    def of_profile(self, name: str) -> Settings:
+    def with_profile(self, name: str) -> Settings:
         """Return a copy with the timeouts of the named profile."""
         return msgspec.structs.replace(self, **PROFILES[name]._asdict())
 
@@ -128,7 +128,7 @@ def plan(
     return Plan(
         nodes=names,
         members=names[:nodes],
-        settings=(settings or Settings()).of_profile(profile),
+        settings=(settings or Settings()).with_profile(profile),
         seed=seed,
         system=system,
         flaw=flaw,

@@ -45,7 +45,7 @@ from bench.core.operations import (
     TakeSnapshot,
     Transfer,
 )
-from bench.core.phrases import Blockers, describe_blockers, in_term, nobody
+from bench.core.phrases import Blockers, describe_blockers, in_term, no_node_has_role
 from bench.core.schedule import AnyFault
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate, distinct_writes, make_generator, needs_of
@@ -107,7 +107,7 @@ ENDED_BY_RESTART = (
     NodeKind.FULL_DISK,
     NodeKind.FAILED_FSYNC,
     NodeKind.NO_MEMORY,
-    NodeKind.STRIKE,
+    NodeKind.FSYNC_KILL,
 )
 
 
@@ -184,7 +184,7 @@ class NodeStatus:
         return f"{self.role}{in_term(self.term)}{led}, has {indices}"
 
 
-def as_said(status: NodeStatus, *, always_has_term: bool) -> ReportedStatus:
+def to_reported_status(status: NodeStatus, *, always_has_term: bool) -> ReportedStatus:
     """Convert a status for the timeline.
 
     Term 0 means unknown, unless the node always reports a term: then it has lost its previous one.
@@ -361,7 +361,7 @@ class Cluster(abc.ABC):
         self.node_faults = NodeFaults(plan.nodes, self._enforce, self.keep_on_failure)
         self._recorder = recorder
         self._exits = contextlib.ExitStack()
-        self._said: dict[str, ReportedStatus] = {}
+        self._last_reported: dict[str, ReportedStatus] = {}
         self._wiped: set[str] = set()
         self._without_port: set[str] = set()
         """Nodes started while another program held one of their ports. Their exit is not a violation."""
@@ -403,7 +403,7 @@ class Cluster(abc.ABC):
         """Start the node, unless it runs or a fault keeps it from running."""
         with self.node_faults.lock:
             if self.node_faults.state(node).may_start and not self._has_process(node):
-                self._start(node, founds=node in self.plan.members and node not in self._wiped)
+                self._start(node, bootstrap=node in self.plan.members and node not in self._wiped)
 
     def await_started(self) -> float:
         """Wait for a case's nodes to start, and return the seconds by which to postpone its schedule.
@@ -466,7 +466,7 @@ class Cluster(abc.ABC):
         """Send a request as `client` and wait for the outcome."""
 
     @abc.abstractmethod
-    def workers(self, scripts: Sequence[OpGenerator], nodes: Sequence[str], pace: Rate = FULL_SPEED) -> Workers:
+    def workers(self, scripts: Sequence[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED) -> Workers:
         """Create one background client per generator. Each runs until it is stopped or its generator ends.
 
         After an undecided response, a client sends its next request to the next of `nodes`. That request is a retry
@@ -482,8 +482,8 @@ class Cluster(abc.ABC):
         """Return whether the node has a process or is about to get one."""
 
     @abc.abstractmethod
-    def _start(self, node: str, *, founds: bool) -> None:
-        """Start the node's process. With `founds`, a node without data takes part in bootstrapping the cluster."""
+    def _start(self, node: str, *, bootstrap: bool) -> None:
+        """Start the node's process. With `bootstrap`, a node without data takes part in bootstrapping the cluster."""
 
     @abc.abstractmethod
     def _wipe(self, node: str) -> None:
@@ -493,7 +493,7 @@ class Cluster(abc.ABC):
         """Keep a copy of the data of a node that is down."""
         raise UnsupportedError(self.why_unsupported("older_disk"))
 
-    def _bring_back_disk(self, node: str) -> None:
+    def _restore_disk(self, node: str) -> None:
         """Replace the node's data with the copy."""
         raise UnsupportedError(self.why_unsupported("older_disk"))
 
@@ -506,7 +506,7 @@ class Cluster(abc.ABC):
         raise UnsupportedError(self.why_unsupported("lost_files"))
 
     @abc.abstractmethod
-    def _ask_to_stop(self, node: str) -> None:
+    def _stop_gracefully(self, node: str) -> None:
         """Shut the node down gracefully and wait for it to exit."""
 
     @abc.abstractmethod
@@ -523,7 +523,7 @@ class Cluster(abc.ABC):
 
     def power_off(self, nodes: Iterable[str]) -> None:
         """Cut the power to all these nodes at once, discarding unsynced writes. Every simulated kill does this."""
-        self._must_can("power_loss")
+        self._require("power_loss")
         for node in list(map(self.resolve, nodes)):
             self.kill(node)
 
@@ -547,7 +547,7 @@ class Cluster(abc.ABC):
 
     def copy_disk(self, node: str) -> str:
         """Copy the data of a node that is down, for ``restart(older=True)``. Replaces any earlier copy."""
-        self._must_can("older_disk")
+        self._require("older_disk")
         node = self.resolve(node)
         if self._has_process(node):
             raise ValueError(f"{node} is running and may be writing; kill it before copying its disk")
@@ -560,11 +560,11 @@ class Cluster(abc.ABC):
         if wipe + older + bool(without) > 1:
             raise ValueError("wipe, older and without are mutually exclusive; choose one")
         if older:
-            self._must_can("older_disk")
+            self._require("older_disk")
             if node not in self._copied:
                 raise ValueError(f"there is no copy of the disk of {node}; kill {node} and copy its disk first")
         if without:
-            self._must_can("lost_files")
+            self._require("lost_files")
             kinds = self._kinds_of_files(node)
             if without not in kinds:
                 raise ValueError(f"{node} has no files called {without}; there are {', '.join(kinds)}")
@@ -574,19 +574,19 @@ class Cluster(abc.ABC):
             self._wipe(node)
             self._wiped.add(node)
         elif older:
-            self._bring_back_disk(node)
+            self._restore_disk(node)
         elif without:
             self._lose_files(node, without)
 
     def fail_fsync(self, node: str) -> str:
         """Make only the node's next fsync fail, and wait as `fill_disk` does."""
-        self._must_can("failed_fsync")
+        self._require("failed_fsync")
         return self._inject_fatal_fault(node, NodeKind.FAILED_FSYNC, NodeState(fsync_fails=True), "an fsync failed")
 
     def shut_down(self, node: str) -> str:
         """Shut the node down gracefully and wait for it to exit. A leader transfers leadership first."""
         node = self._running(node)
-        self._ask_to_stop(node)
+        self._stop_gracefully(node)
         return self.kill(node)
 
     def pause(self, node: str) -> str:
@@ -604,17 +604,17 @@ class Cluster(abc.ABC):
 
         The node exits only if it has something to write. If it is still running after a timeout, it is killed.
         """
-        self._must_can("full_disk")
+        self._require("full_disk")
         return self._inject_fatal_fault(node, NodeKind.FULL_DISK, NodeState(disk_full=True), "its disk is full")
 
     def exhaust_memory(self, node: str) -> str:
         """Make the node's allocations fail until its restart, and wait as `fill_disk` does."""
-        self._must_can("memory_limit")
+        self._require("memory_limit")
         return self._inject_fatal_fault(node, NodeKind.NO_MEMORY, NodeState(memory_full=True), "its memory is used up")
 
     def slow_disk(self, node: str, latency_ms: float) -> str:
         """Delay each of the node's fsyncs by `latency_ms`; 0 heals the fault."""
-        self._must_can("slow_disk")
+        self._require("slow_disk")
         node = self.resolve(node)
         self.node_faults.command(node, NodeKind.SLOW_DISK, NodeState(disk_latency_ms=latency_ms))
         self.note("slow_disk", node=node, latency_ms=latency_ms)
@@ -622,7 +622,7 @@ class Cluster(abc.ABC):
 
     def set_clock_rate(self, node: str, rate: float) -> str:
         """Run the node's clock at `rate` times real time, replacing any earlier rate; 0 stops it."""
-        self._must_can("clocks")
+        self._require("clocks")
         node = self.resolve(node)
         self.node_faults.command(node, NodeKind.CLOCK, NodeState(clock_rate=rate))
         return node
@@ -634,7 +634,7 @@ class Cluster(abc.ABC):
 
         Client requests are duplicated too. Raises ValueError for an invalid probability.
         """
-        self._must_can("noise")
+        self._require("noise")
         return self.network.noisy(loss=loss, duplication=duplication, reordering=reordering)
 
     def torn(self, node: str) -> AbstractContextManager[None]:
@@ -675,7 +675,7 @@ class Cluster(abc.ABC):
             self.remark(f"{node} kept running although {reason}, and was killed")
         return self.kill(node)
 
-    def _must_can(self, need: str) -> None:
+    def _require(self, need: str) -> None:
         reason = self.why_unsupported(need)
         if reason is not None:
             raise UnsupportedError(reason)
@@ -709,7 +709,7 @@ class Cluster(abc.ABC):
             resolved = next((node for node in self.nodes if self.role(node) == ROLES[name]), None)
         if resolved is not None:
             return resolved
-        raise NoSuchNodeError(nobody(name, self.nodes, self.blockers()))
+        raise NoSuchNodeError(no_node_has_role(name, self.nodes, self.blockers()))
 
     def blockers(self) -> Blockers:
         """Return the faults that may prevent an election."""
@@ -773,10 +773,10 @@ class Cluster(abc.ABC):
 
     @contextlib.contextmanager
     def working(
-        self, scripts: Sequence[OpGenerator], nodes: Collection[str] | None = None, pace: Rate = FULL_SPEED
+        self, scripts: Sequence[OpGenerator], nodes: Collection[str] | None = None, rate: Rate = FULL_SPEED
     ) -> Iterator[Workers]:
         """Run `workers` until the block ends, then wait for their requests in flight."""
-        workers = self.workers(scripts, list(nodes or self.nodes), pace)
+        workers = self.workers(scripts, list(nodes or self.nodes), rate)
         workers.start()
         try:
             yield workers
@@ -798,23 +798,23 @@ class Cluster(abc.ABC):
         nodes: Collection[str] | None = None,
         *,
         retries: bool = True,
-        pace: Rate = FULL_SPEED,
+        rate: Rate = FULL_SPEED,
     ) -> AbstractContextManager[Workers]:
         """Run a workload from `bench.core.workload.WORKLOADS` until the block ends.
 
         With `retries`, clients retry each request until it is decided, and writes are idempotent. Raises LookupError
         for an unknown name.
         """
-        return self.working(self.scripts(name, clients, retries=retries), nodes, pace)
+        return self.working(self.generators(name, clients, retries=retries), nodes, rate)
 
-    def scripts(self, workload: str, clients: int, *, retries: bool = True) -> list[OpGenerator]:
+    def generators(self, workload: str, clients: int, *, retries: bool = True) -> list[OpGenerator]:
         """Return an independently seeded operation generator for each client.
 
         Disables retries if the system does not deduplicate writes. Raises UnsupportedError for an unsupported workload.
         """
         retries = retries and self.why_unsupported("identity") is None
         for need in needs_of(workload, retries=retries):
-            self._must_can(need)
+            self._require(need)
         numbers = [next(self._series) for _ in range(clients)]
         rngs = {number: random.Random(f"{self.plan.seed}/workload/{number}") for number in numbers}
         return [make_generator(workload, number, rng, retries=retries) for number, rng in rngs.items()]
@@ -828,7 +828,7 @@ class Cluster(abc.ABC):
 
         Only followers that have the configuration count. Raises UnsupportedError if nodes do not report a leader.
         """
-        self._must_can("leader")
+        self._require("leader")
 
         def elected() -> str | None:
             statuses = [status for status in self.statuses().values() if status]
@@ -851,17 +851,20 @@ class Cluster(abc.ABC):
         """Wait until all running members report the same leader and the same applied log; see `converged`."""
         self.wait_until(self.converged, "all running members have applied one log and follow one leader", timeout_s)
 
+    wait_until_agreed = wait_until_converged
+    """The former name, which users' scenario files still use."""
+
     def wait_until_faults_hit(self, links: Collection[Link] | None = None, timeout_s: float = 20.0) -> None:
         """Wait until a fault has affected a message on one of `links` (default: all links between nodes).
 
         A fault that affects no message tests nothing, and a short cut can fall between two elections. Raises ValueError
         if none of the links is faulty.
         """
-        faulty = self.network.met(links)
+        faulty = self.network.affected_counts(links)
         if not faulty:
             raise ValueError("no link between nodes is faulty; inject a fault before waiting for it to hit")
         what = f"a message hits a faulty link: {', '.join(map(str, faulty))}"
-        self.wait_until(lambda: any(self.network.met(links).values()), what, timeout_s)
+        self.wait_until(lambda: any(self.network.affected_counts(links).values()), what, timeout_s)
 
     def converged(self) -> bool:
         """Return whether all running members follow one leader and have applied its whole log.
@@ -878,22 +881,26 @@ class Cluster(abc.ABC):
             self.note("agreed", since_s=since_s, nodes=[node for node in leader.members if node in statuses])
         return converged
 
-    def look(self) -> None:
+    def poll_statuses(self) -> None:
         """Poll every node, and record changed statuses and all leaders' statuses in the timeline.
 
         Does nothing if nodes do not report terms, because successive leaders would appear to conflict.
         """
         for node in self.nodes if self.why_unsupported("terms") is None else ():
-            since_s, status = self.now_s, self._says(node)
-            if status is not None and (status.role == "Leader" or self._said.get(node) != status):
-                self._said[node] = status
+            since_s, status = self.now_s, self._reported_status(node)
+            if status is not None and (status.role == "Leader" or self._last_reported.get(node) != status):
+                self._last_reported[node] = status
                 self.note(STATUS, node=node, since_s=since_s, **status._asdict())
 
-    def _says(self, node: str) -> ReportedStatus | None:
+    def _reported_status(self, node: str) -> ReportedStatus | None:
         """Return the node's status for the timeline, or None if it does not respond."""
         status = self.status(node)
         # A node that traces its steps always reports its term.
-        return None if status is None else as_said(status, always_has_term=self.why_unsupported("traces") is None)
+        return (
+            None
+            if status is None
+            else to_reported_status(status, always_has_term=self.why_unsupported("traces") is None)
+        )
 
     # Timeline
 

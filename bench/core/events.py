@@ -17,7 +17,7 @@ import msgspec
 from bench.core import phrases
 from bench.core.evidence import ERROR, FAILURE, LAUNCHED, PORT_TAKEN, SCENARIO_END, STATE_DIGEST, STATUS, Record
 from bench.core.schedule import AnyFault, Clients, Fault, FullDisk, Move, SlowDisk
-from faults.links import BYPASS, CLIENT, KEPT, ONE_OVER, RESTARTED
+from faults.links import BYPASS, CLIENT, KEPT, OVERLAP_ENDED, RESTARTED
 
 
 class Kind(StrEnum):
@@ -54,7 +54,7 @@ class Event(NamedTuple):
 
     at_s: float
     who: tuple[str, ...]
-    did: str
+    text: str
     """The phrase, in the past tense and without a subject."""
     kind: Kind = Kind.OTHER
     terms: Collection[int] = ()
@@ -65,8 +65,8 @@ class Event(NamedTuple):
 
     def __str__(self) -> str:
         if self.kind is Kind.BREACH:
-            return f"BROKEN: {self.did}"
-        did = f"were {self.did[4:]}" if self.who[1:] and self.did.startswith("was ") else self.did
+            return f"VIOLATION: {self.text}"
+        did = f"were {self.text[4:]}" if self.who[1:] and self.text.startswith("was ") else self.text
         return f"{phrases.listed(sorted(self.who))} {did}"
 
 
@@ -117,7 +117,7 @@ EVENTS: Mapping[str, Row] = {
     "noise": Row("disturbed {links}: {detail}"),
     "heal": Row("healed {links}"),
     "end": Row("ended the {detail} on {links}"),
-    ONE_OVER: Row("ended one {detail} on {links}, where another remains"),
+    OVERLAP_ENDED: Row("ended one {detail} on {links}, where another remains"),
     KEPT: Row("kept the fault on {links}"),
     BYPASS: Row("saw traffic bypass {links}: {detail}"),
     RESTARTED: Row("restarted Toxiproxy ({detail}), which broke every connection"),
@@ -290,8 +290,8 @@ def of_states(traces: Mapping[str, Iterable[Record]], timeline: Iterable[Record]
 def of_faults(timeline: Iterable[Record]) -> Iterator[Event]:
     """Yield the faults on nodes, and the net changes of links, until the scenario ends or fails."""
     active: dict[Link, frozenset[str]] = defaultdict(frozenset)
-    until_over = itertools.takewhile(lambda record: record["event"] not in (SCENARIO_END, ERROR), timeline)
-    for at_s, group in itertools.groupby(until_over, key=lambda record: float(record["at_s"])):
+    guard_block = itertools.takewhile(lambda record: record["event"] not in (SCENARIO_END, ERROR), timeline)
+    for at_s, group in itertools.groupby(guard_block, key=lambda record: float(record["at_s"])):
         records = list(group)
         yield from (event for event in actions(records) if event.kind is not Kind.OTHER)
         for name, links in _update_links(active, records).items():

@@ -102,13 +102,13 @@ class History:
         newest = itertools.takewhile(lambda operation: operation.completed_s >= at_s, reversed(self._finished))
         return list(newest)[::-1]
 
-    def under_way(self) -> list[Operation]:
+    def in_flight(self) -> list[Operation]:
         """Return the operations in flight."""
         return [_operation(event, NO_RESPONSE, math.inf) for event in tuple(self._pending.values())]
 
     def __iter__(self) -> Iterator[Operation]:
         """Yield completed operations in completion order, then those in flight."""
-        return joined([*self._finished, *self.under_way()])
+        return joined([*self._finished, *self.in_flight()])
 
 
 def operations(events: Iterable[Event]) -> tuple[Operation, ...]:

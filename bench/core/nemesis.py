@@ -32,7 +32,7 @@ from bench.core.operations import (
     acknowledged_keys,
     with_changes,
 )
-from bench.core.phrases import describe_request, whom
+from bench.core.phrases import describe_request, describe_target
 from bench.core.schedule import (
     ROLES,
     AnyFault,
@@ -128,7 +128,7 @@ class Nemesis:
 
     def _poll_statuses(self, at_s: float) -> None:
         """Poll the nodes' statuses and queue the next poll."""
-        self.cluster.look()
+        self.cluster.poll_statuses()
         next_s = max(at_s + STATUS_POLL_S, self.cluster.now_s - self._began_s)
         self._at(next_s, partial(self._poll_statuses, next_s))
 
@@ -160,20 +160,20 @@ class Nemesis:
         others = [other for other in nodes if other != leader]
         node = leader if leader is not None and name == "leader" else self._rng.choice(others or nodes)
         if leader is not None:
-            self.cluster.remark(f"{whom(name)} is {node}")
+            self.cluster.remark(f"{describe_target(name)} is {node}")
         else:
-            self.cluster.remark(f"no known leader; using {node} as {whom(name)}")
+            self.cluster.remark(f"no known leader; using {node} as {describe_target(name)}")
         return node
 
     def crash(self, fault: Crash) -> AbstractContextManager[None]:
         node = self._resolve(fault.node)
         if fault.torn:
             return self.cluster.torn(node)
-        return self.cluster.node_faults.lasting(node, NodeKind.DOWN, NodeState(down=True))
+        return self.cluster.node_faults.injected(node, NodeKind.DOWN, NodeState(down=True))
 
     def on_node(self, fault: Pause | SlowDisk | FullDisk | Drift) -> AbstractContextManager[None]:
         kind, state_of = ON_NODES[type(fault)]
-        return self.cluster.node_faults.lasting(self._resolve(fault.node), kind, state_of(fault))
+        return self.cluster.node_faults.injected(self._resolve(fault.node), kind, state_of(fault))
 
     def on_links(self, fault: Cut | Delay | Limit) -> AbstractContextManager[None]:
         network, links = self.cluster.network, fault.links(self.cluster.nodes, self._resolve)
@@ -197,7 +197,7 @@ class Nemesis:
 
     def _poll_and_wait(self) -> None:
         """Poll the statuses and wait briefly. Re-raises a client's exception, so that no node is blamed for it."""
-        self.cluster.look()
+        self.cluster.poll_statuses()
         self.cluster.pass_time(self.cluster.now_s + RECOVERY_POLL_S)
         for workers in self._all_workers:
             _ = workers.idle

@@ -184,7 +184,7 @@ def writable(text: str) -> str:
     return NOT_IN_XML.sub(lambda match: match[0].encode("unicode_escape").decode(), text)
 
 
-def planned(scheduled: AnyFault) -> str:
+def describe_scheduled_fault(scheduled: AnyFault) -> str:
     """Describe a scheduled fault with its start time."""
     return f"at {scheduled.at_s:g} s {fault(scheduled)}"
 
@@ -197,15 +197,15 @@ def fault(scheduled: AnyFault) -> str:
 def _fault(scheduled: AnyFault) -> str:
     match scheduled:
         case Crash(node=node, torn=torn):
-            return f"{whom(node)} is killed{' during its next fsync (torn write)' if torn else ''}"
+            return f"{describe_target(node)} is killed{' during its next fsync (torn write)' if torn else ''}"
         case Pause(node=node):
-            return f"{whom(node)} is paused"
+            return f"{describe_target(node)} is paused"
         case SlowDisk(node=node, latency_ms=latency_ms):
-            return f"each fsync of {whom(node)} takes {latency_ms} ms longer"
+            return f"each fsync of {describe_target(node)} takes {latency_ms} ms longer"
         case FullDisk(node=node):
-            return f"the disk of {whom(node)} is full"
+            return f"the disk of {describe_target(node)} is full"
         case Drift(node=node, rate=rate):
-            return f"the clock of {whom(node)} runs at {rate:g} of its rate"
+            return f"the clock of {describe_target(node)} runs at {rate:g} of its rate"
         case Cut(mode=mode):
             return f"links {_links(scheduled)} are cut ({mode.value})"
         case Delay(latency_ms=latency_ms, jitter_ms=jitter_ms):
@@ -221,15 +221,17 @@ def _fault(scheduled: AnyFault) -> str:
         case Clients(number=number):
             return f"{number} client{'s write and read' if number > 1 else ' writes and reads'}"
         case Ask(node=node, what=what):
-            return f"{whom(node)} is asked: {describe_request(what)}"
+            return f"{describe_target(node)} is asked: {describe_request(what)}"
         case JoinAtWrongAddress(node=node):
-            return f"the leader is asked: join {whom(node)} at a wrong address"
+            return f"the leader is asked: join {describe_target(node)} at a wrong address"
         case Move(node=node):
-            return f"{whom(node)} moves to another address and tries to rejoin"
+            return f"{describe_target(node)} moves to another address and tries to rejoin"
 
 
 def _links(on: Cut | Delay | Limit) -> str:
-    sources, targets = (", ".join(map(whom, names)) or "everybody else" for names in (on.sources, on.targets))
+    sources, targets = (
+        ", ".join(map(describe_target, names)) or "everybody else" for names in (on.sources, on.targets)
+    )
     return f"between {sources} and {targets}" if on.both_ways else f"from {sources} to {targets}"
 
 
@@ -245,7 +247,7 @@ HEAL_COMMANDS = {"paused": "resume", "down": "restart", "cut": "heal"}
 HAS_ROLE = {"leader": "leads", "follower": "follows"}
 
 
-def nobody(role: str, nodes: Sequence[str], blockers: Blockers) -> str:
+def no_node_has_role(role: str, nodes: Sequence[str], blockers: Blockers) -> str:
     """Return the error message for a role that no node has, with likely causes and remedies."""
     because = describe_blockers(blockers)
     commands = [command for field, command in HEAL_COMMANDS.items() if getattr(blockers, field)] or ["try again"]
@@ -278,6 +280,6 @@ def listed(names: Sequence[str], conjunction: str = "and") -> str:
     return f"{', '.join(head)} {conjunction} {last}" if head else last
 
 
-def whom(name: str) -> str:
+def describe_target(name: str) -> str:
     """Return a node name unchanged, or a role with its article."""
     return {"leader": "the leader", "follower": "a follower"}[name] if name in ROLES else name

@@ -16,7 +16,7 @@ from bench.core.schedule import FullDisk, JoinAtWrongAddress, Move, SlowDisk
 from faults.active import FAILED_FSYNC, FULL_DISK, NO_MEMORY, SLOW_DISK
 from faults.links import Kind, LinkState
 
-FEW = 4
+MAX_LISTED = 4
 """Maximum number of operations, per client or in a row, that are listed individually."""
 LOG_LINES = 2000
 DECIMALS = 6
@@ -29,12 +29,12 @@ def lines(evidence: Evidence) -> list[str]:
     traced = (event_of(record) for record in _traced(evidence) if record["event"] in (*STARTS, "stop", "role"))
     rows: list[tuple[Event, Operation | None]] = [(event, None) for event in (*actions(evidence.timeline), *traced)]
     counts = Counter(operation.client for operation in evidence.history)
-    rows += [(_request(op), op if counts[op.client] > FEW else None) for op in evidence.history]
+    rows += [(_request(op), op if counts[op.client] > MAX_LISTED else None) for op in evidence.history]
     rows = sorted((row for row in rows if row[0].at_s <= end_s), key=lambda row: row[0].at_s)
     shown: list[Event] = []
     for _, group in itertools.groupby(rows, key=lambda row: row[1] is None):
         events, busy = zip(*group, strict=True)
-        shown += [_summarize(busy)] if busy[0] is not None and len(busy) > FEW else events
+        shown += [_summarize(busy)] if busy[0] is not None and len(busy) > MAX_LISTED else events
     return [_line(event) for event in shown]
 
 
@@ -51,7 +51,7 @@ def line(operation: Operation) -> str:
 
 
 def _line(event: Event) -> str:
-    return f"{event.at_s:9.4f}  {event.who[0]:9} {event.did}"
+    return f"{event.at_s:9.4f}  {event.who[0]:9} {event.text}"
 
 
 def _traced(evidence: Evidence) -> Iterator[Record]:
@@ -93,7 +93,7 @@ class Change(NamedTuple):
     """The start or end of a fault."""
 
     at_s: float
-    whom: str
+    target: str
     """The node or link, or the role that a case names."""
     kind: str
     what: str = ""
@@ -111,7 +111,7 @@ def intervals(evidence: Evidence, until_s: float) -> Iterator[tuple[Change, floa
     for change in sorted(changes(evidence), key=lambda change: round(change.at_s, DECIMALS)):
         if change.at_s > until_s or (change.kind == ERROR and change.at_s == until_s):
             break
-        faults = active[change.whom]
+        faults = active[change.target]
         for kind in [kind for kind in faults if change.kind in (kind, ALL)]:
             yield faults.pop(kind), change.at_s
         if change.what:
@@ -129,7 +129,7 @@ def active_faults_between(evidence: Evidence, since_s: float, until_s: float) ->
     groups: dict[tuple[float, str], list[str]] = defaultdict(list)
     for start, end_s in intervals(evidence, until_s):
         if end_s > since_s:
-            groups[start.at_s, start.what].append(start.whom)
+            groups[start.at_s, start.what].append(start.target)
     descriptions = []
     for (start_s, what), names in sorted(groups.items()):
         subjects = [f"{phrases.links(names)} {'are' if names[1:] else 'is'}"] if "->" in names[0] else names
@@ -160,7 +160,7 @@ def _link_changes(record: Record) -> Iterator[Change]:
         elif event == "end":
             yield from (Change(at_s, link, kind) for kind in record["detail"].split(", "))
         elif event in STATES:
-            late_s = LinkState.latest_s(record["detail"]) if event == Kind.DELAY else 0.0
+            late_s = LinkState.max_delay_s(record["detail"]) if event == Kind.DELAY else 0.0
             yield Change(at_s, link, event, STATES[event].format(record["detail"]), late_s)
 
 
@@ -198,4 +198,4 @@ def _scheduled_changes(record: Record) -> Iterator[Change]:
         case _:
             return
     begins = record["event"] == "begins"
-    yield Change(record["at_s"], phrases.whom(fault.node), repr(fault), what if begins else "", late_s)
+    yield Change(record["at_s"], phrases.describe_target(fault.node), repr(fault), what if begins else "", late_s)

@@ -38,9 +38,9 @@ class Visibility(StrEnum):
     @property
     def description(self) -> str:
         return {
-            Visibility.WHITE_BOX: "inside, by an invariant of the core",
-            Visibility.TRACES: "inside, by the nodes' traces",
-            Visibility.BLACK_BOX: "outside, by responses to clients and status requests",
+            Visibility.WHITE_BOX: "an invariant (white-box)",
+            Visibility.TRACES: "the nodes' traces (white-box)",
+            Visibility.BLACK_BOX: "responses to clients and status requests (black-box)",
         }[self]
 
 

@@ -95,7 +95,7 @@ class ClientState:
         offset = first % len(nodes)
         self._nodes = itertools.cycle([*nodes[offset:], *nodes[:offset]])
         self.node = next(self._nodes)
-        self.asks: Request | None = next(generator, None)
+        self.next_request: Request | None = next(generator, None)
         """The next request, or None once the generator has ended."""
         self.acknowledged = 0
         """Number of acknowledged writes and admin requests."""
@@ -105,13 +105,13 @@ class ClientState:
         if operation.outcome is Outcome.OK:
             self.acknowledged += not isinstance(operation.request, ReadRequest)
         elif not operation.decided:
-            self.move_on()
+            self.switch_node()
         try:
-            self.asks = self._generator.send(operation)
+            self.next_request = self._generator.send(operation)
         except StopIteration:
-            self.asks = None
+            self.next_request = None
 
-    def move_on(self) -> None:
+    def switch_node(self) -> None:
         """Switch to the next node."""
         self.node = next(self._nodes)
 

@@ -72,7 +72,7 @@ def cluster_blueprint(statuses: Cache[Status], picture: Cache[str], events_after
     def as_json(status: Status, after: int) -> tuple[bytes, int]:
         """Encode the status with the events since `after`. Also returns the last event's number."""
         new = events_after(after)
-        return msgspec.json.encode({**status, "happened": new}), new[-1][0] if new else after
+        return msgspec.json.encode({**status, "events": new}), new[-1][0] if new else after
 
     @blueprint.get("/stream")
     def stream() -> Response:

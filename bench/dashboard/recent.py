@@ -47,7 +47,7 @@ class RecentActivity:
         since_s = cluster.now_s - WINDOW_S
         history = cluster.history
         return Evidence(
-            history=tuple(joined([*history.completed_since(since_s), *history.under_way()])),
+            history=tuple(joined([*history.completed_since(since_s), *history.in_flight()])),
             traces={node: trace.since(since_s) for node, trace in self._traces.items()},
             timeline=tuple(cluster.timeline),
             settings=cluster.plan.settings,

@@ -34,7 +34,7 @@ class BackgroundWorkload:
 
     def start(self, workload: str, clients: int, rate_per_s: float) -> None:
         """Start the clients; `rate_per_s` is per client. Raises LookupError for an unknown workload."""
-        generators = self._cluster.scripts(workload, clients)
+        generators = self._cluster.generators(workload, clients)
         with self._lock:
             self._stop()
             self._workers = self._cluster.workers(generators, self._cluster.nodes, Rate(rate_per_s=rate_per_s))
@@ -111,7 +111,7 @@ class BackgroundScenario:
             and scenario.spare == len(plan.nodes) - len(plan.members)
             and scenario.starts_nodes
             and not scenario.fresh
-            and scenario.settings.of_profile("default") == plan.settings.of_profile("default")
+            and scenario.settings.with_profile("default") == plan.settings.with_profile("default")
             and not any(map(self._cluster.why_unsupported, scenario.needs))
         )
 
@@ -125,7 +125,9 @@ class BackgroundScenario:
             yield f"{listed(faulty)} {'are' if faulty[1:] else 'is'} not up"
         for node in cluster.nodes:
             faults = cluster.node_faults.state(node)
-            yield from (f"{node} {description}" for description in (*faults.troubles, *faults.awaits))
+            yield from (
+                f"{node} {description}" for description in (*faults.resource_faults, *faults.pending_fsync_faults)
+            )
         members = members_of(cluster.statuses().values())
         yield from (f"{node} is not a member" for node in cluster.plan.members if node not in members)
         yield from (f"{node} is already a member" for node in members if node not in cluster.plan.members)

@@ -39,7 +39,7 @@ def unsupported_here(system: str) -> frozenset[str]:
 
 def why_no_interceptor(need: str) -> str | None:
     """Return why the syscall interceptor is unavailable, or None if it works or `need` does not use it."""
-    why = syscall_probe.available() if need in NEEDS_INTERCEPTOR else None
+    why = syscall_probe.why_unavailable() if need in NEEDS_INTERCEPTOR else None
     return None if why is None else f"disk faults need the syscall interceptor: {why}"
 
 

@@ -35,7 +35,7 @@ from faults import lifeline, sparse_files
 from faults.links import BYPASS, CLIENT, KEPT, RESTARTED, Address, Link, Route, peer_links
 from faults.network import FaultEvent, ToxiproxyNetwork
 from faults.nodes import HEALTHY, NodeKind, NodeState
-from faults.power_loss import Lost
+from faults.power_loss import DataLoss
 from faults.processes import allow_open_files
 from faults.toxiproxy import ToxiproxyServer
 
@@ -196,7 +196,7 @@ class LiveCluster(Cluster):
             log_warning(self._stream, f"{bypass.link} was bypassed: {bypass}")
 
     def snapshots(self, node: str) -> int:
-        self._must_can("snapshot_files")
+        self._require("snapshot_files")
         return len(self.system.snapshot_files(self._plans[self.resolve(node)]))
 
     def monitor(self, times_faster: int = 1) -> Prometheus:
@@ -204,7 +204,7 @@ class LiveCluster(Cluster):
 
         Raises UnsupportedError if it is not installed, UserError if it fails to start, and ValueError on a second call.
         """
-        self._must_can("prometheus")
+        self._require("prometheus")
         if self.prometheus is not None:
             raise ValueError(f"Prometheus is already monitoring the nodes: {self.prometheus}")
         ports = self._monitoring.enter_context(contextlib.closing(Ports()))
@@ -246,27 +246,27 @@ class LiveCluster(Cluster):
         self.warnings.append(f"monitoring stopped: {why}")
         log_warning(self._stream, self.warnings[-1])
 
-    def look(self) -> None:
+    def poll_statuses(self) -> None:
         """Record the nodes' statuses and, if the system reports them, their state digests."""
-        super().look()
-        applied = {node: status.applied_index for node, status in self._said.items() if self.is_running(node)}
+        super().poll_statuses()
+        applied = {node: status.applied_index for node, status in self._last_reported.items() if self.is_running(node)}
         for node, index, digest in self._digests.collect(applied):
             self.note(STATE_DIGEST, node=node, index=index, digest=digest)
 
     # Clients
 
     def call(self, client: int, node: str, request: Request) -> Operation:
-        self.keep_on_failure.goes_on()
+        self.keep_on_failure.run_deferred()
         self._connections.check_open()
         node = self.resolve(node)
         number = self.history.invoked(client, node, request, self.now_s)
         response = self._connections.call(client, node, request)
         return self.history.completed(number, response, self.now_s)
 
-    def workers(self, scripts: Sequence[OpGenerator], nodes: Sequence[str], pace: Rate = FULL_SPEED) -> LiveWorkers:
+    def workers(self, scripts: Sequence[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED) -> LiveWorkers:
         clients = [(self.new_client(), generator) for generator in scripts]
         rng = random.Random(f"{self.plan.seed}/workers/{len(self._workers)}")
-        workers = LiveWorkers(clients, nodes, self.call, pace=pace, rng=rng)
+        workers = LiveWorkers(clients, nodes, self.call, rate=rate, rng=rng)
         self._workers.append(workers)
         return workers
 
@@ -292,7 +292,7 @@ class LiveCluster(Cluster):
             self._restart_damaged()
             return condition()
 
-        self.keep_on_failure.goes_on()
+        self.keep_on_failure.run_deferred()
         return wait_until(poll, what, timeout_s, seen=self._describe_nodes)
 
     def _describe_nodes(self) -> str:
@@ -306,15 +306,15 @@ class LiveCluster(Cluster):
         """Describe an unresponsive node: its state, the cause if known, and its last output."""
         incarnation, state = self._processes.get(node), self.state(node)
         if incarnation is None or state != "running":
-            return f"{state}, and silent"
-        why, printed = self.system.silence(self._plans[node]), incarnation.printed()
+            return f"{state}, no response"
+        why, printed = self.system.why_not_ready(self._plans[node]), incarnation.printed()
         output = f"; last output: {last_lines(printed)}" if printed else ""
-        return f"{state}, and silent{why and f': {why}'}{output}"
+        return f"{state}, no response{why and f': {why}'}{output}"
 
     # Faults
 
     def damage_snapshot(self, node: str) -> str:
-        self._must_can("snapshot_files")
+        self._require("snapshot_files")
         node = self.resolve(node)
         files = self.system.snapshot_files(self._plans[node])
         if self._has_process(node) or not files:
@@ -327,8 +327,8 @@ class LiveCluster(Cluster):
     def _enforce(self, node: str, previous: NodeState, state: NodeState) -> None:
         incarnation = self._processes.get(node)
         if incarnation is not None:
-            apply_fsync_faults(incarnation.process.door, previous, state)
-        fsync_kill_healed = node in self._killed_during_fsync and (state.down or not state.strikes)
+            apply_fsync_faults(incarnation.process.interceptor, previous, state)
+        fsync_kill_healed = node in self._killed_during_fsync and (state.down or not state.fsync_callbacks)
         if incarnation is not None and (state.down or fsync_kill_healed or not incarnation.process.alive):
             self._kill_or_reap(node, incarnation, may_stop=previous.may_stop_node)
         elif incarnation is not None:
@@ -352,33 +352,33 @@ class LiveCluster(Cluster):
                     self.start(node)
 
     def torn(self, node: str) -> contextlib.AbstractContextManager[None]:
-        self._must_can("torn_writes")
+        self._require("torn_writes")
         node = self.resolve(node)
-        return self.node_faults.lasting(node, NodeKind.STRIKE, self._fsync_kill_state(node))
+        return self.node_faults.injected(node, NodeKind.FSYNC_KILL, self._fsync_kill_state(node))
 
     def kill_during_next_fsync(self, node: str) -> str:
         """Kill the node during its next fsync. It stays down until it is restarted."""
-        self._must_can("torn_writes")
+        self._require("torn_writes")
         node = self._running(node)
-        self.node_faults.command(node, NodeKind.STRIKE, self._fsync_kill_state(node))
+        self.node_faults.command(node, NodeKind.FSYNC_KILL, self._fsync_kill_state(node))
         return node
 
     def _fsync_kill_state(self, node: str) -> NodeState:
         def kill() -> None:
             # The node is blocked in fsync, unless it was just killed.
             with contextlib.suppress(ProcessLookupError):
-                lifeline.end(self._processes[node].process.pid, signal.SIGKILL)
+                lifeline.signal_tree(self._processes[node].process.pid, signal.SIGKILL)
                 self._killed_during_fsync.add(node)
                 self.note("kill", node=node, torn=True)
 
-        return NodeState(strikes=(kill,))
+        return NodeState(fsync_callbacks=(kill,))
 
     def power_off(self, nodes: Iterable[str]) -> None:
         self.cut_power(nodes)
 
-    def cut_power(self, nodes: Iterable[str]) -> dict[str, Lost]:
+    def cut_power(self, nodes: Iterable[str]) -> dict[str, DataLoss]:
         """Emulate a power loss (see `faults.power_loss`), and return the data that each node lost."""
-        self._must_can("power_loss")
+        self._require("power_loss")
         names = dict.fromkeys(map(self._running, nodes))
         for node in names:
             # A process that cannot be paused is dead or dying.
@@ -388,12 +388,12 @@ class LiveCluster(Cluster):
             self.kill(node)
         lost = {node: self._disks[node].lose_power() for node in names}
         for node, loss in lost.items():
-            self.note("power_off", node=node, lost_bytes=sum(loss.bytes_of.values()))
+            self.note("power_off", node=node, lost_bytes=sum(loss.lost_bytes.values()))
         return lost
 
     def _on_exit(self, node: str, incarnation: RunningNode) -> None:
         incarnation.ended()
-        self._disks[node].record_exit(incarnation.process.door)
+        self._disks[node].record_exit(incarnation.process.interceptor)
 
     def start(self, node: str) -> None:
         if node not in self._killed_during_fsync:
@@ -421,7 +421,7 @@ class LiveCluster(Cluster):
     def _copy_disk(self, node: str) -> None:
         self._disks[node].copy()
 
-    def _bring_back_disk(self, node: str) -> None:
+    def _restore_disk(self, node: str) -> None:
         self._disks[node].restore()
 
     def _kinds_of_files(self, node: str) -> Collection[str]:
@@ -433,7 +433,7 @@ class LiveCluster(Cluster):
     def _down(self) -> list[str]:
         return [node for node in self.nodes if not self._has_process(node)]
 
-    def _ask_to_stop(self, node: str) -> None:
+    def _stop_gracefully(self, node: str) -> None:
         with self.node_faults.lock:
             self._traffic.end_incarnation(node)
             self.bypassed()
@@ -507,9 +507,9 @@ class LiveCluster(Cluster):
             self._wait_for_scan()
             self._last_scan = self._scanner.submit(self.bypassed)
 
-    def stay(self) -> None:
+    def keep_faults(self) -> None:
         """Keep the cluster and its faults after the scenario ends, and stop recording."""
-        self.keep_on_failure.stay()
+        self.keep_on_failure.keep_faults()
         self._wait_for_scan()
         self.recording.stop_recording()
         log_warning(self._stream, "the scenario has ended; its cluster keeps running")
@@ -536,7 +536,7 @@ class LiveCluster(Cluster):
     def _has_process(self, node: str) -> bool:
         return self.pid(node) is not None
 
-    def _start(self, node: str, *, founds: bool) -> None:
+    def _start(self, node: str, *, bootstrap: bool) -> None:
         self._connections.check_open()
         previous = self._processes.get(node)
         if previous is not None:
@@ -544,9 +544,9 @@ class LiveCluster(Cluster):
         self._without_port.discard(node)
         self._check_ports(node)
         self._processes[node] = self.system.start(
-            self._plans[node], self.plan, peers=self._plans, founds=founds, stream=self._stream
+            self._plans[node], self.plan, peers=self._plans, bootstrap=bootstrap, stream=self._stream
         )
-        apply_fsync_faults(self._processes[node].process.door, HEALTHY, self.node_faults.state(node))
+        apply_fsync_faults(self._processes[node].process.interceptor, HEALTHY, self.node_faults.state(node))
 
     def _check_ports(self, node: str) -> None:
         """Record any program that took one of the node's ports while the node was down."""
@@ -564,7 +564,7 @@ class LiveCluster(Cluster):
                 self._check_ports(node)
             why = DAEMON_HINT if incarnation.process.exit_code == 0 else ""
             raise DidNotStartError(f"{node} did not start{why}; last output: {last_lines(incarnation.printed())}")
-        if not self.is_running(node) or not self.system.answers(self._plans[node]):
+        if not self.is_running(node) or not self.system.is_ready(self._plans[node]):
             return False
         self._open_links(node)
         return True

@@ -6,13 +6,13 @@ import sys
 from typing import Any
 
 from bench.live import registry
-from bench.live.registry import Registered
+from bench.live.registry import RegistryEntry
 from faults.errors import UserError
 
 TIMEOUT_S = 30
 
 
-def find(cluster: str) -> Registered:
+def find(cluster: str) -> RegistryEntry:
     """Return the registry entry of a running cluster. Raises UserError."""
     entry = registry.look_up(cluster)
     if entry is None:

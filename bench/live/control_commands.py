@@ -104,7 +104,8 @@ class Commands:
                     "pid": cluster.pid(node),
                     "state": process_state,
                     # A node that is down makes no fsync, and a restart clears its pending faults.
-                    "troubles": fault.troubles + (fault.awaits if process_state != "down" else []),
+                    "resource_faults": fault.resource_faults
+                    + (fault.pending_fsync_faults if process_state != "down" else []),
                     "member": members.get(node),
                     "role": status.role if status else None,
                     "term": (status.term or None) if status and cluster.why_unsupported("terms") is None else None,
@@ -120,12 +121,12 @@ class Commands:
             "nodes": rows,
             "leader": leader.name if leader else None,
             "links": {str(link): text for link, text in descriptions.items() if text != str(UP)},
-            "short": {link: text for link, text in labels.items() if text},
+            "link_labels": {link: text for link, text in labels.items() if text},
             "groups": groups_of(cluster.nodes, [link for link in state if state[link].cut]),
             **cluster.monitoring_status(),
             "clients": self._workload.state(),
             "scenario": self._scenario.state(),
-            "happened": [(event.at_s, event.source, event.message) for event in self.feed.after(0)[-STATUS_EVENTS:]],
+            "events": [(event.at_s, event.source, event.message) for event in self.feed.after(0)[-STATUS_EVENTS:]],
             "folder": str(recording.folder),
             "log": str(recording.log),
         }
@@ -176,7 +177,7 @@ class Commands:
         return {
             "nodes": {
                 node: {
-                    "lost": {str(path): size for path, size in loss.bytes_of.items()},
+                    "lost": {str(path): size for path, size in loss.lost_bytes.items()},
                     "left": list(map(str, loss.left)),
                 }
                 for node, loss in lost.items()
@@ -287,7 +288,7 @@ class Commands:
     def heal(self, a: str | None = None, b: str | None = None, only: Kind | None = None) -> dict[str, Any]:
         network = self._cluster.network
         links = self._links_to_heal(a, b)
-        met, before = sum(network.met(links).values()), network.state()
+        met, before = sum(network.affected_counts(links).values()), network.state()
         network.heal(links, only)
         after = network.state()
         healed = sorted(link for link in after if after[link] != before[link])
@@ -297,7 +298,7 @@ class Commands:
             "links": list(map(str, healed)),
             "left": left,
             "bypassed": bypassed,
-            "met": met,
+            "affected": met,
             "counted": self._cluster.system.counts,
         }
 

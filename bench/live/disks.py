@@ -7,7 +7,7 @@ from pathlib import Path
 
 from faults import processes
 from faults.nodes import NodeState
-from faults.power_loss import Lost, SyncTracker
+from faults.power_loss import DataLoss, SyncTracker
 from faults.syscalls import SyscallInterceptor
 
 
@@ -18,7 +18,7 @@ def apply_fsync_faults(interceptor: SyscallInterceptor | None, previous: NodeSta
     interceptor.extra_s = state.disk_latency_ms / 1000
     if state.fsync_fails != previous.fsync_fails:
         interceptor.fails_next = state.fsync_fails
-    if state.strikes != previous.strikes:
+    if state.fsync_callbacks != previous.fsync_callbacks:
         interceptor.kill_during_next_fsync(state.at_next_fsync)
 
 
@@ -55,8 +55,8 @@ class Disk:
     def record_exit(self, interceptor: SyscallInterceptor | None) -> None:
         """Record what an exited process had fsynced."""
         if interceptor is not None:
-            self._synced.outlived(interceptor.synced)
+            self._synced.merge(interceptor.synced)
 
-    def lose_power(self) -> Lost:
+    def lose_power(self) -> DataLoss:
         """Discard unsynced data where possible."""
         return self._synced.discard_unsynced(self._data)

@@ -52,7 +52,7 @@ class EventFeed:
     def _read_timeline(self) -> Iterator[tuple[float, str, str]]:
         first, self._read_records = self._read_records, len(self._timeline)
         for event in actions(self._timeline[max(first, self._read_records - MAX_EVENTS) : self._read_records]):
-            yield event.at_s, event.who[0], event.did
+            yield event.at_s, event.who[0], event.text
 
     def _read_log(self) -> Iterator[tuple[float, str, str]]:
         with self._log.open("rb") as log:

@@ -20,7 +20,7 @@ import msgspec
 import platformdirs
 
 from faults.errors import UserError
-from faults.go_build import own_folder
+from faults.go_build import user_folder
 
 STATE = "BENCH_STATE_DIR"
 LOCK_TIMEOUT_S = 0.5
@@ -29,7 +29,7 @@ NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,31}")
 
 
 @dataclass(frozen=True)
-class Registered:
+class RegistryEntry:
     url: str
     token: str
     pid: int
@@ -42,11 +42,11 @@ class Registered:
 
 def state_folder() -> Path:
     """Return BENCH_STATE_DIR, or the user's default state folder. Raises UserError."""
-    return Path(os.environ.get(STATE) or own_folder(platformdirs.user_state_path))
+    return Path(os.environ.get(STATE) or user_folder(platformdirs.user_state_path))
 
 
 @contextlib.contextmanager
-def taken(name: str) -> Iterator[None]:
+def reserved(name: str) -> Iterator[None]:
     """Lock the cluster name for the duration of the block. Raises UserError if another process holds it."""
     file = _lock_file(name)
     file.parent.mkdir(parents=True, exist_ok=True)
@@ -62,8 +62,8 @@ def taken(name: str) -> Iterator[None]:
         lock.release()
 
 
-def register(name: str, entry: Registered) -> None:
-    """Write the cluster's entry. Call this inside `taken`."""
+def register(name: str, entry: RegistryEntry) -> None:
+    """Write the cluster's entry. Call this inside `reserved`."""
     # A dead bench may have left a file behind, perhaps with other permissions.
     unregister(name)
     descriptor = os.open(_file(name), os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
@@ -88,10 +88,10 @@ def unregister(name: str) -> None:
         file.unlink(missing_ok=True)
 
 
-def look_up(name: str) -> Registered | None:
+def look_up(name: str) -> RegistryEntry | None:
     """Return a running cluster's entry, or None if it is missing, stale, damaged or another user's."""
     try:
-        entry = msgspec.json.decode(_file(name).read_bytes(), type=Registered)
+        entry = msgspec.json.decode(_file(name).read_bytes(), type=RegistryEntry)
     except (OSError, msgspec.MsgspecError, ValueError):
         return None
     return entry if is_taken(name) else None
@@ -111,7 +111,7 @@ def running() -> list[str]:
     return [name for name, _ in running_entries()]
 
 
-def running_entries() -> list[tuple[str, Registered]]:
+def running_entries() -> list[tuple[str, RegistryEntry]]:
     """Return the running clusters, sorted by name."""
     names = sorted(file.stem for file in (state_folder() / "clusters").glob("*.json"))
     entries = ((name, look_up(name)) for name in names if NAME.fullmatch(name))

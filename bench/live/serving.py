@@ -11,7 +11,7 @@ from bench.live import registry
 from bench.live.cluster import LiveCluster
 from bench.live.control import Control
 
-Ended = queue.SimpleQueue[str]
+ShutdownQueue = queue.SimpleQueue[str]
 """A queue of shutdown reasons; the first one stops the cluster.
 
 Not an Event: set() in a signal handler can deadlock with the wait() that it interrupted. Readers need a timeout,
@@ -20,7 +20,7 @@ because a signal that arrives just before the main thread blocks on a lock does 
 
 
 @contextlib.contextmanager
-def controlled(cluster: LiveCluster, ended: Ended) -> Iterator[Control]:
+def controlled(cluster: LiveCluster, ended: ShutdownQueue) -> Iterator[Control]:
     """Serve the control API during the block. Shutdown requests go to `ended`."""
     control = Control(cluster, lambda by: ended.put(f"taken down by: {by}"))
     control.start()
@@ -31,9 +31,9 @@ def controlled(cluster: LiveCluster, ended: Ended) -> Iterator[Control]:
 
 
 @contextlib.contextmanager
-def registered(name: str, cluster: LiveCluster, control: Control) -> Iterator[registry.Registered]:
-    """List the cluster in the registry during the block. Call this inside `registry.taken`."""
-    entry = registry.Registered(control.url, control.token, os.getpid(), str(cluster.recording.folder))
+def registered(name: str, cluster: LiveCluster, control: Control) -> Iterator[registry.RegistryEntry]:
+    """List the cluster in the registry during the block. Call this inside `registry.reserved`."""
+    entry = registry.RegistryEntry(control.url, control.token, os.getpid(), str(cluster.recording.folder))
     registry.register(name, entry)
     try:
         yield entry
@@ -41,7 +41,7 @@ def registered(name: str, cluster: LiveCluster, control: Control) -> Iterator[re
         registry.unregister(name)
 
 
-def wait_for_end(ended: Ended) -> str:
+def wait_for_shutdown(ended: ShutdownQueue) -> str:
     """Block until the cluster is asked to end, and return the reason."""
     while True:
         with contextlib.suppress(queue.Empty):

@@ -23,7 +23,7 @@ def wait_until(
     pause_s = FIRST_PAUSE_S
     while not (result := condition()):
         if time.monotonic() > deadline:
-            details = f". Seen last:{seen()}" if seen is not None else ""
+            details = f". Last status:{seen()}" if seen is not None else ""
             raise WaitTimeoutError(f"not within {timeout_s:g} s: {what}{details}")
         # Requesting every node's status is expensive. Polled without rest, it takes the CPU from the nodes.
         time.sleep(max(pause_s, min(4 * (time.monotonic() - polled_s), MAX_SLOW_PAUSE_S)))

@@ -26,11 +26,11 @@ class LiveWorkers:
         nodes: Sequence[str],
         call: Call,
         *,
-        pace: Rate,
+        rate: Rate,
         rng: random.Random,
     ) -> None:
         self._call = call
-        self._pace = pace
+        self._rate = rate
         self._random = rng.random
         self._clients = [
             (number, ClientState(generator, nodes, turn)) for turn, (number, generator) in enumerate(clients)
@@ -85,13 +85,13 @@ class LiveWorkers:
         if not at_once:
             self._throttle(0.0)
         # `at_once` guarantees one request, because admin clients are often stopped right after they start.
-        while client.asks is not None and (at_once or not self._stopping.is_set()):
+        while client.next_request is not None and (at_once or not self._stopping.is_set()):
             at_once, sent_s = False, time.monotonic()
             try:
-                client.on_response(self._call(number, client.node, client.asks))
+                client.on_response(self._call(number, client.node, client.next_request))
             except NoSuchNodeError:
-                client.move_on()
+                client.switch_node()
             self._throttle(time.monotonic() - sent_s)
 
     def _throttle(self, latency_s: float) -> None:
-        self._stopping.wait(self._pace.wait_s(latency_s, self._random()))
+        self._stopping.wait(self._rate.wait_s(latency_s, self._random()))

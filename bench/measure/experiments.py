@@ -27,8 +27,8 @@ Fault = Callable[[LiveCluster, str], AbstractContextManager[object]]
 Samples = Generator[float, None, None]
 
 FAULTS: dict[str, Fault] = {
-    "kill": lambda cluster, node: cluster.node_faults.lasting(node, NodeKind.DOWN, NodeState(down=True)),
-    "pause": lambda cluster, node: cluster.node_faults.lasting(node, NodeKind.PAUSE, NodeState(paused=True)),
+    "kill": lambda cluster, node: cluster.node_faults.injected(node, NodeKind.DOWN, NodeState(down=True)),
+    "pause": lambda cluster, node: cluster.node_faults.injected(node, NodeKind.PAUSE, NodeState(paused=True)),
     "blackhole": lambda cluster, node: cluster.network.isolated(node, Mode.BLACKHOLE),
     "refuse": lambda cluster, node: cluster.network.isolated(node, Mode.REFUSE),
 }
@@ -98,7 +98,7 @@ MEASUREMENTS = {
 }
 
 
-def by_turns(
+def sample_interleaved(
     measurement: Measurement, plans: Sequence[Plan], fault: Fault, trials: int, server: Path
 ) -> Generator[tuple[Plan, float], None, None]:
     """Yield `trials` samples for each plan. `server` is the Toxiproxy binary. Raises UserError if a cluster fails."""

@@ -20,7 +20,7 @@ DEFAULT_URL = "http://127.0.0.1:9090"
 
 DURATION = re.compile(r"\b(\d+)(ms|s|m|h)\b")
 UNITS_MS = {"h": 3_600_000, "m": 60_000, "s": 1_000, "ms": 1}
-FASTEST = 60
+MAX_SPEEDUP = 60
 """Maximum speed-up: four scrapes per second."""
 
 

@@ -146,7 +146,7 @@ def _with_summary(events: Iterable[Event], evidence: Evidence, due_s: float, now
     for kind, state in (("pause", "paused"), (DOWN, "down")):
         for start, end_s in intervals(evidence, until_s):
             if start.kind == kind and start.at_s < until_s <= end_s:
-                summaries[start.whom] = f"had been {state} for {until_s - max(since_s, start.at_s):.1f} s"
+                summaries[start.target] = f"had been {state} for {until_s - max(since_s, start.at_s):.1f} s"
     yield from (Event(until_s, (node,), summaries[node], Kind.MEANWHILE) for node in sorted(summaries))
     yield from _unserved([item for item in evidence.history if since_s <= item.invoked_s <= now_s])
 

@@ -19,7 +19,7 @@ from bench.checkers.availability import gaps_of
 from bench.core import phrases
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
-from bench.core.timeline import FEW
+from bench.core.timeline import MAX_LISTED
 from bench.core.verdict import Cited, Finding
 from bench.report.shapes import Column, Group, Lane, Level, Span
 
@@ -156,7 +156,7 @@ def _in_units(seconds: float) -> str:
 def _scripted(operations: Sequence[Operation]) -> list[Operation]:
     """Return the operations of clients that issue only a few, or none if they need too many lanes."""
     counts = Counter(op.client for op in operations)
-    scripted = [op for op in operations if counts[op.client] <= FEW]
+    scripted = [op for op in operations if counts[op.client] <= MAX_LISTED]
     return scripted if len(scripted) <= MAX_OWN_LANES else []
 
 

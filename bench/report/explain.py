@@ -14,7 +14,7 @@ from bench.core.verdict import Finding, Visibility
 from bench.report.causes import Explanation, select_causes
 from bench.runs.manifest import Manifest
 from bench.search.trial import play
-from bench.simulated.causal_recorder import Both, CausalRecorder, Sent
+from bench.simulated.causal_recorder import CausalRecorder, ObserverGroup, Sent
 from bench.simulated.cluster import SimulatedCluster, observer_for
 
 
@@ -30,11 +30,11 @@ class Replay(NamedTuple):
 def replay_with_causes(case: Case, visibility: Visibility = Visibility.WHITE_BOX) -> Replay:
     """Replay a case and record its events. Raises LookupError for an unknown flaw."""
     recorder, explanation = CausalRecorder(), None
-    cluster = SimulatedCluster(case.plan, observer=Both(recorder, observer_for(visibility)))
+    cluster = SimulatedCluster(case.plan, observer=ObserverGroup(recorder, observer_for(visibility)))
     if (finding := play(cluster, case, visibility)) is not None:
         at_s = cluster.now_s if finding.at_s is None else finding.at_s
         if finding.check in RECOVERY_CHECKS:
-            finding = replace(finding, indexes=recorder.parted())
+            finding = replace(finding, indexes=recorder.first_divergence())
         if finding.check == "no_node_crashes":
             recorder.add_unprocessed(cluster.world.run_digest.last)
         if finding.keys:

@@ -31,12 +31,12 @@ def faults(evidence: Evidence, to_s: float) -> Faults:
     spans: dict[str, list[Span]] = {}
     for start, end_s in intervals(evidence, to_s):
         if start.at_s < min(end_s, to_s):
-            spans.setdefault(start.whom, []).append(_fault(start, min(end_s, to_s)))
+            spans.setdefault(start.target, []).append(_fault(start, min(end_s, to_s)))
     return spans
 
 
 def _fault(start: Change, until_s: float) -> Span:
-    text = f"{start.whom} {start.what}" if "->" not in start.whom else f"{start.whom} is {start.what}"
+    text = f"{start.target} {start.what}" if "->" not in start.target else f"{start.target} is {start.what}"
     return Span(start.at_s, until_s, FAULT_STYLES.get(start.kind, "fault"), text, start.what)
 
 

@@ -10,13 +10,13 @@ from rich.filesize import decimal
 
 from bench.core import timeline
 from bench.core.evidence import Evidence
-from bench.core.phrases import counted, listed, planned
+from bench.core.phrases import counted, describe_scheduled_fault, listed
 from bench.core.schedule import Schedule
 from bench.core.verdict import Finding, Verdict, Visibility
 from bench.report.causes import Explanation
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import CASE, RunState, StoredRun
-from bench.systems import OURS
+from bench.systems import BUILT_IN
 
 PROGRAM = "python -m bench"
 DEFAULT_PROFILE = "low-latency"
@@ -74,7 +74,7 @@ def faults(schedule: Schedule) -> str:
     if not schedule.faults:
         return f"no fault is needed: it fails as soon as the cluster of {nodes} starts"
     title = f"{counted(len(schedule.faults), 'fault')} in {schedule.length_s:g} s of {nodes}"
-    return _section(title, map(planned, schedule.faults))
+    return _section(title, map(describe_scheduled_fault, schedule.faults))
 
 
 def _section(heading: str, lines: Iterable[str]) -> str:
@@ -101,7 +101,7 @@ def finding(finding: Finding, evidence: Evidence | None = None) -> Iterator[str]
     yield f"{finding.verdict:8}{finding.check}: {finding.reason}"
     indent = " " * 8
     if finding.verdict is Verdict.INVALID and finding.detected_by is not None:
-        yield f"{indent}seen from {finding.detected_by.description}"
+        yield f"{indent}detected by {finding.detected_by.description}"
     yield from (f"{indent}{line}" for line in finding.details)
     if evidence is None or finding.at_s is None or finding.verdict is not Verdict.INVALID:
         return
@@ -121,7 +121,7 @@ def repeat_commands(run: StoredRun) -> Iterator[str]:
             options += ["--nodes", str(manifest.nodes)] if manifest.nodes is not None else []
             options += ["--profile", manifest.profile] if manifest.profile not in (None, DEFAULT_PROFILE) else []
             options += ["--limit", f"{manifest.limit_s:g}s"] if manifest.limit_s is not None else []
-            options += ["--system", manifest.plan.system] if manifest.plan.system != OURS else []
+            options += ["--system", manifest.plan.system] if manifest.plan.system != BUILT_IN else []
             options += ["--flaw", manifest.plan.flaw] if manifest.plan.flaw is not None else []
             yield shlex.join([*PROGRAM.split(), "run", name, *options])
         case RunKind.CASE:

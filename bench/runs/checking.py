@@ -26,7 +26,7 @@ from bench.checkers import (
     stable_storage,
     statuses_are_consistent,
 )
-from bench.checkers.hung_clients import hanging
+from bench.checkers.hung_clients import hung_client_reason
 from bench.core.cluster import ViolationError
 from bench.core.evidence import Evidence
 from bench.core.nemesis import RECOVERY_CHECKS
@@ -112,7 +112,7 @@ def excused(finding: Finding, evidence: Evidence) -> Finding:
         finding = stable_storage.excused(finding, evidence)
     if finding.check == "no_node_crashes":
         return interference.excused(finding, evidence)
-    excuse = interference.interference_reason(evidence) or hanging(evidence)
+    excuse = interference.interference_reason(evidence) or hung_client_reason(evidence)
     if finding.verdict is not Verdict.INVALID or excuse is None:
         return finding
     if finding.check not in (OUTCOME, *RECOVERY_CHECKS):

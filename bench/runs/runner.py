@@ -36,7 +36,7 @@ from bench.runs.store import Findings, Recording
 from bench.runs.tracebacks import error_details, headline, line_of, user_traceback
 from bench.scenarios.registry import LIMIT_S, Scenario
 from bench.simulated.cluster import SimulatedCluster, observer_for
-from bench.systems import OURS, find_system
+from bench.systems import BUILT_IN, find_system
 from faults.errors import FULL, UserError
 from faults.install import find_server
 from faults.signals import preserving_interrupt
@@ -100,7 +100,7 @@ def run_scenario(
     nodes: int | None = None,
     profile: str = "low-latency",
     seed: int = 0,
-    system: str = OURS,
+    system: str = BUILT_IN,
     flaw: str | None = None,
     limit_s: float | None = None,
     on_failure: OnFailure | None = None,
@@ -299,7 +299,9 @@ def _unmet(cluster: Cluster, needs: Iterable[str]) -> dict[str, str]:
 
 
 def _left_out(case: Case, need: str, reason: str) -> Finding:
-    faults = [f"left out: {phrases.planned(fault)}" for fault in case.schedule.faults if need in fault.needs]
+    faults = [
+        f"left out: {phrases.describe_scheduled_fault(fault)}" for fault in case.schedule.faults if need in fault.needs
+    ]
     return Finding(f"without {need}", Verdict.SKIPPED, reason, details=tuple(faults))
 
 

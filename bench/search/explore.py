@@ -18,7 +18,7 @@ from bench.core.workload import workloads
 from bench.search.kill_loops import kill_loop_case
 from bench.search.pool import freeze, processes
 from bench.search.trial import Violation, run_trial
-from bench.systems import OURS
+from bench.systems import BUILT_IN
 
 CHUNK = 8
 """Number of seeds per worker task."""
@@ -44,15 +44,15 @@ class SearchSpace(NamedTuple):
     visibility: Visibility = Visibility.WHITE_BOX
     without: frozenset[str] = frozenset()
     """Capabilities that cases must not require (`bench.core.cluster.NEEDS`)."""
-    system: str = OURS
+    system: str = BUILT_IN
 
     def case_of(self, seed: int) -> Case:
-        if self.system != OURS and seed % KILL_LOOP_EVERY == 0 and "bulk" in workloads(self.without):
+        if self.system != BUILT_IN and seed % KILL_LOOP_EVERY == 0 and "bulk" in workloads(self.without):
             return (
                 kill_loop_case(seed, self.nodes, self.length_s, workload="bulk").without(self.without).on(self.system)
             )
         case = case_of(seed, self.nodes, self.flaw, self.length_s).without(self.without)
-        return case if self.system == OURS else _adapt_to_third_party(case, self.without).on(self.system)
+        return case if self.system == BUILT_IN else _adapt_to_third_party(case, self.without).on(self.system)
 
 
 def _adapt_to_third_party(case: Case, without: frozenset[str]) -> Case:
@@ -77,7 +77,7 @@ class Exploration:
     violation: Violation | None = None
 
 
-def plus(first: Exploration, second: Exploration) -> Exploration:
+def combine(first: Exploration, second: Exploration) -> Exploration:
     """Combine two consecutive explorations."""
     return Exploration(
         first.seeds + second.seeds,
@@ -137,13 +137,13 @@ def case_of(seed: int, nodes: int, flaw: str | None = None, length_s: float | No
     )
 
 
-def walk(seeds: Iterable[int], search: SearchSpace) -> Exploration:
+def explore_serially(seeds: Iterable[int], search: SearchSpace) -> Exploration:
     """Run the seeds in order, up to the first violation. Raises LookupError for an unknown flaw."""
     freeze()
     total = Exploration()
     for seed in seeds:
         trial = run_trial(search.case_of(seed), search.visibility)
-        total = plus(total, Exploration(1, trial.virtual_s, trial.cpu_s, trial.violation))
+        total = combine(total, Exploration(1, trial.virtual_s, trial.cpu_s, trial.violation))
         if total.violation is not None:
             break
     return total
@@ -155,7 +155,7 @@ def explore(seeds: Sequence[int], search: SearchSpace, jobs: int = 1) -> Iterato
     Results are in seed order, so the violation is always that of the lowest failing seed.
     """
     chunks = (seeds[first : first + CHUNK] for first in range(0, len(seeds), CHUNK))
-    run_chunk = partial(walk, search=search)
+    run_chunk = partial(explore_serially, search=search)
     if jobs == 1:
         yield from _until_violation(map(run_chunk, chunks))
         return

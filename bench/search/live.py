@@ -23,7 +23,7 @@ from bench.search.reductions import LIVE_PASSES
 from bench.search.shrink import Shrunk, shrink
 from bench.search.trial import Violation
 from bench.systems.forkserver import preload
-from faults.lifeline import join_parent
+from faults.lifeline import die_with_parent
 from faults.processes import launch
 from faults.signals import interrupting
 
@@ -86,7 +86,7 @@ _terminated = threading.Event()
 
 
 def _start_worker() -> None:
-    join_parent()
+    die_with_parent()
     # An idle worker must not die of SIGTERM: it would keep the queue's lock, and the others would wait for ever.
     signal.signal(signal.SIGTERM, lambda *_: _terminated.set())
     preload()

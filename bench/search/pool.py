@@ -13,7 +13,7 @@ from multiprocessing.pool import AsyncResult, Pool
 from bench.core.case import Case
 from bench.core.verdict import Visibility
 from bench.search.trial import Violation, fails_with_most_seeds, run_trial
-from faults.lifeline import join_parent
+from faults.lifeline import die_with_parent
 
 Tries = Callable[[Iterable[Case]], Iterator[Violation | None]]
 """Runs cases and yields each one's violation or None, in order. It may run ahead of the consumer."""
@@ -29,7 +29,7 @@ def processes(jobs: int) -> Pool:
 
 
 def _start_worker() -> None:
-    join_parent()
+    die_with_parent()
     freeze()
 
 

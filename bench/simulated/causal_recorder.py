@@ -22,7 +22,7 @@ from bench.simulated.invariants.ledger import Disk
 from bench.simulated.observer import Observer, PeerItem
 from bench.simulated.requests import Replied
 from node.machine.kv import Batch, Command, Decision, DeleteKey, KeyValueStore, Result, SetKey
-from node.machine.state_machine import Frozen
+from node.machine.state_machine import FrozenState
 from node.raft import (
     AppendEntries,
     AppendEntriesResponse,
@@ -67,7 +67,7 @@ class _Step(NamedTuple):
     """True if the node was not the leader at any point of the step."""
 
 
-class Both(Observer):
+class ObserverGroup(Observer):
     """An observer that forwards every call to several others, in order."""
 
     def __init__(self, *observers: Observer) -> None:
@@ -120,7 +120,7 @@ class CausalRecorder(Observer):
         yield from self._events
         yield from self._lost_entries()
 
-    def parted(self) -> tuple[int, ...]:
+    def first_divergence(self) -> tuple[int, ...]:
         """Return the first index at which the nodes' states differ, or else their logs; empty if they all agree."""
         if self._divergence is not None:
             return tuple(self._divergence.entries)
@@ -207,7 +207,7 @@ class CausalRecorder(Observer):
         if isinstance(line, Refusal):
             self._add_once(Event(at_s, (name,), line, Kind.REFUSED))
 
-    def restored(self, name: str, index: int, content: Frozen | None, at_s: float) -> None:
+    def restored(self, name: str, index: int, content: FrozenState | None, at_s: float) -> None:
         self._restored[name] = index
         self._applied[name].append((at_s, index))
         self._commands[name].clear()
@@ -293,7 +293,7 @@ class CausalRecorder(Observer):
         self._added.add(timeless)
         sent = self.messages.get(id(cause))
         late = f" (sent at {sent.at_s:.4f})" if sent is not None and event.at_s - sent.at_s > LATE_S else ""
-        self._events.append(event._replace(did=event.did + late))
+        self._events.append(event._replace(text=event.text + late))
 
     def _received(self, message: Message, raft: Raft, at_s: float) -> None:
         term, campaigns = raft.current_term, raft.role in (Role.CANDIDATE, Role.LEADER)

@@ -19,13 +19,13 @@ class SimulatedWorkers:
         scripts: Sequence[tuple[int, OpGenerator]],
         nodes: Sequence[str],
         *,
-        pace: Rate,
+        rate: Rate,
         resolve: Callable[[str], str],
     ) -> None:
         self._world = world
         self._random = world.engine.random(f"workers/{scripts[0][0] if scripts else ''}").random
         self._clients = [(number, ClientState(script, nodes, turn)) for turn, (number, script) in enumerate(scripts)]
-        self._rate = pace
+        self._rate = rate
         self._resolve = resolve
         self._working = False
         self._in_flight = 0
@@ -53,12 +53,12 @@ class SimulatedWorkers:
 
     def _send(self, client: tuple[int, ClientState]) -> None:
         number, state = client
-        if not self._working or state.asks is None:
+        if not self._working or state.next_request is None:
             return
         try:
             node = self._resolve(state.node)
         except NoSuchNodeError:
-            state.move_on()
+            state.switch_node()
             self._schedule_next(client, 0.0)
             return
 
@@ -68,5 +68,5 @@ class SimulatedWorkers:
             self._schedule_next(client, operation.completed_s - operation.invoked_s)
 
         # Count the request afterwards: `call` raises ValueError for one that cannot be sent.
-        self._world.call(number, node, state.asks, on_complete)
+        self._world.call(number, node, state.next_request, on_complete)
         self._in_flight += 1

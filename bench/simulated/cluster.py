@@ -12,7 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Self, TypeVar
 
-from bench.checkers.clocks import alike
+from bench.checkers.clocks import drift_is_bounded
 from bench.core.case import Plan
 from bench.core.cluster import Cluster, NodeStatus, Recorder, ViolationError, WaitTimeoutError
 from bench.core.evidence import Evidence, ReportedStatus
@@ -28,7 +28,7 @@ from bench.simulated.observer import Observer
 from bench.simulated.process import Process
 from bench.simulated.settings import world_settings
 from bench.simulated.world import VirtualWorld
-from bench.systems import ONLY_OURS, OURS
+from bench.systems import BUILT_IN, CANNOT_SIMULATE
 from faults.errors import UserError
 from faults.nodes import NodeKind, NodeState
 from node.flaws import Parts, load
@@ -71,8 +71,8 @@ class SimulatedCluster(Cluster):
 
         Raises LookupError for an unknown flaw, and UserError for a third-party system.
         """
-        if plan.system != OURS:
-            raise UserError(ONLY_OURS.format(plan.system))
+        if plan.system != BUILT_IN:
+            raise UserError(CANNOT_SIMULATE.format(plan.system))
         super().__init__(plan, recorder)
         self.world = VirtualWorld(
             plan.seed,
@@ -112,12 +112,12 @@ class SimulatedCluster(Cluster):
         simulated = self._node(node)
         return _status_of(simulated, self.world.engine.now) if simulated.running else None
 
-    def look(self) -> None:
+    def poll_statuses(self) -> None:
         """Poll the nodes' statuses, unless the invariants check each status as it is published."""
         if not isinstance(self.world.observer, Invariants):
-            super().look()
+            super().poll_statuses()
 
-    def _says(self, node: str) -> ReportedStatus | None:
+    def _reported_status(self, node: str) -> ReportedStatus | None:
         """Read the fields directly: this is called often, and `status` takes five times as long."""
         simulated = self._node(node)
         if not simulated.running:
@@ -166,10 +166,10 @@ class SimulatedCluster(Cluster):
         )
 
     def workers(
-        self, scripts: Sequence[OpGenerator], nodes: Sequence[str], pace: Rate = FULL_SPEED
+        self, scripts: Sequence[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED
     ) -> SimulatedWorkers:
         numbered = [(self.new_client(), script) for script in scripts]
-        return SimulatedWorkers(self.world, numbered, nodes, pace=pace, resolve=self.resolve)
+        return SimulatedWorkers(self.world, numbered, nodes, rate=rate, resolve=self.resolve)
 
     # Time
 
@@ -190,7 +190,7 @@ class SimulatedCluster(Cluster):
                     f"\n  {node}: {status or self._describe_unresponsive(node)}"
                     for node, status in self.statuses().items()
                 )
-                raise WaitTimeoutError(f"not within {timeout_s:g} s: {what}. Seen last:{seen}")
+                raise WaitTimeoutError(f"not within {timeout_s:g} s: {what}. Last status:{seen}")
             next_poll_s = min(deadline_s, engine.now + POLL_S)
             with self._catch_violations():
                 while not world.changed and engine.step(next_poll_s):
@@ -198,7 +198,7 @@ class SimulatedCluster(Cluster):
 
     def _describe_unresponsive(self, node: str) -> str:
         paused = self.node_faults.state(node).paused
-        return f"{'paused' if paused else 'running' if self._has_process(node) else 'down'}, and silent"
+        return f"{'paused' if paused else 'running' if self._has_process(node) else 'down'}, no response"
 
     # Faults
 
@@ -214,11 +214,13 @@ class SimulatedCluster(Cluster):
             pending.close()
             node.crash(torn=True)
             self.note("kill", node=name, torn=True)
-            crashed.enter_context(self.node_faults.lasting(name, NodeKind.DOWN, NodeState(down=True)))
+            crashed.enter_context(self.node_faults.injected(name, NodeKind.DOWN, NodeState(down=True)))
 
         node.disk.transactional = False
         with crashed, pending:
-            pending.enter_context(self.node_faults.lasting(name, NodeKind.STRIKE, NodeState(strikes=(crash_torn,))))
+            pending.enter_context(
+                self.node_faults.injected(name, NodeKind.FSYNC_KILL, NodeState(fsync_callbacks=(crash_torn,)))
+            )
             yield
 
     @contextlib.contextmanager
@@ -254,7 +256,7 @@ class SimulatedCluster(Cluster):
         simulated.disk.full, simulated.disk.extra_s = state.disk_full, state.disk_latency_ms / 1000
         if state.fsync_fails != former.fsync_fails:
             simulated.disk.fails_next = state.fsync_fails
-        if state.strikes != former.strikes:
+        if state.fsync_callbacks != former.fsync_callbacks:
             simulated.at_next_fsync = state.at_next_fsync
         if state.clock_rate != former.clock_rate:
             self._set_clock_rate(node, self._base_rates[node] if state.clock_rate is None else state.clock_rate)
@@ -275,7 +277,7 @@ class SimulatedCluster(Cluster):
 
     def _check_drift(self) -> None:
         """Notify the observer if the clocks drift more than leases tolerate."""
-        if not alike([node.clock.rate for node in self.world.nodes.values()]):
+        if not drift_is_bounded([node.clock.rate for node in self.world.nodes.values()]):
             self.world.observer.clocks_differ()
 
     def _crash(self, node: str) -> None:
@@ -284,7 +286,7 @@ class SimulatedCluster(Cluster):
             self._node(node).crash()
             self.note("kill", node=node)
 
-    def _ask_to_stop(self, node: str) -> None:
+    def _stop_gracefully(self, node: str) -> None:
         simulated = self._node(node)
         simulated.stop()
         self.wait_until(lambda: simulated.process is None, f"{node} has handed over and stopped")
@@ -295,7 +297,7 @@ class SimulatedCluster(Cluster):
     def _copy_disk(self, node: str) -> None:
         self._node(node).copy_disk()
 
-    def _bring_back_disk(self, node: str) -> None:
+    def _restore_disk(self, node: str) -> None:
         self._node(node).restore_disk()
 
     # Starting
@@ -303,25 +305,27 @@ class SimulatedCluster(Cluster):
     def _has_process(self, node: str) -> bool:
         return node in self._booting or self._node(node).process is not None
 
-    def _start(self, node: str, *, founds: bool) -> None:
+    def _start(self, node: str, *, bootstrap: bool) -> None:
         start_s = self.plan.settings.start_s
         if not start_s:
-            self._run(node, founds)
+            self._run(node, bootstrap)
             return
         self._booting[node] = boot = next(self._boots)
-        self.world.engine.after(start_s * (1 + self._boot_random.random()), self._on_booted, (node, boot, founds))
+        self.world.engine.after(start_s * (1 + self._boot_random.random()), self._on_booted, (node, boot, bootstrap))
 
     def _on_booted(self, booted: tuple[str, int, bool]) -> None:
-        node, boot, founds = booted
+        node, boot, bootstrap = booted
         if self._booting.get(node) == boot:
             del self._booting[node]
             if self.node_faults.state(node).may_start:
-                self._run(node, founds)
+                self._run(node, bootstrap)
 
-    def _run(self, node: str, founds: bool) -> None:
+    def _run(self, node: str, bootstrap: bool) -> None:
         with self._catch_violations():
             self._node(node).start(
-                self.world.initial_configuration(self.plan.members) if founds and node == self.plan.members[0] else None
+                self.world.initial_configuration(self.plan.members)
+                if bootstrap and node == self.plan.members[0]
+                else None
             )
 
     def _node(self, name: str) -> SimulatedNode:

@@ -21,9 +21,9 @@ from bench.simulated.environment import Environment
 from bench.simulated.process import Process
 from bench.simulated.requests import ClientCall, Replied, parse_request
 from node.raft import LogPosition
-from node.server import PATIENCE_S, ClientResponse, Read, Requested
-from node.web.endpoints import asks_nobody, reply_to
-from node.web.replies import Reply, turned_away
+from node.server import REQUEST_TIMEOUTS_S, ClientResponse, Read, Requested
+from node.web.endpoints import is_local_read, reply_to
+from node.web.replies import Reply, early_reply
 
 MAX_WAKEUP_S = 0.5
 """Maximum delay before a waiting handler wakes up. The median is microseconds, but one delay in ten exceeds 0.1 s, so
@@ -120,12 +120,12 @@ class SimulatedHttpServer:
         if isinstance(server_request, Reply):
             self._reject(request, server_request)
             return
-        rejection = turned_away(read, server_request, process.status, self._clock.at(engine.now))
+        rejection = early_reply(read, server_request, process.status, self._clock.at(engine.now))
         if rejection is not None:
             self._reject(request, rejection)
             return
-        engine.after(PATIENCE_S[type(server_request)], self._on_timeout, request)
-        if asks_nobody(server_request):
+        engine.after(REQUEST_TIMEOUTS_S[type(server_request)], self._on_timeout, request)
+        if is_local_read(server_request):
             self.answer(self._from_store(request, server_request))
         else:
             process.deliver(Requested(server_request, request))

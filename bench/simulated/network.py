@@ -126,12 +126,12 @@ class SimulatedLink:
         "_stream",
         "attempted",
         "bounds",
+        "faulty",
         "held",
         "holding",
         "link",
         "on_end",
         "receive",
-        "rough",
         "state",
     )
 
@@ -145,7 +145,7 @@ class SimulatedLink:
         self.state = UP
         self.attempted = 0
         """The number of messages sent while the link was faulty."""
-        self.rough = False
+        self.faulty = False
         self.holding = False
         self.held: list[Any] = []
         """Messages that were in flight when the hold began."""
@@ -158,7 +158,7 @@ class SimulatedLink:
         return self._stream.last_s
 
     def send(self, item: Any) -> None:
-        if self.rough:
+        if self.faulty:
             self._send_faulty(item)
             return
         chance = self._random()
@@ -209,7 +209,7 @@ class SimulatedLink:
     def drain(self) -> None:
         """Send queued messages while there is room."""
         waiting = self._stream.waiting
-        while waiting and (not self.rough or self._has_room(_wire_size(waiting[0]))):
+        while waiting and (not self.faulty or self._has_room(_wire_size(waiting[0]))):
             item = waiting.popleft()
             self._write(item, _wire_size(item))
 
@@ -221,7 +221,7 @@ class SimulatedLink:
             elif state.cut is Mode.REFUSE or former.cut in LOSSY_CUTS:
                 self.reset(peer_down=state.cut is Mode.REFUSE)
             self.holding = state.cut is Mode.HOLD
-        self.rough = state != UP
+        self.faulty = state != UP
         self.drain()
         limit_is_over = former.rate_kib_s not in (None, state.rate_kib_s)
         if not self.holding and (former.cut is Mode.HOLD or limit_is_over):
@@ -254,7 +254,7 @@ class SimulatedLink:
         stream = self._stream
         in_flight = [*self.held, *(sent.item for sent in stream.unanswered.values()), *stream.waiting]
         self.close()
-        resend = self._enqueue if self.rough else self.send
+        resend = self._enqueue if self.faulty else self.send
         for item in in_flight:
             resend(item)
 
@@ -282,7 +282,7 @@ class SimulatedNetwork(LinkFaults):
             )
             for link in links
         }
-        self.answers = {
+        self.responses = {
             name: SimulatedLink(engine, Link(name, CLIENT), engine.random(f"network/{name}->client")) for name in names
         }
         """Links from each node back to its clients. They share the client link's cuts, but not its delays."""
@@ -293,7 +293,7 @@ class SimulatedNetwork(LinkFaults):
 
     def deliver_to(self, receivers: Mapping[str, Receive]) -> None:
         """Register the receiver for each link target."""
-        for link in (*self.links.values(), *self.answers.values()):
+        for link in (*self.links.values(), *self.responses.values()):
             link.receive = receivers[link.link.target]
 
     def report_closes_to(self, senders: Mapping[str, Receive]) -> None:
@@ -330,7 +330,7 @@ class SimulatedNetwork(LinkFaults):
             wanted = self._wanted[link]
             if link.source == CLIENT:
                 self.links[link].set_state(replace(wanted, loss=0.0, reordering=0.0))
-                self.answers[link.target].set_state(LinkState(cut=wanted.cut))
+                self.responses[link.target].set_state(LinkState(cut=wanted.cut))
             else:
                 self.links[link].set_state(wanted)
 

@@ -19,10 +19,10 @@ from bench.simulated.observer import Observer
 from bench.simulated.process import Process
 from bench.simulated.requests import ClientCall
 from node.machine.kv import Result
-from node.machine.state_machine import Frozen, StateMachine
+from node.machine.state_machine import FrozenState, StateMachine
 from node.raft import Configuration, Entry, Log, Snapshot, Transition
 from node.raft.messages import AnyMessage
-from node.server import Applied, ClientResponse, Found, Hint, Leased, Lost, Origin, Server, Status, Stop
+from node.server import Applied, Bootstrap, ClientResponse, Hint, Leased, Lost, Origin, Server, Status, Stop
 
 MAX_CLOCK_OFFSET_S = 1000.0
 """Maximum offset between clocks. It is large to expose code that compares the clocks of different nodes."""
@@ -50,10 +50,10 @@ class ObservedMachine(StateMachine):
             observer.performed(self._name, entry, result, self.store, now_s)
         return result
 
-    def freeze(self) -> Frozen:
+    def freeze(self) -> FrozenState:
         return self._machine.freeze()
 
-    def restore(self, frozen: Frozen) -> None:
+    def restore(self, frozen: FrozenState) -> None:
         self._machine.restore(frozen)
         self.digest = self._machine.digest
 
@@ -95,7 +95,7 @@ class SimulatedNode:
         world.served_at[client_address(self.address)] = name
         world.addresses[name] = frozenset((self.address,))
         self._links = world.network.from_node[name]
-        self._answers = world.network.answers[name]
+        self._answers = world.network.responses[name]
         self.process: Process | None = None
         self.started = False
         """Whether the node was ever started."""
@@ -148,7 +148,7 @@ class SimulatedNode:
             self.installed()
         world.observer.started(self.name, server.raft, self.clock, world.engine.now)
         world.changed = True
-        self.process.begin(() if first is None else (Found(first),))
+        self.process.begin(() if first is None else (Bootstrap(first),))
 
     def _server(self) -> Server:
         settings, content = self._world.settings, self.disk.load()
@@ -156,7 +156,7 @@ class SimulatedNode:
         parts = settings.parts
         machine = ObservedMachine(parts.machine(parts.store), self.name, self._world)
         if content.snapshot is not None:
-            machine.restore(Frozen.decode(content.snapshot.data))
+            machine.restore(FrozenState.decode(content.snapshot.data))
         raft = parts.raft(
             self.name,
             log=Log(content.entries, base_index=content.base_index, base_term=content.base_term),

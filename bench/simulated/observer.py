@@ -12,7 +12,7 @@ from bench.core.evidence import Record
 from bench.simulated.clock import DriftingClock
 from bench.simulated.requests import ClientCall, Replied
 from node.machine.kv import KeyValueStore, Result
-from node.machine.state_machine import Frozen
+from node.machine.state_machine import FrozenState
 from node.raft import Effects, Entry, HardState, Message, Raft, Snapshot
 from node.server import ClientResponse, Leased, Lost, Status
 
@@ -79,7 +79,7 @@ class Observer:
     def performed(self, name: str, entry: Entry, result: Result, store: KeyValueStore, at_s: float) -> None:
         """Handle the result of a command. `store` is read-only and already includes its effect."""
 
-    def restored(self, name: str, index: int, content: Frozen, at_s: float) -> None:
+    def restored(self, name: str, index: int, content: FrozenState, at_s: float) -> None:
         """Handle a restore from a snapshot. `content` is the state after `index`."""
 
     def request(self, name: str, request: ClientCall, at_s: float) -> None:

@@ -3,8 +3,8 @@
     inbox -> step -> send a leader's entries, write -> (fsync) -> trace, publish, send, respond
 
 During an fsync or a pause, input waits in the inbox, as it does while the live driver's thread is blocked. If fsyncs
-are slow, `Server.meanwhile` also sees that input early. A crash can happen at any point. This module decides only the
-timing; all protocol logic is in the server.
+are slow, `Server.during_fsync` also sees that input early. A crash can happen at any point. This module decides only
+the timing; all protocol logic is in the server.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from bench.simulated.observer import PeerItem
 from node.machine.state_machine import StateMachine
 from node.raft import Effects, Raft, Snapshot, Transition
 from node.raft.messages import AnyMessage
-from node.server import ClientResponse, Done, Lost, Server, SnapshotDraft, SnapshotWritten, Status
+from node.server import ClientResponse, Lost, RoundOutput, Server, SnapshotDraft, SnapshotWritten, Status
 
 MAX_INBOX = 10_000
 """Peer messages beyond this inbox size are dropped."""
@@ -114,7 +114,7 @@ class Process:
         self.paused = False
         self._busy = False
         self._in_slow_fsync = False
-        """Whether a slow fsync is in progress, during which input also goes to `Server.meanwhile`."""
+        """Whether a slow fsync is in progress, during which input also goes to `Server.during_fsync`."""
         self._stalled: Effects | None = None
         self._inbox: list[Any] = []
         self._timer_s = self._deadline_s = math.inf
@@ -221,7 +221,7 @@ class Process:
             self._step_during_fsync(())
 
     def _step_during_fsync(self, arrived: Sequence[Envelope]) -> None:
-        done = self.server.meanwhile(arrived, self._clock.at(self._engine.now))
+        done = self.server.during_fsync(arrived, self._clock.at(self._engine.now))
         if done.trace:
             self._host.trace(done.trace)
         self._publish_and_send(done)
@@ -249,7 +249,7 @@ class Process:
             self._wake()
 
     def _carry_out(self, effects: Effects, now: float) -> None:
-        """Carry out the effects of a durable step, in the order of the fields of `Done`."""
+        """Carry out the effects of a durable step, in the order of the fields of `RoundOutput`."""
         host = self._host
         done = self.server.saved(now)
         if not done.more:
@@ -263,14 +263,14 @@ class Process:
             host.trace(done.trace)
             host.changed()
         self._publish_and_send(done)
-        for answer in done.answers:
+        for answer in done.responses:
             host.answer(answer)
         if done.draft is not None:
             self._engine.after(MAX_SNAPSHOT_WRITE_S * self._chance(), self._on_drafted, done.draft)
         if done.first_kept:
             host.compacted(done.first_kept)
             self._disk.compact(done.first_kept)
-        for line in done.said:
+        for line in done.log_lines:
             host.log_line(line)
         if done.ended:
             for answer in self.server.give_up():
@@ -279,7 +279,7 @@ class Process:
         else:
             self._arm()
 
-    def _publish_and_send(self, done: Done) -> None:
+    def _publish_and_send(self, done: RoundOutput) -> None:
         if done.status is not self._published:
             self._published = done.status
             self._host.publish(done.status)

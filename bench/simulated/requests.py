@@ -18,7 +18,7 @@ from bench.core.operations import Freshness, Get, Outcome, Request, Response
 from bench.systems import konsul_http
 from node.server import ClientRequest as ServerQuestion
 from node.web.endpoints import ENDPOINTS, Endpoint
-from node.web.replies import ApiError, HttpRequest, Reply, not_taken
+from node.web.replies import ApiError, HttpRequest, Reply, invalid_body
 
 CONNECTION_LOST = Response(Outcome.UNKNOWN, "ConnectionError")
 NO_RESPONSE = Response(Outcome.UNKNOWN, "ReadTimeout")
@@ -45,16 +45,16 @@ class ParsedRequest(NamedTuple):
 @lru_cache(maxsize=128)
 def parse_request(request: Request) -> ParsedRequest:
     """Route and parse a request. Raises LookupError if no endpoint matches."""
-    sent = konsul_http.request_of(request, {})
+    sent = konsul_http.build_request(request, {})
     quoted, _, query = sent.path.partition("?")
     path = unquote(quoted)
     endpoint, name = _endpoint_at(sent.method, path)
     read = HttpRequest(path, dict(parse_qsl(query, keep_blank_values=True)), query, name)
     try:
         read = read._replace(body=_body_of(sent, endpoint))
-        return ParsedRequest(sent.path, endpoint, read, endpoint.question_of(read))
+        return ParsedRequest(sent.path, endpoint, read, endpoint.parse_request(read))
     except msgspec.ValidationError as error:
-        return ParsedRequest(sent.path, endpoint, read, not_taken(error).reply)
+        return ParsedRequest(sent.path, endpoint, read, invalid_body(error).reply)
     except ApiError as error:
         return ParsedRequest(sent.path, endpoint, read, error.reply)
 
@@ -132,5 +132,5 @@ class Replied(msgspec.Struct, frozen=True):
 
 def parse_reply(reply: Reply, request: Request, served_at: Mapping[str, str]) -> Response:
     """Parse a reply as the live client does. `served_at` maps HTTP addresses to nodes."""
-    redirect_to = konsul_http.sent_to(reply.location, served_at) if reply.location else ""
+    redirect_to = konsul_http.redirect_target(reply.location, served_at) if reply.location else ""
     return konsul_http.parse_response(request, reply.status, reply.body, redirect_to)

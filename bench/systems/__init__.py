@@ -25,13 +25,13 @@ from faults.errors import UserError
 if TYPE_CHECKING:
     from bench.systems.protocol import System
 
-OURS = "konsul"
+BUILT_IN = "konsul"
 """The name of the built-in node."""
 VARIANT_SEPARATOR = "@"
 """The separator between a system's name and its release or binary."""
 COMMAND = "command"
 """The name of a system that was described on the command line."""
-ONLY_OURS = "cannot simulate {}: only the built-in node can be simulated; add --world live"
+CANNOT_SIMULATE = "cannot simulate {}: only the built-in node can be simulated; add --world live"
 
 
 def _konsul(variant: str) -> System:
@@ -73,7 +73,7 @@ def _from_python(file: Path) -> System:
     return load_system(file)
 
 
-SYSTEMS: dict[str, Callable[[str], System]] = {OURS: _konsul, "konsul-go": _konsul_go, "etcd": _etcd}
+SYSTEMS: dict[str, Callable[[str], System]] = {BUILT_IN: _konsul, "konsul-go": _konsul_go, "etcd": _etcd}
 """Factories that take the part of the name after "@". They import lazily, so that the forkserver can start early."""
 
 

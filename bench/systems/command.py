@@ -38,7 +38,7 @@ from faults.errors import UserError
 from faults.go_build import Progress
 from faults.lifeline import find_by_env, tree
 from faults.links import Address
-from faults.syscall_probe import available
+from faults.syscall_probe import why_unavailable
 
 QUERY_TIMEOUT_S = 1.0
 CLEANUP_TIMEOUT_S = 5.0
@@ -103,7 +103,7 @@ class CommandSystem(System):
 
     def fetch(self, progress: Progress) -> Path:
         """Return the path of the command's executable. Raises UserError."""
-        if (reason := available()) is not None:
+        if (reason := why_unavailable()) is not None:
             raise UserError(f"cannot intercept the command's system calls: {reason}")
         program = shlex.split(self._description.command)[0]
         executable = shutil.which(self._folder / program if "/" in program else program)
@@ -115,7 +115,7 @@ class CommandSystem(System):
         return Path(executable).absolute()
 
     def start(
-        self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], founds: bool, stream: logging.Handler
+        self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], bootstrap: bool, stream: logging.Handler
     ) -> ProgramProcess:
         description, program = self._description, self.fetch(lambda _: None)
         node.data.mkdir(parents=True, exist_ok=True)
@@ -133,13 +133,13 @@ class CommandSystem(System):
         self._peers = peers
         return incarnation
 
-    def answers(self, node: NodePlan) -> bool:
+    def is_ready(self, node: NodePlan) -> bool:
         incarnation = self._nodes.get(node.name)
         return incarnation is not None and incarnation.is_ready(self._session.requests)
 
-    def silence(self, node: NodePlan) -> str:
+    def why_not_ready(self, node: NodePlan) -> str:
         incarnation = self._nodes.get(node.name)
-        return "" if incarnation is None else incarnation.silence()
+        return "" if incarnation is None else incarnation.why_not_ready()
 
     # Client requests
 
@@ -165,7 +165,7 @@ class CommandSystem(System):
 
     def status(self, node: NodePlan) -> NodeStatus | None:
         """Return the node's status. Membership is fixed at startup."""
-        if not self.answers(node):
+        if not self.is_ready(node):
             return None
         leader = self._leader(node) if self._description.leader is not None else Leader()
         if leader is None:
@@ -262,7 +262,7 @@ class _Incarnation(ProgramProcess):
         except (OSError, requests.RequestException):
             return False
 
-    def silence(self) -> str:
+    def why_not_ready(self) -> str:
         """Describe the unmet readiness condition."""
         if not self._is_polled:
             return f"it has not written {self._ready!r}"

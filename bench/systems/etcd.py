@@ -41,7 +41,7 @@ from faults.go_build import (
     try_installers,
 )
 from faults.links import Address
-from faults.syscall_probe import available
+from faults.syscall_probe import why_unavailable
 
 MODULE = "go.etcd.io/etcd/server/v3"
 RELEASE = re.compile(r"3\.\d+\.\d+(-[a-z]+\.\d+)?")
@@ -94,7 +94,7 @@ class EtcdSystem(System):
     # Processes
 
     def fetch(self, progress: Progress) -> Path:
-        if (reason := available()) is not None:
+        if (reason := why_unavailable()) is not None:
             raise UserError(f"cannot intercept etcd's system calls: {reason}")
         if RELEASE.fullmatch(self._variant):
             return build_release(self._variant, progress)
@@ -107,11 +107,11 @@ class EtcdSystem(System):
         return Path(executable).absolute()
 
     def start(
-        self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], founds: bool, stream: logging.Handler
+        self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], bootstrap: bool, stream: logging.Handler
     ) -> ProgramProcess:
         founders = {name: str(peers[name].raft) for name in cluster.members}
         members: Mapping[str, str] = founders
-        if not founds and not node.data.exists():
+        if not bootstrap and not node.data.exists():
             members = self._api.admit(node, [peer for peer in peers.values() if peer is not node]) or founders
         options = build_options(node, members, cluster.settings, is_new=members is founders)
         self._serving.discard(node.folder)
@@ -120,7 +120,7 @@ class EtcdSystem(System):
         self._running[node.folder] = running
         return running
 
-    def answers(self, node: NodePlan) -> bool:
+    def is_ready(self, node: NodePlan) -> bool:
         """Probe the peer port, because the client port responds only once there is a leader."""
         return self._api.version(node.raft) is not None
 

@@ -13,16 +13,16 @@ import requests
 from bench.core.case import Plan, Settings
 from bench.core.cluster import NEEDS_INTERCEPTOR, NodeStatus
 from bench.core.operations import Outcome, Put, Request, Response
-from bench.systems import OURS, VARIANT_SEPARATOR, forkserver
+from bench.systems import BUILT_IN, VARIANT_SEPARATOR, forkserver
 from bench.systems.konsul_http import (
     STATUS,
     UNREADABLE,
     HttpRequest,
     StatusBody,
     as_bytes,
+    build_request,
     parse_response,
-    request_of,
-    sent_to,
+    redirect_target,
 )
 from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan, System
@@ -35,7 +35,7 @@ from faults.syscalls import SyscallInterceptor
 MODULE = "node"
 """Run as ``python -m node``."""
 
-LED, BARE = "led", "bare"
+INTERCEPTED, BARE = "intercepted", "bare"
 STATUS_TIMEOUT_S = 1.0
 
 
@@ -46,7 +46,7 @@ class KonsulApiSystem(System):
         self._session = ThreadLocalSession()
 
     def put_request(self, key: str, value: str) -> bytes:
-        return as_bytes(request_of(Put(key, value), {}))
+        return as_bytes(build_request(Put(key, value), {}))
 
     def status(self, node: NodePlan) -> NodeStatus | None:
         body = read_status(self._session.requests, node)
@@ -61,22 +61,24 @@ class KonsulApiSystem(System):
 class KonsulSystem(KonsulApiSystem):
     """The built-in node, which by default dials its links directly.
 
-    Variant ``led`` is routed by the syscall interceptor, like a third-party system. Variant ``bare`` runs without the
-    interceptor. Other variants raise UserError.
+    Variant ``intercepted`` is routed by the syscall interceptor, like a third-party system. Variant ``bare`` runs
+    without the interceptor. Other variants raise UserError.
     """
 
     both_ways = False
 
     def __init__(self, variant: str = "") -> None:
         super().__init__()
-        if variant not in ("", LED, BARE):
-            raise UserError(f"konsul has no variant {variant}; use {LED} or {BARE}")
-        self.name = f"{OURS}{VARIANT_SEPARATOR}{variant}" if variant else OURS
-        self._redirected, self._bare = variant == LED, variant == BARE
+        if variant not in ("", INTERCEPTED, BARE):
+            raise UserError(f"konsul has no variant {variant}; use {INTERCEPTED} or {BARE}")
+        self.name = f"{BUILT_IN}{VARIANT_SEPARATOR}{variant}" if variant else BUILT_IN
+        self._redirected, self._bare = variant == INTERCEPTED, variant == BARE
 
     def why_unsupported(self, need: str) -> str | None:
         unsupported = self._bare and need in NEEDS_INTERCEPTOR
-        return f"{self.name} has no syscall interceptor, which disk faults need; use {OURS}" if unsupported else None
+        return (
+            f"{self.name} has no syscall interceptor, which disk faults need; use {BUILT_IN}" if unsupported else None
+        )
 
     # Processes
 
@@ -84,22 +86,24 @@ class KonsulSystem(KonsulApiSystem):
         forkserver.preload()
 
     def start(
-        self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], founds: bool, stream: logging.Handler
+        self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], bootstrap: bool, stream: logging.Handler
     ) -> NodeProcess:
-        reason = syscall_probe.available()
+        reason = syscall_probe.why_unavailable()
         if reason is not None and self._redirected:
-            raise UserError(f"cannot intercept the system calls of {self.name}: {reason}; use {OURS}")
+            raise UserError(f"cannot intercept the system calls of {self.name}: {reason}; use {BUILT_IN}")
         # Only the first member bootstraps. The others receive the configuration from it.
-        founds = founds and node.name == cluster.members[0]
-        env = environment(node, cluster, [peers[member] for member in cluster.members] if founds else [])
+        bootstrap = bootstrap and node.name == cluster.members[0]
+        env = environment(node, cluster, [peers[member] for member in cluster.members] if bootstrap else [])
         if self._redirected:
             del env["KONSUL_RAFT_DIAL"]
-        door = (
+        interceptor = (
             None
             if self._bare or reason is not None
             else SyscallInterceptor(node.dial if self._redirected else {}, node.data)
         )
-        return NodeProcess(MODULE, node.name, env=env, folder=node.folder, stream=stream, zero_s=node.zero_s, door=door)
+        return NodeProcess(
+            MODULE, node.name, env=env, folder=node.folder, stream=stream, zero_s=node.zero_s, interceptor=interceptor
+        )
 
     # Client requests
 
@@ -178,7 +182,7 @@ class KonsulConnection:
 
     def call(self, request: Request) -> Response:
         try:
-            response = self._send(request_of(request, self._addresses))
+            response = self._send(build_request(request, self._addresses))
         except requests.RequestException as error:
             # Behind a proxy, a dead node looks like one that received the request and never responded.
             return Response(Outcome.UNKNOWN, type(error).__name__)
@@ -188,7 +192,7 @@ class KonsulConnection:
         self._session.close()
 
     def _parse(self, request: Request, response: requests.Response) -> Response:
-        redirect = sent_to(response.headers.get("Location", ""), self._nodes_by_address)
+        redirect = redirect_target(response.headers.get("Location", ""), self._nodes_by_address)
         return parse_response(request, response.status_code, response.content, redirect)
 
     def _send(self, request: HttpRequest) -> requests.Response:

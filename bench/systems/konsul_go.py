@@ -42,13 +42,13 @@ from bench.core.operations import (
 )
 from bench.systems import VARIANT_SEPARATOR, konsul_http
 from bench.systems.konsul import KonsulApiSystem, KonsulConnection, environment
-from bench.systems.konsul_http import request_of
+from bench.systems.konsul_http import build_request
 from bench.systems.program import Line, ProgramProcess
 from bench.systems.protocol import NodePlan
 from faults.errors import UserError
 from faults.go_build import Progress
 from faults.links import Address
-from faults.syscall_probe import available
+from faults.syscall_probe import why_unavailable
 
 NAME = "konsul-go"
 MISMATCH, NO_KEY = DECISIONS
@@ -96,7 +96,7 @@ class KonsulGoSystem(KonsulApiSystem):
     # Processes
 
     def fetch(self, progress: Progress) -> Path:
-        if (reason := available()) is not None:
+        if (reason := why_unavailable()) is not None:
             raise UserError(f"cannot intercept Konsul's system calls: {reason}")
         executable = shutil.which(self._variant or "konsul")
         if executable is None:
@@ -107,11 +107,11 @@ class KonsulGoSystem(KonsulApiSystem):
         return Path(executable).absolute()
 
     def start(
-        self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], founds: bool, stream: logging.Handler
+        self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], bootstrap: bool, stream: logging.Handler
     ) -> ProgramProcess:
         binary, others = self.fetch(lambda _: None), [peer for peer in peers.values() if peer is not node]
-        is_first = founds and node.name == cluster.members[0]
-        joins = not node.data.exists() and not is_first and (founds or self._remove_if_member(node, others))
+        is_first = bootstrap and node.name == cluster.members[0]
+        joins = not node.data.exists() and not is_first and (bootstrap or self._remove_if_member(node, others))
         env = {**environment(node, cluster, [node] if is_first else []), **EXTRA_ENV}
         running = ProgramProcess(
             [str(binary)], node=node, stream=stream, env=env, read=parse_log_line, folder=node.folder
@@ -143,7 +143,7 @@ class KonsulGoSystem(KonsulApiSystem):
         return False
 
     def _try_change(self, peer: NodePlan, change: Join | Leave) -> bool:
-        request = request_of(change, {})
+        request = build_request(change, {})
         url = f"http://{peer.http}{request.path}"
         try:
             response = self._session.requests.request(

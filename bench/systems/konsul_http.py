@@ -62,7 +62,7 @@ READS = {
 """The query string for each read mode. The metadata contains the modify index."""
 
 
-def request_of(request: Request, addresses: Mapping[str, Address]) -> HttpRequest:
+def build_request(request: Request, addresses: Mapping[str, Address]) -> HttpRequest:
     """Build the HTTP request. `addresses` supplies the Raft address for a `Join`."""
     match request:
         case Put(key=key, value=value):
@@ -228,7 +228,7 @@ def _decode(decoder: msgspec.json.Decoder[T], body: Body) -> T:
     return decoder.decode(body) if isinstance(body, bytes) else msgspec.convert(body, decoder.type)
 
 
-def sent_to(location: str, nodes_by_address: Mapping[str, str]) -> str:
+def redirect_target(location: str, nodes_by_address: Mapping[str, str]) -> str:
     """Return the node that a `Location` header points to, or the address if it is unknown."""
     address = urlsplit(location).netloc
     return nodes_by_address.get(address, address)

@@ -63,7 +63,7 @@ class NodeProcess:
         folder: Path,
         stream: logging.Handler,
         zero_s: float,
-        door: SyscallInterceptor | None = None,
+        interceptor: SyscallInterceptor | None = None,
     ) -> None:
         self._output = folder / "stdout.log"
         self._printed_before = self._output.stat().st_size if self._output.exists() else 0
@@ -74,7 +74,7 @@ class NodeProcess:
             )
             log = (folder / "node.log", zero_s)
             arguments = (module, dict(env), self._output, log, self._handler.queue)
-            self.process: ManagedProcess = launch(run_module, arguments, name=name, door=door)
+            self.process: ManagedProcess = launch(run_module, arguments, name=name, interceptor=interceptor)
             close_write_end(self._handler.queue)
 
     def dump_stacks(self) -> None:

@@ -67,7 +67,7 @@ class ProgramProcess:
             env=env or {},
             output=self._output,
             name=node.name,
-            door=SyscallInterceptor(node.dial, node.data),
+            interceptor=SyscallInterceptor(node.dial, node.data),
             folder=folder,
         )
         self._record_launch()
@@ -87,9 +87,9 @@ class ProgramProcess:
 
     def sent(self) -> Mapping[Address, int]:
         """Return the bytes sent to each link, plus one per connection attempt so that refused attempts count."""
-        sent, door = self._sent.count(), self.process.door
-        assert door is not None
-        return {listener: sent.get(listener, 0) + door.redirects[listener.port] for listener in self._listeners}
+        sent, interceptor = self._sent.count(), self.process.interceptor
+        assert interceptor is not None
+        return {listener: sent.get(listener, 0) + interceptor.redirects[listener.port] for listener in self._listeners}
 
     def printed(self) -> str:
         """Return the tail of this incarnation's output."""

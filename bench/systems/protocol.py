@@ -27,7 +27,7 @@ run ``python -m bench up 3 --system my_system.py``::
         def why_unsupported(self, need):
             return None if need in SUPPORTED else "mydb does not support this"
 
-        def start(self, node, cluster, *, peers, founds, stream):
+        def start(self, node, cluster, *, peers, bootstrap, stream):
             node.data.mkdir(exist_ok=True)
             others = ",".join(str(peer.raft) for peer in peers.values() if peer is not node)
             argv = [sys.executable, PROGRAM, node.http, node.raft, others, node.data, "2"]
@@ -160,19 +160,19 @@ class System(abc.ABC):
 
     @abc.abstractmethod
     def start(
-        self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], founds: bool, stream: logging.Handler
+        self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], bootstrap: bool, stream: logging.Handler
     ) -> RunningNode:
         """Start the node, and copy its log to `stream`.
 
-        A node without data bootstraps the cluster with the other initial members if `founds` is set. Otherwise it has
-        lost its data or has yet to join.
+        A node without data bootstraps the cluster with the other initial members if `bootstrap` is set. Otherwise it
+        has lost its data or has yet to join.
         """
 
-    def answers(self, node: NodePlan) -> bool:
+    def is_ready(self, node: NodePlan) -> bool:
         """Return whether the node has started, with or without a quorum."""
         return self.status(node) is not None
 
-    def silence(self, node: NodePlan) -> str:
+    def why_not_ready(self, node: NodePlan) -> str:
         """Return why a running node is not ready, or "" if unknown."""
         return ""
 

@@ -41,7 +41,7 @@ _SESSIONS = msgspec.json.Decoder(list[tuple[str, Session]])
 
 
 @dataclass(frozen=True)
-class Frozen:
+class FrozenState:
     """A point-in-time copy of the state."""
 
     store: KeyValueStore
@@ -58,7 +58,7 @@ class Frozen:
         return b"".join(self.lines())
 
     @classmethod
-    def decode(cls, data: Data) -> Frozen:
+    def decode(cls, data: Data) -> FrozenState:
         """Decode the output of `encode`. Raises ValueError for invalid data."""
         try:
             lines = iter(io.BytesIO(data))
@@ -97,10 +97,10 @@ class StateMachine:
         self.outcomes[command.kind, result.status] += 1
         return result
 
-    def freeze(self) -> Frozen:
-        return Frozen(self.store.copy(), self.digest)
+    def freeze(self) -> FrozenState:
+        return FrozenState(self.store.copy(), self.digest)
 
-    def restore(self, frozen: Frozen) -> None:
+    def restore(self, frozen: FrozenState) -> None:
         """Replace the state atomically, taking ownership of `frozen`."""
         self.store.replace(frozen.store)
         self.digest = frozen.digest

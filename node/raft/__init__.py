@@ -38,7 +38,7 @@ take turns: most up-to-date log first, then by position among the voters (`Timin
 Slow disks
 ----------
 Ordinary messages wait for fsync, so an fsync longer than the lease would depose the leader. `Heartbeat` and its
-response refer to no entry, and `Raft.keep_in_touch` produces them while entries are being persisted. They still wait
+response refer to no entry, and `Raft.keepalives` produces them while entries are being persisted. They still wait
 for the term and the vote to be durable.
 
 Modules

@@ -93,7 +93,7 @@ class Raft(Following, Leading):
         elif self._may_campaign():
             self._tick_election()
 
-    def keep_in_touch(self, waiting: Iterable[AnyMessage], now: float) -> tuple[AnyMessage, ...]:
+    def keepalives(self, waiting: Iterable[AnyMessage], now: float) -> tuple[AnyMessage, ...]:
         """Return the heartbeats and heartbeat responses to send while entries are being persisted.
 
         `waiting` holds the queued messages, which must still be passed to `receive` afterwards. Do not call this while
@@ -109,8 +109,8 @@ class Raft(Following, Leading):
         return tuple(messages)
 
     @property
-    def next_beat_s(self) -> float:
-        """The time at which `keep_in_touch` is next due if no message arrives."""
+    def next_keepalive_s(self) -> float:
+        """The time at which `keepalives` is next due if no message arrives."""
         return self._last_keepalive_s + self.timing.heartbeat_interval_s if self.role is LEADER else NEVER
 
     def propose(self, data: bytes, now: float) -> LogPosition:

@@ -73,7 +73,7 @@ class Elections(Rules):
             return RoleChanged(at_s=until_s, term=term, role=Role.FOLLOWER, cause=Cause.LEASE_OVER)
         if term > self.current_term:
             return RoleChanged(at_s=self._now, term=term, role=Role.FOLLOWER, cause=Cause.HIGHER_TERM, by=by)
-        cause = Cause.ABORTED if self._is_cut_off() else Cause.HANDED_OVER
+        cause = Cause.CUT_OFF if self._is_cut_off() else Cause.HANDED_OVER
         return RoleChanged(at_s=self._now, term=term, role=Role.FOLLOWER, cause=cause)
 
     def _become_pre_candidate(self) -> None:

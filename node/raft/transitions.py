@@ -34,7 +34,7 @@ class Cause(StrEnum):
     """Too few followers responded in time, or the leader was paused."""
     HIGHER_TERM = "higher term"
     """The lease still held when a message of a later term came."""
-    ABORTED = "cut off"
+    CUT_OFF = "cut off"
     """The connections to a majority broke, and reconnecting failed."""
     HANDED_OVER = "handed over"
 

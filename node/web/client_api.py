@@ -11,7 +11,7 @@ from functools import partial
 
 from flask import Flask, Response, request
 
-from node.client_requests import MEANINGS, PATIENCE_S, AddServer, ClientRequest, ClientResponse
+from node.client_requests import MEANINGS, REQUEST_TIMEOUTS_S, AddServer, ClientRequest, ClientResponse
 from node.driver import Driver
 from node.identity import Identity, UnidentifiedError
 from node.machine.kv import KeyValueStore
@@ -19,9 +19,9 @@ from node.metrics import Metrics
 from node.standalone import Standalone
 from node.status import Status
 from node.web import descriptions
-from node.web.endpoints import ENDPOINTS, Endpoint, asks_nobody, reply_to
+from node.web.endpoints import ENDPOINTS, Endpoint, is_local_read, reply_to
 from node.web.http import body_of, length_of, new_app, response_of
-from node.web.replies import NOT_CLUSTERED, ApiError, HttpRequest, Reply, check_identity, must_identify, turned_away
+from node.web.replies import NOT_CLUSTERED, ApiError, HttpRequest, Reply, check_identity, early_reply, must_identify
 
 MAX_BODY = 1024 * 1024
 
@@ -76,15 +76,15 @@ def _serve(
 ) -> Response:
     """Serve a request, checking first its form, then this node's role, then the identity of a joining node."""
     http_request = _parse_request(endpoint, name)
-    client_request = endpoint.question_of(http_request)
-    rejection = turned_away(http_request, client_request, _status(driver), time.monotonic())
+    client_request = endpoint.parse_request(http_request)
+    rejection = early_reply(http_request, client_request, _status(driver), time.monotonic())
     if rejection is not None:
         return response_of(rejection)
     if isinstance(client_request, AddServer) and identify is not None and driver is not None:
         _verify_joining_node(client_request, driver.status, identify)
     response = (
         ClientResponse(None, store.get_all(client_request.keys))
-        if asks_nobody(client_request)
+        if is_local_read(client_request)
         else _submit(backend, client_request)
     )
     # Read status and clock only now: the lease may have expired during the wait.
@@ -103,7 +103,7 @@ def _parse_request(endpoint: Endpoint, name: str) -> HttpRequest:
 def _submit(backend: Driver | Standalone, client_request: ClientRequest) -> ClientResponse:
     """Submit a request and wait for its response or timeout."""
     try:
-        return backend.ask(client_request).result(PATIENCE_S[type(client_request)])
+        return backend.ask(client_request).result(REQUEST_TIMEOUTS_S[type(client_request)])
     except tuple(MEANINGS) as error:
         return ClientResponse(None, error=error)
 

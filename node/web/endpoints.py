@@ -1,6 +1,6 @@
 """The endpoints that call the server: how each parses its request and renders its response. Pure.
 
-    request -> question_of -> turned_away? -> (the server answers) -> reply_to -> reply
+    request -> parse_request -> early_reply? -> (the server answers) -> reply_to -> reply
 
 The Flask application (`node.web.client_api`) and the simulation both follow this path and add only I/O.
 
@@ -49,7 +49,7 @@ class Endpoint(NamedTuple):
     method: str
     path: str
     """A Flask rule: <name> is a node, and <key:name> is a key, which may contain slashes."""
-    question_of: Callable[[HttpRequest], ClientRequest]
+    parse_request: Callable[[HttpRequest], ClientRequest]
     """Builds the server request. Raises ApiError for invalid input."""
     render: Callable[[HttpRequest, Any], Body]
     """Builds the response body from the server's result. Raises ApiError if the result is a rejection."""
@@ -71,7 +71,7 @@ def reply_to(
         return error.reply
 
 
-def asks_nobody(request: ClientRequest) -> TypeGuard[Read]:
+def is_local_read(request: ClientRequest) -> TypeGuard[Read]:
     """Return whether this is a possibly stale read, which is served directly from the local store."""
     return isinstance(request, Read) and request.consistency is Consistency.DEFAULT
 

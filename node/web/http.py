@@ -20,7 +20,7 @@ from werkzeug.routing import BaseConverter
 
 from node.config import Config, ConfigError, FirstFree
 from node.web.hosts import check_headers, names_of
-from node.web.replies import ApiError, Reply, not_taken
+from node.web.replies import ApiError, Reply, invalid_body
 
 T = TypeVar("T")
 
@@ -85,7 +85,7 @@ def body_of(environ: Mapping[str, Any], decode: Callable[[bytes], T], *, at_most
     try:
         return decode(environ["wsgi.input"].read(size))
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise not_taken(error) from error
+        raise invalid_body(error) from error
 
 
 def json_response(value: object, status: int = 200) -> Response:

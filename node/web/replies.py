@@ -76,12 +76,12 @@ NO_LEADER = _reply_for(
 )
 
 
-def not_taken(error: Exception) -> ApiError:
+def invalid_body(error: Exception) -> ApiError:
     """Return the error for a body that cannot be decoded."""
     return ApiError(400, "bad request", f"invalid request body: {error}")
 
 
-def turned_away(request: HttpRequest, client_request: ClientRequest, status: Status | None, now: float) -> Reply | None:
+def early_reply(request: HttpRequest, client_request: ClientRequest, status: Status | None, now: float) -> Reply | None:
     """Return a rejection or redirect, or None if the request may go to the server.
 
     `status` is None without a cluster.

@@ -43,7 +43,7 @@ def promtool() -> str:
 @pytest.fixture
 def interceptor() -> None:
     """Skip the test if the syscall interceptor is unavailable."""
-    reason = syscall_probe.available()
+    reason = syscall_probe.why_unavailable()
     if reason is not None:
         pytest.skip(reason)
 

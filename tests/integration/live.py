@@ -24,7 +24,7 @@ def unopened(planned: Plan, folder: Path, toxiproxy: Path) -> Iterator[LiveClust
         yield LiveCluster(planned, recording, system=find_system(planned.system), server=toxiproxy)
 
 
-def open_things() -> tuple[int, int, int]:
+def count_resources() -> tuple[int, int, int]:
     """Count this process's file descriptors, threads and children after garbage collection."""
     gc.collect()
     me = psutil.Process()

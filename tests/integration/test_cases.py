@@ -30,7 +30,7 @@ FAULTS = (
 
 def case_of(*faults: AnyFault, length_s: float, flaw: str | None = None) -> Case:
     schedule = Schedule(nodes=NODES, members=NODES[:3], length_s=length_s, faults=faults)
-    return Case(schedule=schedule, settings=Settings().of_profile("low-latency"), flaw=flaw)
+    return Case(schedule=schedule, settings=Settings().with_profile("low-latency"), flaw=flaw)
 
 
 def run_from_file(case: Case, world: str, folder: Path) -> Run:

@@ -196,7 +196,7 @@ def test_full_disk_stops_node_until_restart(up: Terminal) -> None:
 @pytest.mark.usefixtures("interceptor")
 def test_disk_can_be_slow_or_fail_or_kill_during_fsync(up: Terminal) -> None:
     victim = up.run("disk", "follower", "slow", "20ms").stdout.split()[3]
-    assert up.run("status").stdout.endswith(f"\n{victim} saves 20 ms late\n")
+    assert up.run("status").stdout.endswith(f"\n{victim} fsyncs 20 ms slower\n")
     assert up.run("disk", victim, "slow", "0s").stdout == f"the disk of {victim} is fast again\n"
 
     def row() -> dict[str, Any]:
@@ -208,11 +208,11 @@ def test_disk_can_be_slow_or_fail_or_kill_during_fsync(up: Terminal) -> None:
 
     for command in (["disk", victim, "fail"], ["kill", victim, "--during-fsync"]):
         assert up.run(*command).returncode == 0
-        assert row()["troubles"]
+        assert row()["resource_faults"]
         wait_until(stopped, f"{victim} has stopped")
-        assert row()["troubles"] == []
+        assert row()["resource_faults"] == []
         assert up.run("restart", victim).returncode == 0
-        assert (row()["state"], row()["troubles"]) == ("running", [])
+        assert (row()["state"], row()["resource_faults"]) == ("running", [])
 
 
 def test_node_restarts_on_older_or_partial_data(up: Terminal) -> None:
@@ -288,7 +288,7 @@ def test_missing_leader_error_lists_paused_nodes_and_resume_resumes_all(up: Term
     assert [up.run("pause", node).returncode for node in (first, second)] == [0, 0]
     wait_until(lambda: up.run("status", "--leader").returncode == 2, f"{leader} has stepped down")
     message = up.run("isolate", "leader").stderr
-    assert message.startswith(f"bench: nobody leads right now: {first} and {second} are paused; resume, or name")
+    assert message.startswith(f"bench: there is no leader: {first} and {second} are paused; resume, or name")
     assert up.run("resume").stdout == f"{first} is resumed\n{second} is resumed\n"
     assert {row["state"] for row in up.status()["nodes"]} == {"running"}
 

@@ -22,7 +22,7 @@ from bench.scenarios.steps import write_more
 from bench.systems import find_system
 from faults.errors import UserError
 from faults.links import Mode
-from tests.integration.live import open_things, unopened
+from tests.integration.live import count_resources, unopened
 from tests.marks import long_except
 
 SYSTEM = "etcd"
@@ -78,7 +78,7 @@ def test_members_are_compared_at_the_same_revision(cluster: LiveCluster) -> None
     client = cluster.client(cluster.wait_for_leader())
     client.put("k", "v")
     cluster.wait_until_converged()
-    cluster.look()
+    cluster.poll_statuses()
     held = [record for record in cluster.timeline if record["event"] == STATE_DIGEST]
     assert {record["node"] for record in held} == set(cluster.nodes)
     assert len({(record["index"], record["digest"]) for record in held}) == 1
@@ -133,9 +133,9 @@ def test_etcd_survives_random_faults_and_nothing_leaks(tmp_path: Path, toxiproxy
         length_s=length_s + 1,
         faults=(Clients(at_s=0, for_s=length_s, number=4), *faults),
     )
-    before = open_things()
-    settings = Settings().of_profile("low-latency")
+    before = count_resources()
+    settings = Settings().with_profile("low-latency")
     case = Case(schedule=schedule, settings=settings, system=SYSTEM, workload="register", retries=False)
     done = run_case(case, runs=tmp_path, world="live")
     assert done.verdict is Verdict.VALID, done.explain()
-    assert open_things() == before
+    assert count_resources() == before

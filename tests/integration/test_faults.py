@@ -107,13 +107,13 @@ def test_blackhole_drops_data_and_healing_closes_the_connection(proxy: EchoProxy
 
 
 def test_interrupted_cut_can_be_healed(proxy: EchoProxy, monkeypatch: pytest.MonkeyPatch) -> None:
-    call_ahead = proxy.server.call_ahead
+    call_pipelined = proxy.server.call_pipelined
 
     def interrupted(requests: Iterable[Callable[[], object]]) -> None:
-        call_ahead(requests)
+        call_pipelined(requests)
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(proxy.server, "call_ahead", interrupted)
+    monkeypatch.setattr(proxy.server, "call_pipelined", interrupted)
     with pytest.raises(KeyboardInterrupt), proxy.network.cutting([LINK], Mode.BLACKHOLE):
         pytest.fail("the block has not begun")
     proxy.network.heal()
@@ -201,13 +201,13 @@ def test_heal_reports_messages_attempted_during_the_fault(proxy: EchoProxy) -> N
 
 
 def test_attempted_messages_can_be_counted_during_a_fault(proxy: EchoProxy) -> None:
-    assert proxy.network.met() == {}
+    assert proxy.network.affected_counts() == {}
     proxy.network.cut([LINK], Mode.HOLD)
     for _ in range(5):
         next(proxy.attempted)
-    assert proxy.network.met([LINK]) == {LINK: 6}
+    assert proxy.network.affected_counts([LINK]) == {LINK: 6}
     proxy.network.heal()
-    assert proxy.network.met() == {}
+    assert proxy.network.affected_counts() == {}
 
 
 def test_faults_of_different_kinds_combine(proxy: EchoProxy) -> None:

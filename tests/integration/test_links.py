@@ -29,10 +29,10 @@ from tests.integration.live import unopened
 PLAN = Plan(nodes=("ada", "bo", "cy"), members=("ada", "bo", "cy"))
 
 
-@pytest.fixture(params=["konsul", "konsul@led"])
+@pytest.fixture(params=["konsul", "konsul@intercepted"])
 def cluster(request: pytest.FixtureRequest, tmp_path: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
     """Start nodes that either dial their links or are redirected to them by the syscall interceptor."""
-    if request.param == "konsul@led":
+    if request.param == "konsul@intercepted":
         request.getfixturevalue("interceptor")
     with unopened(msgspec.structs.replace(PLAN, system=request.param), tmp_path, toxiproxy) as live, live:
         yield live
@@ -88,10 +88,10 @@ class BypassingSystem(KonsulSystem):
         self._stray = stray
 
     def start(
-        self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], founds: bool, stream: logging.Handler
+        self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], bootstrap: bool, stream: logging.Handler
     ) -> NodeProcess:
         node_plan = replace(node, dial={}) if node.name == self._stray else node
-        return super().start(node_plan, cluster, peers=peers, founds=founds, stream=stream)
+        return super().start(node_plan, cluster, peers=peers, bootstrap=bootstrap, stream=stream)
 
 
 @pytest.fixture

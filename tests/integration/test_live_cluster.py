@@ -123,7 +123,7 @@ def test_wait_timeout_reports_the_condition_and_node_states(cluster: LiveCluster
     _, *seen = str(raised.value).splitlines()
     assert [line.split()[0] for line in seen] == ["n1:", "n2:", "n3:"]
     assert "Leader in term" in "".join(seen)
-    assert seen[2].endswith("down, and silent")
+    assert seen[2].endswith("down, no response")
 
 
 def test_cluster_works_over_delayed_links(cluster: LiveCluster) -> None:
@@ -177,12 +177,12 @@ def test_unsupported_faults_are_rejected_with_a_reason(tmp_path: Path, toxiproxy
 def test_without_the_interceptor_only_features_that_need_it_are_rejected(
     tmp_path: Path, toxiproxy: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(syscall_probe, "available", lambda: "the kernel is too old")
+    monkeypatch.setattr(syscall_probe, "why_unavailable", lambda: "the kernel is too old")
     with unopened(plan(1), tmp_path / "konsul", toxiproxy) as cluster, cluster:
         write(cluster, "k")
         with pytest.raises(UnsupportedError, match="the kernel is too old"):
             cluster.slow_disk("n1", 10)
-    with unopened(plan(1, system="konsul@led"), tmp_path / "led", toxiproxy) as cluster:
+    with unopened(plan(1, system="konsul@intercepted"), tmp_path / "led", toxiproxy) as cluster:
         with pytest.raises(UserError, match=r"the kernel is too old; take konsul"), cluster:
             pytest.fail("it has started")
         assert cluster.pid("n1") is None
@@ -197,9 +197,9 @@ FULL = NodeState(disk_full=True)
 def test_node_restarts_when_its_full_disk_heals(cluster: LiveCluster) -> None:
     node = follower_of(cluster)
     with cluster.writing():
-        with cluster.node_faults.lasting(node, NodeKind.FULL_DISK, FULL):
+        with cluster.node_faults.injected(node, NodeKind.FULL_DISK, FULL):
             cluster.wait_until(lambda: cluster.state(node) == "down", f"{node} stops because its disk is full")
-            with cluster.node_faults.lasting(node, NodeKind.PAUSE, NodeState(paused=True)):
+            with cluster.node_faults.injected(node, NodeKind.PAUSE, NodeState(paused=True)):
                 assert cluster.state(node) == "down"
         cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
     cluster.wait_until_converged()
@@ -211,7 +211,7 @@ def test_node_that_exits_after_its_full_disk_healed_is_restarted(
     cluster: LiveCluster,
 ) -> None:
     node = cluster.wait_for_leader()
-    with cluster.node_faults.lasting(node, NodeKind.FULL_DISK, FULL):
+    with cluster.node_faults.injected(node, NodeKind.FULL_DISK, FULL):
         assert cluster.client(node).put("k", "v").outcome is not Outcome.OK
     back = "it has died because its disk was full, and runs again"
     cluster.wait_until(lambda: ("died", node) in ended(cluster) and cluster.is_running(node), back)
@@ -239,7 +239,7 @@ def test_idle_node_survives_a_full_disk(cluster: LiveCluster) -> None:
     node = follower_of(cluster)
     cluster.wait_until_converged()
     before = cluster.pid(node)
-    with cluster.node_faults.lasting(node, NodeKind.FULL_DISK, FULL):
+    with cluster.node_faults.injected(node, NodeKind.FULL_DISK, FULL):
         pass
     write(cluster, "k")
     cluster.wait_until_converged()
@@ -252,7 +252,7 @@ def test_node_killed_during_fsync_stays_down_until_healed(cluster: LiveCluster) 
     with cluster.writing():
         with cluster.torn(node):
             cluster.wait_until(lambda: cluster.state(node) == "down", f"{node} dies during its next fsync")
-            with cluster.node_faults.lasting(node, NodeKind.PAUSE, NodeState(paused=True)):
+            with cluster.node_faults.injected(node, NodeKind.PAUSE, NodeState(paused=True)):
                 pass
             assert cluster.state(node) == "down"
         cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
@@ -276,8 +276,10 @@ def test_healing_cancels_a_pending_kill_during_fsync(cluster: LiveCluster) -> No
 def test_node_started_on_a_failing_disk_stops_at_its_first_fsync(cluster: LiveCluster) -> None:
     node = follower_of(cluster)
     with ExitStack() as failing, cluster.writing():
-        with cluster.node_faults.lasting(node, NodeKind.DOWN, NodeState(down=True)):
-            failing.enter_context(cluster.node_faults.lasting(node, NodeKind.FAILED_FSYNC, NodeState(fsync_fails=True)))
+        with cluster.node_faults.injected(node, NodeKind.DOWN, NodeState(down=True)):
+            failing.enter_context(
+                cluster.node_faults.injected(node, NodeKind.FAILED_FSYNC, NodeState(fsync_fails=True))
+            )
         cluster.wait_until(lambda: cluster.state(node) == "down", f"{node} stops")
     cluster.restart(node)
     cluster.wait_until_converged()
@@ -302,9 +304,9 @@ def test_down_and_paused_node_starts_when_both_faults_heal(cluster: LiveCluster)
     faults = cluster.node_faults
     for first_over in ("the crash", "the pause"):
         with ExitStack() as crash, ExitStack() as pause:
-            pause.enter_context(faults.lasting("n3", NodeKind.PAUSE, NodeState(paused=True)))
+            pause.enter_context(faults.injected("n3", NodeKind.PAUSE, NodeState(paused=True)))
             assert cluster.state("n3") == "paused"
-            crash.enter_context(faults.lasting("n3", NodeKind.DOWN, NodeState(down=True)))
+            crash.enter_context(faults.injected("n3", NodeKind.DOWN, NodeState(down=True)))
             assert cluster.state("n3") == "down"
             (crash if first_over == "the crash" else pause).close()
             assert cluster.state("n3") == "down"
@@ -325,7 +327,7 @@ def test_node_that_dies_while_being_paused_restarts_on_heal(
 
     with monkeypatch.context() as patch:
         patch.setattr(cluster.system, "messages_sent", dies)
-        with cluster.node_faults.lasting(node, NodeKind.PAUSE, NodeState(paused=True)):
+        with cluster.node_faults.injected(node, NodeKind.PAUSE, NodeState(paused=True)):
             assert cluster.state(node) == "down"
     cluster.wait_until_converged()
     assert cluster.is_running(node)
@@ -333,7 +335,7 @@ def test_node_that_dies_while_being_paused_restarts_on_heal(
 
 def test_cluster_forms_when_the_bootstrap_node_starts_last(tmp_path: Path, toxiproxy: Path) -> None:
     with unopened(plan(3, profile="low-latency"), tmp_path, toxiproxy) as cluster, cluster.opened():
-        with cluster.node_faults.lasting("n1", NodeKind.DOWN, NodeState(down=True)):
+        with cluster.node_faults.injected("n1", NodeKind.DOWN, NodeState(down=True)):
             for node in cluster.nodes:
                 cluster.start(node)
             assert [cluster.state(node) for node in cluster.nodes] == ["down", "running", "running"]
@@ -416,7 +418,7 @@ def test_leftover_clients_and_faults_end_with_the_cluster(tmp_path: Path, toxipr
             client.put("k", "v")
             cluster.wait_until(workers.acknowledged, "a write")
             cut.enter_context(cluster.network.isolated("n2"))
-            pause.enter_context(cluster.node_faults.lasting("n2", NodeKind.PAUSE, NodeState(paused=True)))
+            pause.enter_context(cluster.node_faults.injected("n2", NodeKind.PAUSE, NodeState(paused=True)))
             ours = {tuple(cluster.node_plan(node).client) for node in cluster.nodes}
         assert workers.idle
         assert [thread for thread in set(threading.enumerate()) - threads if thread.name.startswith("client-")] == []

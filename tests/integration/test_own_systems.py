@@ -211,7 +211,7 @@ def test_a_failed_start_gives_the_reason_and_leaves_no_process(
 def test_nothing_starts_without_the_syscall_interceptor(
     here: Path, toxiproxy: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(command, "available", lambda: "a container forbids it")
+    monkeypatch.setattr(command, "why_unavailable", lambda: "a container forbids it")
     planned = plan(2, system=command_system_name("sh silent.sh", {}, ""))
     with (
         unopened(planned, here, toxiproxy) as found,

@@ -101,7 +101,7 @@ def test_lost_writes_in_toy_database_are_found_shrunk_and_replayed(
     os.killpg(explore.pid, signal.SIGINT)
     output, _ = explore.communicate(timeout=90)
     assert explore.returncode == 1, output
-    assert "seen from outside" in output
+    assert "(black-box)" in output
     (line,) = re.findall("python -m bench (replay .*)", output)
     replay = bench(tmp_path, toxiproxy, *line.split(), "--tries", "3")
     output, _ = replay.communicate(timeout=200)

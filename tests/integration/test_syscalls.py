@@ -23,7 +23,7 @@ from faults.network import ToxiproxyNetwork
 from faults.processes import ManagedProcess, launch_program
 from faults.syscalls import SyscallInterceptor
 from faults.toxiproxy import ToxiproxyServer
-from tests.integration.live import open_things
+from tests.integration.live import count_resources
 
 pytestmark = pytest.mark.usefixtures("interceptor")
 
@@ -41,7 +41,7 @@ class Launcher:
 
     def start(self, interceptor: SyscallInterceptor, program: str, *arguments: object) -> ManagedProcess:
         argv = [sys.executable, "-c", IMPORTS + program, *map(str, arguments)]
-        self._started.append(launch_program(argv, env={}, output=self._output, name="stock", door=interceptor))
+        self._started.append(launch_program(argv, env={}, output=self._output, name="stock", interceptor=interceptor))
         return self._started[-1]
 
     def output(self) -> list[str]:
@@ -348,7 +348,7 @@ def test_power_loss_keeps_only_synced_data(launcher: Launcher, tmp_path: Path) -
     process = launcher.start(interceptor, APPENDS, data / "log")
     launcher.wait_for_line("all is written")
     process.kill()
-    assert interceptor.synced.discard_unsynced(data).bytes_of == {data / "log": 12}
+    assert interceptor.synced.discard_unsynced(data).lost_bytes == {data / "log": 12}
     assert (data / "log").read_bytes() == b"synced" * 3
 
 
@@ -476,7 +476,7 @@ while True:
 
 def test_random_faults_leak_no_resources(launcher: Launcher, link: socket.socket, tmp_path: Path) -> None:
     rng, peer = random.Random(7), Address(LOCAL, 1)
-    before = open_things()
+    before = count_resources()
     for turn in range(30):
         interceptor = SyscallInterceptor({peer: address_of(link)})
         process = launcher.start(interceptor, BUSY, *peer, tmp_path / "file")
@@ -491,4 +491,4 @@ def test_random_faults_leak_no_resources(launcher: Launcher, link: socket.socket
         # A process object keeps two file descriptors open.
         del process
         launcher.end()
-    assert open_things() == before
+    assert count_resources() == before

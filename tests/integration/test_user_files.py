@@ -69,7 +69,7 @@ def Goes_Wrong(cluster: Cluster) -> None:
     first, second = followers(cluster, old)
     with cluster.network.partitioned([old], [first, second]), cluster.network.delayed([], 5):
         cluster.wait_until_faults_hit()
-        with cluster.node_faults.lasting(second, NodeKind.PAUSE, NodeState(paused=True)):
+        with cluster.node_faults.injected(second, NodeKind.PAUSE, NodeState(paused=True)):
             assert old == second, f"cut off is {old}, and paused {second}"
 
 @scenario(nodes=3, checks=SAFETY)

@@ -34,7 +34,7 @@ async function command(name, args = {}) {
 let cluster = null, last = 0;
 const names = () => cluster.nodes.map((row) => row.node);
 const groups = () => (cluster.groups.length ? cluster.groups : [names()]);
-const linkFaults = (from, to) => (cluster.short[`${from}->${to}`] ?? []).join(" ");
+const linkFaults = (from, to) => (cluster.link_labels[`${from}->${to}`] ?? []).join(" ");
 const role = (row) => row.role ?? (row.state === "running" ? "no response" : row.state);
 
 /** Render a new cluster status. */
@@ -51,7 +51,7 @@ function show(newer) {
   cluster.nodes.forEach(showNode);
   for (const button of $("#matrix").querySelectorAll("button")) showLink(button);
   showMap();
-  cluster.happened.forEach(appendEvent);
+  cluster.events.forEach(appendEvent);
 }
 
 /** Create the elements for each node and link. Runs once. */
@@ -114,7 +114,7 @@ function showNode(row, index) {
   const tr = $("#nodes tbody").rows[index], [kill, pause] = tr.querySelectorAll("button");
   tr.dataset.node = row.node;
   tr.className = nodeClass(row);
-  [row.node, [role(row), ...row.troubles].join(", "), row.term, row.commit_index, row.applied_index].forEach((value, column) => {
+  [row.node, [role(row), ...row.resource_faults].join(", "), row.term, row.commit_index, row.applied_index].forEach((value, column) => {
     tr.cells[column].textContent = value ?? "–";
   });
   kill.textContent = row.state === "down" ? "restart" : "kill";

@@ -34,7 +34,7 @@ from bench.simulated.invariants.status import status_matches_trace
 from bench.simulated.observer import Observer, PeerItem
 from bench.simulated.requests import ClientCall
 from node.machine.kv import KeyValueStore, Result
-from node.machine.state_machine import Frozen
+from node.machine.state_machine import FrozenState
 from node.raft import Effects, Entry, HardState, PreVoteResponse, Raft, RequestVoteResponse, Snapshot, TimeoutNow
 from node.raft.effects import NOTHING
 from node.raft.snapshot import Data
@@ -174,7 +174,7 @@ class Invariants(Observer):
     def compacted(self, name: str, first_kept: int, trailing_logs: int, at_s: float) -> None:
         logs.snapshot_covers_compaction(self.ledger, name, first_kept, trailing_logs)
 
-    def restored(self, name: str, index: int, content: Frozen, at_s: float) -> None:
+    def restored(self, name: str, index: int, content: FrozenState, at_s: float) -> None:
         self._compare_content(name, index, content.encode())
 
     def _compare_content(self, name: str, index: int, data: Data) -> None:

@@ -101,6 +101,6 @@ def test_invalid_link_state_is_rejected(state: dict[str, float], message: str) -
 
 
 def test_max_delay_is_parsed_from_description() -> None:
-    assert LinkState.latest_s(str(ONE)) == 0.045
-    assert LinkState.latest_s(str(LinkState(latency_ms=200))) == 0.2
-    assert LinkState.latest_s(str(UP)) == LinkState.latest_s(str(LinkState(rate_kib_s=8))) == 0
+    assert LinkState.max_delay_s(str(ONE)) == 0.045
+    assert LinkState.max_delay_s(str(LinkState(latency_ms=200))) == 0.2
+    assert LinkState.max_delay_s(str(UP)) == LinkState.max_delay_s(str(LinkState(rate_kib_s=8))) == 0

@@ -16,7 +16,7 @@ from faults.links import Address
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}"
 GONE = b"HTTP/1.1 204 No Content\r\n\r\n"
 MISSING = b"HTTP/1.1 404 Not Found\r\nTransfer-Encoding: chunked\r\n\r\n4\r\ngone\r\n0\r\n\r\n"
-BROKEN = b"HTTP/1.1 500 Internal Server Error\r\nContent-Length: 4\r\n\r\noops"
+VIOLATION = b"HTTP/1.1 500 Internal Server Error\r\nContent-Length: 4\r\n\r\noops"
 
 
 class Server:
@@ -65,7 +65,7 @@ def test_batch_is_pipelined_in_order(server: Server) -> None:
 
 @pytest.mark.parametrize(
     ("response", "error"),
-    [(MISSING, (NotFound,)), (BROKEN, NO_RESPONSE), (b"", NO_RESPONSE), (b"what?\r\n\r\n", NO_RESPONSE)],
+    [(MISSING, (NotFound,)), (VIOLATION, NO_RESPONSE), (b"", NO_RESPONSE), (b"what?\r\n\r\n", NO_RESPONSE)],
 )
 def test_failed_request_raises_when_batch_ends(
     server: Server, response: bytes, error: tuple[type[Exception], ...]

@@ -128,7 +128,7 @@ def test_go_build_leaves_only_the_binary(bin_dir: Path, offline: Locations) -> N
     binary = find_server(steps.append, offline)
     assert binary.read_text() == "built\n"
     assert {path.name for path in offline.cache.iterdir()} <= {binary.name, "toxiproxy-server.lock"}
-    assert [(step.method, step.stage) for step in steps] == [("go install", Stage.BEGINS), ("go install", Stage.DONE)]
+    assert [(step.method, step.stage) for step in steps] == [("go install", Stage.STARTED), ("go install", Stage.DONE)]
 
 
 def test_go_progress_counts_modules_and_packages(bin_dir: Path, offline: Locations) -> None:
@@ -153,9 +153,9 @@ def test_failure_is_reported_before_next_installer_starts(
     steps: list[Step] = []
     find_server(steps.append, Locations(tmp_path / "cache", url))
     assert [(step.method, step.stage) for step in steps if step.stage is not Stage.RUNNING] == [
-        ("go install", Stage.BEGINS),
+        ("go install", Stage.STARTED),
         ("go install", Stage.FAILED),
-        ("release download", Stage.BEGINS),
+        ("release download", Stage.STARTED),
         ("release download", Stage.DONE),
     ]
     assert "go failed: no network" in [step.message for step in steps]

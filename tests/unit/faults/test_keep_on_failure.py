@@ -81,10 +81,10 @@ def test_error_keeps_link_fault_and_reports_message_count(network: Network) -> N
 
 def test_error_keeps_node_fault(policy: KeepOnFailure) -> None:
     nodes = NodeFaults(["n1"], lambda *_: None, policy)
-    with expect_failure(), nodes.lasting("n1", NodeKind.PAUSE, NodeState(paused=True)):
+    with expect_failure(), nodes.injected("n1", NodeKind.PAUSE, NodeState(paused=True)):
         raise AssertionError
     assert nodes.state("n1").paused
-    policy.stay()
+    policy.keep_faults()
     nodes.heal("n1", [NodeKind.PAUSE])
     assert nodes.state("n1") == HEALTHY
 
@@ -109,7 +109,7 @@ def test_action_during_unwinding_keeps_fault(network: Network) -> None:
 def test_action_on_another_thread_keeps_fault(network: Network, policy: KeepOnFailure) -> None:
     with expect_failure(), network.cutting([LINK]):
         raise AssertionError
-    thread = threading.Thread(target=policy.goes_on)
+    thread = threading.Thread(target=policy.run_deferred)
     thread.start()
     thread.join()
     assert network.state_of(LINK).cut is not None
@@ -118,7 +118,7 @@ def test_action_on_another_thread_keeps_fault(network: Network, policy: KeepOnFa
 def test_kept_fault_outlives_scenario_until_healed(network: Network, policy: KeepOnFailure) -> None:
     with expect_failure(), network.cutting([LINK]):
         raise AssertionError
-    policy.stay()
+    policy.keep_faults()
     network.delay([OTHER], 5)
     assert network.state_of(LINK).cut is not None
     network.heal()

@@ -18,7 +18,7 @@ def test_failed_injection_is_rolled_back() -> None:
             raise OSError("no way")
 
     faults = NodeFaults(["n1"], enforce)
-    with pytest.raises(OSError, match="no way"), faults.lasting("n1", NodeKind.DOWN, DOWN):
+    with pytest.raises(OSError, match="no way"), faults.injected("n1", NodeKind.DOWN, DOWN):
         pytest.fail("it never began")
     assert faults.state("n1") == HEALTHY
     assert changes == [(HEALTHY, DOWN), (DOWN, HEALTHY)]
@@ -26,5 +26,5 @@ def test_failed_injection_is_rolled_back() -> None:
 
 def test_disk_faults_are_described() -> None:
     both = NodeState(disk_latency_ms=20) + NodeState(disk_latency_ms=30, fsync_fails=True)
-    assert (both.troubles, both.awaits) == (["saves 50 ms late"], ["fails in one save"])
-    assert HEALTHY.troubles == DOWN.troubles == HEALTHY.awaits == []
+    assert (both.resource_faults, both.pending_fsync_faults) == (["fsyncs 50 ms slower"], ["fails its next fsync"])
+    assert HEALTHY.resource_faults == DOWN.resource_faults == HEALTHY.pending_fsync_faults == []

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from faults import power_loss
-from faults.power_loss import Lost, SyncTracker
+from faults.power_loss import DataLoss, SyncTracker
 
 
 def append(path: Path, content: bytes) -> None:
@@ -31,7 +31,7 @@ def test_appended_file_is_truncated_to_synced_length(path: Path) -> None:
         append(path, content)
         sync(tracker, path)
     append(path, b"three")
-    assert tracker.discard_unsynced(path.parent) == Lost({path: 5}, [])
+    assert tracker.discard_unsynced(path.parent) == DataLoss({path: 5}, [])
     assert path.read_bytes() == b"one two "
 
 
@@ -39,7 +39,7 @@ def test_unsynced_file_in_subfolder_is_emptied(path: Path) -> None:
     nested = path.parent / "below" / "log"
     nested.parent.mkdir()
     append(nested, b"one")
-    assert SyncTracker().discard_unsynced(path.parent) == Lost({nested: 3}, [])
+    assert SyncTracker().discard_unsynced(path.parent) == DataLoss({nested: 3}, [])
     assert nested.read_bytes() == b""
 
 
@@ -48,18 +48,18 @@ def test_overwritten_file_is_left_alone(path: Path) -> None:
     append(path, b"one two ")
     sync(tracker, path)
     path.write_bytes(b"ONE two three")
-    assert tracker.discard_unsynced(path.parent) == Lost({}, [path])
+    assert tracker.discard_unsynced(path.parent) == DataLoss({}, [path])
     assert path.read_bytes() == b"ONE two three"
 
 
 def test_rewritten_file_is_truncated_to_new_synced_length(path: Path) -> None:
     tracker = SyncTracker()
-    for content in (b"a long one", b"short"):
+    for content in (b"a long one", b"link_labels"):
         path.write_bytes(content)
         sync(tracker, path)
     append(path, b"er")
-    assert tracker.discard_unsynced(path.parent) == Lost({path: 2}, [])
-    assert path.read_bytes() == b"short"
+    assert tracker.discard_unsynced(path.parent) == DataLoss({path: 2}, [])
+    assert path.read_bytes() == b"link_labels"
 
 
 def test_reused_inode_counts_as_new_file(path: Path) -> None:
@@ -69,7 +69,7 @@ def test_reused_inode_counts_as_new_file(path: Path) -> None:
     sync(tracker, path)
     path.unlink()
     append(path, b"another")
-    assert tracker.discard_unsynced(path.parent) == Lost({path: 7}, [])
+    assert tracker.discard_unsynced(path.parent) == DataLoss({path: 7}, [])
 
 
 def test_fast_growing_file_is_left_alone(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -78,7 +78,7 @@ def test_fast_growing_file_is_left_alone(path: Path, monkeypatch: pytest.MonkeyP
     append(path, b"12345")
     sync(tracker, path)
     append(path, b"6")
-    assert tracker.discard_unsynced(path.parent) == Lost({}, [path])
+    assert tracker.discard_unsynced(path.parent) == DataLoss({}, [path])
 
 
 def test_synchronously_written_file_is_left_alone(path: Path) -> None:
@@ -89,7 +89,7 @@ def test_synchronously_written_file_is_left_alone(path: Path) -> None:
         tracker.record_sync_write(file.fileno())
     append(path, b"two")
     path.with_name("other").write_bytes(b"lost")
-    assert tracker.discard_unsynced(path.parent) == Lost({path.with_name("other"): 4}, [path])
+    assert tracker.discard_unsynced(path.parent) == DataLoss({path.with_name("other"): 4}, [path])
     assert path.read_bytes() == b"onetwo"
 
 
@@ -97,7 +97,7 @@ def test_sync_of_unknown_file_prevents_truncation(path: Path) -> None:
     tracker = SyncTracker()
     tracker.record_sync(None)
     append(path, b"one")
-    assert tracker.discard_unsynced(path.parent) == Lost({}, [path])
+    assert tracker.discard_unsynced(path.parent) == DataLoss({}, [path])
 
 
 def test_synced_data_survives_across_incarnations(path: Path) -> None:
@@ -107,5 +107,5 @@ def test_synced_data_survives_across_incarnations(path: Path) -> None:
     other = path.parent / "other"
     append(other, b"two")
     sync(newer, other)
-    older.outlived(newer)
-    assert older.discard_unsynced(path.parent) == Lost({}, [])
+    older.merge(newer)
+    assert older.discard_unsynced(path.parent) == DataLoss({}, [])

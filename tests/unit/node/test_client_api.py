@@ -13,7 +13,7 @@ from flask.testing import FlaskClient
 from node import wire
 from node.client_requests import (
     MEANINGS,
-    PATIENCE_S,
+    REQUEST_TIMEOUTS_S,
     AddServer,
     ClientRequest,
     ClientResponse,
@@ -260,7 +260,7 @@ class TestAdminEndpoints:
         response = self.ask(driver, method, path, body)
         assert (response.status_code, response.get_json()) == (200, {"status": "ok", **expected})
         assert driver.requests == [operation]
-        assert driver.response.timeout_s == PATIENCE_S[type(operation)]
+        assert driver.response.timeout_s == REQUEST_TIMEOUTS_S[type(operation)]
 
     def test_error_is_returned(
         self,
@@ -295,7 +295,7 @@ class TestAdminEndpoints:
 def test_reads_and_writes_have_timeouts(operation: str) -> None:
     driver = StubDriver(value=DONE if operation == "PUT" else DRIVER_VALUES)
     client_of(driver).open("/kv/k?consistent=true", method=operation, json={"value": "v"})
-    assert driver.response.timeout_s == PATIENCE_S[Write if operation == "PUT" else Read]
+    assert driver.response.timeout_s == REQUEST_TIMEOUTS_S[Write if operation == "PUT" else Read]
 
 
 @pytest.mark.parametrize("kind", [kind for kind in MEANINGS if kind is not NotLeaderError])

@@ -17,7 +17,7 @@ from node.disk.storage import Storage
 from node.driver import Driver
 from node.errors import LeadershipLostError, StoppingError
 from node.machine.kv import Command, SetKey
-from node.machine.state_machine import Frozen, StateMachine
+from node.machine.state_machine import FrozenState, StateMachine
 from node.raft import (
     AppendEntries,
     AppendEntriesResponse,
@@ -160,7 +160,7 @@ class Node:
         hard_state, snapshot, log = self.storage.load()
         self.machine = StateMachine()
         if snapshot is not None:
-            self.machine.restore(Frozen.decode(snapshot.data))
+            self.machine.restore(FrozenState.decode(snapshot.data))
         core = Raft(
             "n1",
             log=log,

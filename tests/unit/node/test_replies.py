@@ -27,8 +27,8 @@ from node.raft import Configuration, NotLeaderError, Role
 from node.raft.membership import Member
 from node.status import Status
 from node.web import bodies, descriptions
-from node.web.endpoints import ENDPOINTS, Endpoint, asks_nobody, reply_to
-from node.web.replies import NO_LEADER, NOT_CLUSTERED, ApiError, HttpRequest, Reply, turned_away
+from node.web.endpoints import ENDPOINTS, Endpoint, is_local_read, reply_to
+from node.web.replies import NO_LEADER, NOT_CLUSTERED, ApiError, HttpRequest, Reply, early_reply
 
 LEASE_S = 5.0
 LEADER = Status(
@@ -82,23 +82,23 @@ def key_request(query: dict[str, str] | None = None, query_string: str = "", bod
     ],
 )
 def test_query_selects_consistency_and_only_default_is_local(query: dict[str, str], consistency: Consistency) -> None:
-    operation = GET.question_of(key_request(query))
+    operation = GET.parse_request(key_request(query))
     assert operation == Read(("k",), consistency)
-    assert asks_nobody(operation) is (consistency is Consistency.DEFAULT)
+    assert is_local_read(operation) is (consistency is Consistency.DEFAULT)
 
 
 @pytest.mark.parametrize("query", [{"consistency": "strong"}, {"consistent": "yes"}, {"consistency": ""}])
 def test_invalid_query_is_rejected(query: dict[str, str]) -> None:
     with pytest.raises(ApiError) as refused:
-        GET.question_of(key_request(query))
+        GET.parse_request(key_request(query))
     assert refused.value.reply.status == 400
 
 
 def test_write_carries_session_and_cas() -> None:
     body = bodies.PutBody(value="v", cas=0, flags=7, client_id="me", sequence=4)
-    assert PUT.question_of(key_request(body=body)) == Write(Command(SetKey("k", "v", 7, 0), "me", 4).encode())
+    assert PUT.parse_request(key_request(body=body)) == Write(Command(SetKey("k", "v", 7, 0), "me", 4).encode())
     query = {"cas": "3", "client_id": "me", "sequence": "5"}
-    assert DELETE.question_of(key_request(query)) == Write(Command(DeleteKey("k", 3), "me", 5).encode())
+    assert DELETE.parse_request(key_request(query)) == Write(Command(DeleteKey("k", 3), "me", 5).encode())
 
 
 ADMIN_REQUESTS: list[ClientRequest] = [AddServer("n3", "h:1"), RemoveServer("n2"), TransferLeadership()]
@@ -107,25 +107,25 @@ ADMIN_REQUESTS: list[ClientRequest] = [AddServer("n3", "h:1"), RemoveServer("n2"
 @pytest.mark.parametrize("operation", ADMIN_REQUESTS)
 def test_admin_requests_need_valid_lease(operation: ClientRequest) -> None:
     request = HttpRequest("/cluster/join", {})
-    assert turned_away(request, operation, LEADER, LEASE_S - 0.1) is None
-    assert turned_away(request, operation, LEADER, LEASE_S) == NO_LEADER
-    redirect = turned_away(request, operation, FOLLOWER, 0.0)
+    assert early_reply(request, operation, LEADER, LEASE_S - 0.1) is None
+    assert early_reply(request, operation, LEADER, LEASE_S) == NO_LEADER
+    redirect = early_reply(request, operation, FOLLOWER, 0.0)
     assert redirect is not None
     assert (redirect.status, redirect.location) == (NOT_LEADER.status, "http://127.0.0.1:8501/cluster/join")
 
 
 @pytest.mark.parametrize("operation", [Write(b""), Read(("k",)), MakeSnapshot()])
 def test_other_requests_reach_server_on_follower(operation: ClientRequest) -> None:
-    assert turned_away(key_request(), operation, FOLLOWER, 0.0) is None
+    assert early_reply(key_request(), operation, FOLLOWER, 0.0) is None
 
 
 def test_without_a_cluster_only_keys_are_served() -> None:
-    assert [turned_away(key_request(), operation, None, 0.0) for operation in (Write(b""), Read(("k",)))] == [
+    assert [early_reply(key_request(), operation, None, 0.0) for operation in (Write(b""), Read(("k",)))] == [
         None,
         None,
     ]
     for operation in (*ADMIN_REQUESTS, MakeSnapshot()):
-        assert turned_away(key_request(), operation, None, 0.0) == NOT_CLUSTERED
+        assert early_reply(key_request(), operation, None, 0.0) == NOT_CLUSTERED
 
 
 def refused(status: Status, request: HttpRequest, now: float = 0.0) -> Reply:

@@ -20,7 +20,7 @@ from node.client_requests import ClientResponse
 from node.disk.storage import Storage
 from node.driver import ROWS_PER_ROUND, Driver
 from node.errors import LeadershipLostError, StoppingError
-from node.machine.state_machine import Frozen, StateMachine
+from node.machine.state_machine import FrozenState, StateMachine
 from node.raft import (
     Configuration,
     Effects,
@@ -41,12 +41,12 @@ from node.raft.messages import AnyMessage
 from node.raft.snapshot import Data
 from node.records import Stopped
 from node.server import (
-    Done,
-    Found,
+    Bootstrap,
     Hint,
     Item,
     Read,
     Requested,
+    RoundOutput,
     Server,
     SnapshotDraft,
     SnapshotPolicy,
@@ -80,11 +80,11 @@ class Round(NamedTuple):
     messages: Sequence[AnyMessage] = ()
     draft: SnapshotDraft | None = None
     first_kept: int = 0
-    said: Sequence[str] = ()
+    log_lines: Sequence[str] = ()
     waited_s: Sequence[float] = ()
     error: Exception | None = None
     """If set, every response is this error."""
-    answers: bool = True
+    responses: bool = True
     """Whether the round completes pending requests and a pending stop."""
     deadline: float = math.inf
 
@@ -160,22 +160,22 @@ class ScriptedServer(Server):
         self.deadline = self._round.deadline
         return self._round.effects
 
-    def saved(self, now: float, stored: Snapshot | None = None) -> Done:
+    def saved(self, now: float, stored: Snapshot | None = None) -> RoundOutput:
         self._record.note("saved")
         self.stored.append(stored)
         term = self.status.term + 1
         self.status = msgspec.structs.replace(self.status, term=term, cluster_id=f"as known in term {term}")
         current = self._round
-        return Done(
+        return RoundOutput(
             trace=current.trace,
             status=self.status,
             messages=current.messages,
-            answers=self._answers() if current.answers else (),
+            responses=self._answers() if current.responses else (),
             draft=current.draft,
             first_kept=current.first_kept,
-            said=current.said,
+            log_lines=current.log_lines,
             waited_s=current.waited_s,
-            ended=current.answers and self._stopping,
+            ended=current.responses and self._stopping,
         )
 
     def give_up(self) -> list[ClientResponse]:
@@ -420,7 +420,7 @@ def test_queued_items_form_one_round_in_order(make_harness: MakeHarness) -> None
     harness.record.release_all()
     assert pending.result(WAIT_S).value == READ
     assert harness.next_items() == ()
-    assert harness.next_items() == (Found(CONFIGURATION), envelope, Hint("n2"), Requested(READ, pending))
+    assert harness.next_items() == (Bootstrap(CONFIGURATION), envelope, Hint("n2"), Requested(READ, pending))
 
 
 def test_deadline_starts_round_without_input(make_harness: MakeHarness) -> None:
@@ -467,7 +467,7 @@ def test_snapshot_is_written_in_background_then_reported(make_harness: MakeHarne
     assert [len(harness.next_items()) for _ in range(2)] == [0, 1]
     assert harness.next_items() == (SnapshotWritten(STORED, FALLBACK_INDEX),)
     ((meta, data),) = harness.disk.written
-    assert (meta, Frozen.decode(data).digest) == (META, draft().content.digest)
+    assert (meta, FrozenState.decode(data).digest) == (META, draft().content.digest)
     assert (harness.metric("snapshot_total"), harness.metric("snapshot_duration_seconds_count")) == (1, 1)
 
 
@@ -520,7 +520,7 @@ def test_failure_after_response_does_not_respond_twice(make_harness: MakeHarness
 
 
 def test_failure_is_published_before_pending_requests_fail(make_harness: MakeHarness) -> None:
-    harness = make_harness(Round(), Round(answers=False), Round(saving(VOTE)))
+    harness = make_harness(Round(), Round(responses=False), Round(saving(VOTE)))
     pending = harness.driver.ask(READ)
     ended: list[bool] = []
     pending.add_done_callback(lambda _: ended.append(harness.driver.status.ended))
@@ -533,7 +533,7 @@ def test_failure_is_published_before_pending_requests_fail(make_harness: MakeHar
 
 def test_driver_runs_until_server_ends(make_harness: MakeHarness) -> None:
     """A leadership transfer takes several rounds, and the last round's messages must be sent."""
-    handing_over = Round(messages=(message("n2"),), answers=False, deadline=0.0)
+    handing_over = Round(messages=(message("n2"),), responses=False, deadline=0.0)
     harness = make_harness(Round(), handing_over, handing_over, FULL).start()
     assert harness.next_items() == ()
     harness.driver.stop()
@@ -565,7 +565,7 @@ def test_requests_during_shutdown_are_rejected(make_harness: MakeHarness) -> Non
 def test_stop_waits_for_snapshot_writer_but_clients_do_not(
     make_harness: MakeHarness,
 ) -> None:
-    harness = make_harness(Round(), Round(draft=draft(), answers=False), Round(saving(VOTE)))
+    harness = make_harness(Round(), Round(draft=draft(), responses=False), Round(saving(VOTE)))
     harness.record.release_on = "answer"
     pending = harness.driver.ask(READ)
     harness.start(failing="save", held="write snapshot")
@@ -587,7 +587,7 @@ def test_requests_of_failed_round_have_unknown_outcome(make_harness: MakeHarness
 def test_round_is_logged_and_measured(make_harness: MakeHarness, caplog: pytest.LogCaptureFixture) -> None:
     committed = msgspec.structs.replace(NOTHING, committed=ENTRIES)
     with caplog.at_level(logging.INFO):
-        harness = make_harness(Round(committed, said=("Leader in term 3",), waited_s=(0.5, 0.25))).start()
+        harness = make_harness(Round(committed, log_lines=("Leader in term 3",), waited_s=(0.5, 0.25))).start()
         harness.ask()
     assert "Leader in term 3" in caplog.text
     assert harness.metric("commit_duration_seconds_sum") == 0.75

@@ -42,10 +42,9 @@ from node.server import (
     MEANINGS,
     AddServer,
     Applied,
+    Bootstrap,
     ClientResponse,
     Consistency,
-    Done,
-    Found,
     Hint,
     Item,
     Leased,
@@ -54,6 +53,7 @@ from node.server import (
     Read,
     RemoveServer,
     Requested,
+    RoundOutput,
     Server,
     SnapshotDraft,
     SnapshotPolicy,
@@ -105,15 +105,15 @@ class Cluster:
         self.servers = {name: server(name, self.policy, self.now) for name in names}
         self.cut: set[str] = set()
         self.in_flight: list[tuple[str, Envelope]] = []
-        self.answers: dict[Any, list[ClientResponse]] = {}
+        self.responses: dict[Any, list[ClientResponse]] = {}
         self.log_lines: list[str] = []
         self.trace: dict[str, list[object]] = {name: [] for name in names}
-        self.last: dict[str, Done] = {}
+        self.last: dict[str, RoundOutput] = {}
         self.status_diverged = False
         """Whether a published role or leader ever differed from the core's."""
         self.drafts: dict[str, SnapshotDraft] = {}
         members = Configuration.first((name, f"{name}:1") for name in names)
-        self.round("n1", Found(members))
+        self.round("n1", Bootstrap(members))
         self.settle()
 
     @property
@@ -121,23 +121,23 @@ class Cluster:
         (leader,) = [server for server in self.servers.values() if server.raft.role is Role.LEADER]
         return leader
 
-    def round(self, name: str, *items: Item) -> Done:
+    def round(self, name: str, *items: Item) -> RoundOutput:
         """Run one complete round, which takes a millisecond."""
         self.now += 0.001
         node = self.servers[name]
         self.send(name, node.step(items, self.now).at_once)
         return self.finish_round(name)
 
-    def finish_round(self, name: str) -> Done:
+    def finish_round(self, name: str) -> RoundOutput:
         node = self.servers[name]
         done = self.last[name] = node.saved(self.now)
         self.status_diverged |= (done.status.role, done.status.leader) != (node.raft.role, node.raft.leader)
         self.trace[name] += done.trace
-        self.log_lines += done.said
+        self.log_lines += done.log_lines
         if done.draft is not None:
             self.drafts[name] = done.draft
-        for response in done.answers:
-            self.answers.setdefault(response.to, []).append(response)
+        for response in done.responses:
+            self.responses.setdefault(response.to, []).append(response)
         self.send(name, done.messages)
         return done
 
@@ -172,7 +172,7 @@ class Cluster:
     def ask(self, name: str, operation: Any, to: Any = "me") -> list[ClientResponse]:
         self.round(name, Requested(operation, to))
         self.settle()
-        return self.answers.get(to, [])
+        return self.responses.get(to, [])
 
     def snapshot(self, name: str) -> Snapshot:
         """Encode the server's snapshot draft, without notifying the server."""
@@ -196,12 +196,12 @@ def values(responses: list[ClientResponse]) -> list[Any]:
 def test_write_is_acknowledged_after_commit_and_apply() -> None:
     cluster = Cluster()
     cluster.send("n1", cluster.servers["n1"].step([Requested(put("k", "v"), "me")], cluster.now).at_once)
-    assert cluster.answers == {}
+    assert cluster.responses == {}
     cluster.finish_round("n1")
-    assert cluster.answers == {}
+    assert cluster.responses == {}
     assert cluster.servers["n1"].machine.store.get("k") is None
     cluster.settle()
-    (response,) = cluster.answers["me"]
+    (response,) = cluster.responses["me"]
     assert response.position is not None
     assert response.value == Result(Decision.DONE, response.position.index)
     assert cluster.servers["n1"].raft.last_applied == response.position.index
@@ -229,17 +229,17 @@ def test_unrequested_snapshot_asserts() -> None:
 def test_existing_state_skips_bootstrap() -> None:
     cluster = Cluster()
     before = cluster.leader.raft.configuration
-    done = cluster.round("n1", Found(Configuration.first([("n1", "n1:1")])))
-    assert "skipping bootstrap" in done.said[0]
+    done = cluster.round("n1", Bootstrap(Configuration.first([("n1", "n1:1")])))
+    assert "skipping bootstrap" in done.log_lines[0]
     assert cluster.leader.raft.configuration is before
 
 
 def test_existing_vote_skips_bootstrap() -> None:
     """The log is empty, but bootstrapping would overwrite the vote."""
     voter = server("n9", SnapshotPolicy(), 0.0, HardState(1, "n8"))
-    effects = voter.step([Found(Configuration.first([("n9", "n9:1")]))], 1.0)
+    effects = voter.step([Bootstrap(Configuration.first([("n9", "n9:1")]))], 1.0)
     assert effects.entries == ()
-    assert "skipping bootstrap" in voter.saved(1.0).said[0]
+    assert "skipping bootstrap" in voter.saved(1.0).log_lines[0]
 
 
 # Slow fsyncs
@@ -272,13 +272,13 @@ def test_leader_renews_lease_during_slow_fsync() -> None:
     begin_slow_fsync(cluster, "n1")
     leader = cluster.servers["n1"]
     cluster.now += SLOW_S
-    messages = leader.meanwhile([], cluster.now).messages
+    messages = leader.during_fsync([], cluster.now).messages
     assert {(type(message), message.recipient) for message in messages} == {(Heartbeat, "n2"), (Heartbeat, "n3")}
     cluster.in_flight += [(message.recipient, envelope(cluster, message)) for message in messages]
     cluster.settle(lambda: cluster.in_flight[0][0] == "n1")
     (_, answered), *_ = cluster.in_flight
     lease_s = leader.status.lease_until_s
-    done = leader.meanwhile([answered], cluster.now + 0.01)
+    done = leader.during_fsync([answered], cluster.now + 0.01)
     assert done.status.lease_until_s == leader.raft.lease_until_s > lease_s
     assert [type(record) for record in done.trace] == [Leased]
     assert leader.raft.commit_index < leader.raft.log.last_index
@@ -292,7 +292,7 @@ def test_follower_acknowledges_only_heartbeat_during_slow_fsync() -> None:
         cluster.in_flight.clear()
         effects = cluster.servers["n2"].step([sent], cluster.now)
         cluster.now += SLOW_S
-        done = cluster.servers["n2"].meanwhile([sent], cluster.now)
+        done = cluster.servers["n2"].during_fsync([sent], cluster.now)
         cluster.finish_round("n2")
     assert len(effects.entries) == 1
     (heartbeat,) = sent.messages
@@ -313,7 +313,7 @@ def test_no_messages_while_persisting_hard_state() -> None:
     heard = Heartbeat(sender="n1", recipient="n2", term=4, lease_s=0.5, sent_at_s=7.0)
     assert voter.step([envelope(cluster, heard)], cluster.now).hard_state == HardState(4, None)
     assert voter.raft.leader == "n1"
-    assert voter.meanwhile([envelope(cluster, heard)], cluster.now).messages == ()
+    assert voter.during_fsync([envelope(cluster, heard)], cluster.now).messages == ()
 
 
 def test_leader_with_hung_disk_stops_heartbeats() -> None:
@@ -321,8 +321,8 @@ def test_leader_with_hung_disk_stops_heartbeats() -> None:
     cluster = Cluster()
     begin_slow_fsync(cluster, "n1")
     leader = cluster.servers["n1"]
-    assert leader.meanwhile([], cluster.now + 1.9 * SLOW_S).messages
-    assert not leader.meanwhile([], cluster.now + 2.1 * SLOW_S).messages
+    assert leader.during_fsync([], cluster.now + 1.9 * SLOW_S).messages
+    assert not leader.during_fsync([], cluster.now + 2.1 * SLOW_S).messages
     assert leader.deadline == math.inf
 
 
@@ -332,9 +332,9 @@ def test_other_cluster_is_ignored_during_fsync() -> None:
     leader = cluster.servers["n1"]
     follows = HeartbeatResponse(sender="n2", recipient="n1", term=leader.raft.current_term, sent_at_s=cluster.now)
     lease_s = leader.raft.lease_until_s
-    leader.meanwhile([Envelope(Origin("n2", "another cluster", "n2:1", "http/n2"), (follows,))], cluster.now)
+    leader.during_fsync([Envelope(Origin("n2", "another cluster", "n2:1", "http/n2"), (follows,))], cluster.now)
     assert leader.raft.lease_until_s == lease_s
-    leader.meanwhile([envelope(cluster, follows)], cluster.now)
+    leader.during_fsync([envelope(cluster, follows)], cluster.now)
     assert leader.raft.lease_until_s > lease_s
 
 
@@ -353,7 +353,7 @@ def test_overwritten_write_is_not_acknowledged() -> None:
     assert leader.raft.last_applied >= index
     cluster.cut = set()
     cluster.advance(2.0)
-    (outcome,) = cluster.answers["me"]
+    (outcome,) = cluster.responses["me"]
     assert outcome.error is not None
 
 
@@ -363,9 +363,9 @@ def test_leadership_loss_fails_pending_requests() -> None:
     cluster.ask("n1", put("k", "v"), "write")
     cluster.ask("n1", Read(("k",), Consistency.CONSISTENT), "read")
     cluster.ask("n1", AddServer("n9", "n9:1"), "join")
-    assert cluster.answers == {}
+    assert cluster.responses == {}
     cluster.advance(0.6)
-    assert {to: values(outcome) for to, outcome in cluster.answers.items()} == {
+    assert {to: values(outcome) for to, outcome in cluster.responses.items()} == {
         to: [LeadershipLostError] for to in ("write", "read", "join")
     }
 
@@ -391,7 +391,7 @@ def test_read_returns_state_at_response_time() -> None:
     cluster.ask("n1", put("k", "former"), "another")
     cluster.round("n1", Requested(Read(("k",), Consistency.CONSISTENT), "me"), Requested(put("k", "v"), "other"))
     cluster.settle()
-    (outcome,) = cluster.answers["me"]
+    (outcome,) = cluster.responses["me"]
     assert outcome.value == {"k": cluster.servers["n1"].machine.store.get("k")}
     assert outcome.value["k"].value == "v"
 
@@ -404,7 +404,7 @@ def test_lease_read_expires_with_lease() -> None:
     cluster.servers["n1"].step([Requested(Read(("k",), Consistency.LEADER), "late")], cluster.now)
     cluster.now += 5.0
     cluster.finish_round("n1")
-    assert values(cluster.answers["late"]) == [LeadershipLostError]
+    assert values(cluster.responses["late"]) == [LeadershipLostError]
 
 
 def test_consistent_read_needs_fresh_quorum() -> None:
@@ -421,7 +421,7 @@ def test_write_committed_as_leader_leaves_succeeds() -> None:
     cluster.settle()
     cluster.advance(1.0)
     assert not cluster.leads("n1")
-    assert [response.error for to in ("write", "leave") for response in cluster.answers[to]] == [None, None]
+    assert [response.error for to in ("write", "leave") for response in cluster.responses[to]] == [None, None]
 
 
 # Changes
@@ -431,10 +431,10 @@ def test_transfer_completes_when_new_leader_is_known() -> None:
     cluster = Cluster()
     cluster.round("n1", Requested(TransferLeadership("n2"), "me"))
     cluster.settle(until=lambda: not cluster.leads("n1"))
-    assert cluster.answers == {}
+    assert cluster.responses == {}
     cluster.settle()
     cluster.advance(0.2)
-    assert values(cluster.answers["me"]) == ["n2"]
+    assert values(cluster.responses["me"]) == ["n2"]
     assert cluster.leader.raft.id == "n2"
 
 
@@ -444,7 +444,7 @@ def test_transfer_to_unreachable_node_times_out_and_keeps_leader() -> None:
     assert cluster.ask("n1", TransferLeadership("n2")) == []
     assert values(cluster.ask("n1", put("k", "v"), "write")) == [TransferInProgressError]
     cluster.advance(1.5)
-    assert values(cluster.answers["me"]) == [NotInTimeError]
+    assert values(cluster.responses["me"]) == [NotInTimeError]
     assert cluster.leader.raft.id == "n1"
 
 
@@ -454,16 +454,16 @@ def test_transfer_times_out_if_target_is_never_elected() -> None:
     cluster.settle(until=lambda: not cluster.leads("n1"))
     cluster.cut, cluster.in_flight = {"n1", "n2", "n3"}, []
     cluster.advance(3.5)
-    assert values(cluster.answers["me"]) == [NotInTimeError]
+    assert values(cluster.responses["me"]) == [NotInTimeError]
 
 
 def test_leave_completes_on_commit() -> None:
     cluster = Cluster()
     cluster.round("n1", Requested(RemoveServer("n3"), "me"))
-    assert cluster.answers == {}
+    assert cluster.responses == {}
     assert cluster.leader.raft.configuration.get("n3") is None
     cluster.settle()
-    assert len(cluster.answers["me"]) == 1
+    assert len(cluster.responses["me"]) == 1
 
 
 def test_join_of_unreachable_node_is_polled_then_abandoned() -> None:
@@ -472,7 +472,7 @@ def test_join_of_unreachable_node_is_polled_then_abandoned() -> None:
     assert cluster.leader.raft.configuration.get("n9") is not None
     assert cluster.leader.deadline <= cluster.now + 0.02
     cluster.advance(10.1)
-    assert values(cluster.answers["me"]) == [NotInTimeError]
+    assert values(cluster.responses["me"]) == [NotInTimeError]
     assert cluster.leader.raft.configuration.get("n9") is None
 
 
@@ -539,7 +539,7 @@ def test_snapshot_request_completes_when_durable() -> None:
     snapshot = cluster.snapshot("n1")
     assert cluster.servers["n1"].raft.snapshot is None
     cluster.round("n1", SnapshotWritten(snapshot, snapshot.meta.index))
-    assert values(cluster.answers["me"]) == [snapshot.meta.index]
+    assert values(cluster.responses["me"]) == [snapshot.meta.index]
     assert values(cluster.ask("n1", MakeSnapshot(), "nothing new")) == [snapshot.meta.index]
 
 
@@ -550,16 +550,16 @@ def test_request_during_snapshot_gets_newer_snapshot() -> None:
     cluster.ask("n1", put("k", "v"), "write")
     assert cluster.ask("n1", MakeSnapshot(), "late") == []
     cluster.round("n1", SnapshotWritten(early, early.meta.index))
-    assert "late" not in cluster.answers
+    assert "late" not in cluster.responses
     late = cluster.snapshot("n1")
     cluster.round("n1", SnapshotWritten(late, early.meta.index))
-    assert values(cluster.answers["late"]) == [early.meta.index + 1]
+    assert values(cluster.responses["late"]) == [early.meta.index + 1]
 
 
 def test_snapshot_of_empty_server_is_rejected() -> None:
     lonely = server("n9", SnapshotPolicy(), 0.0)
     lonely.step([Requested(MakeSnapshot(), "me")], 0.0)
-    assert values(list(lonely.saved(0.0).answers)) == [NothingToSnapshotError]
+    assert values(list(lonely.saved(0.0).responses)) == [NothingToSnapshotError]
 
 
 def test_threshold_triggers_snapshot() -> None:
@@ -744,7 +744,7 @@ def test_other_clusters_messages_are_rejected() -> None:
     cluster, other = Cluster(), Origin("n9", "another", "n9:1", "http/n9")
     vote = vote_for("n9", "n2", 99)
     done = cluster.round("n2", Envelope(other, (vote,)))
-    assert "does not belong to this cluster" in done.said[0]
+    assert "does not belong to this cluster" in done.log_lines[0]
     assert cluster.servers["n2"].raft.current_term < 99
 
 
@@ -768,7 +768,7 @@ def test_sender_with_new_cluster_id_is_rechecked() -> None:
     cluster = Cluster()
     cluster_id = cluster.leader.status.cluster_id
     responses = [
-        cluster.round("n2", Envelope(Origin("n1", name, "n1:1", ""), ())).said for name in (cluster_id, "another")
+        cluster.round("n2", Envelope(Origin("n1", name, "n1:1", ""), ())).log_lines for name in (cluster_id, "another")
     ]
     assert responses[0] == []
     assert "refused messages" in responses[1][0]
@@ -778,7 +778,7 @@ def test_moved_member_is_dialled_at_configured_address() -> None:
     cluster = Cluster()
     outcome = cluster.ask("n1", AddServer("n3", "n3:2"))
     cluster.advance(0.5)
-    assert values(outcome or cluster.answers["me"]) == [None]
+    assert values(outcome or cluster.responses["me"]) == [None]
     for name in ("n1", "n2"):
         assert cluster.servers[name].addresses["n3"] == "n3:2"
 
@@ -924,7 +924,7 @@ def test_protocol_violation_is_logged() -> None:
     origin = Origin("n1", cluster.leader.status.cluster_id, "n1:1", "")
     wrong, right = vote_for("n1", "n3", 9), vote_for("n1", "n2", 9)
     done = cluster.round("n2", Envelope(origin, (wrong, right)))
-    assert "refused a message" in done.said[0]
+    assert "refused a message" in done.log_lines[0]
 
 
 def test_hint_makes_leader_send_immediately() -> None:
@@ -959,9 +959,9 @@ def test_removed_member_is_no_longer_admitted() -> None:
     cluster = Cluster()
     cluster.cut = {"n3"}
     blank = Envelope(Origin("n3", "", "n3:1", "http/n3"), ())
-    assert not cluster.round("n1", blank).said
+    assert not cluster.round("n1", blank).log_lines
     assert values(cluster.ask("n1", RemoveServer("n3"))) == [None]
-    assert "does not belong to this cluster" in cluster.round("n1", blank).said[0]
+    assert "does not belong to this cluster" in cluster.round("n1", blank).log_lines[0]
 
 
 def test_senders_are_rechecked_once_cluster_id_is_learned() -> None:
@@ -972,7 +972,7 @@ def test_senders_are_rechecked_once_cluster_id_is_learned() -> None:
     logs = []
     for envelope in (stranger, member, stranger):
         fresh.step([envelope], 0.0)
-        logs.append(fresh.saved(0.0).said)
+        logs.append(fresh.saved(0.0).log_lines)
     assert [bool(lines) for lines in logs] == [False, False, True]
 
 
@@ -988,7 +988,7 @@ def test_stop_waits_for_running_transfer() -> None:
             cluster.round("n1")
             cluster.settle(lambda: cluster.last["n1"].ended)
     assert cluster.last["n1"].ended
-    assert values(cluster.answers["operator"]) == ["n2"]
+    assert values(cluster.responses["operator"]) == ["n2"]
 
 
 def test_stopped_server_starts_no_snapshot() -> None:

@@ -4,7 +4,7 @@ import pytest
 
 from node.machine import kv
 from node.machine.kv import Batch, Command, Decision, DeleteKey, SetKey
-from node.machine.state_machine import ROWS_PER_LINE, Frozen, StateMachine
+from node.machine.state_machine import ROWS_PER_LINE, FrozenState, StateMachine
 from node.raft import Entry, EntryKind
 
 
@@ -21,7 +21,7 @@ def filled(keys: int = 3 * ROWS_PER_LINE + 1) -> StateMachine:
 
 def restored(machine: StateMachine) -> StateMachine:
     copy = StateMachine()
-    copy.restore(Frozen.decode(machine.freeze().encode()))
+    copy.restore(FrozenState.decode(machine.freeze().encode()))
     return copy
 
 
@@ -111,7 +111,7 @@ def test_outcomes_are_counted_by_kind() -> None:
 def test_invalid_snapshot_is_rejected(damage: object) -> None:
     assert callable(damage)
     with pytest.raises(ValueError, match="invalid key-value snapshot"):
-        Frozen.decode(damage(filled().freeze().encode()))
+        FrozenState.decode(damage(filled().freeze().encode()))
 
 
 def test_digest_depends_on_term() -> None:

@@ -228,7 +228,7 @@ def test_heartbeat_response_grants_the_requested_lease(saving: bool) -> None:
     append(node, term=1, prev=(1, 1), terms=[1])
     heartbeat = Heartbeat(sender="n2", recipient="n1", term=1, lease_s=LEASE_S, sent_at_s=NOW)
     if saving:
-        (answer,) = node.keep_in_touch([heartbeat], NOW + 0.3)
+        (answer,) = node.keepalives([heartbeat], NOW + 0.3)
     else:
         node.receive(heartbeat, NOW + 0.3)
         (answer,) = node.take_effects().messages
@@ -262,8 +262,8 @@ def test_only_the_current_leader_gets_a_response_during_fsync() -> None:
     append(node, term=1, prev=(1, 1), terms=[1])
     own = Heartbeat(sender="n2", recipient="n1", term=1, lease_s=LEASE_S, sent_at_s=NOW)
     others = [replace(own, term=2), replace(own, sender="n3"), replace(own, recipient="n3")]
-    assert node.keep_in_touch(others, NOW) == ()
-    assert len(node.keep_in_touch([own], NOW)) == 1
+    assert node.keepalives(others, NOW) == ()
+    assert len(node.keepalives([own], NOW)) == 1
 
 
 def test_restarted_node_assumes_a_lease_to_an_unknown_leader() -> None:

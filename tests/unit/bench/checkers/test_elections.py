@@ -11,7 +11,7 @@ from bench.checkers import (
     no_disruptive_elections,
     one_leader_at_a_time,
 )
-from bench.checkers.clocks import MAX_RATIO, alike, find_excessive_drift
+from bench.checkers.clocks import MAX_RATIO, drift_is_bounded, find_excessive_drift
 from bench.core.case import Settings
 from bench.core.evidence import Evidence, Record
 from bench.core.operations import Get, Operation, Outcome, Put, Request, Response, Try
@@ -114,9 +114,7 @@ def test_leadership_lasts_while_the_lease_does(until_s: float | None) -> None:
     assert one_leader_at_a_time(run).verdict is Verdict.INVALID
 
 
-@pytest.mark.parametrize(
-    "happened", [(), (bench(1.4, "pause", "n1"), bench(5, "kill", "n1")), (bench(5, "kill", "n1"),)]
-)
+@pytest.mark.parametrize("events", [(), (bench(1.4, "pause", "n1"), bench(5, "kill", "n1")), (bench(5, "kill", "n1"),)])
 def test_silent_leader_leads_until_its_last_lease_expires(happened: tuple[Record, ...]) -> None:
     """A leader that hangs in fsync, starves or is paused cannot record that it stepped down."""
     run = evidence(*happened, n1=[*leads(1, 2, until_s=1.5), lease(1.2, 1.7)], n2=leads(1.7, 3))
@@ -315,6 +313,6 @@ def test_drift_bound_includes_the_usual_clock_spread() -> None:
 
 def test_drift_bound_matches_the_node() -> None:
     assert MAX_RATIO == CLOCK_RATIO
-    assert alike([1.0, 1.0, MAX_RATIO])
-    assert not alike([1.0, 1.01 * MAX_RATIO])
-    assert not alike([0.0, 1.0])
+    assert drift_is_bounded([1.0, 1.0, MAX_RATIO])
+    assert not drift_is_bounded([1.0, 1.01 * MAX_RATIO])
+    assert not drift_is_bounded([0.0, 1.0])

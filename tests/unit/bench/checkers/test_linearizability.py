@@ -14,7 +14,7 @@ import pytest
 
 from bench.checkers import Budget, check_linearizable, linearizability, linearizable, stale_reads_were_written
 from bench.checkers.calls import calls_of
-from bench.checkers.linearizability import Checked
+from bench.checkers.linearizability import LinearizabilityResult
 from bench.checkers.log_order import has_order_of_ranks
 from bench.checkers.models import ILLEGAL, MODELS, Call, Model, Refused, append, counter, kv, members, register
 from bench.checkers.order_search import Part
@@ -71,7 +71,7 @@ def is_legal(*calls: Call, model: Model = register) -> bool:
     return check(*calls, model=model).verdict is Verdict.VALID
 
 
-def check(*calls: Call, model: Model = register, budget: Budget | None = None) -> Checked:
+def check(*calls: Call, model: Model = register, budget: Budget | None = None) -> LinearizabilityResult:
     return check_linearizable(calls, model, budget)
 
 

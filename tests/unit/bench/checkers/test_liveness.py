@@ -109,7 +109,7 @@ def test_valid_finding_reports_the_healthy_time() -> None:
 
 
 def test_deadline_grows_with_the_election_timeout() -> None:
-    slow = Settings().of_profile("high-latency")
+    slow = Settings().with_profile("high-latency")
     led = up(n1=leads(15.0, None))
     assert (check(traces=led).verdict, check(traces=led, settings=slow).verdict) == (Verdict.INVALID, Verdict.VALID)
 
@@ -361,7 +361,7 @@ def cut_inbound(cluster: SimulatedCluster, leader: str) -> None:
     cluster.network.cut([Link(other, leader) for other in cluster.nodes if other != leader])
 
 
-BROKEN = {
+VIOLATION = {
     "no second campaign": (CampaignsOnce, kill_leader, "no leader"),
     "a deaf leader never steps down": (load("deaf_leader").raft, cut_inbound, "no leader"),
     "nothing more is committed": (StopsCommitting, lambda *_: None, "writes sent from"),
@@ -369,9 +369,9 @@ BROKEN = {
 }
 
 
-@pytest.mark.parametrize("how", BROKEN)
+@pytest.mark.parametrize("how", VIOLATION)
 def test_liveness_bug_is_detected_and_correct_node_passes(how: str) -> None:
-    core, disturb, expected = BROKEN[how]
+    core, disturb, expected = VIOLATION[how]
     finding = check_core(core, disturb)
     assert finding.verdict is Verdict.INVALID
     assert expected in finding.reason

@@ -8,7 +8,7 @@ import math
 import pytest
 
 from bench.checkers import statuses_are_consistent
-from bench.core.cluster import NodeStatus, ViolationError, as_said
+from bench.core.cluster import NodeStatus, ViolationError, to_reported_status
 from bench.core.evidence import STATE_DIGEST, STATUS, Evidence, Record
 from bench.core.nemesis import Nemesis
 from bench.core.verdict import Verdict
@@ -70,8 +70,8 @@ def test_term_reset_to_zero_is_detected() -> None:
 
 
 def test_term_0_is_unknown_unless_a_node_always_reports_its_term() -> None:
-    assert as_said(NodeStatus("n1"), always_has_term=False).term is None
-    assert as_said(NodeStatus("n1"), always_has_term=True).term == 0
+    assert to_reported_status(NodeStatus("n1"), always_has_term=False).term is None
+    assert to_reported_status(NodeStatus("n1"), always_has_term=True).term == 0
 
 
 def test_leaders_with_unknown_terms_may_be_successive() -> None:

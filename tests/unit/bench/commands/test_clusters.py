@@ -44,9 +44,9 @@ def clusters(runs: Path) -> Iterator[dict[str, Recording]]:
         ) as kept,
     ):
         recordings = {LONG_NAME: up, "doomed": kept}
-        with registry.taken(LONG_NAME), registry.taken("doomed"):
+        with registry.reserved(LONG_NAME), registry.reserved("doomed"):
             for name, recording in recordings.items():
-                entry = registry.Registered("http://127.0.0.1:9", "x", os.getpid(), str(recording.folder))
+                entry = registry.RegistryEntry("http://127.0.0.1:9", "x", os.getpid(), str(recording.folder))
                 registry.register(name, entry)
             yield recordings
 
@@ -75,8 +75,8 @@ def test_down_all_continues_after_a_failure(clusters: dict[str, Recording]) -> N
 HOLDER = """
 import sys
 from bench.live import registry
-with registry.taken("default"):
-    registry.register("default", registry.Registered("http://127.0.0.1:9", "x", int(sys.argv[1]), "folder"))
+with registry.reserved("default"):
+    registry.register("default", registry.RegistryEntry("http://127.0.0.1:9", "x", int(sys.argv[1]), "folder"))
     print("registered", flush=True)
     sys.stdin.read()
 """
@@ -91,7 +91,7 @@ def test_killed_bench_is_not_listed_when_its_pid_is_reused() -> None:
         assert registry.running() == ["default"]
         bench.kill()
     assert registry.running() == []
-    with registry.taken("default"):
+    with registry.reserved("default"):
         pass
 
 
@@ -116,8 +116,8 @@ def test_damaged_state_file_is_ignored_and_replaceable(
 ) -> None:
     damage(runs.parent / "state" / "clusters" / "default.json")
     assert registry.running() == sorted(clusters)
-    entry = registry.Registered("http://127.0.0.1:9", "x", 1, "folder")
-    with registry.taken("default"):
+    entry = registry.RegistryEntry("http://127.0.0.1:9", "x", 1, "folder")
+    with registry.reserved("default"):
         registry.register("default", entry)
         assert registry.look_up("default") == entry
 

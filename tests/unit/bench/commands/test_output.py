@@ -17,7 +17,7 @@ def render(nodes: int, short: dict[str, list[str]], width: int = 80, *, terminal
     rows = [row | {"node": f"n{number}"} for number in range(1, nodes + 1)]
     out = io.StringIO()
     console = Console(file=out, width=width, force_terminal=terminal, color_system=None)
-    console.print(cluster_table({"nodes": rows, "short": short}), soft_wrap=not terminal)
+    console.print(cluster_table({"nodes": rows, "link_labels": short}), soft_wrap=not terminal)
     return [line.rstrip() for line in out.getvalue().splitlines()]
 
 
@@ -44,9 +44,9 @@ def test_partition_is_shown_below_nodes() -> None:
 def test_disk_fault_is_shown_below_nodes() -> None:
     out = io.StringIO()
     row = {"node": "n1", "pid": 1, "role": "Leader", "state": "running", "member": "voter", "term": 1}
-    row |= {"commit_index": 1, "applied_index": 1, "http": "h", "troubles": ["saves 100 ms late"]}
-    Console(file=out, width=80).print(cluster_table({"nodes": [row], "short": {}}))
-    assert out.getvalue().splitlines()[-1] == "n1 saves 100 ms late"
+    row |= {"commit_index": 1, "applied_index": 1, "http": "h", "resource_faults": ["fsyncs 100 ms slower"]}
+    Console(file=out, width=80).print(cluster_table({"nodes": [row], "link_labels": {}}))
+    assert out.getvalue().splitlines()[-1] == "n1 fsyncs 100 ms slower"
 
 
 def test_markup_in_role_is_escaped() -> None:
@@ -60,13 +60,13 @@ def test_markup_in_role_is_escaped() -> None:
     }
     row |= {"pid": 1, "commit_index": None, "applied_index": None}
     out = io.StringIO()
-    Console(file=out, width=200).print(cluster_table({"nodes": [row], "short": {}}))
+    Console(file=out, width=200).print(cluster_table({"nodes": [row], "link_labels": {}}))
     assert out.getvalue().splitlines()[1].split() == ["n1", "1", "[standby]", "voter", "-", "-", "-", "x"]
 
 
 def test_prometheus_and_alerts_come_last() -> None:
     alert = {"alert": "KonsulNoLeader", "severity": "critical", "words": "nobody leads"}
-    status = {"nodes": [], "short": {}, "prometheus": "http://127.0.0.1:9090", "alerts": [alert]}
+    status = {"nodes": [], "link_labels": {}, "prometheus": "http://127.0.0.1:9090", "alerts": [alert]}
     out = io.StringIO()
     Console(file=out, width=80).print(cluster_table(status))
     assert out.getvalue().splitlines()[-2:] == ["Prometheus: http://127.0.0.1:9090", "KonsulNoLeader: nobody leads"]
@@ -77,7 +77,7 @@ def test_unresponsive_node_shows_state_and_dashes() -> None:
     silent |= {"commit_index": None, "applied_index": None, "http": "h"}
     out = io.StringIO()
     rows = [{**silent, "state": state} for state in ("running", "paused", "down")]
-    Console(file=out, width=80).print(cluster_table({"nodes": rows, "short": {}}))
+    Console(file=out, width=80).print(cluster_table({"nodes": rows, "link_labels": {}}))
     cells = [line.split() for line in out.getvalue().splitlines()[1:]]
     dashes = ["-"] * 4
     assert cells == [["n1", "-", *role.split(), *dashes, "h"] for role in ("no answer", "paused", "down")]

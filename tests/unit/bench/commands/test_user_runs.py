@@ -129,9 +129,9 @@ SHOWN = {
     "what was waited for and what each node said": (
         "cluster.pause('n3'); cluster.wait_until(lambda: cluster.leads('n3'), 'n3 leads', 2)",
         [
-            "not within 2 s: n3 leads. Seen last:",
+            "not within 2 s: n3 leads. Last status:",
             ">   cluster.pause('n3'); cluster.wait_until(",
-            "  n3: paused, and silent",
+            "  n3: paused, no response",
             "n3 is paused",
         ],
     ),

@@ -25,7 +25,7 @@ FAULTS = (
 )
 CASE = Case(
     schedule=Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2"), length_s=5, faults=FAULTS),
-    settings=Settings(trailing_logs=3).of_profile("tight"),
+    settings=Settings(trailing_logs=3).with_profile("tight"),
     seed=7,
     flaw="forget_vote",
 )
@@ -155,7 +155,7 @@ def test_inconsistent_timeouts_are_rejected(timings: dict[str, float], message: 
 def test_profile_changes_only_timeouts() -> None:
     settings = Settings(trailing_logs=3)
     for name, timings in PROFILES.items():
-        changed = settings.of_profile(name)
+        changed = settings.with_profile(name)
         assert (changed.heartbeat_timeout_s, changed.election_timeout_s, changed.leader_lease_timeout_s) == timings
         assert changed.trailing_logs == 3
 

@@ -32,7 +32,7 @@ def test_restart_during_startup_takes_the_full_startup_time() -> None:
     with cluster.opened():
         cluster.start("n1")
         cluster.pass_time(0.9)
-        with cluster.node_faults.lasting("n1", NodeKind.DOWN, NodeState(down=True)):
+        with cluster.node_faults.injected("n1", NodeKind.DOWN, NodeState(down=True)):
             assert not cluster.is_running("n1")
         cluster.pass_time(1.8)
         assert (cluster.is_running("n1"), cluster.status("n1")) == (True, None)
@@ -58,11 +58,11 @@ def test_wait_until_faults_hit_requires_traffic() -> None:
         others = followers(cluster, leader)
         silent, used = sorted(between(*others)), [Link(leader, peer) for peer in others]
         with cluster.network.delayed(silent, 1), cluster.network.delayed(used, 1):
-            assert not any(cluster.network.met().values())
+            assert not any(cluster.network.affected_counts().values())
             with pytest.raises(WaitTimeoutError, match=f"a message hits a faulty link: {silent[0]}"):
                 cluster.wait_until_faults_hit(silent, timeout_s=5)
             cluster.wait_until_faults_hit(timeout_s=5)
-            assert all(cluster.network.met(used).values())
+            assert all(cluster.network.affected_counts(used).values())
 
 
 @pytest.mark.parametrize("source", ["n2", CLIENT])
@@ -77,7 +77,7 @@ def test_clock_rate_is_restored_after_drift() -> None:
     cluster = SimulatedCluster(plan(1, seed=1))
     clock = cluster.world.nodes["n1"].clock
     original_rate = clock.rate
-    with cluster.node_faults.lasting("n1", NodeKind.CLOCK, NodeState(clock_rate=1.5)):
+    with cluster.node_faults.injected("n1", NodeKind.CLOCK, NodeState(clock_rate=1.5)):
         assert clock.rate == 1.5
     assert clock.rate == original_rate != 1.0
 

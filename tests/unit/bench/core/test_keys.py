@@ -26,12 +26,12 @@ from bench.core.workload import FULL_SPEED, OpGenerator
 from bench.live.workers import LiveWorkers
 from bench.scenarios.steps import write_more
 from bench.simulated.cluster import SimulatedCluster
-from bench.systems.konsul_http import as_bytes, parse_response, request_of
+from bench.systems.konsul_http import as_bytes, build_request, parse_response
 from node.config import Address
 from node.machine.kv import KeyValueStore
 from node.standalone import Standalone
 from node.web.client_api import client_app
-from node.web.wsgi import RequestReader, answer
+from node.web.wsgi import RequestReader, call_application
 
 KEYS = ["/", "/etc/hosts", "a//b", "a/", "a/../b", "a%2Fb", "a b", "ä", "\U0001f600" * 1024, "?", "#", "+", "%", "&=;"]
 VALUES = ["", "\n", "\0", "%", "ä" * 100_000, "\0" * 40_000]
@@ -58,8 +58,8 @@ def real_responses(requests: list[Request]) -> list[Response]:
     store, responses = KeyValueStore(), []
     app, reader = client_app(Standalone(store), store), RequestReader(Address("127.0.0.1", 1), Address("127.0.0.1", 2))
     for request in requests:
-        (http_request,), _ = reader.take(as_bytes(request_of(request, {})))
-        head, _, body = answer(app, http_request)[0].partition(b"\r\n\r\n")
+        (http_request,), _ = reader.take(as_bytes(build_request(request, {})))
+        head, _, body = call_application(app, http_request)[0].partition(b"\r\n\r\n")
         responses.append(parse_response(request, int(head.split()[1]), body))
     return responses
 
@@ -112,7 +112,7 @@ def test_invalid_request_from_live_worker_fails_the_scenario() -> None:
     def send(client: int, node: str, request: Request) -> Operation:
         raise AssertionError(History().invoked(client, node, request, 0.0))
 
-    workers = LiveWorkers([(1, invalid_write())], ["n1"], send, pace=FULL_SPEED, rng=random.Random(1))
+    workers = LiveWorkers([(1, invalid_write())], ["n1"], send, rate=FULL_SPEED, rng=random.Random(1))
     workers.start(at_once=True)
     workers.join(10)
     with pytest.raises(ValueError, match="invalid key"):

@@ -7,7 +7,7 @@ import pytest
 from bench.core.case import plan
 from bench.core.cluster import NoSuchNodeError, WaitTimeoutError
 from bench.core.operations import Delete, Get, Operation, Outcome, Put, Request, Response
-from bench.core.phrases import Blockers, describe_blockers, nobody, not_served
+from bench.core.phrases import Blockers, describe_blockers, no_node_has_role, not_served
 from bench.simulated.cluster import SimulatedCluster
 from faults.cuts import between, isolate, split
 from faults.links import Link
@@ -50,7 +50,7 @@ def test_blockers_are_grouped_and_each_pair_appears_once(blockers: Blockers, exp
     ],
 )
 def test_missing_role_error_suggests_healing_commands(blockers: Blockers, expected: str) -> None:
-    assert nobody("follower", NODES[:2], blockers) == expected
+    assert no_node_has_role("follower", NODES[:2], blockers) == expected
 
 
 def test_missing_leader_error_lists_active_faults() -> None:

@@ -155,7 +155,7 @@ FAULTS = (
         ),
         (3.2, ["since 1.0000 n1<->n3 are cut (blackhole)", "since 1.5000 n2->n3 is delayed by 200ms"]),
         (4.5, ["since 1.5000 n2->n3 is delayed by 200ms", "since 4.0000 n2 is down"]),
-        (6.5, ["since 1.5000 n2->n3 is delayed by 200ms", "since 6.0000 n1 saves 20 ms late"]),
+        (6.5, ["since 1.5000 n2->n3 is delayed by 200ms", "since 6.0000 n1 fsyncs 20 ms slower"]),
         (8.0, ["since 1.5000 n2->n3 is delayed by 200ms"]),
     ],
 )
@@ -179,7 +179,7 @@ def test_bypass_and_proxy_restart_are_not_faults() -> None:
 def test_period_includes_every_overlapping_fault() -> None:
     started = Evidence((), {"n2": (record(5.0, "start", last_index=3),)}, FAULTS)
     paused, delayed = "since 2.0000 n3 is paused", "since 1.5000 n2->n3 is delayed by 200ms"
-    down, slow = "since 4.0000 n2 is down", "since 6.0000 n1 saves 20 ms late"
+    down, slow = "since 4.0000 n2 is down", "since 6.0000 n1 fsyncs 20 ms slower"
     assert timeline.active_faults_between(started, 5.5, 6.5) == [delayed, slow]
     assert timeline.active_faults_between(started, 4.5, 9.0) == [delayed, down, slow]
     assert paused in timeline.active_faults_between(started, 2.2, 4.5)
@@ -201,7 +201,7 @@ def test_restart_ends_process_faults_but_not_slow_disk() -> None:
         record(1.0, "slow_disk", node="n1", latency_ms=20.0),
         record(2.0, "restart", node="n1"),
     )
-    assert timeline.active_faults(Evidence((), {}, records), 2.5) == ["since 1.0000 n1 saves 20 ms late"]
+    assert timeline.active_faults(Evidence((), {}, records), 2.5) == ["since 1.0000 n1 fsyncs 20 ms slower"]
 
 
 def test_drift_within_tolerance_is_not_a_fault() -> None:
@@ -216,5 +216,5 @@ def test_scheduled_fault_without_other_records_is_active_until_it_ends(
 ) -> None:
     fault = SlowDisk(at_s=1.0, for_s=1.0, node="leader", latency_ms=30)
     case = record(1.0, "begins", fault=encode(fault)), record(2.0, "over", fault=encode(fault))
-    assert timeline.active_faults(Evidence((), {}, case), 1.5) == ["since 1.0000 the leader saves 30 ms late"]
+    assert timeline.active_faults(Evidence((), {}, case), 1.5) == ["since 1.0000 the leader fsyncs 30 ms slower"]
     assert timeline.active_faults(Evidence((), {}, case), 2.5) == []

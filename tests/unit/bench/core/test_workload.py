@@ -190,11 +190,11 @@ def test_cas_mismatch_is_not_retried() -> None:
 
 def test_unserved_client_retries_on_next_node() -> None:
     client = ClientState(retrying(three_puts([]), "me"), ["n1", "n2", "n3"])
-    client.on_response(completed(client.asks, DONE))
+    client.on_response(completed(client.next_request, DONE))
     attempts = []
     for response in (LOST, REFUSED, DONE):
-        attempts.append((client.node, client.asks))
-        client.on_response(completed(client.asks, response))
+        attempts.append((client.node, client.next_request))
+        client.on_response(completed(client.next_request, response))
     write = Put("a", "v", client_id="me", sequence=1)
     assert attempts == [("n1", write), ("n2", write), ("n3", write)]
     assert (client.node, client.acknowledged) == ("n3", 1)
@@ -202,16 +202,16 @@ def test_unserved_client_retries_on_next_node() -> None:
 
 def test_until_done_stops_after_success() -> None:
     client = ClientState(until_done(Put("k", "v"), may_retry=lambda: True), ["n1", "n2"])
-    client.on_response(completed(client.asks, REFUSED))
-    assert client.asks == Put("k", "v")
-    client.on_response(completed(client.asks, DONE))
-    assert client.asks is None
+    client.on_response(completed(client.next_request, REFUSED))
+    assert client.next_request == Put("k", "v")
+    client.on_response(completed(client.next_request, DONE))
+    assert client.next_request is None
 
 
 def test_until_done_stops_when_retry_is_not_allowed() -> None:
     client = ClientState(until_done(Put("k", "v"), may_retry=lambda: False), ["n1"])
-    client.on_response(completed(client.asks, LOST))
-    assert client.asks is None
+    client.on_response(completed(client.next_request, LOST))
+    assert client.next_request is None
 
 
 def test_retried_batch_is_one_write() -> None:
@@ -279,21 +279,21 @@ def test_lists_and_counters_move_to_new_keys() -> None:
 
 
 def test_closed_loop_pause_ignores_latency() -> None:
-    pace = Rate(0.25)
-    assert [pace.wait_s(latency_s, 0.5) for latency_s in (0.0, 3.0)] == [0.25, 0.25]
+    rate = Rate(0.25)
+    assert [rate.wait_s(latency_s, 0.5) for latency_s in (0.0, 3.0)] == [0.25, 0.25]
 
 
 def test_fixed_rate_subtracts_latency_from_pause() -> None:
-    pace = Rate(rate_per_s=10)
-    assert [pace.wait_s(latency_s, 0.5) for latency_s in (0.0, 0.04, 3.0)] == pytest.approx([0.1, 0.06, 0.0])
+    rate = Rate(rate_per_s=10)
+    assert [rate.wait_s(latency_s, 0.5) for latency_s in (0.0, 0.04, 3.0)] == pytest.approx([0.1, 0.06, 0.0])
 
 
 @pytest.mark.parametrize(("pace", "least", "most"), [(Rate(rate_per_s=50), 60, 120), (Rate(1.0), 2, 20)])
-def test_clients_follow_their_rate(pace: Rate, least: int, most: int) -> None:
+def test_clients_follow_their_rate(rate: Rate, least: int, most: int) -> None:
     cluster = cluster_of_three()
     with cluster:
         cluster.wait_for_leader()
-        with cluster.workload("register", 1, ["leader"], pace=pace):
+        with cluster.workload("register", 1, ["leader"], rate=rate):
             cluster.pass_time(cluster.now_s + 2)
         assert least <= len(list(cluster.history)) <= most
 

@@ -112,7 +112,7 @@ def test_scenario_is_rejected_on_an_unhealthy_cluster(cluster: SimulatedCluster)
     cluster.kill("n1")
     cluster.slow_disk("n2", 10)
     cluster.network.delay(cluster.network.state(), 10)
-    with pytest.raises(ValueError, match=r"n1 is down, .* are not up and n2 saves 10 ms late"):
+    with pytest.raises(ValueError, match=r"n1 is down, .* are not up and n2 fsyncs 10 ms slower"):
         BackgroundScenario(cluster).start("three_nodes")
 
 

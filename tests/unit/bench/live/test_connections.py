@@ -112,7 +112,7 @@ class FakeNodes:
         return Operation(client, node, request, Response(self.outcome), 0.0, 0.0)
 
     def workers(self, *generators: OpGenerator, among: tuple[str, ...] = ("a", "b")) -> LiveWorkers:
-        return LiveWorkers(list(enumerate(generators)), among, self.call, pace=Rate(0.001), rng=random.Random(1))
+        return LiveWorkers(list(enumerate(generators)), among, self.call, rate=Rate(0.001), rng=random.Random(1))
 
 
 def reads(*keys: str) -> OpGenerator:
@@ -206,7 +206,7 @@ def test_client_exits_quietly_after_cluster_shutdown() -> None:
     def gone(client: int, node: str, request: Request) -> Operation:
         raise UnsupportedError("it has been stopped")
 
-    workers = LiveWorkers([(0, distinct_writes(0, 0))], ["a"], gone, pace=Rate(0.0), rng=random.Random(1))
+    workers = LiveWorkers([(0, distinct_writes(0, 0))], ["a"], gone, rate=Rate(0.0), rng=random.Random(1))
     workers.start(at_once=True)
     workers.join(20)
     assert workers.idle

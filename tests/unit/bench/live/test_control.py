@@ -230,7 +230,7 @@ def test_response_includes_only_new_warnings() -> None:
 
 
 def test_warnings_are_printed_to_stderr(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
-    entry = registry.Registered("http://127.0.0.1:1", "token", 1, "folder")
+    entry = registry.RegistryEntry("http://127.0.0.1:1", "token", 1, "folder")
     monkeypatch.setattr(registry, "look_up", lambda _: entry)
     response = MagicMock(status_code=200)
     response.json.return_value = {"node": "n1", "warnings": ["it had to be started again"]}

@@ -137,8 +137,8 @@ def test_dns_rebinding_is_rejected(client: FlaskClient, path: str, headers: dict
 
 def test_poll_returns_events_after_the_given_number(client: FlaskClient) -> None:
     whole = client.get("/poll", headers=TOKEN).get_json()
-    assert whole == {"version": 1, "happened": [[1, 0.5, "n1", "<script>"], [2, 1.0, "bench", "kills n1"]]}
-    assert client.get("/poll?after=1", headers=TOKEN).get_json()["happened"] == [[2, 1.0, "bench", "kills n1"]]
+    assert whole == {"version": 1, "events": [[1, 0.5, "n1", "<script>"], [2, 1.0, "bench", "kills n1"]]}
+    assert client.get("/poll?after=1", headers=TOKEN).get_json()["events"] == [[2, 1.0, "bench", "kills n1"]]
 
 
 def test_stream_sends_each_status_and_an_end_event(client: FlaskClient, cache: Cache[dict[str, int]]) -> None:
@@ -146,7 +146,7 @@ def test_stream_sends_each_status_and_an_end_event(client: FlaskClient, cache: C
     first = json.loads(next(events).removeprefix(b"data: "))
     cache.invalidate()
     second = json.loads(next(events).removeprefix(b"data: "))
-    assert [(item["version"], len(item["happened"])) for item in (first, second)] == [(1, 2), (2, 0)]
+    assert [(item["version"], len(item["events"])) for item in (first, second)] == [(1, 2), (2, 0)]
     cache.close()
     assert list(events) == [b"event: end\ndata: \n\n"]
 

@@ -10,7 +10,7 @@ from bench.core.events import Event, Kind, of_faults, of_states, of_traces
 from bench.core.evidence import ERROR, STATE_DIGEST, Evidence, Record
 from bench.core.verdict import Finding, Verdict
 from bench.report.causes import Explanation, select_causes
-from faults.links import ONE_OVER
+from faults.links import OVERLAP_ENDED
 
 NODES = ("n1", "n2", "n3")
 
@@ -41,7 +41,7 @@ def lines_of(
     """Return the lines of the explanation, without times and without the violation."""
     events = [*of_traces(traces), *also]
     *lines, last = explain(events, finding, *timeline).lines(200)
-    assert last.endswith("BROKEN: a reason")
+    assert last.endswith("VIOLATION: a reason")
     return [line.split(maxsplit=1)[1] for line in lines]
 
 
@@ -65,7 +65,7 @@ def test_commits_list_new_entries_and_step_down_has_old_term() -> None:
     over = traced(4.0, "role", role="Follower", term=3)
     _, first, second, ceased = of_traces({"n1": (led(1.0), *commits, over)})
     assert (list(first.entries), list(second.entries)) == ([1, 2, 3], [4, 5])
-    assert (ceased.did, ceased.terms) == ("became Follower in term 3", (2,))
+    assert (ceased.text, ceased.terms) == ("became Follower in term 3", (2,))
 
 
 def test_only_relevant_terms_are_shown() -> None:
@@ -173,7 +173,7 @@ def test_divergence_is_found_without_traces() -> None:
         traced(1.0, STATE_DIGEST, node=node, index=7, digest=digest) for node, digest in zip(NODES, "aab", strict=True)
     ]
     (divergence,) = of_states({}, digests)
-    assert (divergence.who, divergence.did) == (("n3",), "had applied a different log up to entry 7 than n1 and n2")
+    assert (divergence.who, divergence.text) == (("n3",), "had applied a different log up to entry 7 than n1 and n2")
 
 
 def test_divergence_is_attributed_to_the_later_node() -> None:
@@ -202,7 +202,7 @@ def test_doubly_cut_link_recovers_when_both_cuts_heal() -> None:
     timeline = [
         traced(1, "cut", **cut),
         traced(2, "cut", **cut),
-        traced(3, ONE_OVER, **one_over),
+        traced(3, OVERLAP_ENDED, **one_over),
         traced(4, "heal", **cut),
     ]
     events = [(event.at_s, str(event)) for event in of_faults(timeline)]

@@ -58,7 +58,7 @@ def test_report_describes_explains_and_reproduces_violation(
     assert f'data-at="{violation.at_s}">{violation.reason}</a>' in page
     assert describe_check(violation.check) in page
     assert "entries are taken behind whatever stands there" in page, "the seeded bug"
-    assert f"BROKEN: {violation.reason}" in page, "the explanation"
+    assert f"VIOLATION: {violation.reason}" in page, "the explanation"
     assert "python -m bench replay bug.json" in page
     (address,) = re.findall('download="bug.json" href="data:application/json;base64,([^"]*)"', page)
     assert Case.from_json(base64.b64decode(address)) == case_file.load(BUGS["no_prev_check"].case_file), (
@@ -129,7 +129,7 @@ def test_markup_in_keys_and_values_is_escaped(runs: Path) -> None:
 
 def test_checks_and_invariants_have_descriptions() -> None:
     assert describe_check("log_matching").startswith("Log Matching")
-    assert describe_check("linearizable").startswith("Writes, and the reads")
+    assert describe_check("linearizable").startswith("Check that")
     assert describe_check("nodes_converge")
     assert describe_check("outcome") == "", "a scenario has its own description"
 

@@ -174,9 +174,9 @@ class FullDiskWorkers(SimulatedWorkers):
 
 class FullDiskCluster(SimulatedCluster):
     def workers(
-        self, scripts: Sequence[OpGenerator], nodes: Sequence[str], pace: Rate = FULL_SPEED
+        self, scripts: Sequence[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED
     ) -> SimulatedWorkers:
-        return FullDiskWorkers(self.world, list(enumerate(scripts)), nodes, pace=pace, resolve=self.resolve)
+        return FullDiskWorkers(self.world, list(enumerate(scripts)), nodes, rate=rate, resolve=self.resolve)
 
 
 def test_full_bench_disk_aborts_without_verdict(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -439,4 +439,4 @@ def test_violation_reports_its_visibility(tmp_path: Path) -> None:
     for flaw, detected_by in by_flaw.items():
         result = run_case(case_of(0, 5, flaw), runs=tmp_path, world="simulated")
         assert detected_by in {item.detected_by for item in result.findings if item.verdict is Verdict.INVALID}
-        assert f"seen from {detected_by.description}" in result.explain()
+        assert f"detected by {detected_by.description}" in result.explain()

@@ -172,7 +172,7 @@ def test_noise_covers_all_links_until_the_block_exits() -> None:
         with pytest.raises(AssertionError, match="the scenario ends"):
             lose_everything(cluster)
         assert cluster.network.state() == links
-        assert not any(link.rough for link in cluster.network.links.values())
+        assert not any(link.faulty for link in cluster.network.links.values())
 
 
 def lose_everything(cluster: SimulatedCluster) -> None:

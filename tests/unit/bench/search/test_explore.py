@@ -37,7 +37,7 @@ from bench.core.verdict import Fingerprint, Visibility
 from bench.core.workload import WORKLOADS
 from bench.live.capabilities import CANNOT
 from bench.runs import case_file
-from bench.search.explore import Exploration, SearchSpace, case_of, explore, plus, walk
+from bench.search.explore import Exploration, SearchSpace, case_of, combine, explore, explore_serially
 from bench.search.trial import run_trial
 from bench.simulated import http_server
 from bench.simulated.cluster import SimulatedCluster
@@ -46,7 +46,7 @@ from bench.simulated.process import Process
 from bench.simulated.world import VirtualWorld
 from faults.links import Link, Mode
 from node.machine.kv import Command, Decision, KeyValueStore, Result, Session
-from node.machine.state_machine import Frozen, StateMachine
+from node.machine.state_machine import FrozenState, StateMachine
 from node.raft import Role
 from node.server import Read
 
@@ -72,7 +72,7 @@ class Sampler:
 
     def sample(self, world: VirtualWorld) -> None:
         running = frozenset(name for name, node in world.nodes.items() if node.running)
-        clear = frozenset((link.source, link.target) for link, state in world.network.links.items() if not state.rough)
+        clear = frozenset((link.source, link.target) for link, state in world.network.links.items() if not state.faulty)
         self.samples.append((world.engine.now, running, clear))
         world.engine.after(0.01, self.sample, world)
 
@@ -198,8 +198,8 @@ def test_leave_removes_the_voter() -> None:
 
 
 def test_correct_node_passes_random_schedules() -> None:
-    assert walk(range(3), SearchSpace()).violation is None
-    assert walk(range(3), SearchSpace(nodes=3)).violation is None
+    assert explore_serially(range(3), SearchSpace()).violation is None
+    assert explore_serially(range(3), SearchSpace(nodes=3)).violation is None
 
 
 @pytest.mark.parametrize(
@@ -213,7 +213,7 @@ def test_correct_node_passes_random_schedules() -> None:
     ],
 )
 def test_seeded_bug_is_detected_by_expected_check(flaw: str, invariant: str) -> None:
-    violation = walk(range(8), SearchSpace(flaw=flaw)).violation
+    violation = explore_serially(range(8), SearchSpace(flaw=flaw)).violation
     assert violation is not None
     assert violation.finding.check == invariant
 
@@ -223,12 +223,12 @@ def test_empty_restore_is_detected_despite_matching_log_digest(
 ) -> None:
     restore = StateMachine.restore
 
-    def forget(machine: StateMachine, frozen: Frozen) -> None:
+    def forget(machine: StateMachine, frozen: FrozenState) -> None:
         restore(machine, frozen)
         machine.store.replace(KeyValueStore())
 
     monkeypatch.setattr(StateMachine, "restore", forget)
-    violation = walk(range(8), SearchSpace()).violation
+    violation = explore_serially(range(8), SearchSpace()).violation
     assert violation is not None
     assert violation.finding.check == "state_machines_agree"
 
@@ -240,7 +240,7 @@ def test_missing_deduplication_is_detected(monkeypatch: pytest.MonkeyPatch) -> N
         return apply(store, index, Command(command.operation))
 
     monkeypatch.setattr(KeyValueStore, "apply", ignore_sessions)
-    violation = walk(range(24), SearchSpace()).violation
+    violation = explore_serially(range(24), SearchSpace()).violation
     assert violation is not None
     assert violation.finding.check == "writes_take_effect_once"
 
@@ -256,7 +256,7 @@ def test_reapplying_a_superseded_write_is_detected(monkeypatch: pytest.MonkeyPat
         return result
 
     monkeypatch.setattr(KeyValueStore, "apply", forget_order)
-    violation = walk(range(40), SearchSpace()).violation
+    violation = explore_serially(range(40), SearchSpace()).violation
     assert violation is not None
     assert violation.finding.check == "writes_take_effect_once"
 
@@ -265,7 +265,7 @@ def test_snapshot_without_sessions_is_detected(monkeypatch: pytest.MonkeyPatch) 
     """All nodes write the same snapshot, so their contents agree, but their responses to a retry differ."""
     no_sessions: dict[str, Session] = {}
     monkeypatch.setattr(KeyValueStore, "sessions", lambda store: no_sessions.items())
-    violation = walk(range(60), SearchSpace()).violation
+    violation = explore_serially(range(60), SearchSpace()).violation
     assert violation is not None
     assert violation.finding.check in ("commands_are_deterministic", "writes_take_effect_once")
 
@@ -309,7 +309,7 @@ def test_crash_finding_includes_exception_message(
         raise error
 
     monkeypatch.setattr(KeyValueStore, "apply", as_node_code(die))
-    violation = walk(range(1), SearchSpace()).violation
+    violation = explore_serially(range(1), SearchSpace()).violation
     assert violation is not None
     died = f"{type(error).__name__} in die, line {die.__code__.co_firstlineno + 1}{suffix}"
     node, _, message = violation.finding.reason.partition(": ")
@@ -323,7 +323,7 @@ def test_bench_exception_is_not_a_verdict(monkeypatch: pytest.MonkeyPatch) -> No
 
     monkeypatch.setattr(VirtualWorld, "reset_connections", fail)
     with pytest.raises(ZeroDivisionError):
-        walk(range(8), SearchSpace())
+        explore_serially(range(8), SearchSpace())
 
 
 def test_same_seed_gives_identical_violation() -> None:
@@ -336,7 +336,7 @@ def test_lowest_failing_seed_is_reported_for_any_job_count() -> None:
     serial, parallel = (list(explore(range(24), SearchSpace(flaw="commit_past_prev"), jobs)) for jobs in (1, 2))
     assert [result.violation for result in serial] == [result.violation for result in parallel]
     assert serial[-1].violation is not None
-    total = plus(serial[0], serial[-1]) if len(serial) > 1 else serial[0]
+    total = combine(serial[0], serial[-1]) if len(serial) > 1 else serial[0]
     assert total.violation == serial[-1].violation
 
 
@@ -357,7 +357,7 @@ def test_violation_is_shrunk_and_fits_on_one_screen() -> None:
     assert re.search("shrinking [1-9][0-9]* faults", result.output)
     assert "to 0 faults" in result.output
     assert "no fault is needed: it fails as soon as the cluster of" in result.output
-    assert "BROKEN: n1" in result.output
+    assert "VIOLATION: n1" in result.output
     assert len(result.output.splitlines()) <= 24
 
 
@@ -440,29 +440,31 @@ def test_overlapping_cuts_of_every_mode_are_healed() -> None:
 @pytest.fixture
 def stale_reads(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make nodes serve every read from local state, even if it is stale."""
-    monkeypatch.setattr(http_server, "asks_nobody", lambda question: isinstance(question, Read))
+    monkeypatch.setattr(http_server, "is_local_read", lambda question: isinstance(question, Read))
 
 
 @pytest.mark.usefixtures("stale_reads")
 def test_black_box_client_checks_detect_stale_reads() -> None:
-    violation = walk(range(40), SearchSpace(visibility=Visibility.BLACK_BOX)).violation
+    violation = explore_serially(range(40), SearchSpace(visibility=Visibility.BLACK_BOX)).violation
     assert violation is not None
     assert violation.finding.check in {check.__name__ for check in CLIENTS}
 
 
 @pytest.mark.usefixtures("stale_reads")
 def test_white_box_invariants_detect_stale_reads() -> None:
-    violation = walk(range(40), SearchSpace()).violation
+    violation = explore_serially(range(40), SearchSpace()).violation
     assert violation is not None
     assert violation.finding.check in ("reads_are_not_stale", "lease_reads_end_with_the_lease")
 
 
 def test_black_box_search_does_not_use_core_invariants() -> None:
     """A candidacy without a pre-vote majority is invisible from outside, but two leaders show in the statuses."""
-    white_box = walk(range(2), SearchSpace(flaw="count_own_vote_twice")).violation
+    white_box = explore_serially(range(2), SearchSpace(flaw="count_own_vote_twice")).violation
     assert white_box is not None
     assert white_box.finding.check == "pre_vote_precedes_election"
-    black_box = walk(range(10), SearchSpace(flaw="count_own_vote_twice", visibility=Visibility.BLACK_BOX)).violation
+    black_box = explore_serially(
+        range(10), SearchSpace(flaw="count_own_vote_twice", visibility=Visibility.BLACK_BOX)
+    ).violation
     assert black_box is not None
     assert black_box.finding.check == "statuses_are_consistent"
 
@@ -504,6 +506,6 @@ def test_as_live_omits_simulation_only_faults() -> None:
 
 
 def test_as_live_detects_lost_vote_at_restart() -> None:
-    violation = walk(range(40), SearchSpace(flaw="forget_vote", visibility=Visibility.TRACES)).violation
+    violation = explore_serially(range(40), SearchSpace(flaw="forget_vote", visibility=Visibility.TRACES)).violation
     assert violation is not None
     assert violation.fingerprint == Fingerprint("traces_follow_raft", "vote_is_persistent")

@@ -26,7 +26,7 @@ def divergence(*logs: tuple[int, ...]) -> tuple[int, ...]:
     recorder = CausalRecorder()
     for number, terms in enumerate(logs):
         recorder.saved(f"n{number}", None, tuple(log(*terms)), None, 1.0)
-    return recorder.parted()
+    return recorder.first_divergence()
 
 
 def test_logs_diverge_at_the_first_different_or_missing_entry() -> None:
@@ -40,7 +40,7 @@ def test_states_diverge_at_the_first_different_digest() -> None:
     for name, terms in (("n1", (1, 2, 2, 2)), ("n2", (1, 3, 3, 3))):
         for entry in log(*terms):
             recorder.applied(name, entry, repr((name, entry)).encode() if entry.term > 1 else b"alike", 1.0)
-    assert recorder.parted() == (2,)
+    assert recorder.first_divergence() == (2,)
     (diverged,) = [str(event) for event in recorder.events() if "had applied that" in str(event)]
     assert diverged == "n2 applied entry 2 of term 3, where n1 had applied that of term 2"
 
@@ -85,7 +85,7 @@ def test_rewording_the_event_table_changes_neither_explanation_nor_digest(monkey
         case = case_file.load(BUGS["ack_last_index"].case_file)
         explanation = explain_case(case, Visibility.BLACK_BOX)
         assert explanation is not None
-        return [event._replace(did="") for event in explanation.events], run_trial(case).digest
+        return [event._replace(text="") for event in explanation.events], run_trial(case).digest
 
     before = replay()
     for name, row in EVENTS.items():

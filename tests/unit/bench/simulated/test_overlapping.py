@@ -31,7 +31,7 @@ from bench.simulated.cluster import SimulatedCluster
 from bench.simulated.engine import Engine
 from bench.simulated.invariants import Invariants
 from bench.simulated.network import SimulatedNetwork
-from faults.links import CLIENT, ONE_OVER, UP, Kind, Link, LinkState, Mode
+from faults.links import CLIENT, OVERLAP_ENDED, UP, Kind, Link, LinkState, Mode
 from faults.nodes import NodeState
 
 LINK = Link("a", "b")
@@ -215,7 +215,7 @@ def test_end_is_reported_when_the_last_fault_of_a_kind_ends() -> None:
         wire.network.delay([LINK], 40)
         with wire.network.cutting([LINK], Mode.HOLD):
             wire.events.clear()
-        assert wire.events == [(ONE_OVER, "cut", None)]
+        assert wire.events == [(OVERLAP_ENDED, "cut", None)]
     assert wire.events[1:] == [("end", "cut", None)]
 
 

@@ -28,8 +28,8 @@ from node.raft import (
 from node.raft.messages import AnyMessage
 from node.raft.transitions import Role, RoleChanged
 from node.server import (
+    Bootstrap,
     ClientResponse,
-    Found,
     Leased,
     MakeSnapshot,
     Requested,
@@ -88,7 +88,7 @@ class RecordingHost:
     def order(self, *kinds: str) -> list[str]:
         return [kind for kind, _ in self.calls if kind in kinds]
 
-    def answers(self) -> list[object]:
+    def responses(self) -> list[object]:
         return [answer.to for kind, answer in self.calls if kind == "answer"]
 
 
@@ -119,7 +119,7 @@ class Harness:
             watch=lambda *_: None,
             host=self.host,
         )
-        self.process.begin([Found(Configuration.first((name, f"{name}:7000") for name in ("n1", *names)))])
+        self.process.begin([Bootstrap(Configuration.first((name, f"{name}:7000") for name in ("n1", *names)))])
 
     def run(self, seconds: float) -> None:
         self.engine.run(self.engine.now + seconds)
@@ -148,7 +148,7 @@ def test_writes_during_an_fsync_are_batched(leader: Harness) -> None:
         leader.process.deliver(Requested(PUT, number))
     leader.run(1.0)
     saved = [len(write.entries) for kind, write in leader.host.calls if kind == "durable"]
-    assert (saved, leader.host.answers()) == ([1, 3], [0, 1, 2, 3])
+    assert (saved, leader.host.responses()) == ([1, 3], [0, 1, 2, 3])
 
 
 def test_process_killed_during_fsync_does_nothing_more(leader: Harness) -> None:
@@ -166,7 +166,7 @@ def test_process_paused_during_fsync_responds_after_resume(leader: Harness) -> N
     leader.run(5.0)
     assert leader.host.order("durable", "answer") == ["durable"]
     leader.process.resume()
-    assert leader.host.answers() == ["w"]
+    assert leader.host.responses() == ["w"]
 
 
 def test_status_excludes_the_pending_write(leader: Harness) -> None:

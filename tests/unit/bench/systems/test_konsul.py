@@ -39,7 +39,7 @@ from bench.core.operations import (
 from bench.core.workload import WORKLOADS, Work
 from bench.systems import SYSTEMS, find_system
 from bench.systems.konsul import KonsulSystem, environment
-from bench.systems.konsul_http import HttpRequest, parse_response, request_of
+from bench.systems.konsul_http import HttpRequest, build_request, parse_response
 from bench.systems.protocol import NodePlan
 from faults.errors import UserError
 from faults.links import Address
@@ -197,13 +197,13 @@ ADDRESSES = {"n2": Address("127.0.0.1", 7002)}
 
 @pytest.mark.parametrize(("request_", "expected"), REQUESTS)
 def test_request_maps_to_http(request_: Request, expected: HttpRequest) -> None:
-    assert request_of(request_, ADDRESSES) == expected
+    assert build_request(request_, ADDRESSES) == expected
 
 
 @pytest.mark.parametrize("request_", [request_ for request_, _ in REQUESTS if isinstance(request_, WriteRequest)])
 def test_retryable_write_carries_request_id(request_: WriteRequest) -> None:
-    plain = request_of(request_, ADDRESSES)
-    with_id = request_of(msgspec.structs.replace(request_, client_id="a & b", sequence=4), ADDRESSES)
+    plain = build_request(request_, ADDRESSES)
+    with_id = build_request(msgspec.structs.replace(request_, client_id="a & b", sequence=4), ADDRESSES)
     if isinstance(request_, Delete):
         assert with_id.path == f"{plain.path}{'&' if '?' in plain.path else '?'}client_id=a+%26+b&sequence=4"
     else:
@@ -231,7 +231,7 @@ def test_node_accepts_all_workload_requests(name: str) -> None:
     workload = WORKLOADS[name](Work(1, random.Random(1)))
     request = next(workload)
     for number in range(500):
-        http = request_of(request, ADDRESSES)
+        http = build_request(request, ADDRESSES)
         if http.body is not None:
             BODIES.get(http.path, PUT).decode(msgspec.json.encode(http.body))
         request = workload.send(Operation(1, "n1", request, Response(Outcome.OK, modify_index=number), 0.0, 0.0))
