@@ -17,7 +17,7 @@ from bench.core.case import Plan
 from bench.core.verdict import Verdict, Visibility
 
 FORMAT = 2
-"""The format of a run's folder; raise it when the contents change."""
+"""The version of a run's files and of the JSON output. Version 2 renamed fields and checks; those names are final."""
 
 ROOT = Path(__file__).parents[2]
 SOURCES = ("bench", "faults", "node")
