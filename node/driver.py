@@ -36,9 +36,9 @@ from node.raft.transitions import RoleChanged, SnapshotInstalled
 from node.server import (
     Bootstrap,
     Hint,
+    IncomingRequest,
     Item,
     Lost,
-    Requested,
     RoundOutput,
     Server,
     SnapshotDraft,
@@ -133,7 +133,7 @@ class Driver:
         """Submit a request. The future yields a successful response or raises one of
         `node.client_requests.MEANINGS`."""
         future: Future[ClientResponse] = Future()
-        self._inbox.put(Requested(request, future))
+        self._inbox.put(IncomingRequest(request, future))
         if not self._running:
             # The driver may already have drained its inbox for the last time.
             self._reject_queued()
@@ -173,11 +173,11 @@ class Driver:
     def _round(self, items: Iterable[Item]) -> None:
         """Run one round, persisting before it sends, applies or responds (Raft, Figure 2).
 
-        Only `Effects.at_once` is sent first, so that followers can fsync in parallel with the leader.
+        Only `Effects.messages_before_fsync` is sent first, so that followers can fsync in parallel with the leader.
         """
         effects = self._server.step(items, time.monotonic())
-        self._send(effects.at_once)
-        slowly = effects.must_save and self._server.saves_slowly
+        self._send(effects.messages_before_fsync)
+        slowly = effects.must_save and self._server.fsync_is_slow
         stored = self._save_in_background(effects) if slowly else self._save(effects)
         began_s = time.monotonic()
         done = self._server.saved(began_s, stored)
@@ -231,7 +231,7 @@ class Driver:
                 log.info("%s", describe(record))
         for line in done.log_lines:
             log.info("%s", line)
-        for waited_s in done.waited_s:
+        for waited_s in done.commit_latencies_s:
             self.meters.commit_s.observe(waited_s)
         self._running = not done.ended
 
@@ -258,7 +258,7 @@ class Driver:
     def _fail_round_requests(self) -> None:
         """Fail the requests of an aborted round. Their outcome is unknown."""
         for item in self._round_items:
-            if isinstance(item, Requested) and not item.to.done():
+            if isinstance(item, IncomingRequest) and not item.to.done():
                 item.to.set_exception(LeadershipLostError("the node failed before this was decided"))
 
     def _reject_queued(self) -> None:
@@ -268,7 +268,7 @@ class Driver:
                 item = self._inbox.get_nowait()
             except queue.Empty:
                 return
-            if isinstance(item, Requested):
+            if isinstance(item, IncomingRequest):
                 item.to.set_exception(StoppingError("the node is going down"))
 
     # Snapshots

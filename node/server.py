@@ -9,7 +9,7 @@ Rules
 -----
 
 1. *Persist first.* `step` returns the state to persist. All other output comes from `saved`, so it cannot be released
-   early. The exception is a leader's entries (`Effects.at_once`).
+   early. The exception is a leader's entries (`Effects.messages_before_fsync`).
 2. *One round at a time.* A second `step` before `saved` fails an assertion. So do an unrequested snapshot and a `step`
    after the server has stopped.
 3. *Apply before responding.* A write that commits in the round in which its leader steps down still succeeds.
@@ -74,6 +74,7 @@ __all__ = [
     "ClientResponse",
     "Consistency",
     "Hint",
+    "IncomingRequest",
     "Item",
     "Leased",
     "Lost",
@@ -81,7 +82,6 @@ __all__ = [
     "Origin",
     "Read",
     "RemoveServer",
-    "Requested",
     "RoundOutput",
     "Server",
     "SnapshotDraft",
@@ -129,14 +129,14 @@ class Delivery(Protocol):
     def messages(self) -> Sequence[AnyMessage]: ...
 
 
-class Requested(NamedTuple):
+class IncomingRequest(NamedTuple):
     """A client request. `to` is an opaque handle that is returned in the response."""
 
     request: ClientRequest
     to: Any
 
 
-class Refusal(str):
+class ViolationLogLine(str):
     """A log line that reports a peer's violation of the protocol."""
 
     __slots__ = ()
@@ -164,7 +164,7 @@ class Stop(NamedTuple):
     """A command to stop, after transferring leadership if possible."""
 
 
-Item = Delivery | Requested | Hint | Lost | Bootstrap | SnapshotWritten | Stop
+Item = Delivery | IncomingRequest | Hint | Lost | Bootstrap | SnapshotWritten | Stop
 
 
 class RoundOutput(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -184,11 +184,11 @@ class RoundOutput(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """Stored entries before this index may be deleted at any time. 0 means no change."""
     log_lines: Sequence[str] = ()
     """Lines for the node's log."""
-    waited_s: Sequence[float] = ()
+    commit_latencies_s: Sequence[float] = ()
     """Latencies of the writes committed in this round."""
     ended: bool = False
     """Whether the server has stopped. The caller then calls `Server.give_up`."""
-    more: bool = False
+    has_extras: bool = False
     """False if only `status` and `messages` are set, which allows an optional fast path."""
 
 
@@ -311,7 +311,7 @@ class Server:
         return effects
 
     @property
-    def saves_slowly(self) -> bool:
+    def fsync_is_slow(self) -> bool:
         """Whether the last fsync was slow, so that the caller should call `meanwhile` during the next."""
         return self._save_took_s > SLOW_FSYNC_FRACTION * self.raft.timing.heartbeat_interval_s
 
@@ -335,7 +335,7 @@ class Server:
         trace, self._trace = self._trace, []
         if self._lease_s != self.status.lease_until_s:
             self.status = msgspec.structs.replace(self.status, lease_until_s=self._lease_s)
-        return RoundOutput(more=True, trace=trace, status=self.status, messages=messages)
+        return RoundOutput(has_extras=True, trace=trace, status=self.status, messages=messages)
 
     def saved(self, now: float, stored: Snapshot | None = None) -> RoundOutput:
         """Finish the round once its effects are durable. `stored` is the on-disk copy of its snapshot, if any."""
@@ -343,7 +343,7 @@ class Server:
         assert effects is not None, "saved() called with nothing to save"
         self._unsaved_effects = None
         raft, snapshots, pending = self.raft, self._snapshots, self._pending
-        if effects.news:
+        if effects.has_changes:
             if effects.must_save:
                 self._save_took_s = now - self._stepped_s
             self._process_effects(effects, stored, now)
@@ -359,7 +359,7 @@ class Server:
         if self._status_stale or raft.leader != self.status.leader:
             self._publish()
         elif draft is None and not (pending.responses or self._log_lines):
-            return RoundOutput(status=self.status, messages=effects.afterwards)
+            return RoundOutput(status=self.status, messages=effects.messages_after_fsync)
         return self._done(effects, draft)
 
     def _done(self, effects: Effects, draft: SnapshotDraft | None) -> RoundOutput:
@@ -368,15 +368,15 @@ class Server:
         log_lines, self._log_lines = self._log_lines, []
         first_kept, self._first_kept = self._first_kept, 0
         return RoundOutput(
-            more=True,
+            has_extras=True,
             trace=trace,
             status=self.status,
-            messages=effects.afterwards,
+            messages=effects.messages_after_fsync,
             responses=pending.take_responses(),
             draft=draft,
             first_kept=first_kept,
             log_lines=log_lines,
-            waited_s=pending.take_latencies(),
+            commit_latencies_s=pending.take_latencies(),
             ended=self._ended,
         )
 
@@ -418,7 +418,7 @@ class Server:
             try:
                 receive(message, now)
             except ProtocolViolationError as error:
-                self._log_lines.append(Refusal(f"refused a message: {error}"))
+                self._log_lines.append(ViolationLogLine(f"refused a message: {error}"))
         if origin.sender not in self._member_origins:
             self._note_unlisted_leader(origin, envelope.messages)
 
@@ -507,7 +507,7 @@ class Server:
 
     # Client requests
 
-    def _on_request(self, item: Requested, now: float) -> None:
+    def _on_request(self, item: IncomingRequest, now: float) -> None:
         request, to = item
         try:
             REQUEST_HANDLERS[type(request)](self, request, to, now)
@@ -655,7 +655,7 @@ class Server:
 
 _ON_ENVELOPE = Server._on_envelope
 HANDLERS: dict[type, Callable[[Server, Any, float], None]] = {
-    Requested: Server._on_request,
+    IncomingRequest: Server._on_request,
     Hint: Server._on_hint,
     Lost: Server._on_lost,
     Bootstrap: Server._on_bootstrap,

@@ -18,7 +18,7 @@ from typing import Any
 from bench.checkers.calls import calls_of
 from bench.checkers.clocks import fresh_reads
 from bench.checkers.fault_coverage import duplicated_writes
-from bench.checkers.log_order import has_order_of_ranks
+from bench.checkers.log_order import linearizes_in_log_order
 from bench.checkers.models import MODELS, READS, Call, Model, Refused, first_unsupported, kv
 from bench.checkers.models.keys import ITEMS
 from bench.checkers.order_search import ModelFailedError, Part, Search, Spent, Stuck, breadth_first, depth_first
@@ -255,7 +255,7 @@ class _Check:
     def _guess(self) -> None:
         """Drop the parts for which the log indexes lead to a legal order."""
         for name, trial in tuple(self._trials.items()):
-            if has_order_of_ranks(trial.part, self._model):
+            if linearizes_in_log_order(trial.part, self._model):
                 del self._trials[name]
             self._steps += trial.part.spent(0).steps
 

@@ -21,7 +21,7 @@ from bench.checkers.models import ILLEGAL, Call, Model
 from bench.checkers.order_search import Part
 
 
-def has_order_of_ranks(part: Part, model: Model) -> bool:
+def linearizes_in_log_order(part: Part, model: Model) -> bool:
     """Return whether the heuristic finds a legal order that respects the ranks. Raises ModelFailedError."""
     writes = _writes(part, model)
     if not any(write.acknowledged for write in writes.values()) or not _respects_real_time(tuple(writes.values())):

@@ -13,7 +13,7 @@ from rich.table import Table
 from rich.text import Text
 
 from bench.core.verdict import Verdict
-from bench.report.link_matrix import picture
+from bench.report.link_matrix import summarize_links
 from faults.links import Link
 
 ROLE_COLOURS = {"Leader": "bold green", "Follower": "cyan", "Candidate": "yellow", "down": "red", "paused": "magenta"}
@@ -135,4 +135,4 @@ class _Links:
         nodes = [row["node"] for row in self.status["nodes"]]
         faulty = {Link(*name.split("->")): labels for name, labels in self.status["link_labels"].items()}
         width = options.max_width if out.is_terminal else DEFAULT_WIDTH
-        yield from (Text(line) for line in picture(nodes, faulty, width))
+        yield from (Text(line) for line in summarize_links(nodes, faulty, width))

@@ -34,14 +34,14 @@ def axis_of(
     findings: Iterable[Finding] = (),
     *,
     messages: Sequence[Message] = (),
-    decisive_s: tuple[float, float] | None = None,
+    final_burst_s: tuple[float, float] | None = None,
     from_s: float = 0.0,
     now_s: float | None = None,
     most: int = MAX_OPERATIONS,
 ) -> Axis:
     """Build the axis for the evidence since `from_s`.
 
-    `messages` are the messages between nodes, if known. `decisive_s` is the period that led to the first violation.
+    `messages` are the messages between nodes, if known. `final_burst_s` is the period that led to the first violation.
     `now_s` is the current time of a run in progress. `most` limits the operations drawn individually.
     """
     violations = [finding for finding in findings if finding.verdict is Verdict.INVALID]
@@ -61,7 +61,9 @@ def axis_of(
     return Axis(
         from_s=from_s,
         to_s=to_s,
-        violation_window=_violation_window(pins, [op.invoked_s for op, _ in clients.cited], decisive_s, from_s, to_s),
+        violation_window=_violation_window(
+            pins, [op.invoked_s for op, _ in clients.cited], final_burst_s, from_s, to_s
+        ),
         lanes=tuple(_since(lane, from_s) for lane in lanes),
         bands=tuple(_bands(itertools.chain(*faults.values()))),
         messages=tuple(sent[index] for index in sorted(drawn)),
@@ -85,16 +87,16 @@ def closest(times: Sequence[float], instants: Sequence[float], limit: int) -> fr
 def _violation_window(
     pins: Sequence[Pin],
     invoked_s: Sequence[float],
-    decisive_s: tuple[float, float] | None,
+    final_burst_s: tuple[float, float] | None,
     from_s: float,
     to_s: float,
 ) -> tuple[float, float] | None:
-    """Return the period to zoom to: from the first cited operation to the violation, or else `decisive_s`."""
-    if not pins or not (invoked_s or decisive_s):
+    """Return the period to zoom to: from the first cited operation to the violation, or else `final_burst_s`."""
+    if not pins or not (invoked_s or final_burst_s):
         return None
     violation_s = min(pin.at_s for pin in pins)
     since_s, until_s = (
-        (min(*invoked_s, violation_s), violation_s) if invoked_s else decisive_s or (violation_s, violation_s)
+        (min(*invoked_s, violation_s), violation_s) if invoked_s else final_burst_s or (violation_s, violation_s)
     )
     margin_s = max((until_s - since_s) * MARGIN, (to_s - from_s) / 10_000)
     return max(from_s, since_s - margin_s), min(to_s, until_s + margin_s)

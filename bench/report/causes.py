@@ -41,7 +41,7 @@ class Explanation:
     """In time order, ending with the violation."""
 
     @property
-    def decisive_s(self) -> tuple[float, float]:
+    def final_burst_s(self) -> tuple[float, float]:
         """The period of the final burst of events, after the last long pause."""
         instants = sorted({event.at_s for event in self.events if event.kind not in (Kind.MEANWHILE, Kind.BREACH)})
         instants = instants or [self.events[-1].at_s]

@@ -37,7 +37,7 @@ def link_label(state: LinkState, *, bypassed: bool = False) -> list[str]:
     return [*labels, *["noise"] * state.noisy, *[PAST] * bypassed]
 
 
-def picture(nodes: Sequence[str], faulty: Mapping[Link, Sequence[str]], width: int) -> Iterator[str]:
+def summarize_links(nodes: Sequence[str], faulty: Mapping[Link, Sequence[str]], width: int) -> Iterator[str]:
     """Yield the partition, if any, and a matrix of the rest. `faulty` has the `link_label` of each faulty link."""
     cuts = {link: labels[0] for link, labels in faulty.items() if labels[0] in CUTS.values()}
     groups = groups_of(nodes, cuts)

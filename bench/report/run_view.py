@@ -53,7 +53,7 @@ def view_of(run: StoredRun) -> RunView:
         run.manifest.plan.nodes,
         findings,
         messages=tuple(_messages(replay)),
-        decisive_s=explanation.decisive_s if explanation is not None else None,
+        final_burst_s=explanation.final_burst_s if explanation is not None else None,
     )
     return RunView(run, evidence, findings, case, explanation, axis)
 

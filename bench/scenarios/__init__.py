@@ -62,11 +62,11 @@ from bench.scenarios.steps import (
     read_newest,
     remove_member,
     restart_and_catch_up,
+    retry_until_decided,
     transfer_leadership,
-    undisturbed,
     write,
     write_more,
-    write_without_then_restart,
+    write_then_restart,
 )
 from faults.links import CLIENT, Link, Mode, peer_links
 
@@ -138,14 +138,14 @@ __all__ = [
     "read_newest",
     "remove_member",
     "restart_and_catch_up",
+    "retry_until_decided",
     "retrying",
     "scenario",
     "stale_reads_were_written",
     "statuses_are_consistent",
     "traces_follow_raft",
     "transfer_leadership",
-    "undisturbed",
     "write",
     "write_more",
-    "write_without_then_restart",
+    "write_then_restart",
 ]

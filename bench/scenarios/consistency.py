@@ -18,8 +18,8 @@ from bench.scenarios.steps import (
     put,
     read_newest,
     restart_and_catch_up,
+    retry_until_decided,
     transfer_leadership,
-    undisturbed,
     write_more,
 )
 from faults.links import CLIENT, Link, Mode
@@ -119,7 +119,7 @@ def compare_and_set(cluster: Cluster) -> None:
         read = client.get(key, consistent=True)
         return created, duplicate, replaced, stale, read, client.delete(key), client.cas(key, "e", 0)
 
-    created, duplicate, replaced, stale, read, deleted, recreated = undisturbed(cluster, run_operations)
+    created, duplicate, replaced, stale, read, deleted, recreated = retry_until_decided(cluster, run_operations)
     assert {operation.outcome for operation in (created, replaced, deleted, recreated)} == {Outcome.OK}
     assert {operation.reason for operation in (duplicate, stale)} == {"cas mismatch"}
     assert read.value == "c"

@@ -17,7 +17,7 @@ from bench.scenarios.steps import (
     restart_and_catch_up,
     write,
     write_more,
-    write_without_then_restart,
+    write_then_restart,
 )
 from faults.links import peer_links
 
@@ -147,7 +147,7 @@ def crash_and_recover(cluster: Cluster, inject_fault: Callable[[], str]) -> None
     """Crash a node with `inject_fault` under load, keep writing, restart it and read all keys back."""
     with cluster.writing() as load:
         write_more(cluster, load)
-        write_without_then_restart(cluster, load, inject_fault())
+        write_then_restart(cluster, load, inject_fault())
     cluster.wait_until_converged()
     read_back(cluster)
 
@@ -181,7 +181,7 @@ def older_disk(cluster: Cluster) -> None:
         write_more(cluster, load)
         victim = cluster.kill(follower(cluster))
         cluster.copy_disk(victim)
-        write_without_then_restart(cluster, load, victim)
+        write_then_restart(cluster, load, victim)
         write_more(cluster, load)
         cluster.kill(victim)
         cluster.restart(victim, older=True)
@@ -220,7 +220,7 @@ def memory_pressure(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> No
     with cluster.writing() as load, cluster.working([large_values(client) for client in range(2)]):
         write_more(cluster, load)
         victim = cluster.exhaust_memory(victim_of(cluster))
-        write_without_then_restart(cluster, load, victim)
+        write_then_restart(cluster, load, victim)
     cluster.wait_until_converged()
     read_back(cluster)
 

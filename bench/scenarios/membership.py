@@ -16,7 +16,7 @@ from bench.scenarios.steps import (
     transfer_leadership,
     write,
     write_more,
-    write_without_then_restart,
+    write_then_restart,
 )
 
 CHANGES = 100
@@ -119,6 +119,6 @@ def graceful_rolling_restart(cluster: Cluster) -> None:
         for node in cluster.nodes:
             write_more(cluster, load)
             cluster.shut_down(node)
-            write_without_then_restart(cluster, load, node)
+            write_then_restart(cluster, load, node)
     cluster.wait_until_converged()
     read_back(cluster)

@@ -127,14 +127,14 @@ def restart_and_catch_up(cluster: Cluster, node: str) -> None:
     cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
 
 
-def write_without_then_restart(cluster: Cluster, load: Workers, gone: str) -> None:
+def write_then_restart(cluster: Cluster, load: Workers, gone: str) -> None:
     """Keep writing while the node `gone` is down, then restart it and wait for it to catch up."""
     cluster.wait_for_leader(other_than=gone)
     write_more(cluster, load)
     restart_and_catch_up(cluster, gone)
 
 
-def undisturbed(cluster: Cluster, steps: Callable[[Client, str], Sequence[Operation]]) -> list[Operation]:
+def retry_until_decided(cluster: Cluster, steps: Callable[[Client, str], Sequence[Operation]]) -> list[Operation]:
     """Call `steps` with a client of the leader and a new key, repeating until every outcome is known."""
     keys = (f"story-{number}" for number in itertools.count())
 

@@ -84,7 +84,7 @@ def _digits(seconds: float) -> int:
 # Removing faults, nodes and clients
 
 
-def ending(case: Case, end_s: float) -> Iterator[Case]:
+def truncate_at(case: Case, end_s: float) -> Iterator[Case]:
     """Yield the case truncated at `end_s`."""
     kept = (fault for fault in case.schedule.faults if fault.at_s < end_s)
     faults = [_with_duration(fault, min(fault.for_s, end_s - fault.at_s)) for fault in kept]
@@ -93,7 +93,7 @@ def ending(case: Case, end_s: float) -> Iterator[Case]:
 
 def _earlier_end(case: Case) -> Iterator[Case]:
     for share in (0.0, 0.5, 0.75, 0.9):
-        yield from ending(case, round(case.schedule.length_s * share, 1))
+        yield from truncate_at(case, round(case.schedule.length_s * share, 1))
 
 
 def _fewer_faults(case: Case) -> Iterator[Case]:
@@ -111,7 +111,7 @@ def _fewer_nodes(case: Case) -> Iterator[Case]:
         yield from _without_nodes(case, removed)
 
 
-def one_less(case: Case) -> Iterator[Case]:
+def remove_one(case: Case) -> Iterator[Case]:
     """Remove each single fault, node and client in turn."""
     faults = case.schedule.faults
     for fault in faults:
@@ -238,11 +238,11 @@ PASSES: Mapping[Reduce, bool] = {
     _shorter_faults: False,
     _rounder_times: False,
     _less_ambiguous: False,
-    one_less: True,
+    remove_one: True,
 }
 """The passes in order, each with whether to try other seeds too. That is slow, so only the last pass does it."""
 LIVE_PASSES: Mapping[Reduce, bool] = dict.fromkeys(
-    (_fewer_faults, _earlier_end, _fewer_clients, _fewer_nodes, one_less), False
+    (_fewer_faults, _earlier_end, _fewer_clients, _fewer_nodes, remove_one), False
 )
 """The reductions that are worth a slow live try."""
 

@@ -16,7 +16,7 @@ import msgspec
 
 from bench.core.case import Case
 from bench.search.pool import Tries
-from bench.search.reductions import PASSES, Reduce, ending, size
+from bench.search.reductions import PASSES, Reduce, size, truncate_at
 from bench.search.trial import Violation
 
 SEEDS = (0, 1, 2)
@@ -56,7 +56,7 @@ def shrink(
 def _truncate_at(violation: Violation) -> Reduce:
     """Return a reduction that drops everything after the time of the violation."""
     violation_s = violation.finding.at_s
-    return lambda case: iter(()) if violation_s is None else ending(case, round(violation_s + 0.001, 3))
+    return lambda case: iter(()) if violation_s is None else truncate_at(case, round(violation_s + 0.001, 3))
 
 
 def _steps(

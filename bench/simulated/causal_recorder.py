@@ -40,7 +40,7 @@ from node.raft import (
     TimeoutNow,
 )
 from node.raft.transitions import RoleChanged
-from node.server import Refusal
+from node.server import ViolationLogLine
 
 LATE_S = 0.1
 """A message that takes longer is shown with its send time."""
@@ -178,7 +178,7 @@ class CausalRecorder(Observer):
             self._processed[id(message)] += 1
             if isinstance(message, Message) and self._record_arrival(message, at_s):
                 self._received(message, raft, at_s)
-        self.messages.update({id(message): Sent(message, at_s) for message in effects.at_once})
+        self.messages.update({id(message): Sent(message, at_s) for message in effects.messages_before_fsync})
         stepped_down = any(isinstance(change, RoleChanged) and change.cause for change in effects.transitions)
         step = _Step(at_s, effects, inbox, never_led=raft.role is not Role.LEADER and not stepped_down)
         if effects.must_save:
@@ -204,7 +204,7 @@ class CausalRecorder(Observer):
         self._complete(name, step, at_s)
 
     def logged(self, name: str, line: str, at_s: float) -> None:
-        if isinstance(line, Refusal):
+        if isinstance(line, ViolationLogLine):
             self._add_once(Event(at_s, (name,), line, Kind.REFUSED))
 
     def restored(self, name: str, index: int, content: FrozenState | None, at_s: float) -> None:
@@ -249,7 +249,7 @@ class CausalRecorder(Observer):
     def _complete(self, name: str, step: _Step, durable_s: float) -> None:
         """Record the transitions and messages of a step that is now durable."""
         self.traces[name] += [{**msgspec.to_builtins(change), "at_s": step.at_s} for change in step.effects.transitions]
-        self.messages.update({id(message): Sent(message, durable_s) for message in step.effects.afterwards})
+        self.messages.update({id(message): Sent(message, durable_s) for message in step.effects.messages_after_fsync})
 
     def _appended(self, name: str, entry: Entry, step: _Step) -> Event:
         terms, index = self._disks[name].terms, entry.index

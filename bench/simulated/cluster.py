@@ -22,7 +22,7 @@ from bench.core.verdict import Visibility
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
 from bench.simulated.clients import SimulatedWorkers
 from bench.simulated.invariants import Invariants
-from bench.simulated.network import LATE_MS, SimulatedNetwork
+from bench.simulated.network import NEGLIGIBLE_DELAY_MS, SimulatedNetwork
 from bench.simulated.node import SimulatedNode
 from bench.simulated.observer import Observer
 from bench.simulated.process import Process
@@ -147,7 +147,7 @@ class SimulatedCluster(Cluster):
     def check_final_state(self) -> None:
         super().check_final_state()
         settled_s = self.network.settled_s()
-        if settled_s > self.now_s + LATE_MS / 1000:
+        if settled_s > self.now_s + NEGLIGIBLE_DELAY_MS / 1000:
             # The nodes have converged, but one whose messages queue behind delayed ones may lose its leader again.
             self.pass_time(settled_s)
             self.wait_until_converged()

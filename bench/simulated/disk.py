@@ -123,7 +123,7 @@ class SimulatedDisk:
         self._synced.apply(write)
         return write
 
-    def copied(self) -> Content:
+    def backup(self) -> Content:
         return replace(self._synced, entries=list(self._synced.entries))
 
     def restore(self, backup: Content) -> None:

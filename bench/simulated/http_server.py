@@ -21,7 +21,7 @@ from bench.simulated.environment import Environment
 from bench.simulated.process import Process
 from bench.simulated.requests import ClientCall, Replied, parse_request
 from node.raft import LogPosition
-from node.server import REQUEST_TIMEOUTS_S, ClientResponse, Read, Requested
+from node.server import REQUEST_TIMEOUTS_S, ClientResponse, IncomingRequest, Read
 from node.web.endpoints import is_local_read, reply_to
 from node.web.replies import Reply, early_reply
 
@@ -128,7 +128,7 @@ class SimulatedHttpServer:
         if is_local_read(server_request):
             self.answer(self._from_store(request, server_request))
         else:
-            process.deliver(Requested(server_request, request))
+            process.deliver(IncomingRequest(server_request, request))
 
     def _reject(self, request: ClientCall, reply: Reply) -> None:
         self._waiting.pop(id(request), None)

@@ -38,7 +38,7 @@ DETECTOR_ERROR_RATE = 0.1
 """Probability of each failure detector error: missing a lost peer, detecting it late, or a false alarm."""
 MAX_DETECTION_DELAY_S = 0.3
 
-LATE_MS = 20
+NEGLIGIBLE_DELAY_MS = 20
 """Link delays up to this are negligible."""
 
 LOSSY_CUTS = (Mode.BLACKHOLE, Mode.REFUSE)
@@ -361,7 +361,7 @@ def _wire_size(item: Any) -> int:
     return MESSAGE_BYTES + sum(len(entry.data) for entry in entries) + len(getattr(message, "data", b""))
 
 
-def first_address(node: str) -> str:
+def initial_address(node: str) -> str:
     """Return the address of a node that has never moved."""
     return f"{node}:7000"
 

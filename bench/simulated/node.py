@@ -14,7 +14,7 @@ from bench.simulated.clock import DriftingClock
 from bench.simulated.disk import Content, Save, SimulatedDisk
 from bench.simulated.environment import Environment
 from bench.simulated.http_server import SimulatedHttpServer
-from bench.simulated.network import Envelope, client_address, first_address
+from bench.simulated.network import Envelope, client_address, initial_address
 from bench.simulated.observer import Observer
 from bench.simulated.process import Process
 from bench.simulated.requests import ClientCall
@@ -90,7 +90,7 @@ class SimulatedNode:
         self.clock = DriftingClock(reads_s=MAX_CLOCK_OFFSET_S * rng.random(), rate=rng.uniform(low, high))
         self.disk = SimulatedDisk(world.engine.random(f"disk/{name}"))
         self._copy: Content | None = None
-        self.address = first_address(name)
+        self.address = initial_address(name)
         """The address that the node advertises to its peers."""
         world.served_at[client_address(self.address)] = name
         world.addresses[name] = frozenset((self.address,))
@@ -206,7 +206,7 @@ class SimulatedNode:
 
     def copy_disk(self) -> None:
         """Keep a copy of the disk of a node that is down."""
-        self._copy = self.disk.copied()
+        self._copy = self.disk.backup()
         self._world.observer.copied(self.name)
 
     def restore_disk(self) -> None:

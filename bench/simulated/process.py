@@ -200,9 +200,9 @@ class Process:
                 item.messages[0] if type(item) is Envelope else item for item in items if type(item) in (Envelope, Lost)
             ]
         self._watch(server.raft, effects, self._engine.now, peer_items)
-        if effects.news and effects.must_save:
+        if effects.has_changes and effects.must_save:
             if effects.ahead:
-                self._host.send(effects.at_once, server.addresses)
+                self._host.send(effects.messages_before_fsync, server.addresses)
             self._save(effects)
         else:
             self._carry_out(effects, now)
@@ -216,7 +216,7 @@ class Process:
             return
         self._engine.after(took_s, self._on_synced, effects)
         self._host.saving(took_s)
-        if self.server.saves_slowly:
+        if self.server.fsync_is_slow:
             self._in_slow_fsync = True
             self._step_during_fsync(())
 
@@ -252,7 +252,7 @@ class Process:
         """Carry out the effects of a durable step, in the order of the fields of `RoundOutput`."""
         host = self._host
         done = self.server.saved(now)
-        if not done.more:
+        if not done.has_extras:
             if done.messages:
                 host.send(done.messages, self.server.addresses)
             self._arm()

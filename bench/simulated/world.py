@@ -8,7 +8,7 @@ from bench.core.history import History
 from bench.core.operations import Join, Operation, Request, Response, with_changes
 from bench.simulated import requests
 from bench.simulated.environment import Environment, OnEvent
-from bench.simulated.network import first_address
+from bench.simulated.network import initial_address
 from bench.simulated.node import SimulatedNode
 from bench.simulated.observer import Observer
 from bench.simulated.requests import ClientCall
@@ -44,7 +44,7 @@ class VirtualWorld(Environment):
 
     def initial_configuration(self, members: Iterable[str]) -> Configuration:
         """Return the configuration that bootstraps a cluster of these nodes."""
-        return Configuration.first((name, first_address(name)) for name in members)
+        return Configuration.first((name, initial_address(name)) for name in members)
 
     def drain_requests(self) -> None:
         """Wait for the open requests, and report to the observer those that get no answer."""

@@ -27,4 +27,4 @@ class Flawed(Server):
             self._unsaved, self._due_to_save_s = (), now + INTERVAL_S
         else:
             self._unsaved, entries = entries, ()
-        return msgspec.structs.replace(effects, entries=entries, news=effects.news or bool(entries))
+        return msgspec.structs.replace(effects, entries=entries, has_changes=effects.has_changes or bool(entries))

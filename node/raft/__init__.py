@@ -7,8 +7,8 @@ and the reads to serve. The same code therefore runs in a live node and in a see
 Rules
 -----
 1. *Persist before sending.* The caller makes `Effects.hard_state`, `snapshot` and `entries` durable before it sends
-   `Effects.messages` or applies `Effects.committed`. The exception is `Effects.at_once`: a leader sends entries while
-   it persists them, so a write waits for one fsync instead of two.
+   `Effects.messages` or applies `Effects.committed`. The exception is `Effects.messages_before_fsync`: a leader sends
+   entries while it persists them, so a write waits for one fsync instead of two.
 2. *Time is an argument.* `now` is seconds on any monotonic clock, and `Raft.deadline` is when `tick` is next due.
    Random numbers come only from the generator passed to the constructor.
 3. *The term is handled before any role logic* (§5.1).

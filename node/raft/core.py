@@ -314,7 +314,7 @@ class Raft(Following, Leading):
             committed=committed,
             reads=tuple(pending.reads),
             transitions=tuple(pending.transitions),
-            news=True,
+            has_changes=True,
         )
 
     def _may_send_before_fsync(self) -> bool:

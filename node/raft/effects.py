@@ -39,7 +39,7 @@ class Effects(msgspec.Struct, frozen=True, kw_only=True):
     """Entries to apply, in order. Those beyond `FlowLimits.entries_applied_at_once` follow in the next step."""
     reads: tuple[ReadReady, ...] = ()
     transitions: tuple[Transition, ...] = ()
-    news: bool = False
+    has_changes: bool = False
     """False if there is nothing besides messages."""
 
     @property
@@ -47,12 +47,12 @@ class Effects(msgspec.Struct, frozen=True, kw_only=True):
         return self.hard_state is not None or self.snapshot is not None or bool(self.entries)
 
     @property
-    def at_once(self) -> tuple[AnyMessage, ...]:
+    def messages_before_fsync(self) -> tuple[AnyMessage, ...]:
         """The messages that may be sent while the rest is being stored."""
         return self.messages[len(self.messages) - self.ahead :]
 
     @property
-    def afterwards(self) -> tuple[AnyMessage, ...]:
+    def messages_after_fsync(self) -> tuple[AnyMessage, ...]:
         """The messages that must wait for fsync."""
         return self.messages[: len(self.messages) - self.ahead] if self.ahead else self.messages
 

@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from bench.checkers.models.model import ILLEGAL, READS, Call, Parts, expected_and_new, of_rules
+from bench.checkers.models.model import ILLEGAL, READS, Call, Parts, expected_and_new, model_from_rules
 from bench.checkers.values import Symbol, text
 from bench.core.operations import Item
 
@@ -334,7 +334,7 @@ def keys_of(call: Call) -> tuple[str, ...]:
     return (_key_of(call),)
 
 
-kv = of_rules(
+kv = model_from_rules(
     "kv",
     Log(),
     {

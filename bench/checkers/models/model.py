@@ -91,7 +91,7 @@ Rule = Callable[[Any, Call], Any]
 """A `step` for one kind of call."""
 
 
-def of_rules(
+def model_from_rules(
     name: str,
     initial: Hashable,
     rules: Mapping[str, Rule],

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from bench.checkers.models.model import ILLEGAL, READS, Call, expected_and_new, of_rules
+from bench.checkers.models.model import ILLEGAL, READS, Call, expected_and_new, model_from_rules
 
 
 def _read(state: Any, call: Call) -> Any:
@@ -27,7 +27,7 @@ def _is_read_only(call: Call) -> bool:
     return call.function in READS or (call.function == "cas" and call.known and call.response is False)
 
 
-register = of_rules(
+register = model_from_rules(
     "register",
     None,
     {"read": _read, "get": _read, "write": _write, "put": _write, "cas": _cas},
@@ -49,7 +49,7 @@ def _read_list(state: tuple[Any, ...], call: Call) -> Any:
     return state if not call.known or elements == state else ILLEGAL
 
 
-append = of_rules(
+append = model_from_rules(
     "append", (), {"append": _append, "read": _read_list, "get": _read_list}, _is_read_only, sees=lambda state, _: state
 )
 """A list for each key, which is read as a whole; empty at first."""
@@ -69,7 +69,7 @@ def _read_number(state: int, call: Call) -> Any:
     return state if not call.known or (0 if call.response is None else call.response) == state else ILLEGAL
 
 
-counter = of_rules(
+counter = model_from_rules(
     "counter",
     0,
     {"add": _add, "dec": _subtract, "read": _read_number, "get": _read_number},
@@ -93,7 +93,7 @@ def _read_set(state: frozenset[Any], call: Call) -> Any:
     return state if not call.known or elements == state else ILLEGAL
 
 
-members = of_rules(
+members = model_from_rules(
     "set",
     frozenset(),
     {"add": _add_element, "remove": _remove_element, "read": _read_set},

@@ -46,7 +46,7 @@ ELECTION_MESSAGES = frozenset((RequestVoteResponse, PreVoteResponse, TimeoutNow)
 def check_step(ledger: Ledger, step: Step) -> None:
     """Check a durable step and record it. Most steps change little, so each invariant runs only if it could fail."""
     before, effects = step.before, step.effects
-    if effects.news:
+    if effects.has_changes:
         logs.state_is_persisted(ledger, step)
         membership.campaigns_until_removal_commits(ledger, step)
     if step.role is not before.role or step.term != before.term:
@@ -132,7 +132,7 @@ class Invariants(Observer):
             effects=effects,
             inbox=inbox,
         )
-        if effects.news and effects.must_save:
+        if effects.has_changes and effects.must_save:
             self._pending[name] = step
         else:
             check_step(self.ledger, step)

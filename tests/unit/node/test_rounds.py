@@ -43,9 +43,9 @@ from node.records import Stopped
 from node.server import (
     Bootstrap,
     Hint,
+    IncomingRequest,
     Item,
     Read,
-    Requested,
     RoundOutput,
     Server,
     SnapshotDraft,
@@ -81,7 +81,7 @@ class Round(NamedTuple):
     draft: SnapshotDraft | None = None
     first_kept: int = 0
     log_lines: Sequence[str] = ()
-    waited_s: Sequence[float] = ()
+    commit_latencies_s: Sequence[float] = ()
     error: Exception | None = None
     """If set, every response is this error."""
     responses: bool = True
@@ -155,7 +155,7 @@ class ScriptedServer(Server):
         taken = tuple(items)
         self.inputs.put(taken)
         self._round = next(self._rounds, Round())
-        self._waiting += [item.to for item in taken if isinstance(item, Requested)]
+        self._waiting += [item.to for item in taken if isinstance(item, IncomingRequest)]
         self._stopping = self._stopping or any(isinstance(item, Stop) for item in taken)
         self.deadline = self._round.deadline
         return self._round.effects
@@ -174,7 +174,7 @@ class ScriptedServer(Server):
             draft=current.draft,
             first_kept=current.first_kept,
             log_lines=current.log_lines,
-            waited_s=current.waited_s,
+            commit_latencies_s=current.commit_latencies_s,
             ended=current.responses and self._stopping,
         )
 
@@ -359,7 +359,7 @@ def test_round_order_is_persist_trace_publish_send_respond(make_harness: MakeHar
 
 def test_early_messages_are_sent_before_fsync(make_harness: MakeHarness) -> None:
     effects = msgspec.structs.replace(saving(None, ENTRIES), messages=(message("n3"), message("n2")), ahead=1)
-    harness = make_harness(Round(), Round(effects, messages=effects.afterwards)).start()
+    harness = make_harness(Round(), Round(effects, messages=effects.messages_after_fsync)).start()
     harness.ask()
     assert harness.events_from("send")[:3] == [("send", 1), ("save", 1), ("saved", 1)]
     assert [sent for sent, _ in harness.network.sent] == [message("n2")], "n3 has no address"
@@ -420,7 +420,7 @@ def test_queued_items_form_one_round_in_order(make_harness: MakeHarness) -> None
     harness.record.release_all()
     assert pending.result(WAIT_S).value == READ
     assert harness.next_items() == ()
-    assert harness.next_items() == (Bootstrap(CONFIGURATION), envelope, Hint("n2"), Requested(READ, pending))
+    assert harness.next_items() == (Bootstrap(CONFIGURATION), envelope, Hint("n2"), IncomingRequest(READ, pending))
 
 
 def test_deadline_starts_round_without_input(make_harness: MakeHarness) -> None:
@@ -587,7 +587,9 @@ def test_requests_of_failed_round_have_unknown_outcome(make_harness: MakeHarness
 def test_round_is_logged_and_measured(make_harness: MakeHarness, caplog: pytest.LogCaptureFixture) -> None:
     committed = msgspec.structs.replace(NOTHING, committed=ENTRIES)
     with caplog.at_level(logging.INFO):
-        harness = make_harness(Round(committed, log_lines=("Leader in term 3",), waited_s=(0.5, 0.25))).start()
+        harness = make_harness(
+            Round(committed, log_lines=("Leader in term 3",), commit_latencies_s=(0.5, 0.25))
+        ).start()
         harness.ask()
     assert "Leader in term 3" in caplog.text
     assert harness.metric("commit_duration_seconds_sum") == 0.75

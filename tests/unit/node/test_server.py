@@ -46,13 +46,13 @@ from node.server import (
     ClientResponse,
     Consistency,
     Hint,
+    IncomingRequest,
     Item,
     Leased,
     MakeSnapshot,
     Origin,
     Read,
     RemoveServer,
-    Requested,
     RoundOutput,
     Server,
     SnapshotDraft,
@@ -125,7 +125,7 @@ class Cluster:
         """Run one complete round, which takes a millisecond."""
         self.now += 0.001
         node = self.servers[name]
-        self.send(name, node.step(items, self.now).at_once)
+        self.send(name, node.step(items, self.now).messages_before_fsync)
         return self.finish_round(name)
 
     def finish_round(self, name: str) -> RoundOutput:
@@ -170,7 +170,7 @@ class Cluster:
         return self.servers[name].raft.role is Role.LEADER
 
     def ask(self, name: str, operation: Any, to: Any = "me") -> list[ClientResponse]:
-        self.round(name, Requested(operation, to))
+        self.round(name, IncomingRequest(operation, to))
         self.settle()
         return self.responses.get(to, [])
 
@@ -195,7 +195,9 @@ def values(responses: list[ClientResponse]) -> list[Any]:
 
 def test_write_is_acknowledged_after_commit_and_apply() -> None:
     cluster = Cluster()
-    cluster.send("n1", cluster.servers["n1"].step([Requested(put("k", "v"), "me")], cluster.now).at_once)
+    cluster.send(
+        "n1", cluster.servers["n1"].step([IncomingRequest(put("k", "v"), "me")], cluster.now).messages_before_fsync
+    )
     assert cluster.responses == {}
     cluster.finish_round("n1")
     assert cluster.responses == {}
@@ -250,12 +252,12 @@ def begin_slow_fsync(cluster: Cluster, name: str, *items: Item) -> Effects:
     node = cluster.servers[name]
     for _ in range(2):
         cluster.now += 0.001
-        effects = node.step(items or [Requested(put("k", "v"), "me")], cluster.now)
-        if not node.saves_slowly:
+        effects = node.step(items or [IncomingRequest(put("k", "v"), "me")], cluster.now)
+        if not node.fsync_is_slow:
             cluster.now += SLOW_S
             cluster.finish_round(name)
             cluster.settle()
-    assert node.saves_slowly
+    assert node.fsync_is_slow
     assert effects.must_save
     return effects
 
@@ -287,7 +289,7 @@ def test_leader_renews_lease_during_slow_fsync() -> None:
 def test_follower_acknowledges_only_heartbeat_during_slow_fsync() -> None:
     cluster = Cluster()
     for _ in range(2):
-        cluster.round("n1", Requested(put("k", "v"), "me"))
+        cluster.round("n1", IncomingRequest(put("k", "v"), "me"))
         (sent,) = [each for to, each in cluster.in_flight if to == "n2"]
         cluster.in_flight.clear()
         effects = cluster.servers["n2"].step([sent], cluster.now)
@@ -389,7 +391,9 @@ def test_follower_rejects_writes_and_linearizable_reads() -> None:
 def test_read_returns_state_at_response_time() -> None:
     cluster = Cluster()
     cluster.ask("n1", put("k", "former"), "another")
-    cluster.round("n1", Requested(Read(("k",), Consistency.CONSISTENT), "me"), Requested(put("k", "v"), "other"))
+    cluster.round(
+        "n1", IncomingRequest(Read(("k",), Consistency.CONSISTENT), "me"), IncomingRequest(put("k", "v"), "other")
+    )
     cluster.settle()
     (outcome,) = cluster.responses["me"]
     assert outcome.value == {"k": cluster.servers["n1"].machine.store.get("k")}
@@ -401,7 +405,7 @@ def test_lease_read_expires_with_lease() -> None:
     leader = cluster.leader
     (outcome,) = cluster.ask("n1", Read(("k",), Consistency.LEADER))
     assert cluster.now < outcome.until_s <= leader.raft.lease_until_s
-    cluster.servers["n1"].step([Requested(Read(("k",), Consistency.LEADER), "late")], cluster.now)
+    cluster.servers["n1"].step([IncomingRequest(Read(("k",), Consistency.LEADER), "late")], cluster.now)
     cluster.now += 5.0
     cluster.finish_round("n1")
     assert values(cluster.responses["late"]) == [LeadershipLostError]
@@ -417,7 +421,7 @@ def test_consistent_read_needs_fresh_quorum() -> None:
 
 def test_write_committed_as_leader_leaves_succeeds() -> None:
     cluster = Cluster()
-    cluster.round("n1", Requested(put("k", "v"), "write"), Requested(RemoveServer("n1"), "leave"))
+    cluster.round("n1", IncomingRequest(put("k", "v"), "write"), IncomingRequest(RemoveServer("n1"), "leave"))
     cluster.settle()
     cluster.advance(1.0)
     assert not cluster.leads("n1")
@@ -429,7 +433,7 @@ def test_write_committed_as_leader_leaves_succeeds() -> None:
 
 def test_transfer_completes_when_new_leader_is_known() -> None:
     cluster = Cluster()
-    cluster.round("n1", Requested(TransferLeadership("n2"), "me"))
+    cluster.round("n1", IncomingRequest(TransferLeadership("n2"), "me"))
     cluster.settle(until=lambda: not cluster.leads("n1"))
     assert cluster.responses == {}
     cluster.settle()
@@ -450,7 +454,7 @@ def test_transfer_to_unreachable_node_times_out_and_keeps_leader() -> None:
 
 def test_transfer_times_out_if_target_is_never_elected() -> None:
     cluster = Cluster()
-    cluster.round("n1", Requested(TransferLeadership("n2"), "me"))
+    cluster.round("n1", IncomingRequest(TransferLeadership("n2"), "me"))
     cluster.settle(until=lambda: not cluster.leads("n1"))
     cluster.cut, cluster.in_flight = {"n1", "n2", "n3"}, []
     cluster.advance(3.5)
@@ -459,7 +463,7 @@ def test_transfer_times_out_if_target_is_never_elected() -> None:
 
 def test_leave_completes_on_commit() -> None:
     cluster = Cluster()
-    cluster.round("n1", Requested(RemoveServer("n3"), "me"))
+    cluster.round("n1", IncomingRequest(RemoveServer("n3"), "me"))
     assert cluster.responses == {}
     assert cluster.leader.raft.configuration.get("n3") is None
     cluster.settle()
@@ -517,7 +521,7 @@ def test_give_up_fails_pending_requests() -> None:
     for to, operation in questions.items():
         cluster.ask("n1", operation, to)
     server = cluster.servers["n1"]
-    server.step([Requested(MakeSnapshot(), "snapshot")], cluster.now)
+    server.step([IncomingRequest(MakeSnapshot(), "snapshot")], cluster.now)
     outcome = {response.to: type(response.error) for response in server.give_up()}
     assert outcome == {**dict.fromkeys(questions, LeadershipLostError), "snapshot": StoppingError}
     assert server.status.ended
@@ -558,7 +562,7 @@ def test_request_during_snapshot_gets_newer_snapshot() -> None:
 
 def test_snapshot_of_empty_server_is_rejected() -> None:
     lonely = server("n9", SnapshotPolicy(), 0.0)
-    lonely.step([Requested(MakeSnapshot(), "me")], 0.0)
+    lonely.step([IncomingRequest(MakeSnapshot(), "me")], 0.0)
     assert values(list(lonely.saved(0.0).responses)) == [NothingToSnapshotError]
 
 
@@ -646,7 +650,7 @@ def test_startup_traces_membership() -> None:
 
 def test_applied_batch_is_traced_with_last_index() -> None:
     cluster = Cluster()
-    cluster.round("n1", *[Requested(put("k", str(number)), number) for number in range(3)])
+    cluster.round("n1", *[IncomingRequest(put("k", str(number)), number) for number in range(3)])
     cluster.settle()
     applied = [record for record in cluster.trace["n1"] if isinstance(record, Applied)][-1]
     status = cluster.leader.status
@@ -678,7 +682,7 @@ def test_status_shows_uncommitted_entries() -> None:
 
 def test_leader_publishes_step_down_with_timeout_now() -> None:
     cluster = Cluster()
-    cluster.round("n1", Requested(TransferLeadership("n2"), "me"))
+    cluster.round("n1", IncomingRequest(TransferLeadership("n2"), "me"))
     cluster.settle(until=lambda: not cluster.leads("n1"))
     done = cluster.last["n1"]
     assert any(isinstance(message, TimeoutNow) for message in done.messages)
@@ -690,7 +694,7 @@ def test_leader_publishes_step_down_with_timeout_now() -> None:
 def test_one_round_leadership_counts_as_two_changes() -> None:
     """Alerts rely on the count being odd exactly while the node is leader."""
     cluster = Cluster()
-    cluster.round("n1", Requested(TransferLeadership("n2"), "me"))
+    cluster.round("n1", IncomingRequest(TransferLeadership("n2"), "me"))
 
     def votes() -> list[Envelope]:
         return [envelope for _, envelope in cluster.in_flight if isinstance(envelope.messages[0], RequestVoteResponse)]
@@ -942,7 +946,7 @@ def test_busy_leader_still_ticks() -> None:
     cluster.cut = {"n2", "n3"}
     for _ in range(20):
         cluster.now += 0.05
-        cluster.round("n1", Requested(Read(("k",)), "me"))
+        cluster.round("n1", IncomingRequest(Read(("k",)), "me"))
     assert cluster.servers["n1"].raft.role is Role.FOLLOWER
 
 
@@ -979,7 +983,7 @@ def test_senders_are_rechecked_once_cluster_id_is_learned() -> None:
 def test_stop_waits_for_running_transfer() -> None:
     cluster = Cluster()
     cluster.cut = {"n2", "n3"}
-    cluster.round("n1", Requested(TransferLeadership("n2"), "operator"))
+    cluster.round("n1", IncomingRequest(TransferLeadership("n2"), "operator"))
     assert not cluster.round("n1", Stop()).ended
     cluster.cut = set()
     for _ in range(50):
@@ -993,7 +997,7 @@ def test_stop_waits_for_running_transfer() -> None:
 
 def test_stopped_server_starts_no_snapshot() -> None:
     cluster = Cluster()
-    done = cluster.round("n2", Stop(), Requested(MakeSnapshot(), "me"))
+    done = cluster.round("n2", Stop(), IncomingRequest(MakeSnapshot(), "me"))
     assert (done.ended, done.draft) == (True, None)
     assert [type(response.error) for response in cluster.servers["n2"].give_up()] == [StoppingError]
 
@@ -1005,6 +1009,6 @@ def test_compaction_index_is_reported_once() -> None:
     taken = cluster.snapshot("n1")
     first_kept = [
         cluster.round("n1", SnapshotWritten(taken, taken.meta.index)).first_kept,
-        cluster.round("n1", Requested(Read(("k",)), "me")).first_kept,
+        cluster.round("n1", IncomingRequest(Read(("k",)), "me")).first_kept,
     ]
     assert first_kept == [taken.meta.index, 0]

@@ -96,10 +96,10 @@ def test_entries_sent_before_fsync_carry_the_old_commit_index() -> None:
     for _ in range(2):
         leader.propose(b"", NOW)
         effects = leader.take_effects()
-        (sent,) = effects.at_once
+        (sent,) = effects.messages_before_fsync
         assert isinstance(sent, AppendEntries)
         assert (sent.recipient, sent.entries) == ("n2", effects.entries)
-        assert sent not in effects.afterwards
+        assert sent not in effects.messages_after_fsync
         observed.append(sent.leader_commit)
     assert (observed, leader.commit_index) == ([0, 2], 2)
 
@@ -117,8 +117,8 @@ def test_withheld_commit_index_is_sent_within_the_commit_timeout() -> None:
 def test_new_leader_persists_before_its_first_append() -> None:
     effects = elected().take_effects()
     assert effects.entries
-    assert effects.afterwards
-    assert effects.at_once == ()
+    assert effects.messages_after_fsync
+    assert effects.messages_before_fsync == ()
 
 
 def test_response_from_an_earlier_term_does_not_extend_the_lease() -> None:

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from bench.checkers.log_order import has_order_of_ranks
+from bench.checkers.log_order import linearizes_in_log_order
 from bench.checkers.models import MODELS, Call, Refused
 from bench.checkers.order_search import Part, Stuck, breadth_first, depth_first
 from bench.core.operations import Item
@@ -245,11 +245,11 @@ def cross_check(kind: str, calls: list[Call]) -> bool:
     expected = has_an_order(name, [call for call in calls if call.known], [call for call in calls if not call.known])
     settled = Part(MODELS[name], MODELS[name].settled(calls))
     assert (run_search(breadth_first(settled)) is None) == expected, (name, calls)
-    assert expected or not has_order_of_ranks(settled, MODELS[name]), (name, calls)
+    assert expected or not linearizes_in_log_order(settled, MODELS[name]), (name, calls)
     part = Part(MODELS[name], calls)
     depth, breadth = (run_search(search(part)) for search in (depth_first, breadth_first))
     assert [depth is None, breadth is None] == [expected, expected], (name, calls)
-    assert expected or not has_order_of_ranks(part, MODELS[name]), (name, calls)
+    assert expected or not linearizes_in_log_order(part, MODELS[name]), (name, calls)
     if depth is not None and breadth is not None:
         assert depth.at == breadth.at, (name, calls)
         must, may = part.calls[: depth.at + 1], part.calls[depth.at + 1 :]

@@ -15,7 +15,7 @@ import pytest
 from bench.checkers import Budget, check_linearizable, linearizability, linearizable, stale_reads_were_written
 from bench.checkers.calls import calls_of
 from bench.checkers.linearizability import LinearizabilityResult
-from bench.checkers.log_order import has_order_of_ranks
+from bench.checkers.log_order import linearizes_in_log_order
 from bench.checkers.models import ILLEGAL, MODELS, Call, Model, Refused, append, counter, kv, members, register
 from bench.checkers.order_search import Part
 from bench.core.evidence import Evidence, Record
@@ -615,7 +615,7 @@ def test_heuristic_never_places_a_write_before_its_invocation() -> None:
         call("cas_index", ("x", 2), 3, at=(0, 10), key="k"),
         call("put", "w", 4, at=(1, 2), key="k"),
     ]
-    assert not has_order_of_ranks(Part(kv, history), kv)
+    assert not linearizes_in_log_order(Part(kv, history), kv)
 
 
 def test_heuristic_never_places_a_write_before_an_earlier_read() -> None:
@@ -627,7 +627,7 @@ def test_heuristic_never_places_a_write_before_an_earlier_read() -> None:
         call("get", None, "h", at=(0, 10), key="k"),
         call("get", None, "w", at=(11, 12), key="k"),
     ]
-    assert not has_order_of_ranks(Part(kv, history), kv)
+    assert not linearizes_in_log_order(Part(kv, history), kv)
 
 
 # Resolving unknown writes from reads
@@ -662,7 +662,7 @@ def test_duplicated_write_resolves_to_each_observed_index() -> None:
 
 def test_heuristic_never_places_a_cas_before_the_write_it_expects() -> None:
     history = [call("cas_index", ("x", 1), None, at=(0, 4), key="k"), call("put", "w", 1, at=(14, 19), key="k")]
-    assert not has_order_of_ranks(Part(kv, history), kv)
+    assert not linearizes_in_log_order(Part(kv, history), kv)
 
 
 def test_heuristic_respects_the_time_a_write_was_first_observed() -> None:
@@ -672,4 +672,4 @@ def test_heuristic_respects_the_time_a_write_was_first_observed() -> None:
         call("cas_index", ("w", 0), 3, at=(0, 10), key="k"),
         call("get", None, "w", at=(2, 4), key="k")._replace(at=3),
     ]
-    assert not has_order_of_ranks(Part(kv, history), kv)
+    assert not linearizes_in_log_order(Part(kv, history), kv)

@@ -174,7 +174,7 @@ def test_large_run_keeps_detail_near_violation() -> None:
 
 def test_violation_window_is_the_decisive_period() -> None:
     violation = Finding("nodes_converge", Verdict.INVALID, "they do not", 50.0)
-    result = axis_of(Evidence((), {}, (record(60.0, SCENARIO_END),)), ["n1"], (violation,), decisive_s=(5.0, 5.01))
+    result = axis_of(Evidence((), {}, (record(60.0, SCENARIO_END),)), ["n1"], (violation,), final_burst_s=(5.0, 5.01))
     assert result.violation_window is not None
     assert 4.9 < result.violation_window[0] < 5.0 < 5.01 < result.violation_window[1] < 5.1
 

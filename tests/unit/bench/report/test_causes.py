@@ -246,6 +246,6 @@ def test_rewording_a_finding_leaves_the_events_of_its_explanation_unchanged() ->
 def test_decisive_period_is_the_final_burst() -> None:
     saves = [Event(at_s, ("n1",), f"did {at_s}", Kind.SAVE, (), (7,)) for at_s in (1.0, 1.5, 4.0, 6.0, 6.001, 6.002)]
     waited = Event(9.0, ("n1",), "had waited", Kind.MEANWHILE)
-    assert explain([*saves, waited], violation(indexes=(7,))).decisive_s == (6.0, 6.002)
-    assert explain(saves[:2], violation(indexes=(7,))).decisive_s == (1.0, 1.5)
-    assert explain([], violation(indexes=(7,))).decisive_s[0] >= 9.0
+    assert explain([*saves, waited], violation(indexes=(7,))).final_burst_s == (6.0, 6.002)
+    assert explain(saves[:2], violation(indexes=(7,))).final_burst_s == (1.0, 1.5)
+    assert explain([], violation(indexes=(7,))).final_burst_s[0] >= 9.0

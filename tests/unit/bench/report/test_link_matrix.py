@@ -8,7 +8,7 @@ from collections.abc import Collection
 
 import pytest
 
-from bench.report.link_matrix import groups_of, link_label, picture
+from bench.report.link_matrix import groups_of, link_label, summarize_links
 from faults.cuts import between, bridge, isolate, majorities_ring, one_way, split
 from faults.links import CLIENT, Link, LinkState, Mode, client_links, peer_links
 
@@ -88,7 +88,7 @@ def test_link_has_a_label_per_fault(state: LinkState, bypassed: bool, labels: li
 
 
 def render(nodes: tuple[str, ...], faulty: dict[Link, list[str]], width: int = WIDTH) -> list[str]:
-    return list(picture(nodes, faulty, width))
+    return list(summarize_links(nodes, faulty, width))
 
 
 def test_healthy_links_print_nothing() -> None:

@@ -15,7 +15,7 @@ from bench.core.verdict import Finding, Verdict, Visibility
 from bench.core.workload import WORKLOADS
 from bench.search.explore import case_of
 from bench.search.pool import Tries, simulated_pool
-from bench.search.reductions import Size, one_less, size
+from bench.search.reductions import Size, remove_one, size
 from bench.search.shrink import shrink
 from bench.search.trial import Violation, run_trial
 
@@ -82,7 +82,7 @@ def test_result_has_no_removable_fault_node_or_client() -> None:
         return faults % 2 == 1 and faults > 2 and nodes in (5, 4) and clients in (7, 6, 3)
 
     shrunk = smallest(fails)
-    assert [variant for variant in one_less(shrunk) if fails(variant)] == []
+    assert [variant for variant in remove_one(shrunk) if fails(variant)] == []
     assert size(shrunk)[:3] == (3, 4, 3)
 
 
@@ -123,13 +123,13 @@ def test_removals_are_tried_with_other_seeds() -> None:
 
 
 def test_removed_node_is_dropped_from_all_faults() -> None:
-    without = next(case for case in one_less(LARGE) if "n5" not in case.schedule.nodes)
+    without = next(case for case in remove_one(LARGE) if "n5" not in case.schedule.nodes)
     assert kinds(without) == ["Clients", "Crash", "Noise", "Cut", "Pause", "Ask"]
     assert {name for fault in without.schedule.faults for name in fault.named()} == {"n1", "n4", "leader", "follower"}
 
 
 def test_one_less_removes_each_fault_and_one_client() -> None:
-    faults, variants = LARGE.schedule.faults, list(one_less(LARGE))
+    faults, variants = LARGE.schedule.faults, list(remove_one(LARGE))
     without = [tuple(other for other in faults if other is not fault) for fault in faults]
     assert [case.schedule.faults for case in variants[: len(faults)]] == without
     assert {size(case).clients for case in variants} == {0, 6, 7}

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from bench.core.operations import Cas, Freshness, Get, Join, Leave, Outcome, Put, TakeSnapshot, Transfer
-from bench.simulated.network import first_address
+from bench.simulated.network import initial_address
 from bench.simulated.observer import Observer
 from bench.simulated.settings import WorldSettings
 from bench.simulated.world import VirtualWorld
@@ -300,7 +300,7 @@ def test_join_transfer_and_leave_succeed() -> None:
         node.start(world.initial_configuration(["n1", "n2", "n3"]) if node.name == "n1" else None)
     pass_time(world, 3.0)
     old = leader_of(world)
-    assert call(world, old, Join("n4", first_address("n4"))).outcome is Outcome.OK
+    assert call(world, old, Join("n4", initial_address("n4"))).outcome is Outcome.OK
     assert call(world, old, Transfer("n4")).outcome is Outcome.OK
     assert leader_of(world) == "n4"
     assert call(world, "n4", Leave("n4")).outcome is Outcome.OK
@@ -345,7 +345,7 @@ def test_joiner_responds_to_the_advertised_address_of_an_unknown_leader() -> Non
         node.crash()
         node.start(first)
     pass_time(world, 3.0)
-    assert call(world, "n1", Join("n2", first_address("n2"))).outcome is Outcome.OK
+    assert call(world, "n1", Join("n2", initial_address("n2"))).outcome is Outcome.OK
 
 
 def test_unreachable_joiner_is_removed() -> None:
@@ -368,7 +368,7 @@ def test_later_join_with_another_address_wins() -> None:
         node.start(world.initial_configuration(["n1"]) if node.name == "n1" else None)
     pass_time(world, 3.0)
     world.nodes["n2"].crash()
-    for address in ("nowhere:1", first_address("n2")):
+    for address in ("nowhere:1", initial_address("n2")):
         world.call(0, "n1", Join("n2", address), lambda _: None)
     pass_time(world, 2.0)
     assert next((o.request.address, o.outcome) for o in world.history) == ("nowhere:1", Outcome.FAILED)  # type: ignore[union-attr]

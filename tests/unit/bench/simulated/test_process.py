@@ -30,9 +30,9 @@ from node.raft.transitions import Role, RoleChanged
 from node.server import (
     Bootstrap,
     ClientResponse,
+    IncomingRequest,
     Leased,
     MakeSnapshot,
-    Requested,
     Server,
     SnapshotPolicy,
     Status,
@@ -136,7 +136,7 @@ def leader() -> Harness:
 
 def test_write_is_answered_only_once_durable(leader: Harness) -> None:
     leader.disk.extra_s = 1.0
-    leader.process.deliver(Requested(PUT, "w"))
+    leader.process.deliver(IncomingRequest(PUT, "w"))
     leader.run(0.9)
     assert leader.host.order("durable", "answer") == []
     leader.run(0.9)
@@ -145,14 +145,14 @@ def test_write_is_answered_only_once_durable(leader: Harness) -> None:
 
 def test_writes_during_an_fsync_are_batched(leader: Harness) -> None:
     for number in range(4):
-        leader.process.deliver(Requested(PUT, number))
+        leader.process.deliver(IncomingRequest(PUT, number))
     leader.run(1.0)
     saved = [len(write.entries) for kind, write in leader.host.calls if kind == "durable"]
     assert (saved, leader.host.responses()) == ([1, 3], [0, 1, 2, 3])
 
 
 def test_process_killed_during_fsync_does_nothing_more(leader: Harness) -> None:
-    leader.process.deliver(Requested(PUT, "w"))
+    leader.process.deliver(IncomingRequest(PUT, "w"))
     leader.process.die()
     leader.disk.crash()
     leader.host.calls.clear()
@@ -161,7 +161,7 @@ def test_process_killed_during_fsync_does_nothing_more(leader: Harness) -> None:
 
 
 def test_process_paused_during_fsync_responds_after_resume(leader: Harness) -> None:
-    leader.process.deliver(Requested(PUT, "w"))
+    leader.process.deliver(IncomingRequest(PUT, "w"))
     leader.process.pause()
     leader.run(5.0)
     assert leader.host.order("durable", "answer") == ["durable"]
@@ -171,7 +171,7 @@ def test_process_paused_during_fsync_responds_after_resume(leader: Harness) -> N
 
 def test_status_excludes_the_pending_write(leader: Harness) -> None:
     before = leader.process.status
-    leader.process.deliver(Requested(PUT, "w"))
+    leader.process.deliver(IncomingRequest(PUT, "w"))
     assert leader.process.raft.log.last_index == before.last_index + 1
     assert leader.process.status == before
     leader.run(1.0)
@@ -192,10 +192,10 @@ def test_trace_is_written_before_messages_are_sent() -> None:
 
 def test_snapshot_is_persisted_then_acknowledged_then_compacted(leader: Harness) -> None:
     for number in range(3):
-        leader.process.deliver(Requested(PUT, number))
+        leader.process.deliver(IncomingRequest(PUT, number))
     leader.run(1.0)
     leader.host.calls.clear()
-    leader.process.deliver(Requested(MakeSnapshot(), "s"))
+    leader.process.deliver(IncomingRequest(MakeSnapshot(), "s"))
     assert leader.host.order("kept", "answer", "compacted") == []
     leader.run(1.0)
     assert leader.host.order("kept", "answer", "compacted") == ["kept", "answer", "compacted"]
@@ -206,7 +206,7 @@ def test_snapshot_is_persisted_then_acknowledged_then_compacted(leader: Harness)
 
 def test_full_disk_ends_the_process_without_a_response(leader: Harness) -> None:
     leader.disk.full = True
-    leader.process.deliver(Requested(PUT, "w"))
+    leader.process.deliver(IncomingRequest(PUT, "w"))
     assert leader.host.order("ended", "answer", "send") == ["ended"]
 
 
