@@ -194,7 +194,7 @@ def heal_command(a: str | None, b: str | None, only: str | None, name: str) -> N
     healed = [f"{link}{' (bypassed)' * (link in response['bypassed'])}" for link in response["links"]]
     click.echo(f"healed: {', '.join(healed)}" if healed else NOTHING_TO_HEAL)
     if response["affected"]:
-        click.echo(f"affected by the faults: {counted(response['met'], response['counted'])} between nodes")
+        click.echo(f"affected by the faults: {counted(response['affected'], response['counted'])} between nodes")
     for link, state in response["left"].items():
         click.echo(f"still on {link}: {state}")
 
