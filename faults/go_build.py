@@ -84,7 +84,7 @@ class Recipe:
 
     commands: Sequence[Sequence[str]]
     """Argument lists for `go`, run in order in an empty folder."""
-    makes: str
+    binary: str
     """The name of the resulting binary in GOBIN."""
 
 
@@ -180,7 +180,7 @@ def _build(go: Path, recipe: Recipe, target: Path, report: ReportProgress) -> No
         sources.mkdir()
         for command in recipe.commands:
             run([str(go), *command], env, sources, count)
-        install_binary(Path(folder, "bin", recipe.makes), target)
+        install_binary(Path(folder, "bin", recipe.binary), target)
 
 
 def install_binary(draft: Path, target: Path) -> None:

@@ -37,7 +37,7 @@ from faults.go_build import (
 __all__ = ["Progress", "Stage", "Step", "configured_server", "describe_sources", "find_server"]
 
 VERSION = "2.12.0"
-RECIPE = Recipe([["install", "-v", f"github.com/Shopify/toxiproxy/v2/cmd/server@v{VERSION}"]], makes="server")
+RECIPE = Recipe([["install", "-v", f"github.com/Shopify/toxiproxy/v2/cmd/server@v{VERSION}"]], binary="server")
 RELEASE = f"https://github.com/Shopify/toxiproxy/releases/download/v{VERSION}"
 VARIABLE = "TOXIPROXY_SERVER"
 NAME = "toxiproxy-server"

@@ -21,7 +21,7 @@ class KeepOnFailure:
     """
 
     def __init__(self, on_error: Callable[[], None] = lambda: None) -> None:
-        self.wanted = False
+        self.enabled = False
         self._on_error = on_error
         self.last: BaseException | None = None
         """The error that last ended a block."""
@@ -37,7 +37,7 @@ class KeepOnFailure:
             if error is not self.last:
                 self.last = error
                 self._on_error()
-            if not self.wanted:
+            if not self.enabled:
                 end()
                 raise
             self._thread = threading.get_ident()
@@ -59,7 +59,7 @@ class KeepOnFailure:
 
     def keep_faults(self) -> None:
         """Drop the deferred cleanups at the end of the scenario, leaving the faults active."""
-        self.wanted = False
+        self.enabled = False
         self._deferred.clear()
 
     def _is_unwinding(self) -> bool:

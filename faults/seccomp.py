@@ -33,7 +33,7 @@ CALLS: Mapping[str, tuple[int, int | None]] = {
     "linkat": (265, 37),
 }
 """The intercepted calls, with their numbers on x86_64 and aarch64."""
-MACHINES: Mapping[str, tuple[int, int, Mapping[int, str]]] = {
+ARCHITECTURES: Mapping[str, tuple[int, int, Mapping[int, str]]] = {
     "x86_64": (0xC000003E, 317, {number: name for name, (number, _) in CALLS.items()}),
     "aarch64": (0xC00000B7, 277, {number: name for name, (_, number) in CALLS.items() if number is not None}),
 }
@@ -82,7 +82,7 @@ class _Program(ctypes.Structure):
 
 def build_filter() -> bytes:
     """Return the BPF filter. It allows all calls made for another architecture."""
-    machine, _, names = MACHINES[platform.machine()]
+    machine, _, names = ARCHITECTURES[platform.machine()]
     steps = [(LOAD, 0, 0, NUMBER_AT), (JUMP_IF_EQUAL, 0, 1, IO_URING_SETUP), (RETURN, 0, 0, REFUSE)]
     for number, name in names.items():
         decision = [(RETURN, 0, 0, NOTIFY)]
@@ -105,7 +105,7 @@ def install() -> int:
         raise OSError(ctypes.get_errno(), "prctl(PR_SET_NO_NEW_PRIVS) failed")
     code = build_filter()
     program = _Program(len(code) // INSTRUCTION.size, code)
-    _, seccomp, _ = MACHINES[platform.machine()]
+    _, seccomp, _ = ARCHITECTURES[platform.machine()]
     listener = int(libc.syscall(seccomp, SECCOMP_SET_MODE_FILTER, NEW_LISTENER, ctypes.byref(program)))
     if listener < 0:
         raise OSError(ctypes.get_errno(), f"seccomp failed: {os.strerror(ctypes.get_errno())}")
@@ -126,7 +126,7 @@ def receive(listener: int) -> Call | None:
     except FileNotFoundError:
         return None
     number, thread, _, call, _, _, *arguments = NOTIFICATION.unpack(notification)
-    return Call(number, thread, MACHINES[platform.machine()][2][call], tuple(arguments))
+    return Call(number, thread, ARCHITECTURES[platform.machine()][2][call], tuple(arguments))
 
 
 def is_pending(listener: int, call: Call) -> bool:

@@ -20,7 +20,7 @@ PROBE_TIMEOUT_S = 10.0
 @functools.cache
 def why_unavailable() -> str | None:
     """Return why syscalls cannot be intercepted here, or None if they can. Probes once, with a real process."""
-    if sys.platform != "linux" or platform.machine() not in seccomp.MACHINES:
+    if sys.platform != "linux" or platform.machine() not in seccomp.ARCHITECTURES:
         return f"only Linux on x86_64 and aarch64 has it, and this is {platform.system()} on {platform.machine()}"
     try:
         lifeline.selected_mechanism()

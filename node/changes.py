@@ -102,7 +102,7 @@ class Leaving:
     def poll(self, raft: Raft, pending: Pending, now: float) -> bool:
         position = raft.leave(self._server_id, now)
         if position is not None:
-            pending.await_decision(position, self.to, now)
+            pending.await_commit(position, self.to, now)
             return True
         if now >= self._deadline_s:
             raise NotInTimeError(

@@ -48,11 +48,11 @@ class Pending:
         waited_s, self.waited_s = self.waited_s, []
         return waited_s
 
-    def await_decision(self, position: LogPosition, to: Any, now: float) -> None:
+    def await_commit(self, position: LogPosition, to: Any, now: float) -> None:
         """Register a client that waits for the entry at `position`."""
         self._proposals[position.index] = _Proposal(position, now, to)
 
-    def decide(self, entry: Entry, result: Any, now: float) -> None:
+    def complete_write(self, entry: Entry, result: Any, now: float) -> None:
         """Respond to the client that waits for the applied `entry`. A different term means its write was
         overwritten."""
         proposal = self._proposals.pop(entry.index, None)
@@ -79,7 +79,7 @@ class Pending:
             else:
                 self.await_applied(ready.index, read, to)
 
-    def answer_reads(
+    def serve_reads(
         self, applied: LogPosition, values: Callable[[tuple[str, ...]], Any], lease_until_s: float, now: float
     ) -> None:
         """Serve each read whose index is applied (thesis 6.4, step 4).

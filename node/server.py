@@ -515,7 +515,7 @@ class Server:
             self._pending.refuse(to, error)
 
     def _on_write(self, write: Write, to: Any, now: float) -> None:
-        self._pending.await_decision(self.raft.propose(write.command, now), to, now)
+        self._pending.await_commit(self.raft.propose(write.command, now), to, now)
 
     def _on_read(self, read: Read, to: Any, now: float) -> None:
         if read.consistency is Consistency.CONSISTENT:
@@ -565,7 +565,7 @@ class Server:
 
     def _answer_reads(self, now: float) -> None:
         applied = LogPosition(self.raft.last_applied, self.raft.current_term)
-        self._pending.answer_reads(applied, self.machine.store.get_all, self._lease_s, now)
+        self._pending.serve_reads(applied, self.machine.store.get_all, self._lease_s, now)
 
     def _install(self, snapshot: Snapshot, now: float) -> None:
         assert self._restoring is not None
@@ -577,7 +577,7 @@ class Server:
     def _apply(self, entries: Sequence[Entry], now: float) -> None:
         machine, pending = self.machine, self._pending
         for entry in entries:
-            pending.decide(entry, machine.apply(entry), now)
+            pending.complete_write(entry, machine.apply(entry), now)
         self._snapshots.note_applied()
         self._note_applied(entries[-1].index, now)
 

@@ -21,7 +21,7 @@ from bench.checkers.fault_coverage import duplicated_writes
 from bench.checkers.log_order import linearizes_in_log_order
 from bench.checkers.models import MODELS, READS, Call, Model, Refused, first_unsupported, kv
 from bench.checkers.models.keys import ITEMS
-from bench.checkers.order_search import ModelFailedError, Part, Search, Spent, Stuck, breadth_first, depth_first
+from bench.checkers.order_search import Cost, ModelFailedError, Part, Search, Stuck, breadth_first, depth_first
 from bench.checkers.stable_storage import assumes_stable_storage
 from bench.checkers.values import text
 from bench.core import phrases
@@ -277,7 +277,7 @@ class _Check:
             self._steps += trial.part.spent(0).steps
         return False, None
 
-    def _spend(self, spent: Spent, trial: _Trial) -> None:
+    def _spend(self, spent: Cost, trial: _Trial) -> None:
         """Charge the budget, or raise _OverBudgetError. If memory runs out, first drop this part's larger search."""
         budget = self._budget
         self._steps += spent.steps

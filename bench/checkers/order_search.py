@@ -37,7 +37,7 @@ class ModelFailedError(Exception):
     """An exception in the model. The message names the error and the call."""
 
 
-class Spent(NamedTuple):
+class Cost(NamedTuple):
     steps: int
     """Model steps since the last yield."""
     remembered: int
@@ -62,7 +62,7 @@ class Stuck(NamedTuple):
     """The state after `order`."""
 
 
-Search = Generator[Spent, None, Stuck | None]
+Search = Generator[Cost, None, Stuck | None]
 
 
 class Part:
@@ -138,9 +138,9 @@ class Part:
             ) from error
         return new
 
-    def spent(self, remembered: int) -> Spent:
+    def spent(self, remembered: int) -> Cost:
         steps, self.steps = self.steps, 0
-        return Spent(steps, remembered)
+        return Cost(steps, remembered)
 
     def linearize_reads(self, at: int, mask: int, state: Any, order: Order) -> tuple[int, Order]:
         """Linearize all open read-only calls that are legal in this state."""

@@ -17,7 +17,7 @@ from typing import Any, TextIO
 import click
 import psutil
 
-from bench.core.phrases import writable
+from bench.core.phrases import xml_safe
 from bench.core.timeouts import last_resort
 from bench.core.verdict import Verdict, worst
 from bench.runs.runner import Run
@@ -260,8 +260,8 @@ def _add_case(suite: ET.Element, result: ScenarioResult, world: str, seed: int |
 
 
 def _add(parent: ET.Element, tag: str, text: str | None = None, **attributes: str) -> ET.Element:
-    added = ET.SubElement(parent, tag, {name: writable(value) for name, value in attributes.items()})
-    added.text = writable(text) if text else None
+    added = ET.SubElement(parent, tag, {name: xml_safe(value) for name, value in attributes.items()})
+    added.text = xml_safe(text) if text else None
     return added
 
 

@@ -21,7 +21,7 @@ from bench.core.verdict import Finding
 from bench.live import registry
 from bench.live.cluster import LiveCluster
 from bench.live.control import Control
-from bench.live.serving import ShutdownQueue, controlled, registered, wait_for_shutdown
+from bench.live.serving import ShutdownQueue, registered, serving_control_api, wait_for_shutdown
 from bench.report import terminal
 from bench.runs.runner import Run, run_scenario
 from bench.scenarios import Scenario
@@ -55,7 +55,7 @@ def _keep_cluster(progress: Status, exit_signals: list[int], cluster: Cluster, f
     cluster.keep_faults()
     name = f"kept-{os.getpid()}"
     ended: ShutdownQueue = queue.SimpleQueue()
-    with _paused(progress), _signals(ended, exit_signals), controlled(cluster, ended) as control:
+    with _paused(progress), _signals(ended, exit_signals), serving_control_api(cluster, ended) as control:
         with registry.reserved(name), registered(name, cluster, control):
             _print_instructions(name, control, finding, cluster)
             reason = wait_for_shutdown(ended)

@@ -104,7 +104,7 @@ def run_command(
 
     Exit status: 0 if all are VALID or SKIPPED; 1 if one is INVALID; 2 if one is UNKNOWN, or after a usage error.
     """
-    _refuse_contradictions(world, seeds, limit, keep, as_json)
+    _reject_conflicting_options(world, seeds, limit, keep, as_json)
     require_simulatable(world, system)
     chosen_seeds = parse_seeds("0" if seeds is None else seeds)
     with stdout_for_json(as_json) as stdout:
@@ -167,7 +167,7 @@ def _run_seeds(
         print_lines(out, subtotal.last.report_error)
 
 
-def _refuse_contradictions(world: str, seeds: str | None, limit: int | None, keep: bool, as_json: bool) -> None:
+def _reject_conflicting_options(world: str, seeds: str | None, limit: int | None, keep: bool, as_json: bool) -> None:
     contradictions = {
         "real processes have no seed; add --world simulated": world == "live" and seeds is not None,
         "--keep is for real processes; a simulated run is repeated by its seed": world == "simulated" and keep,

@@ -36,7 +36,7 @@ from bench.live.capabilities import why_no_prometheus
 from bench.live.cluster import LiveCluster
 from bench.live.control import Control
 from bench.live.control_client import send_command
-from bench.live.serving import ShutdownQueue, controlled, registered, wait_for_shutdown
+from bench.live.serving import ShutdownQueue, registered, serving_control_api, wait_for_shutdown
 from bench.monitoring.files import MAX_SPEEDUP
 from bench.report.terminal import PROGRAM, storage_summary
 from bench.runs import store
@@ -169,7 +169,7 @@ def _write_report(run: StoredRun, out: Console) -> None:
 
 def _serve(cluster: LiveCluster, options: UpOptions, ended: ShutdownQueue, out: Console, fetch_s: float) -> str:
     """Show the cluster until it is stopped, and return the reason. The start time shown excludes `fetch_s`."""
-    with controlled(cluster, ended) as control:
+    with serving_control_api(cluster, ended) as control:
         leader = cluster.wait_until(lambda: _first_write(cluster), "a first write") or ""
         seconds = time.time() - psutil.Process().create_time() - fetch_s
         if options.detached:

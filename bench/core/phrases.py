@@ -179,7 +179,7 @@ def short(value: str) -> str:
     return value if len(value) <= MAX_VALUE_CHARS else f"{value[:MAX_VALUE_CHARS]}... ({len(value)} characters)"
 
 
-def writable(text: str) -> str:
+def xml_safe(text: str) -> str:
     """Replace characters that XML does not allow with Python escapes."""
     return NOT_IN_XML.sub(lambda match: match[0].encode("unicode_escape").decode(), text)
 

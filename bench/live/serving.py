@@ -20,7 +20,7 @@ because a signal that arrives just before the main thread blocks on a lock does 
 
 
 @contextlib.contextmanager
-def controlled(cluster: LiveCluster, ended: ShutdownQueue) -> Iterator[Control]:
+def serving_control_api(cluster: LiveCluster, ended: ShutdownQueue) -> Iterator[Control]:
     """Serve the control API during the block. Shutdown requests go to `ended`."""
     control = Control(cluster, lambda by: ended.put(f"taken down by: {by}"))
     control.start()

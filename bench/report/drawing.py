@@ -12,7 +12,7 @@ from html import escape
 from statistics import median
 from typing import NamedTuple
 
-from bench.core.phrases import writable
+from bench.core.phrases import xml_safe
 from bench.report.shapes import Axis, Column, Group, Lane, Message, Span, Step
 
 WIDTH, LEFT, RIGHT = 1000, 96, 10
@@ -277,7 +277,7 @@ def _number(value: float) -> str:
 
 
 def _text(text: str) -> str:
-    return escape(writable(text), quote=False)
+    return escape(xml_safe(text), quote=False)
 
 
 def _title(text: str) -> str:

@@ -201,7 +201,7 @@ def _new_cluster(recording: Recording) -> Cluster:
 def _start_play_stop(scenario: Scenario, cluster: Cluster, on_failure: OnFailure | None) -> Finding:
     """Return the scenario's outcome. Each phase has a time limit, and no process is left running."""
     outcome: Finding | None = None
-    cluster.keep_on_failure.wanted = on_failure is not None
+    cluster.keep_on_failure.enabled = on_failure is not None
     try:
         with ExitStack() as stop_limit, ExitStack() as running:
             with time_limit(START_STOP_LIMIT_S):

@@ -10,5 +10,5 @@ from node.raft import LogPosition
 
 
 class Flawed(Pending):
-    def await_decision(self, position: LogPosition, to: Any, now: float) -> None:
+    def await_commit(self, position: LogPosition, to: Any, now: float) -> None:
         self.answer(to, Result(Decision.DONE, position.index), position)

@@ -331,7 +331,7 @@ class Raft(Following, Leading):
             self._record_response(message)
         elif isinstance(message, FROM_LEADERS) and message.sender == self.leader:
             self._note_contact(message.sender, message.lease_s)
-            self._answer_heartbeat(message)
+            self._respond_to_heartbeat(message)
 
     # Guards
 

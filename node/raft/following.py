@@ -28,20 +28,20 @@ class Following(Elections):
 
     def _on_append_entries(self, request: AppendEntries) -> None:
         if not self._follow(request):
-            self._answer_append(request, success=False)
+            self._respond_to_append(request, success=False)
             return
         if not self._log_matches(request):
-            self._answer_append(request, success=False)
+            self._respond_to_append(request, success=False)
             return
         self._store(request.entries)
         self._commit_to(self._proven_commit(request))
-        self._answer_append(request, success=True)
+        self._respond_to_append(request, success=True)
 
     def _on_heartbeat(self, heartbeat: Heartbeat) -> None:
         self._follow(heartbeat)
-        self._answer_heartbeat(heartbeat)
+        self._respond_to_heartbeat(heartbeat)
 
-    def _answer_heartbeat(self, heartbeat: AppendEntries | Heartbeat | InstallSnapshot) -> None:
+    def _respond_to_heartbeat(self, heartbeat: AppendEntries | Heartbeat | InstallSnapshot) -> None:
         response = HeartbeatResponse(
             sender=self.id, recipient=heartbeat.sender, term=self.current_term, sent_at_s=heartbeat.sent_at_s
         )
@@ -64,7 +64,7 @@ class Following(Elections):
                 self._truncate_from(entry.index)
             self._store_entry(entry)
 
-    def _answer_append(self, request: AppendEntries, *, success: bool) -> None:
+    def _respond_to_append(self, request: AppendEntries, *, success: bool) -> None:
         self._last_response = AppendEntriesResponse(
             sender=self.id,
             recipient=request.sender,
@@ -87,9 +87,9 @@ class Following(Elections):
 
     def _on_install_snapshot(self, chunk: InstallSnapshot) -> None:
         if not self._follow(chunk):
-            self._answer_install(chunk, 0)
+            self._respond_to_install(chunk, 0)
         elif not self._may_install(chunk):
-            self._answer_install(chunk, chunk.total)
+            self._respond_to_install(chunk, chunk.total)
         else:
             if self._incoming is None or not self._incoming.is_of(chunk):
                 self._incoming = Incoming(chunk)
@@ -100,9 +100,9 @@ class Following(Elections):
                 received = 0 if snapshot is None else received
                 if snapshot is not None:
                     self._install(snapshot)
-            self._answer_install(chunk, received)
+            self._respond_to_install(chunk, received)
 
-    def _answer_install(self, chunk: InstallSnapshot, offset: int) -> None:
+    def _respond_to_install(self, chunk: InstallSnapshot, offset: int) -> None:
         self._send(
             InstallSnapshotResponse(
                 sender=self.id,

@@ -20,7 +20,7 @@ from node.raft.messages import (
     SteppedDown,
     TimeoutNow,
 )
-from node.raft.progress import Progress, Sending
+from node.raft.progress import OutgoingSnapshot, Progress
 from node.raft.state import NEVER, Handover
 from node.raft.transitions import (
     LEADER,
@@ -118,10 +118,10 @@ class Leading(Elections):
         """Send the next snapshot chunk. If a heartbeat is due, resend from the first unacknowledged one."""
         if progress.sending is None:
             assert self.snapshot is not None, "entries are compacted only behind a snapshot"
-            progress.sending = Sending(self.snapshot)
+            progress.sending = OutgoingSnapshot(self.snapshot)
         sending = progress.sending
         if progress.heartbeat_due:
-            sending.sent = sending.answered
+            sending.sent = sending.acked
         meta, data = sending.snapshot.meta, sending.snapshot.chunk(sending.sent, self.limits.snapshot_chunk_bytes)
         self._send(
             InstallSnapshot(
@@ -177,7 +177,7 @@ class Leading(Elections):
             return
         sending = progress.sending
         if sending is not None and sending.snapshot.meta.index == response.last_index:
-            advanced = progress.take_install(min(response.offset, sending.total))
+            advanced = progress.record_snapshot_ack(min(response.offset, sending.total))
             progress.matched_at_s = self._now
             if advanced:
                 self._matches_cache = None
@@ -229,7 +229,7 @@ class Leading(Elections):
 
     def _take_match(self, progress: Progress, match_index: int) -> None:
         # A late response may report a match during a snapshot transfer. The transfer continues.
-        if progress.take_match(match_index):
+        if progress.record_match(match_index):
             self._matches_cache = None
             if match_index > self.commit_index:
                 self._advance_commit()
@@ -292,7 +292,7 @@ class Leading(Elections):
     def _furthest_voter(self) -> str | None:
         """Return the other voter with the highest match index; the latest response breaks ties."""
         others = [name for name in self._memberships.voters if name in self._progress]
-        return max(others, key=lambda name: self._progress[name].standing, default=None)
+        return max(others, key=lambda name: self._progress[name].successor_rank, default=None)
 
     # Membership (thesis 4)
 

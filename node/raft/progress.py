@@ -12,12 +12,12 @@ LONG_AGO = -math.inf
 
 
 @dataclass(slots=True)
-class Sending:
+class OutgoingSnapshot:
     """A snapshot transfer in progress. It continues even if the leader takes a newer snapshot."""
 
     snapshot: Snapshot
     sent: int = 0
-    answered: int = 0
+    acked: int = 0
     started: bool = False
     """Needed because an empty snapshot still takes one chunk."""
 
@@ -26,7 +26,7 @@ class Sending:
         return len(self.snapshot.data)
 
     def has_room(self, bytes_in_flight: int) -> bool:
-        return not self.started or (self.sent < self.total and self.sent - self.answered < bytes_in_flight)
+        return not self.started or (self.sent < self.total and self.sent - self.acked < bytes_in_flight)
 
 
 @dataclass(slots=True)
@@ -52,10 +52,10 @@ class Progress:
     in_flight: deque[tuple[int, int]] = field(default_factory=deque)
     """The (last index, bytes) of each unacknowledged message, oldest first."""
     bytes_in_flight: int = 0
-    sending: Sending | None = None
+    sending: OutgoingSnapshot | None = None
 
     @property
-    def standing(self) -> tuple[int, float]:
+    def successor_rank(self) -> tuple[int, float]:
         """Sort key for choosing a successor; higher is better."""
         return (self.match_index, self.acked_sent_at_s)
 
@@ -77,7 +77,7 @@ class Progress:
         self.in_flight.append((last_index, size))
         self.bytes_in_flight += size
 
-    def take_match(self, index: int) -> bool:
+    def record_match(self, index: int) -> bool:
         """Record that the logs match up to `index`. Return whether `match_index` advanced."""
         self.next_index = max(self.next_index, index + 1)
         self.probing = self.awaiting_probe = False
@@ -88,13 +88,13 @@ class Progress:
             self.bytes_in_flight -= self.in_flight.popleft()[1]
         return True
 
-    def take_install(self, offset: int) -> bool:
+    def record_snapshot_ack(self, offset: int) -> bool:
         """Record that the follower has `offset` bytes of the snapshot. Return whether `match_index` advanced."""
         assert self.sending is not None
-        self.sending.answered = offset
+        self.sending.acked = offset
         if offset < self.sending.total:
             return False
         index = self.sending.snapshot.meta.index
         self.sending = None
         self.next_index = max(self.match_index, index) + 1
-        return self.take_match(index)
+        return self.record_match(index)

@@ -29,7 +29,7 @@ class Refusal(NamedTuple):
 
 
 def check_headers(host: str | None, origin: str | None, allowed: frozenset[str]) -> Refusal | None:
-    """Return the reason to reject a request with these headers, or None. `allowed` comes from `names_of`."""
+    """Return the reason to reject a request with these headers, or None. `allowed` comes from `normalize_hosts`."""
     if host is not None:
         host_match = _HOST.fullmatch(host)
         if host_match is None:
@@ -45,7 +45,7 @@ def check_headers(host: str | None, origin: str | None, allowed: frozenset[str])
     return None
 
 
-def names_of(hosts: Iterable[str]) -> frozenset[str]:
+def normalize_hosts(hosts: Iterable[str]) -> frozenset[str]:
     """Normalize host names and addresses for comparison."""
     return frozenset(_normalize(host) for host in hosts)
 

@@ -19,7 +19,7 @@ from werkzeug.exceptions import HTTPException
 from werkzeug.routing import BaseConverter
 
 from node.config import Config, ConfigError, FirstFree
-from node.web.hosts import check_headers, names_of
+from node.web.hosts import check_headers, normalize_hosts
 from node.web.replies import ApiError, Reply, invalid_body
 
 T = TypeVar("T")
@@ -120,7 +120,7 @@ def own_hosts(config: Config, listeners: Sequence[socket.socket]) -> frozenset[s
     if WILDCARDS.intersection(hosts):
         interfaces = psutil.net_if_addrs().values()
         hosts += [socket.gethostname(), *(entry.address for interface in interfaces for entry in interface)]
-    return names_of(hosts)
+    return normalize_hosts(hosts)
 
 
 def bind(host: str, port: int | FirstFree, purpose: str) -> socket.socket:

@@ -24,13 +24,13 @@ def state_machines_agree(ledger: Ledger, name: str, index: int, content: bytes) 
     A snapshot carries the hash chain of the entries, so a server that restored the chain but lost every value would
     still pass the trace rule `state_machine_safety`.
     """
-    if ledger.contents.get(index, content) != content:
+    if ledger.checksums.get(index, content) != content:
         violated(state_machines_agree, f"{name} has a different state at index {index} than other nodes", [name], index)
 
 
 def commands_are_deterministic(ledger: Ledger, name: str, index: int, result: Result, store: KeyValueStore) -> None:
     """A command yields the same result and values on every server and in every incarnation."""
-    first = ledger.performed[index]
+    first = ledger.applied[index]
     if (result, tuple([store.get(key) for key in first.keys])) != (first.result, first.values):
         reason = f"{name} applied entry {index}: {_outcome(result)}; others: {_outcome(first.result)}"
         violated(commands_are_deterministic, reason, [name], index)
@@ -45,7 +45,7 @@ def writes_take_effect_once(ledger: Ledger, name: str, applied: AppliedCommand) 
     It returns the original result, or SUPERSEDED if its client has written since. Called once per index, in order, for
     the first server that applies it.
     """
-    if ledger.repeats(applied):
+    if ledger.is_retry(applied):
         _must_change_nothing(ledger, name, applied)
     elif applied.result.status is Decision.SUPERSEDED:
         latest = ledger.sequences.get(applied.client_id, 0)

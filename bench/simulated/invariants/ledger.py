@@ -97,7 +97,7 @@ class ServerState:
     """Candidate and term."""
     lease_until_s: float = -math.inf
     """The end of the lease that it last traced, on its own clock."""
-    idle_steps: int = 0
+    sends_without_progress: int = 0
     """Steps in the current window that sent messages. New entries and client requests reset the count."""
     window_start_s: float = 0.0
 
@@ -165,9 +165,9 @@ class Ledger:
     """The highest index first committed in each term."""
     configurations: list[tuple[int, tuple[str, ...]]] = field(default_factory=list)
     """Index and voters of each committed configuration."""
-    contents: dict[int, bytes] = field(default_factory=dict)
+    checksums: dict[int, bytes] = field(default_factory=dict)
     """State machine checksums by index."""
-    performed: dict[int, AppliedCommand] = field(default_factory=dict)
+    applied: dict[int, AppliedCommand] = field(default_factory=dict)
     """The first outcome of the command at each index."""
     writes: dict[tuple[str, int], AppliedCommand] = field(default_factory=dict)
     """The first outcome of each write, by client and sequence number."""
@@ -194,7 +194,7 @@ class Ledger:
             if entry_index <= index:
                 return
 
-    def repeats(self, applied: AppliedCommand) -> bool:
+    def is_retry(self, applied: AppliedCommand) -> bool:
         """Return whether the write's client has already used this sequence number or a later one."""
         return 0 < applied.sequence <= self.sequences.get(applied.client_id, 0)
 
@@ -319,10 +319,10 @@ def note_rollback(ledger: Ledger, name: str) -> None:
 # Commands and message counts
 
 
-def note_performed(ledger: Ledger, applied: AppliedCommand) -> None:
+def note_applied(ledger: Ledger, applied: AppliedCommand) -> None:
     """Record a command's outcome. Called once per index, in order, for the first server that applies it."""
-    ledger.performed[applied.log_index] = applied
-    if ledger.repeats(applied):
+    ledger.applied[applied.log_index] = applied
+    if ledger.is_retry(applied):
         return
     ledger.values.update(zip(applied.keys, applied.values, strict=True))
     if applied.sequence:
@@ -333,8 +333,8 @@ def note_performed(ledger: Ledger, applied: AppliedCommand) -> None:
 def note_send(ledger: Ledger, name: str, effects: Effects, at_s: float) -> None:
     server = ledger.servers[name]
     if effects.entries or at_s > server.window_start_s + STORM_WINDOW_S:
-        server.idle_steps, server.window_start_s = 0, at_s
-    server.idle_steps += 1
+        server.sends_without_progress, server.window_start_s = 0, at_s
+    server.sends_without_progress += 1
 
 
 # Helpers

@@ -15,8 +15,8 @@ thousands after a held link heals."""
 def no_message_storms(ledger: Ledger, name: str) -> None:
     """An idle server sends little but heartbeats. A message loop would stall the exploration."""
     server = ledger.servers[name]
-    if server.idle_steps > MAX_IDLE_STEPS:
-        reason = f"{name} has sent messages {server.idle_steps} times since {server.window_start_s:.3f}"
+    if server.sends_without_progress > MAX_IDLE_STEPS:
+        reason = f"{name} has sent messages {server.sends_without_progress} times since {server.window_start_s:.3f}"
         violated(no_message_storms, f"{reason} without new entries or client requests", [name])
 
 

@@ -60,7 +60,7 @@ def snapshot_is_durable(ledger: Ledger, name: str, request: ClientCall, value: A
         violated(snapshot_is_durable, reason, [name], index)
 
 
-ON_DONE: Mapping[type, Callable[[Ledger, str, ClientCall, Any], None]] = {
+BY_REQUEST_TYPE: Mapping[type, Callable[[Ledger, str, ClientCall, Any], None]] = {
     Join: join_is_committed,
     Leave: leave_is_committed,
     TakeSnapshot: snapshot_is_durable,

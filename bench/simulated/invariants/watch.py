@@ -16,13 +16,13 @@ from bench.simulated.invariants.ledger import (
     Ledger,
     Step,
     checksum,
+    note_applied,
     note_commits,
     note_contact,
     note_copy,
     note_entries,
     note_leader_signal,
     note_matches,
-    note_performed,
     note_rollback,
     note_send,
     note_start,
@@ -160,12 +160,12 @@ class Invariants(Observer):
     # State machines
 
     def performed(self, name: str, entry: Entry, result: Result, store: KeyValueStore, at_s: float) -> None:
-        if entry.index in self.ledger.performed:
+        if entry.index in self.ledger.applied:
             clients.commands_are_deterministic(self.ledger, name, entry.index, result, store)
         else:
             applied = AppliedCommand.of(entry, result, store)
             clients.writes_take_effect_once(self.ledger, name, applied)
-            note_performed(self.ledger, applied)
+            note_applied(self.ledger, applied)
 
     def snapshot_saved(self, name: str, snapshot: Snapshot, at_s: float) -> None:
         self._compare_content(name, snapshot.meta.index, snapshot.data)
@@ -180,12 +180,12 @@ class Invariants(Observer):
     def _compare_content(self, name: str, index: int, data: Data) -> None:
         content = checksum(data)
         clients.state_machines_agree(self.ledger, name, index, content)
-        self.ledger.contents[index] = content
+        self.ledger.checksums[index] = content
 
     # Requests
 
     def request(self, name: str, request: ClientCall, at_s: float) -> None:
-        self.ledger.servers[name].idle_steps = 0
+        self.ledger.servers[name].sends_without_progress = 0
 
     def answered(self, name: str, request: ClientCall, answer: ClientResponse, at_s: float) -> None:
         ledger, position = self.ledger, answer.position
@@ -200,7 +200,7 @@ class Invariants(Observer):
                 clients.linearizable_reads_use_no_lease(ledger, name, answer)
         elif position is not None:
             clients.acknowledged_is_committed(ledger, name, position.index, position.term, request.required_index)
-        if (invariant := operators.ON_DONE.get(type(request.request))) is not None:
+        if (invariant := operators.BY_REQUEST_TYPE.get(type(request.request))) is not None:
             invariant(ledger, name, request, answer.value)
 
     def unanswered(self, name: str, request: ClientCall, busy: bool, at_s: float) -> None:

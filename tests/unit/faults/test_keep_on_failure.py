@@ -41,7 +41,7 @@ class Network(LinkFaults):
 @pytest.fixture
 def policy() -> KeepOnFailure:
     policy = KeepOnFailure()
-    policy.wanted = True
+    policy.enabled = True
     return policy
 
 

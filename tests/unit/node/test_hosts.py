@@ -9,10 +9,10 @@ import psutil
 import pytest
 
 from node.config import read_config
-from node.web.hosts import check_headers, names_of
+from node.web.hosts import check_headers, normalize_hosts
 from node.web.http import own_hosts
 
-ALLOWED = names_of(["10.0.0.7", "Raft.Example.org.", "[FD00::0:7]"])
+ALLOWED = normalize_hosts(["10.0.0.7", "Raft.Example.org.", "[FD00::0:7]"])
 
 
 @pytest.mark.parametrize(

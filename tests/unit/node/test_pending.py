@@ -17,15 +17,15 @@ def test_read_waits_until_read_index_is_applied() -> None:
     pending.confirm([ReadReady(ticket=1, index=5)])
     pending.await_applied(5, Read(("k",), Consistency.LEADER), "by lease")
     for last_applied, answered in ((4, []), (5, ["by heartbeats", "by lease"])):
-        pending.answer_reads(LogPosition(last_applied, 1), lambda keys: keys, math.inf, now=0.0)
+        pending.serve_reads(LogPosition(last_applied, 1), lambda keys: keys, math.inf, now=0.0)
         assert [response.to for response in pending.take_responses()] == answered
 
 
 def test_overwritten_write_is_not_acknowledged() -> None:
     """An entry is identified by index and term together (§5.3)."""
     pending = Pending()
-    pending.await_decision(LogPosition(5, 1), "me", now=0.0)
-    pending.decide(Entry(5, 2, EntryKind.COMMAND, b""), "done", now=1.0)
+    pending.await_commit(LogPosition(5, 1), "me", now=0.0)
+    pending.complete_write(Entry(5, 2, EntryKind.COMMAND, b""), "done", now=1.0)
     (response,) = pending.take_responses()
     assert isinstance(response.error, OverwrittenError)
     assert pending.take_latencies() == []
@@ -36,7 +36,7 @@ def test_reads_are_confirmed_individually() -> None:
     for ticket in (1, 2):
         pending.await_confirmation(ticket, Read(("k",), Consistency.CONSISTENT), ticket)
     pending.confirm([ReadReady(ticket=1, index=5), ReadReady(ticket=2, index=None)])
-    pending.answer_reads(LogPosition(5, 1), lambda keys: keys, math.inf, now=0.0)
+    pending.serve_reads(LogPosition(5, 1), lambda keys: keys, math.inf, now=0.0)
     assert {response.to: response.error is None for response in pending.take_responses()} == {1: True, 2: False}
 
 
@@ -48,5 +48,5 @@ def test_leadership_loss_fails_linearizable_reads() -> None:
     pending.lose_leadership()
     refused = [response.to for response in pending.take_responses() if isinstance(response.error, LeadershipLostError)]
     assert refused == [Consistency.CONSISTENT, Consistency.LEADER]
-    pending.answer_reads(LogPosition(5, 1), lambda keys: keys, -math.inf, now=0.0)
+    pending.serve_reads(LogPosition(5, 1), lambda keys: keys, -math.inf, now=0.0)
     assert [response.to for response in pending.take_responses()] == [Consistency.DEFAULT]
