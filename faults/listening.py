@@ -12,7 +12,7 @@ from faults.links import Address
 BACKLOG = 1024
 
 
-def listens(address: Address) -> bool:
+def is_listening(address: Address) -> bool:
     """Return whether a program listens at `address`.
 
     Binds instead of connecting, because many servers log aborted connections. The bench's port reservations are bound

@@ -26,7 +26,7 @@ from faults import cuts
 from faults.active import ActiveFault, Change, total, with_fault, without, without_kinds
 from faults.keep_on_failure import KeepOnFailure
 from faults.links import CLIENT, KEPT, OVERLAP_ENDED, RESTARTED, UP, Kind, Link, LinkState, Mode, Route
-from faults.listening import listens
+from faults.listening import is_listening
 from faults.toxics import (
     CLEAR,
     REFUSED,
@@ -329,7 +329,7 @@ class ToxiproxyNetwork(LinkFaults):
         self._closed = frozenset(
             link
             for link, route in self._routes.items()
-            if link.target in self._down or (link in self._closed and not listens(route.upstream))
+            if link.target in self._down or (link in self._closed and not is_listening(route.upstream))
         )
         return previous != (self._down, self._closed)
 

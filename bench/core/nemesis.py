@@ -1,7 +1,7 @@
 """The nemesis, which injects a case's faults into a live or simulated cluster and then waits for recovery.
 
-`BEGIN` turns each fault into a context manager, so faults heal as they do in a scenario. Actions run sequentially. A
-slow action, such as killing a process, delays the following ones; the timeline has the actual times.
+`INJECTORS` turns each fault into a context manager, so faults heal as they do in a scenario. Actions run sequentially.
+A slow action, such as killing a process, delays the following ones; the timeline has the actual times.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ FINAL_PROBES = (
 )
 """Requests that must succeed once all faults are healed."""
 RETRY_RATE = Rate(RETRY_S)
-READERS = 8
+MAX_READERS = 8
 """Maximum number of concurrent clients that read back keys."""
 
 
@@ -143,7 +143,7 @@ class Nemesis:
     def _begin(self, fault: AnyFault, active: ExitStack) -> None:
         self.cluster.note_fault(fault)
         block = active.enter_context(ExitStack())
-        block.enter_context(BEGIN[type(fault)](self, fault))
+        block.enter_context(INJECTORS[type(fault)](self, fault))
 
         def end() -> None:
             self.cluster.note_fault(fault, over=True)
@@ -172,7 +172,7 @@ class Nemesis:
         return self.cluster.node_faults.injected(node, NodeKind.DOWN, NodeState(down=True))
 
     def on_node(self, fault: Pause | SlowDisk | FullDisk | Drift) -> AbstractContextManager[None]:
-        kind, state_of = ON_NODES[type(fault)]
+        kind, state_of = NODE_FAULTS[type(fault)]
         return self.cluster.node_faults.injected(self._resolve(fault.node), kind, state_of(fault))
 
     def on_links(self, fault: Cut | Delay | Limit) -> AbstractContextManager[None]:
@@ -353,7 +353,7 @@ class Nemesis:
             list(cluster.nodes) if target == "leader" and cluster.why_unsupported("leader") is not None else [target]
         )
         remaining = iter(requests)
-        workers = self._workers([_retry_until_ok(remaining, attempts) for _ in requests[:READERS]], nodes, rate)
+        workers = self._workers([_retry_until_ok(remaining, attempts) for _ in requests[:MAX_READERS]], nodes, rate)
         workers.start(at_once=True)
         while (done := sum(op.outcome is Outcome.OK for op in attempts)) < len(requests):
             if done > served:
@@ -380,9 +380,9 @@ def _retry_until_ok(requests: Iterator[Request], attempts: list[Operation]) -> O
             attempts.append(operation)
 
 
-Begin = Callable[[Nemesis, Any], AbstractContextManager[None]]
+Injector = Callable[[Nemesis, Any], AbstractContextManager[None]]
 
-BEGIN: dict[type[Fault], Begin] = {
+INJECTORS: dict[type[Fault], Injector] = {
     Crash: Nemesis.crash,
     Pause: Nemesis.on_node,
     Drift: Nemesis.on_node,
@@ -399,7 +399,7 @@ BEGIN: dict[type[Fault], Begin] = {
 }
 """For each fault type, the context manager that injects and heals it."""
 
-ON_NODES: dict[type[Fault], tuple[NodeKind, Callable[[Any], NodeState]]] = {
+NODE_FAULTS: dict[type[Fault], tuple[NodeKind, Callable[[Any], NodeState]]] = {
     Pause: (NodeKind.PAUSE, lambda _: NodeState(paused=True)),
     Drift: (NodeKind.CLOCK, lambda fault: NodeState(clock_rate=fault.rate)),
     SlowDisk: (NodeKind.SLOW_DISK, lambda fault: NodeState(disk_latency_ms=fault.latency_ms)),

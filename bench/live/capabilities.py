@@ -9,27 +9,27 @@ from bench.systems import find_system
 from faults import syscall_probe
 from faults.errors import UserError
 
-CANNOT = {
+UNSUPPORTED = {
     "clocks": "all processes of a machine have one clock",
     "noise": "Toxiproxy forwards bytes and cannot see message boundaries",
     "moves": "all ports are assigned before the first node starts",
 }
 """Capabilities that real processes lack, with the reason for each."""
 if not rlimits.AVAILABLE:
-    CANNOT |= dict.fromkeys(
+    UNSUPPORTED |= dict.fromkeys(
         ("full_disk", "memory_limit"), "the limits of a running process cannot be changed on this platform"
     )
 
 
 def why_unsupported_here(need: str) -> str | None:
     """Return why this machine lacks `need` (see `bench.core.cluster.NEEDS`), or None if it is supported."""
-    return CANNOT.get(need) or why_no_interceptor(need) or (why_no_prometheus() if need == "prometheus" else None)
+    return UNSUPPORTED.get(need) or why_no_interceptor(need) or (why_no_prometheus() if need == "prometheus" else None)
 
 
 def unsupported_live(system: str) -> frozenset[str]:
     """Return the capabilities that live clusters of `system` lack on every machine. Raises UserError."""
     adapter = find_system(system)
-    return frozenset(CANNOT) | {need for need in NEEDS if adapter.why_unsupported(need) is not None}
+    return frozenset(UNSUPPORTED) | {need for need in NEEDS if adapter.why_unsupported(need) is not None}
 
 
 def unsupported_here(system: str) -> frozenset[str]:

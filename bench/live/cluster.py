@@ -21,9 +21,9 @@ from bench.live.bypasses import Bypasses
 from bench.live.capabilities import why_unsupported_here
 from bench.live.connections import Connections
 from bench.live.disks import Disk, apply_fsync_faults
-from bench.live.log import last_lines, log_warning, new_stream
+from bench.live.log import last_lines, log_warning, merged_log_handler
 from bench.live.message_counts import MessageCounts
-from bench.live.ports import Ports, listener
+from bench.live.ports import Ports, listening_program
 from bench.live.state_digests import StateDigests
 from bench.live.waiting import wait_until
 from bench.live.watchdog import Watchdog
@@ -80,7 +80,7 @@ class LiveCluster(Cluster):
         allow_open_files(MAX_OPEN_FILES)
         with contextlib.ExitStack() as exits:
             self._stream = exits.enter_context(
-                contextlib.closing(new_stream(self.recording.log, self.recording.zero_s))
+                contextlib.closing(merged_log_handler(self.recording.log, self.recording.zero_s))
             )
             self._scanner = exits.enter_context(ThreadPoolExecutor(1, "bypasses"))
             exits.callback(self._wait_for_scan)
@@ -551,7 +551,7 @@ class LiveCluster(Cluster):
     def _check_ports(self, node: str) -> None:
         """Record any program that took one of the node's ports while the node was down."""
         for address in (self._plans[node].http, self._plans[node].raft):
-            program = listener(address)
+            program = listening_program(address)
             if program is not None:
                 self.note(PORT_TAKEN, node=node, address=str(address), detail=program)
                 self._without_port.add(node)

@@ -28,7 +28,7 @@ def formatter(zero_s: float) -> logging.Formatter:
     return _RunFormatter(LINE, zero_s)
 
 
-def new_stream(file: Path, zero_s: float) -> logging.Handler:
+def merged_log_handler(file: Path, zero_s: float) -> logging.Handler:
     """Return the handler for the merged log. Its records need a `node` attribute."""
     stream = logging.FileHandler(file)
     stream.setFormatter(_RunFormatter(f"%(node)-4s {LINE}", zero_s))

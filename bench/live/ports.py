@@ -82,7 +82,7 @@ def _bind(address: Address) -> socket.socket:
     return bound
 
 
-def listener(address: Address) -> str | None:
+def listening_program(address: Address) -> str | None:
     """Return the name of the program that listens on a reserved port, or None."""
     deadline_s = time.monotonic() + CLOSING_S
     while _is_taken(address):

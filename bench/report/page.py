@@ -125,7 +125,10 @@ def describe_check(check: str) -> str:
     """Return the first paragraph of a built-in check's docstring, or "" for other names."""
     if check in DESCRIPTIONS:
         return DESCRIPTIONS[check]
-    namespaces = [checking.OURS, *(vars(module) for module in vars(invariants).values() if inspect.ismodule(module))]
+    namespaces = [
+        checking.BUILT_IN_CHECKS,
+        *(vars(module) for module in vars(invariants).values() if inspect.ismodule(module)),
+    ]
     function = next((namespace[check] for namespace in namespaces if check in namespace), None)
     return " ".join((inspect.getdoc(function) or "").partition("\n\n")[0].split())
 

@@ -35,7 +35,7 @@ from bench.core.verdict import Check, Finding, Verdict, Visibility, combined
 from bench.runs.store import Findings, StoredRun
 from bench.runs.tracebacks import user_traceback
 
-OURS: dict[str, Check] = {
+BUILT_IN_CHECKS: dict[str, Check] = {
     name: function
     for name, function in inspect.getmembers(checkers, inspect.isfunction)
     if inspect.get_annotations(function).get("return") == Finding.__name__
@@ -86,12 +86,12 @@ def name_of(check: Check) -> str:
     User checks get a prefix, so they cannot shadow built-in ones. Those that share a name are matched by order.
     """
     name = getattr(check, "__name__", type(check).__name__)
-    return name if OURS.get(name) is check else f"{USER_PREFIX}{name}"
+    return name if BUILT_IN_CHECKS.get(name) is check else f"{USER_PREFIX}{name}"
 
 
 def find(name: str, own: Iterable[Check] = ()) -> Check | None:
     """Return the built-in or user check with this name, or None."""
-    return OURS.get(name) or next((check for check in own if name_of(check) == name), None)
+    return BUILT_IN_CHECKS.get(name) or next((check for check in own if name_of(check) == name), None)
 
 
 def finding_of(error: ViolationError, now_s: float) -> Finding:

@@ -344,7 +344,7 @@ def _describe_entry(entry: Entry) -> str:
         return "no-op"
     if entry.kind is EntryKind.CONFIGURATION:
         members = Configuration.from_entry(entry)
-        return f"voters {listed(members.voters)}{f', learners {listed(members.others)}' if members.others else ''}"
+        return f"voters {listed(members.voters)}{f', learners {listed(members.learners)}' if members.learners else ''}"
     return "; ".join(
         f"put {part.key} = {short(part.value)}" if isinstance(part, SetKey) else f"delete {part.key}"
         for part in _parts(entry)

@@ -40,7 +40,7 @@ POLL_S = 0.02
 """Maximum interval between checks of a condition. It is also checked after every state change."""
 NODE_PACKAGE = Path(inspect.getfile(Raft)).parents[1]
 
-CANNOT = {
+UNSUPPORTED = {
     "memory_limit": "simulated nodes share the memory of one process",
     "lost_files": "a simulated disk has no files",
     "snapshot_files": "a simulated disk has no snapshot files to corrupt",
@@ -103,7 +103,7 @@ class SimulatedCluster(Cluster):
         return self.world.engine.now
 
     def why_unsupported(self, need: str) -> str | None:
-        return CANNOT.get(need)
+        return UNSUPPORTED.get(need)
 
     def is_running(self, node: str) -> bool:
         return node in self._booting or self._node(node).running
@@ -126,7 +126,7 @@ class SimulatedCluster(Cluster):
         status = simulated.process.status
         role, members = status.state_at(simulated.clock.at(self.now_s)), status.configuration
         return ReportedStatus(
-            role, status.term, status.applied_index, status.digest.hex(), members.voters, members.others
+            role, status.term, status.applied_index, status.digest.hex(), members.voters, members.learners
         )
 
     def address(self, node: str) -> str:
@@ -378,6 +378,6 @@ def _status_of(node: SimulatedNode, now_s: float) -> NodeStatus:
         applied_index=status.applied_index,
         log_digest=status.digest.hex(),
         addresses={server.id: server.address for server in status.configuration.servers},
-        learners=status.configuration.others,
+        learners=status.configuration.learners,
         snapshot_index=status.snapshot_index,
     )

@@ -23,12 +23,12 @@ class RunDigest:
         self._buffer = bytearray()
         self._encode = msgspec.msgpack.Encoder().encode_into
         self._hash = hashlib.blake2b(digest_size=16)
-        self.last: deque[DigestEvent] = deque(maxlen=RECENT_EVENTS)
+        self.recent: deque[DigestEvent] = deque(maxlen=RECENT_EVENTS)
         """The latest events, which include the message that a node crashed on."""
 
     def note(self, event: DigestEvent) -> None:
         """Add an event to the digest."""
-        self.last.append(event)
+        self.recent.append(event)
         buffer = self._buffer
         self._encode(event, buffer, len(buffer))
         if len(buffer) > BUFFER_BYTES:

@@ -145,7 +145,7 @@ class SimulatedNode:
             send=self._answers.send,
         )
         if server.raft.snapshot is not None:
-            self.installed()
+            self.snapshot_installed()
         world.observer.started(self.name, server.raft, self.clock, world.engine.now)
         world.changed = True
         self.process.begin(() if first is None else (Bootstrap(first),))
@@ -188,7 +188,7 @@ class SimulatedNode:
         # Report the crash first, so that the observer does not check the surviving write as a completed step.
         world.observer.crashed(self.name, world.engine.now)
         if survived is not None:
-            self.durable(survived)
+            self.persisted(survived)
         world.reset_connections(self.name)
         world.network.end_connections_to(self.name)
         world.changed = True
@@ -271,7 +271,7 @@ class SimulatedNode:
 
     # Callbacks from the process
 
-    def saving(self, took_s: float) -> None:
+    def fsync_started(self, took_s: float) -> None:
         if self.at_next_fsync is not None:
             self._world.engine.after(took_s * self.chance(), self._on_saving, (self.process, self.at_next_fsync))
 
@@ -280,7 +280,7 @@ class SimulatedNode:
         if self.at_next_fsync is action and process is self.process:
             action()
 
-    def durable(self, write: Save) -> None:
+    def persisted(self, write: Save) -> None:
         world = self._world
         world.observer.saved(self.name, write.hard_state, write.entries, write.snapshot, world.engine.now)
 
@@ -317,13 +317,13 @@ class SimulatedNode:
         assert self._http is not None
         self._http.answer(answer)
 
-    def installed(self) -> None:
+    def snapshot_installed(self) -> None:
         """Report the restored state, which includes entries applied after the snapshot in the same step."""
         world, process = self._world, self.process
         assert process is not None
         world.observer.restored(self.name, process.raft.last_applied, process.machine.freeze(), world.engine.now)
 
-    def kept(self, snapshot: Snapshot) -> None:
+    def snapshot_written(self, snapshot: Snapshot) -> None:
         world = self._world
         world.observer.snapshot_saved(self.name, snapshot, world.engine.now)
 

@@ -36,10 +36,10 @@ MAX_SNAPSHOT_WRITE_S = 0.05
 class ProcessHost(Protocol):
     """The callbacks through which a process acts on the simulation."""
 
-    def saving(self, took_s: float) -> None:
+    def fsync_started(self, took_s: float) -> None:
         """Report the start of an fsync that will take `took_s`."""
 
-    def durable(self, write: Save) -> None: ...
+    def persisted(self, write: Save) -> None: ...
 
     def trace(self, records: Sequence[Transition]) -> None: ...
 
@@ -51,10 +51,10 @@ class ProcessHost(Protocol):
 
     def answer(self, answer: ClientResponse) -> None: ...
 
-    def installed(self) -> None:
+    def snapshot_installed(self) -> None:
         """Report that the state machine was restored from the leader's snapshot."""
 
-    def kept(self, snapshot: Snapshot) -> None:
+    def snapshot_written(self, snapshot: Snapshot) -> None:
         """Report that a local snapshot is durable."""
 
     def compacted(self, first_kept: int) -> None:
@@ -215,7 +215,7 @@ class Process:
             self._end(str(error))
             return
         self._engine.after(took_s, self._on_synced, effects)
-        self._host.saving(took_s)
+        self._host.fsync_started(took_s)
         if self.server.fsync_is_slow:
             self._in_slow_fsync = True
             self._step_during_fsync(())
@@ -231,7 +231,7 @@ class Process:
         if self.dead:
             return
         self._in_slow_fsync = False
-        self._host.durable(self._disk.sync())
+        self._host.persisted(self._disk.sync())
         self._engine.after(MAX_WAKEUP_S * self._chance(), self._on_saved, effects)
 
     def _on_saved(self, effects: Effects) -> None:
@@ -258,7 +258,7 @@ class Process:
             self._arm()
             return
         if effects.snapshot is not None:
-            host.installed()
+            host.snapshot_installed()
         if done.trace:
             host.trace(done.trace)
             host.changed()
@@ -322,5 +322,5 @@ class Process:
         except DiskError as error:
             self._end(str(error))
             return
-        self._host.kept(snapshot)
+        self._host.snapshot_written(snapshot)
         self.deliver(SnapshotWritten(snapshot, fallback_index))

@@ -16,7 +16,7 @@ import requests
 from bench.core.operations import Freshness, Get, Outcome, ReadRequest, Request, Response, Transfer, WriteRequest
 from bench.systems.etcd_http import (
     HASH,
-    LISTED,
+    MEMBER_LIST,
     MEMBERS,
     STATUS,
     UNREADABLE,
@@ -144,7 +144,7 @@ class EtcdConnection:
         try:
             if status != HTTPStatus.OK:
                 return parse_error(content)
-            names = {member.name: member.id for member in LISTED.decode(content).members}
+            names = {member.name: member.id for member in MEMBER_LIST.decode(content).members}
             to = to or next((name for name in names if name != self._node.name), "")
             if to not in names:
                 return Response(Outcome.FAILED, f"there is no member {to}")

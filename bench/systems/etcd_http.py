@@ -184,7 +184,7 @@ class ListedMember(msgspec.Struct, frozen=True):
     name: str = ""
 
 
-class Listed(msgspec.Struct, frozen=True):
+class MemberList(msgspec.Struct, frozen=True):
     members: list[ListedMember]
 
 
@@ -198,7 +198,7 @@ SUCCESS = msgspec.json.Decoder(Body, strict=False)
 ERROR = msgspec.json.Decoder(ErrorBody)
 STATUS = msgspec.json.Decoder(Status, strict=False)
 MEMBERS = msgspec.json.Decoder(list[Member], strict=False)
-LISTED = msgspec.json.Decoder(Listed, strict=False)
+MEMBER_LIST = msgspec.json.Decoder(MemberList, strict=False)
 HASH = msgspec.json.Decoder(Hash, strict=False)
 UNREADABLE = (msgspec.MsgspecError, ValueError, RecursionError)
 
@@ -249,20 +249,20 @@ def _parse_range(kvs: Sequence[KeyValue]) -> Response:
 # Logs
 
 
-class Logged(msgspec.Struct, frozen=True):
+class LogRecord(msgspec.Struct, frozen=True):
     ts: datetime
     level: str = "info"
     msg: str = ""
 
 
-LOGGED = msgspec.json.Decoder(Logged)
-FIELDS = msgspec.json.Decoder(dict[str, Any])
+LOG_RECORD = msgspec.json.Decoder(LogRecord)
+LOG_FIELDS = msgspec.json.Decoder(dict[str, Any])
 
 
 def parse_log_line(text: str) -> Line:
     """Parse a log line. Lines that are not JSON, such as panics, count as errors."""
     try:
-        logged, fields = LOGGED.decode(text), FIELDS.decode(text)
+        logged, fields = LOG_RECORD.decode(text), LOG_FIELDS.decode(text)
     except UNREADABLE:
         return Line(text, logging.ERROR)
     extra = " ".join(f"{name}={value}" for name, value in fields.items() if name not in STANDARD_LOG_FIELDS)

@@ -304,7 +304,7 @@ class Leading(Elections):
         if len(self._memberships.voters) == 1:
             # A single voter gets no responses, so nothing else would advance the commit index.
             self._advance_commit()
-        if self._memberships.staged:
+        if self._memberships.promotable:
             self._promote_learners()
 
     def _promote_learners(self) -> None:
@@ -313,7 +313,7 @@ class Leading(Elections):
         The learner can be the leader itself, if it left and came back before it had handed over. Its successor will
         promote it.
         """
-        for server in self._memberships.staged:
+        for server in self._memberships.promotable:
             progress = self._progress.get(server.id)
             if progress is None or not self._may_change_membership():
                 continue

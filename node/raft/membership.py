@@ -70,7 +70,7 @@ class Configuration(msgspec.Struct, frozen=True, dict=True):
         return tuple(server.id for server in self.servers if server.suffrage is Suffrage.VOTER)
 
     @cached_property
-    def others(self) -> tuple[str, ...]:
+    def learners(self) -> tuple[str, ...]:
         """Members that do not vote."""
         return tuple(server.id for server in self.servers if server.suffrage is not Suffrage.VOTER)
 
@@ -111,7 +111,7 @@ class Memberships:
         """Cache the values that every step reads."""
         self.index, self.current = self._by_index[-1]
         self.voters = self.current.voters
-        self.staged = tuple(server for server in self.current.servers if server.suffrage is Suffrage.STAGING)
+        self.promotable = tuple(server for server in self.current.servers if server.suffrage is Suffrage.STAGING)
 
     def at(self, index: int) -> tuple[int, Configuration]:
         """Return the (index, configuration) in force at `index`."""

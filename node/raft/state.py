@@ -273,7 +273,7 @@ class State:
             term=self.current_term,
             index=self.configuration_index,
             voters=self._memberships.voters,
-            others=self.configuration.others,
+            others=self.configuration.learners,
         )
 
     def _commit_to(self, index: int) -> None:

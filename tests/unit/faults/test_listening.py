@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 
 from faults.links import Address
-from faults.listening import DiscardServer, listens
+from faults.listening import DiscardServer, is_listening
 
 
 def test_bound_port_is_not_listening() -> None:
@@ -13,9 +13,9 @@ def test_bound_port_is_not_listening() -> None:
         holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         holder.bind(("127.0.0.1", 0))
         address = Address(*holder.getsockname())
-        assert not listens(address)
+        assert not is_listening(address)
         with socket.create_server(address) as server:
-            assert listens(address)
+            assert is_listening(address)
             server.settimeout(0.0)
             try:
                 server.accept()
@@ -32,4 +32,4 @@ def test_discard_server_sends_nothing_and_closes() -> None:
         connection.settimeout(10)
         assert connection.recv(1) == b""
     server.close()
-    assert not listens(server.address)
+    assert not is_listening(server.address)

@@ -414,7 +414,7 @@ def test_a_joining_server_votes_only_after_it_has_caught_up() -> None:
     assert not leader.join("n9", "h:9", network.now)
     assert leader.configuration.voters == ("n1", "n2")
     network.settle()
-    assert leader.configuration.others == ("n9",), "a server that never answered stays without a vote"
+    assert leader.configuration.learners == ("n9",), "a server that never answered stays without a vote"
 
 
 def test_membership_changes_one_server_at_a_time() -> None:
@@ -423,7 +423,7 @@ def test_membership_changes_one_server_at_a_time() -> None:
     leader = network.bootstrap()
     leader.join("n8", "h:8", network.now)
     leader.join("n9", "h:9", network.now)
-    assert leader.configuration.others == ("n8",)
+    assert leader.configuration.learners == ("n8",)
 
 
 @pytest.mark.parametrize("wrong", [{"success": True, "match_index": 99}, {"success": False, "conflict_index": 0}])

@@ -233,7 +233,7 @@ def test_lagging_learner_is_not_promoted() -> None:
     answer(node, appends(node)["n9"])
     rest = [m for m in node.take_effects().messages if isinstance(m, AppendEntries) and m.recipient == "n9"]
     assert 0 < node.match_indexes["n9"] < node.log.last_index
-    assert node.configuration.others == ("n9",)
+    assert node.configuration.learners == ("n9",)
     answer(node, rest[-1])
     node.take_effects()
     assert node.configuration.voters == ("n1", "n2", "n3", "n9")
@@ -255,7 +255,7 @@ def test_learner_is_not_removed_before_its_addition_commits() -> None:
     """One change at a time (4.1) holds for this one too."""
     leader = leader_with_dead_learner(Network(3))
     leader.abandon_join("n9", 10.0)
-    assert leader.configuration.others == ("n9",)
+    assert leader.configuration.learners == ("n9",)
 
 
 def test_abandon_join_keeps_a_promoted_voter() -> None:
@@ -562,7 +562,7 @@ def leader_with_dead_learner(network: Network) -> Raft:
     """Return a leader that has just added the unreachable learner n9."""
     leader = network.bootstrap()
     leader.join("n9", "h:9", network.now)
-    assert leader.configuration.others == ("n9",)
+    assert leader.configuration.learners == ("n9",)
     return leader
 
 

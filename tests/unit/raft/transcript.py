@@ -182,7 +182,7 @@ def _format_entry(entry: Entry) -> str:
             what = "noop"
         case EntryKind.CONFIGURATION:
             configuration = Configuration.from_entry(entry)
-            what = ",".join([*configuration.voters, *(f"({name})" for name in configuration.others)])
+            what = ",".join([*configuration.voters, *(f"({name})" for name in configuration.learners)])
     return f"{entry.index}/{entry.term}:{what}"
 
 

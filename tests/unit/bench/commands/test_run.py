@@ -16,7 +16,7 @@ from bench.runs.runner import Run
 from bench.scenarios import SAFETY, SCENARIOS, Cluster, Finding, Scenario, Verdict, scenario
 from bench.scenarios.registry import scenarios_of
 from bench.search.explore import Exploration
-from bench.simulated.cluster import CANNOT
+from bench.simulated.cluster import UNSUPPORTED
 
 
 @scenario(nodes=3, checks=SAFETY)
@@ -131,7 +131,7 @@ def test_invalid_options_are_refused_in_one_line(
 
 def test_unsupported_flaw_skips_scenario_with_reason(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("BENCH_RUNS", str(tmp_path))
-    monkeypatch.setitem(CANNOT, "flaws", "nobody knows how to break it")
+    monkeypatch.setitem(UNSUPPORTED, "flaws", "nobody knows how to break it")
     result = CliRunner().invoke(cli, ["run", "kill_leader", "--world", "simulated", "--flaw", "forget_vote"])
     assert result.exit_code == 0
     assert "SKIPPED    0.0 s  kill_leader; flaws: nobody knows how to break it" in result.output

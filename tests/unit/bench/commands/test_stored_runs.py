@@ -178,7 +178,7 @@ def test_check_shows_original_finding_when_it_differs(runs: Path, monkeypatch: p
         return Finding("traces_follow_raft", Verdict.INVALID, "they do not")
 
     stored_run(runs)
-    monkeypatch.setitem(checking.OURS, "traces_follow_raft", fixed)
+    monkeypatch.setitem(checking.BUILT_IN_CHECKS, "traces_follow_raft", fixed)
     result = bench("check", "last")
     assert result.exit_code == 1
     lines = result.output.splitlines()

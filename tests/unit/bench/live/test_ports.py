@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from bench.live import ports
-from bench.live.ports import Ports, listener
+from bench.live.ports import Ports, listening_program
 from faults.errors import UserError
 
 BASE = 25000
@@ -66,13 +66,13 @@ def test_no_free_port_error_gives_cause_and_remedy(bench: Ports, monkeypatch: py
 def test_listener_names_the_program(bench: Ports, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ports, "CLOSING_S", 0.0)
     held = bench.first_free(BASE)
-    assert listener(held) is None
+    assert listening_program(held) is None
     with socket.create_server(held):
-        assert f"(pid {os.getpid()})" in str(listener(held))
+        assert f"(pid {os.getpid()})" in str(listening_program(held))
 
 
 def test_listener_waits_for_a_dying_process(bench: Ports, monkeypatch: pytest.MonkeyPatch) -> None:
     held = bench.first_free(BASE)
     with socket.create_server(held) as dying:
         monkeypatch.setattr("time.sleep", lambda _: dying.close())
-        assert listener(held) is None
+        assert listening_program(held) is None

@@ -42,7 +42,7 @@ def test_scenario_is_valid(scenario: Scenario, tmp_path: Path) -> None:
 
 def can_reuse_cluster(scenario: Scenario) -> bool:
     """Return whether the scenario can run on a reused simulated cluster."""
-    cannot = {*live.CANNOT, *simulated.CANNOT}
+    cannot = {*live.UNSUPPORTED, *simulated.UNSUPPORTED}
     return not (scenario.fresh or scenario.spare or cannot.intersection(scenario.needs)) and scenario.starts_nodes
 
 

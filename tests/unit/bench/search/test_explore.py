@@ -35,7 +35,7 @@ from bench.core.schedule import (
 )
 from bench.core.verdict import Fingerprint, Visibility
 from bench.core.workload import WORKLOADS
-from bench.live.capabilities import CANNOT
+from bench.live.capabilities import UNSUPPORTED
 from bench.runs import case_file
 from bench.search.explore import Exploration, SearchSpace, case_of, combine, explore, explore_serially
 from bench.search.trial import run_trial
@@ -499,9 +499,9 @@ def test_search_covers_all_workloads_rates_and_retry_modes() -> None:
 
 
 def test_as_live_omits_simulation_only_faults() -> None:
-    search = SearchSpace(visibility=Visibility.TRACES, without=frozenset(CANNOT))
+    search = SearchSpace(visibility=Visibility.TRACES, without=frozenset(UNSUPPORTED))
     needed = {need for seed in range(100) for need in search.case_of(seed).needs}
-    assert needed.isdisjoint(CANNOT)
+    assert needed.isdisjoint(UNSUPPORTED)
     assert needed, "some faults are left"
 
 

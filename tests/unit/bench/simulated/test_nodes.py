@@ -357,7 +357,7 @@ def test_unreachable_joiner_is_removed() -> None:
     call(world, leader, Join("n4", "nowhere:1"), seconds=9.0)
     process = world.nodes[leader].process
     assert process is not None
-    assert process.raft.configuration.others == ("n4",)
+    assert process.raft.configuration.learners == ("n4",)
     pass_time(world, 2.0)
     assert process.raft.configuration.names == ("n1", "n2", "n3")
 

@@ -52,10 +52,10 @@ class RecordingHost:
     def __init__(self) -> None:
         self.calls: list[tuple[str, Any]] = []
 
-    def saving(self, took_s: float) -> None:
+    def fsync_started(self, took_s: float) -> None:
         self.calls.append(("saving", took_s))
 
-    def durable(self, write: Save) -> None:
+    def persisted(self, write: Save) -> None:
         self.calls.append(("durable", write))
 
     def trace(self, records: Sequence[Transition]) -> None:
@@ -70,9 +70,9 @@ class RecordingHost:
     def answer(self, answer: ClientResponse) -> None:
         self.calls.append(("answer", answer))
 
-    def installed(self) -> None: ...
+    def snapshot_installed(self) -> None: ...
 
-    def kept(self, snapshot: Snapshot) -> None:
+    def snapshot_written(self, snapshot: Snapshot) -> None:
         self.calls.append(("kept", snapshot.meta.index))
 
     def compacted(self, first_kept: int) -> None:
