@@ -3,7 +3,7 @@
 * `ParentDeathSignal`: Linux sends SIGKILL when the parent exits (PR_SET_PDEATHSIG, which survives exec). The parent is
   the forkserver, which exits when its pipe has no writers. Each child closes its inherited write end first, or the two
   would keep each other alive.
-* `Announcement`: a reaper process reads a pipe that only the bench keeps open. Each child first writes its pid to a
+* `ReaperPipe`: a reaper process reads a pipe that only the bench keeps open. Each child first writes its pid to a
   copy of the write end and closes it. EOF thus means that the bench is gone and all children are registered.
 
 The signal misses grandchildren, such as a server started by a shell script, so the reaper always runs. It kills each
@@ -72,7 +72,7 @@ def die_with_parent() -> None:
         ParentDeathSignal().hold()
 
 
-class Announcement:
+class ReaperPipe:
     """A child's end of the reaper's pipe."""
 
     def __init__(self, writer: Connection) -> None:

@@ -28,7 +28,7 @@ from typing import Any
 import psutil
 
 from faults import lifeline
-from faults.lifeline import Announcement, Lifeline, ParentDeathSignal
+from faults.lifeline import Lifeline, ParentDeathSignal, ReaperPipe
 from faults.signals import TERMINATION_SIGNALS, postponed
 from faults.syscalls import InterceptorInstaller, SyscallInterceptor
 
@@ -252,7 +252,7 @@ def _lifeline() -> tuple[Sequence[Lifeline], Connection]:
         _reaper.append(writer)
         # Close the pipe before multiprocessing joins the reaper, which waits for EOF.
         Finalize(None, writer.close, exitpriority=0)
-    return [Announcement(_reaper[0]), *signals], _reaper[0]
+    return [ReaperPipe(_reaper[0]), *signals], _reaper[0]
 
 
 def _start_forkserver() -> None:

@@ -29,7 +29,7 @@ from node.standalone import Standalone
 from node.trace import Trace
 from node.transport import Transport
 from node.web.client_api import client_app, metrics_app
-from node.web.http import bind, own_hosts
+from node.web.http import allowed_hosts, bind
 from node.web.peer_api import peer_app
 from node.web.serving import HttpServer
 
@@ -115,7 +115,7 @@ def _block_stop_signals() -> set[signal.Signals]:
 def _run_standalone(config: Config, stop_signals: set[signal.Signals]) -> int:
     store = KeyValueStore()
     listener = bind(config.host, config.http_port, "the HTTP API (KONSUL_PORT)")
-    app = client_app(Standalone(store), store, hosts=own_hosts(config, [listener]))
+    app = client_app(Standalone(store), store, hosts=allowed_hosts(config, [listener]))
     http = HttpServer(app, listener, connections=CLIENT_CONNECTIONS)
     http.start()
     print(f"konsul: HTTP on http://{http.address}, standalone", flush=True)
@@ -132,7 +132,7 @@ def _run_member(config: Config, raft: RaftConfig, stop_signals: set[signal.Signa
         bind(*raft.bind, "Raft (KONSUL_RAFT_BIND_ADDR)"),
         bind(config.host, config.http_port, "the HTTP API (KONSUL_PORT)"),
     ]
-    hosts = own_hosts(config, listeners)
+    hosts = allowed_hosts(config, listeners)
     http_address = config.http_advertise or f"{config.host}:{listeners[1].getsockname()[1]}"
     parts = flaws.load(raft.flaw)
     machine = parts.machine(parts.store)
@@ -167,7 +167,7 @@ def _run_member(config: Config, raft: RaftConfig, stop_signals: set[signal.Signa
         servers.append(HttpServer(metrics_app(driver, hosts=hosts), listener, connections=METRICS_CONNECTIONS))
     # Bootstrap before serving: a faster peer could raise our term first, and a node with a term does not bootstrap.
     if raft.bootstrap:
-        driver.found(Configuration.first(raft.peers or [(raft.node_id, str(raft.advertise))]))
+        driver.bootstrap(Configuration.first(raft.peers or [(raft.node_id, str(raft.advertise))]))
     elif raft.peers:
         log.warning("KONSUL_RAFT_PEERS is ignored without KONSUL_RAFT_BOOTSTRAP=true")
     for server in servers:

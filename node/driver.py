@@ -122,14 +122,14 @@ class Driver:
         self._inbox.put(Stop())
         self._thread.join()
 
-    def found(self, configuration: Configuration) -> None:
+    def bootstrap(self, configuration: Configuration) -> None:
         """Bootstrap a cluster, unless the node already has state."""
         self._inbox.put(Bootstrap(configuration))
 
     def deliver(self, envelope: wire.Envelope) -> None:
         self._inbox.put(envelope)
 
-    def ask(self, request: ClientRequest) -> Future[ClientResponse]:
+    def submit(self, request: ClientRequest) -> Future[ClientResponse]:
         """Submit a request. The future yields a successful response or raises one of
         `node.client_requests.MEANINGS`."""
         future: Future[ClientResponse] = Future()

@@ -17,7 +17,7 @@ class Standalone:
         self._index = 0
         self._lock = threading.Lock()
 
-    def ask(self, request: ClientRequest) -> Future[ClientResponse]:
+    def submit(self, request: ClientRequest) -> Future[ClientResponse]:
         """Execute a read or write and return a completed future."""
         future: Future[ClientResponse] = Future()
         with self._lock:

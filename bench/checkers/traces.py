@@ -76,12 +76,12 @@ class TraceChecker:
     """An incremental checker of trace records. See `ClusterState.last_s` for the argument."""
 
     def __init__(self, last_s: Mapping[str, float] | None = None) -> None:
-        self.seen = ClusterState(last_s)
+        self.cluster = ClusterState(last_s)
         self.states: dict[str, NodeState] = {}
 
     def check(self, node: str, record: Record) -> RuleViolation | None:
         """Return the first rule that the record violates; if there is none, advance the node's state."""
-        event, cluster = record["event"], self.seen
+        event, cluster = record["event"], self.cluster
         if (state := self.states.get(node)) is None:
             state = self.states[node] = NodeState(node)
         for rule in RULES.get(event, ()):

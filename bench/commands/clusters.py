@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 from click.core import ParameterSource
 
-from bench.commands.options import name_as_typed, name_option
+from bench.commands.options import name_option, name_suffix
 from bench.live import registry
 from bench.live.control_client import send_command
 from bench.live.waiting import wait_until
@@ -38,7 +38,7 @@ def down_command(ctx: click.Context, every: bool, name: str) -> None:
     Returns when all of its processes have exited. Exit status: 0 if it stopped; 2 if it did not, or does not exist.
     """
     if not every:
-        _take_down(name, name_as_typed(name))
+        _take_down(name, name_suffix(name))
         return
     if ctx.get_parameter_source("name") is not ParameterSource.DEFAULT:
         raise click.UsageError("--all and --name conflict; use one of them")

@@ -51,7 +51,7 @@ def world_option(default: str) -> Callable[[F], F]:
     )
 
 
-def name_as_typed(name: str) -> str:
+def name_suffix(name: str) -> str:
     """Return the " --name NAME" suffix for a suggested command, or "" for the default cluster."""
     return "" if name == DEFAULT_NAME else f" --name {name}"
 

@@ -20,8 +20,8 @@ from rich.console import Console
 
 from bench.checkers import CONSISTENCY, SAFETY, no_bench_failure
 from bench.commands.options import (
-    name_as_typed,
     name_option,
+    name_suffix,
     profile_option,
     runs_folder,
     state_folder,
@@ -225,7 +225,7 @@ def _print_instructions(cluster: LiveCluster, name: str, leader: str, seconds: f
         out.print(f"  {example}", soft_wrap=True)
     target = "leader" if cluster.why_unsupported("leader") is None else leader
     print_lines(out, "from another terminal (also: split, cut, delay, limit, heal, member, status --open, down)")
-    print_lines(out, f"  python -m bench kill {target}{name_as_typed(name)}")
+    print_lines(out, f"  python -m bench kill {target}{name_suffix(name)}")
     out.print(f"logs and data: {cluster.recording.folder}", soft_wrap=True)
 
 
@@ -259,7 +259,7 @@ def _detach(name: str, system: str) -> None:
 
     out = console()
     out.print(cluster_table(send_command(name, "status")), soft_wrap=True)
-    out.print(f"running in the background (pid {child.pid}); end it with: python -m bench down{name_as_typed(name)}")
+    out.print(f"running in the background (pid {child.pid}); end it with: python -m bench down{name_suffix(name)}")
     out.print(f"its output goes to {folder / store.OUTPUT}", soft_wrap=True)
 
 

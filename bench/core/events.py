@@ -23,29 +23,29 @@ from faults.links import BYPASS, CLIENT, KEPT, OVERLAP_ENDED, RESTARTED
 class Kind(StrEnum):
     """The part that an event can play in an explanation."""
 
-    STANDS = "stands"
+    CAMPAIGN = "campaign"
     VOTE = "vote"
-    LEADS = "leads"
-    OVER = "over"
+    ELECTED = "elected"
+    STEPPED_DOWN = "stepped_down"
     """A leader stepped down."""
-    SAVE = "save"
-    MEMBERS = "members"
+    LOG_WRITE = "log_write"
+    CONFIG_CHANGE = "config_change"
     """A leader appended a configuration entry."""
-    CLAIM = "claim"
+    RECEIVED = "received"
     """A node received a message about another node's log."""
     COMMIT = "commit"
-    ANSWER = "answer"
+    RESPONSE = "response"
     LOST = "lost"
-    APART = "apart"
+    DIVERGED = "diverged"
     """The first divergence between state machines."""
     REFUSED = "refused"
-    MEANWHILE = "meanwhile"
+    SUMMARY = "summary"
     """A summary of a node's state or of a long period."""
     DOWN = "down"
     UP = "up"
     FAULT = "fault"
     HEALED = "healed"
-    BREACH = "breach"
+    VIOLATION = "violation"
     OTHER = "other"
 
 
@@ -64,7 +64,7 @@ class Event(NamedTuple):
     """The recipients of a lost message."""
 
     def __str__(self) -> str:
-        if self.kind is Kind.BREACH:
+        if self.kind is Kind.VIOLATION:
             return f"VIOLATION: {self.text}"
         did = f"were {self.text[4:]}" if self.who[1:] and self.text.startswith("was ") else self.text
         return f"{phrases.listed(sorted(self.who))} {did}"
@@ -84,14 +84,14 @@ EVENTS: Mapping[str, Row] = {
     "stop": Row("stopped", Kind.DOWN),
     "term": Row("entered term {term}"),
     "vote": Row("voted for {candidate} in term {term}", Kind.VOTE),
-    "role": Row("became {role} in term {term}", Kind.LEADS),
+    "role": Row("became {role} in term {term}", Kind.ELECTED),
     "lease": Row("held a lease in term {term}"),
     "transfer": Row("transferred leadership to {to} in term {term}"),
     "commit": Row("committed entries up to {commit_index} in term {term}", Kind.COMMIT),
     "applied": Row("applied entries up to {index}"),
     "membership": Row("adopted the configuration of entry {index} (voters: {voters})"),
     "snapshot_taken": Row("took a snapshot of entries up to {index}"),
-    "snapshot_installed": Row("installed a snapshot of entries up to {index}", Kind.SAVE),
+    "snapshot_installed": Row("installed a snapshot of entries up to {index}", Kind.LOG_WRITE),
     # Timeline: nodes
     "kill": Row("was killed", Kind.DOWN),
     "died": Row("exited with status {exit_code}", Kind.DOWN),
@@ -128,8 +128,8 @@ EVENTS: Mapping[str, Row] = {
     "over": Row("ended: {fault}"),
     "remark": Row("{words}"),
     # Derived from several records
-    "stands": Row("stood for election in term {term}", Kind.STANDS),
-    "diverged": Row("had applied a different log up to entry {index} than {nodes}", Kind.APART),
+    "stands": Row("stood for election in term {term}", Kind.CAMPAIGN),
+    "diverged": Row("had applied a different log up to entry {index} than {nodes}", Kind.DIVERGED),
     "links_cut": Row("lost the links {peers}", Kind.FAULT),
     "links_delay": Row("had slow links {peers}", Kind.FAULT),
     "links_limit": Row("had limited links {peers}", Kind.FAULT),
@@ -200,7 +200,7 @@ def event_of(record: Record, **fields: object) -> Event:
     """Return the event of a record, with `fields` added to it. The subject is its `node`, or else the bench."""
     record = {**record, **fields}
     kind = EVENTS[record["event"]].kind if record["event"] in EVENTS else Kind.OTHER
-    terms = (record["term"],) if kind in (Kind.STANDS, Kind.VOTE, Kind.LEADS) else ()
+    terms = (record["term"],) if kind in (Kind.CAMPAIGN, Kind.VOTE, Kind.ELECTED) else ()
     return Event(record["at_s"], (record.get("node", "bench"),), phrase(record), kind, terms)
 
 
@@ -256,7 +256,7 @@ def _of_trace(
                 electors = {vote["node"] for vote in votes[term] if vote["candidate"] == node and vote["at_s"] <= at_s}
                 yield event_of(record, votes=sorted(electors.intersection(voters or electors)), electorate=voters)
             case {"event": "role"} if led_term:
-                yield event_of(record)._replace(kind=Kind.OVER, terms=(led_term,))
+                yield event_of(record)._replace(kind=Kind.STEPPED_DOWN, terms=(led_term,))
                 led_term = 0
             case {"event": "commit", "commit_index": index}:
                 if led_term:

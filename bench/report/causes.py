@@ -24,11 +24,20 @@ from bench.core.verdict import Finding
 
 WIDTH = 100
 MAX_LINES_PER_EVENT = 4
-ELECTIONS = (Kind.STANDS, Kind.VOTE, Kind.LEADS, Kind.OVER)
-ALWAYS_SHOWN = (Kind.MEMBERS, Kind.APART, Kind.REFUSED, Kind.MEANWHILE)
+ELECTIONS = (Kind.CAMPAIGN, Kind.VOTE, Kind.ELECTED, Kind.STEPPED_DOWN)
+ALWAYS_SHOWN = (Kind.CONFIG_CHANGE, Kind.DIVERGED, Kind.REFUSED, Kind.SUMMARY)
 BEGINS, ENDS = (Kind.DOWN, Kind.FAULT), (Kind.UP, Kind.HEALED)
-LATER = (Kind.STANDS, Kind.LEADS, Kind.SAVE, Kind.MEMBERS, Kind.COMMIT, Kind.OVER, Kind.APART, Kind.ANSWER)
-ORDER = {Kind.DOWN: -1, **{kind: position for position, kind in enumerate((*LATER, Kind.MEANWHILE), start=1)}}
+LATER = (
+    Kind.CAMPAIGN,
+    Kind.ELECTED,
+    Kind.LOG_WRITE,
+    Kind.CONFIG_CHANGE,
+    Kind.COMMIT,
+    Kind.STEPPED_DOWN,
+    Kind.DIVERGED,
+    Kind.RESPONSE,
+)
+ORDER = {Kind.DOWN: -1, **{kind: position for position, kind in enumerate((*LATER, Kind.SUMMARY), start=1)}}
 """The order of simultaneous events, in which a crash precedes the restart and a write precedes its commit."""
 
 
@@ -43,7 +52,7 @@ class Explanation:
     @property
     def final_burst_s(self) -> tuple[float, float]:
         """The period of the final burst of events, after the last long pause."""
-        instants = sorted({event.at_s for event in self.events if event.kind not in (Kind.MEANWHILE, Kind.BREACH)})
+        instants = sorted({event.at_s for event in self.events if event.kind not in (Kind.SUMMARY, Kind.VIOLATION)})
         instants = instants or [self.events[-1].at_s]
         pauses_s = [after_s - before_s for before_s, after_s in itertools.pairwise(instants[:-1])]
         long_s = max(pauses_s, default=0.0) / 2
@@ -62,9 +71,9 @@ def select_causes(finding: Finding, evidence: Evidence, events: Iterable[Event],
     """Explain a violation at `at_s` by the faults in the evidence and the nodes' `events`."""
     events = [*of_faults(evidence.timeline), *events]
     # Diverged states explain a liveness violation by themselves.
-    if finding.since_s is not None and all(event.kind is not Kind.APART for event in events):
+    if finding.since_s is not None and all(event.kind is not Kind.DIVERGED for event in events):
         events = _with_summary(events, evidence, finding.since_s, at_s)
-    violation = Event(at_s + 10**-DECIMALS, finding.nodes, finding.reason, Kind.BREACH)
+    violation = Event(at_s + 10**-DECIMALS, finding.nodes, finding.reason, Kind.VIOLATION)
     before = [event for event in events if event.at_s <= violation.at_s]
     before.sort(key=lambda event: (round(event.at_s, DECIMALS), ORDER.get(event.kind, 0)))
     selected = _with_faults(before, [*_relevant(finding, before), violation])
@@ -76,14 +85,14 @@ def _relevant(finding: Finding, events: Sequence[Event]) -> Iterator[Event]:
     indexes, terms = set(finding.indexes), set(finding.terms)
     for event in reversed(events):
         # A snapshot has no term, and does not make all of its entries relevant.
-        if event.kind in (Kind.SAVE, Kind.MEMBERS) and event.terms and not indexes.isdisjoint(event.entries):
+        if event.kind in (Kind.LOG_WRITE, Kind.CONFIG_CHANGE) and event.terms and not indexes.isdisjoint(event.entries):
             indexes.update(event.entries)
             terms.update(event.terms)
     latest = {node: max(event.terms) for event in events if event.terms for node in event.who}
     terms.update(latest[node] for node in finding.nodes if node in latest)
     if not terms or not (finding.nodes or finding.terms):
         terms.add(max(latest.values(), default=0))
-    led = (max(event.terms) for event in events if event.kind is Kind.LEADS)
+    led = (max(event.terms) for event in events if event.kind is Kind.ELECTED)
     terms.add(max((term for term in led if term < min(terms)), default=0))
     for event in events:
         in_term = event.kind in ELECTIONS and not terms.isdisjoint(event.terms)
@@ -107,7 +116,7 @@ def _with_faults(events: Sequence[Event], kept: Sequence[Event]) -> Iterator[Eve
                 faulty_since_s.setdefault(node, event.at_s)
             elif event.kind in ENDS:
                 faulty_since_s.pop(node, None)
-        if event.kind is Kind.LEADS and id(event) in chosen:
+        if event.kind is Kind.ELECTED and id(event) in chosen:
             until_s[leader], (leader,) = event.at_s, event.who
     until_s[leader] = kept[-1].at_s
     for event in events:
@@ -134,7 +143,7 @@ def _with_summary(events: Iterable[Event], evidence: Evidence, due_s: float, now
     leaders: dict[int, str] = {}
     for event in sorted(events, key=lambda event: event.at_s):
         node, term = event.who[0], min(event.terms, default=0)
-        if event.kind is Kind.LEADS:
+        if event.kind is Kind.ELECTED:
             leaders[term] = node
         summarised = event.kind in ELECTIONS and since_s < event.at_s <= until_s
         if not summarised or term <= first_terms.setdefault(node, term):
@@ -147,7 +156,7 @@ def _with_summary(events: Iterable[Event], evidence: Evidence, due_s: float, now
         for start, end_s in intervals(evidence, until_s):
             if start.kind == kind and start.at_s < until_s <= end_s:
                 summaries[start.target] = f"had been {state} for {until_s - max(since_s, start.at_s):.1f} s"
-    yield from (Event(until_s, (node,), summaries[node], Kind.MEANWHILE) for node in sorted(summaries))
+    yield from (Event(until_s, (node,), summaries[node], Kind.SUMMARY) for node in sorted(summaries))
     yield from _unserved([item for item in evidence.history if since_s <= item.invoked_s <= now_s])
 
 
@@ -179,4 +188,4 @@ def _unserved(history: Sequence[Operation]) -> Iterator[Event]:
     if all(op.outcome is not Outcome.OK for op in tries):
         request = describe_request(last.request)
         text = f"failed to serve client {last.client}'s {request} {times(len(tries))}: {tries[0].reason}"
-        yield Event(tries[0].invoked_s, tuple(dict.fromkeys(op.node for op in tries)), text, Kind.MEANWHILE)
+        yield Event(tries[0].invoked_s, tuple(dict.fromkeys(op.node for op in tries)), text, Kind.SUMMARY)

@@ -141,9 +141,9 @@ class CausalRecorder(Observer):
             if (entry := writers.get(key))
         ]
         index = next((index for done_s, index in reversed(self._applied[node]) if done_s <= at_s), 0)
-        self._events += [Event(at_s, (node,), did, Kind.MEANWHILE) for did in facts]
+        self._events += [Event(at_s, (node,), did, Kind.SUMMARY) for did in facts]
         did = f"had applied entries up to {index}" if index else "had applied nothing"
-        self._events.append(Event(at_s, (node,), did, Kind.MEANWHILE, entries=(index,)))
+        self._events.append(Event(at_s, (node,), did, Kind.SUMMARY, entries=(index,)))
 
     def add_unprocessed(self, delivered: Iterable[DigestEvent]) -> None:
         """Add events for the delivered requests that no completed step processed, as when a node crashed on one."""
@@ -158,7 +158,7 @@ class CausalRecorder(Observer):
             elif isinstance(message, AppendEntries) and message.entries:
                 indexes = tuple(entry.index for entry in message.entries)
                 did = f"received entry {listed([*map(str, indexes)])} from {message.sender} in term {message.term}"
-                self._add_once(Event(at_s, (node,), did, Kind.CLAIM, entries=indexes), message)
+                self._add_once(Event(at_s, (node,), did, Kind.RECEIVED, entries=indexes), message)
                 self._record_arrival(message, at_s)
 
     # Observer methods
@@ -223,7 +223,7 @@ class CausalRecorder(Observer):
         how = f"where {nodes} had applied that of term {min(terms)}" if terms else f"and diverged from {nodes}"
         first = ", the first after its snapshot" if self._restored.get(name) == entry.index - 1 > 0 else ""
         did = f"applied entry {entry.index} of term {entry.term}{again}{first}, {how}"
-        self._divergence = Event(at_s, (name,), did, Kind.APART, entries=(entry.index,))
+        self._divergence = Event(at_s, (name,), did, Kind.DIVERGED, entries=(entry.index,))
         self._events.append(self._divergence)
 
     def performed(self, name: str, entry: Entry, result: Result, store: KeyValueStore, at_s: float) -> None:
@@ -242,7 +242,7 @@ class CausalRecorder(Observer):
         index = response.modify_index if ok else self._write_indexes.get((write.client_id, write.sequence))
         if index is not None:
             did = f"{'acknowledged' if ok else 'rejected'} client {replied.request.client}'s {describe_request(write)}"
-            self._events.append(Event(replied.at_s, (name,), did, Kind.ANSWER, entries=(index,)))
+            self._events.append(Event(replied.at_s, (name,), did, Kind.RESPONSE, entries=(index,)))
 
     # Disk writes
 
@@ -254,7 +254,7 @@ class CausalRecorder(Observer):
     def _appended(self, name: str, entry: Entry, step: _Step) -> Event:
         terms, index = self._disks[name].terms, entry.index
         verb = "rewrote" if (name, index, entry.term) in self._ever_saved else "appended"
-        did, kind, indexes = f"{verb} entry {index} of term {entry.term}", Kind.SAVE, [index]
+        did, kind, indexes = f"{verb} entry {index} of term {entry.term}", Kind.LOG_WRITE, [index]
         if terms.get(index) not in (None, entry.term):
             did += f" in place of that of term {terms[index]}"
         message = next((item for item in step.inbox if isinstance(item, AppendEntries) and entry in item.entries), None)
@@ -262,7 +262,7 @@ class CausalRecorder(Observer):
             if index > 1 and step.never_led:
                 did += ", although it was not the leader"
             did += f": {_describe_entry(entry)}"
-            kind = Kind.MEMBERS if entry.kind is EntryKind.CONFIGURATION and index > 1 else kind
+            kind = Kind.CONFIG_CHANGE if entry.kind is EntryKind.CONFIGURATION and index > 1 else kind
         else:
             did += f" from {message.sender}"
             if message.prev_log_index == index - 1 and terms.get(index - 1) not in (None, message.prev_log_term):
@@ -308,7 +308,7 @@ class CausalRecorder(Observer):
                 if (mismatch := self._mismatch(message)) is not None:
                     index, claim = mismatch
                     did = f"heard that {message.sender} {claim}"
-                    self._add_once(Event(at_s, (raft.id,), did, Kind.CLAIM, entries=(index,)), message)
+                    self._add_once(Event(at_s, (raft.id,), did, Kind.RECEIVED, entries=(index,)), message)
 
     def _mismatch(self, response: AppendEntriesResponse) -> tuple[int, str] | None:
         """Return the index and claim of a response that is outdated or concerns an entry on which the logs differ."""

@@ -10,10 +10,10 @@ class DriftingClock:
 
     __slots__ = ("_local_s", "_world_s", "rate")
 
-    def __init__(self, *, reads_s: float, rate: float = 1.0) -> None:
+    def __init__(self, *, initial_s: float, rate: float = 1.0) -> None:
         self.rate = rate
         self._world_s = 0.0
-        self._local_s = reads_s
+        self._local_s = initial_s
 
     def at(self, world_s: float) -> float:
         """Convert virtual time to local time."""

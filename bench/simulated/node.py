@@ -87,7 +87,7 @@ class SimulatedNode:
         self._world = world
         self.chance = rng.random
         low, high = world.settings.clock_rates
-        self.clock = DriftingClock(reads_s=MAX_CLOCK_OFFSET_S * rng.random(), rate=rng.uniform(low, high))
+        self.clock = DriftingClock(initial_s=MAX_CLOCK_OFFSET_S * rng.random(), rate=rng.uniform(low, high))
         self.disk = SimulatedDisk(world.engine.random(f"disk/{name}"))
         self._copy: Content | None = None
         self.address = initial_address(name)

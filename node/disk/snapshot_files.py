@@ -31,7 +31,7 @@ NAME = re.compile(r"[0-9]+-([0-9]+)\.snap")
 log = logging.getLogger(__name__)
 
 
-class FileHead(msgspec.Struct, forbid_unknown_fields=True):
+class Header(msgspec.Struct, forbid_unknown_fields=True):
     """The first line of a file."""
 
     format: int
@@ -40,7 +40,7 @@ class FileHead(msgspec.Struct, forbid_unknown_fields=True):
     checksum: str
 
 
-_DECODER = msgspec.json.Decoder(FileHead)
+_DECODER = msgspec.json.Decoder(Header)
 
 
 class SnapshotFiles:
@@ -113,8 +113,8 @@ class SnapshotFiles:
 
 def _encode_header(meta: SnapshotMeta, size: int, checksum: str) -> bytes:
     """Encode the header at a fixed width, so that it can be overwritten once size and checksum are known."""
-    widest = FileHead(FORMAT, meta, MAX_SIZE, "0" * 2 * CHECKSUM_BYTES)
-    return msgspec.json.encode(FileHead(FORMAT, meta, size, checksum)).ljust(len(msgspec.json.encode(widest))) + b"\n"
+    widest = Header(FORMAT, meta, MAX_SIZE, "0" * 2 * CHECKSUM_BYTES)
+    return msgspec.json.encode(Header(FORMAT, meta, size, checksum)).ljust(len(msgspec.json.encode(widest))) + b"\n"
 
 
 def _index_of(path: Path) -> int:

@@ -3,8 +3,8 @@
 Every write is a `Command`, stored as JSON in the log. A command with a client ID and a sequence number takes effect
 once: a retry gets the cached result (Raft §8). Otherwise a retried write could undo a newer one.
 
-Only the `SESSIONS` most recent clients, in log order, have a cached result. A retry by an evicted client takes effect
-again. Thesis 6.3 avoids this by registering clients, which this store does not do.
+Only the `MAX_SESSIONS` most recent clients, in log order, have a cached result. A retry by an evicted client takes
+effect again. Thesis 6.3 avoids this by registering clients, which this store does not do.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Annotated
 
 import msgspec
 
-SESSIONS = 10_000
+MAX_SESSIONS = 10_000
 """Maximum number of client sessions. It must be the same on every server."""
 
 Index = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
@@ -156,7 +156,7 @@ class KeyValueStore:
             return Result(Decision.SUPERSEDED, 0)
         self._sessions[command.client_id] = session
         self._sessions.move_to_end(command.client_id)
-        if len(self._sessions) > SESSIONS:
+        if len(self._sessions) > MAX_SESSIONS:
             self._sessions.popitem(last=False)
         return session.answer
 

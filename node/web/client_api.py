@@ -20,7 +20,7 @@ from node.standalone import Standalone
 from node.status import Status
 from node.web import descriptions
 from node.web.endpoints import ENDPOINTS, Endpoint, is_local_read, reply_to
-from node.web.http import body_of, length_of, new_app, response_of
+from node.web.http import content_length, decode_body, new_app, response_of
 from node.web.replies import NOT_CLUSTERED, ApiError, HttpRequest, Reply, check_identity, early_reply, must_identify
 
 MAX_BODY = 1024 * 1024
@@ -95,15 +95,15 @@ def _serve(
 def _parse_request(endpoint: Endpoint, name: str) -> HttpRequest:
     """Parse the current request. Raises ApiError for an invalid body."""
     environ, body = request.environ, None
-    if endpoint.body is not None and (endpoint.needs_body or length_of(environ)):
-        body = body_of(environ, endpoint.body.decode, at_most=MAX_BODY)
+    if endpoint.body is not None and (endpoint.needs_body or content_length(environ)):
+        body = decode_body(environ, endpoint.body.decode, at_most=MAX_BODY)
     return HttpRequest(request.path, request.args, request.query_string.decode(), name, body)
 
 
 def _submit(backend: Driver | Standalone, client_request: ClientRequest) -> ClientResponse:
     """Submit a request and wait for its response or timeout."""
     try:
-        return backend.ask(client_request).result(REQUEST_TIMEOUTS_S[type(client_request)])
+        return backend.submit(client_request).result(REQUEST_TIMEOUTS_S[type(client_request)])
     except tuple(MEANINGS) as error:
         return ClientResponse(None, error=error)
 

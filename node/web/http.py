@@ -68,18 +68,18 @@ def check_host(headers: Mapping[str, Any], hosts: frozenset[str]) -> None:
         raise ApiError(*refusal)
 
 
-def length_of(environ: Mapping[str, Any]) -> int:
+def content_length(environ: Mapping[str, Any]) -> int:
     """Return the length of the request body in bytes."""
     return int(environ.get("CONTENT_LENGTH") or 0)
 
 
-def body_of(environ: Mapping[str, Any], decode: Callable[[bytes], T], *, at_most: int) -> T:
+def decode_body(environ: Mapping[str, Any], decode: Callable[[bytes], T], *, at_most: int) -> T:
     """Decode the body as JSON, ignoring Content-Type (`curl -d` declares a form). Raises ApiError 400 or 413.
 
     `decode` must use a decoder created before any thread started (see `node.wire`). The body is read directly, because
     Flask's accessors cost a sixth of its time per request.
     """
-    size = length_of(environ)
+    size = content_length(environ)
     if size > at_most:
         raise ApiError(413, "too large", f"the body has {size} bytes; the limit is {at_most}")
     try:
@@ -114,7 +114,7 @@ def _handle_unexpected_error(error: Exception) -> Response:
     return json_response({"error": "internal error", "message": "the node could not answer; see its log"}, 500)
 
 
-def own_hosts(config: Config, listeners: Sequence[socket.socket]) -> frozenset[str]:
+def allowed_hosts(config: Config, listeners: Sequence[socket.socket]) -> frozenset[str]:
     """Return the allowed hosts: configured names, listening addresses and, on a wildcard, all local names."""
     hosts = [*config.hosts, *(listener.getsockname()[0] for listener in listeners)]
     if WILDCARDS.intersection(hosts):

@@ -18,7 +18,7 @@ from node import wire
 from node.driver import Driver
 from node.identity import Identity
 from node.status import admits
-from node.web.http import body_of, check_host, json_response, new_app, response_of
+from node.web.http import check_host, decode_body, json_response, new_app, response_of
 from node.web.replies import ApiError
 
 if TYPE_CHECKING:
@@ -49,7 +49,7 @@ def _message_middleware(driver: Driver, hosts: frozenset[str], fallback: WSGIApp
             check_host(environ, hosts)
             if environ["REQUEST_METHOD"] != "POST":
                 raise ApiError(405, "method not allowed", f"{wire.PATH} takes messages by POST")
-            envelope = body_of(environ, wire.decode, at_most=wire.MAX_BYTES)
+            envelope = decode_body(environ, wire.decode, at_most=wire.MAX_BYTES)
             _check_membership(driver, envelope)
         except ApiError as error:
             return response_of(error.reply)(environ, start_response)

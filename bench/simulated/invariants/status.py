@@ -11,7 +11,7 @@ def status_matches_trace(ledger: Ledger, name: str, status: Status) -> None:
     """The status matches the trace, so that the trace rules also hold for it."""
     state = ledger.traces.states[name]
     digest = status.digest.hex()
-    _, traced_digest = ledger.traces.seen.digests.get(state.applied, (name, digest))
+    _, traced_digest = ledger.traces.cluster.digests.get(state.applied, (name, digest))
     reported = status.term, status.role, status.applied_index, digest, status.lease_until_s
     traced = state.term, state.role, state.applied, traced_digest, ledger.servers[name].lease_until_s
     if reported != traced:

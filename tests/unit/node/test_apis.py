@@ -77,12 +77,12 @@ def run_driver(folder: Path, *, alone: bool) -> Iterator[Driver]:
         on_failure=lambda: None,
     )
     members = [("n1", "127.0.0.1:1")] + ([] if alone else [("n2", "127.0.0.1:2"), ("n3", "127.0.0.1:3")])
-    driver.found(Configuration.first(members))
+    driver.bootstrap(Configuration.first(members))
     driver.start()
     if alone:
-        driver.ask(AddServer("n1", "127.0.0.1:1")).result(10)
+        driver.submit(AddServer("n1", "127.0.0.1:1")).result(10)
     else:
-        driver.ask(Write(Command(SetKey("x", "1")).encode())).exception(10)
+        driver.submit(Write(Command(SetKey("x", "1")).encode())).exception(10)
     STORES[driver] = machine.store
     yield driver
     del STORES[driver]

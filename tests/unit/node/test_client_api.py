@@ -91,7 +91,7 @@ class StubDriver(Driver):
         else:
             self.response.set_result(ClientResponse(None, value, until_s=until_s))
 
-    def ask(self, operation: ClientRequest) -> Future[ClientResponse]:
+    def submit(self, operation: ClientRequest) -> Future[ClientResponse]:
         self.requests.append(operation)
         return self.response
 

@@ -186,17 +186,17 @@ class Node:
         )
         if hard_state.current_term == 0:
             members = [("n1", "127.0.0.1:1"), ("n2", "127.0.0.1:2")]
-            self.driver.found(Configuration.first(members if with_peer else members[:1]))
+            self.driver.bootstrap(Configuration.first(members if with_peer else members[:1]))
         self.peer.driver = self.driver
         self.driver.start()
 
     def wait_for_leadership(self) -> None:
         deadline_s = time.monotonic() + WAIT_S
-        while self.driver.ask(READ).exception(WAIT_S) is not None:
+        while self.driver.submit(READ).exception(WAIT_S) is not None:
             assert time.monotonic() < deadline_s
 
     def put(self, key: str) -> None:
-        self.driver.ask(write(SetKey(key, "x"))).result(WAIT_S)
+        self.driver.submit(write(SetKey(key, "x"))).result(WAIT_S)
 
     def end(self) -> None:
         self.driver.stop()
@@ -222,7 +222,7 @@ def start(tmp_path: Path) -> Iterator[Callable[..., Node]]:
 def test_state_is_persisted_before_messages_are_sent(start: Callable[..., Node]) -> None:
     node = start(with_peer=True)
     node.put("k")
-    assert node.driver.ask(TransferLeadership("n2")).result(WAIT_S).value == "n2"
+    assert node.driver.submit(TransferLeadership("n2")).result(WAIT_S).value == "n2"
     assert [sent for sent in node.peer.sent if not sent.is_durable()] == []
     kinds = {type(sent.message) for sent in node.peer.sent}
     assert kinds >= {RequestVote, RequestVoteResponse, AppendEntries, AppendEntriesResponse}
@@ -231,7 +231,7 @@ def test_state_is_persisted_before_messages_are_sent(start: Callable[..., Node])
 def test_leader_publishes_step_down_before_timeout_now(start: Callable[..., Node]) -> None:
     """Otherwise two nodes could report leadership at once."""
     node = start(with_peer=True)
-    node.driver.ask(TransferLeadership("n2")).result(WAIT_S)
+    node.driver.submit(TransferLeadership("n2")).result(WAIT_S)
     (timeout_now,) = [sent for sent in node.peer.sent if isinstance(sent.message, TimeoutNow)]
     assert timeout_now.status.role is not Role.LEADER
 
@@ -248,9 +248,9 @@ def test_writes_during_fsync_are_batched(start: Callable[..., Node]) -> None:
         save(hard_state, entries)
 
     node.storage.save = slow  # type: ignore[method-assign]
-    writes = [node.driver.ask(write(SetKey("first", "x")))]
+    writes = [node.driver.submit(write(SetKey("first", "x")))]
     assert reached.wait(WAIT_S)
-    writes += [node.driver.ask(write(SetKey(f"k{number}", "x"))) for number in range(50)]
+    writes += [node.driver.submit(write(SetKey(f"k{number}", "x"))) for number in range(50)]
     resume.set()
     for written in writes:
         written.result(WAIT_S)
@@ -277,10 +277,10 @@ def test_failed_fsync_is_not_acknowledged_or_retried(start: Callable[..., Node],
     node = start()
     node.put("before")
     node.storage.failing = error
-    lost = node.driver.ask(write(SetKey("k", "x")))
+    lost = node.driver.submit(write(SetKey("k", "x")))
     assert isinstance(lost.exception(WAIT_S), LeadershipLostError), "the outcome is unknown"
     assert node.failed.wait(WAIT_S)
-    assert isinstance(node.driver.ask(write(SetKey("k", "x"))).exception(WAIT_S), StoppingError)
+    assert isinstance(node.driver.submit(write(SetKey("k", "x"))).exception(WAIT_S), StoppingError)
     assert node.storage.failed_calls == 1
     assert node.machine.store.get("k") is None
 
@@ -289,7 +289,7 @@ def test_failed_driver_reports_shutdown(start: Callable[..., Node]) -> None:
     """A sole voter's lease never expires, so the failure itself must end its leadership."""
     node = start()
     node.storage.failing = OSError
-    assert node.driver.ask(write(SetKey("k", "x"))).exception(WAIT_S) is not None
+    assert node.driver.submit(write(SetKey("k", "x"))).exception(WAIT_S) is not None
     status, now = node.driver.status, time.monotonic()
     assert (status.state_at(now), status.is_leader_at(now), status.leader_at(now)) == ("Shutdown", False, None)
 
@@ -299,29 +299,29 @@ def test_requests_fail_promptly_after_disk_failure(start: Callable[..., Node]) -
     node = start()
     node.storage.failing = OSError
     node.storage.may_fail.clear()
-    written = node.driver.ask(write(SetKey("k", "x")))
+    written = node.driver.submit(write(SetKey("k", "x")))
     assert node.storage.saving.wait(WAIT_S)
-    read = node.driver.ask(READ)
+    read = node.driver.submit(READ)
     node.storage.may_fail.set()
     assert isinstance(written.exception(WAIT_S), LeadershipLostError)
     assert isinstance(read.exception(WAIT_S), StoppingError)
-    assert isinstance(node.driver.ask(READ).exception(WAIT_S), StoppingError)
+    assert isinstance(node.driver.submit(READ).exception(WAIT_S), StoppingError)
 
 
 def test_snapshot_fsync_failure_stops_node(start: Callable[..., Node]) -> None:
     node = start()
     node.storage.failing = OSError
-    snapshot = node.driver.ask(MakeSnapshot())
+    snapshot = node.driver.submit(MakeSnapshot())
     assert node.failed.wait(WAIT_S)
     assert snapshot.exception(WAIT_S) is not None
-    assert isinstance(node.driver.ask(MakeSnapshot()).exception(WAIT_S), StoppingError)
+    assert isinstance(node.driver.submit(MakeSnapshot()).exception(WAIT_S), StoppingError)
 
 
 def test_snapshot_readback_mismatch_stops_node(start: Callable[..., Node]) -> None:
     """If the error were ignored, no snapshot would ever be taken again."""
     node = start()
     node.storage.failing = ValueError
-    node.driver.ask(MakeSnapshot())
+    node.driver.submit(MakeSnapshot())
     assert node.failed.wait(WAIT_S)
 
 
@@ -329,7 +329,7 @@ def test_threshold_triggers_snapshot(start: Callable[..., Node]) -> None:
     node = start(SnapshotPolicy(threshold=20, trailing_logs=1))
     for number in range(100):
         node.put(f"k{number}")
-    index = node.driver.ask(MakeSnapshot()).result(WAIT_S).value
+    index = node.driver.submit(MakeSnapshot()).result(WAIT_S).value
     assert index >= 100
     assert node.driver.status.snapshot_index == index
     text = node.driver.meters.registry.get_sample_value("konsul_raft_snapshot_total", {"node_id": "n1"})
@@ -343,12 +343,15 @@ def test_interval_triggers_snapshot(start: Callable[..., Node]) -> None:
     deadline_s = time.monotonic() + WAIT_S
     while node.driver.status.snapshot_index < node.driver.status.applied_index:
         assert time.monotonic() < deadline_s
-        node.driver.ask(READ).result(WAIT_S)
+        node.driver.submit(READ).result(WAIT_S)
 
 
 def test_snapshot_without_new_entries_is_reused(start: Callable[..., Node]) -> None:
     node = start()
-    assert node.driver.ask(MakeSnapshot()).result(WAIT_S).value == node.driver.ask(MakeSnapshot()).result(WAIT_S).value
+    assert (
+        node.driver.submit(MakeSnapshot()).result(WAIT_S).value
+        == node.driver.submit(MakeSnapshot()).result(WAIT_S).value
+    )
 
 
 def test_writes_continue_during_snapshot(start: Callable[..., Node]) -> None:
@@ -362,7 +365,7 @@ def test_writes_continue_during_snapshot(start: Callable[..., Node]) -> None:
         return write_snapshot(meta, data)
 
     node.storage.write_snapshot = slow  # type: ignore[method-assign]
-    snapshot = node.driver.ask(MakeSnapshot())
+    snapshot = node.driver.submit(MakeSnapshot())
     assert reached.wait(WAIT_S)
     node.put("meanwhile")
     assert not snapshot.done()
@@ -374,7 +377,7 @@ def test_restart_restores_state_and_log(start: Callable[..., Node]) -> None:
     node = start(SnapshotPolicy(threshold=20, trailing_logs=1))
     for number in range(50):
         node.put(f"k{number}")
-    node.driver.ask(MakeSnapshot()).result(WAIT_S)
+    node.driver.submit(MakeSnapshot()).result(WAIT_S)
     node.put("later")
     before = node.machine.freeze()
     again = start()

@@ -10,7 +10,7 @@ import pytest
 
 from node.config import read_config
 from node.web.hosts import check_headers, normalize_hosts
-from node.web.http import own_hosts
+from node.web.http import allowed_hosts
 
 ALLOWED = normalize_hosts(["10.0.0.7", "Raft.Example.org.", "[FD00::0:7]"])
 
@@ -105,7 +105,7 @@ def test_configured_hosts_are_allowed(loopback: socket.socket) -> None:
         }
     )
     expected = {"127.0.0.1", "public.example", "raft.example", "fd00::7", "10.0.0.7", "10.0.0.8"}
-    assert own_hosts(config, [loopback]) == expected
+    assert allowed_hosts(config, [loopback]) == expected
 
 
 def test_wildcard_listener_allows_all_local_addresses(loopback: socket.socket, wildcard: socket.socket) -> None:
@@ -116,5 +116,5 @@ def test_wildcard_listener_allows_all_local_addresses(loopback: socket.socket, w
         for entry in interface
         if entry.family == socket.AF_INET
     }
-    assert own_hosts(config, [wildcard]) >= {socket.gethostname().lower(), *addresses}
-    assert socket.gethostname().lower() not in own_hosts(read_config({}), [loopback])
+    assert allowed_hosts(config, [wildcard]) >= {socket.gethostname().lower(), *addresses}
+    assert socket.gethostname().lower() not in allowed_hosts(read_config({}), [loopback])

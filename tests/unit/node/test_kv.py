@@ -63,7 +63,7 @@ def test_oldest_session_is_evicted_and_its_retry_applies_again(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A known limit of deduplication. Thesis 6.3 returns an error instead."""
-    monkeypatch.setattr(kv, "SESSIONS", 3)
+    monkeypatch.setattr(kv, "MAX_SESSIONS", 3)
     store = KeyValueStore()
     for index, client in enumerate("abcd", 1):
         write_as(store, index, client)
@@ -73,7 +73,7 @@ def test_oldest_session_is_evicted_and_its_retry_applies_again(
 
 
 def test_retry_refreshes_session(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(kv, "SESSIONS", 3)
+    monkeypatch.setattr(kv, "MAX_SESSIONS", 3)
     store = KeyValueStore()
     for index, client in enumerate("abcad", 1):
         write_as(store, index, client)
@@ -82,7 +82,7 @@ def test_retry_refreshes_session(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_session_count_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(kv, "SESSIONS", 3)
+    monkeypatch.setattr(kv, "MAX_SESSIONS", 3)
     store = KeyValueStore()
     for index in range(1, 50):
         write_as(store, index, f"c{index * index % 11}")

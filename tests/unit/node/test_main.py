@@ -104,7 +104,7 @@ class Wiring:
     def _new_driver(self, server: object, **options: Any) -> SimpleNamespace:
         self.driver = options
         return SimpleNamespace(
-            found=lambda configuration: self.events.append(f"found {self._addresses(configuration)}"),
+            bootstrap=lambda configuration: self.events.append(f"bootstrap {self._addresses(configuration)}"),
             start=lambda: self.events.append("start driver"),
             stop=lambda: self.events.append("stop driver"),
             failed=self.fails,
@@ -157,7 +157,7 @@ def test_startup_and_shutdown_order(wiring: Wiring, capsys: pytest.CaptureFixtur
     assert wiring.events == [
         f"block {sorted([signal.SIGINT, signal.SIGTERM])}",
         "keep 3 for n1",
-        "found n1@n1.example:7001",
+        "bootstrap n1@n1.example:7001",
         "serve peers on 0.0.0.0:7000",
         f"serve clients on 10.0.0.1:{HTTP_PORT}",
         f"serve metrics on 10.0.0.1:{METRICS_PORT}",
@@ -232,13 +232,13 @@ def test_metrics_server_can_be_disabled(wiring: Wiring) -> None:
 
 
 def bootstrap_events(wiring: Wiring) -> list[str]:
-    return [event for event in wiring.events if event.startswith("found")]
+    return [event for event in wiring.events if event.startswith("bootstrap")]
 
 
 def test_peers_are_used_only_with_bootstrap(wiring: Wiring, caplog: pytest.LogCaptureFixture) -> None:
     peers = "n2@n2.example:7001,n1@n1.example:7001"
     wiring.run(KONSUL_RAFT_PEERS=peers)
-    assert bootstrap_events(wiring) == ["found n1@n1.example:7001,n2@n2.example:7001"]
+    assert bootstrap_events(wiring) == ["bootstrap n1@n1.example:7001,n2@n2.example:7001"]
     wiring.events.clear()
     with caplog.at_level(logging.WARNING):
         wiring.run(KONSUL_RAFT_PEERS=peers, KONSUL_RAFT_BOOTSTRAP="false", KONSUL_RAFT_LOG_LEVEL="warn")

@@ -303,7 +303,7 @@ class Harness:
         return self
 
     def ask(self) -> ClientResponse:
-        return self.driver.ask(READ).result(WAIT_S)
+        return self.driver.submit(READ).result(WAIT_S)
 
     def wait_for_failure(self) -> None:
         assert self.failed.wait(WAIT_S)
@@ -403,7 +403,7 @@ def test_only_messages_without_address_are_dropped(make_harness: MakeHarness) ->
 
 def test_first_round_has_no_items(make_harness: MakeHarness) -> None:
     harness = make_harness()
-    pending = harness.driver.ask(READ)
+    pending = harness.driver.submit(READ)
     harness.start()
     assert pending.result(WAIT_S).value == READ
     assert [len(harness.next_items()) for _ in range(2)] == [0, 1]
@@ -413,10 +413,10 @@ def test_queued_items_form_one_round_in_order(make_harness: MakeHarness) -> None
     harness = make_harness(Round(saving(VOTE))).start(held="save")
     harness.record.wait_for("save")
     envelope = harness.network.envelope([message("n2")])
-    harness.driver.found(CONFIGURATION)
+    harness.driver.bootstrap(CONFIGURATION)
     harness.driver.deliver(envelope)
     harness.network.hint("n2")
-    pending = harness.driver.ask(READ)
+    pending = harness.driver.submit(READ)
     harness.record.release_all()
     assert pending.result(WAIT_S).value == READ
     assert harness.next_items() == ()
@@ -431,7 +431,7 @@ def test_deadline_starts_round_without_input(make_harness: MakeHarness) -> None:
 
 def test_envelope_uses_published_status(make_harness: MakeHarness) -> None:
     harness = make_harness(Round(), Round(saving(VOTE))).start(held="save")
-    pending = harness.driver.ask(READ)
+    pending = harness.driver.submit(READ)
     harness.record.wait_for("save")
     published = harness.driver.status
     harness.record.release_all()
@@ -483,9 +483,9 @@ def test_snapshot_disk_error_stops_node(make_harness: MakeHarness, where: str, e
 @pytest.mark.parametrize("where", ["step", "save", "install", "saved"])
 def test_failed_round_has_no_output(make_harness: MakeHarness, where: str, error: Exception) -> None:
     harness = make_harness(FULL._replace(effects=saving(VOTE, ENTRIES, IN_MEMORY if where == "install" else None)))
-    pending = [harness.driver.ask(READ) for _ in range(2)]
+    pending = [harness.driver.submit(READ) for _ in range(2)]
     harness.start(failing=where, error=error)
-    for late in [*pending, harness.driver.ask(READ)]:
+    for late in [*pending, harness.driver.submit(READ)]:
         assert isinstance(late.exception(WAIT_S), StoppingError)
     assert harness.events_from(where)[1:] == [("failed: True", 0), ("give up", 0), ("close", 0)]
     assert harness.driver.failed
@@ -495,7 +495,7 @@ def test_failed_round_has_no_output(make_harness: MakeHarness, where: str, error
 def test_responses_survive_trace_failure(make_harness: MakeHarness) -> None:
     """The round is already durable, so its clients should get their results."""
     harness = make_harness(Round(), FULL)
-    pending = harness.driver.ask(READ)
+    pending = harness.driver.submit(READ)
     harness.start(failing="trace")
     assert pending.result(WAIT_S).value == READ
     assert [action for action, _ in harness.events_from("trace")] == [
@@ -510,10 +510,10 @@ def test_responses_survive_trace_failure(make_harness: MakeHarness) -> None:
 def test_failure_after_response_does_not_respond_twice(make_harness: MakeHarness) -> None:
     """Completing a future twice raises, which would leave later requests waiting."""
     harness = make_harness(Round(), FULL)
-    answered = harness.driver.ask(READ)
+    answered = harness.driver.submit(READ)
     harness.start(failing="compact", held="compact")
     assert answered.result(WAIT_S).value == READ
-    late = harness.driver.ask(READ)
+    late = harness.driver.submit(READ)
     harness.record.release_all()
     assert isinstance(late.exception(WAIT_S), StoppingError)
     assert harness.driver.failed
@@ -521,7 +521,7 @@ def test_failure_after_response_does_not_respond_twice(make_harness: MakeHarness
 
 def test_failure_is_published_before_pending_requests_fail(make_harness: MakeHarness) -> None:
     harness = make_harness(Round(), Round(responses=False), Round(saving(VOTE)))
-    pending = harness.driver.ask(READ)
+    pending = harness.driver.submit(READ)
     ended: list[bool] = []
     pending.add_done_callback(lambda _: ended.append(harness.driver.status.ended))
     harness.start(failing="save")
@@ -554,10 +554,10 @@ def test_requests_during_shutdown_are_rejected(make_harness: MakeHarness) -> Non
     stopping = threading.Thread(target=stop)
     stopping.start()
     harness.record.wait_for("save")
-    late = [harness.driver.ask(READ) for _ in range(2)]
+    late = [harness.driver.submit(READ) for _ in range(2)]
     harness.record.release_all()
     stopping.join(WAIT_S)
-    for pending in [*late, harness.driver.ask(READ)]:
+    for pending in [*late, harness.driver.submit(READ)]:
         assert isinstance(pending.exception(WAIT_S), StoppingError)
     assert [action for action, _ in harness.record.events[-2:]] == ["close", "stopped"], "it was waited for"
 
@@ -567,7 +567,7 @@ def test_stop_waits_for_snapshot_writer_but_clients_do_not(
 ) -> None:
     harness = make_harness(Round(), Round(draft=draft(), responses=False), Round(saving(VOTE)))
     harness.record.release_on = "answer"
-    pending = harness.driver.ask(READ)
+    pending = harness.driver.submit(READ)
     harness.start(failing="save", held="write snapshot")
     harness.record.wait_for("write snapshot")
     harness.network.hint("n2")
@@ -578,7 +578,7 @@ def test_stop_waits_for_snapshot_writer_but_clients_do_not(
 def test_requests_of_failed_round_have_unknown_outcome(make_harness: MakeHarness) -> None:
     harness = make_harness(Round()).start(held="saved")
     harness.record.wait_for("saved")
-    pending = [harness.driver.ask(READ) for _ in range(3)]
+    pending = [harness.driver.submit(READ) for _ in range(3)]
     harness.record.failing["step"] = OSError("disk I/O error")
     harness.record.release_all()
     assert [type(late.exception(WAIT_S)) for late in pending] == [LeadershipLostError] * 3
@@ -598,7 +598,7 @@ def test_round_is_logged_and_measured(make_harness: MakeHarness, caplog: pytest.
 
 def test_error_response_raises_from_future(make_harness: MakeHarness) -> None:
     harness = make_harness(Round(), Round(error=LeadershipLostError())).start()
-    assert isinstance(harness.driver.ask(READ).exception(WAIT_S), LeadershipLostError)
+    assert isinstance(harness.driver.submit(READ).exception(WAIT_S), LeadershipLostError)
     assert not harness.driver.failed
 
 

@@ -66,7 +66,7 @@ def test_exactly_once_survives_a_snapshot() -> None:
 
 def test_restore_preserves_session_eviction_order(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise servers would disagree on whether a write is a retry."""
-    monkeypatch.setattr(kv, "SESSIONS", 3)
+    monkeypatch.setattr(kv, "MAX_SESSIONS", 3)
     machine = StateMachine()
     for index, client in enumerate("abca", 1):
         machine.apply(entry(index, SetKey(client, "1"), client, 1))

@@ -99,9 +99,9 @@ def test_restart_reports_lost_vote() -> None:
 
 def test_all_leaders_that_wrote_the_index_are_shown() -> None:
     saves = [
-        Event(2.0, ("n1",), "appended entry 7", Kind.SAVE, (2,), (7,)),
-        Event(4.0, ("n2",), "appended entry 7 too", Kind.SAVE, (3,), (7,)),
-        Event(5.0, ("n2",), "appended entry 8", Kind.SAVE, (3,), (8,)),
+        Event(2.0, ("n1",), "appended entry 7", Kind.LOG_WRITE, (2,), (7,)),
+        Event(4.0, ("n2",), "appended entry 7 too", Kind.LOG_WRITE, (3,), (7,)),
+        Event(5.0, ("n2",), "appended entry 8", Kind.LOG_WRITE, (3,), (8,)),
     ]
     lines = lines_of(
         violation(indexes=(7,)), n1=(voted(1.0, "n1"), led(1.0)), n2=(voted(3.0, "n2", 3), led(3.0, 3)), also=saves
@@ -120,7 +120,7 @@ def test_equal_events_and_link_cuts_are_merged() -> None:
         of_faults([traced(1.0, "cut", links=links), traced(2.0, "cut", links="n1->n2"), traced(3.0, "scenario_end")])
     )
     assert list(map(str, events)) == ["n3 lost the links with n1 and n2", "n1 lost the links to n2"]
-    saves = [Event(2.0 + index, (node,), "was there", Kind.SAVE, (), (7,)) for index, node in enumerate(NODES)]
+    saves = [Event(2.0 + index, (node,), "was there", Kind.LOG_WRITE, (), (7,)) for index, node in enumerate(NODES)]
     assert lines_of(violation(indexes=(7,)), also=saves) == ["n1, n2 and n3 were there"]
 
 
@@ -140,7 +140,7 @@ def test_only_one_earlier_leadership_is_shown() -> None:
 
 
 def test_membership_changes_are_always_shown() -> None:
-    change = Event(2.0, ("n1",), "let n3 go", Kind.MEMBERS, (2,), (5,))
+    change = Event(2.0, ("n1",), "let n3 go", Kind.CONFIG_CHANGE, (2,), (5,))
     assert "n1 let n3 go" in lines_of(violation(terms=(7,)), also=[change])
 
 
@@ -235,7 +235,7 @@ def test_healed_delay_is_not_reported_as_a_cut() -> None:
 
 def test_rewording_a_finding_leaves_the_events_of_its_explanation_unchanged() -> None:
     trace = tuple(record for term in range(2, 8) for record in (voted(term, "n1", term), led(term, term)))
-    events = [*of_traces({"n1": trace}), Event(8.0, ("n2",), "appended entry 7", Kind.SAVE, (7,), (7,))]
+    events = [*of_traces({"n1": trace}), Event(8.0, ("n2",), "appended entry 7", Kind.LOG_WRITE, (7,), (7,))]
     finding = violation(terms=(3,))
     reworded = replace(finding, reason="n2 read entry 7 in term 6 at 5.0", details=("n1 in term 5",))
     before, after = (explain(events, variant).events[:-1] for variant in (finding, reworded))
@@ -244,8 +244,10 @@ def test_rewording_a_finding_leaves_the_events_of_its_explanation_unchanged() ->
 
 
 def test_decisive_period_is_the_final_burst() -> None:
-    saves = [Event(at_s, ("n1",), f"did {at_s}", Kind.SAVE, (), (7,)) for at_s in (1.0, 1.5, 4.0, 6.0, 6.001, 6.002)]
-    waited = Event(9.0, ("n1",), "had waited", Kind.MEANWHILE)
+    saves = [
+        Event(at_s, ("n1",), f"did {at_s}", Kind.LOG_WRITE, (), (7,)) for at_s in (1.0, 1.5, 4.0, 6.0, 6.001, 6.002)
+    ]
+    waited = Event(9.0, ("n1",), "had waited", Kind.SUMMARY)
     assert explain([*saves, waited], violation(indexes=(7,))).final_burst_s == (6.0, 6.002)
     assert explain(saves[:2], violation(indexes=(7,))).final_burst_s == (1.0, 1.5)
     assert explain([], violation(indexes=(7,))).final_burst_s[0] >= 9.0

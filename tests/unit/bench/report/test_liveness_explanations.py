@@ -28,7 +28,7 @@ def explained(evidence: Evidence, since_s: float = 0.0) -> tuple[Event, ...]:
 
 
 def summaries(evidence: Evidence) -> list[str]:
-    return [str(event) for event in explained(evidence) if event.kind is Kind.MEANWHILE]
+    return [str(event) for event in explained(evidence) if event.kind is Kind.SUMMARY]
 
 
 def test_stable_role_is_shown_with_its_duration() -> None:
@@ -76,7 +76,7 @@ def test_node_killed_at_end_of_period_counts_as_up() -> None:
 def test_period_starts_at_the_findings_since_s() -> None:
     evidence = Evidence((), {"n1": (became(0.5, "Leader", 2),)}, (CUT,))
     events = explained(evidence, 18.5)
-    assert [str(event) for event in events if event.kind is Kind.MEANWHILE] == [
+    assert [str(event) for event in events if event.kind is Kind.SUMMARY] == [
         "n1 had been Leader in term 2 for 2.5 s and committed nothing"
     ]
 
@@ -87,7 +87,7 @@ def test_repeated_elections_are_counted_and_first_is_shown() -> None:
     evidence = Evidence((), {"n1": tuple(sorted([*terms, *roles], key=lambda record: record["at_s"]))}, (CUT,))
     assert summaries(evidence) == ["n1 had seen 10 terms in 20.0 s, stood in 0 and led 10"]
     events = list(explained(evidence))
-    assert [event.terms for event in events if event.kind is Kind.LEADS] == [(1,)]
+    assert [event.terms for event in events if event.kind is Kind.ELECTED] == [(1,)]
 
 
 def test_only_never_served_client_is_shown() -> None:

@@ -97,7 +97,7 @@ class Harness:
 
     def __init__(self, *names: str) -> None:
         self.engine, self.host = Engine(1), RecordingHost()
-        self.clock = DriftingClock(reads_s=7.0, rate=1.1)
+        self.clock = DriftingClock(initial_s=7.0, rate=1.1)
         self.disk = SimulatedDisk(random.Random(1))
         now = self.clock.at(0.0)
         raft = Raft(

@@ -22,7 +22,7 @@ ABC = ("a", "b", "c")
 NOTHING = Effects(hard_state=None, snapshot=None, entries=(), messages=(), committed=(), reads=(), transitions=())
 
 
-CLOCK = DriftingClock(reads_s=0.0)
+CLOCK = DriftingClock(initial_s=0.0)
 
 
 def raft(name: str, log: Log | None = None, hard_state: HardState | None = None) -> Raft:
