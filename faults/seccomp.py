@@ -48,14 +48,14 @@ FLAG_CONDITIONS: Mapping[str, tuple[int, int]] = {
 }
 """Calls that are intercepted only if a flag is set, as (argument index, flag mask)."""
 IO_URING_SETUP = 425
-"""The same number on both architectures. The call is refused, as in most containers."""
+"""The syscall number on both architectures. The filter refuses this call, as most containers do."""
 
 PR_SET_NO_NEW_PRIVS = 38
 SECCOMP_SET_MODE_FILTER = 1
 NEW_LISTENER = 1 << 3
 LOAD, JUMP_IF_EQUAL, JUMP_IF_ANY, RETURN = 0x20, 0x15, 0x45, 0x06
 """BPF opcodes."""
-NUMBER_AT, MACHINE_AT, ARGUMENTS_AT = 0, 4, 16
+NUMBER_OFFSET, ARCH_OFFSET, ARGUMENTS_OFFSET = 0, 4, 16
 """Offsets in `struct seccomp_data`."""
 ALLOW, NOTIFY, REFUSE = 0x7FFF0000, 0x7FC00000, 0x00050000 | errno.EPERM
 INSTRUCTION = struct.Struct("=HBBI")
@@ -83,15 +83,15 @@ class _Program(ctypes.Structure):
 def build_filter() -> bytes:
     """Return the BPF filter. It allows all calls made for another architecture."""
     machine, _, names = ARCHITECTURES[platform.machine()]
-    steps = [(LOAD, 0, 0, NUMBER_AT), (JUMP_IF_EQUAL, 0, 1, IO_URING_SETUP), (RETURN, 0, 0, REFUSE)]
+    steps = [(LOAD, 0, 0, NUMBER_OFFSET), (JUMP_IF_EQUAL, 0, 1, IO_URING_SETUP), (RETURN, 0, 0, REFUSE)]
     for number, name in names.items():
         decision = [(RETURN, 0, 0, NOTIFY)]
         if name in FLAG_CONDITIONS:
             argument, flags = FLAG_CONDITIONS[name]
-            flag_test = [(LOAD, 0, 0, ARGUMENTS_AT + 8 * argument), (JUMP_IF_ANY, 0, 1, flags)]
+            flag_test = [(LOAD, 0, 0, ARGUMENTS_OFFSET + 8 * argument), (JUMP_IF_ANY, 0, 1, flags)]
             decision = [*flag_test, *decision, (RETURN, 0, 0, ALLOW)]
         steps += [(JUMP_IF_EQUAL, 0, len(decision), number), *decision]
-    steps = [(LOAD, 0, 0, MACHINE_AT), (JUMP_IF_EQUAL, 0, len(steps), machine), *steps]
+    steps = [(LOAD, 0, 0, ARCH_OFFSET), (JUMP_IF_EQUAL, 0, len(steps), machine), *steps]
     return b"".join(INSTRUCTION.pack(*step) for step in [*steps, (RETURN, 0, 0, ALLOW)])
 
 
@@ -125,8 +125,8 @@ def receive(listener: int) -> Call | None:
         fcntl.ioctl(listener, RECEIVE, notification)
     except FileNotFoundError:
         return None
-    number, thread, _, call, _, _, *arguments = NOTIFICATION.unpack(notification)
-    return Call(number, thread, ARCHITECTURES[platform.machine()][2][call], tuple(arguments))
+    call_id, thread, _, number, _, _, *arguments = NOTIFICATION.unpack(notification)
+    return Call(call_id, thread, ARCHITECTURES[platform.machine()][2][number], tuple(arguments))
 
 
 def is_pending(listener: int, call: Call) -> bool:

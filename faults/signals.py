@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 TERMINATION_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-"""Ctrl-C, the end of a CI job, and a closed terminal."""
+"""Sent by Ctrl-C, a cancelled CI job and a closed terminal, respectively."""
 DEBOUNCE_S = 1.0
 """Signals within this time count as one: `timeout` signals its command and then its whole process group."""
 _raised: list[int] = []

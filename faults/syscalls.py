@@ -70,7 +70,7 @@ class InterceptorInstaller:
 class SyscallInterceptor:
     """The syscall interceptor of one incarnation.
 
-    `dial` maps each peer's address to the listener of the link to it. `data` is the folder that a power loss affects.
+    `dial` maps each peer's address to the address of its link's proxy. `data` is the folder that a power loss affects.
     `faults.processes` installs and closes the interceptor. Disk faults may be changed at any time.
     """
 
@@ -126,7 +126,7 @@ class SyscallInterceptor:
             try:
                 self._handle_calls(listener)
             finally:
-                self._find_opened()
+                self._resolve_sync_opens()
                 for name in self._opening.values():
                     os.close(name.folder)
                 os.close(listener)
@@ -159,7 +159,7 @@ class SyscallInterceptor:
                 self._record_sync_all()
 
     def _redirect(self, listener: int, call: Call) -> int:
-        """Redirect a `connect` to a peer to its link. Return the errno to fail it with, or 0."""
+        """If the `connect` targets a peer, redirect it to the link's proxy. Return the errno to fail it with, or 0."""
         _, pointer, length, *_ = call.arguments
         try:
             memory = os.open(f"/proc/{call.thread}/mem", os.O_RDWR)
@@ -189,7 +189,7 @@ class SyscallInterceptor:
     def kill_during_next_fsync(self, kill: Callable[[], None] | None) -> None:
         """Call `kill` at the start of the next fsync, when the data is written but not durable.
 
-        Replaces the previous callback, which on return has either finished or will never run.
+        Replaces the previous callback. Once this method returns, that callback has either finished or will never run.
         """
         with self._kill_lock:
             self._on_next_fsync = kill
@@ -231,13 +231,13 @@ class SyscallInterceptor:
         """
         with contextlib.ExitStack() as exits:
             files = []
-            with self._tracking():
+            with self._assume_synced_on_error():
                 for file in syscall_files.open_synced_files(call):
                     exits.callback(os.close, file)
                     files.append(file)
             # Success proves that the thread ID was still the caller's when the files were opened.
             if seccomp.respond(listener, call):
-                with self._tracking():
+                with self._assume_synced_on_error():
                     for file in files:
                         self.synced.record_sync(file)
 
@@ -246,8 +246,8 @@ class SyscallInterceptor:
     def _record_durable(self, call: Call) -> None:
         """Record a file that is opened with O_SYNC or written with RWF_SYNC."""
         # Resolve pending names before a rename, or before this thread's next open.
-        self._find_opened()
-        with self._tracking():
+        self._resolve_sync_opens()
+        with self._assume_synced_on_error():
             if call.name == "pwritev2":
                 for file in syscall_files.open_synced_files(call):
                     self.synced.record_sync_write(file)
@@ -257,12 +257,12 @@ class SyscallInterceptor:
                     # The previous file was deleted or never created.
                     os.close(self._opening.pop(call.thread).folder)
                 self._opening[call.thread] = name
-                self._find_opened()
+                self._resolve_sync_opens()
 
-    def _find_opened(self) -> None:
+    def _resolve_sync_opens(self) -> None:
         """Resolve the names opened with O_SYNC. A new file exists only after its open completes."""
         for thread, name in list(self._opening.items()):
-            with self._tracking():
+            with self._assume_synced_on_error():
                 file = syscall_files.look_up(name)
                 if file is not None:
                     self.synced.record_sync_write(file)
@@ -280,8 +280,8 @@ class SyscallInterceptor:
         self.synced.record_sync(None)
 
     @contextlib.contextmanager
-    def _tracking(self) -> Iterator[None]:
-        """Treat all files as durable if the block cannot identify a file, unless its process was killed."""
+    def _assume_synced_on_error(self) -> Iterator[None]:
+        """Suppress errors in identifying a file. Unless the process is gone, assume that all files were synced."""
         try:
             yield
         except (FileNotFoundError, ProcessLookupError):

@@ -259,7 +259,7 @@ class Driver:
         """Fail the requests of an aborted round. Their outcome is unknown."""
         for item in self._round_items:
             if isinstance(item, IncomingRequest) and not item.to.done():
-                item.to.set_exception(LeadershipLostError("the node failed before this was decided"))
+                item.to.set_exception(LeadershipLostError("the node failed before the request completed"))
 
     def _reject_queued(self) -> None:
         """Reject the requests left in the inbox after the last round."""

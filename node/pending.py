@@ -1,6 +1,6 @@
-"""Client requests that are waiting for a response. Pure.
+"""Client requests that are waiting for a response. No I/O.
 
-Responses are held until the round's status is published, because a "not leader" response redirects the client to the
+Responses are held until the server publishes its status, because a "not leader" response redirects the client to the
 leader named in that status.
 """
 
@@ -28,7 +28,7 @@ class Pending:
         self._proposals: dict[int, _Proposal] = {}
         self._confirmations: dict[int, tuple[Read, Any]] = {}
         self.reads: list[tuple[int, Read, Any]] = []
-        """Each read waits for the entry at this index to be applied."""
+        """Reads as (index, read, client). Each waits until its index is applied."""
         self.responses: list[ClientResponse] = []
         """Responses not yet delivered."""
         self.waited_s: list[float] = []
@@ -53,8 +53,10 @@ class Pending:
         self._proposals[position.index] = _Proposal(position, now, to)
 
     def complete_write(self, entry: Entry, result: Any, now: float) -> None:
-        """Respond to the client that waits for the applied `entry`. A different term means its write was
-        overwritten."""
+        """Respond to the client that waits for the applied `entry`.
+
+        If the terms differ, the client's write was overwritten.
+        """
         proposal = self._proposals.pop(entry.index, None)
         if proposal is None:
             return
@@ -97,11 +99,11 @@ class Pending:
                 self.answer(to, values(read.keys), applied, lease_until_s if by_lease else math.inf)
 
     def lose_leadership(self) -> None:
-        """Fail pending writes, whose outcome is now unknown, and linearizable reads.
+        """Fail pending writes, whose outcome is now unknown, and lease and linearizable reads.
 
         Such a read may be waiting for the lost term's no-op, which may never commit.
         """
-        error = LeadershipLostError("leadership was lost before this was decided; it may or may not take effect")
+        error = LeadershipLostError("leadership was lost before the request completed; it may or may not take effect")
         reads = [(read, to) for _, read, to in self.reads if read.consistency is not Consistency.DEFAULT]
         for to in [*(proposal.to for proposal in self._proposals.values()), *(to for _, to in reads)]:
             self.refuse(to, error)
@@ -110,7 +112,7 @@ class Pending:
 
     def interrupt(self, to: Any) -> None:
         """Fail a request with an unknown outcome because the node is shutting down."""
-        error = LeadershipLostError("the node went down before this was decided; it may or may not take effect")
+        error = LeadershipLostError("the node went down before the request completed; it may or may not take effect")
         self.refuse(to, error)
 
     def give_up(self) -> None:

@@ -1,6 +1,6 @@
 """The trace file: one JSON line for each change of role, term, vote, commit index or membership.
 
-All processes on a machine share the monotonic clock, so their traces merge in exact order. If a time zero is set, times
+All processes on a machine share the monotonic clock, so their traces merge in exact order. If `zero_s` is set, times
 are relative to it and `monotonic_s` holds the raw reading.
 
 Each line is written unbuffered before the node acts on it. A killed node therefore leaves an accurate trace, at worst

@@ -66,9 +66,9 @@ def acknowledged_writes_survive(evidence: Evidence) -> Finding:
     unread = 0
     for key, key_effects in acknowledged.items():
         done = [effect for effect in key_effects if effect.acknowledged]
-        written = _KeyHistory(key_effects)
+        key_history = _KeyHistory(key_effects)
         for read in reads[key]:
-            if loss := _find_loss(key, written, read):
+            if loss := _find_loss(key, key_history, read):
                 write, reason = loss
                 shown = (line(write), line(read.read))
                 return Finding(CHECK, Verdict.INVALID, reason, read.read.completed_s, shown).about(write, read.read)
@@ -83,7 +83,7 @@ def _summarize(acknowledged: Iterable[list[Effect]], unread: int) -> Finding:
         return Finding(CHECK, Verdict.UNKNOWN, "no write was acknowledged, so nothing was checked")
     if unread:
         reason = f"{unread} of {counted(len(keys), 'written key')} not read back after the last acknowledged write, "
-        reason += "as read_back(cluster) does"
+        reason += "so end the scenario with read_back(cluster)"
         return Finding(CHECK, Verdict.UNKNOWN, reason)
     count = sum(effect.acknowledged for key_effects in keys for effect in key_effects)
     each = "each read back" if count == len(keys) else f"of {len(keys)} keys, the last of each read back"
@@ -139,28 +139,28 @@ class _KeyHistory:
         return self._last[count - 1] if count else None
 
     def _later(self, effect: Effect, other: Effect) -> Effect:
-        return other if self._since(other) > self._since(effect) else effect
+        return other if self._start(other) > self._start(effect) else effect
 
-    def _since(self, effect: Effect) -> float:
-        """Return the index or time by which another write must have ended to be overwritten by this one."""
+    def _start(self, effect: Effect) -> float:
+        """Return the write's log index, or else its invocation time. It overwrites all writes that end before that."""
         return effect.log_index if self._by_log else effect.write.invoked_s
 
-    def _until(self, effect: Effect) -> float:
+    def _end(self, effect: Effect) -> float:
         return effect.log_index if self._by_log else effect.write.completed_s
 
     def may_follow(self, last: Effect, read: FreshRead) -> bool:
         """Return whether the read's value may have been written between `last` and the read."""
         return any(
-            (not effect.acknowledged or self._until(effect) > self._since(last))
+            (not effect.acknowledged or self._end(effect) > self._start(last))
             and effect.write.invoked_s <= read.read.completed_s
             for effect in self._of_value[read.value]
         )
 
 
-def _find_loss(key: str, written: _KeyHistory, read: FreshRead) -> tuple[Operation, str] | None:
+def _find_loss(key: str, key_history: _KeyHistory, read: FreshRead) -> tuple[Operation, str] | None:
     """Return the write that the read missed, with a description, or None."""
-    last = written.last_acknowledged(read.since_s)
-    if last is None or read.value == last.value or written.may_follow(last, read):
+    last = key_history.last_acknowledged(read.since_s)
+    if last is None or read.value == last.value or key_history.may_follow(last, read):
         return None
     expected = f"{key} = {short(last.value)!r}" if last.value is not None else f"the deletion of {key}"
     actual = repr(short(read.value)) if read.value is not None else "no value"
@@ -175,7 +175,7 @@ class _Freshness:
 
     def __init__(self, evidence: Evidence) -> None:
         self._convergence: dict[str, list[tuple[float, float | None]]] = defaultdict(list)
-        """Per node: the time of an event, and since when the node was converged (None after a crash or restart)."""
+        """Per node, a list of (event time, converged since). The latter is None for a crash or restart."""
         self._is_fresh = fresh_reads(evidence)
         for record in evidence.timeline:
             self._add(record)
@@ -191,10 +191,10 @@ class _Freshness:
     def since(self, read: Operation, freshness: Freshness) -> float | None:
         """Return the time as of which the read is fresh, or None."""
         if freshness is Freshness.STALE:
-            return self._agreed_since(read)
+            return self._converged_since(read)
         return read.invoked_s if self._is_fresh(read) else None
 
-    def _agreed_since(self, read: Operation) -> float | None:
+    def _converged_since(self, read: Operation) -> float | None:
         before = [since_s for at_s, since_s in self._convergence[read.node] if at_s <= read.invoked_s]
         restarted = any(
             since_s is None and read.invoked_s < at_s <= read.completed_s

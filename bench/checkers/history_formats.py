@@ -9,7 +9,7 @@
 * The history.jsonl of a run.
 
 A call that ends in `:fail` did not happen, unless `:error :refused` marks it as a conditional write whose condition was
-false. A call that ends in `:info`, or never ends, may have happened. The order in the file wins over `:time`.
+false. A call that ends in `:info`, or never ends, may have happened. File order takes precedence over `:time`.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from faults.errors import UserError, error_at_line
 
 MAX_DEPTH = 32
 MAX_CLOCK_LAG_NS = 10**9
-"""A Jepsen client can pause between reading the clock and writing the event, for example to collect garbage."""
+"""How far `:time` may go backwards. A Jepsen client can pause between reading the clock and writing the event."""
 REFUSED = Symbol(":refused")
 WRITES = frozenset().union(*(model.operations for model in MODELS.values())) - set(READS)
 """The completion of these operations repeats their argument. Any other completion holds the result."""
@@ -212,7 +212,7 @@ def _event(line: int, fields: Mapping[str, Any]) -> Event:
 
 
 def _key(value: Any) -> str | None:
-    """Models expect string keys. A key of another type becomes a Symbol, so that 1 and "1" stay different."""
+    """Convert a key to a string. Other types become a Symbol, so that 1 and "1" stay different."""
     return value if value is None or type(value) is str else Symbol(text(value))
 
 

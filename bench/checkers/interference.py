@@ -18,7 +18,7 @@ def no_bench_failure(evidence: Evidence) -> Finding:
     """Report UNKNOWN if the bench failed, because that may have caused any later timeout."""
     for record in evidence.timeline:
         if record["event"] == RESTARTED:
-            problem = f"at {record['at_s']:.4f} the bench had to start Toxiproxy again ({record['detail']})"
+            problem = f"at {record['at_s']:.4f} the bench had to restart Toxiproxy ({record['detail']})"
             reason = f"{problem}: every connection broke, and the leader may have stepped down"
             return Finding(CHECK, Verdict.UNKNOWN, reason)
         if record["event"] == FAILURE:
@@ -34,7 +34,7 @@ def _port_taken(evidence: Evidence) -> Finding | None:
     node, at_s = taken["node"], taken["at_s"]
     deaths = (record for record in evidence.timeline if (record["event"], record.get("node")) == ("died", node))
     printed = next((record["printed"] for record in deaths if record["at_s"] >= at_s), "")
-    problem = f"{node} was started at {at_s:.4f} without its port {taken['address']}: {taken['detail']} listened there"
+    problem = f"{node} started at {at_s:.4f}, but its port {taken['address']} was in use by {taken['detail']}"
     reason = f"{problem}; stop that program, and run this again"
     return Finding(CHECK, Verdict.UNKNOWN, reason, details=tuple(printed.splitlines()))
 

@@ -257,7 +257,7 @@ class _Check:
         for name, trial in tuple(self._trials.items()):
             if linearizes_in_log_order(trial.part, self._model):
                 del self._trials[name]
-            self._steps += trial.part.spent(0).steps
+            self._steps += trial.part.take_cost(0).steps
 
     def _run_turns(self, trial: _Trial, turn: int) -> tuple[bool, Stuck | None]:
         """Give each search one turn. Return whether one finished, and where it got stuck if there is no order."""
@@ -272,9 +272,9 @@ class _Check:
                     if search not in trial.remembered:
                         break
             except StopIteration as ended:
-                self._steps += trial.part.spent(0).steps
+                self._steps += trial.part.take_cost(0).steps
                 return True, ended.value
-            self._steps += trial.part.spent(0).steps
+            self._steps += trial.part.take_cost(0).steps
         return False, None
 
     def _spend(self, spent: Cost, trial: _Trial) -> None:

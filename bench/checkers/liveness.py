@@ -55,7 +55,7 @@ def healthy_majority_is_available(evidence: Evidence) -> Finding:
             excuse = (
                 interference_reason(evidence)
                 or hung_client_reason(evidence)
-                or _short_timeout_excuse(evidence.settings)
+                or _short_timeout_reason(evidence.settings)
             )
             return _excused(finding, excuse)
     lasted_s = sum(majority.lasted_s for majority in healthy)
@@ -76,7 +76,7 @@ def liveness_deadline_s(settings: Settings) -> float:
 
 
 def _leased_intervals(leadership: Leadership, evidence: Evidence) -> Iterator[Leadership]:
-    """Split a leadership where its lease had expired: a leader that fails to step down may get a new one much later."""
+    """Yield the parts of a leadership between lease gaps. A leader that fails to step down may renew much later."""
     leases = [
         record
         for record in evidence.traces[leadership.node]
@@ -99,15 +99,15 @@ def _excused(finding: Finding, excuse: str | None) -> Finding:
     return replace(finding, verdict=Verdict.UNKNOWN, reason=f"{finding.reason}; but {excuse}")
 
 
-def _short_timeout_excuse(settings: Settings) -> str | None:
-    """Return an excuse if the client timeout is so short that a busy machine looks like an outage."""
+def _short_timeout_reason(settings: Settings) -> str | None:
+    """Return a reason for UNKNOWN if the client timeout is so short that a busy machine looks like an outage."""
     if settings.client_timeout_s >= settings.election_timeout_s:
         return None
-    return f"clients waited no longer than {settings.client_timeout_s:g} s for an answer"
+    return f"the client timeout was only {settings.client_timeout_s:g} s"
 
 
 def _find_leaderless(majority: Majority, leaders: Iterable[Leadership], deadline_s: float) -> Finding | None:
-    """Find a leaderless interval past the deadline. A leader outside the majority counts too: it holds a lease."""
+    """Find a leaderless interval longer than the deadline. A leaseholder outside the majority counts as a leader."""
     since_s = majority.since_s
     for leadership in (*leaders, None):
         until_s = majority.until_s if leadership is None else min(leadership.since_s, majority.until_s)
@@ -124,7 +124,7 @@ def _describe(majority: Majority) -> str:
     return f"{', '.join(sorted(majority.nodes))} were up and connected"
 
 
-class Kind(NamedTuple):
+class RequestKind(NamedTuple):
     """A kind of request that must make progress."""
 
     name: str
@@ -132,8 +132,8 @@ class Kind(NamedTuple):
 
 
 KINDS = (
-    Kind("write", lambda operation: isinstance(operation.request, WriteRequest)),
-    Kind(
+    RequestKind("write", lambda operation: isinstance(operation.request, WriteRequest)),
+    RequestKind(
         "fresh read",
         lambda operation: isinstance(operation.request, Get) and operation.request.freshness is not Freshness.STALE,
     ),
@@ -151,12 +151,12 @@ class Unserved(NamedTuple):
 class Requests(NamedTuple):
     """The served and unserved requests of one kind, in time order."""
 
-    kind: Kind
+    kind: RequestKind
     served_s: list[float]
     unserved: list[Unserved]
 
 
-def _collect_requests(kind: Kind, history: Iterable[Operation], leaders: Sequence[Leadership]) -> Requests:
+def _collect_requests(kind: RequestKind, history: Iterable[Operation], leaders: Sequence[Leadership]) -> Requests:
     operations = [operation for operation in history if kind.matches(operation)]
     served_s = sorted(operation.completed_s for operation in operations if operation.decided)
     unserved = itertools.chain.from_iterable(_unserved_attempts(operation, leaders) for operation in operations)
@@ -174,12 +174,12 @@ def _unserved_attempts(operation: Operation, leaders: Sequence[Leadership]) -> I
 
 def _find_outage(majority: Majority, requests: Iterable[Requests], deadline_s: float) -> Finding | None:
     for kind, served_s, unserved in requests:
-        due = [
+        relevant = [
             attempt
             for attempt in unserved
             if majority.since_s <= attempt.at_s < majority.until_s and attempt.node in majority.reached
         ]
-        for _, group in itertools.groupby(due, key=lambda attempt: bisect.bisect(served_s, attempt.at_s)):
+        for _, group in itertools.groupby(relevant, key=lambda attempt: bisect.bisect(served_s, attempt.at_s)):
             streak = list(group)
             lasted_s = streak[-1].at_s - streak[0].at_s
             if len(streak) >= MIN_UNSERVED and lasted_s > deadline_s:
@@ -187,7 +187,7 @@ def _find_outage(majority: Majority, requests: Iterable[Requests], deadline_s: f
     return None
 
 
-def _outage_finding(majority: Majority, kind: Kind, streak: Sequence[Unserved], at_s: float) -> Finding:
+def _outage_finding(majority: Majority, kind: RequestKind, streak: Sequence[Unserved], at_s: float) -> Finding:
     from_to = f"from {streak[0].at_s:.4f} to {streak[-1].at_s:.4f}"
     problem = f"the leader served none of {counted(len(streak), kind.name)} sent {from_to}"
     failed = [attempt.operation for attempt in streak[:MAX_SHOWN]]

@@ -81,23 +81,26 @@ class Part:
         self.steps = 0
         self.bits = [0] * self.end + [1 << number for number in range(len(self.calls) - self.end)]
         """Each call's bit in the mask of open calls or, if its outcome is unknown, of used calls."""
-        self.twins = self._twins()
+        self.predecessors = self._predecessors()
         """For each unknown call, the bit of the previous identical call, or 0."""
         self.read_only = [model.read_only(call) for call in known]
         self.open, self.open_reads, self.available = self._at_completions()
 
-    def _twins(self) -> list[int]:
-        former: dict[Hashable, int] = {}
-        twins = [0] * len(self.calls)
+    def _predecessors(self) -> list[int]:
+        last_bit: dict[Hashable, int] = {}
+        predecessors = [0] * len(self.calls)
         for number in range(self.end, len(self.calls)):
             call = self.calls[number]
             signature = (call.function, call.key, call.value if _is_hashable(call.value) else number)
-            twins[number] = former.get(signature, 0)
-            former[signature] = self.bits[number]
-        return twins
+            predecessors[number] = last_bit.get(signature, 0)
+            last_bit[signature] = self.bits[number]
+        return predecessors
 
     def _at_completions(self) -> tuple[list[tuple[int, ...]], list[tuple[int, ...]], list[int]]:
-        """Return, per completion, the open known calls, the read-only ones, and the end of the invoked unknown ones.
+        """Return three lists with one item per completion.
+
+        The items are the open known calls, the read-only calls among them, and the number of the first unknown call
+        that is not yet invoked.
 
         An invocation at the instant of a completion counts as earlier. The completing call is listed first, then the
         others by latest completion. That saved 90% of the steps in histories of 50 clients.
@@ -138,7 +141,7 @@ class Part:
             ) from error
         return new
 
-    def spent(self, remembered: int) -> Cost:
+    def take_cost(self, remembered: int) -> Cost:
         steps, self.steps = self.steps, 0
         return Cost(steps, remembered)
 
@@ -157,8 +160,8 @@ class Part:
             if not mask & bit and (new := self.step(number, state)) is not ILLEGAL:
                 yield mask | bit, used, new, (order[0] + 1, number, order)
         for number in range(self.end, self.available[at]):
-            bit, twin = self.bits[number], self.twins[number]
-            if used & bit or twin & ~used:
+            bit, predecessor = self.bits[number], self.predecessors[number]
+            if used & bit or predecessor & ~used:
                 continue
             new = self.step(number, state)
             if new is not ILLEGAL and new != state:
@@ -187,7 +190,7 @@ def depth_first(part: Part) -> Search:
     stack: list[tuple[int, Iterator[Configuration]]] = [(0, iter([(0, 0, part.initial, EMPTY_ORDER)]))]
     while stack:
         if part.steps >= STEPS_PER_YIELD:
-            yield part.spent(len(seen) + len(stack))
+            yield part.take_cost(len(seen) + len(stack))
         at, children = stack[-1]
         child = next(children, None)
         if child is None:
@@ -217,32 +220,32 @@ Frontier = dict[tuple[Any, int], dict[int, Order]]
 
 def breadth_first(part: Part) -> Search:
     """Search all orders together, one completion at a time. Raises ModelFailedError."""
-    alive: Frontier = {(part.initial, 0): {0: EMPTY_ORDER}}
+    frontier: Frontier = {(part.initial, 0): {0: EMPTY_ORDER}}
     for at in range(part.end):
         bit = part.bits[at]
-        passed: Frontier = {}
-        before: Frontier = {}
-        kept = len(alive)
+        next_frontier: Frontier = {}
+        visited: Frontier = {}
+        kept = len(frontier)
         farthest = Stuck(at, EMPTY_ORDER, part.initial)
         waiting = deque(
-            (mask, used, state, order) for (state, mask), orders in alive.items() for used, order in orders.items()
+            (mask, used, state, order) for (state, mask), orders in frontier.items() for used, order in orders.items()
         )
         while waiting:
             if part.steps >= STEPS_PER_YIELD:
-                yield part.spent(kept + len(waiting))
+                yield part.take_cost(kept + len(waiting))
             mask, used, state, order = waiting.popleft()
             if not mask & bit:
                 mask, order = part.linearize_reads(at, mask, state, order)
             if mask & bit:
-                _keep_minimal(passed, (state, mask ^ bit), used, order)
-            elif _keep_minimal(before, (state, mask), used, order):
+                _keep_minimal(next_frontier, (state, mask ^ bit), used, order)
+            elif _keep_minimal(visited, (state, mask), used, order):
                 kept += 1
                 if order[0] >= farthest.order[0]:
                     farthest = Stuck(at, order, state)
                 waiting.extend(part.children(at, mask, used, state, order))
-        if not passed:
+        if not next_frontier:
             return farthest
-        alive = passed
+        frontier = next_frontier
     return None
 
 

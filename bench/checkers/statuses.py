@@ -23,7 +23,7 @@ CHECK = "statuses_are_consistent"
 
 @assumes_stable_storage
 def statuses_are_consistent(evidence: Evidence) -> Finding:
-    """Check for equal digests at equal indexes, one leader per term and instant, and terms that never decrease."""
+    """Check that digests match at each index, terms never decrease, and no term or instant has two leaders."""
     statuses = [record for record in evidence.timeline if record["event"] == STATUS]
     until_s = drift_bounded_until_s(evidence)
     with_safe_leases = [record for record in statuses if evidence.leases and record["at_s"] < until_s]
@@ -32,7 +32,7 @@ def statuses_are_consistent(evidence: Evidence) -> Finding:
     violations = (
         _digests_agree(digests),
         _one_leader_per_term(statuses),
-        _terms_never_go_back(statuses),
+        _terms_never_decrease(statuses),
         _one_leader_at_a_time(with_safe_leases),
     )
     for violation in itertools.chain(*violations):
@@ -55,7 +55,7 @@ def _digests_agree(digests: Sequence[tuple[int, Record]]) -> Iterator[Finding]:
         other = first.setdefault(index, record)
         if other["digest"] != record["digest"]:
             nodes = f"{other['node']} at {other['at_s']:.4f} and {record['node']} at {record['at_s']:.4f}"
-            reason = f"up to index {index} {nodes} had applied different logs"
+            reason = f"up to index {index}, {nodes} had applied different logs"
             yield _violation(reason, record, other["node"], indexes=(index,))
 
 
@@ -70,13 +70,13 @@ def _one_leader_per_term(statuses: Sequence[Record]) -> Iterator[Finding]:
             yield _violation(reason, record, leader[record["term"]])
 
 
-def _terms_never_go_back(statuses: Sequence[Record]) -> Iterator[Finding]:
+def _terms_never_decrease(statuses: Sequence[Record]) -> Iterator[Finding]:
     """Check that terms never decrease: a node persists its term before reporting it (Raft, Figure 2)."""
     last: dict[str, Record] = {}
     for record in _with_a_term(statuses):
-        former = last.get(record["node"], record)
-        if record["term"] < former["term"]:
-            earlier = f"reported at {former['at_s']:.4f} that it was in term {former['term']}"
+        previous = last.get(record["node"], record)
+        if record["term"] < previous["term"]:
+            earlier = f"reported at {previous['at_s']:.4f} that it was in term {previous['term']}"
             yield _violation(f"{record['node']} {earlier}, and then in term {record['term']}", record)
         last[record["node"]] = record
 

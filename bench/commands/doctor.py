@@ -62,7 +62,7 @@ def _prometheus() -> tuple[str, bool, str]:
 
 
 def _interceptor() -> tuple[str, bool, str]:
-    """Probe the syscall interceptor, which disk faults and programs without configurable peer addresses need."""
+    """Probe the syscall interceptor. Disk faults need it, as do programs whose peer addresses are not configurable."""
     reason = syscall_probe.why_unavailable()
     return "syscall interceptor (seccomp)", reason is None, reason or "disk and link faults work for any program"
 

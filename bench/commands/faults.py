@@ -17,7 +17,7 @@ HEALABLE_KINDS = [Kind.CUT.value, Kind.DELAY.value, Kind.LIMIT.value]
 @click.option("--during-fsync", is_flag=True, help="Kill the node during its next fsync.")
 @name_option
 def kill_command(node: str, during_fsync: bool, name: str) -> None:
-    """kill -9 NODE (a name, leader or follower)."""
+    """Kill NODE (a name, leader or follower) with SIGKILL."""
     target = send_command(name, "kill", node=node, during_fsync=during_fsync)["node"]
     click.echo(f"{target} will be killed during its next fsync" if during_fsync else f"{target} is dead")
 
@@ -33,11 +33,11 @@ def power_off_command(nodes: tuple[str, ...], name: str) -> None:
     """
     named = [node for group in nodes for node in group.split(",")]
     for node, loss in send_command(name, "power-off", nodes=named)["nodes"].items():
-        click.echo(f"{node} has lost power, and {counted(sum(loss['lost'].values()), 'byte')} that were not synced")
+        click.echo(f"{node} is powered off; it lost {counted(sum(loss['lost'].values()), 'unsynced byte')}")
         for path, size in loss["lost"].items():
-            click.echo(f"  {size} of {path}")
+            click.echo(f"  {path}: {counted(size, 'byte')}")
         for path in loss["left"]:
-            click.echo(f"  left as it is, written in place or with O_SYNC: {path}")
+            click.echo(f"  {path}: unchanged (written in place or with O_SYNC)")
 
 
 @click.command("pause", epilog="Example: python -m bench pause leader")
@@ -85,7 +85,7 @@ def disk_command(node: str, action: str, latency: int | None, name: str) -> None
     """Make the disk of NODE slow, failing or full, or copy it.
 
     \b
-    slow  Each fsync takes LATENCY longer; 0s ends that.
+    slow  Each fsync takes LATENCY longer; 0s heals it.
     fail  The next fsync fails with EIO.
     full  No file can grow until the node restarts.
     copy  Back up the data of a stopped node, for `restart --older`.
@@ -97,7 +97,7 @@ def disk_command(node: str, action: str, latency: int | None, name: str) -> None
         "slow": f"each fsync of {node} takes {latency} ms longer" if latency else f"the disk of {node} is fast again",
         "fail": f"the next fsync of {node} will fail",
         "full": f"the disk of {node} is full",
-        "copy": f"the data of {node} are copied",
+        "copy": f"the disk of {node} is copied",
     }
     click.echo(messages[action])
 
@@ -122,7 +122,7 @@ def split_command(groups: tuple[str, ...], mode: str, name: str) -> None:
     named = [group.split(",") for group in groups]
     for group, names in zip(groups, named, strict=True):
         if not all(names):
-            raise click.UsageError(f"{group!r} has a comma without a node beside it; write a group as n1,n2")
+            raise click.UsageError(f"{group!r} has an empty node name; write a group as n1,n2")
     _print_cut(send_command(name, "split", groups=named, mode=mode), mode)
 
 
@@ -135,7 +135,7 @@ def split_command(groups: tuple[str, ...], mode: str, name: str) -> None:
 def cut_command(a: str, b: str, one_way: bool, mode: str, name: str) -> None:
     """Cut the links between A and B.
 
-    `client` stands for all clients of the addresses in `status`. A new cut replaces an earlier one on the same link.
+    A or B may be `client`, which means all client connections. A new cut replaces an earlier one on the same link.
     Cuts and delays are independent, and can be healed separately.
     """
     _print_cut(send_command(name, "cut", a=a, b=b, one_way=one_way, mode=mode), mode)
@@ -177,7 +177,7 @@ def limit_command(a: str, b: str, rate: int, name: str) -> None:
     click.echo(f"limited to {rate} KiB/s: {', '.join(links)}")
 
 
-NOTHING_TO_HEAL = "nothing to heal there; faults of nodes end with restart, resume or disk NODE slow 0s"
+NOTHING_TO_HEAL = "nothing to heal there; to heal a node, use restart, resume or disk NODE slow 0s"
 
 
 @click.command("heal", epilog="Example: python -m bench heal n1 n2 --only delay")

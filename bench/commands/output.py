@@ -92,14 +92,12 @@ def cluster_table(status: Mapping[str, Any], *, with_events: bool = False) -> Re
     alerts = (Text.assemble((item["alert"], ALERT), f": {item['words']}") for item in status.get("alerts", ()))
     prometheus = [f"Prometheus: {status['prometheus']}"] if status.get("prometheus") else []
     events = [_event_line(*item) for item in status["events"][-EVENTS_SHOWN:]] if with_events else []
-    resource_faults = [
-        f"{row['node']} {trouble}" for row in status["nodes"] for trouble in row.get("resource_faults", ())
-    ]
+    resource_faults = [f"{row['node']} {fault}" for row in status["nodes"] for fault in row.get("resource_faults", ())]
     return Group(table, *resource_faults, _Links(status), *prometheus, *alerts, *events)
 
 
 def watch(out: Console, statuses: Iterable[Mapping[str, Any]]) -> None:
-    """Show a table that follows `statuses`. In a pipe, print the table once and then each new event."""
+    """Redraw the table for each status. In a pipe, print the table once and then each new event."""
     if out.is_terminal:
         with Live(console=out, auto_refresh=False) as live:
             for status in statuses:
@@ -121,7 +119,7 @@ def _event_line(at_s: float, subject: str, text: str) -> Text:
 
 
 def role_of(row: Mapping[str, Any]) -> str:
-    """Return the node's role, or its state if it has none."""
+    """Return the node's role, or its process state if it reported no role."""
     return str(row["role"] or ("no answer" if row["state"] == "running" else row["state"]))
 
 

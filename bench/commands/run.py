@@ -41,7 +41,7 @@ from bench.systems import BUILT_IN
 
 MAX_LISTED = 20
 """The maximum number of runs or scenarios that the summary lists."""
-FAILED = {Verdict.INVALID: "failed", Verdict.UNKNOWN: "came out UNKNOWN"}
+FAILURE_LABELS = {Verdict.INVALID: "failed", Verdict.UNKNOWN: "were UNKNOWN"}
 """The wording for seeds with each failing verdict."""
 
 
@@ -50,7 +50,7 @@ FAILED = {Verdict.INVALID: "failed", Verdict.UNKNOWN: "came out UNKNOWN"}
     epilog="Example: python -m bench list",
 )
 @click.argument("names", nargs=-1)
-@click.option("--all", "every", is_flag=True, help="List each member of a family too.")
+@click.option("--all", "every", is_flag=True, help="List each variant of a parametrized scenario (a family).")
 def list_command(names: tuple[str, ...], every: bool) -> None:
     """List scenarios and their descriptions.
 
@@ -118,7 +118,7 @@ def run_command(
         with writing_report(report, stdout if as_json else None, junit), out.status("starting") as progress:
             options = {"nodes": nodes, "profile": profile, "system": system or BUILT_IN, "flaw": flaw}
             limit_s = limit and limit / 1000
-            play = partial(
+            runner = partial(
                 _runner_for(world, progress, keep, system or BUILT_IN), runs=folder, limit_s=limit_s, **options
             )
             try:
@@ -126,7 +126,7 @@ def run_command(
                     report.waiting = chosen[number:]
                     title = f"{number} of {len(chosen)}: {scenario.name}"
                     seed_iterator = _with_progress(chosen_seeds, title, progress.update)
-                    _run_seeds(scenario, seed_iterator, play, report, tally, out)
+                    _run_seeds(scenario, seed_iterator, runner, report, tally, out)
             finally:
                 for line in tally.summary(folder):
                     print_lines(out, line)
@@ -148,12 +148,12 @@ def _with_progress(seeds: Iterable[int], title: str, update: Callable[[str], Non
 
 
 def _run_seeds(
-    scenario: Scenario, seeds: Iterable[int], play: Callable[..., Run], report: Report, tally: _Tally, out: Console
+    scenario: Scenario, seeds: Iterable[int], runner: Callable[..., Run], report: Report, tally: _Tally, out: Console
 ) -> None:
     """Run the scenario with each seed, stopping if it is skipped. Explain only the first failure in full."""
     subtotal = _Tally()
     for seed in seeds:
-        run = report.record(scenario, seed, partial(play, scenario, seed=seed))
+        run = report.record(scenario, seed, partial(runner, scenario, seed=seed))
         if subtotal.add(seed, run) and len(subtotal.failures) == 1:
             print_lines(out, run.explain())
         tally.add(seed, run)
@@ -170,9 +170,9 @@ def _run_seeds(
 def _reject_conflicting_options(world: str, seeds: str | None, limit: int | None, keep: bool, as_json: bool) -> None:
     contradictions = {
         "real processes have no seed; add --world simulated": world == "live" and seeds is not None,
-        "--keep is for real processes; a simulated run is repeated by its seed": world == "simulated" and keep,
+        "--keep is for real processes; repeat a simulated run with --seed": world == "simulated" and keep,
         "--keep is interactive and conflicts with --json; use one of them": keep and as_json,
-        "no scenario ends within --limit 0s; write it as 90s or 10m": limit == 0,
+        "--limit must be positive; use a duration such as 90s or 10m": limit == 0,
     }
     for message, applies in contradictions.items():
         if applies:
@@ -204,7 +204,7 @@ class _Tally:
     last: Run | None = None
     failures: list[Run] = field(default_factory=list)
     """The first MAX_LISTED runs that are INVALID or UNKNOWN."""
-    seeds: dict[Verdict, list[int]] = field(default_factory=lambda: {verdict: [] for verdict in FAILED})
+    seeds: dict[Verdict, list[int]] = field(default_factory=lambda: {verdict: [] for verdict in FAILURE_LABELS})
     """The seeds of all failed runs."""
 
     def add(self, seed: int, run: Run) -> bool:
@@ -212,7 +212,7 @@ class _Tally:
         self.verdicts[run.verdict] += 1
         self.seconds += run.seconds
         self.last = run
-        if run.verdict not in FAILED:
+        if run.verdict not in FAILURE_LABELS:
             return False
         self.seeds[run.verdict].append(seed)
         if len(self.failures) < MAX_LISTED:
@@ -234,7 +234,7 @@ class _Tally:
         if self.count == 1:
             return name
         failures = [
-            f"{len(seeds)} of {self.count} seeds {FAILED[verdict]}: {format_seeds(seeds)}"
+            f"{len(seeds)} of {self.count} seeds {FAILURE_LABELS[verdict]}: {format_seeds(seeds)}"
             for verdict, seeds in self.seeds.items()
             if seeds
         ]

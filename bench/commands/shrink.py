@@ -38,7 +38,7 @@ from bench.search.trial import Violation, fails_with_most_seeds
 from faults.errors import UserError
 
 DEFAULT_LIMIT_S = {"simulated": 60.0, "live": 300.0}
-FIRST_LIVE_TRIES = 10
+LIVE_REPRODUCTION_TRIES = 10
 
 
 @click.command("shrink", epilog="Example: python -m bench shrink last --for 5m")
@@ -51,7 +51,7 @@ FIRST_LIVE_TRIES = 10
 def shrink_command(
     source: str, world: str, system: str | None, visibility: Visibility | None, limit_ms: int | None, jobs: int | None
 ) -> None:
-    """Reduce a failing case to the faults that it needs.
+    """Reduce a failing case to the faults that cause the failure.
 
     Faults, nodes, clients and settings are removed for as long as the case fails in the same way. Each smaller case is
     saved at once, and Ctrl-C ends the search with the smallest so far.
@@ -65,7 +65,7 @@ def shrink_command(
     if world == "live":
         fetch_programs(system=case.system)
         with live_pool(runs, name, visibility, jobs) as run_cases:
-            tries = run_cases([repeated(case, rounds_of(case))] * FIRST_LIVE_TRIES)
+            tries = run_cases([repeated(case, rounds_of(case))] * LIVE_REPRODUCTION_TRIES)
             run = follow(out, tries, until_invalid=True)[-1]
     else:
         run = run_case(case, runs=runs, world=world, name=name, visibility=visibility)
@@ -82,18 +82,20 @@ def shrink_and_print(out: Console, run: Run, case: Case, limit_s: float, jobs: i
     store.write_atomically(file, case.to_json())
     if limit_s:
         deadline_s = time.monotonic() + limit_s
-        print_lines(out, f"shrinking {_extent(case)} for up to {limit_s:g} s; Ctrl-C keeps the smallest case so far")
-        steps = _steps(best.violation, manifest, jobs)
+        print_lines(
+            out, f"shrinking {_describe_size(case)} for up to {limit_s:g} s; Ctrl-C keeps the smallest case so far"
+        )
+        steps = _shrink_steps(best.violation, manifest, jobs)
         with suppress(KeyboardInterrupt), closing(steps), out.status("shrinking") as progress:
             for step in steps:
                 if step.case is not best.case:
                     store.write_atomically(file, step.case.to_json())
                 best = step
-                progress.update(f"shrinking: {_extent(best.case)} after {best.tries} tries")
+                progress.update(f"shrinking: {_describe_size(best.case)} after {best.tries} tries")
                 if time.monotonic() > deadline_s:
                     break
         end = "nothing more can be removed" if best.minimal else "`shrink` may reduce it further"
-        print_lines(out, f"shrunk to {_extent(best.case)} in {counted(best.tries, 'try', 'tries')}; {end}")
+        print_lines(out, f"shrunk to {_describe_size(best.case)} in {counted(best.tries, 'try', 'tries')}; {end}")
     folder = best.violation.run_folder
     if folder is None:
         folder = run_case(
@@ -105,18 +107,18 @@ def shrink_and_print(out: Console, run: Run, case: Case, limit_s: float, jobs: i
     return file
 
 
-def _steps(violation: Violation, manifest: Manifest, jobs: int | None) -> Generator[Shrunk, None, None]:
+def _shrink_steps(violation: Violation, manifest: Manifest, jobs: int | None) -> Generator[Shrunk, None, None]:
     if manifest.world == "live":
         with live_pool(runs_folder().absolute(), manifest.name, manifest.visibility, jobs) as run_cases:
             yield from shrink_live(violation, run_cases)
     else:
-        # A case that is meant for real processes must not depend on a lucky seed.
+        # This visibility looks for cases to replay live, so they should fail with most seeds, not just one.
         steady = manifest.visibility is Visibility.TRACES and fails_with_most_seeds(violation, manifest.visibility)
         with simulated_pool(manifest.visibility, jobs or os.cpu_count() or 1, steady=steady) as tries:
             yield from shrink(violation, tries)
 
 
-def _extent(case: Case) -> str:
+def _describe_size(case: Case) -> str:
     faults, nodes, clients, *_ = size(case)
     cluster = f"{counted(nodes, 'node')} and {counted(clients, 'client')}"
     return f"{counted(faults, 'fault')} in {case.schedule.length_s:g} s on {cluster}"

@@ -144,10 +144,10 @@ def not_served(op: Operation, blockers: str) -> str:
     if op.reason == NO_KEY:
         return no_key(key)
     if op.outcome is Outcome.FAILED:
-        hint = "--consistency default needs no leader" if is_read else "try again once a node leads"
+        hint = "--consistency default needs no leader" if is_read else "retry once there is a leader"
         return f"{op.node} refused: {detail}; nothing was {'read' if is_read else 'changed'}, {hint}"
     if is_read:
-        return f"{op.node} gave no answer: {detail}; nothing was read, ask another with --node"
+        return f"{op.node} did not respond: {detail}; nothing was read, try another node with --node"
     hint = f"check with: python -m bench get {key} --consistency consistent"
     return f"{op.node} did not confirm: {detail}; {_describe_action(op.request)} may or may not have happened, {hint}"
 
@@ -205,7 +205,7 @@ def _fault(scheduled: AnyFault) -> str:
         case FullDisk(node=node):
             return f"the disk of {describe_target(node)} is full"
         case Drift(node=node, rate=rate):
-            return f"the clock of {describe_target(node)} runs at {rate:g} of its rate"
+            return f"the clock of {describe_target(node)} runs at {rate:g}x speed"
         case Cut(mode=mode):
             return f"links {_links(scheduled)} are cut ({mode.value})"
         case Delay(latency_ms=latency_ms, jitter_ms=jitter_ms):
@@ -230,7 +230,7 @@ def _fault(scheduled: AnyFault) -> str:
 
 def _links(on: Cut | Delay | Limit) -> str:
     sources, targets = (
-        ", ".join(map(describe_target, names)) or "everybody else" for names in (on.sources, on.targets)
+        ", ".join(map(describe_target, names)) or "all other nodes" for names in (on.sources, on.targets)
     )
     return f"between {sources} and {targets}" if on.both_ways else f"from {sources} to {targets}"
 
@@ -244,7 +244,6 @@ class Blockers(NamedTuple):
 
 
 HEAL_COMMANDS = {"paused": "resume", "down": "restart", "cut": "heal"}
-HAS_ROLE = {"leader": "leads", "follower": "follows"}
 
 
 def no_node_has_role(role: str, nodes: Sequence[str], blockers: Blockers) -> str:
@@ -252,7 +251,7 @@ def no_node_has_role(role: str, nodes: Sequence[str], blockers: Blockers) -> str
     because = describe_blockers(blockers)
     commands = [command for field, command in HEAL_COMMANDS.items() if getattr(blockers, field)] or ["try again"]
     hint = f"{listed(commands, 'or')}, or name one of {', '.join(nodes)}"
-    return f"nobody {HAS_ROLE[role]} right now{because and f': {because}'}; {hint}"
+    return f"there is no {role} right now{because and f': {because}'}; {hint}"
 
 
 def describe_blockers(blockers: Blockers) -> str:

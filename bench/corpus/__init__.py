@@ -1,7 +1,7 @@
-"""Bugs from real systems, seeded into our node, each with a small case that shows it.
+"""Bugs from real systems, seeded into the bundled node, each with a small case that triggers it.
 
 catalogue.toml lists them, `node.flaws` has the broken code, and cases/ has the cases, which `explore` found and shrank.
-stock/ has cases for bugs in unmodified releases of other systems.
+third_party/ has cases for bugs in unmodified releases of third-party systems.
 """
 
 from __future__ import annotations

@@ -37,7 +37,7 @@ VALID_STATES = {"kill": ("running", "paused"), "pause": ("running",), "resume": 
 """The node states in which each command has an effect. It is rejected in any other state."""
 
 HARMLESS = ("status", "resolve", "get", "workload", "scenario", "scenarios")
-"""Commands that cannot make a running scenario fail. Writes can, because a scenario reads back its own."""
+"""Commands that cannot make a running scenario fail. `put` and `delete` can: they may change a key that it reads."""
 NAMES = (
     *HARMLESS,
     *("kill", "power-off", "restart", "pause", "resume", "disk"),
@@ -154,9 +154,9 @@ class Commands:
         return {"node": self._cluster.resolve(node)}
 
     def pause(self, node: str) -> dict[str, Any]:
-        return {"node": self._act("pause", self._cluster.pause, node)}
+        return {"node": self._apply_to_node("pause", self._cluster.pause, node)}
 
-    def _act(self, command: str, perform: Callable[[str], str], name: str) -> str:
+    def _apply_to_node(self, command: str, perform: Callable[[str], str], name: str) -> str:
         node = self._cluster.resolve(name)
         state = self._cluster.state(node)
         if state not in VALID_STATES[command]:
@@ -168,7 +168,7 @@ class Commands:
         if during_fsync:
             self._require("torn_writes")
         perform = self._cluster.kill_during_next_fsync if during_fsync else self._cluster.kill
-        return {"node": self._act("kill", perform, node)}
+        return {"node": self._apply_to_node("kill", perform, node)}
 
     def power_off(self, nodes: list[str]) -> dict[str, Any]:
         """Cut the nodes' power. Returns, per node, the bytes lost from each file and the files left unchanged."""
@@ -190,7 +190,7 @@ class Commands:
         if node is None and not paused:
             raise ValueError("cannot resume: no node is paused")
         named = paused if node is None else [node]
-        return {"nodes": [self._act("resume", cluster.resume, node) for node in named]}
+        return {"nodes": [self._apply_to_node("resume", cluster.resume, node) for node in named]}
 
     def restart(self, node: str, wipe: bool = False, older: bool = False, without: str = "") -> dict[str, Any]:
         return {"node": self._cluster.restart(node, wipe=wipe, older=older, without=without)}
@@ -229,7 +229,7 @@ class Commands:
             self._require("slow_disk")
             cluster.slow_disk(node, latency_ms)
         else:
-            # Unlike a scenario, the command does not wait for the node to stop: an idle node may not write for long.
+            # Unlike a scenario, do not wait for the node to crash: an idle node may go a long time without writing.
             need, kind, state = DISK_FAULTS[action]
             self._require(need)
             cluster.node_faults.command(node, kind, state)
@@ -288,7 +288,7 @@ class Commands:
     def heal(self, a: str | None = None, b: str | None = None, only: Kind | None = None) -> dict[str, Any]:
         network = self._cluster.network
         links = self._links_to_heal(a, b)
-        met, before = sum(network.affected_counts(links).values()), network.state()
+        affected, before = sum(network.affected_counts(links).values()), network.state()
         network.heal(links, only)
         after = network.state()
         healed = sorted(link for link in after if after[link] != before[link])
@@ -298,7 +298,7 @@ class Commands:
             "links": list(map(str, healed)),
             "left": left,
             "bypassed": bypassed,
-            "affected": met,
+            "affected": affected,
             "counted": self._cluster.system.counts,
         }
 
@@ -306,7 +306,7 @@ class Commands:
         if a is None and b is None:
             return None
         if a is None or b is None:
-            raise ValueError(f"a link has two ends; name the other one beside {a or b}, or neither to heal everything")
+            raise ValueError(f"cannot heal {a or b}: a link has two ends; name both, or neither to heal all links")
         return self._between(a, b)
 
     def down(self, by: str = "a control API client") -> dict[str, Any]:
@@ -322,7 +322,7 @@ class Commands:
     def _between(self, a: str, b: str, *, one_way: bool = False) -> frozenset[Link]:
         source, target = (name if name == CLIENT else self._cluster.resolve(name) for name in (a, b))
         if one_way and target == CLIENT:
-            raise ValueError(f"clients have one link, from client to {source}; cut it with: cut client {source}")
+            raise ValueError(f"there is no link from {source} to client, only the reverse; use: cut client {source}")
         if one_way and source != CLIENT:
             return cuts.one_way([source], [target])
         return cuts.between(source, target)

@@ -20,9 +20,9 @@ because a signal that arrives just before the main thread blocks on a lock does 
 
 
 @contextlib.contextmanager
-def serving_control_api(cluster: LiveCluster, ended: ShutdownQueue) -> Iterator[Control]:
-    """Serve the control API during the block. Shutdown requests go to `ended`."""
-    control = Control(cluster, lambda by: ended.put(f"taken down by: {by}"))
+def serving_control_api(cluster: LiveCluster, shutdowns: ShutdownQueue) -> Iterator[Control]:
+    """Serve the control API during the block. Shutdown requests go to `shutdowns`."""
+    control = Control(cluster, lambda by: shutdowns.put(f"taken down by: {by}"))
     control.start()
     try:
         yield control
@@ -41,8 +41,8 @@ def registered(name: str, cluster: LiveCluster, control: Control) -> Iterator[re
         registry.unregister(name)
 
 
-def wait_for_shutdown(ended: ShutdownQueue) -> str:
-    """Block until the cluster is asked to end, and return the reason."""
+def wait_for_shutdown(shutdowns: ShutdownQueue) -> str:
+    """Block until shutdown is requested, and return the reason."""
     while True:
         with contextlib.suppress(queue.Empty):
-            return ended.get(timeout=0.1)
+            return shutdowns.get(timeout=0.1)

@@ -2,7 +2,7 @@
 
     runs/<scenario or case>/<UTC time>[-seed-N][-k]/
         manifest.json        what was run, on which machine, and the verdict (`bench.runs.manifest`)
-        case.json            the case, if the run played one
+        case.json            the case, if the run has one
         smallest.json        the smallest case with the same violation, from `explore` or `shrink`
         history.jsonl        the clients' operations
         timeline.jsonl       the bench's actions
@@ -257,7 +257,7 @@ class StoredRun:
         return total
 
     def case(self) -> Case | None:
-        """Return the case, or None if the run played none."""
+        """Return the case, or None if the run has none."""
         return _load(self.folder / CASE, Case.from_json) if (self.folder / CASE).exists() else None
 
     def findings(self) -> Findings | None:
@@ -304,7 +304,7 @@ def _load(file: Path, parse: Callable[[bytes], T]) -> T:
 
 
 def _records(lines: list[bytes]) -> tuple[Record, ...]:
-    """Decode a trace or the timeline. A crash can tear a line, so bad lines are skipped unless the node ran on."""
+    """Decode a trace or the timeline. Bad lines are skipped only at the end or before a `start` (a crash)."""
     decode = msgspec.json.Decoder(dict[str, Any]).decode
     records: list[Record] = []
     torn: UserError | None = None
@@ -326,7 +326,7 @@ def _records(lines: list[bytes]) -> tuple[Record, ...]:
 def _manifest(content: bytes) -> Manifest:
     version = msgspec.json.decode(content, type=dict[str, Any]).get("format")
     if version != FORMAT:
-        raise UserError(f"a run of format {version}; this program reads format {FORMAT}")
+        raise UserError(f"unsupported run format {version}; this program reads format {FORMAT}")
     return msgspec.json.decode(content, type=Manifest)
 
 
@@ -365,7 +365,7 @@ def find(folder: Path, name: str) -> StoredRun:
         case []:
             raise UserError(f"there is no run {name!r} in {folder.absolute()}; see: python -m bench runs")
         case several:
-            raise UserError(f"{name} may be {' or '.join(str(run.folder) for run in several)}; name one of them")
+            raise UserError(f"{name} is ambiguous: {' or '.join(str(run.folder) for run in several)}; name one of them")
 
 
 def prune(folder: Path, keep: int) -> Iterator[tuple[StoredRun, int]]:

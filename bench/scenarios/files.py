@@ -52,7 +52,7 @@ def load(path: Path) -> dict[str, Scenario]:
 def execute_file(path: Path) -> ModuleType:
     """Execute the file and return it as a module. Raises UserError and UserCodeError."""
     if not path.is_file():
-        raise UserError(f"{path} is {'no file' if path.exists() else 'not there'}")
+        raise UserError(f"{path} {'is not a file' if path.exists() else 'does not exist'}")
     try:
         source = path.read_bytes()
     except OSError as error:
@@ -69,7 +69,7 @@ def execute_file(path: Path) -> ModuleType:
 
 @contextlib.contextmanager
 def _script_imports(module: ModuleType, folder: Path) -> Iterator[None]:
-    """Put `folder` on the import path temporarily. The module stays in `sys.modules`, where its classes look it up."""
+    """Put `folder` on the import path during the block. The module stays in `sys.modules`, which dataclasses need."""
     sys.path.insert(0, str(folder))
     sys.modules[module.__name__] = module
     try:
@@ -85,5 +85,5 @@ def _require_scenarios(module: ModuleType, path: Path) -> dict[str, Scenario]:
     except UserError as error:
         raise UserError(f"{path}: {error}") from error
     if not scenarios:
-        raise UserError(f"{path} has no scenario: no function there is marked with @scenario of bench.scenarios")
+        raise UserError(f"{path} has no scenario; decorate a function with @scenario from bench.scenarios")
     return scenarios

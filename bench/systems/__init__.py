@@ -94,6 +94,6 @@ def find_system(name: str) -> System:
     if kind == COMMAND:
         return _from_command_line(variant)
     if kind not in SYSTEMS:
-        files = " and ".join(f"*{suffix}" for suffix in LOADERS)
-        raise UserError(f"there is no system {kind!r}; there are {', '.join(SYSTEMS)}, and files {files}")
+        files = " or ".join(f"*{suffix}" for suffix in LOADERS)
+        raise UserError(f"there is no system {kind!r}; use {', '.join(SYSTEMS)}, or a {files} file")
     return SYSTEMS[kind](str(Path(variant).absolute()) if "/" in variant else variant)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from faults import processes
 
 PRELOADED = ["bench.systems.module", "node.__main__"]
-"""Module names only: the bench runs the node as a program and does not import it here."""
+"""Given as strings, so that only the forkserver imports them."""
 
 
 def preload() -> None:

@@ -22,7 +22,7 @@ from node.raft.transitions import (
 
 
 class Following(Elections):
-    """The receiver's half of Figure 2 and Figure 13."""
+    """The handlers for AppendEntries (Figure 2), InstallSnapshot (Figure 13) and heartbeats."""
 
     __slots__ = ()
 

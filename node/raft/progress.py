@@ -19,7 +19,7 @@ class OutgoingSnapshot:
     sent: int = 0
     acked: int = 0
     started: bool = False
-    """Needed because an empty snapshot still takes one chunk."""
+    """Whether a chunk was sent. `sent` cannot show that for an empty snapshot, which still takes one chunk."""
 
     @property
     def total(self) -> int:

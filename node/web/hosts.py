@@ -1,10 +1,10 @@
-"""Host and Origin checks against cross-site requests and DNS rebinding. Pure.
+"""Host and Origin checks against cross-site requests and DNS rebinding. No I/O.
 
 Any web page can make a browser send requests to this node, and with DNS rebinding it can read the responses. A page
 cannot forge Host or Origin, so both must name this node. These checks do not restrict clients other than browsers.
 
 A missing Host is accepted, because HTTP/1.0 has none and browsers always send it. A malformed Host is rejected.
-Sec-Fetch-Site is ignored: it would only add links followed from other sites, which change nothing.
+Sec-Fetch-Site is ignored: checking it would only block links followed from other sites, and those cannot write.
 """
 
 from __future__ import annotations

@@ -217,7 +217,7 @@ def test_disk_can_be_slow_or_fail_or_kill_during_fsync(up: Terminal) -> None:
 
 def test_node_restarts_on_older_or_partial_data(up: Terminal) -> None:
     victim = up.run("kill", "follower").stdout.split()[0]
-    assert up.run("disk", victim, "copy").stdout == f"the data of {victim} are copied\n"
+    assert up.run("disk", victim, "copy").stdout == f"the disk of {victim} is copied\n"
     assert up.run("restart", victim).returncode == 0
     running = up.run("disk", victim, "copy")
     assert (running.returncode, f"{victim} is running and may be writing" in running.stderr) == (2, True)
@@ -461,12 +461,12 @@ def test_only_one_concurrent_up_gets_a_name(terminal: Terminal) -> None:
         (["cut", "n1", "n1"], "there is no link from n1 to itself"),
         (["delay", "n1", "n1", "1ms"], "there is no link from n1 to itself"),
         (["delay", "n1", "n2", "1ms", "--jitter", "2ms"], "more than the latency"),
-        (["split", "n1,,n2", "n3"], "a comma without a node"),
+        (["split", "n1,,n2", "n3"], "an empty node name"),
         (["cut", "n1", "n9"], "there is no node n9"),
         (["split", "n1,n2", "n2,n3"], "n2 cannot be on two sides"),
         (["split", "n1"], "at least two groups"),
         (["kill", "n7"], "there is no node n7"),
-        (["heal", "n1"], "a link has two ends; name the other one beside n1"),
+        (["heal", "n1"], "cannot heal n1: a link has two ends"),
         (["heal", "n1", "n9"], "there is no node n9"),
         (["heal", "n1", "n1"], "there is no link from n1 to itself"),
         (["heal", "n1", "n2", "--only", "cuts"], "'cuts'"),

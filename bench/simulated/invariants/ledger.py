@@ -38,7 +38,7 @@ from node.raft.transitions import Role
 from node.server import Lost
 
 STORM_WINDOW_S = 5.0
-"""The window over which a server's sending steps are counted."""
+"""The window for detecting message storms."""
 
 
 @dataclass(slots=True)
@@ -88,9 +88,9 @@ class ServerState:
     voters: tuple[str, ...] = ()
     configuration_index: int = 0
     contact: str = ""
-    """The last leader heard from, or the candidate voted for since."""
+    """The leader that last contacted this server, or the candidate that it has voted for since."""
     contact_s: float = -math.inf
-    """Local time of that contact; -inf after a sign that this leader is gone."""
+    """Local time of that contact; -inf once that leader disconnects or steps down."""
     lost_s: dict[str, float] = field(default_factory=dict)
     """Local time of the last lost connection to each peer."""
     last_vote: tuple[str, int] = ("", 0)

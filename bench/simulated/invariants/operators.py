@@ -22,18 +22,22 @@ def join_is_committed(ledger: Ledger, name: str, request: ClientCall, value: Any
             return
     violated(
         join_is_committed,
-        f"{name} acknowledged that {join.node} joined at {join.address}; that was never committed",
+        f"{name} acknowledged that {join.node} joined at {join.address}, but the change was never committed",
         [name],
     )
 
 
 def leave_is_committed(ledger: Ledger, name: str, request: ClientCall, value: Any) -> None:
-    """A configuration without the server is committed and was active during the request."""
+    """A committed configuration without the server was active at some point during the request."""
     leave = request.request
     assert isinstance(leave, Leave)
     since = ledger.configurations_since(request.required_index)
     if all(configuration.get(leave.node) is not None for configuration in since):
-        violated(leave_is_committed, f"{name} acknowledged that {leave.node} left; that was never committed", [name])
+        violated(
+            leave_is_committed,
+            f"{name} acknowledged that {leave.node} left, but the change was never committed",
+            [name],
+        )
 
 
 def transfer_target_is_up_to_date(ledger: Ledger, step: Step) -> None:
@@ -56,7 +60,8 @@ def snapshot_is_durable(ledger: Ledger, name: str, request: ClientCall, value: A
     """A requested snapshot is durable and covers all entries applied before the request."""
     index = ledger.disks[name].snapshot_index
     if not request.applied_index <= value <= index:
-        reason = f"{name} reports a snapshot of {value}, requested at {request.applied_index}; its disk has {index}"
+        reason = f"{name} reports a snapshot at index {value}, requested at index {request.applied_index}"
+        reason += f"; the snapshot on its disk ends at {index}"
         violated(snapshot_is_durable, reason, [name], index)
 
 

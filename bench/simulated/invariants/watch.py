@@ -143,7 +143,7 @@ class Invariants(Observer):
         logs.only_conflicts_are_truncated(self.ledger, name, entries, snapshot)
         self.ledger.disks[name].save(hard_state, entries, snapshot)
         if snapshot is not None:
-            self._compare_content(name, snapshot.meta.index, snapshot.data)
+            self._check_state_machine(name, snapshot.meta.index, snapshot.data)
         if (step := self._pending.pop(name, None)) is not None:
             check_step(self.ledger, step)
 
@@ -168,16 +168,16 @@ class Invariants(Observer):
             note_applied(self.ledger, applied)
 
     def snapshot_saved(self, name: str, snapshot: Snapshot, at_s: float) -> None:
-        self._compare_content(name, snapshot.meta.index, snapshot.data)
+        self._check_state_machine(name, snapshot.meta.index, snapshot.data)
         self.ledger.disks[name].keep(snapshot)
 
     def compacted(self, name: str, first_kept: int, trailing_logs: int, at_s: float) -> None:
         logs.snapshot_covers_compaction(self.ledger, name, first_kept, trailing_logs)
 
     def restored(self, name: str, index: int, content: FrozenState, at_s: float) -> None:
-        self._compare_content(name, index, content.encode())
+        self._check_state_machine(name, index, content.encode())
 
-    def _compare_content(self, name: str, index: int, data: Data) -> None:
+    def _check_state_machine(self, name: str, index: int, data: Data) -> None:
         content = checksum(data)
         clients.state_machines_agree(self.ledger, name, index, content)
         self.ledger.checksums[index] = content

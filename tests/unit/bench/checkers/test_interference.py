@@ -48,7 +48,7 @@ def test_taken_port_is_reported_with_program_and_node_output() -> None:
     died = {"event": "died", "at_s": 4.0, "node": "n1", "exit_code": 2, "printed": "address already in use"}
     finding = no_bench_failure(Evidence((), {}, (taken, died)))
     assert finding.verdict is Verdict.UNKNOWN
-    assert "n1 was started at 3.5000 without its port 127.0.0.1:7001: nginx (pid 7) listened there" in finding.reason
+    assert "n1 started at 3.5000, but its port 127.0.0.1:7001 was in use by nginx (pid 7)" in finding.reason
     assert finding.details == ("address already in use",)
 
 
@@ -109,7 +109,7 @@ def test_bench_failure_excuses_a_failed_scenario(fails: Callable[[Cluster], None
         run = run_scenario(replace(SCENARIOS["three_nodes"], play=play), runs=tmp_path, world="simulated")
         outcome = run.findings[0]
         assert (outcome.check, outcome.verdict, run.verdict) == ("outcome", verdict, verdict)
-        assert ("the bench had to start Toxiproxy again" in outcome.reason) is (verdict is Verdict.UNKNOWN)
+        assert ("the bench had to restart Toxiproxy" in outcome.reason) is (verdict is Verdict.UNKNOWN)
 
 
 def test_bench_failure_never_excuses_a_safety_violation(tmp_path: Path) -> None:

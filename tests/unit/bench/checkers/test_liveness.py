@@ -239,7 +239,7 @@ def test_one_node_with_the_configuration_is_enough() -> None:
     ("record", "expected"),
     [
         (event_at(1.0, "restart", node="n3", wipe=True), "assumes stable storage"),
-        (on_links(1.0, RESTARTED, "n1->n2", detail="x"), "the bench had to start Toxiproxy again"),
+        (on_links(1.0, RESTARTED, "n1->n2", detail="x"), "the bench had to restart Toxiproxy"),
     ],
 )
 def test_disk_loss_or_bench_failure_is_unknown(record: Record, expected: str) -> None:
@@ -306,7 +306,7 @@ def test_cut_client_link_excuses_an_outage() -> None:
 def test_short_client_timeout_is_unknown() -> None:
     finding = check(*UNSERVED, traces=LED, settings=Settings(client_timeout_s=0.1))
     assert finding.verdict is Verdict.UNKNOWN
-    assert finding.reason.endswith("but clients waited no longer than 0.1 s for an answer")
+    assert finding.reason.endswith("but the client timeout was only 0.1 s")
 
 
 def test_pending_request_counts_as_unserved() -> None:

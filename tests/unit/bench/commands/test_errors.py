@@ -44,7 +44,7 @@ def test_missing_home_suggests_setting_home(
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setenv("BENCH_RUNS", str(tmp_path / "runs"))
     monkeypatch.setattr("pwd.getpwuid", unknown)
-    assert error_of(*command).endswith("; set HOME to a folder that can be written")
+    assert error_of(*command).endswith("; set HOME to a writable folder")
 
 
 def test_runs_folder_must_not_be_a_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -58,7 +58,7 @@ def test_summary_truncates_many_failures(tmp_path: Path, monkeypatch: pytest.Mon
     lines = summary.splitlines()[2:]
     assert (len(lines), lines[-1]) == (run.MAX_LISTED + 2, f"and {5000 - run.MAX_LISTED} more")
     seeds = "1, 3, 5, 7, 9, 11, 13, 15, 17, 19 and 4990 more"
-    assert f"UNKNOWN   10.0 s  three_nodes: 5000 of 10000 seeds came out UNKNOWN: {seeds}\n" in result.output
+    assert f"UNKNOWN   10.0 s  three_nodes: 5000 of 10000 seeds were UNKNOWN: {seeds}\n" in result.output
 
 
 def test_only_first_failing_seed_is_explained(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -73,7 +73,7 @@ def test_only_first_failing_seed_is_explained(tmp_path: Path, monkeypatch: pytes
     result = CliRunner().invoke(cli, ["run", "three_nodes", "--world", "simulated", "--seeds", "0,2,5-9,20"])
     assert result.output.splitlines()[:2] == [
         "why 2",
-        "INVALID    0.8 s  three_nodes: 3 of 8 seeds failed: 5-7; 1 of 8 seeds came out UNKNOWN: 2",
+        "INVALID    0.8 s  three_nodes: 3 of 8 seeds failed: 5-7; 1 of 8 seeds were UNKNOWN: 2",
     ]
     assert result.exit_code == 1
 
@@ -110,14 +110,14 @@ def test_flaw_is_detected_and_stored_in_manifest(tmp_path: Path, monkeypatch: py
         (["--world", "simulated", "--flaw", "vote_twise"], "there is no flaw 'vote_twise'; did you mean vote_twice"),
         (["--json", "--keep"], "--keep is interactive and conflicts with --json"),
         (["--world", "simulated", "--keep"], "--keep is for real processes"),
-        (["--world", "simulated", "--limit", "0s"], "no scenario ends within"),
+        (["--world", "simulated", "--limit", "0s"], "--limit must be positive"),
         (["--world", "simulated", "--limit", "soon"], "'soon' is not a duration"),
         (["--seed", "1"], "real processes have no seed"),
         (["--seeds", "0-9"], "real processes have no seed"),
-        (["no_such.py", "--world", "simulated"], "no_such.py is not there"),
+        (["no_such.py", "--world", "simulated"], "no_such.py does not exist"),
         (["kil_leader"], "did you mean kill_leader"),
         (["xyz*"], "there is no scenario 'xyz*'. See: python -m bench list"),
-        (["--system", "paxos"], "there is no system 'paxos'; there are konsul"),
+        (["--system", "paxos"], "there is no system 'paxos'; use konsul"),
     ],
 )
 def test_invalid_options_are_refused_in_one_line(

@@ -99,7 +99,7 @@ def test_unreadable_run_is_reported_on_stderr(runs: Path) -> None:
     result = bench("runs")
     assert result.exit_code == 0
     assert good.name in result.stdout
-    assert f"{bad / 'manifest.json'}: a run of format 99" in result.stderr
+    assert f"{bad / 'manifest.json'}: unsupported run format 99" in result.stderr
 
 
 def test_prune_reports_removed_runs_and_freed_space(runs: Path) -> None:

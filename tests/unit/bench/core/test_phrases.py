@@ -40,11 +40,11 @@ def test_blockers_are_grouped_and_each_pair_appears_once(blockers: Blockers, exp
 @pytest.mark.parametrize(
     ("blockers", "expected"),
     [
-        (Blockers(), "nobody follows right now; try again, or name one of n1, n2"),
-        (Blockers(paused=["n1"]), "nobody follows right now: n1 is paused; resume, or name one of n1, n2"),
+        (Blockers(), "there is no follower right now; try again, or name one of n1, n2"),
+        (Blockers(paused=["n1"]), "there is no follower right now: n1 is paused; resume, or name one of n1, n2"),
         (
             Blockers(["n1"], ["n2"], [Link("n1", "n2")]),
-            "nobody follows right now: n1 is paused and cut off from n2, n2 is down; "
+            "there is no follower right now: n1 is paused and cut off from n2, n2 is down; "
             "resume, restart or heal, or name one of n1, n2",
         ),
     ],
@@ -78,7 +78,7 @@ def test_missing_leader_error_lists_active_faults() -> None:
         (
             Put("k", "v"),
             Response(Outcome.FAILED, "no leader", message="Nobody leads."),
-            "n1 refused: Nobody leads (n2 is down); nothing was changed, try again once a node leads",
+            "n1 refused: Nobody leads (n2 is down); nothing was changed, retry once there is a leader",
         ),
         (
             Get("k"),
@@ -88,7 +88,7 @@ def test_missing_leader_error_lists_active_faults() -> None:
         (
             Get("k"),
             Response(Outcome.UNKNOWN, "ReadTimeout"),
-            "n1 gave no answer: ReadTimeout (n2 is down); nothing was read, ask another with --node",
+            "n1 did not respond: ReadTimeout (n2 is down); nothing was read, try another node with --node",
         ),
         (
             Put("k", "v"),

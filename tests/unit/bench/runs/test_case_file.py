@@ -44,7 +44,7 @@ def test_replayed_case_is_stored_unchanged(tmp_path: Path, runs: Path) -> None:
 @pytest.mark.parametrize(
     ("was", "becomes", "message"),
     [
-        (b'"konsul"', b'"paxos"', "there is no system 'paxos'; there are konsul"),
+        (b'"konsul"', b'"paxos"', "there is no system 'paxos'; use konsul"),
         (b'"mixed"', b'"mixd"', "there is no workload 'mixd'; did you mean mixed?"),
         (b'"flaw":null', b'"flaw":"vote_twise"', "there is no flaw 'vote_twise'; did you mean vote_twice"),
         (b'"node":"n2"', b'"node":"n9"', "fault 1 (Crash) names n9"),

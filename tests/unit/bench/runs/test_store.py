@@ -180,7 +180,7 @@ def test_log_may_change_after_the_run(tmp_path: Path) -> None:
 def test_other_format_version_is_refused(tmp_path: Path) -> None:
     folder = finished_run(tmp_path)
     edit(folder / "manifest.json", lambda lines: [b'{"format": 1, "whatever": "else"}'])
-    with pytest.raises(UserError, match=r"manifest.json: a run of format 1; this program reads format 2"):
+    with pytest.raises(UserError, match=r"manifest.json: unsupported run format 1; this program reads format 2"):
         store.read(folder)
 
 
@@ -334,7 +334,7 @@ def test_ambiguous_id_is_refused(tmp_path: Path) -> None:
     (twin / folder.name).mkdir()
     for file in ("manifest.json", "history.jsonl"):
         (twin / folder.name / file).write_bytes((folder / file).read_bytes())
-    with pytest.raises(UserError, match=rf"{folder.name} may be .*other/{folder.name}.* name one of them"):
+    with pytest.raises(UserError, match=rf"{folder.name} is ambiguous: .*other/{folder.name}.* name one of them"):
         store.find(tmp_path, folder.name)
     assert store.find(tmp_path, str(twin / folder.name)).folder == twin / folder.name
 

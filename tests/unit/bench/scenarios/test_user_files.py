@@ -179,10 +179,10 @@ def test_a_file_without_scenarios_of_its_own_is_refused(write: Write, content: s
 
 
 def test_missing_or_unreadable_file_gives_a_one_line_error(tmp_path: Path) -> None:
-    with pytest.raises(UserError, match=r"mine\.py is not there"):
+    with pytest.raises(UserError, match=r"mine\.py does not exist"):
         select_scenarios([str(tmp_path / "mine.py")])
     (tmp_path / "folder.py").mkdir()
-    with pytest.raises(UserError, match=r"folder\.py is no file"):
+    with pytest.raises(UserError, match=r"folder\.py is not a file"):
         select_scenarios([str(tmp_path / "folder.py")])
 
 

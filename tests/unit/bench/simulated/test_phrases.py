@@ -70,17 +70,17 @@ def test_a_request_has_a_phrase(client_request: Request, phrase: str) -> None:
         (JoinAtWrongAddress(at_s=1, for_s=2, node="n1"), "the leader is asked: join n1 at a wrong address for 2 s"),
         (Ask(at_s=1, for_s=2, node="leader", what=Leave("n1")), "the leader is asked: leave n1 for 2 s"),
         (SlowDisk(at_s=1, for_s=2, node="n1", latency_ms=30), "each fsync of n1 takes 30 ms longer for 2 s"),
-        (Drift(at_s=1, for_s=2, node="n1", rate=0.9), "the clock of n1 runs at 0.9 of its rate for 2 s"),
+        (Drift(at_s=1, for_s=2, node="n1", rate=0.9), "the clock of n1 runs at 0.9x speed for 2 s"),
         (Noise(at_s=1, for_s=2, loss=0.5), "messages are lost (50%) for 2 s"),
         (Move(at_s=1, for_s=2, node="n1"), "n1 moves to another address and tries to rejoin for 2 s"),
         (
             Limit(at_s=0, for_s=1, targets=("leader",), both_ways=False, rate_kib_s=4),
-            "links from everybody else to the leader are limited to 4 KiB/s for 1 s",
+            "links from all other nodes to the leader are limited to 4 KiB/s for 1 s",
         ),
         (Clients(at_s=0, for_s=9, number=1), "1 client writes and reads for 9 s"),
         (
             Cut(at_s=0, for_s=1, sources=("n1", "n2"), mode=Mode.HOLD),
-            "links between n1, n2 and everybody else are cut (hold) for 1 s",
+            "links between n1, n2 and all other nodes are cut (hold) for 1 s",
         ),
         (
             Delay(at_s=0, for_s=1, sources=("n1",), targets=("follower",), both_ways=False, latency_ms=30, jitter_ms=5),

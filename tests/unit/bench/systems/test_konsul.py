@@ -57,7 +57,7 @@ def test_system_name_matches_lookup_name(name: str) -> None:
 
 
 def test_unknown_system_error_lists_known_systems() -> None:
-    with pytest.raises(UserError, match="no system 'paxos'; there are konsul"):
+    with pytest.raises(UserError, match="no system 'paxos'; use konsul"):
         find_system("paxos")
 
 
