@@ -30,8 +30,6 @@ TIMEOUT_S = 900
 
 
 class Stage(Enum):
-    """The stage of an installation attempt."""
-
     STARTED = auto()
     RUNNING = auto()
     DONE = auto()
@@ -133,7 +131,6 @@ def _install_lock(program: str, target: Path, progress: Progress) -> Iterator[No
 
 
 def build_with_go(recipe: Recipe, target: Path, report: ReportProgress) -> None:
-    """Build with the Go on PATH."""
     go = shutil.which("go")
     if go is None:
         raise UnavailableError("no go on PATH")

@@ -81,7 +81,6 @@ class SyscallInterceptor:
         """Whether the next fsync fails with EIO."""
         self.synced = SyncTracker()
         self.install_error: str | None = None
-        """The reason that installation failed, if it did."""
         self.redirects: Counter[int] = Counter()
         """The number of redirected connections per listener port."""
         self._dial = dict(dial)
@@ -270,7 +269,6 @@ class SyscallInterceptor:
                     os.close(self._opening.pop(thread).folder)
 
     def _record_sync_all(self) -> None:
-        """Record that all files were synced."""
         try:
             if self._data is not None:
                 self.synced.settle(self._data)

@@ -49,7 +49,6 @@ class Pending:
         return waited_s
 
     def await_commit(self, position: LogPosition, to: Any, now: float) -> None:
-        """Register a client that waits for the entry at `position`."""
         self._proposals[position.index] = _Proposal(position, now, to)
 
     def complete_write(self, entry: Entry, result: Any, now: float) -> None:

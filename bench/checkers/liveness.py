@@ -71,7 +71,6 @@ def healthy_majority_is_available(evidence: Evidence) -> Finding:
 
 
 def liveness_deadline_s(settings: Settings) -> float:
-    """Return the liveness deadline in seconds."""
     return max(DEADLINE_TIMEOUTS * settings.election_timeout_s, MIN_DEADLINE_S)
 
 

@@ -42,7 +42,6 @@ def doctor_command() -> None:
 
 
 def _systems() -> Iterator[tuple[str, bool, str]]:
-    """Yield the availability of each built-in system."""
     for name in SYSTEMS:
         try:
             path = find_system(name).fetch(lambda _: None)

@@ -136,7 +136,6 @@ def run_command(
 
 
 def _abbreviate(names: Iterable[str]) -> str:
-    """Join the first MAX_LISTED names, and count the rest."""
     listed, more = (all_names := list(names))[:MAX_LISTED], len(all_names) - MAX_LISTED
     return ", ".join(listed) + (f" and {more} more" if more > 0 else "")
 
@@ -186,7 +185,6 @@ def _require_size(scenario: Scenario, nodes: int | None) -> Scenario:
 
 
 def _runner_for(world: str, progress: Status, keep: bool, system: str) -> Callable[..., Run]:
-    """Return `run_scenario` bound to this world."""
     if world == "simulated":
         return partial(run_scenario, world="simulated")
     progress.stop()

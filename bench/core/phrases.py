@@ -185,7 +185,6 @@ def xml_safe(text: str) -> str:
 
 
 def describe_scheduled_fault(scheduled: AnyFault) -> str:
-    """Describe a scheduled fault with its start time."""
     return f"at {scheduled.at_s:g} s {fault(scheduled)}"
 
 

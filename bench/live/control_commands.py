@@ -49,7 +49,6 @@ DISK_FAULTS = {
     "full": ("full_disk", NodeKind.FULL_DISK, NodeState(disk_full=True)),
 }
 STATUS_EVENTS = 50
-"""Number of recent events included in the status."""
 Command = tuple[Any, Callable[[Any], dict[str, Any]]]
 """The type of a command's arguments, and the function that performs it."""
 

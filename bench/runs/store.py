@@ -65,8 +65,6 @@ class RunOverError(Exception):
 
 
 class Findings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The findings of a run."""
-
     online: tuple[Finding, ...] = ()
     """Reported while the cluster ran. They cannot be checked again."""
     offline: tuple[Finding, ...] = ()
@@ -265,7 +263,6 @@ class StoredRun:
         return _load(self.folder / VERDICT, msgspec.json.Decoder(Findings).decode) if self.manifest.ended else None
 
     def evidence(self) -> Evidence:
-        """Return the history, the traces and the timeline."""
         plan = self.manifest.plan
         traces = {
             node: self._parse_lines(name, _records)

@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     from bench.systems.protocol import System
 
 BUILT_IN = "konsul"
-"""The name of the built-in node."""
 VARIANT_SEPARATOR = "@"
 """The separator between a system's name and its release or binary."""
 COMMAND = "command"
@@ -78,7 +77,6 @@ SYSTEMS: dict[str, Callable[[str], System]] = {BUILT_IN: _konsul, "konsul-go": _
 
 
 LOADERS: dict[str, Callable[[Path], System]] = {".toml": _from_toml, ".py": _from_python}
-"""Loaders by file suffix."""
 
 
 def is_file(name: str) -> bool:

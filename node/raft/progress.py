@@ -72,7 +72,6 @@ class Progress:
             self.probe_from(max(self.match_index + 1, first_index), now)
 
     def note_sent(self, last_index: int, size: int) -> None:
-        """Record an in-flight message of `size` bytes."""
         self.next_index = last_index + 1
         self.in_flight.append((last_index, size))
         self.bytes_in_flight += size

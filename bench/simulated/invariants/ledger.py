@@ -122,7 +122,6 @@ class Step(msgspec.Struct, gc=False):
     """Input from peers, in order."""
 
     def became_leader(self) -> bool:
-        """Return whether the server won an election in this step."""
         before = self.before
         return self.role is Role.LEADER and (before.role is not Role.LEADER or before.term != self.term)
 
