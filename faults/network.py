@@ -84,7 +84,7 @@ class NetworkFaults(Protocol):
         """Return the actual state of each link."""
         ...
 
-    def enabled(self) -> Mapping[Link, LinkState]:
+    def wanted(self) -> Mapping[Link, LinkState]:
         """Return the desired state of each link. Does no I/O and cannot fail."""
         ...
 
@@ -127,7 +127,7 @@ class LinkFaults(abc.ABC):
     def _changed(self, action: str, links: tuple[Link, ...], detail: str, attempted: int | None) -> None:
         """Report an applied change. See `FaultEvent` for the arguments."""
 
-    def enabled(self) -> Mapping[Link, LinkState]:
+    def wanted(self) -> Mapping[Link, LinkState]:
         with self._lock:
             return dict(self._wanted)
 
@@ -367,12 +367,12 @@ class ToxiproxyNetwork(LinkFaults):
         }
         if cuts_now := new_cuts(changes.values()):
             # Record the cuts first, so that they are healed even if this call is interrupted.
-            self._applied |= {link: change.enabled for link, change in changes.items()}
+            self._applied |= {link: change.wanted for link, change in changes.items()}
             self._server.call_pipelined(cuts_now)
         for link, change in changes.items():
             for call in remaining_calls(*change):
                 self._server.call(call)
-            self._applied[link] = change.enabled
+            self._applied[link] = change.wanted
 
     def _renew(self, wanted: Mapping[Link, Streams]) -> None:
         """Recreate proxies that need a new upstream or that buffer bytes of dead connections.

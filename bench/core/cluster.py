@@ -713,7 +713,7 @@ class Cluster(abc.ABC):
 
     def blockers(self) -> Blockers:
         """Return the faults that may prevent an election."""
-        wanted = self.network.enabled()
+        wanted = self.network.wanted()
         return Blockers(
             paused=tuple(node for node in self.nodes if self.node_faults.state(node).paused),
             down=tuple(node for node in self.nodes if not self._has_process(node)),

@@ -120,7 +120,7 @@ class BackgroundScenario:
         cluster = self._cluster
         if nodes := describe_blockers(cluster.blockers()._replace(cut=())):
             yield nodes
-        faulty = [str(link) for link, state in cluster.network.enabled().items() if state != UP]
+        faulty = [str(link) for link, state in cluster.network.wanted().items() if state != UP]
         if faulty:
             yield f"{listed(faulty)} {'are' if faulty[1:] else 'is'} not up"
         for node in cluster.nodes:
