@@ -10,7 +10,7 @@ if __name__ == "__main__":
         print("  use the virtual environment from README.md: .venv/bin/python -m bench", file=sys.stderr)
         sys.exit(2)
     if sys.flags.optimize:
-        # Scenarios need assertions to fail, and docstrings for their descriptions.
+        # -O strips the assertions that scenarios rely on, and -OO also their descriptions.
         print(
             "bench: cannot check anything: Python runs without assertions; unset PYTHONOPTIMIZE, and leave out -O",
             file=sys.stderr,

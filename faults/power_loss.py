@@ -31,8 +31,8 @@ MAX_GROWTH_BYTES = 16 << 20
 CHUNK_BYTES = 1 << 20
 
 
-GET_GENERATION = 0x80087601
-Identity = tuple[int, int, bytes]
+FS_IOC_GETVERSION = 0x80087601
+FileId = tuple[int, int, bytes]
 """Device, inode and inode generation. The generation distinguishes files that reuse an inode."""
 
 
@@ -50,15 +50,15 @@ class DataLoss(NamedTuple):
     lost_bytes: dict[Path, int]
     """Bytes lost per file."""
     left: list[Path]
-    """Files that were left as they were: written in place, or durable without a sync."""
+    """Files left intact because their synced content is unknown."""
 
 
 class SyncTracker:
     """A record of the files that one process has synced."""
 
     def __init__(self) -> None:
-        self.files: dict[Identity, SyncedState] = {}
-        self.written_durably: set[Identity] = set()
+        self.files: dict[FileId, SyncedState] = {}
+        self.written_durably: set[FileId] = set()
         """Files with synchronous writes, such as by O_SYNC."""
         self.unknown_file_synced = False
         """Whether an unidentified file was synced. If so, no file is truncated."""
@@ -77,7 +77,7 @@ class SyncTracker:
 
     def record_sync_write(self, file: int) -> None:
         """Record that the file may receive synchronous writes. Raises OSError."""
-        self.written_durably.add(_identity(file))
+        self.written_durably.add(_file_id(file))
 
     def record_sync(self, file: int | None) -> None:
         """Record a sync of this descriptor, or of an unidentified file if None. Raises OSError."""
@@ -87,7 +87,7 @@ class SyncTracker:
         info = os.fstat(file)
         if not stat.S_ISREG(info.st_mode):
             return
-        key, length = _identity(file), info.st_size
+        key, length = _file_id(file), info.st_size
         previous = self.files.get(key, SyncedState(0, 0))
         if length < previous.length:
             previous = SyncedState(0, 0)
@@ -99,7 +99,7 @@ class SyncTracker:
         lost = DataLoss({}, [])
         for path in _files(folder):
             with path.open("r+b", buffering=0) as file:
-                info, key = os.fstat(file.fileno()), _identity(file.fileno())
+                info, key = os.fstat(file.fileno()), _file_id(file.fileno())
                 tracked = not self.unknown_file_synced and key not in self.written_durably
                 synced = self.files.get(key, SyncedState(0, 0)) if tracked else SyncedState(0, None)
                 if (
@@ -113,10 +113,10 @@ class SyncTracker:
         return lost
 
 
-def _identity(file: int) -> Identity:
+def _file_id(file: int) -> FileId:
     info, generation = os.fstat(file), bytearray(8)
     with contextlib.suppress(OSError):  # File systems without generations do not reuse inodes.
-        fcntl.ioctl(file, GET_GENERATION, generation)
+        fcntl.ioctl(file, FS_IOC_GETVERSION, generation)
     return info.st_dev, info.st_ino, bytes(generation)
 
 

@@ -73,7 +73,7 @@ def launch(
     with SPAWN_LOCK, postponed(), interceptor.installer() if interceptor else contextlib.nullcontext() as installer:
         _start_forkserver()
         lifelines, reaper_pipe = _lifeline()
-        process = CONTEXT.Process(target=_child, args=(lifelines, installer, target, args), name=name, daemon=True)
+        process = CONTEXT.Process(target=_run_child, args=(lifelines, installer, target, args), name=name, daemon=True)
         process.start()
         return ManagedProcess(process, reaper_pipe, interceptor)
 
@@ -136,7 +136,7 @@ class ManagedProcess:
         """Send SIGSTOP and wait until the process and its descendants have stopped."""
         self._signal(signal.SIGSTOP)
         deadline = time.monotonic() + STOP_DEADLINE_S
-        while not (self.paused and _all_are(HALTED, lifeline.tree(self.pid))):
+        while not (self.paused and _all_in_states(HALTED, lifeline.tree(self.pid))):
             if not self.alive or time.monotonic() > deadline:
                 raise ProcessLookupError(f"{self._process.name} is not running, so it cannot be paused")
             time.sleep(POLL_S)
@@ -159,7 +159,7 @@ class ManagedProcess:
             os.killpg(self.pid, signal.SIGKILL)
             # A dying process keeps its ports and its files for a while.
             deadline = time.monotonic() + STOP_DEADLINE_S
-            while not _all_are(DEAD, lifeline.group(self.pid)) and time.monotonic() < deadline:
+            while not _all_in_states(DEAD, lifeline.group(self.pid)) and time.monotonic() < deadline:
                 time.sleep(POLL_S)
         self._reaper_pipe.send_bytes(b"-%d" % self.pid)
         if self.interceptor is not None:
@@ -176,7 +176,7 @@ class ManagedProcess:
                 lifeline.signal_tree(self.pid, number)
 
 
-def _all_are(states: Collection[str], processes: Iterable[psutil.Process]) -> bool:
+def _all_in_states(states: Collection[str], processes: Iterable[psutil.Process]) -> bool:
     """Return whether every process is gone or in one of these states."""
     for process in processes:
         with contextlib.suppress(psutil.NoSuchProcess):
@@ -199,7 +199,7 @@ def copy(folder: Path, to: Path, root: Path) -> None:
     shutil.copytree(folder, to, symlinks=True)
 
 
-def _child(
+def _run_child(
     lifelines: Sequence[Lifeline],
     installer: InterceptorInstaller | None,
     target: Callable[..., None],

@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from faults.links import Address
 
-SOCK_DIAG, BY_FAMILY, DUMP, DONE = 4, 20, 0x301, (2, 3)
+SOCK_DIAG, BY_FAMILY, DUMP, END_TYPES = 4, 20, 0x301, (2, 3)
 HEADER = struct.Struct("=IHHII")
 WITH_TCP_INFO = 1 << 1
 """Request flag for each connection's `tcp_info`."""
@@ -51,7 +51,7 @@ def _connections() -> Iterator[tuple[bytes, int, int]]:
             kernel.send(HEADER.pack(HEADER.size + len(request), BY_FAMILY, DUMP, 0, 0) + request)
             for message in _messages(kernel):
                 (port,) = struct.unpack_from("!H", message, 6)
-                yield message[44:52], port, _sent(message)
+                yield message[44:52], port, _bytes_sent(message)
 
 
 def _messages(kernel: socket.socket) -> Iterator[bytes]:
@@ -60,13 +60,13 @@ def _messages(kernel: socket.socket) -> Iterator[bytes]:
         data, offset = kernel.recv(RECV_BYTES), 0
         while offset < len(data):
             length, kind, *_ = HEADER.unpack_from(data, offset)
-            if kind in DONE:
+            if kind in END_TYPES:
                 return
             yield data[offset + HEADER.size : offset + length]
             offset += _aligned(length)
 
 
-def _sent(message: bytes) -> int:
+def _bytes_sent(message: bytes) -> int:
     offset = ATTRIBUTES_OFFSET
     while offset < len(message):
         length, kind = struct.unpack_from("=HH", message, offset)

@@ -173,7 +173,7 @@ def _run_member(config: Config, raft: RaftConfig, stop_signals: set[signal.Signa
     for server in servers:
         server.start()
     driver.start()
-    _announce(raft, servers)
+    _print_addresses(raft, servers)
     signal.sigwait(stop_signals)
     driver.stop()
     for server in servers:
@@ -214,7 +214,7 @@ def _open_raft(core: type[Raft], config: RaftConfig, storage: Storage, machine: 
     )
 
 
-def _announce(config: RaftConfig, servers: list[HttpServer]) -> None:
+def _print_addresses(config: RaftConfig, servers: list[HttpServer]) -> None:
     metrics = f", metrics on http://{servers[2].address}/metrics" if len(servers) > 2 else ""
     print(
         f"konsul: {config.node_id} (pid {os.getpid()}): HTTP on http://{servers[1].address}, "

@@ -1,7 +1,7 @@
-"""Snapshot scheduling and log retention. Pure.
+"""Snapshot scheduling and log retention, without I/O.
 
 The server takes a cheap copy of its state, and the driver writes it in the background. Until the driver reports that
-the snapshot is durable, no client gets a response and the log is not compacted.
+the snapshot is durable, the clients that requested it wait and the log is not compacted.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class Snapshots:
         self._machine = machine
         self._policy = policy
         self._pending = pending
-        self._interval_over_s = now + policy.interval_s
+        self._interval_end_s = now + policy.interval_s
         self.deadline = math.inf
         """The time at which `begin` is next due."""
         self._in_progress = False
@@ -84,11 +84,11 @@ class Snapshots:
         if (
             not self._queued
             and new_entries < self._policy.threshold
-            and (not new_entries or now < self._interval_over_s)
+            and (not new_entries or now < self._interval_end_s)
         ):
-            self.deadline = self._interval_over_s if new_entries else math.inf
+            self.deadline = self._interval_end_s if new_entries else math.inf
             return None
-        self._interval_over_s, self.deadline = now + self._policy.interval_s, math.inf
+        self._interval_end_s, self.deadline = now + self._policy.interval_s, math.inf
         self._waiting, self._queued = self._queued, []
         if not new_entries:
             self._respond_to_waiting()

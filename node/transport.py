@@ -56,7 +56,7 @@ RETRY_S = 0.015
 IMMEDIATE_CLOSE_S = 0.1
 """A connection that ends this soon without a response indicates a dead peer, rather than a healed blackhole."""
 LOST_AGAIN_S = 0.1
-"""Minimum interval between reports of a lost peer. Each makes the core probe the peer, so they could loop."""
+"""Minimum interval between reports of a lost peer. A report triggers a probe, whose failure triggers a report."""
 RETRY_WINDOW_S = 2.0
 """A refused connection is retried for this long after the last message was queued."""
 
@@ -95,7 +95,7 @@ class Transport:
         """Queue `message` for its recipient at the advertised `address`."""
         key = (message.recipient, address)
         if key not in self._senders:
-            self._close_former(message.recipient)
+            self._close_senders_to(message.recipient)
             self._senders[key] = PeerSender(
                 message.recipient,
                 address,
@@ -122,7 +122,7 @@ class Transport:
         with self._sent_lock:
             self._sent[target] += messages
 
-    def _close_former(self, peer: str) -> None:
+    def _close_senders_to(self, peer: str) -> None:
         for key in [key for key in self._senders if key[0] == peer]:
             self._senders.pop(key).close()
 
@@ -162,7 +162,7 @@ class PeerSender:
         self._lost_s = -math.inf
         """The time of the last `lost` report. Reset when a connection that got a response ends."""
         self._hinted_s = -math.inf
-        self._offered_s = time.monotonic()
+        self._last_queued_s = time.monotonic()
         self._closing = threading.Event()
         self._queue: queue.SimpleQueue[AnyMessage | None] = queue.SimpleQueue()
         self._connection: _Connection | None = None
@@ -173,7 +173,7 @@ class PeerSender:
         connection = self._connection
         if connection is not None and connection.is_stuck():
             connection.close()
-        self._offered_s = time.monotonic()
+        self._last_queued_s = time.monotonic()
         if self._queue.qsize() >= self._limits.waiting_messages:
             log.debug("queue to %s is full: dropped %s", self._peer, type(message).__name__)
             return
@@ -211,7 +211,7 @@ class PeerSender:
         except OSError as error:
             log.debug("cannot send to %s at %s: %s", self._peer, self._target, error)
         else:
-            self._note_sent(len(batch))
+            self._count_sent(len(batch))
 
     def _await_turn(self) -> _Connection | None:
         """Wait until a request is due and return the connection, reconnecting if needed. Return None on failure."""
@@ -224,17 +224,17 @@ class PeerSender:
             if self._connection is None or self._connection.closed:
                 self._connection = self._connect()
         except ConnectionRefusedError:
-            self._note_sent(1)
+            self._count_sent(1)
             self._await_peer()
             return None
         except NoRouteError as error:
             self._warn_no_route_once(error)
-            self._drop_waiting()
+            self._drop_queued()
             return None
         except (OSError, RuntimeError) as error:
             # RuntimeError means that the thread limit is reached.
             log.debug("cannot connect to %s at %s: %s", self._peer, self._target, error)
-            self._drop_waiting()
+            self._drop_queued()
             return None
         return self._connection
 
@@ -246,7 +246,7 @@ class PeerSender:
                 batch.append(self._queue.get_nowait())
         return [message for message in batch if message is not None]
 
-    def _drop_waiting(self) -> int:
+    def _drop_queued(self) -> int:
         """Empty the queue and return the number of messages dropped."""
         dropped = 0
         with suppress(queue.Empty):
@@ -261,7 +261,7 @@ class PeerSender:
         limit = self._limits.unanswered_bytes
         return _Connection(self._peer, self._address, self._target, max_in_flight_bytes=limit, ended=self._on_end)
 
-    def _note_sent(self, messages: int) -> None:
+    def _count_sent(self, messages: int) -> None:
         assert self._target is not None
         self._count(self._target, messages)
 
@@ -278,7 +278,7 @@ class PeerSender:
         """
         if self._closing.is_set():
             return
-        self._drop_waiting()
+        self._drop_queued()
         if answered:
             self._lost_s = -math.inf
         elif age_s < IMMEDIATE_CLOSE_S:
@@ -303,17 +303,17 @@ class PeerSender:
         """Reconnect until the peer accepts or traffic for it stops, dropping stale messages meanwhile."""
         log.debug("%s at %s refuses connections", self._peer, self._target)
         self._report_lost()
-        while time.monotonic() - self._offered_s < RETRY_WINDOW_S and not self._closing.wait(RETRY_S):
+        while time.monotonic() - self._last_queued_s < RETRY_WINDOW_S and not self._closing.wait(RETRY_S):
             try:
                 self._connection = self._connect()
             except ConnectionRefusedError:
-                self._note_sent(self._drop_waiting())
+                self._count_sent(self._drop_queued())
                 self._report_lost()
                 continue
             except (OSError, RuntimeError) as error:
                 log.debug("cannot connect to %s at %s: %s", self._peer, self._target, error)
                 return
-            self._drop_waiting()
+            self._drop_queued()
             self._hint()
             return
 
@@ -398,13 +398,13 @@ class _Connection:
 
     def close(self) -> None:
         """Close from any thread; a thread that is blocked sending or reading wakes with an error."""
-        self._note_closed()
+        self._mark_closed()
         try:
             self._socket.shutdown(socket.SHUT_RDWR)
         except OSError as error:
             log.debug("connection to %s was already down: %s", self._peer, error)
 
-    def _note_closed(self) -> None:
+    def _mark_closed(self) -> None:
         with self._changed:
             self.closed = True
             self._changed.notify()
@@ -420,7 +420,7 @@ class _Connection:
         except (OSError, ValueError) as error:
             log.debug("connection to %s broke: %s", self._peer, error)
         finally:
-            self._note_closed()
+            self._mark_closed()
             self._ended(time.monotonic() - self._opened_s, answered=self._answered)
 
     def _read_response(self, stream: BinaryIO) -> bool:

@@ -33,7 +33,7 @@ class Leadership:
 @assumes_bounded_drift
 def one_leader_at_a_time(evidence: Evidence) -> Finding:
     """Check that two nodes never report themselves leader at once: `sum(konsul_raft_is_leader) <= 1`."""
-    # A lease starts with the vote requests. A starved candidate can win after it has expired, and then never leads.
+    # A lease starts with the vote requests, so a slow candidate can win with an expired lease and never lead.
     periods = sorted(period for period in leaderships(evidence) if period.since_s < period.until_s)
     for earlier, later in itertools.pairwise(periods):
         # The list is sorted by start, so it is enough to compare neighbours.
@@ -110,9 +110,9 @@ def _count_elections_won(trace: Iterable[Record]) -> int:
 def _step_downs(trace: Iterable[Record]) -> Iterator[Record]:
     """Yield the records in which a leader steps down. A crash does not count."""
     transitions = (record for record in trace if record["event"] in ("role", "start"))
-    for former, latter in itertools.pairwise(transitions):
-        if former.get("role") == "Leader" and latter["event"] == "role":
-            yield latter
+    for previous, current in itertools.pairwise(transitions):
+        if previous.get("role") == "Leader" and current["event"] == "role":
+            yield current
 
 
 def _is_transfer(record: Record) -> bool:
@@ -133,7 +133,7 @@ def leaderships(evidence: Evidence) -> Iterator[Leadership]:
     """
     for node, trace in evidence.traces.items():
         kills = [record["at_s"] for record in evidence.timeline if record["event"] == "kill" and record["node"] == node]
-        for start, records in _spans(trace):
+        for start, records in _leadership_records(trace):
             ends = [record["at_s"] for record in records if record["event"] != "lease"]
             ends += [_leased_until(start, records), *(at_s for at_s in kills if at_s >= start["at_s"])]
             began_s = next((record["at_s"] for record in records if record["event"] == "lease"), start["at_s"])
@@ -151,7 +151,7 @@ def reported_leaderships(timeline: Iterable[Record]) -> Iterator[Leadership]:
     yield from periods.values()
 
 
-def _spans(trace: Iterable[Record]) -> Iterator[tuple[Record, list[Record]]]:
+def _leadership_records(trace: Iterable[Record]) -> Iterator[tuple[Record, list[Record]]]:
     """Yield the first record of each leadership, with its lease records and its end record, if any."""
     start: Record | None = None
     records: list[Record] = []

@@ -1,6 +1,6 @@
 """The intervals in which a majority was healthy, and liveness is therefore required.
 
-A node is healthy while it is up and has no active fault. Two nodes are connected while their links have none. An
+A node is healthy while it is up and has no active fault. Two nodes are connected while their links have no fault. An
 interval starts only after the delays from earlier faults have passed.
 
 The nodes must be a majority of every configuration held by any node, up or down, so that they can make progress
@@ -53,13 +53,13 @@ def majorities(evidence: Evidence) -> Iterator[Majority]:
     for at_s, group in itertools.groupby(events, key=lambda event: event.at_s):
         if at_s > end_s:
             break
-        together = list(group)
-        changed = sum(map(cluster.apply, together)) > 0
+        simultaneous = list(group)
+        changed = sum(map(cluster.apply, simultaneous)) > 0
         # A node that is killed and restarts at the same instant still counts as disturbed.
-        disturbed = {event.target for event in together if isinstance(event, Change) and event.what}
-        rest = cluster.majority_of(current.nodes - disturbed) if current is not None and not changed else Nodes()
-        if current is not None and rest:
-            current = current._replace(nodes=rest, reached=cluster.reached(current.reached & rest))
+        disturbed = {event.target for event in simultaneous if isinstance(event, Change) and event.what}
+        remaining = cluster.majority_of(current.nodes - disturbed) if current is not None and not changed else Nodes()
+        if current is not None and remaining:
+            current = current._replace(nodes=remaining, reached=cluster.reached(current.reached & remaining))
             continue
         if current is not None:
             yield current._replace(until_s=at_s)
@@ -71,10 +71,10 @@ def majorities(evidence: Evidence) -> Iterator[Majority]:
 
 def end_of(evidence: Evidence) -> float:
     """Return when the scenario ended, or else the time of the last evidence."""
-    over = (record["at_s"] for record in evidence.timeline if record["event"] == SCENARIO_END)
+    ends = (record["at_s"] for record in evidence.timeline if record["event"] == SCENARIO_END)
     last = (records[-1]["at_s"] for records in (evidence.timeline, *evidence.traces.values()) if records)
     completions = (operation.completed_s for operation in evidence.history if math.isfinite(operation.completed_s))
-    return next(over, max(itertools.chain(last, completions), default=0.0))
+    return next(ends, max(itertools.chain(last, completions), default=0.0))
 
 
 def _events(evidence: Evidence) -> Iterator[Change | Members]:
@@ -84,10 +84,10 @@ def _events(evidence: Evidence) -> Iterator[Change | Members]:
             yield Change(record["at_s"], record["node"], MOVED, MOVED)
         elif record["event"] == "died":
             # The node may have been dead since its last trace record.
-            wrote_s = [
+            traced_s = [
                 traced["at_s"] for traced in evidence.traces.get(record["node"], ()) if traced["at_s"] <= record["at_s"]
             ]
-            yield Change(wrote_s[-1] if wrote_s else 0.0, record["node"], DOWN, DOWN)
+            yield Change(traced_s[-1] if traced_s else 0.0, record["node"], DOWN, DOWN)
     if not any(record["event"] == "membership" for trace in evidence.traces.values() for record in trace):
         yield from _reported_members(evidence)
     for node, trace in evidence.traces.items():
@@ -112,7 +112,7 @@ class _ClusterState:
         self.names = Nodes(nodes)
         self._faults: dict[str, dict[str, str]] = {node: {DOWN: DOWN} for node in self.names}
         """Active faults by node or link, then by kind."""
-        self._late_s: dict[str, float] = {}
+        self._delay_s: dict[str, float] = {}
         """The total delay that overlapping faults may have caused."""
         self._settled_s: dict[str, float] = {}
         """When that delay has passed, for healed nodes and links."""
@@ -121,17 +121,17 @@ class _ClusterState:
     def apply(self, event: Change | Members) -> bool:
         """Apply an event, and return whether it changes the membership."""
         if isinstance(event, Members):
-            former, self._members[event.node] = self._members.get(event.node), event
-            return former is None or former[2:] != event[2:]
+            previous, self._members[event.node] = self._members.get(event.node), event
+            return previous is None or previous[2:] != event[2:]
         faults = self._faults.setdefault(event.target, {})
         if event.what:
             faults[event.kind] = event.what
-            self._late_s[event.target] = self._late_s.get(event.target, 0.0) + event.late_s
+            self._delay_s[event.target] = self._delay_s.get(event.target, 0.0) + event.late_s
             return False
         for kind in [kind for kind in faults if event.kind in (kind, ALL)]:
             del faults[kind]
         if not faults:
-            self._settled_s[event.target] = event.at_s + self._late_s.pop(event.target, 0.0)
+            self._settled_s[event.target] = event.at_s + self._delay_s.pop(event.target, 0.0)
         return False
 
     def majority_of(self, names: Nodes) -> Nodes:

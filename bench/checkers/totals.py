@@ -48,7 +48,7 @@ class Violation(NamedTuple):
     operations: tuple[Operation, ...]
 
 
-class Total(NamedTuple):
+class KeyHistory(NamedTuple):
     """The changes and observations of one key."""
 
     key: str
@@ -59,18 +59,18 @@ class Total(NamedTuple):
 @assumes_stable_storage
 def totals_add_up(evidence: Evidence) -> Finding:
     """Check that lists, counters and sets have no lost, duplicate or unexpected updates, and lists keep their order."""
-    totals = list(_totals(evidence))
-    for total in totals:
-        for rule in RULES[_kind_of(total.key)]:
-            for violation in rule(total):
+    histories = list(_key_histories(evidence))
+    for history in histories:
+        for rule in RULES[_kind_of(history.key)]:
+            for violation in rule(history):
                 at_s = max(operation.completed_s for operation in violation.operations)
                 return Finding(
                     CHECK, Verdict.INVALID, violation.reason, at_s, tuple(map(line, violation.operations))
                 ).about(*violation.operations)
-    if not totals:
+    if not histories:
         return Finding(CHECK, Verdict.VALID, "no list, counter or set was changed")
-    kinds = Counter(_kind_of(total.key) for total in totals)
-    changes = sum(change.acknowledged for total in totals for change in total.changes)
+    kinds = Counter(_kind_of(history.key) for history in histories)
+    changes = sum(change.acknowledged for history in histories for change in history.changes)
     summary = ", ".join(counted(count, kind.removeprefix("work.")) for kind, count in kinds.items())
     return Finding(CHECK, Verdict.VALID, f"{summary}, with {counted(changes, 'acknowledged change')}")
 
@@ -79,7 +79,7 @@ def _kind_of(key: str) -> str:
     return key.partition("-")[0]
 
 
-def _totals(evidence: Evidence) -> Iterator[Total]:
+def _key_histories(evidence: Evidence) -> Iterator[KeyHistory]:
     """Yield the history of each list, counter or set key that had only reads and compare-and-sets."""
     fresh = fresh_reads(evidence)
     duplicated = duplicated_writes(evidence)
@@ -92,7 +92,7 @@ def _totals(evidence: Evidence) -> Iterator[Total]:
         changes = [_change(part, duplicated(part)) for part in parts if isinstance(part.request, Cas)]
         reads = [part for part in parts if isinstance(part.request, Get)]
         if changes and len(changes) + len(reads) == len(parts):
-            yield Total(key, changes, [*_observe_reads(reads, fresh), *_observe_changes(changes)])
+            yield KeyHistory(key, changes, [*_observe_reads(reads, fresh), *_observe_changes(changes)])
 
 
 def _change(operation: Operation, duplicated: bool) -> Change:
@@ -120,59 +120,59 @@ def _observe_changes(changes: Iterable[Change]) -> Iterator[Observation]:
 # Rules
 
 
-def _find_lost(total: Total) -> Iterator[Violation]:
-    for seen in total.seen:
+def _find_lost(history: KeyHistory) -> Iterator[Violation]:
+    for seen in history.seen:
         if seen.is_fresh:
             present = set(seen.elements)
-            for change in total.changes:
+            for change in history.changes:
                 before = change.acknowledged and change.operation.completed_s < seen.operation.invoked_s
                 if before and change.element not in present:
-                    reason = f"{change.element} was added to {total.key}, but is missing from a later read"
+                    reason = f"{change.element} was added to {history.key}, but is missing from a later read"
                     yield Violation(reason, (change.operation, seen.operation))
 
 
-def _find_unexpected(total: Total) -> Iterator[Violation]:
-    invoked_s = {change.element: change.operation.invoked_s for change in total.changes if change.maybe_applied}
-    for seen in total.seen:
+def _find_unexpected(history: KeyHistory) -> Iterator[Violation]:
+    invoked_s = {change.element: change.operation.invoked_s for change in history.changes if change.maybe_applied}
+    for seen in history.seen:
         for element in seen.elements:
             if element not in invoked_s or invoked_s[element] > seen.operation.completed_s:
-                refused = [change.operation for change in total.changes if change.element == element]
+                refused = [change.operation for change in history.changes if change.element == element]
                 why = "was refused" if refused else "no client added"
-                yield Violation(f"{total.key} has {element}, which {why}", (*refused[:1], seen.operation))
+                yield Violation(f"{history.key} has {element}, which {why}", (*refused[:1], seen.operation))
 
 
-def _find_duplicates(total: Total) -> Iterator[Violation]:
-    for seen in total.seen:
-        twice = [element for element, count in Counter(seen.elements).items() if count > 1]
-        if twice:
-            yield Violation(f"{total.key} has {twice[0]} twice, which was added once", (seen.operation,))
+def _find_duplicates(history: KeyHistory) -> Iterator[Violation]:
+    for seen in history.seen:
+        duplicates = [element for element, count in Counter(seen.elements).items() if count > 1]
+        if duplicates:
+            yield Violation(f"{history.key} has {duplicates[0]} twice, which was added once", (seen.operation,))
 
 
-def _find_reordered(total: Total) -> Iterator[Violation]:
+def _find_reordered(history: KeyHistory) -> Iterator[Violation]:
     """Check that each observed list is a prefix of the longer ones."""
-    by_length = sorted(total.seen, key=lambda seen: len(seen.elements))
+    by_length = sorted(history.seen, key=lambda seen: len(seen.elements))
     for shorter, longer in itertools.pairwise(by_length):
         if longer.elements[: len(shorter.elements)] != shorter.elements:
-            reason = f"{total.key} was read in two orders, and neither list is a prefix of the other"
+            reason = f"{history.key} was read in two orders, and neither list is a prefix of the other"
             yield Violation(reason, (shorter.operation, longer.operation))
 
 
-def _find_wrong_counts(total: Total) -> Iterator[Violation]:
+def _find_wrong_counts(history: KeyHistory) -> Iterator[Violation]:
     """Check that a counter lies between the acknowledged and the attempted increments."""
-    for seen in total.seen:
+    for seen in history.seen:
         number, read = int(seen.elements[0]) if seen.elements else 0, seen.operation
         if isinstance(read.request, Cas):
             continue
-        done = sum(change.acknowledged and change.operation.completed_s < read.invoked_s for change in total.changes)
+        done = sum(change.acknowledged and change.operation.completed_s < read.invoked_s for change in history.changes)
         attempted = sum(
-            change.maybe_applied and change.operation.invoked_s < read.completed_s for change in total.changes
+            change.maybe_applied and change.operation.invoked_s < read.completed_s for change in history.changes
         )
         if (seen.is_fresh and number < done) or number > attempted:
-            reason = f"{total.key} was read as {number}, after at least {done} and at most {attempted} increments"
+            reason = f"{history.key} was read as {number}, after at least {done} and at most {attempted} increments"
             yield Violation(reason, (read,))
 
 
-Rule = Callable[[Total], Iterator[Violation]]
+Rule = Callable[[KeyHistory], Iterator[Violation]]
 RULES: Mapping[str, Sequence[Rule]] = {
     LIST: (_find_unexpected, _find_duplicates, _find_reordered, _find_lost),
     SET: (_find_unexpected, _find_duplicates, _find_lost),

@@ -27,7 +27,7 @@ from bench.scenarios.files import execute_file, load
 from faults.errors import UserError
 
 MAX_CONFIGURATIONS = 2_000_000
-"""The memory limit of the search for a linearization: about half a GiB."""
+"""The number of configurations that the linearizability search may cache: about half a GiB."""
 
 
 @click.command("check", epilog="Example: python -m bench check history.edn --model register")
@@ -64,11 +64,11 @@ def _check_run(run: StoredRun, scenarios: Path | None) -> Verdict:
     out = console()
     with out.status("checking"):
         result = recheck(run, own_checks)
-    for now, before in itertools.zip_longest(result.findings.all, result.stored.all if result.stored else ()):
-        for line in terminal.finding(now):
+    for finding, original in itertools.zip_longest(result.findings.all, result.stored.all if result.stored else ()):
+        for line in terminal.finding(finding):
             print_lines(out, f"  {line}")
-        if before not in (None, now):
-            print_lines(out, f"          originally {before.verdict}: {before.reason}")
+        if original not in (None, finding):
+            print_lines(out, f"          originally {original.verdict}: {original.reason}")
     if run.manifest.machine.code != code_digest():
         print_lines(out, "the run was recorded by another version of the bench")
     comparison = ", same as the stored findings" if result.agrees else f", originally: {terminal.outcome(run)}"
@@ -86,11 +86,11 @@ def _checks_of(file: Path, name: str) -> tuple[Check, ...]:
 def _check_history(file: str, model: Model, seconds: float) -> Verdict:
     out = console()
     with out.status("checking"):
-        checked = _linearize(_read_history(file), model, seconds)
-    for line in checked.counterexample.lines() if checked.counterexample else ():
+        result = _linearize(_read_history(file), model, seconds)
+    for line in result.counterexample.lines() if result.counterexample else ():
         print_lines(out, f"  {line}")
-    print_lines(out, f" {checked.reason}", beside=f"[{VERDICT_COLOURS[checked.verdict]}]{checked.verdict}[/]")
-    return checked.verdict
+    print_lines(out, f" {result.reason}", beside=f"[{VERDICT_COLOURS[result.verdict]}]{result.verdict}[/]")
+    return result.verdict
 
 
 def _linearize(calls: list[Call], model: Model, seconds: float) -> LinearizabilityResult:

@@ -1,4 +1,4 @@
-"""Gets the programs that a live cluster needs, with progress on stderr."""
+"""Fetching of the programs that a live cluster needs, with progress on stderr."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from faults.install import Stage, Step, find_server
 
 
 def fetch_programs(system: str) -> Path:
-    """Download or build toxiproxy-server and the system's program if needed; return the former. Raises UserError."""
+    """Fetch the system's program and toxiproxy-server if needed. Return toxiproxy-server's path. Raises UserError."""
     lifeline.selected_mechanism()  # Refuse an invalid BENCH_LIFELINE before anything starts.
     out = console(stderr=True)
 

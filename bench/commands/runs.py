@@ -19,7 +19,7 @@ from bench.report import drawing, page, terminal, writer
 from bench.runs import store
 from bench.runs.store import RunState, StoredRun
 
-SECONDS = {"d": 86_400, "h": 3_600, "min": 60, "s": 1}
+UNIT_SECONDS = {"d": 86_400, "h": 3_600, "min": 60, "s": 1}
 
 
 @click.command("runs", epilog="Example: python -m bench runs --prune 20")
@@ -93,14 +93,14 @@ def _table(runs: tuple[StoredRun, ...]) -> Table:
     for run in runs:
         verdict = run.manifest.verdict
         colour = VERDICT_COLOURS[verdict] if verdict is not None else "dim"
-        outcome = f"[{colour}]{verdict or _state(run)}[/]"
+        outcome = f"[{colour}]{verdict or _state_label(run)}[/]"
         outcome += " (shrunk)" if (run.folder / store.SMALLEST).exists() else ""
         cells = escape(run.id), escape(run.manifest.name), escape(run.manifest.world), outcome
         table.add_row(*cells, _age(run.manifest.began), decimal(run.size_bytes))
     return table
 
 
-def _state(run: StoredRun) -> str:
+def _state_label(run: StoredRun) -> str:
     """Return the text shown for a run without a verdict."""
     return "-" if run.state is RunState.ENDED else run.state
 
@@ -124,5 +124,5 @@ def _as_json(run: StoredRun) -> dict[str, object]:
 
 def _age(began: datetime) -> str:
     age = max(datetime.now(UTC) - began, timedelta(0)).total_seconds()
-    unit = next((unit for unit, seconds in SECONDS.items() if age >= 2 * seconds), "s")
-    return f"{age // SECONDS[unit]:.0f} {unit}"
+    unit = next((unit for unit, seconds in UNIT_SECONDS.items() if age >= 2 * seconds), "s")
+    return f"{age // UNIT_SECONDS[unit]:.0f} {unit}"

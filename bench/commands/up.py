@@ -55,7 +55,7 @@ FIRST_WRITE_KEY = "bench-first"
 REFRESH_S = 0.3
 DETACH_DEADLINE_S = 600
 MAX_AUTO_REPORT_BYTES = 64 * 1024 * 1024
-"""The largest run whose report is written on exit. That takes up to two seconds."""
+"""The largest run whose report is written on exit; writing it takes up to two seconds."""
 
 
 class UpOptions(NamedTuple):
@@ -110,43 +110,43 @@ def up_command(
         prometheus = False
     if spare and (reason := find_system(system or BUILT_IN).why_unsupported("join")) is not None:
         raise click.UsageError(f"--spare is for nodes that may join: {reason}")
-    planned = plan(nodes, spare=spare, profile=profile, system=system or BUILT_IN)
+    cluster_plan = plan(nodes, spare=spare, profile=profile, system=system or BUILT_IN)
     if detach:
-        _detach(name, planned.system)
+        _detach(name, cluster_plan.system)
         return
     with registry.reserved(name):
-        _run(planned, profile, runs, UpOptions(name, detached, alerts_faster if prometheus else None))
+        _run(cluster_plan, profile, runs, UpOptions(name, detached, alerts_faster if prometheus else None))
 
 
-def _run(planned: Plan, profile: str, runs: Path, options: UpOptions) -> None:
-    ended: ShutdownQueue = queue.SimpleQueue()
+def _run(cluster_plan: Plan, profile: str, runs: Path, options: UpOptions) -> None:
+    shutdown: ShutdownQueue = queue.SimpleQueue()
     out = console()
-    before_s = time.monotonic()
-    server = fetch_programs(system=planned.system)
-    fetch_s = time.monotonic() - before_s
+    started_s = time.monotonic()
+    server = fetch_programs(system=cluster_plan.system)
+    fetch_s = time.monotonic() - started_s
     # Install the handlers only now: fetching Toxiproxy can take a minute, and Ctrl-C must abort it.
     for number, text in SIGNALS.items():
         if signal.getsignal(number) is signal.SIG_IGN:
             continue  # Started with nohup.
-        signal.signal(number, lambda *_, text=text: ended.put(f"ended by {text}"))
+        signal.signal(number, lambda *_, text=text: shutdown.put(f"ended by {text}"))
     new_recording = store.Recording(
         runs,
         Manifest(
             kind=RunKind.UP,
             name=f"up-{options.name}",
             world="live",
-            plan=planned,
+            plan=cluster_plan,
             profile=profile,
-            # Stopping must be fast, so these run only in a later `check`.
+            # Only a later `check` command runs these, so that shutdown stays fast.
             checks=tuple(map(name_of, (*SAFETY, *CONSISTENCY, no_bench_failure))),
         ),
     )
     with new_recording as recording:
-        cluster = LiveCluster(planned, recording, system=find_system(planned.system), server=server)
+        cluster = LiveCluster(cluster_plan, recording, system=find_system(cluster_plan.system), server=server)
         with contextlib.ExitStack() as exits:
-            with out.status(f"starting {len(planned.nodes)} nodes and Toxiproxy"):
+            with out.status(f"starting {len(cluster_plan.nodes)} nodes and Toxiproxy"):
                 exits.enter_context(cluster)
-            _print(out, _serve(cluster, options, ended, out, fetch_s))
+            _print(out, _serve(cluster, options, shutdown, out, fetch_s))
         recording.finish(store.Findings())
     run = store.read(recording.folder)
     _write_report(run, out)
@@ -167,9 +167,9 @@ def _write_report(run: StoredRun, out: Console) -> None:
         _print(out, message)
 
 
-def _serve(cluster: LiveCluster, options: UpOptions, ended: ShutdownQueue, out: Console, fetch_s: float) -> str:
-    """Show the cluster until it is stopped, and return the reason. The start time shown excludes `fetch_s`."""
-    with serving_control_api(cluster, ended) as control:
+def _serve(cluster: LiveCluster, options: UpOptions, shutdown: ShutdownQueue, out: Console, fetch_s: float) -> str:
+    """Show the cluster until shutdown, and return the reason. The startup duration shown excludes `fetch_s`."""
+    with serving_control_api(cluster, shutdown) as control:
         leader = cluster.wait_until(lambda: _first_write(cluster), "a first write") or ""
         seconds = time.time() - psutil.Process().create_time() - fetch_s
         if options.detached:
@@ -181,8 +181,8 @@ def _serve(cluster: LiveCluster, options: UpOptions, ended: ShutdownQueue, out: 
             try:
                 _print_instructions(cluster, options.name, leader, seconds, out)
                 # Without a terminal, print the table once and do not poll the nodes.
-                watch(out, _statuses_until(ended, control) if out.is_terminal else [control.commands.status()])
-                return wait_for_shutdown(ended)
+                watch(out, _statuses_until(shutdown, control) if out.is_terminal else [control.commands.status()])
+                return wait_for_shutdown(shutdown)
             except (BrokenPipeError, SystemExit):  # rich ends the program when its reader is gone.
                 return OUTPUT_CLOSED
             except OSError as error:
@@ -229,8 +229,8 @@ def _print_instructions(cluster: LiveCluster, name: str, leader: str, seconds: f
     out.print(f"logs and data: {cluster.recording.folder}", soft_wrap=True)
 
 
-def _statuses_until(ended: ShutdownQueue, control: Control) -> Iterator[dict[str, Any]]:
-    while ended.empty():
+def _statuses_until(shutdown: ShutdownQueue, control: Control) -> Iterator[dict[str, Any]]:
+    while shutdown.empty():
         yield control.commands.status()
         time.sleep(REFRESH_S)
 
@@ -245,7 +245,7 @@ def _detach(name: str, system: str) -> None:
         child = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True)
         try:
             with console().status("starting"):
-                folder = _wait_for(child, name)
+                folder = _wait_until_registered(child, name)
         except BaseException:
             child.terminate()
             child.wait()
@@ -263,7 +263,7 @@ def _detach(name: str, system: str) -> None:
     out.print(f"its output goes to {folder / store.OUTPUT}", soft_wrap=True)
 
 
-def _wait_for(child: subprocess.Popen[bytes], name: str) -> Path | None:
+def _wait_until_registered(child: subprocess.Popen[bytes], name: str) -> Path | None:
     """Wait until the child registers its cluster, and return the run's folder, or None if the child exits."""
     deadline_s = time.monotonic() + DETACH_DEADLINE_S
     while child.poll() is None:

@@ -131,7 +131,7 @@ class ViolationError(Exception):
 
 
 class NoSuchNodeError(UserError):
-    """A name that is neither a node of this cluster nor a role that some node has now."""
+    """The name matches no node, no node currently has the role, or the node is down."""
 
 
 class UnsupportedError(UserError):
@@ -152,13 +152,13 @@ class NodeStatus:
     commit_index: int = 0
     applied_index: int = 0
     log_digest: str = ""
-    """Hash chain over every applied entry: equal at an equal ``applied_index`` on nodes that agree."""
+    """Hash chain over the applied entries. Correct nodes have the same digest at the same ``applied_index``."""
     addresses: Mapping[str, str] = field(default_factory=dict)
     """Each member's address."""
     learners: tuple[str, ...] = ()
     """Members that do not vote yet."""
     snapshot_index: int = 0
-    """The last entry that its newest snapshot includes, taken or installed; 0 if it has none."""
+    """The last index in the newest snapshot, taken or installed; 0 if there is none."""
 
     def __post_init__(self) -> None:
         """Normalize the nulls and empty strings that a user's adapter may pass on."""
@@ -179,15 +179,15 @@ class NodeStatus:
     def __str__(self) -> str:
         if self.role == UNKNOWN_ROLE:
             return "responding, role unknown"
-        led = "" if self.role == "Leader" else f", led by {self.leader or 'nobody'}"
+        led_by = "" if self.role == "Leader" else f", led by {self.leader or 'nobody'}"
         indices = f"committed {self.commit_index} and applied {self.applied_index} of {self.last_index}"
-        return f"{self.role}{in_term(self.term)}{led}, has {indices}"
+        return f"{self.role}{in_term(self.term)}{led_by}, has {indices}"
 
 
 def to_reported_status(status: NodeStatus, *, always_has_term: bool) -> ReportedStatus:
     """Convert a status for the timeline.
 
-    Term 0 means unknown, unless the node always reports a term: then it has lost its previous one.
+    Term 0 becomes None (unknown). With `always_has_term` it stays 0, so that checks can detect a lost term.
     """
     term = status.term if status.term or always_has_term else None
     return ReportedStatus(status.role, term, status.applied_index, status.log_digest, status.voters, status.learners)
@@ -400,7 +400,7 @@ class Cluster(abc.ABC):
         self.wait_until(lambda: all(map(self._is_up, self.nodes)), what, UP_DEADLINE_S)
 
     def start(self, node: str) -> None:
-        """Start the node, unless it runs or a fault keeps it from running."""
+        """Start the node, unless it is already running or a fault keeps it down."""
         with self.node_faults.lock:
             if self.node_faults.state(node).may_start and not self._has_process(node):
                 self._start(node, bootstrap=node in self.plan.members and node not in self._wiped)
@@ -536,7 +536,7 @@ class Cluster(abc.ABC):
         unknown kind.
         """
         node = self.resolve(node)
-        self._check_disk(node, wipe=wipe, older=older, without=without)
+        self._validate_disk_options(node, wipe=wipe, older=older, without=without)
         self.kill(node)
         self._change_disk(node, wipe=wipe, older=older, without=without)
         self.node_faults.heal(node, ENDED_BY_RESTART)
@@ -555,7 +555,7 @@ class Cluster(abc.ABC):
         self._copied.add(node)
         return node
 
-    def _check_disk(self, node: str, *, wipe: bool, older: bool, without: str) -> None:
+    def _validate_disk_options(self, node: str, *, wipe: bool, older: bool, without: str) -> None:
         """Validate the disk options of `restart`. Raises ValueError or UnsupportedError."""
         if wipe + older + bool(without) > 1:
             raise ValueError("wipe, older and without are mutually exclusive; choose one")
@@ -870,7 +870,7 @@ class Cluster(abc.ABC):
         """Return whether all running members follow one leader and have applied its whole log.
 
         If so, they have every write acknowledged before the call; the timeline records this for checking later reads.
-        Nodes that do not report progress only need to respond and not disagree on the leader, and nothing is recorded.
+        Nodes that report no applied index only need to respond and agree on the leader, and nothing is recorded.
         """
         since_s = self.now_s
         statuses = {node: self.status(node) for node in self.nodes if self.is_running(node)}

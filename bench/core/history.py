@@ -155,7 +155,7 @@ def _operation(event: Invoked, response: Response, at_s: float) -> Operation:
 
 
 def as_one(first: Operation, second: Operation) -> Operation:
-    """Merge two attempts of an idempotent write into one operation that ends with the deciding or last response.
+    """Merge two attempts of an idempotent write. The result has the first decided response, or else the last one.
 
     A state machine's response to either attempt holds for both. Without one, the write is FAILED only if every attempt
     is: after the response "overwritten", an earlier attempt whose response was lost may still commit.

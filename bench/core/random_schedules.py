@@ -33,17 +33,17 @@ from faults.errors import UserError
 from faults.links import Mode
 
 LONG_S = 20.0
-"""From this length on, a schedule has a fault that outlasts the deadline for electing a leader."""
+"""Schedules from this length up to `DENSE_S` have a fault that outlasts the election deadline."""
 
-CROWDED_S = 60.0
-"""From this length on, a schedule has as many patterns per second as a short one."""
+DENSE_S = 60.0
+"""Schedules at least this long have as many patterns per second as one of the default length."""
 DEFAULT_LENGTH_S = 9.0
 
 
 def generate(rng: random.Random, nodes: int, *, length_s: float = DEFAULT_LENGTH_S) -> Schedule:
     """Return a random schedule for n1..nN, determined by the state of `rng`. All faults heal by `length_s`.
 
-    Schedules between `LONG_S` and `CROWDED_S` cut the leader's inbound links for most of the run and have few other
+    Schedules between `LONG_S` and `DENSE_S` cut the leader's inbound links for most of the run and have few other
     faults, because a missing election is a violation only if nothing else prevents one.
     """
     if nodes < 2:
@@ -54,11 +54,11 @@ def generate(rng: random.Random, nodes: int, *, length_s: float = DEFAULT_LENGTH
     faults: list[AnyFault] = [Clients(at_s=0.0, for_s=length_s, number=rng.randint(1, 4))]
     if rng.random() < 0.25:
         faults += _bootstrap_faults(sampler)
-    is_calm = LONG_S <= length_s < CROWDED_S
-    if is_calm:
+    is_sparse = LONG_S <= length_s < DENSE_S
+    if is_sparse:
         faults += _long_inbound_cut(sampler, round(rng.uniform(0.3, length_s / 5), 3))
-    count = rng.randint(1, 3) if is_calm else rng.randint(4, 10)
-    if length_s >= CROWDED_S:
+    count = rng.randint(1, 3) if is_sparse else rng.randint(4, 10)
+    if length_s >= DENSE_S:
         count = round(count * length_s / DEFAULT_LENGTH_S)
     for pattern in rng.choices([s for s, _ in _PATTERNS], [w for _, w in _PATTERNS], k=count):
         faults += pattern(sampler, round(rng.uniform(0.3, length_s * 0.8), 3))
@@ -85,9 +85,9 @@ class _Sampler:
         at_s = round(min(at_s, self.length_s), 3)
         return {"at_s": at_s, "for_s": round(min(self.rng.uniform(min_s, max_s), self.length_s - at_s), 3)}
 
-    def fit_start(self, at_s: float, takes_s: float) -> float:
-        """Return `at_s`, moved earlier if a pattern of `takes_s` would overrun the schedule."""
-        return min(at_s, max(0.3, self.length_s - takes_s))
+    def fit_start(self, at_s: float, duration_s: float) -> float:
+        """Return `at_s`, moved earlier if a pattern of `duration_s` would overrun the schedule."""
+        return min(at_s, max(0.3, self.length_s - duration_s))
 
     def victim(self) -> str:
         return self.rng.choice((*ROLES, "leader", self.rng.choice(self.nodes)))
@@ -134,8 +134,8 @@ def _isolation(draw: _Sampler, at_s: float) -> list[AnyFault]:
 
 def _minority(draw: _Sampler, at_s: float) -> list[AnyFault]:
     """Leave the leader (usually) in a minority, so that new entries are replicated but not committed."""
-    far = draw.sample_nodes(len(draw.nodes) // 2 + 1)
-    return [Cut(**draw.span(at_s, 0.2, 3), sources=("leader",), targets=far, mode=draw.mode())]
+    majority = draw.sample_nodes(len(draw.nodes) // 2 + 1)
+    return [Cut(**draw.span(at_s, 0.2, 3), sources=("leader",), targets=majority, mode=draw.mode())]
 
 
 def _split(draw: _Sampler, at_s: float) -> list[AnyFault]:
@@ -205,7 +205,7 @@ def _stale_append_response(draw: _Sampler, at_s: float) -> list[AnyFault]:
         return []
     at_s = draw.fit_start(at_s, 7)
     late: dict[str, Any] = {"sources": (follower,), "targets": (leader,), "both_ways": False}
-    again_s = at_s + draw.rng.uniform(4.0, 4.4)
+    reelected_s = at_s + draw.rng.uniform(4.0, 4.4)
     return [
         # A short burst, so that the interim leader appends fewer entries than this one.
         Clients(**draw.span(at_s, 0.9, 1.1), number=40),
@@ -214,9 +214,9 @@ def _stale_append_response(draw: _Sampler, at_s: float) -> list[AnyFault]:
         Cut(**draw.span(at_s + 0.6, 1.2, 1.6), sources=(leader,), targets=tuple(others)),
         Cut(**draw.span(at_s + 0.6, 4, 5), sources=(follower,), targets=tuple(others)),
         Cut(**draw.span(at_s + 2, 2.6, 3.6), sources=(leader,), targets=(follower,), both_ways=False),
-        Clients(**draw.span(again_s, 0.5, 0.6), number=8),
-        Cut(**draw.span(again_s, 0.5, 0.6), sources=(leader,), targets=tuple(others[1:] or others)),
-        *(Crash(**draw.span(again_s + 0.6, 1.5, 2.5), node=node) for node in (leader, *others[: len(others) - 2])),
+        Clients(**draw.span(reelected_s, 0.5, 0.6), number=8),
+        Cut(**draw.span(reelected_s, 0.5, 0.6), sources=(leader,), targets=tuple(others[1:] or others)),
+        *(Crash(**draw.span(reelected_s + 0.6, 1.5, 2.5), node=node) for node in (leader, *others[: len(others) - 2])),
     ]
 
 
@@ -238,7 +238,7 @@ def _old_leader_returns(draw: _Sampler, at_s: float) -> list[AnyFault]:
 def _paused_leader(draw: _Sampler, at_s: float) -> list[AnyFault]:
     """Pause the leader with responses in flight to it.
 
-    It resumes to those stale responses and to new client requests, before any message from its successor.
+    On resuming, it receives those stale responses and new client requests before any message from its successor.
     """
     leader, latency_ms = draw.rng.choice(draw.nodes), draw.rng.choice((60, 100, 150))
     at_s = draw.fit_start(at_s, 5.5)

@@ -20,7 +20,7 @@ from faults.links import UP
 if TYPE_CHECKING:
     from bench.scenarios import Scenario
 
-SECOND_S = 1.0
+RATE_WINDOW_S = 1.0
 
 
 class BackgroundWorkload:
@@ -56,7 +56,7 @@ class BackgroundWorkload:
 
     def state(self) -> dict[str, Any]:
         """Return the current workload and the number of writes acknowledged to any client in the last second."""
-        recent = self._cluster.history.completed_since(self._cluster.now_s - SECOND_S)
+        recent = self._cluster.history.completed_since(self._cluster.now_s - RATE_WINDOW_S)
         written = [op for op in recent if op.outcome is Outcome.OK and not isinstance(op.request, ReadRequest)]
         return {**self._state, "acknowledged_per_s": len(written)}
 
@@ -76,7 +76,7 @@ class BackgroundScenario:
         # Slow to import, and most clusters never run a scenario.
         from bench.scenarios import SCENARIOS
 
-        return {name: scenario for name, scenario in SCENARIOS.items() if self._fits(scenario)}
+        return {name: scenario for name, scenario in SCENARIOS.items() if self._can_run(scenario)}
 
     def descriptions(self) -> dict[str, str]:
         return {name: scenario.description for name, scenario in self.scenarios().items()}
@@ -103,7 +103,7 @@ class BackgroundScenario:
         """Return the name, verdict and reason of the current or last scenario."""
         return self._state
 
-    def _fits(self, scenario: Scenario) -> bool:
+    def _can_run(self, scenario: Scenario) -> bool:
         """Return whether the scenario suits this cluster's plan and does not need a fresh cluster."""
         plan = self._cluster.plan
         return (

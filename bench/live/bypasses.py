@@ -31,7 +31,7 @@ Endpoints = tuple[Address, Address]
 def bypasses(node: str, connections: Iterable[Endpoints], routes: Collection[Route]) -> list[Bypass]:
     """Return the connections that reach a peer at its real port or through another node's link.
 
-    Compares only ports: each has one owner on this machine, but the host has many spellings.
+    Compares only ports, which are unique on this machine; a host can appear under several addresses.
     """
     peer_routes = [route for route in routes if route.link.source != CLIENT and route.link.target != node]
     peer_by_port = {route.upstream.port: route.link.target for route in peer_routes}

@@ -1,4 +1,4 @@
-"""The lanes for client operations, throughput and latency. Pure.
+"""The lanes for client operations, throughput and latency.
 
 An operation gets its own labelled lane if a finding cites it or a scenario issues it directly. All others share rows:
 a client keeps its row until its last operation, and then another client reuses it.
@@ -57,7 +57,7 @@ class Clients:
             yield from self._own_lane(op, Group.SCENARIO)
         chosen = {id(self.others[index]) for index in single}
         for row in _rows(self.others):
-            yield Lane(group=Group.CLIENTS, name=_names(row), spans=tuple(self._bars(row, chosen)))
+            yield Lane(group=Group.CLIENTS, name=_row_label(row), spans=tuple(self._bars(row, chosen)))
         yield from self._charts()
 
     def _own_lane(self, op: Operation, group: Group, note: str = "") -> Iterator[Lane]:
@@ -100,10 +100,10 @@ class Clients:
                 (since_s + index * bucket_s, since_s + (index + 1) * bucket_s): latencies[index]
                 for index in sorted(latencies)
             }
-            yield _rate(buckets, self._gap())
-            yield _latency(buckets)
+            yield _throughput_lane(buckets, self._longest_gap())
+            yield _latency_lane(buckets)
 
-    def _gap(self) -> tuple[Span, ...]:
+    def _longest_gap(self) -> tuple[Span, ...]:
         """Return the longest period without an acknowledged write, unless it is short."""
         gap = next(iter(gaps_of(self._evidence)), None)
         if gap is None or gap.lasted_s < phrases.SLOW_S:
@@ -116,17 +116,17 @@ Buckets = Mapping[tuple[float, float], Sequence[float]]
 """The latencies of the operations acknowledged in each (from_s, to_s) bucket."""
 
 
-def _rate(buckets: Buckets, gap: tuple[Span, ...]) -> Lane:
+def _throughput_lane(buckets: Buckets, gap: tuple[Span, ...]) -> Lane:
     rates = {(from_s, to_s): len(latencies) / (to_s - from_s) for (from_s, to_s), latencies in buckets.items()}
     peak = max(rates.values())
     columns = [Column(*span, 0.0, rate / peak, f"{rate:.3g} acknowledged per second") for span, rate in rates.items()]
     return Lane(group=Group.RATE, columns=tuple(columns), spans=gap, levels=(Level(1.0, f"{peak:.3g}/s"),))
 
 
-def _latency(buckets: Buckets) -> Lane:
+def _latency_lane(buckets: Buckets) -> Lane:
     """Build the latency lane. The scale is logarithmic, since an outage lasts a thousand times a normal response."""
     longest = [max(latencies) for latencies in buckets.values()]
-    low, high = _decade(min(map(min, buckets.values()))), _decade(max(longest)) + 1
+    low, high = _floor_log10(min(map(min, buckets.values()))), _floor_log10(max(longest)) + 1
 
     def height(seconds: float) -> float:
         return (math.log10(max(seconds, MIN_LATENCY_S)) - low) / (high - low)
@@ -135,21 +135,21 @@ def _latency(buckets: Buckets) -> Lane:
         Column(*span, height(median(latencies)), height(max(latencies)), _latency_tooltip(latencies))
         for span, latencies in buckets.items()
     ]
-    levels = [Level((power - low) / (high - low), _in_units(10.0**power)) for power in range(low, high + 1)]
+    levels = [Level((power - low) / (high - low), _format_duration(10.0**power)) for power in range(low, high + 1)]
     return Lane(group=Group.LATENCY, columns=tuple(columns), levels=tuple(levels))
 
 
-def _decade(seconds: float) -> int:
+def _floor_log10(seconds: float) -> int:
     """Return the base-10 exponent, rounded down."""
     return math.floor(math.log10(max(seconds, MIN_LATENCY_S)))
 
 
 def _latency_tooltip(latencies: Sequence[float]) -> str:
-    half, all_ = _in_units(median(latencies)), _in_units(max(latencies))
+    half, all_ = _format_duration(median(latencies)), _format_duration(max(latencies))
     return f"{phrases.counted(len(latencies), 'response')}, half of them within {half}, all within {all_}"
 
 
-def _in_units(seconds: float) -> str:
+def _format_duration(seconds: float) -> str:
     return f"{seconds:.3g} s" if seconds >= 1 else f"{seconds * 1000:.3g} ms"
 
 
@@ -169,7 +169,7 @@ def _style(response: Response) -> str:
     return "refused" if response.outcome is Outcome.FAILED and response.decided else response.outcome.value
 
 
-def _names(row: Iterable[Operation]) -> str:
+def _row_label(row: Iterable[Operation]) -> str:
     """Return the row's label, or "" if it has too many clients."""
     clients = sorted({op.client for op in row})
     if len(clients) > MAX_NAMES_PER_ROW:

@@ -22,7 +22,7 @@ from bench.runs.store import StoredRun
 MAX_REPLAY_OPERATIONS = 10_000
 """Larger runs are not replayed: a replay takes a second per 1,000 to 2,000 operations."""
 REPLAY_LIMIT_S = 30.0
-"""Needed because the original run may have been stopped in an endless loop."""
+"""Time limit for a replay: the original run may have been stuck in an endless loop."""
 
 Traces = Mapping[str, Sequence[Record]]
 

@@ -20,7 +20,7 @@ from bench.systems import BUILT_IN
 
 PROGRAM = "python -m bench"
 DEFAULT_PROFILE = "low-latency"
-"""The default of `run`, which suggested commands omit."""
+"""The default profile of `run`; suggested commands omit it."""
 VISIBILITY_OPTIONS = {
     Visibility.WHITE_BOX: (),
     Visibility.TRACES: ("--as-live",),
@@ -56,7 +56,7 @@ def header(manifest: Manifest) -> list[str]:
     members = ", ".join(plan.members) + (f" (and {', '.join(spare)} to join)" if spare else "")
     kind = "cluster" if manifest.kind is RunKind.UP else str(manifest.kind)
     title = f"{kind} {manifest.name}{f' of {relative_path(Path(manifest.file))}' if manifest.file else ''}"
-    took = f", {manifest.seconds:.1f} s" if manifest.seconds is not None else ""
+    duration = f", {manifest.seconds:.1f} s" if manifest.seconds is not None else ""
     seed = f"seed {plan.seed}" if manifest.world != "live" or plan.seed else ""
     details = [seed, f"profile {manifest.profile}" if manifest.profile else "", plan.system]
     details += [f"flaw {plan.flaw}" if plan.flaw else "", f"digest {manifest.digest}" if manifest.digest else ""]
@@ -64,7 +64,7 @@ def header(manifest: Manifest) -> list[str]:
     return [
         f"{title}, {manifest.world}: {members}",
         f"  {'; '.join(filter(None, details))}",
-        f"  {manifest.began:%Y-%m-%d %H:%M:%S} UTC{took}; {environment}",
+        f"  {manifest.began:%Y-%m-%d %H:%M:%S} UTC{duration}; {environment}",
     ]
 
 
@@ -151,10 +151,10 @@ def relative_path(path: Path) -> Path:
 
 
 def _shortened(lines: list[str], run: StoredRun) -> list[str]:
-    left_out = len(lines) - MAX_TIMELINE_LINES
-    if left_out <= 0:
+    omitted = len(lines) - MAX_TIMELINE_LINES
+    if omitted <= 0:
         return lines
-    more = f"{left_out} more; to see all: {PROGRAM} show {run.id}"
+    more = f"{omitted} more; to see all: {PROGRAM} show {run.id}"
     return [*lines[:HEAD_LINES], f"      ...  {more}", *lines[-(MAX_TIMELINE_LINES - HEAD_LINES) :]]
 
 

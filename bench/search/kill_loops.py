@@ -19,7 +19,7 @@ RATE_PER_S = 1000.0
 """Per client; effectively unlimited."""
 DOWN_S = (0.3, 1.0)
 UP_S = (0.8, 1.5)
-"""Long enough to start, but short enough that the node is at most barely caught up."""
+"""Uptime between kills: long enough to start, but barely long enough to catch up."""
 LATENCY_MS = 10
 
 

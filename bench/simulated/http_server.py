@@ -71,7 +71,7 @@ class SimulatedHttpServer:
         self._waiting[id(request)] = request
         request.applied_index = min(request.applied_index, self._process.raft.last_applied)
         world.observer.request(self._name, request, world.engine.now)
-        self._unless_paused(self._read, request)
+        self._unless_paused(self._handle, request)
 
     def resume(self) -> None:
         """Resume the handlers. Call this before resuming the process, so that they see its stale status."""
@@ -82,7 +82,7 @@ class SimulatedHttpServer:
     def answer(self, answer: ClientResponse) -> None:
         """Pass the server's response to the waiting handler.
 
-        Only responses that expire are delayed. Delaying the others would change nothing and slow exploration by 1%.
+        Only responses that depend on a lease are delayed. Delaying others has no effect and slows exploration by 1%.
         """
         request: ClientCall = answer.to
         if self._waiting.pop(id(request), None) is None or request.answered:
@@ -91,15 +91,15 @@ class SimulatedHttpServer:
         if answer.error is None:
             world.observer.answered(self._name, request, answer, world.engine.now)
         if answer.position is not None:
-            self._note_position(request, answer.position)
+            self._record_position(request, answer.position)
         if answer.until_s == math.inf:
             self._respond(answer)
             return
         self._unsent[id(request)] = answer
-        late = self._chance()
+        fraction = self._chance()
         for _ in range(SQUARINGS):
-            late *= late
-        world.engine.after(MAX_WAKEUP_S * late, self._on_woken, answer)
+            fraction *= fraction
+        world.engine.after(MAX_WAKEUP_S * fraction, self._on_woken, answer)
 
     def finish(self) -> None:
         """Send the pending responses before a graceful shutdown."""
@@ -114,7 +114,7 @@ class SimulatedHttpServer:
         else:
             callback(argument)
 
-    def _read(self, request: ClientCall) -> None:
+    def _handle(self, request: ClientCall) -> None:
         process, engine = self._process, self._world.engine
         _, _, read, server_request = parse_request(request.request)
         if isinstance(server_request, Reply):
@@ -126,7 +126,7 @@ class SimulatedHttpServer:
             return
         engine.after(REQUEST_TIMEOUTS_S[type(server_request)], self._on_timeout, request)
         if is_local_read(server_request):
-            self.answer(self._from_store(request, server_request))
+            self.answer(self._read_store(request, server_request))
         else:
             process.deliver(IncomingRequest(server_request, request))
 
@@ -134,7 +134,7 @@ class SimulatedHttpServer:
         self._waiting.pop(id(request), None)
         self._reply(request, reply)
 
-    def _from_store(self, request: ClientCall, read: Read) -> ClientResponse:
+    def _read_store(self, request: ClientCall, read: Read) -> ClientResponse:
         status = self._process.status
         values = self._process.machine.store.get_all(read.keys)
         return ClientResponse(request, values, position=LogPosition(status.applied_index, status.term))
@@ -172,7 +172,7 @@ class SimulatedHttpServer:
         world.observer.replied(self._name, replied)
         self._send((request, response))
 
-    def _note_position(self, request: ClientCall, position: LogPosition) -> None:
+    def _record_position(self, request: ClientCall, position: LogPosition) -> None:
         """Track the highest log index returned to a client, ignoring stale reads."""
         if not isinstance(request.request, Get | GetAll) or request.freshness is not Freshness.STALE:
             self._world.acknowledged_index = max(self._world.acknowledged_index, position.index)

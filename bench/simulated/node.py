@@ -62,13 +62,13 @@ class SimulatedNode:
     """A node across its incarnations. It implements `ProcessHost` for its process."""
 
     __slots__ = (
-        "_answers",
-        "_copy",
+        "_disk_copy",
         "_http",
         "_http_random",
         "_incarnations",
         "_links",
         "_origin",
+        "_responses",
         "_world",
         "address",
         "at_next_fsync",
@@ -89,13 +89,13 @@ class SimulatedNode:
         low, high = world.settings.clock_rates
         self.clock = DriftingClock(initial_s=MAX_CLOCK_OFFSET_S * rng.random(), rate=rng.uniform(low, high))
         self.disk = SimulatedDisk(world.engine.random(f"disk/{name}"))
-        self._copy: Content | None = None
+        self._disk_copy: Content | None = None
         self.address = initial_address(name)
         """The address that the node advertises to its peers."""
         world.served_at[client_address(self.address)] = name
         world.addresses[name] = frozenset((self.address,))
         self._links = world.network.from_node[name]
-        self._answers = world.network.responses[name]
+        self._responses = world.network.responses[name]
         self.process: Process | None = None
         self.started = False
         """Whether the node was ever started."""
@@ -126,7 +126,7 @@ class SimulatedNode:
         world = self._world
         self._incarnations += 1
         self.started = True
-        server = self._server()
+        server = self._load_server()
         self.process = Process(
             server,
             engine=world.engine,
@@ -142,7 +142,7 @@ class SimulatedNode:
             world=world,
             clock=self.clock,
             chance=self._http_random,
-            send=self._answers.send,
+            send=self._responses.send,
         )
         if server.raft.snapshot is not None:
             self.snapshot_installed()
@@ -150,7 +150,7 @@ class SimulatedNode:
         world.changed = True
         self.process.begin(() if first is None else (Bootstrap(first),))
 
-    def _server(self) -> Server:
+    def _load_server(self) -> Server:
         settings, content = self._world.settings, self.disk.load()
         now = self.clock.at(self._world.engine.now)
         parts = settings.parts
@@ -206,14 +206,14 @@ class SimulatedNode:
 
     def copy_disk(self) -> None:
         """Keep a copy of the disk of a node that is down."""
-        self._copy = self.disk.backup()
+        self._disk_copy = self.disk.backup()
         self._world.observer.copied(self.name)
 
     def restore_disk(self) -> None:
         """Restore the disk that `copy_disk` saved."""
         assert self.process is None, f"{self.name} is still running"
-        assert self._copy is not None, "nothing was copied"
-        self.disk.restore(self._copy)
+        assert self._disk_copy is not None, "nothing was copied"
+        self.disk.restore(self._disk_copy)
         self._world.observer.rolled_back(self.name)
 
     def move(self, address: str) -> None:
@@ -265,7 +265,7 @@ class SimulatedNode:
         world = self._world
         world.run_digest.note((world.engine.now, self.name, request.request))
         if self._http is None:
-            self._answers.send((request, requests.CONNECTION_LOST))
+            self._responses.send((request, requests.CONNECTION_LOST))
         else:
             self._http.receive(request)
 
@@ -273,9 +273,9 @@ class SimulatedNode:
 
     def fsync_started(self, took_s: float) -> None:
         if self.at_next_fsync is not None:
-            self._world.engine.after(took_s * self.chance(), self._on_saving, (self.process, self.at_next_fsync))
+            self._world.engine.after(took_s * self.chance(), self._during_fsync, (self.process, self.at_next_fsync))
 
-    def _on_saving(self, planned: tuple[Process, Callable[[], None]]) -> None:
+    def _during_fsync(self, planned: tuple[Process, Callable[[], None]]) -> None:
         process, action = planned
         if self.at_next_fsync is action and process is self.process:
             action()

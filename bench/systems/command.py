@@ -294,7 +294,7 @@ def started_by(folder: Path) -> list[psutil.Process]:
 
 
 class CommandConnection:
-    """A `bench.systems.protocol.Connection`. It follows no redirect."""
+    """A `bench.systems.protocol.Connection` that does not follow redirects."""
 
     def __init__(self, description: Description, client: Address, timeout_s: float) -> None:
         self._description, self._client, self._timeout_s = description, client, timeout_s

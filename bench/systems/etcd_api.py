@@ -33,7 +33,7 @@ from faults.links import Address
 T = TypeVar("T")
 
 TIMEOUT_S = 1.0
-SENT = re.compile(r'^etcd_network_peer_sent_(?:bytes|failures)_total\{To="(\w+)"\} (\S+)$', re.MULTILINE)
+SENT_METRIC = re.compile(r'^etcd_network_peer_sent_(?:bytes|failures)_total\{To="(\w+)"\} (\S+)$', re.MULTILINE)
 ADMIT_DEADLINE_S = 10.0
 """etcd accepts a new member only after the others have been connected for five seconds."""
 RETRY_S = 0.2
@@ -65,7 +65,7 @@ class Api:
         if metrics is None:
             return None
         sent: Counter[int] = Counter()
-        for member, number in SENT.findall(metrics.decode()):
+        for member, number in SENT_METRIC.findall(metrics.decode()):
             sent[int(member, 16)] += int(float(number))
         return sent
 

@@ -44,8 +44,8 @@ def fill_table(template: Any, fields: Mapping[str, object]) -> Any:
     """Substitute fields recursively. A string that is exactly one field takes the value's type, such as int."""
     match template:
         case str():
-            whole = FIELD.fullmatch(template)
-            return _value(whole[1], fields) if whole else fill(template, fields)
+            only_field = FIELD.fullmatch(template)
+            return _value(only_field[1], fields) if only_field else fill(template, fields)
         case Mapping():
             return {name: fill_table(item, fields) for name, item in template.items()}
         case list():

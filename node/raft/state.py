@@ -209,7 +209,7 @@ class State:
 
     @property
     def transfer_target(self) -> str | None:
-        """The server to which leadership is being handed over; None when there is no transfer."""
+        """The target of the leadership transfer in progress, if any."""
         return self._transfer.target if self._transfer else None
 
     @property
@@ -226,8 +226,8 @@ class State:
     def _lease_expiry_s(self) -> float:
         """Leader only: the expiry of the lease granted by a majority.
 
-        A change of members never ends the lease in the past. This node may not have heard from the new members, but up
-        to the change the lease held with the old ones."""
+        The expiry is never earlier than the last membership change: the new members may not have responded yet, but
+        the old ones upheld the lease until then."""
         confirmed_s = self._confirmed_cache
         if confirmed_s is None:
             confirmed_s = self._confirmed_s()
@@ -286,8 +286,9 @@ class State:
         )
 
     def _track_members(self) -> None:
-        """Keep a Progress for each follower, and for one being removed until its removal is committed.
-        It should learn that it is no longer a member, and it is a member again if the change is never committed."""
+        """Keep a Progress for each follower, including a removed one until its removal is committed.
+
+        That follower needs the entry that removes it, and is a member again if the entry is overwritten."""
         next_index = self.log.last_index + 1
         members = self._memberships.names_since(self.commit_index)
         others = [name for name in members if name != self.id]

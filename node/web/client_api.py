@@ -45,9 +45,9 @@ def client_app(
     """Create the client API. `identify` checks joining nodes. Without a cluster, /cluster/* returns 503."""
     app = new_app("konsul", hosts=hosts)
     driver = backend if isinstance(backend, Driver) else None
-    serving = partial(_serve, backend, driver, store, identify)
+    serve = partial(_serve, backend, driver, store, identify)
     for endpoint in ENDPOINTS:
-        view = partial(serving, endpoint)
+        view = partial(serve, endpoint)
         app.add_url_rule(endpoint.path, f"{endpoint.method} {endpoint.path}", view, methods=[endpoint.method])
     _add_descriptions(app, driver, DESCRIPTIONS | HEALTH)
     _add_status(app, driver)
@@ -74,7 +74,7 @@ def _serve(
     endpoint: Endpoint,
     name: str = "",
 ) -> Response:
-    """Serve a request, checking first its form, then this node's role, then the identity of a joining node."""
+    """Validate the request, this node's role and a joining node's identity, in that order; then serve it."""
     http_request = _parse_request(endpoint, name)
     client_request = endpoint.parse_request(http_request)
     rejection = early_reply(http_request, client_request, _status(driver), time.monotonic())

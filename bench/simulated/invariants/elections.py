@@ -15,7 +15,7 @@ EPSILON_S = 1e-6
 def leader_stickiness(ledger: Ledger, step: Step) -> None:
     """A server grants no vote within a heartbeat timeout of leader contact or a vote (thesis 4.2.3).
 
-    The exceptions are a leadership transfer and a sign that the leader is gone.
+    A leadership transfer, a lost peer or a SteppedDown message lifts the restriction.
     """
     if _leader_may_be_gone(step):
         return
@@ -25,8 +25,8 @@ def leader_stickiness(ledger: Ledger, step: Step) -> None:
         if isinstance(message, RequestVoteResponse) and message.granted:
             elapsed_s = step.now_s - contact_s
             vote = (message.recipient, message.term)
-            transfer, again = vote in ledger.transfer_targets, vote == last_vote
-            if _within_timeout(before, elapsed_s) and not (transfer or again):
+            transfer, repeated = vote in ledger.transfer_targets, vote == last_vote
+            if _within_timeout(before, elapsed_s) and not (transfer or repeated):
                 reason = (
                     f"{step.name} voted for {message.recipient} {elapsed_s:.3f} s after its last leader contact or vote"
                 )
@@ -75,7 +75,9 @@ def no_disruptive_candidates(ledger: Ledger, step: Step) -> None:
             left_s, elapsed_s = before.lease_until_s - step.now_s, step.now_s - before.contact_s
             if role is Role.LEADER and left_s > 0:
                 violated(
-                    no_disruptive_candidates, f"{reason} with {left_s:.3f} s of its lease left", [step.name, candidate]
+                    no_disruptive_candidates,
+                    f"{reason} with {left_s:.3f} s of its lease left",
+                    [step.name, candidate],
                 )
             if role is not Role.LEADER and _within_timeout(before, elapsed_s) and not _leader_may_be_gone(step):
                 violated(
