@@ -65,8 +65,6 @@ STRICTNESS = (None, Mode.HOLD, Mode.BLACKHOLE, Mode.REFUSE)
 
 
 class Kind(StrEnum):
-    """The kinds of faults on links."""
-
     CUT = "cut"
     DELAY = "delay"
     LIMIT = "limit"

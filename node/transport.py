@@ -353,7 +353,6 @@ class _Connection:
         """Notified on each response and on close."""
         self.closed = False
         self.used = False
-        """Whether anything was sent on it."""
         self._answered = False
         self._socket = socket.create_connection(target, timeout=CONNECT_TIMEOUT_S)
         self._socket.settimeout(None)

@@ -101,7 +101,6 @@ def _table(runs: tuple[StoredRun, ...]) -> Table:
 
 
 def _state_label(run: StoredRun) -> str:
-    """Return the text shown for a run without a verdict."""
     return "-" if run.state is RunState.ENDED else run.state
 
 

@@ -768,7 +768,6 @@ class Cluster(abc.ABC):
         return Client(send)
 
     def new_client(self) -> int:
-        """Allocate a client number."""
         return next(self._client_numbers)
 
     @contextlib.contextmanager
@@ -893,7 +892,6 @@ class Cluster(abc.ABC):
                 self.note(STATUS, node=node, since_s=since_s, **status._asdict())
 
     def _reported_status(self, node: str) -> ReportedStatus | None:
-        """Return the node's status for the timeline, or None if it does not respond."""
         status = self.status(node)
         # A node that traces its steps always reports its term.
         return (

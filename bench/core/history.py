@@ -103,7 +103,6 @@ class History:
         return list(newest)[::-1]
 
     def in_flight(self) -> list[Operation]:
-        """Return the operations in flight."""
         return [_operation(event, NO_RESPONSE, math.inf) for event in tuple(self._pending.values())]
 
     def __iter__(self) -> Iterator[Operation]:

@@ -139,7 +139,6 @@ class BackgroundScenario:
             self._cluster.remark(f"finished scenario {scenario.name}: {finding.verdict}")
 
     def _evaluate(self, scenario: Scenario) -> Finding:
-        """Run the scenario and return its finding."""
         from bench.runs import runner
         from bench.runs.checking import excused
 

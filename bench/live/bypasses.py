@@ -14,8 +14,6 @@ from faults.links import CLIENT, Address, Link, Route
 
 
 class Bypass(NamedTuple):
-    """A connection that bypasses `link`."""
-
     link: Link
     local: Address
     remote: Address

@@ -89,7 +89,6 @@ class Clients:
         return Span(operations[0].invoked_s, until_s, f"{style} many", text)
 
     def _charts(self) -> Iterator[Lane]:
-        """Yield the throughput and latency lanes."""
         since_s, bucket_s = self._from_s, (self._to_s - self._from_s) / COLUMNS
         latencies: dict[int, list[float]] = defaultdict(list)
         for op in self._evidence.history:
@@ -140,7 +139,6 @@ def _latency_lane(buckets: Buckets) -> Lane:
 
 
 def _floor_log10(seconds: float) -> int:
-    """Return the base-10 exponent, rounded down."""
     return math.floor(math.log10(max(seconds, MIN_LATENCY_S)))
 
 

@@ -69,7 +69,6 @@ def header(manifest: Manifest) -> list[str]:
 
 
 def faults(schedule: Schedule) -> str:
-    """List the faults of the schedule."""
     nodes = listed(schedule.nodes)
     if not schedule.faults:
         return f"no fault is needed: it fails as soon as the cluster of {nodes} starts"
@@ -135,7 +134,6 @@ def replay_command_for(file: Path, manifest: Manifest) -> str:
 
 
 def replay_command(file: Path, visibility: Visibility, *options: str) -> str:
-    """Return the command that replays the case with this visibility."""
     return command("replay", file, *options, *VISIBILITY_OPTIONS[visibility])
 
 

@@ -39,8 +39,6 @@ class Violation:
 
 @dataclass(frozen=True)
 class Trial:
-    """The result of simulating a case."""
-
     virtual_s: float
     cpu_s: float
     violation: Violation | None = None

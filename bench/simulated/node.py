@@ -98,7 +98,6 @@ class SimulatedNode:
         self._responses = world.network.responses[name]
         self.process: Process | None = None
         self.started = False
-        """Whether the node was ever started."""
         self.at_next_fsync: Callable[[], None] | None = None
         """A callback to run during the next fsync, unless cleared first."""
         self.records: list[Record] = []

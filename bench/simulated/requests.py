@@ -32,8 +32,6 @@ PREFIX_ROUTES = [
 
 
 class ParsedRequest(NamedTuple):
-    """A request after routing and parsing."""
-
     target: str
     """The path and the query, as the client wrote them."""
     endpoint: Endpoint

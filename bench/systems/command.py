@@ -263,7 +263,6 @@ class _Incarnation(ProgramProcess):
             return False
 
     def why_not_ready(self) -> str:
-        """Describe the unmet readiness condition."""
         if not self._is_polled:
             return f"it has not written {self._ready!r}"
         listens = ", ".join(sorted(self._listen_addresses())) or "no address"

@@ -37,8 +37,6 @@ class WriteBody(msgspec.Struct, kw_only=True):
 
 
 class BatchBody(WriteBody, kw_only=True):
-    """The base of all batch writes."""
-
     VERB: ClassVar[str]
     """The verb used in the response message."""
 
