@@ -99,7 +99,7 @@ class LinkState:
         if self.latency_ms < 0 or self.jitter_ms < 0:
             raise ValueError("a delay cannot be negative")
         if self.rate_kib_s is not None and self.rate_kib_s < 1:
-            raise ValueError("a bandwidth is at least 1 KiB/s; to hold everything back, cut with mode hold")
+            raise ValueError("the bandwidth must be at least 1 KiB/s; to stall all traffic, cut with mode hold")
         for probability in (self.loss, self.duplication, self.reordering):
             if not 0 <= probability <= 1:
                 raise ValueError(f"{probability} is not a probability; use a value between 0 and 1")

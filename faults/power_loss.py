@@ -69,7 +69,7 @@ class SyncTracker:
         self.written_durably |= newer.written_durably
         self.unknown_file_synced |= newer.unknown_file_synced
 
-    def settle(self, folder: Path) -> None:
+    def mark_all_synced(self, folder: Path) -> None:
         """Mark all files in the folder as synced."""
         for path in _files(folder):
             with contextlib.suppress(FileNotFoundError), path.open("rb", buffering=0) as file:

@@ -271,7 +271,7 @@ class SyscallInterceptor:
     def _record_sync_all(self) -> None:
         try:
             if self._data is not None:
-                self.synced.settle(self._data)
+                self.synced.mark_all_synced(self._data)
                 return
         except OSError:
             pass

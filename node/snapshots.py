@@ -98,7 +98,7 @@ class Snapshots:
 
     def keep(self, written: SnapshotWritten) -> int:
         """Record a durable snapshot, compact the log, and return the first index to keep."""
-        assert self._in_progress, "a snapshot that nobody asked for"
+        assert self._in_progress, "no snapshot is in progress"
         self._in_progress, self.deadline = False, -math.inf
         snapshot = written.snapshot
         self._first_kept = max(self._first_kept, first_to_keep(written, self._policy.trailing_logs))

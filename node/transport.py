@@ -55,7 +55,7 @@ RESPONSE_TIMEOUT_S = 5.0
 RETRY_S = 0.015
 IMMEDIATE_CLOSE_S = 0.1
 """A connection that ends this soon without a response indicates a dead peer, rather than a healed blackhole."""
-LOST_AGAIN_S = 0.1
+LOST_REPORT_INTERVAL_S = 0.1
 """Minimum interval between reports of a lost peer. A report triggers a probe, whose failure triggers a report."""
 RETRY_WINDOW_S = 2.0
 """A refused connection is retried for this long after the last message was queued."""
@@ -295,7 +295,7 @@ class PeerSender:
 
     def _report_lost(self) -> None:
         now = time.monotonic()
-        if now >= self._lost_s + LOST_AGAIN_S:
+        if now >= self._lost_s + LOST_REPORT_INTERVAL_S:
             self._lost_s = now
             self._lost()
 

@@ -61,7 +61,7 @@ def read(lines: Iterable[str]) -> list[Call]:
         raise UserError("the history is empty")
     rest = itertools.chain([first], numbered)
     if re.match(r'\s*\{\s*"', first[1]):
-        calls = calls_of(history.of_lines(line.encode(errors="replace") for _, line in rest))
+        calls = calls_of(history.parse_lines(line.encode(errors="replace") for _, line in rest))
     else:
         events = _edn_events(rest) if re.match(r"\s*[\[({#;^]", first[1]) else _log_events(rest)
         calls = _calls(_split_keys(list(events)))

@@ -107,7 +107,7 @@ class History:
 
     def __iter__(self) -> Iterator[Operation]:
         """Yield completed operations in completion order, then those in flight."""
-        return joined([*self._finished, *self.in_flight()])
+        return merge_retries([*self._finished, *self.in_flight()])
 
 
 def operations(events: Iterable[Event]) -> tuple[Operation, ...]:
@@ -130,10 +130,10 @@ def operations(events: Iterable[Event]) -> tuple[Operation, ...]:
             )
         else:
             finished.append(_operation(invocation, event.response, event.at_s))
-    return tuple(joined([*finished, *(_operation(event, NO_RESPONSE, math.inf) for event in pending.values())]))
+    return tuple(merge_retries([*finished, *(_operation(event, NO_RESPONSE, math.inf) for event in pending.values())]))
 
 
-def of_lines(lines: Iterable[bytes]) -> tuple[Operation, ...]:
+def parse_lines(lines: Iterable[bytes]) -> tuple[Operation, ...]:
     """Rebuild the operations from JSON lines. Raises UserError."""
     number = 0
 
@@ -153,7 +153,7 @@ def _operation(event: Invoked, response: Response, at_s: float) -> Operation:
     return Operation(event.client, event.node, event.request, response, event.at_s, at_s)
 
 
-def as_one(first: Operation, second: Operation) -> Operation:
+def merge_attempts(first: Operation, second: Operation) -> Operation:
     """Merge two attempts of an idempotent write. The result has the first decided response, or else the last one.
 
     A state machine's response to either attempt holds for both. Without one, the write is FAILED only if every attempt
@@ -167,12 +167,12 @@ def as_one(first: Operation, second: Operation) -> Operation:
     return msgspec.structs.replace(decisive, response=response, invoked_s=first.invoked_s, tries=tries)
 
 
-def joined(tries: Iterable[Operation]) -> Iterator[Operation]:
+def merge_retries(tries: Iterable[Operation]) -> Iterator[Operation]:
     """Merge the attempts of each write into one operation, at the position of the last attempt."""
     merged: dict[object, Operation] = {}
     for number, operation in enumerate(tries):
         sequence = getattr(operation.request, "sequence", 0)
         write = operation.request if sequence else number
         earlier = merged.pop(write, None)
-        merged[write] = operation if earlier is None else as_one(earlier, operation)
+        merged[write] = operation if earlier is None else merge_attempts(earlier, operation)
     return iter(merged.values())

@@ -12,7 +12,7 @@ import random
 from collections.abc import Callable, Collection, Generator, Mapping, Sequence
 from typing import NamedTuple
 
-from bench.core.history import as_one
+from bench.core.history import merge_attempts
 from bench.core.operations import (
     Cas,
     Delete,
@@ -57,7 +57,7 @@ def retrying(generator: OpGenerator, client_id: str) -> OpGenerator:
         operation = yield request
         while not operation.decided:
             retry = yield request
-            operation = as_one(operation, retry) if is_write else retry
+            operation = merge_attempts(operation, retry) if is_write else retry
         request = generator.send(operation)
 
 

@@ -12,7 +12,7 @@ import msgspec
 
 from bench.core.cluster import Cluster
 from bench.core.evidence import Evidence, Record
-from bench.core.history import joined
+from bench.core.history import merge_retries
 
 WINDOW_S = 60.0
 TAIL_BYTES = 4 * 1024 * 1024
@@ -47,7 +47,7 @@ class RecentActivity:
         since_s = cluster.now_s - WINDOW_S
         history = cluster.history
         return Evidence(
-            history=tuple(joined([*history.completed_since(since_s), *history.in_flight()])),
+            history=tuple(merge_retries([*history.completed_since(since_s), *history.in_flight()])),
             traces={node: trace.since(since_s) for node, trace in self._traces.items()},
             timeline=tuple(cluster.timeline),
             settings=cluster.plan.settings,

@@ -45,7 +45,7 @@ class Disk:
         """Replace the data with the last copy."""
         processes.copy(self._copy, self._data, self._root)
         self._synced, self.incomplete = SyncTracker(), False
-        self._synced.settle(self._data)
+        self._synced.mark_all_synced(self._data)
 
     def lose(self, files: Iterable[Path]) -> None:
         for file in files:

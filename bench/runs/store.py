@@ -269,7 +269,7 @@ class StoredRun:
             for node in plan.nodes
             if (name := TRACE.format(node)) in self.manifest.checksums or (self.folder / name).exists()
         }
-        operations = self._parse_lines(HISTORY, history.of_lines)
+        operations = self._parse_lines(HISTORY, history.parse_lines)
         leases = find_system(plan.system).why_unsupported("lease") is None
         return Evidence(operations, traces, self._parse_lines(TIMELINE, _records), plan.settings, leases)
 

@@ -15,7 +15,7 @@ from bench.core.verdict import Visibility
 from bench.search.trial import Violation, fails_with_most_seeds, run_trial
 from faults.lifeline import die_with_parent
 
-Tries = Callable[[Iterable[Case]], Iterator[Violation | None]]
+CaseRunner = Callable[[Iterable[Case]], Iterator[Violation | None]]
 """Runs cases and yields each one's violation or None, in order. It may run ahead of the consumer."""
 
 
@@ -45,7 +45,7 @@ def freeze() -> None:
 
 
 @contextmanager
-def simulated_pool(visibility: Visibility, jobs: int, *, steady: bool = False) -> Iterator[Tries]:
+def simulated_pool(visibility: Visibility, jobs: int, *, steady: bool = False) -> Iterator[CaseRunner]:
     """Yield a function that simulates cases in `jobs` processes.
 
     With `steady`, a violation counts only if most other seeds reproduce it

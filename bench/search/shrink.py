@@ -4,7 +4,7 @@ A variant is accepted only if its violation has the same `Fingerprint`, so one b
 can also shift random choices, so removals that pass with the case's own seed are tried with a few other seeds.
 
 The result is a local minimum: no single reduction preserves the violation. The caller supplies the function that runs
-cases (`bench.search.pool.Tries`).
+cases (`bench.search.pool.CaseRunner`).
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 import msgspec
 
 from bench.core.case import Case
-from bench.search.pool import Tries
+from bench.search.pool import CaseRunner
 from bench.search.reductions import PASSES, Reduce, size, truncate_at
 from bench.search.trial import Violation
 
@@ -39,7 +39,7 @@ class Shrunk:
 
 
 def shrink(
-    original: Violation, tries: Tries, seeds: Iterable[int] = SEEDS, passes: Mapping[Reduce, bool] = PASSES
+    original: Violation, tries: CaseRunner, seeds: Iterable[int] = SEEDS, passes: Mapping[Reduce, bool] = PASSES
 ) -> Iterator[Shrunk]:
     """Shrink a case, yielding the progress after each try. The caller can stop at any time and keep the last result."""
     progress, rejected, seeds = Shrunk(original), {original.case}, tuple(seeds)
@@ -60,7 +60,7 @@ def _truncate_at(violation: Violation) -> Reduce:
 
 
 def _steps(
-    progress: Shrunk, reduce: Reduce, tries: Tries, seeds: Iterable[int], rejected: set[Case]
+    progress: Shrunk, reduce: Reduce, tries: CaseRunner, seeds: Iterable[int], rejected: set[Case]
 ) -> Iterator[Shrunk]:
     """Apply one reduction until it makes no more progress."""
     offset: int | None = 0

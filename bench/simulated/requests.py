@@ -16,7 +16,7 @@ import msgspec
 
 from bench.core.operations import Freshness, Get, Outcome, Request, Response
 from bench.systems import konsul_http
-from node.server import ClientRequest as ServerQuestion
+from node.server import ClientRequest
 from node.web.endpoints import ENDPOINTS, Endpoint
 from node.web.replies import ApiError, HttpRequest, Reply, invalid_body
 
@@ -36,7 +36,7 @@ class ParsedRequest(NamedTuple):
     """The path and the query, as the client wrote them."""
     endpoint: Endpoint
     read: HttpRequest
-    server_request: ServerQuestion | Reply
+    server_request: ClientRequest | Reply
     """The request for the server, or the error reply if it is malformed."""
 
 
@@ -108,7 +108,7 @@ class ClientCall:
         self.settled = False
 
     @property
-    def server_request(self) -> ServerQuestion:
+    def server_request(self) -> ClientRequest:
         """The request as the server receives it. It must be well-formed."""
         server_request = parse_request(self.request).server_request
         assert not isinstance(server_request, Reply)

@@ -279,7 +279,7 @@ class _Incarnation(ProgramProcess):
     def ended(self) -> None:
         """Kill the node's remaining descendants, in any process group."""
         deadline_s = time.monotonic() + CLEANUP_TIMEOUT_S
-        while (survivors := started_by(self._folder)) and time.monotonic() < deadline_s:
+        while (survivors := node_processes(self._folder)) and time.monotonic() < deadline_s:
             for process in survivors:
                 with contextlib.suppress(psutil.Error):
                     process.kill()
@@ -287,7 +287,7 @@ class _Incarnation(ProgramProcess):
         super().ended()
 
 
-def started_by(folder: Path) -> list[psutil.Process]:
+def node_processes(folder: Path) -> list[psutil.Process]:
     """Return the live processes started by the node that owns this folder."""
     return find_by_env(NODE_MARK, str(folder))
 

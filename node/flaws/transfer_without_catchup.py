@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from node.raft import Raft
-from node.raft.state import Handover
+from node.raft.state import PendingTransfer
 
 
 class Flawed(Raft):
-    def _may_complete_transfer(self, transfer: Handover) -> bool:
+    def _may_complete_transfer(self, transfer: PendingTransfer) -> bool:
         return True

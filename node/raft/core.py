@@ -36,7 +36,7 @@ from node.raft.messages import (
     TimeoutNow,
 )
 from node.raft.snapshot import Snapshot, SnapshotMeta
-from node.raft.state import NEVER, Handover, PendingRead
+from node.raft.state import NEVER, PendingRead, PendingTransfer
 from node.raft.transitions import (
     LEADER,
     Committed,
@@ -196,7 +196,7 @@ class Raft(Following, Leading):
             raise TransferError(f"{self.id} leads already" if to else "there is no other voter to hand leadership to")
         if target not in self._memberships.voters:
             raise TransferError(f"{target} is not a voter; the voters are {', '.join(self._memberships.voters)}")
-        self._transfer = Handover(target, self._now, self._now + self.timing.election_timeout_s)
+        self._transfer = PendingTransfer(target, self._now, self._now + self.timing.election_timeout_s)
         self._request_heartbeats()
         return target
 

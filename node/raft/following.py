@@ -91,7 +91,7 @@ class Following(Elections):
         elif not self._may_install(chunk):
             self._respond_to_install(chunk, chunk.total)
         else:
-            if self._incoming is None or not self._incoming.is_of(chunk):
+            if self._incoming is None or not self._incoming.matches(chunk):
                 self._incoming = Incoming(chunk)
             self._incoming.take(chunk)
             received = self._incoming.received

@@ -21,7 +21,7 @@ from node.raft.messages import (
     TimeoutNow,
 )
 from node.raft.progress import OutgoingSnapshot, Progress
-from node.raft.state import NEVER, Handover
+from node.raft.state import NEVER, PendingTransfer
 from node.raft.transitions import (
     LEADER,
     LeadershipTransferred,
@@ -266,7 +266,7 @@ class Leading(Elections):
         elif self._transfer is not None and self._may_complete_transfer(self._transfer):
             self._complete_transfer(self._transfer.target)
 
-    def _may_complete_transfer(self, transfer: Handover) -> bool:
+    def _may_complete_transfer(self, transfer: PendingTransfer) -> bool:
         """Return whether the target is alive and caught up, and no client is waiting for a commit."""
         progress = self._progress.get(transfer.target)
         if progress is None or progress.acked_sent_at_s < transfer.requested_at_s:

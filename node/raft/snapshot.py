@@ -65,7 +65,7 @@ class Incoming:
     def complete(self) -> bool:
         return self.received == self._total
 
-    def is_of(self, chunk: InstallSnapshot) -> bool:
+    def matches(self, chunk: InstallSnapshot) -> bool:
         """Return whether the chunk belongs to this snapshot. Two servers' snapshots at one index can differ."""
         expected = (self._meta.index, self._meta.term, self._total, self._checksum)
         return expected == (chunk.last_index, chunk.last_term, chunk.total, chunk.checksum)

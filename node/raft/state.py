@@ -45,7 +45,7 @@ class PendingRead:
 
 
 @dataclass(frozen=True)
-class Handover:
+class PendingTransfer:
     target: str
     requested_at_s: float
     deadline_s: float
@@ -73,7 +73,6 @@ class State:
         "_commit_unsent_since_s",
         "_confirmed_cache",
         "_contact",
-        "_counted_since_s",
         "_elected_by_transfer",
         "_elected_s",
         "_election_due_s",
@@ -85,6 +84,7 @@ class State:
         "_leases",
         "_lost_contact_s",
         "_matches_cache",
+        "_members_changed_s",
         "_memberships",
         "_next_heartbeat_s",
         "_next_ticket",
@@ -151,10 +151,10 @@ class State:
         self._commit_unsent_since_s = NEVER
         self._first_index_of_term = 0
         self._confirmed_cache: float | None = None
-        self._counted_since_s = now
+        self._members_changed_s = now
         """Leader only: when the set of tracked members last changed."""
         self._matches_cache: Mapping[str, int] | None = None
-        self._transfer: Handover | None = None
+        self._transfer: PendingTransfer | None = None
         self._elected_by_transfer = False
         self._incoming: Incoming | None = None
         self._last_response: AppendEntriesResponse | None = None
@@ -231,7 +231,7 @@ class State:
         confirmed_s = self._confirmed_cache
         if confirmed_s is None:
             confirmed_s = self._confirmed_s()
-        return max(confirmed_s + self.timing.leader_lease_timeout_s, self._counted_since_s)
+        return max(confirmed_s + self.timing.leader_lease_timeout_s, self._members_changed_s)
 
     def _confirmed_s(self) -> float:
         """Return the latest send time that a majority has acknowledged."""
@@ -294,7 +294,7 @@ class State:
         others = [name for name in members if name != self.id]
         self._progress = {name: self._progress.get(name) or Progress(next_index) for name in others}
         self._confirmed_cache = self._matches_cache = None
-        self._counted_since_s = self._now
+        self._members_changed_s = self._now
 
     # Helpers
 

@@ -24,7 +24,7 @@ from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios import SCENARIOS
 from bench.scenarios.registry import Scenario
 from bench.systems import command
-from bench.systems.command import command_system_name, started_by
+from bench.systems.command import command_system_name, node_processes
 from faults.errors import UserError
 from faults.links import Mode
 from tests.integration.live import unopened
@@ -162,7 +162,7 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def left_behind(found: LiveCluster) -> list[psutil.Process]:
-    return [process for node in found.nodes for process in started_by(found.node_plan(node).folder)]
+    return [process for node in found.nodes for process in node_processes(found.node_plan(node).folder)]
 
 
 @pytest.mark.parametrize(

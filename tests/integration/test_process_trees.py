@@ -15,7 +15,7 @@ from bench.core.case import plan
 from bench.live import rlimits
 from bench.live.bypasses import connections_of
 from bench.live.waiting import wait_until
-from bench.systems.command import command_system_name, started_by
+from bench.systems.command import command_system_name, node_processes
 from faults.lifeline import tree
 from faults.links import Address
 from faults.nodes import HEALTHY, NodeState
@@ -110,9 +110,9 @@ def test_kill_during_fsync_ends_all_processes(workdir: Path, toxiproxy: Path, ho
         cluster,
     ):
         folder, log = cluster.node_plan("n1").folder, workdir / "log"
-        assert started_by(folder)
+        assert node_processes(folder)
         cluster.kill_during_next_fsync("n1")
         wait_until(lambda: cluster.state("n1") == "down", "n1 is down")
-        wait_until(lambda: not started_by(folder), "no process of n1 is left")
+        wait_until(lambda: not node_processes(folder), "no process of n1 is left")
         completed = (folder / "stdout.log").read_text().count("saved")
         assert completed == log.stat().st_size - 1, "the last fsync was reported as done"

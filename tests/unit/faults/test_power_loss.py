@@ -103,7 +103,7 @@ def test_sync_of_unknown_file_prevents_truncation(path: Path) -> None:
 def test_synced_data_survives_across_incarnations(path: Path) -> None:
     older, newer = SyncTracker(), SyncTracker()
     append(path, b"one")
-    older.settle(path.parent)
+    older.mark_all_synced(path.parent)
     other = path.parent / "other"
     append(other, b"two")
     sync(newer, other)

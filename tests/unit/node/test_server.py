@@ -224,7 +224,7 @@ def test_saved_without_step_asserts() -> None:
 def test_unrequested_snapshot_asserts() -> None:
     cluster = Cluster()
     meta = cluster.leader.raft.describe_snapshot()
-    with pytest.raises(AssertionError, match="nobody asked for"):
+    with pytest.raises(AssertionError, match="no snapshot is in progress"):
         cluster.round("n1", SnapshotWritten(Snapshot(meta, b""), meta.index))
 
 

@@ -226,7 +226,7 @@ def test_immediate_close_reports_peer_lost(address: Address, make_peer: MakePeer
 
 def test_lost_reports_are_rate_limited(address: Address, make_peer: MakePeer, monkeypatch: pytest.MonkeyPatch) -> None:
     """Regression: each report prompts a message, so a dead peer's proxy was dialled 190 times a second."""
-    monkeypatch.setattr("node.transport.LOST_AGAIN_S", WAIT_S)
+    monkeypatch.setattr("node.transport.LOST_REPORT_INTERVAL_S", WAIT_S)
     monkeypatch.setattr("node.transport.IMMEDIATE_CLOSE_S", WAIT_S)
     peer = make_peer(address, settled_s=WAIT_S)
     with listening(address) as listener:

@@ -12,7 +12,7 @@ import pytest
 
 from bench.core.case import plan
 from bench.core.cluster import Client
-from bench.core.history import History, as_one
+from bench.core.history import History, merge_attempts
 from bench.core.operations import (
     Cas,
     Delete,
@@ -217,7 +217,7 @@ def test_until_done_stops_when_retry_is_not_allowed() -> None:
 def test_retried_batch_is_one_write() -> None:
     batch = SetAll((Item("a", "1"), Item("b", "2")), client_id="me", sequence=1)
     tries = [completed(batch, LOST), completed(batch, DONE)]
-    assert [part.request for part in key_by_key(as_one(*tries))] == [Put("a", "1"), Put("b", "2")]
+    assert [part.request for part in key_by_key(merge_attempts(*tries))] == [Put("a", "1"), Put("b", "2")]
 
 
 # Named workloads

@@ -14,7 +14,7 @@ from bench.core.schedule import Ask, Clients, Crash, Cut, Noise, Pause, Schedule
 from bench.core.verdict import Finding, Verdict, Visibility
 from bench.core.workload import WORKLOADS
 from bench.search.explore import case_of
-from bench.search.pool import Tries, simulated_pool
+from bench.search.pool import CaseRunner, simulated_pool
 from bench.search.reductions import Size, remove_one, size
 from bench.search.shrink import shrink
 from bench.search.trial import Violation, run_trial
@@ -47,7 +47,7 @@ def violation_of(case: Case, check: str = "property", at_s: float | None = None)
     return Violation(case, Finding(check, Verdict.INVALID, "it is broken", at_s), "")
 
 
-def fake_tries(fails: Callable[[Case], bool]) -> Tries:
+def fake_tries(fails: Callable[[Case], bool]) -> CaseRunner:
     """Return a stand-in for the simulator that reports a violation whenever `fails` is true."""
     return lambda cases: (violation_of(case) if fails(case) else None for case in cases)
 
