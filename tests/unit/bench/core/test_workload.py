@@ -288,7 +288,7 @@ def test_fixed_rate_subtracts_latency_from_pause() -> None:
     assert [rate.wait_s(latency_s, 0.5) for latency_s in (0.0, 0.04, 3.0)] == pytest.approx([0.1, 0.06, 0.0])
 
 
-@pytest.mark.parametrize(("pace", "least", "most"), [(Rate(rate_per_s=50), 60, 120), (Rate(1.0), 2, 20)])
+@pytest.mark.parametrize(("rate", "least", "most"), [(Rate(rate_per_s=50), 60, 120), (Rate(1.0), 2, 20)])
 def test_clients_follow_their_rate(rate: Rate, least: int, most: int) -> None:
     cluster = cluster_of_three()
     with cluster:
