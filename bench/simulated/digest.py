@@ -17,7 +17,7 @@ DigestEvent = tuple[float, str, object]
 class RunDigest:
     """A running hash over the events of a run. Two runs with the same digest behaved identically."""
 
-    __slots__ = ("_buffer", "_encode", "_hash", "last")
+    __slots__ = ("_buffer", "_encode", "_hash", "recent")
 
     def __init__(self) -> None:
         self._buffer = bytearray()

@@ -54,12 +54,12 @@ def test_overwritten_file_is_left_alone(path: Path) -> None:
 
 def test_rewritten_file_is_truncated_to_new_synced_length(path: Path) -> None:
     tracker = SyncTracker()
-    for content in (b"a long one", b"link_labels"):
+    for content in (b"a long one", b"short"):
         path.write_bytes(content)
         sync(tracker, path)
     append(path, b"er")
     assert tracker.discard_unsynced(path.parent) == DataLoss({path: 2}, [])
-    assert path.read_bytes() == b"link_labels"
+    assert path.read_bytes() == b"short"
 
 
 def test_reused_inode_counts_as_new_file(path: Path) -> None:
