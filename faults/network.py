@@ -254,7 +254,7 @@ class ToxiproxyNetwork(LinkFaults):
     """`NetworkFaults` on the proxies of a running server.
 
     Toxiproxy accepts connections to a dead node and closes them, where a network refuses them. So links refuse while
-    their target does not listen (`follow_nodes`). `down` returns the nodes that have no process now.
+    their target does not listen (`sync_with_nodes`). `down` returns the nodes that have no process now.
     """
 
     def __init__(
@@ -306,13 +306,13 @@ class ToxiproxyNetwork(LinkFaults):
             streams = {link: request_streams(state) for link, state in self._wanted.items()}
         return streams | {link: REFUSED for link in self._closed if not is_silent(streams[link])}
 
-    def follow_nodes(self) -> None:
+    def sync_with_nodes(self) -> None:
         """Close links to dead nodes, reopen links to nodes that listen again, and restart Toxiproxy if it died.
 
         Call this periodically and whenever a process exits.
         """
         with self._lock:
-            if self._server.has_ended:
+            if self._server.has_crashed:
                 self._call_with_restart(self._server.proxies)
             if not self._server.is_stopped and self._poll_nodes():
                 self._call_with_restart(self._apply)

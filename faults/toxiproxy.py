@@ -75,7 +75,7 @@ class ToxiproxyServer:
         return self._stopped
 
     @property
-    def has_ended(self) -> bool:
+    def has_crashed(self) -> bool:
         """Whether the process exited unexpectedly."""
         return self._process is not None and not self._process.alive and not self._stopped
 
@@ -127,7 +127,7 @@ class ToxiproxyServer:
 
     def call(self, request: Callable[[], T]) -> T:
         """Make one of the library's calls to this server. Raises ToxiproxyError."""
-        if self.has_ended:
+        if self.has_crashed:
             assert self._process is not None
             raise ToxiproxyError(f"Toxiproxy at {self._api} has ended with exit status {self._process.exit_code}")
         if self.is_suspended():

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any, Protocol
 
 from node.client_requests import CHANGE_TIMEOUT_S, AddServer, RemoveServer, TransferLeadership
-from node.errors import LeadershipLostError, NotInTimeError
+from node.errors import ChangeTimeoutError, LeadershipLostError
 from node.pending import Pending
 from node.raft import (
     MembershipChangeError,
@@ -29,7 +29,7 @@ CHANGE_ERRORS = (
     TransferError,
     TransferInProgressError,
     LeadershipLostError,
-    NotInTimeError,
+    ChangeTimeoutError,
 )
 """Errors with which a change can fail."""
 
@@ -80,7 +80,7 @@ class Joining:
             return True
         if now >= self._deadline_s:
             raft.abandon_join(self._server_id, now)
-            raise NotInTimeError(f"{self._server_id} at {self._address} did not catch up in {CHANGE_TIMEOUT_S:g} s")
+            raise ChangeTimeoutError(f"{self._server_id} at {self._address} did not catch up in {CHANGE_TIMEOUT_S:g} s")
         return False
 
     def _address_in(self, raft: Raft) -> str | None:
@@ -105,7 +105,7 @@ class Leaving:
             pending.await_commit(position, self.to, now)
             return True
         if now >= self._deadline_s:
-            raise NotInTimeError(
+            raise ChangeTimeoutError(
                 f"{self._server_id} was not removed: other changes were under way for {CHANGE_TIMEOUT_S:g} s"
             )
         return False
@@ -133,14 +133,14 @@ class Transferring:
             self._deadline_s = now + 3 * raft.timing.election_timeout_s
             return False
         if raft.role is Role.LEADER and raft.transfer_target is None:
-            raise NotInTimeError(f"{self._target} did not catch up; {raft.id} remains leader")
+            raise ChangeTimeoutError(f"{self._target} did not catch up; {raft.id} remains leader")
         if raft.role is not Role.LEADER and not self._handed_over:
             raise LeadershipLostError(f"{raft.id} lost leadership before it could transfer it to {self._target}")
         if self._handed_over and raft.leader is not None:
             pending.answer(self.to, raft.leader)
             return True
         if now >= self._deadline_s:
-            raise NotInTimeError(f"{self._target} was asked to start an election, but there is no leader yet")
+            raise ChangeTimeoutError(f"{self._target} was asked to start an election, but there is no leader yet")
         return False
 
 

@@ -1,6 +1,6 @@
 """Client requests, responses, and the meaning of each error. Pure.
 
-`MEANINGS` maps each error to its HTTP status, its machine-readable name, and whether the request definitely failed.
+`ERROR_CODES` maps each error to its HTTP status, its machine-readable name, and whether the request definitely failed.
 Otherwise the request may have taken effect, or still may. The live and the simulated HTTP API share this table.
 """
 
@@ -13,9 +13,9 @@ from enum import StrEnum
 from typing import Any, NamedTuple
 
 from node.errors import (
+    ChangeTimeoutError,
     LeadershipLostError,
     NothingToSnapshotError,
-    NotInTimeError,
     OverwrittenError,
     StoppingError,
 )
@@ -104,7 +104,7 @@ class ClientResponse(NamedTuple):
     """The client handle that came with the request."""
     value: Any = None
     error: Exception | None = None
-    """One of `MEANINGS`, in place of a value."""
+    """One of `ERROR_CODES`, in place of a value."""
     until_s: float = math.inf
     """Expiry time on the server's clock. After it the value may be stale, and LeadershipLostError replaces it."""
     position: LogPosition | None = None
@@ -115,7 +115,7 @@ class ClientResponse(NamedTuple):
         return self if now < self.until_s else ClientResponse(self.to, error=LeadershipLostError("the lease expired"))
 
 
-class Meaning(NamedTuple):
+class ErrorCode(NamedTuple):
     status: int
     """The HTTP status."""
     name: str
@@ -124,29 +124,29 @@ class Meaning(NamedTuple):
     """Whether the request definitely has no effect, now or later."""
 
 
-MEANINGS: Mapping[type[Exception], Meaning] = {
-    NotLeaderError: Meaning(503, "no leader", certain=True),
-    TimeoutError: Meaning(504, "timeout", certain=False),
-    LeadershipLostError: Meaning(503, "leadership lost", certain=False),
-    OverwrittenError: Meaning(503, "overwritten", certain=True),
-    StoppingError: Meaning(503, "stopping", certain=True),
-    TransferInProgressError: Meaning(503, "transferring", certain=True),
-    MembershipChangeError: Meaning(400, "bad request", certain=True),
-    TransferError: Meaning(400, "bad request", certain=True),
-    NotInTimeError: Meaning(504, "not in time", certain=False),
-    NothingToSnapshotError: Meaning(409, "nothing to snapshot", certain=True),
+ERROR_CODES: Mapping[type[Exception], ErrorCode] = {
+    NotLeaderError: ErrorCode(503, "no leader", certain=True),
+    TimeoutError: ErrorCode(504, "timeout", certain=False),
+    LeadershipLostError: ErrorCode(503, "leadership lost", certain=False),
+    OverwrittenError: ErrorCode(503, "overwritten", certain=True),
+    StoppingError: ErrorCode(503, "stopping", certain=True),
+    TransferInProgressError: ErrorCode(503, "transferring", certain=True),
+    MembershipChangeError: ErrorCode(400, "bad request", certain=True),
+    TransferError: ErrorCode(400, "bad request", certain=True),
+    ChangeTimeoutError: ErrorCode(504, "not in time", certain=False),
+    NothingToSnapshotError: ErrorCode(409, "nothing to snapshot", certain=True),
 }
-NOT_LEADER = Meaning(307, "not leader", certain=True)
+NOT_LEADER = ErrorCode(307, "not leader", certain=True)
 """Replaces "no leader" when the client can be redirected (`node.web.replies`)."""
 
 
-def meaning_of(error: Exception) -> Meaning:
-    return next(meaning for kind, meaning in MEANINGS.items() if isinstance(error, kind))
+def error_code_for(error: Exception) -> ErrorCode:
+    return next(error_code for kind, error_code in ERROR_CODES.items() if isinstance(error, kind))
 
 
-REFUSALS: Mapping[Decision, Meaning] = {
-    Decision.CONFLICT: Meaning(409, "cas mismatch", certain=True),
-    Decision.MISSING: Meaning(404, "key not found", certain=True),
-    Decision.SUPERSEDED: Meaning(409, "superseded", certain=False),
+REFUSALS: Mapping[Decision, ErrorCode] = {
+    Decision.CONFLICT: ErrorCode(409, "cas mismatch", certain=True),
+    Decision.MISSING: ErrorCode(404, "key not found", certain=True),
+    Decision.SUPERSEDED: ErrorCode(409, "superseded", certain=False),
 }
 """The meaning of each state machine decision other than DONE."""

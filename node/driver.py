@@ -131,7 +131,7 @@ class Driver:
 
     def submit(self, request: ClientRequest) -> Future[ClientResponse]:
         """Submit a request. The future yields a successful response or raises one of
-        `node.client_requests.MEANINGS`."""
+        `node.client_requests.ERROR_CODES`."""
         future: Future[ClientResponse] = Future()
         self._inbox.put(IncomingRequest(request, future))
         if not self._running:

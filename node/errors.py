@@ -1,6 +1,6 @@
 """Errors returned to clients, in addition to those in `node.raft.errors`.
 
-`node.client_requests.MEANINGS` records which of them are definite failures.
+`node.client_requests.ERROR_CODES` records which of them are definite failures.
 """
 
 from __future__ import annotations
@@ -22,5 +22,5 @@ class NothingToSnapshotError(Exception):
     """Nothing has been applied yet."""
 
 
-class NotInTimeError(Exception):
+class ChangeTimeoutError(Exception):
     """A membership change or leadership transfer timed out. The message describes the resulting state."""

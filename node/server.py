@@ -28,7 +28,7 @@ import msgspec
 
 from node.changes import CHANGE_ERRORS, CHANGES, Change, Transferring
 from node.client_requests import (
-    MEANINGS,
+    ERROR_CODES,
     REQUEST_TIMEOUTS_S,
     RESPONSE_TIMEOUT_S,
     AddServer,
@@ -64,7 +64,7 @@ from node.snapshots import SnapshotDraft, SnapshotPolicy, Snapshots, SnapshotWri
 from node.status import NO_FOLLOWERS, Status, admits
 
 __all__ = [
-    "MEANINGS",
+    "ERROR_CODES",
     "REQUEST_TIMEOUTS_S",
     "RESPONSE_TIMEOUT_S",
     "AddServer",

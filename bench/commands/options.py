@@ -128,7 +128,7 @@ def runs_path() -> Path:
 
 def state_folder() -> Path:
     """Create and return the registry of running clusters: BENCH_STATE_DIR, or a per-user folder. Raises UserError."""
-    return _require_writable(registry.state_folder(), registry.STATE)
+    return _require_writable(registry.state_folder(), registry.STATE_DIR_VARIABLE)
 
 
 def _require_writable(folder: Path, variable: str) -> Path:

@@ -33,7 +33,7 @@ from bench.runs.runner import Run, run_case
 from bench.search.live import live_pool, repeated, rounds_of, shrink_live
 from bench.search.pool import simulated_pool
 from bench.search.reductions import size
-from bench.search.shrink import Shrunk, shrink
+from bench.search.shrink import ShrinkProgress, shrink
 from bench.search.trial import Violation, fails_with_most_seeds
 from faults.errors import UserError
 
@@ -78,7 +78,7 @@ def shrink_and_print(out: Console, run: Run, case: Case, limit_s: float, jobs: i
     if finding is None:
         raise UserError(f"nothing to shrink: the case is {run.verdict}; see: python -m bench replay")
     manifest, file = store.read(run.folder).manifest, run.folder / store.SMALLEST
-    best = Shrunk(Violation(case, finding, run_folder=run.folder))
+    best = ShrinkProgress(Violation(case, finding, run_folder=run.folder))
     store.write_atomically(file, case.to_json())
     if limit_s:
         deadline_s = time.monotonic() + limit_s
@@ -107,7 +107,7 @@ def shrink_and_print(out: Console, run: Run, case: Case, limit_s: float, jobs: i
     return file
 
 
-def _shrink_steps(violation: Violation, manifest: Manifest, jobs: int | None) -> Generator[Shrunk, None, None]:
+def _shrink_steps(violation: Violation, manifest: Manifest, jobs: int | None) -> Generator[ShrinkProgress, None, None]:
     if manifest.world == "live":
         with live_pool(runs_folder().absolute(), manifest.name, manifest.visibility, jobs) as run_cases:
             yield from shrink_live(violation, run_cases)

@@ -8,7 +8,7 @@ from functools import cached_property
 from typing import Any, NamedTuple
 
 from bench.core.case import Settings
-from bench.core.operations import Operation, key_by_key
+from bench.core.operations import Operation, split_by_key
 
 ERROR = "error"
 """Timeline event: an exception in the scenario ended the ``with`` blocks of its faults."""
@@ -69,4 +69,4 @@ class Evidence:
     @cached_property
     def parts(self) -> tuple[Operation, ...]:
         """The history as single-key operations. Cached, because splitting costs as much as most checks."""
-        return tuple(part for operation in self.history for part in key_by_key(operation))
+        return tuple(part for operation in self.history for part in split_by_key(operation))

@@ -230,7 +230,7 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
         return self.tries or (Try(self.node, self.invoked_s),)
 
 
-def key_by_key(operation: Operation) -> Iterator[Operation]:
+def split_by_key(operation: Operation) -> Iterator[Operation]:
     """Split an operation into single-key operations. Yields nothing for an admin request.
 
     Batches are atomic, so per-key checks can treat their parts as ordinary operations.
@@ -258,7 +258,7 @@ def _single_key_write(item: Item) -> Put | Cas | Delete:
 
 def acknowledged_keys(operations: Iterable[Operation]) -> list[str]:
     """Return the distinct keys of all acknowledged writes."""
-    parts = (part for operation in operations if operation.outcome is Outcome.OK for part in key_by_key(operation))
+    parts = (part for operation in operations if operation.outcome is Outcome.OK for part in split_by_key(operation))
     return list(dict.fromkeys(part.request.key for part in parts if isinstance(part.request, Put | Cas | Delete)))
 
 

@@ -8,7 +8,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from bench.core.evidence import Evidence
-from bench.core.operations import Cas, Delete, Get, Operation, Put, key_by_key
+from bench.core.operations import Cas, Delete, Get, Operation, Put, split_by_key
 
 
 class Verdict(StrEnum):
@@ -100,7 +100,7 @@ class Finding:
 
     def about(self, *operations: Operation) -> Finding:
         """Return a copy with the nodes, indexes and keys of these operations; the last one got the wrong response."""
-        parts = (part.request for last in operations[-1:] for part in key_by_key(last))
+        parts = (part.request for last in operations[-1:] for part in split_by_key(last))
         return replace(
             self,
             operations=cite(operations),

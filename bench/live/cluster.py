@@ -43,7 +43,7 @@ T = TypeVar("T")
 
 CLIENT_BASE, RAFT_BASE, HTTP_BASE, LINK_BASE, API_BASE = 8500, 7001, 18500, 17000, 28474
 PROMETHEUS_BASE = 9090
-COUNT_TRIES = 5
+MESSAGE_COUNT_ATTEMPTS = 5
 MAX_OPEN_FILES = 1 << 16
 """High because each client has a connection to each node."""
 DAEMON_HINT = ": it exited with status 0, as a daemon does; run it in the foreground"
@@ -103,7 +103,7 @@ class LiveCluster(Cluster):
             exits.callback(proxies.stop)
             exits.callback(self._connections.close)
             proxies.start()
-            self.network.follow_nodes()
+            self.network.sync_with_nodes()
             exits.enter_context(
                 contextlib.closing(
                     Watchdog(lambda: self._check_proxies(proxies), self._note_failure, self.recording.folder)
@@ -172,7 +172,7 @@ class LiveCluster(Cluster):
     def _open_links(self, node: str) -> None:
         """Open the links to a node that just responded, so that callers can reach it immediately."""
         if self.network.is_closed(node):
-            self.network.follow_nodes()
+            self.network.sync_with_nodes()
 
     def address(self, node: str) -> str:
         return str(self._plans[node].raft)
@@ -441,7 +441,7 @@ class LiveCluster(Cluster):
             incarnation = self._processes[node]
             incarnation.process.stop()
             self._on_exit(node, incarnation)
-            self.network.follow_nodes()
+            self.network.sync_with_nodes()
             del self._processes[node]
             self.note("shut_down", node=node)
 
@@ -456,7 +456,7 @@ class LiveCluster(Cluster):
         dead = not incarnation.process.alive
         incarnation.process.kill()
         self._on_exit(node, incarnation)
-        self.network.follow_nodes()
+        self.network.sync_with_nodes()
         del self._processes[node]
         if dead:
             code = incarnation.process.exit_code
@@ -484,7 +484,7 @@ class LiveCluster(Cluster):
 
     def _check_proxies(self, proxies: ToxiproxyServer) -> Iterator[str]:
         """Open or close links to match the running nodes, and yield Toxiproxy failures."""
-        self.network.follow_nodes()
+        self.network.sync_with_nodes()
         if proxies.is_suspended():
             yield "links forwarded nothing: a signal suspended Toxiproxy; run this again"
         if proxies.ran_out_of_files():
@@ -571,7 +571,7 @@ class LiveCluster(Cluster):
 
     def _messages_sent(self, node: str) -> Mapping[Address, int] | None:
         """Return the node's message counts, or None if it is unresponsive. Retries in case the machine is busy."""
-        for _ in range(COUNT_TRIES):
+        for _ in range(MESSAGE_COUNT_ATTEMPTS):
             if not self.is_running(node):
                 return None
             counts = self.system.messages_sent(self._plans[node])

@@ -22,7 +22,7 @@ import platformdirs
 from faults.errors import UserError
 from faults.go_build import user_folder
 
-STATE = "BENCH_STATE_DIR"
+STATE_DIR_VARIABLE = "BENCH_STATE_DIR"
 LOCK_TIMEOUT_S = 0.5
 """Not zero, because `is_taken` holds the lock briefly."""
 NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,31}")
@@ -42,7 +42,7 @@ class RegistryEntry:
 
 def state_folder() -> Path:
     """Return BENCH_STATE_DIR, or the user's default state folder. Raises UserError."""
-    return Path(os.environ.get(STATE) or user_folder(platformdirs.user_state_path))
+    return Path(os.environ.get(STATE_DIR_VARIABLE) or user_folder(platformdirs.user_state_path))
 
 
 @contextlib.contextmanager

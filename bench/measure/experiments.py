@@ -86,7 +86,7 @@ class Measurement(NamedTuple):
     sample: Callable[[LiveCluster, Fault], Samples]
     unit: str
     default_trials: int
-    trials_per_turn: int
+    trials_per_cluster: int
 
 
 MEASUREMENTS = {
@@ -102,10 +102,10 @@ def sample_interleaved(
     measurement: Measurement, plans: Sequence[Plan], fault: Fault, trials: int, server: Path
 ) -> Generator[tuple[Plan, float], None, None]:
     """Yield `trials` samples for each plan. `server` is the Toxiproxy binary. Raises UserError if a cluster fails."""
-    for done in range(0, trials, measurement.trials_per_turn):
+    for done in range(0, trials, measurement.trials_per_cluster):
         for plan in plans:
             with _new_cluster(plan, server) as cluster, closing(measurement.sample(cluster, fault)) as samples:
-                for sample in itertools.islice(samples, min(measurement.trials_per_turn, trials - done)):
+                for sample in itertools.islice(samples, min(measurement.trials_per_cluster, trials - done)):
                     yield plan, sample
 
 

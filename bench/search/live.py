@@ -20,7 +20,7 @@ from bench.core.verdict import Verdict, Visibility, first_violation
 from bench.runs import store
 from bench.runs.runner import Run, run_case
 from bench.search.reductions import LIVE_PASSES
-from bench.search.shrink import Shrunk, shrink
+from bench.search.shrink import ShrinkProgress, shrink
 from bench.search.trial import Violation
 from bench.systems.forkserver import preload
 from faults.lifeline import die_with_parent
@@ -69,7 +69,7 @@ def repeated(case: Case, rounds: int) -> Case:
     return case if rounds == 1 else msgspec.structs.replace(case, schedule=case.schedule.repeated(rounds))
 
 
-def shrink_live(violation: Violation, run_cases: RunCases) -> Iterator[Shrunk]:
+def shrink_live(violation: Violation, run_cases: RunCases) -> Iterator[ShrinkProgress]:
     """Shrink on real processes. A smaller case is accepted if one of its tries has the same violation."""
 
     def fails(case: Case) -> Violation | None:

@@ -24,7 +24,7 @@ SEEDS = (0, 1, 2)
 
 
 @dataclass(frozen=True)
-class Shrunk:
+class ShrinkProgress:
     """The progress of shrinking."""
 
     violation: Violation
@@ -42,7 +42,7 @@ def shrink(
     original: Violation, tries: CaseRunner, seeds: Iterable[int] = SEEDS, passes: Mapping[Reduce, bool] = PASSES
 ) -> Iterator[Shrunk]:
     """Shrink a case, yielding the progress after each try. The caller can stop at any time and keep the last result."""
-    progress, rejected, seeds = Shrunk(original), {original.case}, tuple(seeds)
+    progress, rejected, seeds = ShrinkProgress(original), {original.case}, tuple(seeds)
     while not progress.minimal:
         before = progress.violation
         for reduce, vary_seed in {_truncate_at(before): False, **passes}.items():

@@ -26,7 +26,7 @@ ROWS_PER_LINE = 500
 """Encoding a line holds the GIL, for about half a millisecond at this size."""
 
 
-class ContentHead(msgspec.Struct, forbid_unknown_fields=True):
+class SnapshotHeader(msgspec.Struct, forbid_unknown_fields=True):
     """The first line of a snapshot; lines of values and then lines of sessions follow."""
 
     format: int
@@ -35,7 +35,7 @@ class ContentHead(msgspec.Struct, forbid_unknown_fields=True):
     sessions: int
 
 
-_HEAD = msgspec.json.Decoder(ContentHead)
+_HEAD = msgspec.json.Decoder(SnapshotHeader)
 _VALUES = msgspec.json.Decoder(list[tuple[str, Value]])
 _SESSIONS = msgspec.json.Decoder(list[tuple[str, Session]])
 
@@ -50,7 +50,7 @@ class FrozenState:
     def lines(self) -> Iterator[bytes]:
         """Yield the snapshot's lines. Deterministic, and safe while the state machine keeps running."""
         values, sessions = self.store.values(), self.store.sessions()
-        yield msgspec.json.encode(ContentHead(FORMAT, self.digest.hex(), len(values), len(sessions))) + b"\n"
+        yield msgspec.json.encode(SnapshotHeader(FORMAT, self.digest.hex(), len(values), len(sessions))) + b"\n"
         yield from _lines(values)
         yield from _lines(sessions)
 

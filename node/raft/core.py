@@ -191,7 +191,7 @@ class Raft(Following, Leading):
         self._require_leadership(now)
         if self._transfer is not None:
             raise TransferInProgressError(self._transfer.target)
-        target = self._furthest_voter() if to is None else to
+        target = self._most_up_to_date_voter() if to is None else to
         if target is None or target == self.id:
             raise TransferError(f"{self.id} leads already" if to else "there is no other voter to hand leadership to")
         if target not in self._memberships.voters:

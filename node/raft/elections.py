@@ -169,7 +169,7 @@ class Elections(Rules):
     def _suspect(self) -> None:
         """Suspect the leader: schedule our turn to campaign and reconsider the vote requests we rejected."""
         self._suspects = True
-        self._election_due_s = self._now + self.timing.turn_s * self._place_of(self.id)
+        self._election_due_s = self._now + self.timing.turn_s * self._campaign_position(self.id)
         refused, self._refused = self._refused, {}
         for request in sorted(refused.values(), key=self._rank):
             if isinstance(request, PreVote):
@@ -178,7 +178,7 @@ class Elections(Rules):
                 self._adopt_term(request)
                 self._on_request_vote(request)
 
-    def _place_of(self, name: str) -> int:
+    def _campaign_position(self, name: str) -> int:
         """Return a server's position in the campaign order, which all voters compute alike."""
         successors = [voter for voter in self._memberships.voters if voter != self._contact]
         return successors.index(name) if name in successors else len(successors)
@@ -240,7 +240,9 @@ class Elections(Rules):
             self._become_candidate()
 
     def _on_pre_vote(self, request: PreVote) -> None:
-        granted = self._would_grant_vote(request) and (self._may_prefer(request.sender) or self._gives_way(request))
+        granted = self._would_grant_vote(request) and (
+            self._may_prefer(request.sender) or self._is_outranked_by(request)
+        )
         if granted and request.sender != self._preferred[0]:
             self._preferred = request.sender, self._now
         if not granted and request.sender in self._progress:
@@ -269,13 +271,13 @@ class Elections(Rules):
         exclusive_s = self.timing.round_trip_s if name == self.id else self.timing.pre_vote_hold_s
         return name == candidate or self._now >= since_s + exclusive_s
 
-    def _gives_way(self, request: PreVote) -> bool:
+    def _is_outranked_by(self, request: PreVote) -> bool:
         """Break a tie between simultaneous candidates: return whether the sender outranks us."""
         return self._preferred[0] == self.id and self._rank(request) < self._rank(self._pre_vote_to(self.id))
 
     def _rank(self, request: PreVote | RequestVote) -> tuple[int, int, int]:
         """Return a candidate's sort key: most up-to-date log first, then campaign order."""
-        return -request.last_log_term, -request.last_log_index, self._place_of(request.sender)
+        return -request.last_log_term, -request.last_log_index, self._campaign_position(request.sender)
 
     def _on_vote_rejected(self, request: PreVote | RequestVote) -> None:
         """Follow up on a rejected vote request.

@@ -262,7 +262,7 @@ class Leading(Elections):
         if not self._serves:
             return
         if self.id not in self._memberships.voters and self.commit_index >= self.configuration_index:
-            self._complete_transfer(self._furthest_voter())
+            self._complete_transfer(self._most_up_to_date_voter())
         elif self._transfer is not None and self._may_complete_transfer(self._transfer):
             self._complete_transfer(self._transfer.target)
 
@@ -289,7 +289,7 @@ class Leading(Elections):
         for name in others:
             self._send(SteppedDown(sender=self.id, recipient=name, term=self.current_term))
 
-    def _furthest_voter(self) -> str | None:
+    def _most_up_to_date_voter(self) -> str | None:
         """Return the other voter with the highest match index; the latest response breaks ties."""
         others = [name for name in self._memberships.voters if name in self._progress]
         return max(others, key=lambda name: self._progress[name].successor_rank, default=None)

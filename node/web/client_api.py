@@ -11,7 +11,7 @@ from functools import partial
 
 from flask import Flask, Response, request
 
-from node.client_requests import MEANINGS, REQUEST_TIMEOUTS_S, AddServer, ClientRequest, ClientResponse
+from node.client_requests import ERROR_CODES, REQUEST_TIMEOUTS_S, AddServer, ClientRequest, ClientResponse
 from node.driver import Driver
 from node.identity import Identity, UnidentifiedError
 from node.machine.kv import KeyValueStore
@@ -104,7 +104,7 @@ def _submit(backend: Driver | Standalone, client_request: ClientRequest) -> Clie
     """Submit a request and wait for its response or timeout."""
     try:
         return backend.submit(client_request).result(REQUEST_TIMEOUTS_S[type(client_request)])
-    except tuple(MEANINGS) as error:
+    except tuple(ERROR_CODES) as error:
         return ClientResponse(None, error=error)
 
 

@@ -15,16 +15,16 @@ from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from node.client_requests import (
-    MEANINGS,
+    ERROR_CODES,
     NOT_LEADER,
     AddServer,
     ClientRequest,
-    Meaning,
+    ErrorCode,
     Read,
     RemoveServer,
     TransferLeadership,
     Write,
-    meaning_of,
+    error_code_for,
 )
 from node.raft import NotLeaderError, Suffrage
 from node.status import Status
@@ -65,13 +65,13 @@ class ApiError(Exception):
         self.reply = Reply(status, {"error": error, "message": message, **fields})
 
 
-def _reply_for(meaning: Meaning, message: str) -> Reply:
-    return Reply(meaning.status, {"error": meaning.name, "message": message})
+def _reply_for(error_code: ErrorCode, message: str) -> Reply:
+    return Reply(error_code.status, {"error": error_code.name, "message": message})
 
 
 NOT_CLUSTERED = ApiError(503, "clustering not enabled", "start the node with KONSUL_RAFT_ENABLED=true").reply
 NO_LEADER = _reply_for(
-    MEANINGS[NotLeaderError],
+    ERROR_CODES[NotLeaderError],
     "No leader is currently elected. The cluster may be initializing or partitioned.",
 )
 
@@ -96,11 +96,11 @@ def early_reply(request: HttpRequest, client_request: ClientRequest, status: Sta
 
 
 def error_reply(error: Exception, request: HttpRequest, status: Status | None, now: float) -> Reply:
-    """Return the reply for `error`, which is one of `node.client_requests.MEANINGS`."""
+    """Return the reply for `error`, which is one of `node.client_requests.ERROR_CODES`."""
     if isinstance(error, NotLeaderError):
         assert status is not None, "a standalone node raised NotLeaderError"
         return redirect(request, status, now)
-    return _reply_for(meaning_of(error), str(error) or TIMEOUT_MESSAGE)
+    return _reply_for(error_code_for(error), str(error) or TIMEOUT_MESSAGE)
 
 
 def redirect(request: HttpRequest, status: Status, now: float) -> Reply:

@@ -386,7 +386,7 @@ def test_delay_can_change_after_the_receiver_dies(
         node.close()
         down.append("b")
         if noticed:
-            network.follow_nodes()
+            network.sync_with_nodes()
         assert network.state() == {LINK: faults}
         network.delay([LINK], 5)
         network.heal()
@@ -399,7 +399,7 @@ def test_link_refuses_while_its_node_is_down_and_keeps_its_faults(proxy: EchoPro
     with proxy.connect() as connection, contextlib.ExitStack() as active:
         assert echoes(connection)
         proxy.down.append("b")
-        proxy.network.follow_nodes()
+        proxy.network.sync_with_nodes()
         assert connection.recv(1) == b""
         if faults.latency_ms:
             proxy.network.delay([LINK], faults.latency_ms)
@@ -409,7 +409,7 @@ def test_link_refuses_while_its_node_is_down_and_keeps_its_faults(proxy: EchoPro
         with pytest.raises(ConnectionRefusedError):
             proxy.connect()
         proxy.down.clear()
-        proxy.network.follow_nodes()
+        proxy.network.sync_with_nodes()
         assert proxy.network.state() == {LINK: faults}
     with proxy.connect() as connection:
         assert echoes(connection)
@@ -420,11 +420,11 @@ def test_link_refuses_until_the_started_node_listens(toxiproxy: Path, tmp_path: 
     with contextlib.closing(EchoProxy(toxiproxy, tmp_path, ports, starting)) as proxy:
         for down in (["c"], []):
             proxy.down[:] = down
-            proxy.network.follow_nodes()
+            proxy.network.sync_with_nodes()
             with pytest.raises(ConnectionRefusedError):
                 socket.create_connection(starting.listen)
         with socket.create_server(starting.upstream) as node:
-            proxy.network.follow_nodes()
+            proxy.network.sync_with_nodes()
             with socket.create_connection(starting.listen), node.accept()[0]:
                 pass
 
@@ -434,7 +434,7 @@ def test_link_refuses_until_the_started_node_listens(toxiproxy: Path, tmp_path: 
 def test_silent_cut_hides_that_the_node_is_down(proxy: EchoProxy, mode: Mode, first: str) -> None:
     def die() -> None:
         proxy.down.append("b")
-        proxy.network.follow_nodes()
+        proxy.network.sync_with_nodes()
 
     if first == "the death":
         die()
@@ -447,7 +447,7 @@ def test_silent_cut_hides_that_the_node_is_down(proxy: EchoProxy, mode: Mode, fi
             with pytest.raises(TimeoutError):
                 connection.recv(1)
         proxy.down.clear()
-        proxy.network.follow_nodes()
+        proxy.network.sync_with_nodes()
         late = proxy.connect()
         late.sendall(b"?")
         late.settimeout(SILENCE_S)

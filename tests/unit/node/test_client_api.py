@@ -12,7 +12,7 @@ from flask.testing import FlaskClient
 
 from node import wire
 from node.client_requests import (
-    MEANINGS,
+    ERROR_CODES,
     REQUEST_TIMEOUTS_S,
     AddServer,
     ClientRequest,
@@ -298,10 +298,10 @@ def test_reads_and_writes_have_timeouts(operation: str) -> None:
     assert driver.response.timeout_s == REQUEST_TIMEOUTS_S[Write if operation == "PUT" else Read]
 
 
-@pytest.mark.parametrize("kind", [kind for kind in MEANINGS if kind is not NotLeaderError])
+@pytest.mark.parametrize("kind", [kind for kind in ERROR_CODES if kind is not NotLeaderError])
 @pytest.mark.parametrize("text", ["", "why"])
 def test_error_maps_to_status_and_name(kind: type[Exception], text: str) -> None:
-    meaning = MEANINGS[kind]
+    meaning = ERROR_CODES[kind]
     response = client_of(StubDriver(value=kind(text))).put("/kv/k", json={"value": "v"})
     assert (response.status_code, response.get_json()["error"]) == (meaning.status, meaning.name)
     assert text in response.get_json()["message"]

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from node.client_requests import (
-    MEANINGS,
+    ERROR_CODES,
     NOT_LEADER,
     AddServer,
     ClientRequest,
@@ -162,13 +162,13 @@ def test_value_expires_with_lease() -> None:
     replies = [reply_to(GET, key_request(), response, LEADER, now) for now in (LEASE_S - 0.1, LEASE_S)]
     assert [reply.status for reply in replies] == [200, 503]
     assert replies[0].body == {"key": "k", "value": "v"}
-    assert replies[1].body["error"] == MEANINGS[LeadershipLostError].name
+    assert replies[1].body["error"] == ERROR_CODES[LeadershipLostError].name
 
 
-@pytest.mark.parametrize("kind", [kind for kind in MEANINGS if kind is not NotLeaderError])
+@pytest.mark.parametrize("kind", [kind for kind in ERROR_CODES if kind is not NotLeaderError])
 def test_error_maps_to_its_meaning(kind: type[Exception]) -> None:
     reply = reply_to(PUT, key_request(), ClientResponse(None, error=kind("why")), FOLLOWER, 0.0)
-    meaning = MEANINGS[kind]
+    meaning = ERROR_CODES[kind]
     assert (reply.status, reply.body["error"], reply.location) == (meaning.status, meaning.name, None)
     assert reply.status >= 400
 

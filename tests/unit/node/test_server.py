@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from node.client_requests import REFUSALS
-from node.errors import LeadershipLostError, NothingToSnapshotError, NotInTimeError, StoppingError
+from node.errors import ChangeTimeoutError, LeadershipLostError, NothingToSnapshotError, StoppingError
 from node.machine.kv import Command, Decision, Result, SetKey
 from node.machine.state_machine import StateMachine
 from node.raft import (
@@ -39,7 +39,7 @@ from node.raft import (
 from node.raft.messages import AnyMessage
 from node.raft.transitions import MembershipChanged, RoleChanged
 from node.server import (
-    MEANINGS,
+    ERROR_CODES,
     AddServer,
     Applied,
     Bootstrap,
@@ -373,8 +373,8 @@ def test_leadership_loss_fails_pending_requests() -> None:
 
 
 def test_unknown_outcomes_are_not_marked_certain() -> None:
-    uncertain = {LeadershipLostError, TimeoutError, NotInTimeError}
-    assert {error for error, meaning in MEANINGS.items() if not meaning.certain} == uncertain
+    uncertain = {LeadershipLostError, TimeoutError, ChangeTimeoutError}
+    assert {error for error, meaning in ERROR_CODES.items() if not meaning.certain} == uncertain
     assert {decision for decision, meaning in REFUSALS.items() if not meaning.certain} == {Decision.SUPERSEDED}
 
 
@@ -448,7 +448,7 @@ def test_transfer_to_unreachable_node_times_out_and_keeps_leader() -> None:
     assert cluster.ask("n1", TransferLeadership("n2")) == []
     assert values(cluster.ask("n1", put("k", "v"), "write")) == [TransferInProgressError]
     cluster.advance(1.5)
-    assert values(cluster.responses["me"]) == [NotInTimeError]
+    assert values(cluster.responses["me"]) == [ChangeTimeoutError]
     assert cluster.leader.raft.id == "n1"
 
 
@@ -458,7 +458,7 @@ def test_transfer_times_out_if_target_is_never_elected() -> None:
     cluster.settle(until=lambda: not cluster.leads("n1"))
     cluster.cut, cluster.in_flight = {"n1", "n2", "n3"}, []
     cluster.advance(3.5)
-    assert values(cluster.responses["me"]) == [NotInTimeError]
+    assert values(cluster.responses["me"]) == [ChangeTimeoutError]
 
 
 def test_leave_completes_on_commit() -> None:
@@ -476,7 +476,7 @@ def test_join_of_unreachable_node_is_polled_then_abandoned() -> None:
     assert cluster.leader.raft.configuration.get("n9") is not None
     assert cluster.leader.deadline <= cluster.now + 0.02
     cluster.advance(10.1)
-    assert values(cluster.responses["me"]) == [NotInTimeError]
+    assert values(cluster.responses["me"]) == [ChangeTimeoutError]
     assert cluster.leader.raft.configuration.get("n9") is None
 
 

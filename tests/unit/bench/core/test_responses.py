@@ -8,13 +8,13 @@ import pytest
 
 from bench.core.operations import DECISIONS, Outcome, Put
 from bench.systems.konsul_http import parse_response
-from node.client_requests import MEANINGS, NOT_LEADER, REFUSALS, Meaning
+from node.client_requests import ERROR_CODES, NOT_LEADER, REFUSALS, ErrorCode
 
 
 @pytest.mark.parametrize(
-    "meaning", [*MEANINGS.values(), *REFUSALS.values(), NOT_LEADER], ids=lambda meaning: meaning.name
+    "meaning", [*ERROR_CODES.values(), *REFUSALS.values(), NOT_LEADER], ids=lambda meaning: meaning.name
 )
-def test_definite_errors_are_failed_and_others_unknown(meaning: Meaning) -> None:
+def test_definite_errors_are_failed_and_others_unknown(meaning: ErrorCode) -> None:
     response = parse_response(
         Put("k", "v"), meaning.status, json.dumps({"error": meaning.name, "message": "why"}).encode()
     )

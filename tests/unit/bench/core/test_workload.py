@@ -29,7 +29,7 @@ from bench.core.operations import (
     TakeSnapshot,
     Transfer,
     Try,
-    key_by_key,
+    split_by_key,
     with_changes,
 )
 from bench.core.workload import (
@@ -67,7 +67,7 @@ class StubClient:
 
     @property
     def parts(self) -> list[Operation]:
-        return [part for operation in self.history for part in key_by_key(operation)]
+        return [part for operation in self.history for part in split_by_key(operation)]
 
 
 def test_batch_write_splits_into_single_key_operations() -> None:
@@ -228,7 +228,7 @@ def written(name: str, client: int) -> Iterator[tuple[str, str]]:
     generator = make_generator(name, client, random.Random(client))
     request = next(generator)
     for index in range(1, 300):
-        for part in key_by_key(completed(request, DONE)):
+        for part in split_by_key(completed(request, DONE)):
             if isinstance(part.request, Put | Cas):
                 yield part.request.key, part.request.value
         request = generator.send(completed(request, Response(Outcome.OK, modify_index=index)))

@@ -29,5 +29,5 @@ def test_systems_take_turns_on_new_clusters() -> None:
         yield from itertools.count()
 
     a, b = plan(3), plan(5)
-    samples = sample_interleaved(Measurement(count, "ms", 1, trials_per_turn=2), [a, b], FAULTS["kill"], 3, Path())
+    samples = sample_interleaved(Measurement(count, "ms", 1, trials_per_cluster=2), [a, b], FAULTS["kill"], 3, Path())
     assert list(samples) == [(a, 0), (a, 1), (b, 0), (b, 1), (a, 0), (b, 0)]
