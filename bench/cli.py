@@ -1,4 +1,4 @@
-"""The table of commands of `python -m bench`.
+"""The entry point and command table of `python -m bench`.
 
 A command's module is imported only when the command runs. That keeps `--help` and the small commands fast, and lets
 `up` start the forkserver before anything heavy is imported.
@@ -26,7 +26,7 @@ GROUPS = {
     },
     "Faults": {
         "kill": ("faults", "Kill a node."),
-        "power-off": ("faults", "Kill nodes and discard what they had not synced."),
+        "power-off": ("faults", "Kill nodes and discard their unsynced data."),
         "restart": ("faults", "Start a node again."),
         "pause": ("faults", "Freeze a node."),
         "resume": ("faults", "Unfreeze a node."),
@@ -51,10 +51,10 @@ GROUPS = {
         "measure": ("measure", "Measure failover, start, latency and throughput."),
     },
     "Search": {
-        "explore": ("explore", "Play random fault schedules until one fails."),
+        "explore": ("explore", "Run random fault schedules until one fails."),
         "shrink": ("shrink", "Reduce a failing case."),
-        "replay": ("replay", "Play a case again and explain it."),
-        "bugs": ("bugs", "List or play the seeded bugs."),
+        "replay": ("replay", "Run a case again and explain it."),
+        "bugs": ("bugs", "List or run the seeded bugs."),
     },
     "Runs": {
         "runs": ("runs", "List or prune stored runs."),

@@ -58,8 +58,8 @@ class FaultEvent:
 
     at_s: float
     action: str
-    """The `Kind` injected, ``heal`` (links are up), ``end`` (other kinds remain), `OVERLAP_ENDED`, `KEPT` or
-    `RESTARTED`."""
+    """A `Kind` when a fault starts. When it ends: ``heal`` if the links are up, ``end`` if faults of other kinds
+    remain, `OVERLAP_ENDED` if one of the same kind remains. Otherwise `KEPT` or `RESTARTED`."""
     links: tuple[Link, ...]
     detail: str
     attempted: int | None = None
@@ -77,7 +77,7 @@ class NetworkFaults(Protocol):
     def delay(self, links: Collection[Link], latency_ms: int, jitter_ms: int = 0) -> None: ...
     def limit(self, links: Collection[Link], rate_kib_s: int) -> None: ...
     def heal(self, links: Collection[Link] | None = None, only: Kind | None = None) -> None:
-        """End all faults, or those of one kind, on these links (default: all), including faults of open blocks."""
+        """End all faults, or those of one kind, on these links (default: all), even those of active `with` blocks."""
         ...
 
     def state(self) -> Mapping[Link, LinkState]:
@@ -185,7 +185,7 @@ class LinkFaults(abc.ABC):
         self._end(self._links_with(fault), without(fault), fault.kind)
 
     def _keep(self, fault: ActiveFault[LinkState]) -> None:
-        """Leave a fault active after its block, and report its message count as healing would."""
+        """Leave a fault active after its `with` block, and report how many messages it has affected."""
         with self._lock:
             self._kept.add(fault)
             links = tuple(link for link in self._links_with(fault) if self._kept.issuperset(self._active[link]))
@@ -226,7 +226,7 @@ class LinkFaults(abc.ABC):
         unknown = sorted(names - {*self._nodes(), CLIENT}) or sorted(names)
         if unknown:
             known = ", ".join([*self._nodes(), CLIENT])
-            raise ValueError(f"no link leads to or from {' or '.join(unknown)}; there are {known}")
+            raise ValueError(f"no link leads to or from {' or '.join(unknown)}; choose from {known}")
         return tuple(sorted(links))
 
     def _change(self, links: tuple[Link, ...], change: Change[LinkState]) -> int | None:
@@ -253,7 +253,7 @@ def _kinds(faults: Iterable[ActiveFault[LinkState]]) -> set[str]:
 class ToxiproxyNetwork(LinkFaults):
     """`NetworkFaults` on the proxies of a running server.
 
-    Toxiproxy accepts connections to a dead node and closes them, where a network refuses them. So links refuse while
+    Toxiproxy accepts connections to a dead node, but a real network refuses them. Links are therefore closed while
     their target does not listen (`sync_with_nodes`). `down` returns the nodes that have no process now.
     """
 
@@ -297,9 +297,9 @@ class ToxiproxyNetwork(LinkFaults):
     def _streams(self) -> dict[Link, Streams]:
         """Return the desired state of both streams of each proxy."""
         if self._both_ways:
-            back = {link: self._wanted.get(Link(link.target, link.source)) for link in self._wanted}
+            reverse = {link: self._wanted.get(Link(link.target, link.source)) for link in self._wanted}
             streams = {
-                link: request_streams(state) if (other := back[link]) is None else duplex_streams(state, other)
+                link: request_streams(state) if (other := reverse[link]) is None else duplex_streams(state, other)
                 for link, state in self._wanted.items()
             }
         else:

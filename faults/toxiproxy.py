@@ -131,13 +131,13 @@ class ToxiproxyServer:
             assert self._process is not None
             raise ToxiproxyError(f"Toxiproxy at {self._api} has ended with exit status {self._process.exit_code}")
         if self.is_suspended():
-            raise ToxiproxyError(f"Toxiproxy at {self._api} does not answer: its process is stopped")
-        with self._addressed():
+            raise ToxiproxyError(f"Toxiproxy at {self._api} does not answer: its process is suspended")
+        with self._select_server():
             try:
                 return request()
             except NO_RESPONSE as error:
                 reason = str(error).partition("\n")[0]
-                raise ToxiproxyError(f"Toxiproxy at {self._api} does not answer as it should: {reason}") from error
+                raise ToxiproxyError(f"Toxiproxy at {self._api} does not answer correctly: {reason}") from error
 
     def call_pipelined(self, requests: Iterable[Callable[[], object]]) -> None:
         """Pipeline these calls in order. Raises ToxiproxyError."""
@@ -163,7 +163,7 @@ class ToxiproxyServer:
         self._populate(routes, enabled=False)
 
     def _populate(self, routes: Iterable[Route], *, enabled: bool = True) -> None:
-        # Never without `listen`: the server would then bind every interface.
+        # Always set `listen`, or Toxiproxy binds to every interface.
         proxies = [
             {"name": str(route.link), "listen": str(route.listen), "upstream": str(route.upstream), "enabled": enabled}
             for route in routes
@@ -180,7 +180,7 @@ class ToxiproxyServer:
     def _wait_until_listening(self, process: ManagedProcess) -> None:
         """Wait until this process listens on the API port.
 
-        An HTTP check could reach another process: if the port is taken, Toxiproxy only logs that.
+        If the port is taken, Toxiproxy logs an error and keeps running, so an HTTP check could reach another process.
         """
         deadline = time.monotonic() + self._start_deadline_s
         while process.alive and time.monotonic() < deadline:
@@ -200,7 +200,7 @@ class ToxiproxyServer:
         return any(c.status == psutil.CONN_LISTEN and c.laddr == tuple(self._api) for c in connections)
 
     @contextlib.contextmanager
-    def _addressed(self) -> Iterator[None]:
+    def _select_server(self) -> Iterator[None]:
         with _ADDRESS_LOCK:
             Toxiproxy().update_api_consumer(*self._api)
             yield

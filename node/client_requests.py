@@ -1,7 +1,7 @@
-"""Client requests, responses, and the meaning of each error. Pure.
+"""Client requests, responses, and error codes. Does no I/O.
 
 `ERROR_CODES` maps each error to its HTTP status, its machine-readable name, and whether the request definitely failed.
-Otherwise the request may have taken effect, or still may. The live and the simulated HTTP API share this table.
+The live and the simulated HTTP API share this table.
 """
 
 from __future__ import annotations
@@ -149,4 +149,4 @@ REFUSALS: Mapping[Decision, ErrorCode] = {
     Decision.MISSING: ErrorCode(404, "key not found", certain=True),
     Decision.SUPERSEDED: ErrorCode(409, "superseded", certain=False),
 }
-"""The meaning of each state machine decision other than DONE."""
+"""The error code for each state machine decision other than DONE."""

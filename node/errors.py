@@ -11,11 +11,11 @@ class LeadershipLostError(Exception):
 
 
 class OverwrittenError(Exception):
-    """Another leader's entry has replaced this one, which has not taken effect and never will."""
+    """Another leader's entry replaced the request's entry, so the request never takes effect."""
 
 
 class StoppingError(Exception):
-    """The node is going down; nothing was proposed."""
+    """The node is shutting down and did not propose the request."""
 
 
 class NothingToSnapshotError(Exception):

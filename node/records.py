@@ -1,4 +1,4 @@
-"""The trace records that the server adds to the core's transitions. Pure.
+"""The trace records that the server adds to the core's transitions.
 
 A killed, paused or starved node cannot record that its leadership ended. A leader therefore records its lease in
 advance (`Leased`), and readers treat the last recorded expiry as the end of its leadership.
@@ -20,7 +20,7 @@ class Started(Transition, frozen=True, kw_only=True, tag="start"):
 
 
 class Applied(Transition, frozen=True, kw_only=True, tag="applied"):
-    """The state machine has applied up to `index`; `digest` chains every entry up to there."""
+    """The state machine has applied the log up to `index`. `digest` is the hash chain of those entries."""
 
     index: int
     digest: str
@@ -30,7 +30,7 @@ class Leased(Transition, frozen=True, kw_only=True, tag="lease"):
     """The leader's lease runs until `until_s`, unless a later record changes it."""
 
     until_s: float | None
-    """None means for ever: the node is the only voter."""
+    """None if the lease never expires, because the node is the only voter."""
 
 
 class Stopped(Transition, frozen=True, kw_only=True, tag="stop"):

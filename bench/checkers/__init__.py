@@ -9,7 +9,7 @@ VALID covers only what was examined. INVALID cites the records that contradict e
 * `durability`: acknowledged writes survive.
 * `linearizability`: the history is linearizable. Uses `calls`, `models`, `log_order` and `order_search`.
 * `sessions`: monotonic reads, atomic batch reads, exactly-once retries.
-* `totals`: shared lists, counters and sets add up.
+* `totals`: lists, counters and sets reflect the writes made to them.
 * `liveness`, `majorities`: a healthy majority elects a leader and serves clients.
 * `availability`: the longest write outage. A measurement that never fails.
 * `fault_coverage`: link faults affected some traffic.

@@ -16,8 +16,8 @@ from bench.core.timeline import active_faults_between
 from bench.core.verdict import Finding, Verdict
 
 CHECK = "availability"
-PAUSE_S = 1.0
-"""A retry within this time of a failure counts as continuous demand. Workload clients pause half as long."""
+MAX_RETRY_DELAY_S = 1.0
+"""An outage continues if a client retries within this time of a failure. Workload clients retry sooner."""
 MAX_OTHER_GAPS = 3
 MAX_FAULTS_SHOWN = 2
 
@@ -44,8 +44,8 @@ def availability(evidence: Evidence) -> Finding:
     others = [gap for gap in gaps[1 : MAX_OTHER_GAPS + 1] if gap.lasted_s >= SLOW_S]
     details = tuple(f"then {_describe(gap, evidence)}" for gap in others)
     served = any(isinstance(operation.request, WriteRequest) and operation.decided for operation in evidence.history)
-    head = "" if served else "no write was ever acknowledged; "
-    return Finding(CHECK, Verdict.VALID, f"{head}longest {_describe(gaps[0], evidence)}", details=details)
+    prefix = "" if served else "no write was ever acknowledged; "
+    return Finding(CHECK, Verdict.VALID, f"{prefix}longest {_describe(gaps[0], evidence)}", details=details)
 
 
 def gaps_of(evidence: Evidence) -> list[Gap]:
@@ -73,12 +73,12 @@ def _gaps(writes: list[Operation], end_s: float) -> Iterator[Gap]:
         within = acknowledged_s[
             bisect.bisect_right(acknowledged_s, since_s) : bisect.bisect_left(acknowledged_s, until_s)
         ]
-        marks = [since_s, *within, until_s]
-        yield from (Gap(after_s - before_s, before_s) for before_s, after_s in itertools.pairwise(marks))
+        boundaries_s = [since_s, *within, until_s]
+        yield from (Gap(after_s - before_s, before_s) for before_s, after_s in itertools.pairwise(boundaries_s))
 
 
 def _demand_periods(writes: list[Operation], end_s: float) -> list[tuple[float, float]]:
-    """Return the intervals in which a write was in flight or about to be retried, so that idle time is no outage."""
+    """Return the intervals in which a write was in flight or about to be retried. Idle time is not an outage."""
     spans: list[tuple[float, float]] = []
     demand_until_s = -math.inf
     for write in sorted(writes, key=lambda write: write.invoked_s):
@@ -88,5 +88,5 @@ def _demand_periods(writes: list[Operation], end_s: float) -> list[tuple[float, 
             spans.append((since_s, max(until_s, completed_s)))
         else:
             spans.append((write.invoked_s, completed_s))
-        demand_until_s = max(demand_until_s, completed_s + (0.0 if write.decided else PAUSE_S))
+        demand_until_s = max(demand_until_s, completed_s + (0.0 if write.decided else MAX_RETRY_DELAY_S))
     return spans

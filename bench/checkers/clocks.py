@@ -17,7 +17,7 @@ from bench.core.operations import Freshness, Get, Operation
 from bench.core.verdict import Finding, Verdict
 
 MAX_RATIO = 1.1
-"""The drift that the built-in node tolerates (`node.raft.settings`)."""
+"""The largest ratio of two clock rates that the built-in node tolerates (`node.raft.settings`)."""
 
 
 def drift_is_bounded(rates: Collection[float]) -> bool:
@@ -39,12 +39,12 @@ class ExcessiveDrift(NamedTuple):
 def find_excessive_drift(evidence: Evidence) -> ExcessiveDrift | None:
     """Return the first change of clock rate that exceeds the drift bound, if any."""
     settings = evidence.settings
-    usual = (1 - settings.clock_spread, 1 + settings.clock_spread)
+    baseline_rates = (1 - settings.clock_spread, 1 + settings.clock_spread)
     rates: dict[str, float] = {}
     for record in evidence.timeline:
         if record["event"] == "clock_rate":
             rates[record["node"]] = record["rate"]
-            if not drift_is_bounded((*usual, *rates.values())):
+            if not drift_is_bounded((*baseline_rates, *rates.values())):
                 return ExcessiveDrift(record["at_s"], record["node"], record["rate"])
     return None
 

@@ -1,4 +1,4 @@
 """The commands that `bench.cli` lists. Each parses its arguments, calls the bench, and prints the result.
 
-Shared by all: `options` (arguments), `output` (terminal output), `ci_output` (JSON and JUnit), `errors` (errors).
+Shared helpers: `options` (arguments), `output` (terminal output), `ci_output` (JSON and JUnit), `errors`.
 """

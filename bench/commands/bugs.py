@@ -1,4 +1,4 @@
-"""The `bugs` command: lists and plays the seeded bugs."""
+"""The `bugs` command: lists and runs the seeded bugs."""
 
 from __future__ import annotations
 
@@ -20,20 +20,20 @@ from faults.errors import require_known
 @click.command("bugs", epilog="Example: python -m bench bugs forget_vote")
 @click.argument("name", required=False)
 def bugs_command(name: str | None) -> None:
-    """List the seeded bugs, or play and explain one.
+    """List the seeded bugs, or run and explain one.
 
     With a NAME, the bug's case runs on nodes that have the bug, and then on correct nodes. The exit status is 1 unless
     the first run fails and the second passes.
     """
     if name is not None:
-        sys.exit(0 if _play(require_known("bug", name, BUGS)) else 1)
+        sys.exit(0 if _reproduce(require_known("bug", name, BUGS)) else 1)
     table = Table("bug", "topic", "seen in", box=None, pad_edge=False)
     for flaw, bug in BUGS.items():
         table.add_row(flaw, bug.topic, bug.source)
     console().print(table)
 
 
-def _play(name: str) -> bool:
+def _reproduce(name: str) -> bool:
     out, bug = console(), BUGS[name]
     case = case_file.load(bug.case_file)
     print_lines(out, f"{name}, seen in {bug.source}\n  Raft, {bug.rule}\n{terminal.faults(case.schedule)}")

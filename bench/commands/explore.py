@@ -68,7 +68,7 @@ def explore_command(
     no_shrink: bool,
     wants_json: bool,
 ) -> None:
-    """Play random fault schedules until one fails.
+    """Run random fault schedules until one fails.
 
     Each seed gives one schedule of crashes, pauses, cuts, slow links, slow disks and membership changes under client
     load. The first failing case is shrunk, explained, and written to its run's folder.

@@ -28,7 +28,7 @@ from bench.systems import BUILT_IN, find_system
     "--system", "systems", multiple=True, default=[BUILT_IN], help="The system to measure; repeat it to compare."
 )
 @profile_option("default")
-@click.option("--fault", type=click.Choice(list(FAULTS)), default="kill", help="How the leader is lost.")
+@click.option("--fault", type=click.Choice(list(FAULTS)), default="kill", help="The fault to inject on the leader.")
 @click.option("--trials", type=click.IntRange(1), help="Samples per measurement and system.")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON with every sample.")
 def measure_command(
@@ -36,7 +36,7 @@ def measure_command(
 ) -> None:
     """Measure failover, start, latency and throughput.
 
-    Each sample comes from a live cluster of three nodes. Several systems are measured by turns. Ctrl-C prints the
+    Each sample comes from a live cluster of three nodes. Samples alternate between systems. Ctrl-C prints the
     results so far. docs/performance.md defines the measurements.
     """
     plans = [plan(3, profile=profile, system=find_system(system).name) for system in dict.fromkeys(systems)]

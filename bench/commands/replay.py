@@ -53,7 +53,7 @@ def replay_command(
     jobs: int | None,
     wants_json: bool,
 ) -> None:
-    """Play a case again, check it, and explain a violation.
+    """Run a case again, check it, and explain a violation.
 
     CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`. In virtual time a case always gives the same
     run. Live, faults that real processes cannot have are left out and listed.

@@ -44,7 +44,7 @@ PROFILES = {
     "high-latency": Timings(2, 2, 1),
     "tight": Timings(0.1, 0.1, 0.05),
 }
-"""Named sets of timeouts. `tight` has the shortest that keep a stable leader on an idle machine."""
+"""Named sets of timeouts. `tight` has the shortest timeouts that keep a stable leader on an idle machine."""
 
 
 class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -87,7 +87,7 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
         if not self.election_timeout_s >= self.heartbeat_timeout_s >= self.leader_lease_timeout_s:
             raise UserError("election_timeout_s >= heartbeat_timeout_s >= leader_lease_timeout_s must hold")
         if self.leader_lease_timeout_s <= self.heartbeat_timeout_s / 10:
-            # A leader sends ten heartbeats in a heartbeat timeout: its lease would end before each of them.
+            # The heartbeat interval is a tenth of the timeout, so the lease would expire between heartbeats.
             raise UserError(
                 "leader_lease_timeout_s must be more than a tenth of heartbeat_timeout_s, or every lease expires"
             )
@@ -181,7 +181,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         return msgspec.structs.replace(self, schedule=msgspec.structs.replace(self.schedule, faults=kept))
 
     def to_json(self) -> bytes:
-        """Return the case with one line for each fault, and only the settings that differ from their defaults."""
+        """Return JSON with one fault per line, and only the settings that differ from their defaults."""
         encode, fields = msgspec.json.encode, msgspec.structs.asdict(self)
         head = {name: value for name, value in fields.items() if name not in ("settings", "schedule")}
         parts = encode(head)[:-1], encode(self.settings), self.schedule.to_json().rstrip()

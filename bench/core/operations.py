@@ -1,6 +1,6 @@
 """Requests, responses and operations, independent of any system's protocol (see `bench.systems`).
 
-A request holds everything that its response depends on. A `Response` has one of three outcomes: OK (acknowledged),
+A `Response` has one of three outcomes: OK (acknowledged),
 FAILED (did not and will not take effect) or UNKNOWN (may have taken effect, or still may). A timeout is always UNKNOWN,
 because the request may still be waiting in a socket. An `Operation` pairs a request with its response.
 """
@@ -104,7 +104,7 @@ class Get(_Request, frozen=True, gc=False):
 
 
 class GetAll(_Request, frozen=True, gc=False):
-    """A stale read of all keys at one instant."""
+    """An atomic, possibly stale read of several keys."""
 
     keys: tuple[str, ...]
 
@@ -155,8 +155,7 @@ class Response(NamedTuple):
     reason: str = ""
     """A short error code from the node or the client; empty if OK."""
     result: str | Mapping[str, str] | None = None
-    """A read's value, None for a missing key; for a read of several keys, those that exist; for a transfer, the new
-    leader."""
+    """`Get`: the value, or None if absent. `GetAll`: the existing keys and their values. `Transfer`: the new leader."""
     modify_index: int | None = None
     """The log index of the write, or of the value read. After a CAS mismatch, the key's index. None if unreported."""
     message: str = ""
@@ -166,7 +165,7 @@ class Response(NamedTuple):
 
     @property
     def decided(self) -> bool:
-        """Whether a state machine decided the request, so that a retry is pointless."""
+        """Whether the request succeeded or the state machine rejected it, so that a retry is pointless."""
         return self.outcome is Outcome.OK or self.reason in DECISIONS
 
 

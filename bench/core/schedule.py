@@ -1,7 +1,7 @@
 """Fault schedules and their JSON format.
 
 A fault is an interval, not a pair of actions. Any subset of a schedule's faults is therefore a schedule that ends fully
-healed, which shrinking relies on. With pairs, dropping a restart would leave a node down and cause a different failure.
+healed, which shrinking relies on. If kill and restart were separate, dropping the restart would leave the node down.
 
 Faults can overlap, and end independently (`faults.active`): a node that is down, paused and out of disk space starts
 once all three have ended.
@@ -181,7 +181,7 @@ class Ask(Fault, frozen=True, kw_only=True):
 class JoinAtWrongAddress(Fault, frozen=True, kw_only=True):
     """A join request with an unreachable address, retried for up to `for_s`.
 
-    After that the address leads to the node.
+    When the fault ends, the node becomes reachable at that address.
     """
 
     node: Name
@@ -191,8 +191,8 @@ class JoinAtWrongAddress(Fault, frozen=True, kw_only=True):
 class Move(Fault, frozen=True, kw_only=True):
     """A restart at a new address, followed by a join request for that address.
 
-    The old address is unreachable for `for_s`. After that it leads to the node too, for configurations that still have
-    it.
+    The old address is unreachable for `for_s`. Afterwards both addresses work, because some configurations may still
+    list the old one.
     """
 
     node: Name
@@ -243,7 +243,9 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
             raise UserError(f"{where} names {', '.join(unknown)}; there are {', '.join((*self.nodes, *ROLES))}")
         # Allow a microsecond for floating-point error.
         if fault.at_s + fault.for_s > self.length_s + 1e-6:
-            raise UserError(f"{where} lasts until {fault.at_s + fault.for_s:g} s, the schedule {self.length_s:g} s")
+            raise UserError(
+                f"{where} lasts until {fault.at_s + fault.for_s:g} s, but the schedule ends at {self.length_s:g} s"
+            )
         if isinstance(fault, Ask) and isinstance(fault.what, Join) and fault.what.address:
             raise UserError(f"{where} sets an address for {fault.what.node}; omit it or use JoinAtWrongAddress")
         if isinstance(fault, _OnLinks):

@@ -60,14 +60,14 @@ class LiveCluster(Cluster):
         super().__init__(plan, recording)
         self.recording = recording
         self.system = system
-        self._binary = server
+        self._toxiproxy_binary = server
         self._processes: dict[str, RunningNode] = {}
         self._connections = Connections(self._connect)
         self._workers: list[LiveWorkers] = []
         self._last_scan: Future[frozenset[Link]] | None = None
         self.warnings: list[str] = []
         """Problems of the bench itself to show to the user, such as a Toxiproxy restart."""
-        self._damaged: dict[str, RunningNode] = {}
+        self._may_still_exit: dict[str, RunningNode] = {}
         """Nodes whose disk or memory fault has healed but may still make them exit."""
         self._killed_during_fsync: set[str] = set()
         """Nodes that stay down until their kill-during-fsync fault heals."""
@@ -88,7 +88,9 @@ class LiveCluster(Cluster):
             routes = self._lay_out(ports)
             self._traffic = MessageCounts(self._messages_sent, {route.link: route.listen for route in routes})
             self._bypasses = Bypasses(routes)
-            proxies = ToxiproxyServer(self._binary, ports.first_free(API_BASE), routes, self.recording.toxiproxy_log)
+            proxies = ToxiproxyServer(
+                self._toxiproxy_binary, ports.first_free(API_BASE), routes, self.recording.toxiproxy_log
+            )
             self.network = ToxiproxyNetwork(
                 proxies,
                 routes,
@@ -170,7 +172,7 @@ class LiveCluster(Cluster):
         return status
 
     def _open_links(self, node: str) -> None:
-        """Open the links to a node that just responded, so that callers can reach it immediately."""
+        """Open the links to a node that just responded, without waiting for the watchdog."""
         if self.network.is_closed(node):
             self.network.sync_with_nodes()
 
@@ -178,7 +180,7 @@ class LiveCluster(Cluster):
         return str(self._plans[node].raft)
 
     def bypassed(self) -> frozenset[Link]:
-        """Scan all nodes, and return every link found bypassed so far."""
+        """Scan all nodes, and return every link whose traffic has bypassed Toxiproxy so far."""
         for node in self.nodes:
             self._scan_bypasses(node)
         return self.known_bypassed
@@ -189,7 +191,7 @@ class LiveCluster(Cluster):
         return self._bypasses.links
 
     def _scan_bypasses(self, node: str) -> None:
-        """Record the node's new bypasses. Takes a few milliseconds."""
+        """Record the node's new connections that bypass Toxiproxy. Takes a few milliseconds."""
         pid = self.pid(node)
         for bypass in self._bypasses.scan(node, pid) if pid is not None else ():
             self.note(BYPASS, links=str(bypass.link), detail=str(bypass))
@@ -285,11 +287,11 @@ class LiveCluster(Cluster):
 
     def pass_time(self, until_s: float) -> None:
         time.sleep(max(0.0, until_s - self.now_s))
-        self._restart_damaged()
+        self._restart_late_exits()
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
         def poll() -> T | None:
-            self._restart_damaged()
+            self._restart_late_exits()
             return condition()
 
         self.keep_on_failure.run_deferred()
@@ -335,19 +337,19 @@ class LiveCluster(Cluster):
             # If the node crashes right now, the crash is detected when the fault heals.
             rlimits.change(incarnation.process.pid, previous, state)
             if previous.may_stop_node and not state.may_stop_node:
-                self._damaged[node] = incarnation
+                self._may_still_exit[node] = incarnation
             self._apply_pause(node, incarnation, previous, state)
         if fsync_kill_healed:
             self._killed_during_fsync.discard(node)
         if state.may_start and (fsync_kill_healed or not previous.may_start):
             self.start(node)
 
-    def _restart_damaged(self) -> None:
+    def _restart_late_exits(self) -> None:
         """Restart nodes that exited because of a disk or memory fault that has since healed."""
         with self.node_faults.lock:
-            for node, incarnation in list(self._damaged.items()):
+            for node, incarnation in list(self._may_still_exit.items()):
                 if self._processes.get(node) is not incarnation:
-                    del self._damaged[node]
+                    del self._may_still_exit[node]
                 elif not incarnation.process.alive:
                     self.start(node)
 
@@ -365,7 +367,7 @@ class LiveCluster(Cluster):
 
     def _fsync_kill_state(self, node: str) -> NodeState:
         def kill() -> None:
-            # The node is blocked in fsync, unless it was just killed.
+            # Another fault may have just killed the node.
             with contextlib.suppress(ProcessLookupError):
                 lifeline.signal_tree(self._processes[node].process.pid, signal.SIGKILL)
                 self._killed_during_fsync.add(node)
@@ -428,7 +430,7 @@ class LiveCluster(Cluster):
         return self.system.data_files(self._plans[node])
 
     def _lose_files(self, node: str, kind: str) -> None:
-        self._disks[node].lose(self.system.data_files(self._plans[node])[kind])
+        self._disks[node].delete_files(self.system.data_files(self._plans[node])[kind])
 
     def _down(self) -> list[str]:
         return [node for node in self.nodes if not self._has_process(node)]
@@ -450,7 +452,7 @@ class LiveCluster(Cluster):
 
         An exit that no fault explains violates `no_node_crashes`. Scans for bypasses first, while connections are open.
         """
-        may_stop = may_stop or self._damaged.get(node) is incarnation
+        may_stop = may_stop or self._may_still_exit.get(node) is incarnation
         self._traffic.end_incarnation(node)
         self.bypassed()
         dead = not incarnation.process.alive

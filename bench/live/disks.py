@@ -12,7 +12,7 @@ from faults.syscalls import SyscallInterceptor
 
 
 def apply_fsync_faults(interceptor: SyscallInterceptor | None, previous: NodeState, state: NodeState) -> None:
-    """Make fsync slow, failing or fatal to match `state`. Does nothing without an interceptor."""
+    """Make fsync stall, fail or kill the node, as `state` requires. Does nothing without an interceptor."""
     if interceptor is None:
         return
     interceptor.extra_s = state.disk_latency_ms / 1000
@@ -47,7 +47,7 @@ class Disk:
         self._synced, self.incomplete = SyncTracker(), False
         self._synced.mark_all_synced(self._data)
 
-    def lose(self, files: Iterable[Path]) -> None:
+    def delete_files(self, files: Iterable[Path]) -> None:
         for file in files:
             file.unlink(missing_ok=True)
         self.incomplete = True

@@ -1,7 +1,7 @@
 """The registry of running clusters: one 0600 file per cluster in the user's state folder.
 
-Each bench also holds a lock file, which the kernel releases when the process dies. An entry whose lock is free is
-stale, even if its pid has been reused.
+Each cluster's process also holds a lock file, which the kernel releases when the process dies. An entry whose lock is
+free is stale, even if its pid has been reused.
 """
 
 from __future__ import annotations
@@ -120,7 +120,9 @@ def running_entries() -> list[tuple[str, RegistryEntry]]:
 
 def check_name(name: str) -> str:
     if not NAME.fullmatch(name):
-        raise UserError(f"{name!r} cannot name a cluster; use 1 to 32 of a-z, 0-9 and '-', not '-' first")
+        raise UserError(
+            f"{name!r} cannot name a cluster; use 1 to 32 of a-z, 0-9 and '-', starting with a letter or digit"
+        )
     return name
 
 

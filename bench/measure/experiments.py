@@ -1,4 +1,4 @@
-"""The measurements. Each starts a new cluster of three nodes and yields samples for as long as they are wanted."""
+"""The measurements. Each is a generator that starts a cluster, yields samples, and stops the cluster when closed."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ FAULTS: dict[str, Fault] = {
     "blackhole": lambda cluster, node: cluster.network.isolated(node, Mode.BLACKHOLE),
     "refuse": lambda cluster, node: cluster.network.isolated(node, Mode.REFUSE),
 }
-"""The ways in which a cluster loses its leader."""
+"""The faults that `failover` and `election` can inject on the leader."""
 
 
 def failover(cluster: LiveCluster, fault: Fault) -> Samples:
@@ -75,7 +75,7 @@ def writes(cluster: LiveCluster, _: Fault) -> Samples:
 
 
 def throughput(cluster: LiveCluster, _: Fault) -> Samples:
-    """Yield the number of writes that 64 clients get acknowledged in each second."""
+    """Yield the acknowledged writes per second, with 64 concurrent clients."""
     with cluster, closing(_responses(cluster, clients=64)) as responses:
         began_s = next(responses).received_s
         for _second, group in itertools.groupby(responses, lambda response: int(response.received_s - began_s)):
@@ -117,7 +117,7 @@ def _new_cluster(plan: Plan, server: Path) -> Iterator[LiveCluster]:
 
 
 def _lose_leader(cluster: LiveCluster, fault: Fault) -> list[float]:
-    """Return the monotonic times of the acknowledgements from just before the fault until another node serves."""
+    """Inject the fault on the leader, and return the times of the acknowledgements around the failover."""
     cluster.wait_until_converged()
     with _writer(cluster) as writer:
         acks = writer.acknowledged

@@ -19,8 +19,10 @@ from faults.errors import UserError
 from faults.links import Address
 from faults.processes import ManagedProcess, launch_program
 
-VARIABLE = "PROMETHEUS"
-INSTALL_HINT = f"install it (Debian: apt install prometheus) so that it is on PATH, or set {VARIABLE} to it"
+BINARY_VARIABLE = "PROMETHEUS"
+INSTALL_HINT = (
+    f"install it (Debian: apt install prometheus) so that it is on PATH, or set {BINARY_VARIABLE} to its path"
+)
 
 START_DEADLINE_S = 30.0
 RESPONSE_TIMEOUT_S = 10.0
@@ -39,10 +41,12 @@ class Alert(NamedTuple):
 
 def find_prometheus() -> Path:
     """Return the binary that PROMETHEUS names, or the one on PATH. Raises UserError."""
-    configured = os.environ.get(VARIABLE)
+    configured = os.environ.get(BINARY_VARIABLE)
     binary = shutil.which(configured or "prometheus")
     if binary is None:
-        missing = f"{VARIABLE} is {configured}, which is no executable file" if configured else "there is no Prometheus"
+        missing = (
+            f"{BINARY_VARIABLE} is {configured}, which is not executable" if configured else "there is no Prometheus"
+        )
         raise UserError(f"{missing}; {INSTALL_HINT}")
     return Path(binary).absolute()
 

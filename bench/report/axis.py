@@ -1,7 +1,7 @@
-"""Conversion of evidence into shapes on the time axis. Pure, and fast enough to repeat every second.
+"""Conversion of evidence into shapes on the time axis. Does no I/O, and is fast enough to repeat every second.
 
-In a large run, only the operations closest to a violation are drawn individually, or else those closest to a fault or a
-role change. The rest are aggregated.
+In a large run, only the operations closest to a violation are drawn individually, and the rest are aggregated. Without
+a violation, the operations closest to a fault or role change are drawn.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from bench.report.shapes import Axis, Lane, Message, Pin, Span
 
 MAX_OPERATIONS = 1500
 MAX_MESSAGES = 800
-MAX_FAULTS = 5
+MAX_TOOLTIP_FAULTS = 5
 """The maximum number of faults in a band's tooltip."""
 MARGIN = 0.2
 """The padding on each side of the violation window, as a fraction of its length."""
@@ -37,12 +37,12 @@ def axis_of(
     final_burst_s: tuple[float, float] | None = None,
     from_s: float = 0.0,
     now_s: float | None = None,
-    most: int = MAX_OPERATIONS,
+    max_operations: int = MAX_OPERATIONS,
 ) -> Axis:
     """Build the axis for the evidence since `from_s`.
 
     `messages` are the messages between nodes, if known. `final_burst_s` is the period that led to the first violation.
-    `now_s` is the current time of a run in progress. `most` limits the operations drawn individually.
+    `now_s` is the current time of a run in progress. `max_operations` limits the operations drawn individually.
     """
     violations = [finding for finding in findings if finding.verdict is Verdict.INVALID]
     pins = [
@@ -54,7 +54,7 @@ def axis_of(
     spans = itertools.chain(*faults.values(), *(lane.spans for lane in member_lanes))
     instants = sorted([pin.at_s for pin in pins] or {span.from_s for span in spans})
     clients = Clients(evidence, violations, from_s, to_s)
-    selected = closest([op.invoked_s for op in clients.others], instants, most)
+    selected = closest([op.invoked_s for op in clients.others], instants, max_operations)
     sent = messages or tuple(node_lanes.votes(evidence.traces))
     drawn = closest([message.sent_s for message in sent], instants, MAX_MESSAGES)
     lanes = (*member_lanes, *node_lanes.link_lanes(faults, members), *clients.lanes(selected))
@@ -116,9 +116,9 @@ def _bands(faults: Iterable[Span]) -> Iterator[Span]:
 
 def _band(overlapping: Sequence[Span]) -> Span:
     texts = list(dict.fromkeys(span.text for span in overlapping))
-    more = [f"and {len(texts) - MAX_FAULTS} more"] if len(texts) > MAX_FAULTS else []
+    more = [f"and {len(texts) - MAX_TOOLTIP_FAULTS} more"] if len(texts) > MAX_TOOLTIP_FAULTS else []
     until_s = max(span.to_s for span in overlapping)
-    return Span(overlapping[0].from_s, until_s, "band", "; ".join([*texts[:MAX_FAULTS], *more]))
+    return Span(overlapping[0].from_s, until_s, "band", "; ".join([*texts[:MAX_TOOLTIP_FAULTS], *more]))
 
 
 def _since(lane: Lane, from_s: float) -> Lane:

@@ -17,7 +17,7 @@ from bench.core.case import Plan
 from bench.core.verdict import Verdict, Visibility
 
 FORMAT = 2
-"""The version of a run's files and of the JSON output. Version 2 renamed fields and checks; those names are final."""
+"""The version of a run's files and of the JSON output."""
 
 ROOT = Path(__file__).parents[2]
 SOURCES = ("bench", "faults", "node")
@@ -39,7 +39,7 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     cpus: int
     python: str
     code: str
-    """A digest over the sources of the bench, the faults and the node."""
+    """A digest over the sources of the packages in `SOURCES`."""
 
 
 @cache
@@ -83,7 +83,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     digest: str | None = None
     """A digest of all events, for simulated runs."""
     checksums: dict[str, int] = {}
-    """The CRC32 of each file of evidence."""
+    """The CRC32 of each evidence file."""
 
 
 @cache

@@ -2,9 +2,8 @@
 
     start the cluster -> play the scenario -> stop the cluster -> collect evidence -> check -> store -> report
 
-`_run` is these steps. A case goes through them as a scenario whose body is `bench.core.nemesis`. A run that cannot be
-played, for example because a node does not start, is UNKNOWN, so that later runs go on. Only an interruption and a full
-disk are raised.
+`_run` implements these steps. A case is wrapped in a scenario that runs `bench.core.nemesis`. Errors, such as a node
+that does not start, make the run UNKNOWN, so that later runs continue. Only Ctrl-C and a full disk raise exceptions.
 """
 
 from __future__ import annotations
@@ -67,7 +66,7 @@ class Run:
 
     @property
     def decisive(self) -> Finding:
-        """The finding that best explains the verdict. A failure of the bench is the cause of other UNKNOWN findings."""
+        """The finding that best explains the verdict. A bench failure takes priority, as the likely root cause."""
         candidates = [finding for finding in self.findings if finding.verdict is self.verdict]
         return next((finding for finding in candidates if finding.check == interference.CHECK), candidates[0])
 
@@ -79,7 +78,7 @@ class Run:
 
     @property
     def case_file(self) -> Path:
-        """The case that the run played, if it played one."""
+        """The path of the stored case. The file exists only if the run executed a case."""
         return self.folder / store.CASE
 
     @property
@@ -152,8 +151,8 @@ def run_case(
     )
     with Recording(runs, manifest) as recording:
         cluster = _new_cluster(recording)
-        unmet = _unmet(cluster, case.needs)
-        skipped = [_left_out(case, need, reason) for need, reason in unmet.items()]
+        unmet = _unmet_needs(cluster, case.needs)
+        skipped = [_skipped_faults(case, need, reason) for need, reason in unmet.items()]
         case = case.without(frozenset(unmet))
         recording.store_case(case)
         return _run(_as_scenario(case, name, visibility), cluster, recording, skipped)
@@ -167,7 +166,7 @@ def _run(
     on_failure: OnFailure | None = None,
 ) -> Run:
     """Run the pipeline. `skipped` lists the checks and faults that this run omits."""
-    if unmet := _unmet(cluster, [*scenario.needs, *(["flaws"] if cluster.plan.flaw else [])]):
+    if unmet := _unmet_needs(cluster, [*scenario.needs, *(["flaws"] if cluster.plan.flaw else [])]):
         reasons = tuple(Finding(need, Verdict.SKIPPED, reason) for need, reason in unmet.items())
         return _store(recording, Findings(online=reasons))
 
@@ -216,8 +215,8 @@ def _start_play_stop(scenario: Scenario, cluster: Cluster, on_failure: OnFailure
     except ViolationError as error:
         return _violation(cluster, error)
     except TimeLimitError as error:
-        late = f"the cluster did not {'start' if outcome is None else 'end'} within {START_STOP_LIMIT_S:g} s"
-        failure = _timed_out(cluster, error, late)
+        reason = f"the cluster did not {'start' if outcome is None else 'end'} within {START_STOP_LIMIT_S:g} s"
+        failure = _timed_out(cluster, error, reason)
     except BaseException as error:
         if _ends_all_runs(error):
             raise
@@ -228,8 +227,8 @@ def _start_play_stop(scenario: Scenario, cluster: Cluster, on_failure: OnFailure
 def play(scenario: Scenario, cluster: Cluster) -> Finding:
     """Play the scenario on a running cluster, and turn its result or exception into a finding.
 
-    A violated invariant, a failed assertion and an expired wait are INVALID. Any other exception, and a scenario that
-    does not end, says nothing about the nodes and is UNKNOWN.
+    A violated invariant, a failed assertion and an expired wait are INVALID. A missing capability is SKIPPED. Any
+    other exception, or exceeding the time limit, is UNKNOWN.
     """
     try:
         with time_limit(scenario.limit_s):
@@ -237,7 +236,7 @@ def play(scenario: Scenario, cluster: Cluster) -> Finding:
     except ViolationError as error:
         return _violation(cluster, error)
     except (AssertionError, WaitTimeoutError) as error:
-        # Time passes while the `with` blocks around the failure heal their faults.
+        # Report when the failure happened, not when the enclosing `with` blocks finished healing.
         failed_s = cluster.failed_s if cluster.keep_on_failure.last is error else None
         at_s = cluster.now_s if failed_s is None else failed_s
         return Finding(OUTCOME, Verdict.INVALID, headline(error), at_s, error_details(error))
@@ -272,7 +271,7 @@ def _store(recording: Recording, findings: Findings, digest: str | None = None) 
 
 def _as_scenario(case: Case, name: str, visibility: Visibility) -> Scenario:
     def play_case(cluster: Cluster) -> None:
-        # The nemesis raises ViolationError for every failure of the nodes, so these two are not INVALID.
+        # The nemesis raises ViolationError when nodes misbehave. Its timeouts and assertions must not be INVALID.
         try:
             Nemesis(cluster, case).play()
         except WaitTimeoutError as error:
@@ -293,12 +292,12 @@ def _as_scenario(case: Case, name: str, visibility: Visibility) -> Scenario:
     )
 
 
-def _unmet(cluster: Cluster, needs: Iterable[str]) -> dict[str, str]:
+def _unmet_needs(cluster: Cluster, needs: Iterable[str]) -> dict[str, str]:
     """Return the needs that the cluster cannot meet, each with the reason."""
     return {need: reason for need in needs if (reason := cluster.why_unsupported(need)) is not None}
 
 
-def _left_out(case: Case, need: str, reason: str) -> Finding:
+def _skipped_faults(case: Case, need: str, reason: str) -> Finding:
     faults = [
         f"left out: {phrases.describe_scheduled_fault(fault)}" for fault in case.schedule.faults if need in fault.needs
     ]
@@ -326,7 +325,7 @@ def _crashed(cluster: Cluster, error: BaseException) -> Finding:
 
 
 def _violation(cluster: Cluster, error: ViolationError) -> Finding:
-    """Return the run's first violation, since later ones are its consequences, with the operations that it concerns."""
+    """Return a finding for the first violation, citing related operations. Later violations usually follow from it."""
     first = cluster.violation or error
     finding = checking.finding_of(first, cluster.now_s)
     acknowledged = [op for op in cluster.history if op.outcome is Outcome.OK and op.modify_index in finding.indexes]

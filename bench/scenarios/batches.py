@@ -45,7 +45,7 @@ def batches(cluster: Cluster) -> None:
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["batches"], fresh=True)
 def batches_across_leaders(cluster: Cluster) -> None:
-    """Every node has all keys or none of each batch written while leaders were killed."""
+    """Batches stay atomic when leaders are killed: each node has either all keys of a batch or none."""
     with cluster.working([_distinct_batches(client) for client in range(3)]) as load:
         for _ in range(2):
             write_more(cluster, load)
@@ -62,7 +62,7 @@ def batches_across_leaders(cluster: Cluster) -> None:
         for start in range(0, len(keys), KEYS_PER_READ):
             values = client.get_all(keys[start : start + KEYS_PER_READ]).values
             parts = Counter(key.rpartition("-")[0] for key in values)
-            assert set(parts.values()) <= {BATCH_SIZE}, f"{node} has parts of batches: {parts}"
+            assert set(parts.values()) <= {BATCH_SIZE}, f"{node} has partial batches: {parts}"
 
 
 def _distinct_batches(client: int) -> OpGenerator:
@@ -79,7 +79,7 @@ def atomic_batch_reads(cluster: Cluster) -> None:
         for _ in range(READ_ROUNDS):
             for node, client in clients.items():
                 values = client.get_all(_keys("x")).values.values()
-                assert len(set(values)) <= 1, f"{node} read {sorted(values)} together"
+                assert len(set(values)) <= 1, f"{node} returned a mix of batches: {sorted(values)}"
     cluster.wait_until_converged()
 
 

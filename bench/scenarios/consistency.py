@@ -104,7 +104,9 @@ def _assert_monotonic_reads(cluster: Cluster, load: Workers, seen: dict[str, int
         # The counter is at least the number of acknowledged writes.
         acknowledged = load.acknowledged()
         newest = int(read_newest(cluster, "x") or 0)
-        assert newest >= acknowledged, f"the newest is {newest}, but {acknowledged} writes had been acknowledged"
+        assert newest >= acknowledged, (
+            f"a linearizable read returned {newest}, but {acknowledged} writes had been acknowledged"
+        )
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], fresh=True)
@@ -140,7 +142,7 @@ def cas_race(cluster: Cluster) -> None:
         raise RuntimeError("no two clients raced, so nothing was tested")
     won = sorted((op.modify_index or 0, replaced) for op, replaced in attempts if op.outcome is Outcome.OK)
     for (former, _), (later, replaced) in itertools.pairwise(won):
-        assert replaced >= former, f"the write at {later} replaced that at {replaced}, after the one at {former}"
+        assert replaced >= former, f"the CAS at index {later} matched version {replaced}, but the key was at {former}"
 
 
 def _racing_cas(key: str) -> OpGenerator:

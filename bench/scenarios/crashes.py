@@ -21,7 +21,7 @@ from bench.scenarios.steps import (
 )
 from faults.links import peer_links
 
-LARGE = "x" * 10_000
+LARGE_VALUE = "x" * 10_000
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS])
@@ -192,7 +192,7 @@ def older_disk(cluster: Cluster) -> None:
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["lost_files", "snapshot"])
 def lost_log(cluster: Cluster) -> None:
-    """A node that has snapshots but lost its log, and with it its vote, refuses to start. The others continue."""
+    """A node that kept its snapshots but lost its log and vote refuses to start. The others continue."""
     with cluster.writing() as load:
         write_more(cluster, load)
         victim = follower(cluster)
@@ -228,7 +228,7 @@ def memory_pressure(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> No
 def large_values(client: int) -> OpGenerator:
     """Yield writes large enough to exhaust memory in seconds, but small enough to read back."""
     for count in itertools.count():
-        yield Put(f"large-{client}-{count}", LARGE)
+        yield Put(f"large-{client}-{count}", LARGE_VALUE)
 
 
 @scenario(

@@ -20,7 +20,7 @@ from bench.search.pool import freeze, processes
 from bench.search.trial import Violation, run_trial
 from bench.systems import BUILT_IN
 
-CHUNK = 8
+SEEDS_PER_CHUNK = 8
 """Number of seeds per worker task."""
 
 LENGTHS_S = (9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 24.0)
@@ -57,12 +57,12 @@ class SearchSpace(NamedTuple):
 
 def _adapt_to_third_party(case: Case, without: frozenset[str]) -> Case:
     """Adapt a case to a system that lacks joins, write deduplication or some client operations."""
-    schedule, possible = case.schedule, workloads(without)
+    schedule, supported = case.schedule, workloads(without)
     if "join" in without:
         schedule = msgspec.structs.replace(schedule, members=schedule.nodes)
     workload = case.workload
-    if possible and workload not in possible:
-        workload = random.Random(f"{case.seed}/possible").choice(possible)
+    if supported and workload not in supported:
+        workload = random.Random(f"{case.seed}/possible").choice(supported)
     retries = case.retries and "identity" not in without
     return msgspec.structs.replace(case, schedule=schedule, retries=retries, workload=workload)
 
@@ -90,7 +90,7 @@ def combine(first: Exploration, second: Exploration) -> Exploration:
 def settings_of(seed: int) -> Settings:
     """Return random settings with small limits, so that short runs exercise snapshots, chunking and flow control."""
     rng = random.Random(f"{seed}/settings")
-    small = {
+    limits = {
         "entries_per_message": rng.choice((1, 3, 64)),
         "entries_in_flight": rng.choice((4, 1024)),
         "bytes_per_message": rng.choice((200, 2000, 256 * 1024)),
@@ -103,7 +103,7 @@ def settings_of(seed: int) -> Settings:
     unanswered_bytes, waiting_messages = rng.choice(((1024 * 1024, 1024), (2048, 16)))
     return Settings(
         **PROFILES[profile]._asdict(),
-        **small,
+        **limits,
         snapshot_threshold=threshold,
         trailing_logs=trailing_logs,
         unanswered_bytes=unanswered_bytes,
@@ -154,7 +154,7 @@ def explore(seeds: Sequence[int], search: SearchSpace, jobs: int = 1) -> Iterato
 
     Results are in seed order, so the violation is always that of the lowest failing seed.
     """
-    chunks = (seeds[first : first + CHUNK] for first in range(0, len(seeds), CHUNK))
+    chunks = (seeds[first : first + SEEDS_PER_CHUNK] for first in range(0, len(seeds), SEEDS_PER_CHUNK))
     run_chunk = partial(explore_serially, search=search)
     if jobs == 1:
         yield from _until_violation(map(run_chunk, chunks))

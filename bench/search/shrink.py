@@ -1,7 +1,7 @@
 """Shrinking of a failing case, by trying the variants from `bench.search.reductions`.
 
-A variant is accepted only if its violation has the same `Fingerprint`, so one bug never turns into another. A change
-can also shift random choices, so removals that pass with the case's own seed are tried with a few other seeds.
+A variant is accepted only if its violation has the same `Fingerprint`, so one bug never turns into another. A removal
+also shifts later random choices, which can hide the bug, so it is retried with a few other seeds.
 
 The result is a local minimum: no single reduction preserves the violation. The caller supplies the function that runs
 cases (`bench.search.pool.CaseRunner`).
@@ -31,7 +31,7 @@ class ShrinkProgress:
     """The violation of the smallest failing case so far."""
     tries: int = 0
     minimal: bool = False
-    """Whether every remaining reduction was tried, including each single fault, node and client."""
+    """Whether shrinking has finished: no further reduction preserves the violation."""
 
     @property
     def case(self) -> Case:
@@ -46,7 +46,7 @@ def shrink(
     while not progress.minimal:
         before = progress.violation
         for reduce, vary_seed in {_truncate_at(before): False, **passes}.items():
-            for step in _steps(progress, reduce, tries, seeds if vary_seed else (), rejected):
+            for step in _apply_reduction(progress, reduce, tries, seeds if vary_seed else (), rejected):
                 progress = step
                 yield progress
         progress = replace(progress, minimal=progress.violation is before)
@@ -65,7 +65,7 @@ def _steps(
     """Apply one reduction until it makes no more progress."""
     offset: int | None = 0
     while offset is not None:
-        smaller = _smaller(progress.case, reduce, seeds)
+        smaller = _smaller_variants(progress.case, reduce, seeds)
         # Reductions that were just rejected go last.
         candidates = [case for case in (*smaller[offset:], *smaller[:offset]) if case not in rejected]
         offset = None
@@ -79,7 +79,7 @@ def _steps(
             yield progress
 
 
-def _smaller(case: Case, reduce: Reduce, seeds: Iterable[int]) -> list[Case]:
+def _smaller_variants(case: Case, reduce: Reduce, seeds: Iterable[int]) -> list[Case]:
     """Return the distinct smaller variants, starting with those that keep the seed."""
     current_size = size(case)
     smaller = [candidate for candidate in reduce(case) if size(candidate) < current_size]

@@ -165,7 +165,7 @@ def read(file: Path) -> Description:
     """Load a TOML description. Raises UserError."""
     if not file.is_file():
         problem = "not a file" if file.exists() else "not there"
-        raise UserError(f"{file} is {problem}; --system names another file, also for a case")
+        raise UserError(f"{file} is {problem}; use --system to select another file")
     try:
         with file.open("rb") as stream:
             content = stream.read(MAX_FILE_BYTES + 1)

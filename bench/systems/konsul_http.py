@@ -54,7 +54,7 @@ class HttpRequest(NamedTuple):
     body: Mapping[str, Any] | None = None
 
 
-READS = {
+READ_QUERIES = {
     Freshness.STALE: "?metadata=true",
     Freshness.LEASE: "?consistency=leader&metadata=true",
     Freshness.LINEARIZABLE: "?consistent=true&metadata=true",
@@ -77,7 +77,7 @@ def build_request(request: Request, addresses: Mapping[str, Address]) -> HttpReq
         case DeleteAll(items=items):
             return _batch("delete", request, {"keys": [item.key for item in items]})
         case Get(key=key, freshness=freshness):
-            return HttpRequest("GET", f"{_path(key)}{READS[freshness]}")
+            return HttpRequest("GET", f"{_path(key)}{READ_QUERIES[freshness]}")
         case GetAll(keys=keys):
             return HttpRequest("POST", "/batch/kv/get", {"keys": keys})
         case Join(node=node, address=address):
@@ -181,14 +181,14 @@ DONE = msgspec.json.Decoder(DoneBody)
 ERROR = msgspec.json.Decoder(ErrorBody)
 STATUS = msgspec.json.Decoder(StatusBody)
 Parser = tuple[msgspec.json.Decoder[Any], Callable[[Any], Response]]
-WRITTEN: Parser = STORED, lambda body: Response(Outcome.OK, modify_index=body.modify_index)
-CHANGED: Parser = DONE, lambda body: Response(Outcome.OK)
+WRITE_PARSER: Parser = STORED, lambda body: Response(Outcome.OK, modify_index=body.modify_index)
+ADMIN_PARSER: Parser = DONE, lambda body: Response(Outcome.OK)
 PARSERS: Mapping[type, Parser] = {
     Get: (FOUND, lambda body: Response(Outcome.OK, result=body.value, modify_index=body.modify_index)),
     GetAll: (ALL_FOUND, lambda body: Response(Outcome.OK, result=body.found)),
     Transfer: (LEADER, lambda body: Response(Outcome.OK, result=body.leader_id)),
-    **dict.fromkeys((Join, Leave, TakeSnapshot), CHANGED),
-    **dict.fromkeys((Put, Cas, Delete, SetAll, DeleteAll), WRITTEN),
+    **dict.fromkeys((Join, Leave, TakeSnapshot), ADMIN_PARSER),
+    **dict.fromkeys((Put, Cas, Delete, SetAll, DeleteAll), WRITE_PARSER),
 }
 """The decoder and converter of a successful response, by request type."""
 UNREADABLE = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)

@@ -17,7 +17,7 @@ def load_system(file: Path) -> System:
     try:
         module = execute_file(file)
     except UserError as error:
-        raise UserError(f"{error}; --system names another file, also for a case") from error
+        raise UserError(f"{error}; use --system to select another file") from error
     defined = [cls for cls in vars(module).values() if inspect.isclass(cls) and cls.__module__ == module.__name__]
     subclasses = [cls for cls in defined if issubclass(cls, System)]
     if len(subclasses) != 1:

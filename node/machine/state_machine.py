@@ -1,4 +1,4 @@
-"""The key-value store plus a digest of the applied entries, for comparing servers. Pure.
+"""The key-value store plus a digest of the applied entries, for comparing servers. Does no I/O.
 
 The same entries produce the same state, results and snapshot bytes, both live and in simulation.
 """
@@ -35,7 +35,7 @@ class SnapshotHeader(msgspec.Struct, forbid_unknown_fields=True):
     sessions: int
 
 
-_HEAD = msgspec.json.Decoder(SnapshotHeader)
+_HEADER = msgspec.json.Decoder(SnapshotHeader)
 _VALUES = msgspec.json.Decoder(list[tuple[str, Value]])
 _SESSIONS = msgspec.json.Decoder(list[tuple[str, Session]])
 
@@ -51,8 +51,8 @@ class FrozenState:
         """Yield the snapshot's lines. Deterministic, and safe while the state machine keeps running."""
         values, sessions = self.store.values(), self.store.sessions()
         yield msgspec.json.encode(SnapshotHeader(FORMAT, self.digest.hex(), len(values), len(sessions))) + b"\n"
-        yield from _lines(values)
-        yield from _lines(sessions)
+        yield from _encode_rows(values)
+        yield from _encode_rows(sessions)
 
     def encode(self) -> bytes:
         return b"".join(self.lines())
@@ -62,18 +62,18 @@ class FrozenState:
         """Decode the output of `encode`. Raises ValueError for invalid data."""
         try:
             lines = iter(io.BytesIO(data))
-            head = _HEAD.decode(next(lines, b""))
-            if head.format != FORMAT:
-                raise ValueError(f"it has format {head.format}, not {FORMAT}")
-            digest = bytes.fromhex(head.digest)
+            header = _HEADER.decode(next(lines, b""))
+            if header.format != FORMAT:
+                raise ValueError(f"it has format {header.format}, not {FORMAT}")
+            digest = bytes.fromhex(header.digest)
             store = KeyValueStore(
-                _rows(lines, head.values, _VALUES),
-                _rows(lines, head.sessions, _SESSIONS),
+                _decode_rows(lines, header.values, _VALUES),
+                _decode_rows(lines, header.sessions, _SESSIONS),
             )
         except (msgspec.MsgspecError, ValueError) as error:
             raise ValueError(f"invalid key-value snapshot: {error}") from error
-        if (len(store), len(store.sessions()), next(lines, None)) != (head.values, head.sessions, None):
-            raise ValueError(f"invalid key-value snapshot: contents do not match the header ({head.values} values)")
+        if (len(store), len(store.sessions()), next(lines, None)) != (header.values, header.sessions, None):
+            raise ValueError(f"invalid key-value snapshot: contents do not match the header ({header.values} values)")
         return cls(store, digest)
 
 
@@ -89,7 +89,7 @@ class StateMachine:
 
     def apply(self, entry: Entry) -> Result | None:
         """Apply `entry` and return its result, or None if it is not a command."""
-        self.digest = _chain(self.digest, entry)
+        self.digest = _extend_digest(self.digest, entry)
         if entry.kind is not EntryKind.COMMAND:
             return None
         command = Command.decode(entry.data)
@@ -106,19 +106,19 @@ class StateMachine:
         self.digest = frozen.digest
 
 
-def _lines(rows: Iterable[tuple[str, T]]) -> Iterator[bytes]:
+def _encode_rows(rows: Iterable[tuple[str, T]]) -> Iterator[bytes]:
     rows = iter(rows)
     while batch := list(islice(rows, ROWS_PER_LINE)):
         yield msgspec.json.encode(batch) + b"\n"
 
 
-def _rows(
+def _decode_rows(
     lines: Iterator[bytes], count: int, decoder: msgspec.json.Decoder[list[tuple[str, T]]]
 ) -> Iterator[tuple[str, T]]:
     for line in islice(lines, -(-count // ROWS_PER_LINE)):
         yield from decoder.decode(line)
 
 
-def _chain(digest: bytes, entry: Entry) -> bytes:
-    head = b"%s:%d:%d:%s:" % (digest, entry.index, entry.term, entry.kind.value.encode())
-    return hashlib.blake2b(head + entry.data, digest_size=8).digest()
+def _extend_digest(digest: bytes, entry: Entry) -> bytes:
+    header = b"%s:%d:%d:%s:" % (digest, entry.index, entry.term, entry.kind.value.encode())
+    return hashlib.blake2b(header + entry.data, digest_size=8).digest()

@@ -139,7 +139,7 @@ class Elections(Rules):
         """Grant a lease to the leader, or to the candidate we voted for, and reset the election timer.
 
         A partition cuts links one by one, so a message that arrives within a round trip of a lost connection may be the
-        last. In that case the timer runs for only one turn.
+        last. In that case the timer is shortened to `Timing.turn_s`.
         """
         if leader != self._contact:
             self._contact, self._lost_contact_s = leader, LONG_AGO
@@ -179,7 +179,7 @@ class Elections(Rules):
                 self._on_request_vote(request)
 
     def _campaign_position(self, name: str) -> int:
-        """Return a server's position in the campaign order, which all voters compute alike."""
+        """Return a server's position in the campaign order, which is the same on all voters."""
         successors = [voter for voter in self._memberships.voters if voter != self._contact]
         return successors.index(name) if name in successors else len(successors)
 
@@ -264,8 +264,8 @@ class Elections(Rules):
         """Return whether `candidate` may get our pre-vote without risking a split vote.
 
         A granted pre-vote is exclusive for `pre_vote_hold_s`. Repeating the request does not extend that, because the
-        candidate may be cut off from the other voters. A candidate prefers itself for a full round trip: on slow links,
-        two simultaneous candidates would otherwise grant each other's requests.
+        candidate may be cut off from the other voters. A candidate reserves its own pre-vote for a round trip: on slow
+        links, two simultaneous candidates would otherwise grant each other's requests.
         """
         name, since_s = self._preferred
         exclusive_s = self.timing.round_trip_s if name == self.id else self.timing.pre_vote_hold_s

@@ -29,7 +29,7 @@ from node.raft.transitions import (
 
 
 class Leading(Elections):
-    """The leader's half of Figure 2, and what the thesis adds to it."""
+    """The leader's rules from Figure 2 of the Raft paper, and the extensions from the thesis."""
 
     __slots__ = ()
 
@@ -165,8 +165,8 @@ class Leading(Elections):
     def _is_behind(self, progress: Progress, response: AppendEntriesResponse) -> bool:
         """Return whether a rejection is current and requires lowering `next_index`.
 
-        It is stale if its index has matched since or its request predates the last probe. A healed link can deliver
-        hundreds of stale rejections, and each would resend the same entries.
+        It is stale if the follower has since acknowledged that index, or if the request predates the last probe. A
+        healed link can deliver hundreds of stale rejections, and each would resend the same entries.
         """
         is_current = response.prev_log_index > progress.match_index and response.sent_at_s >= progress.probing_since_s
         return is_current and progress.sending is None
@@ -222,8 +222,8 @@ class Leading(Elections):
 
         Only requests sent after the acknowledgement count; a rejection of an earlier one may just be reordered.
 
-        Raft's safety proof assumes a persistent log (Figure 2), so the follower's vote may do harm. But an operator who
-        wipes one node of a healthy cluster expects it to catch up.
+        Raft's safety proof assumes a persistent log (Figure 2), so this follower's vote is no longer safe. But an
+        operator who wipes one node of a healthy cluster expects it to catch up.
         """
         return response.prev_log_index <= progress.match_index and response.sent_at_s > progress.matched_at_s
 
@@ -239,10 +239,10 @@ class Leading(Elections):
         index = self._replicated_index()
         if not self._may_commit(index):
             return
-        changed = self.commit_index < self.configuration_index <= index
+        commits_configuration = self.commit_index < self.configuration_index <= index
         self._commit_unsent_since_s = min(self._commit_unsent_since_s, self._now)
         self._commit_to(index)
-        if changed:
+        if commits_configuration:
             self._drop_removed_members()
 
     # Reads (thesis 6.4)
@@ -310,7 +310,7 @@ class Leading(Elections):
     def _promote_learners(self) -> None:
         """Promote a learner that is within one message of the end of the log (thesis 4.2.1).
 
-        The learner can be the leader itself, if it left and came back before it had handed over. Its successor will
+        The learner can be the leader itself, if it was removed and re-added before it stepped down. Its successor will
         promote it.
         """
         for server in self._memberships.promotable:
@@ -323,7 +323,7 @@ class Leading(Elections):
                 self._change_membership(self.configuration.with_server(voter))
 
     def _drop_removed_members(self) -> None:
-        """Send removed servers the commit of their removal, then stop replicating to them."""
+        """Notify removed servers that their removal is committed, then stop replicating to them."""
         staying = self.configuration.names
         for name, progress in self._progress.items():
             if name not in staying:

@@ -1,7 +1,7 @@
 """State changes that a node records in its trace.
 
-`at_s` is the instant from which the change holds, on the clock the core was given. It can be earlier than the step that
-noticed the change: a leader stopped past its lease ceased to lead when the lease ran out, not when it woke.
+`at_s` is when the change took effect, on the node's clock. It can precede the step that detected the change: a paused
+leader loses leadership when its lease expires, not when it resumes.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ class Role(StrEnum):
 
 
 LEADER = Role.LEADER
-"""For code that runs in every round: in Python 3.11, looking up an enum member costs as much as a function call."""
+"""An alias for hot paths: in Python 3.11, looking up an enum member costs as much as a function call."""
 
 
 class Transition(msgspec.Struct, frozen=True, kw_only=True, tag_field="event", tag=True):
@@ -33,7 +33,7 @@ class Cause(StrEnum):
     LEASE_OVER = "lease over"
     """Too few followers responded in time, or the leader was paused."""
     HIGHER_TERM = "higher term"
-    """The lease still held when a message of a later term came."""
+    """A message with a higher term arrived before the lease expired."""
     CUT_OFF = "cut off"
     """The connections to a majority broke, and reconnecting failed."""
     HANDED_OVER = "handed over"
@@ -42,7 +42,7 @@ class Cause(StrEnum):
 class RoleChanged(Transition, frozen=True, kw_only=True, omit_defaults=True, tag="role"):
     role: Role
     cause: Cause | None = None
-    """Set when a leader ceases to lead."""
+    """Set when a leader steps down."""
     by: str | None = None
     """The sender of the message with the higher term."""
 

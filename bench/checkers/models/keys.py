@@ -22,7 +22,7 @@ class Refused(NamedTuple):
     """The key's modify_index: 0 if the key was absent, None if not reported (as for batches)."""
 
 
-class LiveWrite(NamedTuple):
+class VisibleWrite(NamedTuple):
     """A write with values that have not been overwritten yet."""
 
     kept: tuple[tuple[str, Any], ...]
@@ -43,17 +43,20 @@ class Log(NamedTuple):
 
     last: int = 0
     """The highest known index."""
-    writes: tuple[LiveWrite, ...] = ()
+    writes: tuple[VisibleWrite, ...] = ()
     """In log order. The model allows any number of writes of unknown index between two known indexes."""
     exclusions: frozenset[frozenset[tuple[str, int]]] = frozenset()
-    """Sets of claims that cannot all be true. A claim is the first key of a write and that write's index."""
+    """Constraints from refused conditional writes: in each set of (key, modify_index) claims, at least one is false.
+
+    A write of several keys is identified by its first key.
+    """
 
     def __repr__(self) -> str:
         """Show the keys and their values, truncating long values."""
         rows = sorted((key, _truncate(text(value)), str(write)) for write in self.writes for key, value in write.kept)
         return ", ".join(f"{key and f'{key} = '}{value} {index}".rstrip() for key, value, index in rows) or "empty"
 
-    def of(self, key: str) -> LiveWrite | None:
+    def last_write_to(self, key: str) -> VisibleWrite | None:
         return next((write for write in self.writes if any(name == key for name, _ in write.kept)), None)
 
     def value(self, key: str) -> Any:
@@ -61,7 +64,7 @@ class Log(NamedTuple):
 
     def at(self, key: str, index: int | None) -> Log | None:
         """Return the state narrowed so that the key has this modify_index (0: absent), or None if impossible."""
-        write = self.of(key)
+        write = self.last_write_to(key)
         if index is None or write is None:
             return None if index else self
         if not write.may_be_at(index):
@@ -75,7 +78,7 @@ class Log(NamedTuple):
         )
         return self._replace(last=max(self.last, index), writes=writes)
 
-    def as_expected(self, items: Iterable[Item]) -> Log | None:
+    def assume_match(self, items: Iterable[Item]) -> Log | None:
         """Return the state narrowed so that each key has its expected index, or None if impossible."""
         narrowed: Log | None = self
         for item in items:
@@ -83,43 +86,49 @@ class Log(NamedTuple):
         return narrowed
 
     def with_exclusions(self, exclusions: Iterable[frozenset[tuple[str, int]]]) -> Log | None:
-        """Return the state with the undecided ones of these exclusions, or None if one is violated."""
+        """Return the state with these exclusions, minus those already satisfied. Return None if one is violated."""
         undecided = set()
         for exclusion in exclusions:
-            if (narrowed := self.as_expected(Item(key, None, index) for key, index in exclusion)) == self:
+            if (narrowed := self.assume_match(Item(key, None, index) for key, index in exclusion)) == self:
                 return None
             if narrowed is not None:
-                undecided.add(frozenset(fact for fact in exclusion if self.at(*fact) != self))
+                undecided.add(frozenset(claim for claim in exclusion if self.at(*claim) != self))
         return self._replace(exclusions=frozenset(undecided))
 
-    def not_as_expected(self, items: Sequence[Item]) -> Log | None:
+    def assume_mismatch(self, items: Sequence[Item]) -> Log | None:
         """Return the state narrowed so that some key lacks its expected index, or None if impossible."""
-        if self.as_expected(items) is None:
+        if self.assume_match(items) is None:
             return self
-        facts = ((self.of(item.key), item.expected_index) for item in items)
-        exclusion = frozenset((write.kept[0][0], index) for write, index in facts if write and index is not None)
+        claims = ((self.last_write_to(item.key), item.expected_index) for item in items)
+        exclusion = frozenset((write.kept[0][0], index) for write, index in claims if write and index is not None)
         return self.with_exclusions({*self.exclusions, exclusion})
 
-    def written(self, items: Iterable[Item], reported_index: int | None) -> Log | None:
+    def after_write(self, items: Iterable[Item], reported_index: int | None) -> Log | None:
         """Return the state after a write, or None if its reported index is impossible."""
         if reported_index is not None and reported_index <= self.last:
             return None
         new = {item.key: item.value for item in items}
-        left = [write._replace(kept=tuple(pair for pair in write.kept if pair[0] not in new)) for write in self.writes]
-        names = {write.kept[0][0]: now.kept[0][0] for write, now in zip(self.writes, left, strict=True) if now.kept}
+        remaining = [
+            write._replace(kept=tuple(pair for pair in write.kept if pair[0] not in new)) for write in self.writes
+        ]
+        new_first_keys = {
+            write.kept[0][0]: now.kept[0][0] for write, now in zip(self.writes, remaining, strict=True) if now.kept
+        }
         # The index of a fully overwritten write can no longer be observed.
         exclusions = frozenset(
-            frozenset((names[key], index) for key, index in exclusion)
+            frozenset((new_first_keys[key], index) for key, index in exclusion)
             for exclusion in self.exclusions
-            if all(key in names for key, _ in exclusion)
+            if all(key in new_first_keys for key, _ in exclusion)
         )
         kept = tuple(sorted((key, value) for key, value in new.items() if value is not None))
-        here = (
-            LiveWrite(kept, self.last, math.inf)
+        new_write = (
+            VisibleWrite(kept, self.last, math.inf)
             if reported_index is None
-            else LiveWrite(kept, reported_index, reported_index)
+            else VisibleWrite(kept, reported_index, reported_index)
         )
-        writes = (write._replace(high=min(write.high, here.high)) for write in (*left, here) if write.kept)
+        writes = (
+            write._replace(high=min(write.high, new_write.high)) for write in (*remaining, new_write) if write.kept
+        )
         return Log(self.last if reported_index is None else reported_index, tuple(writes), exclusions)
 
 
@@ -150,24 +159,24 @@ def _or_illegal(log: Log | None) -> Any:
     return ILLEGAL if log is None else log
 
 
-def _store(log: Log, call: Call) -> Any:
+def _write(log: Log, call: Call) -> Any:
     """Apply all items of a write, or none if a condition fails."""
     items = ITEMS[call.function](call)
     if call.known and isinstance(call.response, Refused):
         return _or_illegal(_refused(log, call, items, call.response.at))
-    before = log.as_expected(items)
-    if before is None or (call.function == "delete" and log.of(items[0].key) is None):
+    before = log.assume_match(items)
+    if before is None or (call.function == "delete" and log.last_write_to(items[0].key) is None):
         return ILLEGAL
     known = before.with_exclusions(log.exclusions)
-    return _or_illegal(known and known.written(items, call.response if call.known else None))
+    return _or_illegal(known and known.after_write(items, call.response if call.known else None))
 
 
 def _refused(log: Log, call: Call, items: Sequence[Item], actual_index: int | None) -> Log | None:
     key, expected = (items[0].key, items[0].expected_index) if items else ("", None)
     # Deleting an absent key is refused regardless of the expected index.
-    absent = call.function == "delete" and log.of(key) is None
+    absent = call.function == "delete" and log.last_write_to(key) is None
     if actual_index is None or call.function in BATCHES:
-        return log if absent else log.not_as_expected(items)
+        return log if absent else log.assume_mismatch(items)
     if expected in (None, actual_index) and not (absent and actual_index == 0):
         return None
     known = log.at(key, actual_index)
@@ -192,7 +201,7 @@ def _append(log: Log, call: Call) -> Any:
     current = log.value(_key_of(call))
     if type(call.value) is not str or type(current) not in (str, type(None)):
         raise ValueError(f"it appends text to text, not {text(call.value)} to {text(current)}; see the model append")
-    return _store(log, call._replace(function="put", value=(current or "") + call.value))
+    return _write(log, call._replace(function="put", value=(current or "") + call.value))
 
 
 def _cas(log: Log, call: Call) -> Any:
@@ -201,7 +210,7 @@ def _cas(log: Log, call: Call) -> Any:
     matches = log.value(_key_of(call)) == expected
     if call.known and call.response is False:
         return ILLEGAL if matches else log
-    return _store(log, call._replace(function="put", value=new, response=None)) if matches else ILLEGAL
+    return _write(log, call._replace(function="put", value=new, response=None)) if matches else ILLEGAL
 
 
 def _is_read_only(call: Call) -> bool:
@@ -219,7 +228,7 @@ def _legal_response(log: Log, call: Call) -> Any:
 
 
 def _describe_key(log: Log, key: str) -> str:
-    write = log.of(key)
+    write = log.last_write_to(key)
     return f"no {key}" if write is None else f"{key} {write}".rstrip()
 
 
@@ -250,11 +259,11 @@ def _kinds(call: Call) -> Iterator[Hashable]:
             yield call.function, item.key, item.expected_index, ANY
 
 
-def _wanted(log: Log, call: Call) -> Iterator[Hashable]:
-    """Yield the kinds of write that could make the call legal. Single-key writes come first: they affect less."""
+def _enabling_kinds(log: Log, call: Call) -> Iterator[Hashable]:
+    """Yield the kinds of write that could make the call legal. Single-key writes come before batches."""
     values = (call.response,) if call.function in ("get", "read") else (ANY, None)
     for key, value, function in itertools.product(keys_of(call), values, ITEMS):
-        write = log.of(key)
+        write = log.last_write_to(key)
         yield function, key, None, value
         yield function, key, write.low if write else 0, value
 
@@ -279,14 +288,16 @@ def _resolve_from_reads(calls: Sequence[Call]) -> Sequence[Call]:
             for item in ITEMS[call.function](call):
                 writers[item.key, item.value].append(number)
     resolved = list(calls)
-    for (key, value, index), by_s in observed.items():
+    for (key, value, index), read_completed_s in observed.items():
         candidates = [(number, resolved[number]) for number in writers.get((key, value), ())]
         candidates = [
-            (number, call) for number, call in candidates if call.response in (None, index) and call.invoked_s <= by_s
+            (number, call)
+            for number, call in candidates
+            if call.response in (None, index) and call.invoked_s <= read_completed_s
         ]
         if len({_anonymize(call) for _, call in candidates}) == 1:
             number, call = candidates[0]
-            ended_s = min(by_s, call.completed_s) if call.known else by_s
+            ended_s = min(read_completed_s, call.completed_s) if call.known else read_completed_s
             resolved[number] = call._replace(response=index, completed_s=ended_s, known=True)
     return resolved
 
@@ -313,10 +324,10 @@ def _partition(calls: Sequence[Call]) -> Parts:
     parts: dict[str, list[Call]] = defaultdict(list)
     for (first, *_), call in zip(keys, calls, strict=True):
         parts[root(first)].append(call)
-    together: dict[str, list[str]] = defaultdict(list)
+    groups: dict[str, list[str]] = defaultdict(list)
     for key in sorted(parents):
-        together[root(key)].append(key)
-    return {_group_name(together[part]): part_calls for part, part_calls in parts.items()}
+        groups[root(key)].append(key)
+    return {_group_name(groups[part]): part_calls for part, part_calls in parts.items()}
 
 
 def _group_name(keys: Sequence[str]) -> str:
@@ -338,7 +349,7 @@ kv = model_from_rules(
     "kv",
     Log(),
     {
-        **dict.fromkeys(ITEMS, _store),
+        **dict.fromkeys(ITEMS, _write),
         "get": _get,
         "read": _get,
         "get_all": _get_all,
@@ -351,7 +362,7 @@ kv = model_from_rules(
     sees=_legal_response,
     seen=_indexes_seen,
     kinds=_kinds,
-    wanted=_wanted,
+    wanted=_enabling_kinds,
     settled=_resolve_from_reads,
 )
 """An initially empty key-value store. A write returns its log index or `Refused`."""

@@ -1,4 +1,4 @@
-"""The status that a node publishes."""
+"""The invariant on the status that a node reports."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from node.server import Status
 
 
 def status_matches_trace(ledger: Ledger, name: str, status: Status) -> None:
-    """The status matches the trace, so that the trace rules also hold for it."""
+    """A node's reported status matches its trace."""
     state = ledger.traces.states[name]
     digest = status.digest.hex()
     _, traced_digest = ledger.traces.cluster.digests.get(state.applied, (name, digest))

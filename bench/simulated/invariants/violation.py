@@ -11,7 +11,7 @@ from bench.core.cluster import ViolationError
 def violated(
     invariant: Callable[..., None], reason: str, nodes: Iterable[str], *indexes: int, **fields: object
 ) -> NoReturn:
-    """Raise a violation named after the invariant, about these nodes (the offender first) and log indexes."""
+    """Raise ViolationError for the invariant. List the offending node first; `indexes` are the log indexes involved."""
     raise ViolationError(invariant.__name__, reason, nodes=tuple(dict.fromkeys(nodes)), indexes=indexes, **fields)
 
 

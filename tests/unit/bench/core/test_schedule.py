@@ -82,7 +82,7 @@ def test_unknown_node_is_rejected() -> None:
 
 
 def test_fault_that_outlasts_schedule_is_rejected() -> None:
-    with pytest.raises(UserError, match="lasts until 7 s, the schedule 5 s"):
+    with pytest.raises(UserError, match="lasts until 7 s, but the schedule ends at 5 s"):
         schedule(Crash(at_s=3, for_s=4, node="n1"))
 
 
