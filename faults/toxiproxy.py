@@ -71,7 +71,6 @@ class ToxiproxyServer:
 
     @property
     def is_stopped(self) -> bool:
-        """Whether `stop` was called."""
         return self._stopped
 
     @property

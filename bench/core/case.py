@@ -93,7 +93,6 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
             )
 
     def with_profile(self, name: str) -> Settings:
-        """Return a copy with the timeouts of the named profile."""
         return msgspec.structs.replace(self, **PROFILES[name]._asdict())
 
 

@@ -308,5 +308,4 @@ Q = TypeVar("Q", bound=msgspec.Struct)
 
 
 def with_changes(request: Q, **changes: object) -> Q:
-    """Return a copy of the request with these fields replaced."""
     return msgspec.structs.replace(request, **changes)

@@ -402,7 +402,6 @@ class LiveCluster(Cluster):
             super().start(node)
 
     def _apply_pause(self, node: str, incarnation: RunningNode, previous: NodeState, state: NodeState) -> None:
-        """Pause or resume the node to match `state`."""
         if state.paused and not previous.paused:
             self._traffic.read(node)
             try:

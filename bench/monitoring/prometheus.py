@@ -32,8 +32,6 @@ TARGET_REFRESH_S = 1.0
 
 
 class Alert(NamedTuple):
-    """A firing alert."""
-
     name: str
     severity: str
     description: str
@@ -130,7 +128,6 @@ class Prometheus:
             return False
 
     def _refresh_targets(self) -> None:
-        """Keep the scrape targets up to date until the server stops."""
         while not self._stopping.wait(TARGET_REFRESH_S):
             if not self._is_alive:
                 self._on_exit(f"Prometheus {self._describe_exit()}")

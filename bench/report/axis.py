@@ -23,7 +23,6 @@ from bench.report.shapes import Axis, Lane, Message, Pin, Span
 MAX_OPERATIONS = 1500
 MAX_MESSAGES = 800
 MAX_TOOLTIP_FAULTS = 5
-"""The maximum number of faults in a band's tooltip."""
 MARGIN = 0.2
 """The padding on each side of the violation window, as a fraction of its length."""
 

@@ -21,7 +21,6 @@ from bench.search.trial import Violation, run_trial
 from bench.systems import BUILT_IN
 
 SEEDS_PER_CHUNK = 8
-"""Number of seeds per worker task."""
 
 LENGTHS_S = (9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 24.0)
 """Most schedules are short; some are long (`bench.core.random_schedules.LONG_S`)."""
@@ -78,7 +77,6 @@ class Exploration:
 
 
 def combine(first: Exploration, second: Exploration) -> Exploration:
-    """Combine two consecutive explorations."""
     return Exploration(
         first.seeds + second.seeds,
         first.virtual_s + second.virtual_s,
@@ -123,7 +121,6 @@ def schedule_of(seed: int, nodes: int, length_s: float | None = None) -> Schedul
 
 
 def case_of(seed: int, nodes: int, flaw: str | None = None, length_s: float | None = None) -> Case:
-    """Return the seed's case."""
     rng = random.Random(f"{seed}/workload")
     (workload,) = rng.choices([name for name, _ in WORKLOADS], [weight for _, weight in WORKLOADS])
     return Case(

@@ -25,8 +25,6 @@ SEEDS = (0, 1, 2)
 
 @dataclass(frozen=True)
 class ShrinkProgress:
-    """The progress of shrinking."""
-
     violation: Violation
     """The violation of the smallest failing case so far."""
     tries: int = 0

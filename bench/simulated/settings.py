@@ -18,14 +18,12 @@ class WorldSettings:
     parts: Parts = field(default_factory=Parts)
     """The classes that nodes are built from."""
     clock_rates: tuple[float, float] = (0.98, 1.02)
-    """The range of the nodes' clock rates."""
     snapshots: SnapshotPolicy = field(default_factory=lambda: SnapshotPolicy(trailing_logs=1024))
     bounds: Bounds = field(default_factory=Bounds)
     client_timeout_s: float = 8.0
 
 
 def world_settings(settings: Settings, parts: Parts) -> WorldSettings:
-    """Convert the bench's settings to the simulator's."""
     return WorldSettings(
         timing=Timing(
             settings.heartbeat_timeout_s,

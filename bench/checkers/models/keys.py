@@ -52,7 +52,6 @@ class Log(NamedTuple):
     """
 
     def __repr__(self) -> str:
-        """Show the keys and their values, truncating long values."""
         rows = sorted((key, _truncate(text(value)), str(write)) for write in self.writes for key, value in write.kept)
         return ", ".join(f"{key and f'{key} = '}{value} {index}".rstrip() for key, value, index in rows) or "empty"
 
@@ -331,7 +330,6 @@ def _partition(calls: Sequence[Call]) -> Parts:
 
 
 def _group_name(keys: Sequence[str]) -> str:
-    """Return a unique name for a group of keys."""
     return keys[0] if len(keys) == 1 else Symbol(", ".join(map(text, keys)))
 
 
