@@ -463,7 +463,7 @@ def test_silent_cut_hides_that_the_node_is_down(proxy: EchoProxy, mode: Mode, fi
 
 
 def test_unknown_node_error_lists_the_known_nodes(proxy: EchoProxy) -> None:
-    with pytest.raises(ValueError, match="there are b, client"):
+    with pytest.raises(ValueError, match="choose from b, client"):
         proxy.network.cut([Link("a", "z")])
 
 
