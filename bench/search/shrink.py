@@ -38,7 +38,7 @@ class ShrinkProgress:
 
 def shrink(
     original: Violation, tries: CaseRunner, seeds: Iterable[int] = SEEDS, passes: Mapping[Reduce, bool] = PASSES
-) -> Iterator[Shrunk]:
+) -> Iterator[ShrinkProgress]:
     """Shrink a case, yielding the progress after each try. The caller can stop at any time and keep the last result."""
     progress, rejected, seeds = ShrinkProgress(original), {original.case}, tuple(seeds)
     while not progress.minimal:
@@ -57,9 +57,9 @@ def _truncate_at(violation: Violation) -> Reduce:
     return lambda case: iter(()) if violation_s is None else truncate_at(case, round(violation_s + 0.001, 3))
 
 
-def _steps(
-    progress: Shrunk, reduce: Reduce, tries: CaseRunner, seeds: Iterable[int], rejected: set[Case]
-) -> Iterator[Shrunk]:
+def _apply_reduction(
+    progress: ShrinkProgress, reduce: Reduce, tries: CaseRunner, seeds: Iterable[int], rejected: set[Case]
+) -> Iterator[ShrinkProgress]:
     """Apply one reduction until it makes no more progress."""
     offset: int | None = 0
     while offset is not None:

@@ -217,7 +217,7 @@ def test_until_done_stops_when_retry_is_not_allowed() -> None:
 def test_retried_batch_is_one_write() -> None:
     batch = SetAll((Item("a", "1"), Item("b", "2")), client_id="me", sequence=1)
     tries = [completed(batch, LOST), completed(batch, DONE)]
-    assert [part.request for part in key_by_key(merge_attempts(*tries))] == [Put("a", "1"), Put("b", "2")]
+    assert [part.request for part in split_by_key(merge_attempts(*tries))] == [Put("a", "1"), Put("b", "2")]
 
 
 # Named workloads
