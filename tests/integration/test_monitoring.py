@@ -114,7 +114,7 @@ def expected_panels(cluster: LiveCluster) -> dict[str, list[dict[str, float]]]:
         "Leaders": [{"": len(leaders)}],
         "State of each node": [{node: 2 if node in leaders else 0 for node in responding}],
         "Leader changes in the last 1h": [{"": elections(cluster)}],
-        "Nodes by state": [{"0": len(responding) - len(leaders), "2": len(leaders)}],
+        "Nodes by state": [{"": len(leaders)}, {"": 0}, {"": len(responding) - len(leaders)}, {"": 0}],
         "Log of each node": [
             {node: status.last_index for node, status in responding.items()},
             {node: status.commit_index for node, status in responding.items()},
