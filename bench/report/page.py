@@ -74,8 +74,7 @@ def page(view: RunView) -> str:
     by_time = sorted(view.findings, key=lambda finding: finding.at_s if finding.at_s is not None else math.inf)
     findings = [_finding_view(finding, view) for finding in by_time]
     attached = _attached(view)
-    return document(
-        "run.html",
+    return _template().render(
         manifest=manifest,
         outcome=terminal.outcome(view.run),
         sentence=SENTENCES[manifest.verdict],
@@ -139,23 +138,14 @@ def styles() -> str:
     return (STATIC / "axis.css").read_text(encoding="utf-8")
 
 
-def document(template: str, **values: object) -> str:
-    """Render a template from this folder."""
-    return _templates().get_template(template).render(values)
-
-
 @cache
-def _templates() -> jinja2.Environment:
-    """Return the template environment, with the CSS, the script, and its digest for the content security policy."""
+def _template() -> jinja2.Template:
+    """Return the page's template, with the CSS, the script, and its digest for the content security policy."""
     script = "\n".join((STATIC / file).read_text(encoding="utf-8") for file in ("axis.js", "page.js"))
     digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
     environment = jinja2.Environment(
-        loader=jinja2.FileSystemLoader(Path(__file__).parent),
-        autoescape=True,
-        undefined=jinja2.StrictUndefined,
-        trim_blocks=True,
-        lstrip_blocks=True,
+        autoescape=True, undefined=jinja2.StrictUndefined, trim_blocks=True, lstrip_blocks=True
     )
     style = styles() + (STATIC / "page.css").read_text(encoding="utf-8")
     environment.globals.update(script=Markup(script), digest=digest, style=Markup(style))
-    return environment
+    return environment.from_string(Path(__file__).with_name("run.html").read_text(encoding="utf-8"))
