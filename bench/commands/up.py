@@ -43,8 +43,7 @@ from bench.runs import store
 from bench.runs.checking import name_of
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import StoredRun
-from bench.systems import BUILT_IN, find_system
-from bench.systems.command import command_system_name
+from bench.systems import BUILT_IN, command_system_name, find_system
 from faults.errors import UserError
 from faults.processes import redirect_output
 
@@ -98,7 +97,7 @@ def up_command(
     if command is not None:
         if system is not None:
             raise click.UsageError("--command and --system both choose the system; use one of them")
-        system = find_system(command_system_name(command, {}, "")).name
+        system = find_system(command_system_name(command)).name
     registry.check_free(name)
     runs = runs_folder()
     state_folder()

@@ -16,8 +16,9 @@ a file's absolute path, or the encoded `--command` options.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import json
 from pathlib import Path
+from pkgutil import resolve_name
 from typing import TYPE_CHECKING
 
 from faults.errors import UserError
@@ -26,72 +27,44 @@ if TYPE_CHECKING:
     from bench.systems.protocol import System
 
 BUILT_IN = "konsul"
-VARIANT_SEPARATOR = "@"
-"""The separator between a system's name and its release or binary."""
 COMMAND = "command"
 """The name of a system that was described on the command line."""
 CANNOT_SIMULATE = "cannot simulate {}: only the built-in node can be simulated; add --world live"
 
-
-def _konsul(variant: str) -> System:
-    from bench.systems.konsul import KonsulSystem
-
-    return KonsulSystem(variant)
-
-
-def _konsul_go(variant: str) -> System:
-    from bench.systems.konsul_go import KonsulGoSystem
-
-    return KonsulGoSystem(variant)
-
-
-def _etcd(variant: str) -> System:
-    from bench.systems.etcd import EtcdSystem
-
-    return EtcdSystem(variant)
-
-
-def _from_command_line(variant: str) -> System:
-    from bench.systems.command import CommandSystem
-    from bench.systems.description import decode_inline
-
-    description = decode_inline(variant)
-    return CommandSystem(f"{COMMAND}{VARIANT_SEPARATOR}{variant}", description, Path(description.folder))
-
-
-def _from_toml(file: Path) -> System:
-    from bench.systems.command import CommandSystem
-    from bench.systems.description import read
-
-    return CommandSystem(str(file), read(file), file.parent)
-
-
-def _from_python(file: Path) -> System:
-    from bench.systems.user_class import load_system
-
-    return load_system(file)
-
-
-SYSTEMS: dict[str, Callable[[str], System]] = {BUILT_IN: _konsul, "konsul-go": _konsul_go, "etcd": _etcd}
-"""Factories that take the part of the name after "@". They import lazily, so that the forkserver can start early."""
-
-
-LOADERS: dict[str, Callable[[Path], System]] = {".toml": _from_toml, ".py": _from_python}
+SYSTEMS = {BUILT_IN: "konsul:KonsulSystem", "konsul-go": "konsul_go:KonsulGoSystem", "etcd": "etcd:EtcdSystem"}
+"""Adapters, which take the part of the name after "@"."""
+LOADERS = {".toml": "command:load_system", ".py": "user_class:load_system"}
 
 
 def is_file(name: str) -> bool:
     """Return whether the system name is a file path. The file need not exist."""
-    return Path(name).suffix in LOADERS and name.partition(VARIANT_SEPARATOR)[0] not in (COMMAND, *SYSTEMS)
+    return Path(name).suffix in LOADERS and name.partition("@")[0] not in (COMMAND, *SYSTEMS)
 
 
 def find_system(name: str) -> System:
     """Return the system with this name. Raises UserError."""
     if is_file(name):
-        return LOADERS[Path(name).suffix](Path(name).absolute())
-    kind, _, variant = name.partition(VARIANT_SEPARATOR)
+        return _create(LOADERS[Path(name).suffix], Path(name).absolute())
+    kind, _, variant = name.partition("@")
     if kind == COMMAND:
-        return _from_command_line(variant)
-    if kind not in SYSTEMS:
+        system = _create("command:inline_system", variant)
+    elif kind in SYSTEMS:
+        variant = str(Path(variant).absolute()) if "/" in variant else variant
+        system = _create(SYSTEMS[kind], variant)
+    else:
         files = " or ".join(f"*{suffix}" for suffix in LOADERS)
         raise UserError(f"there is no system {kind!r}; use {', '.join(SYSTEMS)}, or a {files} file")
-    return SYSTEMS[kind](str(Path(variant).absolute()) if "/" in variant else variant)
+    system.name = f"{kind}@{variant}" if variant else kind
+    return system
+
+
+def _create(factory: str, argument: str | Path) -> System:
+    """Import and call a factory of this package. The late import lets the forkserver start early."""
+    system: System = resolve_name(f"{__name__}.{factory}")(argument)
+    return system
+
+
+def command_system_name(command: str, ready: str = "") -> str:
+    """Encode a node's command, its readiness condition and the current folder as a system name."""
+    options = {"command": command, "ready": ready, "folder": str(Path.cwd())}
+    return f"{COMMAND}@{json.dumps(options)}"

@@ -27,9 +27,8 @@ from bench.core.case import Plan
 from bench.core.cluster import NodeStatus
 from bench.core.evidence import UNKNOWN_ROLE
 from bench.core.operations import Get, Outcome, Put, Request, Response
-from bench.systems import COMMAND, VARIANT_SEPARATOR
 from bench.systems.described_http import as_bytes, build_request, extract, parse_response
-from bench.systems.description import Description, InlineDescription, LeaderRequest
+from bench.systems.description import Description, LeaderRequest, decode_inline, read
 from bench.systems.program import Line, ProgramProcess
 from bench.systems.protocol import NodePlan, System
 from bench.systems.sessions import ThreadLocalSession, new_session
@@ -346,7 +345,12 @@ def _node_fields(node: NodePlan, peers: Mapping[str, NodePlan]) -> dict[str, str
     return fields
 
 
-def command_system_name(command: str, env: Mapping[str, str], ready: str) -> str:
-    """Encode the command-line options and the current folder as a system name."""
-    options = InlineDescription(command=command, env=dict(env), ready=ready, folder=str(Path.cwd()))
-    return f"{COMMAND}{VARIANT_SEPARATOR}{msgspec.json.encode(options).decode()}"
+def load_system(file: Path) -> System:
+    """Return the system that a TOML file describes. Raises UserError."""
+    return CommandSystem(str(file), read(file), file.parent)
+
+
+def inline_system(options: str) -> System:
+    """Return the system that the encoded `--command` options describe. Raises UserError."""
+    description = decode_inline(options)
+    return CommandSystem("command", description, Path(description.folder))

@@ -76,10 +76,12 @@ UNSUPPORTED = {
 class EtcdSystem(System):
     """An etcd cluster. `variant` is a release, a binary's path, or empty for the etcd on PATH. Raises UserError."""
 
+    name = "etcd"
+    counts = "byte"
+
     def __init__(self, variant: str = "") -> None:
         if variant and not RELEASE.fullmatch(variant) and "/" not in variant:
             raise UserError(f"{variant!r} is neither an etcd release, such as 3.5.2, nor a path")
-        self.name = f"etcd@{variant}" if variant else "etcd"
         self._variant = variant
         self._api = Api()
         self._confirmed_terms: dict[Path, int] = {}
@@ -178,8 +180,6 @@ class EtcdSystem(System):
 
     def digest(self, node: NodePlan, index: int) -> str | None:
         return self._api.hash(node.raft, index)
-
-    counts = "byte"
 
     def messages_sent(self, node: NodePlan) -> Mapping[Address, int] | None:
         """Return the bytes sent per link.

@@ -11,9 +11,9 @@ import msgspec
 import requests
 
 from bench.core.case import Plan, Settings
-from bench.core.cluster import NEEDS_INTERCEPTOR, NodeStatus
+from bench.core.cluster import NodeStatus
 from bench.core.operations import Outcome, Put, Request, Response
-from bench.systems import BUILT_IN, VARIANT_SEPARATOR, forkserver
+from bench.systems import forkserver
 from bench.systems.konsul_http import (
     STATUS,
     UNREADABLE,
@@ -35,7 +35,7 @@ from faults.syscalls import SyscallInterceptor
 MODULE = "node"
 """Run as ``python -m node``."""
 
-INTERCEPTED, BARE = "intercepted", "bare"
+INTERCEPTED = "intercepted"
 STATUS_TIMEOUT_S = 1.0
 
 
@@ -61,24 +61,20 @@ class KonsulApiSystem(System):
 class KonsulSystem(KonsulApiSystem):
     """The built-in node, which by default dials its links directly.
 
-    Variant ``intercepted`` is routed by the syscall interceptor, like a third-party system. Variant ``bare`` runs
-    without the interceptor. Other variants raise UserError.
+    Variant ``intercepted`` is routed by the syscall interceptor, like a third-party system. Others raise UserError.
     """
 
+    name = "konsul"
     both_ways = False
 
     def __init__(self, variant: str = "") -> None:
         super().__init__()
-        if variant not in ("", INTERCEPTED, BARE):
-            raise UserError(f"konsul has no variant {variant}; use {INTERCEPTED} or {BARE}")
-        self.name = f"{BUILT_IN}{VARIANT_SEPARATOR}{variant}" if variant else BUILT_IN
-        self._redirected, self._bare = variant == INTERCEPTED, variant == BARE
+        if variant not in ("", INTERCEPTED):
+            raise UserError(f"konsul has no variant {variant}; use {INTERCEPTED}")
+        self._redirected = variant == INTERCEPTED
 
     def why_unsupported(self, need: str) -> str | None:
-        unsupported = self._bare and need in NEEDS_INTERCEPTOR
-        return (
-            f"{self.name} has no syscall interceptor, which disk faults need; use {BUILT_IN}" if unsupported else None
-        )
+        return None
 
     # Processes
 
@@ -90,16 +86,14 @@ class KonsulSystem(KonsulApiSystem):
     ) -> NodeProcess:
         reason = syscall_probe.why_unavailable()
         if reason is not None and self._redirected:
-            raise UserError(f"cannot intercept the system calls of {self.name}: {reason}; use {BUILT_IN}")
+            raise UserError(f"cannot intercept the system calls of {self.name}: {reason}; use konsul")
         # Only the first member bootstraps. The others receive the configuration from it.
         bootstrap = bootstrap and node.name == cluster.members[0]
         env = environment(node, cluster, [peers[member] for member in cluster.members] if bootstrap else [])
         if self._redirected:
             del env["KONSUL_RAFT_DIAL"]
         interceptor = (
-            None
-            if self._bare or reason is not None
-            else SyscallInterceptor(node.dial if self._redirected else {}, node.data)
+            None if reason is not None else SyscallInterceptor(node.dial if self._redirected else {}, node.data)
         )
         return NodeProcess(
             MODULE, node.name, env=env, folder=node.folder, stream=stream, zero_s=node.zero_s, interceptor=interceptor

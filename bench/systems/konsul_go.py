@@ -40,7 +40,7 @@ from bench.core.operations import (
     SetAll,
     with_changes,
 )
-from bench.systems import VARIANT_SEPARATOR, konsul_http
+from bench.systems import konsul_http
 from bench.systems.konsul import KonsulApiSystem, KonsulConnection, environment
 from bench.systems.konsul_http import build_request
 from bench.systems.program import Line, ProgramProcess
@@ -50,7 +50,6 @@ from faults.go_build import Progress
 from faults.links import Address
 from faults.syscall_probe import why_unavailable
 
-NAME = "konsul-go"
 MISMATCH, NO_KEY = DECISIONS
 JOIN_DEADLINE_S = 10.0
 """The bootstrap node needs up to two heartbeat timeouts to become leader."""
@@ -80,12 +79,12 @@ UNSUPPORTED = {
 class KonsulGoSystem(KonsulApiSystem):
     """A Konsul cluster. `variant` is a binary's path, or empty for the konsul on PATH. Raises UserError."""
 
+    name = "konsul-go"
     counts = "byte"
 
     def __init__(self, variant: str = "") -> None:
         if variant and "/" not in variant:
             raise UserError(f"{variant!r} is not a path; name the binary as in konsul-go@./konsul")
-        self.name = f"{NAME}{VARIANT_SEPARATOR}{variant}" if variant else NAME
         self._variant = variant
         super().__init__()
         self._running: dict[str, ProgramProcess] = {}
@@ -100,9 +99,7 @@ class KonsulGoSystem(KonsulApiSystem):
             raise UserError(f"cannot intercept Konsul's system calls: {reason}")
         executable = shutil.which(self._variant or "konsul")
         if executable is None:
-            missing = (
-                self._variant or f"konsul on PATH; name one, as in --system {NAME}{VARIANT_SEPARATOR}/path/to/konsul"
-            )
+            missing = self._variant or "konsul on PATH; name one, as in --system konsul-go@/path/to/konsul"
             raise UserError(f"there is no program {missing}")
         return Path(executable).absolute()
 

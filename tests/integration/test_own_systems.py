@@ -23,8 +23,8 @@ from bench.runs import case_file
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios import SCENARIOS
 from bench.scenarios.registry import Scenario
-from bench.systems import command
-from bench.systems.command import command_system_name, node_processes
+from bench.systems import command, command_system_name
+from bench.systems.command import node_processes
 from faults.errors import UserError
 from faults.links import Mode
 from tests.integration.live import unopened
@@ -202,7 +202,7 @@ def test_a_failed_start_gives_the_reason_and_leaves_no_process(
 ) -> None:
     monkeypatch.setattr(cluster, "UP_DEADLINE_S", 4.0)
     typed = typed.replace("mydb", "sh")
-    planned = plan(2, system=command_system_name(typed, {}, ""))
+    planned = plan(2, system=command_system_name(typed))
     with unopened(planned, here, toxiproxy) as found, pytest.raises(error, match=f"(?s){words}"), found:
         pass
     assert left_behind(found) == []
@@ -212,7 +212,7 @@ def test_nothing_starts_without_the_syscall_interceptor(
     here: Path, toxiproxy: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(command, "why_unavailable", lambda: "a container forbids it")
-    planned = plan(2, system=command_system_name("sh silent.sh", {}, ""))
+    planned = plan(2, system=command_system_name("sh silent.sh"))
     with (
         unopened(planned, here, toxiproxy) as found,
         pytest.raises(UserError, match="cannot intercept the command's system calls: a container forbids it"),
@@ -222,14 +222,14 @@ def test_nothing_starts_without_the_syscall_interceptor(
 
 
 def test_a_node_that_ignores_sigterm_is_killed(here: Path, toxiproxy: Path) -> None:
-    with unopened(plan(1, system=command_system_name("sh stubborn.sh", {}, "up")), here, toxiproxy) as found, found:
+    with unopened(plan(1, system=command_system_name("sh stubborn.sh", "up")), here, toxiproxy) as found, found:
         assert found.shut_down("n1") == "n1"
         assert found.state("n1") == "down"
     assert left_behind(found) == []
 
 
 def test_a_node_with_huge_output_does_not_block_the_start(here: Path, toxiproxy: Path) -> None:
-    system = command_system_name("python3 chatty.py {client}", {}, "")
+    system = command_system_name("python3 chatty.py {client}")
     with unopened(plan(1, system=system), here, toxiproxy) as found, found:
         assert found.is_running("n1")
     assert found.recording.log.stat().st_size < 10_000_000

@@ -15,7 +15,8 @@ from bench.core.case import plan
 from bench.live import rlimits
 from bench.live.bypasses import connections_of
 from bench.live.waiting import wait_until
-from bench.systems.command import command_system_name, node_processes
+from bench.systems import command_system_name
+from bench.systems.command import node_processes
 from faults.lifeline import tree
 from faults.links import Address
 from faults.nodes import HEALTHY, NodeState
@@ -106,7 +107,7 @@ def test_connections_of_all_processes_are_listed(node: ManagedProcess, peer: soc
 def test_kill_during_fsync_ends_all_processes(workdir: Path, toxiproxy: Path, how: str) -> None:
     (workdir / "start.sh").write_text(STARTED_BY[how])
     with (
-        unopened(plan(1, system=command_system_name("sh start.sh", {}, "saved")), workdir, toxiproxy) as cluster,
+        unopened(plan(1, system=command_system_name("sh start.sh", "saved")), workdir, toxiproxy) as cluster,
         cluster,
     ):
         folder, log = cluster.node_plan("n1").folder, workdir / "log"
