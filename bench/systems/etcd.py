@@ -26,10 +26,11 @@ from pathlib import Path
 from bench.core.case import Plan, Settings
 from bench.core.cluster import NodeStatus
 from bench.core.operations import Put
-from bench.systems.etcd_api import TIMEOUT_S, Api, EtcdConnection
+from bench.systems.etcd_api import Api, EtcdConnection
 from bench.systems.etcd_http import Status, as_bytes, build_request, parse_log_line
 from bench.systems.program import ProgramProcess
 from bench.systems.protocol import NodePlan, System
+from bench.systems.sessions import TIMEOUT_S
 from faults.errors import UserError
 from faults.go_build import (
     Installer,

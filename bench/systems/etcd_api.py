@@ -8,10 +8,9 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
-import requests
 
 from bench.core.operations import Freshness, Get, Outcome, ReadRequest, Request, Response, Transfer, WriteRequest
 from bench.systems.etcd_http import (
@@ -27,12 +26,9 @@ from bench.systems.etcd_http import (
     parse_response,
 )
 from bench.systems.protocol import NodePlan
-from bench.systems.sessions import ThreadLocalSession
+from bench.systems.sessions import TIMEOUT_S, ThreadLocalSession, decode
 from faults.links import Address
 
-T = TypeVar("T")
-
-TIMEOUT_S = 1.0
 SENT_METRIC = re.compile(r'^etcd_network_peer_sent_(?:bytes|failures)_total\{To="(\w+)"\} (\S+)$', re.MULTILINE)
 ADMIT_DEADLINE_S = 10.0
 """etcd accepts a new member only after the others have been connected for five seconds."""
@@ -46,22 +42,22 @@ class Api:
         self._session = ThreadLocalSession()
 
     def version(self, peer: Address) -> bytes | None:
-        return self._request("GET", f"http://{peer}/version")
+        return self._session.query("GET", f"http://{peer}/version")
 
     def status(self, http: Address, timeout_s: float = TIMEOUT_S) -> Status | None:
-        return _decode(STATUS, self._request("POST", f"http://{http}/v3/maintenance/status", {}, timeout_s))
+        return decode(STATUS, self._session.query("POST", f"http://{http}/v3/maintenance/status", {}, timeout_s))
 
     def members(self, peer: Address) -> list[Member] | None:
-        return _decode(MEMBERS, self._request("GET", f"http://{peer}/members"))
+        return decode(MEMBERS, self._session.query("GET", f"http://{peer}/members"))
 
     def reads(self, http: Address, timeout_s: float) -> bool:
         """Return whether the member serves a linearizable read."""
         read = build_request(Get("any", Freshness.LINEARIZABLE))
-        return self._request("POST", f"http://{http}{read.path}", read.body, timeout_s) is not None
+        return self._session.query("POST", f"http://{http}{read.path}", read.body, timeout_s) is not None
 
     def sent_bytes(self, http: Address, timeout_s: float) -> Mapping[int, int] | None:
         """Return the bytes sent to each member ID. A failed send counts as one byte."""
-        metrics = self._request("GET", f"http://{http}/metrics", None, timeout_s)
+        metrics = self._session.query("GET", f"http://{http}/metrics", None, timeout_s)
         if metrics is None:
             return None
         sent: Counter[int] = Counter()
@@ -74,7 +70,7 @@ class Api:
 
         Return None after a compaction: members compact at different times, so their hashes would differ.
         """
-        result = _decode(HASH, self._request("GET", f"http://{peer}/members/hashkv", {"revision": revision}))
+        result = decode(HASH, self._session.query("GET", f"http://{peer}/members/hashkv", {"revision": revision}))
         return None if result is None or result.compact_revision > 0 else f"{result.hash:08x}"
 
     def admit(self, node: NodePlan, peers: Sequence[NodePlan]) -> Mapping[str, str] | None:
@@ -92,24 +88,8 @@ class Api:
                 action, body = (
                     ("remove", {"ID": str(existing.id)}) if existing else ("add", {"peerURLs": [f"http://{node.raft}"]})
                 )
-                self._request("POST", f"http://{peer.http}/v3/cluster/member/{action}", body)
+                self._session.query("POST", f"http://{peer.http}/v3/cluster/member/{action}", body)
             time.sleep(RETRY_S)
-        return None
-
-    def _request(
-        self, method: str, url: str, body: Mapping[str, Any] | None = None, timeout_s: float = TIMEOUT_S
-    ) -> bytes | None:
-        try:
-            response = self._session.requests.request(method, url, json=body, timeout=timeout_s)
-        except requests.RequestException:
-            return None
-        return response.content if response.ok else None
-
-
-def _decode(decoder: msgspec.json.Decoder[T], content: bytes | None) -> T | None:
-    try:
-        return None if content is None else decoder.decode(content)
-    except UNREADABLE:
         return None
 
 

@@ -58,9 +58,7 @@ def build_request(request: WriteRequest | ReadRequest) -> HttpRequest:
             return _transaction([Item(key, value, expected)])
         case Delete(key=key, expected_index=expected):
             return _transaction([Item(key, None, expected)])
-        case SetAll(items=items):
-            return _transaction(items)
-        case DeleteAll(items=items):
+        case SetAll(items=items) | DeleteAll(items=items):
             return _transaction(items)
         case Get(key=key, freshness=freshness):
             # etcd has no lease reads, so they are sent as linearizable reads.

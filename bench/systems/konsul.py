@@ -16,7 +16,6 @@ from bench.core.operations import Outcome, Put, Request, Response
 from bench.systems import forkserver
 from bench.systems.konsul_http import (
     STATUS,
-    UNREADABLE,
     HttpRequest,
     StatusBody,
     as_bytes,
@@ -26,7 +25,7 @@ from bench.systems.konsul_http import (
 )
 from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan, System
-from bench.systems.sessions import ThreadLocalSession, new_session
+from bench.systems.sessions import ThreadLocalSession, decode, new_session
 from faults import syscall_probe
 from faults.errors import UserError
 from faults.links import Address
@@ -36,7 +35,6 @@ MODULE = "node"
 """Run as ``python -m node``."""
 
 INTERCEPTED = "intercepted"
-STATUS_TIMEOUT_S = 1.0
 
 
 class KonsulApiSystem(System):
@@ -49,8 +47,25 @@ class KonsulApiSystem(System):
         return as_bytes(build_request(Put(key, value), {}))
 
     def status(self, node: NodePlan) -> NodeStatus | None:
-        body = read_status(self._session.requests, node)
-        return None if body is None else to_node_status(node.name, body)
+        body = self._read_status(node)
+        if body is None:
+            return None
+        return NodeStatus(
+            name=node.name,
+            role=body.state,
+            term=body.stats.term,
+            leader=body.leader_id or None,
+            last_index=body.last_index,
+            commit_index=body.commit_index,
+            applied_index=body.applied_index,
+            log_digest=body.stats.log_digest,
+            addresses={peer.id: peer.address for peer in body.peers},
+            learners=tuple(peer.id for peer in body.peers if peer.state != "Voter"),
+            snapshot_index=body.stats.last_snapshot_index,
+        )
+
+    def _read_status(self, node: NodePlan) -> StatusBody | None:
+        return decode(STATUS, self._session.query("GET", f"http://{node.http}/cluster/status"))
 
     def data_files(self, node: NodePlan) -> Mapping[str, list[Path]]:
         """Return the data files by kind. The log is the database and its journal."""
@@ -116,7 +131,7 @@ class KonsulSystem(KonsulApiSystem):
     # Node status
 
     def messages_sent(self, node: NodePlan) -> Mapping[Address, int] | None:
-        body = read_status(self._session.requests, node)
+        body = self._read_status(node)
         if body is None:
             return None
         sent = {Address.parse(to): count for to, count in body.stats.messages_sent.items()}
@@ -133,32 +148,6 @@ class KonsulSystem(KonsulApiSystem):
 
     def snapshot_files(self, node: NodePlan) -> list[Path]:
         return sorted((node.data / "snapshots").glob("*.snap"), key=lambda path: int(path.stem.partition("-")[2]))
-
-
-def read_status(session: requests.Session, node: NodePlan) -> StatusBody | None:
-    """Fetch the node's status. Return None on errors and timeouts."""
-    try:
-        response = session.get(f"http://{node.http}/cluster/status", timeout=STATUS_TIMEOUT_S)
-        return STATUS.decode(response.content)
-    except (requests.RequestException, *UNREADABLE):
-        return None
-
-
-def to_node_status(name: str, body: StatusBody) -> NodeStatus:
-    stats = body.stats
-    return NodeStatus(
-        name=name,
-        role=body.state,
-        term=stats.term,
-        leader=body.leader_id or None,
-        last_index=body.last_index,
-        commit_index=body.commit_index,
-        applied_index=body.applied_index,
-        log_digest=stats.log_digest,
-        addresses={peer.id: peer.address for peer in body.peers},
-        learners=tuple(peer.id for peer in body.peers if peer.state != "Voter"),
-        snapshot_index=stats.last_snapshot_index,
-    )
 
 
 # Client

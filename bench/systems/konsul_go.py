@@ -142,13 +142,7 @@ class KonsulGoSystem(KonsulApiSystem):
     def _try_change(self, peer: NodePlan, change: Join | Leave) -> bool:
         request = build_request(change, {})
         url = f"http://{peer.http}{request.path}"
-        try:
-            response = self._session.requests.request(
-                request.method, url, json=request.body, timeout=JOIN_TIMEOUT_S, allow_redirects=False
-            )
-        except requests.RequestException:
-            return False
-        return response.status_code == HTTPStatus.OK
+        return self._session.query(request.method, url, request.body, JOIN_TIMEOUT_S) is not None
 
     # Client requests
 
