@@ -60,6 +60,5 @@ def without(ended: ActiveFault[S]) -> Change[S]:
 
 
 def without_kinds(kinds: Iterable[str]) -> Change[S]:
-    """Return a change that removes all faults of these kinds."""
     ended = frozenset(kinds)
     return lambda faults: tuple(fault for fault in faults if fault.kind not in ended)

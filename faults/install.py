@@ -51,8 +51,6 @@ CHUNK_BYTES = 64 * 1024
 
 @dataclass(frozen=True)
 class Locations:
-    """The cache folder and the release URL."""
-
     cache: Path
     release: str = RELEASE
 

@@ -104,8 +104,6 @@ LEASE_STEP = 1 / 2
 
 
 class Origin(NamedTuple):
-    """A sender's name, cluster and addresses."""
-
     sender: str
     cluster_id: str
     """Empty until the sender has joined a cluster."""
@@ -183,7 +181,6 @@ class RoundOutput(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     first_kept: int = 0
     """Stored entries before this index may be deleted at any time. 0 means no change."""
     log_lines: Sequence[str] = ()
-    """Lines for the node's log."""
     commit_latencies_s: Sequence[float] = ()
     """Latencies of the writes committed in this round."""
     ended: bool = False
@@ -257,7 +254,6 @@ class Server:
         self._unsaved_effects: Effects | None = None
         self._stepped_s = now
         self._save_took_s = 0.0
-        """Duration of the last fsync."""
         self._restoring: FrozenState | None = None
         self._trace: list[Transition] = []
         self._log_lines: list[str] = []

@@ -24,8 +24,6 @@ NO_FOLLOWERS: Mapping[str, int] = {}
 
 
 class RedirectTarget(NamedTuple):
-    """The leader's name and HTTP address."""
-
     leader: str
     http_address: str
 

@@ -10,7 +10,6 @@ from faults.links import CLIENT, Link, LinkState, Mode
 
 CUTS = {Mode.BLACKHOLE: "cut", Mode.HOLD: "hold", Mode.REFUSE: "refuse"}
 PAST = "past"
-"""The label of a link that traffic bypassed."""
 UP, SELF = ".", ""
 GAP = "  "
 CORNER = "from/to"

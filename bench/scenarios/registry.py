@@ -23,7 +23,6 @@ from faults.errors import UserError
 ScenarioBody = TypeVar("ScenarioBody", bound=Callable[..., None])
 
 MARK = "scenarios"
-"""The function attribute in which the decorator stores its scenarios."""
 EVERY = "all"
 LIMIT_S = 300.0
 """Default time limit, many times the duration of the longest built-in scenario."""
@@ -132,12 +131,10 @@ def scenario(
 
 
 def scenarios_of(function: object) -> tuple[Scenario, ...]:
-    """Return the scenarios declared on a function, if any."""
     return getattr(function, MARK, ())
 
 
 def _validate(scenario: Scenario) -> None:
-    """Raise UserError if the scenario's arguments are invalid."""
     if not 1 <= scenario.minimum <= scenario.nodes <= MAX_NODES:
         raise UserError(f"{scenario.name}: 1 <= minimum <= nodes <= {MAX_NODES} must hold")
     if scenario.spare < 0:

@@ -71,13 +71,11 @@ def _count_non_defaults(value: msgspec.Struct) -> int:
 
 @cache
 def _defaults(kind: type[msgspec.Struct]) -> dict[str, Any]:
-    """Return the optional fields with their default values."""
     fields = msgspec.structs.fields(kind)
     return {field.name: field.default for field in fields if field.default is not msgspec.NODEFAULT}
 
 
 def _digits(seconds: float) -> int:
-    """Return the number of decimal places, at most 3."""
     return next(digits for digits in range(4) if digits == 3 or round(seconds, digits) == seconds)
 
 
@@ -85,7 +83,6 @@ def _digits(seconds: float) -> int:
 
 
 def truncate_at(case: Case, end_s: float) -> Iterator[Case]:
-    """Yield the case truncated at `end_s`."""
     kept = (fault for fault in case.schedule.faults if fault.at_s < end_s)
     faults = [_with_duration(fault, min(fault.for_s, end_s - fault.at_s)) for fault in kept]
     return _with_faults(case, faults, length_s=round(min(end_s, case.schedule.length_s), 3))

@@ -43,7 +43,6 @@ class Environment:
         self._outstanding: dict[int, ClientCall] = {}
 
     def log_line(self, node: str, line: str) -> None:
-        """Add a line to the run's log."""
         self.log.append({"at_s": self.engine.now, "event": "remark", "node": node, "words": line})
 
     def _on_fault(
@@ -56,7 +55,6 @@ class Environment:
         self.changed = True
 
     def reset_connections(self, node: str) -> None:
-        """Close the connections of a node's clients."""
         for call in [call for call in self._outstanding.values() if call.node == node]:
             call.answered = True
             self._settle(call, requests.CONNECTION_LOST)

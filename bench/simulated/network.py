@@ -39,7 +39,6 @@ DETECTOR_ERROR_RATE = 0.1
 MAX_DETECTION_DELAY_S = 0.3
 
 NEGLIGIBLE_DELAY_MS = 20
-"""Link delays up to this are negligible."""
 
 LOSSY_CUTS = (Mode.BLACKHOLE, Mode.REFUSE)
 

@@ -79,7 +79,6 @@ class GetRequest(RequestSpec, frozen=True, kw_only=True):
     value: str = ""
     """The JSON path of the value. Default: the whole body."""
     base64: bool = False
-    """Whether the value is base64-encoded."""
     absent: Statuses = (404,)
     """Statuses that mean the key does not exist."""
 

@@ -48,12 +48,10 @@ class Effects(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def messages_before_fsync(self) -> tuple[AnyMessage, ...]:
-        """The messages that may be sent while the rest is being stored."""
         return self.messages[len(self.messages) - self.ahead :]
 
     @property
     def messages_after_fsync(self) -> tuple[AnyMessage, ...]:
-        """The messages that must wait for fsync."""
         return self.messages[: len(self.messages) - self.ahead] if self.ahead else self.messages
 
 

@@ -35,7 +35,6 @@ CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
 class Request(NamedTuple):
     environ: dict[str, Any]
     keep_alive: bool
-    """Whether the client requested keep-alive."""
 
 
 class RequestReader:

@@ -108,5 +108,4 @@ def model_from_rules(
 
 
 def first_unsupported(model: Model, calls: Iterable[Call]) -> Call | None:
-    """Return the first call that the model does not support."""
     return next((call for call in calls if model.operations and call.function not in model.operations), None)
