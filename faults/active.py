@@ -10,10 +10,10 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Generic, Protocol, TypeVar
 
-# Descriptions of a node under a fault, which follow its name.
+# Phrases that follow a node's name, as in "n1 fails its next fsync".
 SLOW_DISK = "fsyncs {:g} ms slower"
-FULL_DISK = "has no room on its disk"
-NO_MEMORY = "gets no more memory"
+FULL_DISK = "has a full disk"
+NO_MEMORY = "cannot allocate memory"
 FAILED_FSYNC = "fails its next fsync"
 
 
@@ -46,7 +46,7 @@ def total(faults: Iterable[ActiveFault[S]], healthy: S) -> S:
 
 
 def with_fault(fault: ActiveFault[S]) -> Change[S]:
-    """Return a change that adds the fault. A command's fault replaces the previous command's of the same kind."""
+    """Return a change that adds the fault. Among `by_command` faults, it replaces any of the same kind."""
 
     def change(faults: tuple[ActiveFault[S], ...]) -> tuple[ActiveFault[S], ...]:
         kept = (other for other in faults if not (fault.by_command and other.by_command and other.kind == fault.kind))

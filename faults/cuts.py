@@ -15,7 +15,7 @@ def isolate(node: str, nodes: Iterable[str]) -> frozenset[Link]:
     """Return all links between `node` and its peers, but not its client link. Raises ValueError without peers."""
     others = [other for other in nodes if other != node]
     if not others:
-        raise ValueError(f"{node} is alone; there is nobody to isolate it from")
+        raise ValueError(f"cannot isolate {node}: it is alone in the cluster")
     return split([node], others)
 
 

@@ -49,7 +49,7 @@ def open_synced_files(call: Call) -> Iterator[int]:
     for span, *_, path in (fields for fields in mapped if len(fields) == 6 and fields[5].startswith("/")):
         first, last = (int(address, 16) for address in span.split("-"))
         if first < begin + length and begin < last:
-            # A deleted file is lost in any case.
+            # Skip deleted files: they cannot survive a power loss.
             with contextlib.suppress(FileNotFoundError):
                 yield _open(f"/proc/{call.thread}/root{path}")
 

@@ -4,9 +4,9 @@ r"""A Raft server with Konsul's configuration, endpoints and metrics: ``python -
 requests, membership changes and snapshots. The bench simulates this same code in virtual time. In a live process one
 thread (`node.driver`) owns the server, and all other threads reach it through an inbox:
 
-    peers --> web.peer_api ---\                     /--> disk       (sqlite3, one fsync a round; snapshots)
+    peers --> web.peer_api ---\                     /--> disk       (sqlite3, one fsync per round; snapshots)
                                >--> driver: server -+---> transport --> peers
-    people -> web.client_api -/        |             \--> trace     (one JSON line a change)
+    client -> web.client_api -/        |             \--> trace     (one JSON line per transition)
                                        \--> Status, a frozen value that the HTTP threads read
 
 The driver works in rounds. Safety depends on the order of these steps:

@@ -59,7 +59,7 @@ def normalize_ips(addresses: Iterable[str], own: Collection[str]) -> frozenset[s
 
 
 def resolve_host(host: str) -> frozenset[str]:
-    """Resolve `host` as `Resolve` describes; an unknown name gives an empty set. May block on DNS."""
+    """Return the host's normalized IP addresses, or an empty set for an unknown name. May block on DNS."""
     try:
         addresses = {str(info[4][0]) for info in socket.getaddrinfo(host, None)}
     except (OSError, UnicodeError):

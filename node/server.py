@@ -2,8 +2,7 @@
 
     items -> step -> Effects (to persist) -> saved -> RoundOutput (trace, publish, send, respond, snapshot, compact)
 
-The caller supplies the clock, disk and network and adds no logic of its own. It is `node.driver` in a live node and the
-bench's simulated process otherwise.
+The caller (`node.driver`, or the bench's simulated process) supplies the clock, disk and network, and adds no logic.
 
 Rules
 -----
@@ -14,7 +13,7 @@ Rules
    after the server has stopped.
 3. *Apply before responding.* A write that commits in the round in which its leader steps down still succeeds.
 4. *The status never runs ahead of the trace.* Its lease is the last one recorded.
-5. *A slow disk is not a failure.* After a slow fsync, the caller calls `meanwhile` during the next one. That keeps
+5. *A slow disk is not a failure.* After a slow fsync, the caller calls `during_fsync` during the next one. That keeps
    heartbeats flowing; everything else waits.
 """
 
@@ -96,7 +95,7 @@ __all__ = [
 ]
 
 POLL_S = 0.02
-"""Polling interval for changes in progress."""
+"""Polling interval for membership changes and leadership transfers."""
 SLOW_FSYNC_FRACTION = 1 / 2
 """An fsync counts as slow above this fraction of the heartbeat interval."""
 LEASE_STEP = 1 / 2
@@ -200,10 +199,10 @@ class Server:
         "_admitted",
         "_changes",
         "_configuration",
-        "_due_s",
         "_ended",
         "_first_kept",
         "_http_addresses",
+        "_last_fsync_s",
         "_leader_changes",
         "_leading",
         "_learned_cluster_id",
@@ -216,11 +215,11 @@ class Server:
         "_pending",
         "_polling",
         "_restoring",
-        "_save_took_s",
         "_shutdown_transfer",
         "_snapshots",
         "_status_stale",
         "_stepped_s",
+        "_tick_due_s",
         "_trace",
         "_unlisted_leader",
         "_unsaved_effects",
@@ -253,12 +252,12 @@ class Server:
         self._ended = False
         self._unsaved_effects: Effects | None = None
         self._stepped_s = now
-        self._save_took_s = 0.0
+        self._last_fsync_s = 0.0
         self._restoring: FrozenState | None = None
         self._trace: list[Transition] = []
         self._log_lines: list[str] = []
-        self.deadline = self._due_s = -math.inf
-        """The times at which `step` and the core's `tick` are next due."""
+        self.deadline = self._tick_due_s = -math.inf
+        """`deadline` is the time at which `step` is next due."""
         self._first_kept = 0
         self._leading = False
         self._leader_changes = 0
@@ -290,12 +289,12 @@ class Server:
         The caller persists the hard state, the entries (replacing any from the first index on) and the leader's
         snapshot. Raises ValueError if that snapshot is invalid; the caller must then stop.
         """
-        assert self._unsaved_effects is None, "a round begins before the last one was saved"
+        assert self._unsaved_effects is None, "step() called before the last round was saved"
         assert not self._ended, "step() called after the server has ended"
         raft = self.raft
         for item in items:
             HANDLERS.get(type(item), _ON_ENVELOPE)(self, item, now)
-        if now >= self._due_s:
+        if now >= self._tick_due_s:
             raft.tick(now)
         if self._polling:
             self._poll_changes(now)
@@ -308,8 +307,8 @@ class Server:
 
     @property
     def fsync_is_slow(self) -> bool:
-        """Whether the last fsync was slow, so that the caller should call `meanwhile` during the next."""
-        return self._save_took_s > SLOW_FSYNC_FRACTION * self.raft.timing.heartbeat_interval_s
+        """Whether the last fsync was slow, so that the caller should call `during_fsync` during the next."""
+        return self._last_fsync_s > SLOW_FSYNC_FRACTION * self.raft.timing.heartbeat_interval_s
 
     def during_fsync(self, arrived: Iterable[Delivery], now: float) -> RoundOutput:
         """Exchange heartbeats while the last `step` is being persisted. Pass `arrived` to the next `step` as well.
@@ -319,7 +318,7 @@ class Server:
         """
         effects, raft = self._unsaved_effects, self.raft
         assert effects is not None, "nothing is being saved"
-        limit_s = min(2 * self._save_took_s, raft.timing.heartbeat_timeout_s)
+        limit_s = min(2 * self._last_fsync_s, raft.timing.heartbeat_timeout_s)
         if effects.hard_state is not None or self._ended or now >= self._stepped_s + limit_s:
             self.deadline = math.inf
             return RoundOutput(status=self.status, messages=())
@@ -341,14 +340,14 @@ class Server:
         raft, snapshots, pending = self.raft, self._snapshots, self._pending
         if effects.has_changes:
             if effects.must_save:
-                self._save_took_s = now - self._stepped_s
+                self._last_fsync_s = now - self._stepped_s
             self._process_effects(effects, stored, now)
         if self._leading:
             self._note_lease(now)
         if pending.reads:
             self._answer_reads(now)
         draft = snapshots.begin(now) if now >= snapshots.deadline and not self._ended else None
-        self._due_s = due_s = raft.deadline
+        self._tick_due_s = due_s = raft.deadline
         self.deadline = due_s if due_s < snapshots.deadline else snapshots.deadline
         if self._polling:
             self.deadline = min(self.deadline, now + POLL_S)
@@ -356,9 +355,9 @@ class Server:
             self._publish()
         elif draft is None and not (pending.responses or self._log_lines):
             return RoundOutput(status=self.status, messages=effects.messages_after_fsync)
-        return self._done(effects, draft)
+        return self._build_output(effects, draft)
 
-    def _done(self, effects: Effects, draft: SnapshotDraft | None) -> RoundOutput:
+    def _build_output(self, effects: Effects, draft: SnapshotDraft | None) -> RoundOutput:
         pending = self._pending
         trace, self._trace = self._trace, []
         log_lines, self._log_lines = self._log_lines, []
@@ -433,7 +432,7 @@ class Server:
         return True
 
     def _note_unlisted_leader(self, origin: Origin, messages: Iterable[AnyMessage]) -> None:
-        """Record the current leader's origin even though it does not match our configuration.
+        """Record the origin of a leader that does not match this node's configuration.
 
         Winning the election proves its identity. Its address may be spelled differently, or our log may predate its
         join.
@@ -487,7 +486,7 @@ class Server:
         else:
             self.raft.bootstrap(bootstrap.configuration, now)
 
-    def _on_written(self, written: SnapshotWritten, now: float) -> None:
+    def _on_snapshot_written(self, written: SnapshotWritten, now: float) -> None:
         self._first_kept = self._snapshots.keep(written)
 
     def _on_stop(self, stop: Stop, now: float) -> None:
@@ -655,10 +654,10 @@ HANDLERS: dict[type, Callable[[Server, Any, float], None]] = {
     Hint: Server._on_hint,
     Lost: Server._on_lost,
     Bootstrap: Server._on_bootstrap,
-    SnapshotWritten: Server._on_written,
+    SnapshotWritten: Server._on_snapshot_written,
     Stop: Server._on_stop,
 }
-"""An item of any other type is an envelope."""
+"""An item of any other type is a `Delivery`."""
 REQUEST_HANDLERS: dict[type, Callable[[Server, Any, Any, float], None]] = {
     Write: Server._on_write,
     Read: Server._on_read,

@@ -67,7 +67,7 @@ class Status(msgspec.Struct, frozen=True):
         return self.leader
 
     def redirect_target_at(self, now: float) -> RedirectTarget | None:
-        """Return the redirect target, or None if it is unknown or this node is the leader."""
+        """Return the leader to redirect clients to, or None if it is unknown or this node is the leader."""
         leader = self.leader_at(now)
         if leader is None or leader == self.node_id:
             return None

@@ -70,7 +70,7 @@ def bypass_reason(evidence: Evidence) -> str | None:
     if not bypasses or not faulty:
         return None
     bypass = next((record for record in bypasses if record["links"] in faulty), bypasses[0])
-    return f"{bypass['links']} was bypassed ({bypass['detail']}), so nothing is known to have been cut or slowed"
+    return f"{bypass['links']} was bypassed ({bypass['detail']}), so the link faults may have had no effect"
 
 
 def _valid(check: str, traffic: Sequence[_Traffic]) -> Finding:
@@ -135,7 +135,7 @@ def duplicated_writes(evidence: Evidence) -> Callable[[Operation], bool]:
 def _exposed_to_noise(evidence: Evidence) -> Callable[[Operation], bool]:
     """Return a predicate for operations that were in flight on a client link while it had noise.
 
-    An earlier request may have been delayed, and an abandoned one may stay in flight forever.
+    This includes requests sent before the noise began. A request that timed out counts as in flight forever.
     """
     since: dict[str, float] = {}
     spans: dict[str, list[tuple[float, float]]] = defaultdict(list)

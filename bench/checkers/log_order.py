@@ -1,8 +1,8 @@
 """A fast heuristic that builds a linearization from the log indexes in responses.
 
 The indexes fix the order of all acknowledged or observed writes. The heuristic walks through these writes and places
-each read-only call as early as it is legal, after a write of unknown outcome (usually a deletion) if it needs one.
-At a dead end it backtracks a little.
+each read-only call at its earliest legal position. If necessary, it first places a write of unknown outcome (usually a
+deletion). At a dead end it backtracks by up to `MAX_BACKTRACK_WRITES` writes.
 
 Success proves linearizability in a few steps per call. Failure proves nothing, and `bench.checkers.order_search`
 must decide.
@@ -22,11 +22,11 @@ from bench.checkers.order_search import Part
 
 
 def linearizes_in_log_order(part: Part, model: Model) -> bool:
-    """Return whether the heuristic finds a legal order that respects the ranks. Raises ModelFailedError."""
+    """Return whether the heuristic finds a legal order that respects the log indexes. Raises ModelFailedError."""
     writes = _writes(part, model)
     if not any(write.acknowledged for write in writes.values()) or not _respects_real_time(tuple(writes.values())):
         return False
-    return _Guess(part, writes, model).succeeds()
+    return _OrderBuilder(part, writes, model).succeeds()
 
 
 class _Write(NamedTuple):
@@ -41,7 +41,7 @@ class _Write(NamedTuple):
 
 
 def _writes(part: Part, model: Model) -> Mapping[int, _Write]:
-    """Return the writes by rank, in ascending order."""
+    """Return the writes by log index, in ascending order."""
     known = part.calls[: part.end]
     writes = {
         rank: _Write(number, True, call.invoked_s, call.completed_s)
@@ -90,11 +90,11 @@ class _Progress(NamedTuple):
     """Bit mask of the placed writes of unknown outcome."""
 
 
-class _Guess:
+class _OrderBuilder:
     """An attempt to build an order.
 
-    A write of unknown outcome that is placed eagerly may precede a call that did not see it. Placed lazily, it may
-    follow the write that overwrote it. So placement is eager, and lazy after backtracking from a dead end.
+    Writes of unknown outcome are placed eagerly, because a late one may end up after the write that overwrote it. An
+    early one may precede a call that did not see it, so after a dead end the builder backtracks and places them lazily.
     """
 
     def __init__(self, part: Part, writes: Mapping[int, _Write], model: Model) -> None:
@@ -102,7 +102,7 @@ class _Guess:
         self._writes = tuple(writes.values())
         self._wanted = model.wanted
         self._eager = True
-        place = _Places(self._writes)
+        place = _Positions(self._writes)
         ranked = {write.number for write in self._writes if write.acknowledged}
         reads = (number for number in range(part.end) if number not in ranked)
         self._read_windows = _read_windows(part, model, tuple(writes), reads, place)
@@ -168,7 +168,7 @@ class _Guess:
         return placed_any
 
     def _place(self, number: int, done: int, *, force: bool = True) -> bool:
-        """Place the call if it is legal; with `force`, after a write of unknown outcome if necessary."""
+        """Place the call if it is legal. With `force`, first place a write of unknown outcome if that helps."""
         new = self._part.step(number, self._progress.state)
         if new is ILLEGAL:
             return force and self._place_enabling_write(number, done) and self._place(number, done, force=False)
@@ -198,7 +198,7 @@ class _Guess:
 
 
 def _read_windows(
-    part: Part, model: Model, ranks: Sequence[int], numbers: Iterable[int], place: _Places
+    part: Part, model: Model, ranks: Sequence[int], numbers: Iterable[int], place: _Positions
 ) -> Sequence[_Window]:
     """Return the windows of the read-only calls, earliest first.
 
@@ -206,20 +206,20 @@ def _read_windows(
     """
     by_start = sorted(numbers, key=lambda number: part.calls[number].invoked_s)
     ended: list[tuple[float, int]] = []
-    least = 0
+    min_after = 0
     windows: list[_Window] = []
     for number in by_start:
         call = part.calls[number]
         while ended and ended[0][0] < call.invoked_s:
-            least = max(least, heapq.heappop(ended)[1])
+            min_after = max(min_after, heapq.heappop(ended)[1])
         after, until = place.of(call)
         seen = [bisect.bisect(ranks, rank) for rank in model.seen(call)]
-        windows.append(_Window(number, max(after, least, *seen), until))
+        windows.append(_Window(number, max(after, min_after, *seen), until))
         heapq.heappush(ended, (call.completed_s, windows[-1].after))
     return sorted(windows, key=lambda read: read.after)
 
 
-class _Places:
+class _Positions:
     """The positions among ordered writes that real time allows for a call."""
 
     def __init__(self, writes: Sequence[_Write]) -> None:

@@ -4,8 +4,8 @@ A stale read returns the state that its node has applied. That state never goes 
 batch read sees it at a single instant.
 
 The value that a read returns bounds the log index it was served at: from the index of that value's write until the
-next acknowledged write of the key. A value that was written twice, or a key that may have been deleted, gives no
-bound.
+next acknowledged write of the key. A value that was written twice gives no bound. Neither does a missing key, if it may
+have been deleted.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class Span(NamedTuple):
     last: float
 
 
-ANY = Span(0, math.inf)
+UNBOUNDED = Span(0, math.inf)
 
 
 class Read(NamedTuple):
@@ -114,12 +114,12 @@ def retried_writes_take_effect_once(evidence: Evidence) -> Finding:
         if len(part.tries) > 1 and part.decided and writers[_key(part), _written_value(part)] == 1
     }
     fresh = fresh_reads(evidence)
-    overwritten = _Overwritten(evidence.parts)
+    overwritten = _AcknowledgedWrites(evidence.parts)
     for read in evidence.parts:
         if not isinstance(read.request, Get) or read.outcome is not Outcome.OK or read.value is None:
             continue
         write = retried.get((read.request.key, read.value))
-        if write is not None and (why := overwritten.why_not(write, read, fresh(read))):
+        if write is not None and (why := overwritten.why_invisible(write, read, fresh(read))):
             reason = f"{read.request.key} = {read.value!r} was sent {len(write.tries)} times, {why}, but was read at "
             reason += f"{read.completed_s:.4f}"
             return Finding(check, Verdict.INVALID, reason, read.completed_s, (line(write), line(read))).about(
@@ -128,22 +128,22 @@ def retried_writes_take_effect_once(evidence: Evidence) -> Finding:
     return Finding(check, Verdict.VALID, f"{counted(len(retried), 'retried write')}, none applied twice")
 
 
-class _Overwritten:
+class _AcknowledgedWrites:
     """The acknowledged writes by key, for finding overwritten values."""
 
     def __init__(self, parts: Iterable[Operation]) -> None:
-        self._done: dict[str, list[Operation]] = defaultdict(list)
+        self._by_key: dict[str, list[Operation]] = defaultdict(list)
         for part in parts:
             if not isinstance(part.request, Get) and part.outcome is Outcome.OK and part.modify_index is not None:
-                self._done[_key(part)].append(part)
+                self._by_key[_key(part)].append(part)
 
-    def why_not(self, write: Operation, read: Operation, is_fresh: bool) -> str:
+    def why_invisible(self, write: Operation, read: Operation, is_fresh: bool) -> str:
         """Return why the read must not see the write's value, or an empty string."""
         if write.outcome is Outcome.FAILED:
             return f"was refused ({write.reason})"
         later = [
             other
-            for other in self._done[_key(write)]
+            for other in self._by_key[_key(write)]
             if is_fresh
             and (other.modify_index or 0) > (write.modify_index or math.inf)
             and other.completed_s < read.invoked_s
@@ -155,32 +155,32 @@ class _Versions:
     """The log indexes of one key's values."""
 
     def __init__(self) -> None:
-        self._at: dict[str, set[int | None]] = defaultdict(set)
-        self._ends: list[int] = []
-        self._may_be_gone = False
+        self._indexes_by_value: dict[str, set[int | None]] = defaultdict(set)
+        self._write_indexes: list[int] = []
+        self._may_be_deleted = False
 
     def add(self, value: str | None, index: int | None) -> None:
         """Record a write that may have taken effect. `index` is None if unknown."""
         if value is None:
-            self._may_be_gone = True
+            self._may_be_deleted = True
         else:
-            self._at[value].add(index)
+            self._indexes_by_value[value].add(index)
         if index is not None:
-            bisect.insort(self._ends, index)
+            bisect.insort(self._write_indexes, index)
 
     def span(self, value: str | None) -> Span:
         if value is None:
-            return ANY if self._may_be_gone else Span(0, self._before_next(0))
-        indexes = self._at.get(value, {None})
+            return UNBOUNDED if self._may_be_deleted else Span(0, self._before_next(0))
+        indexes = self._indexes_by_value.get(value, {None})
         if len(indexes) > 1 or None in indexes:
-            return ANY
+            return UNBOUNDED
         (index,) = indexes
         assert index is not None
         return Span(index, self._before_next(index))
 
     def _before_next(self, index: int) -> float:
-        place = bisect.bisect_right(self._ends, index)
-        return self._ends[place] - 1 if place < len(self._ends) else math.inf
+        place = bisect.bisect_right(self._write_indexes, index)
+        return self._write_indexes[place] - 1 if place < len(self._write_indexes) else math.inf
 
 
 def _reads(evidence: Evidence) -> list[Read]:

@@ -1,7 +1,7 @@
 """A specification of Raft's transitions, as rules over trace records.
 
 `RULES` lists the rules for each event, and `UPDATES` the event's effect on the tracked state. The rules allow
-everything that the paper, the thesis and its 2015 correction allow, not only what the built-in node does. A rule
+everything that the paper, the thesis and its 2015 correction allow, not only what the bundled node does. A rule
 returns why a record is illegal, or an empty string.
 
 A node persists, then traces, then acts. A killed node may have persisted state that it never traced, but no other
@@ -80,8 +80,8 @@ class ClusterState:
     """The cluster's state according to all traces so far."""
 
     last_s: Mapping[str, float] | None
-    """The time of each node's last record, omitting nodes whose silence proves nothing. None if records are checked
-    as they are written, so that none can be missing."""
+    """The time of each node's last record, for nodes whose traces are known to be complete up to it. None if records
+    are checked as they are written."""
     digests: dict[int, tuple[str, str]] = field(default_factory=dict)
     """Per index: the first node that applied the log up to there, and its digest."""
     votes: dict[tuple[int, str], set[str]] = field(default_factory=dict)
@@ -104,7 +104,7 @@ def _names(nodes: Collection[str]) -> str:
 
 
 class Rule(NamedTuple):
-    """A rule of Raft. `why_not` returns a clause to follow "although" for an illegal record, else an empty string."""
+    """A rule of Raft. `why_not` returns why a record is illegal, worded to follow "although", or an empty string."""
 
     name: str
     paper: str
@@ -114,7 +114,7 @@ class Rule(NamedTuple):
 
 
 TWO_LEADERS = "One term may have two leaders, which commit different entries at one index."
-TWO_MAJORITIES = "Two majorities may share no node: each elects a leader, and the cluster becomes two."
+TWO_MAJORITIES = "Two majorities may share no node: each elects a leader, and the cluster splits."
 LOST_WRITE = "A write that was acknowledged may be lost."
 DIVERGENCE = "Nodes may apply different entries at one index, and hold different data from then on."
 STALE_READS = "A leader that was replaced may answer reads with old values."
@@ -163,7 +163,7 @@ def log_is_persistent(state: NodeState, record: Record, cluster: ClusterState) -
     if record["last_index"] >= state.max_committed:
         return ""
     before, now = state.max_committed, record["last_index"]
-    return f"it had all entries up to {before} before it was down, and now has them up to {now}"
+    return f"it had committed up to {before} before it was down, and its log now ends at {now}"
 
 
 # Votes
@@ -219,7 +219,7 @@ def election_safety(state: NodeState, record: Record, cluster: ClusterState) -> 
 
 @rule("§5.2", TWO_LEADERS)
 def election_requires_majority(state: NodeState, record: Record, cluster: ClusterState) -> str:
-    """A leader has the votes of a majority. A voter whose trace ends earlier may have voted for it."""
+    """A leader has the votes of a majority. A voter whose trace ends before the election counts in its favour."""
     if record["role"] != LEADER or state.configuration is None:
         return ""
     voters, votes = state.configuration.voters, cluster.votes.get((record["term"], state.node), set())
@@ -231,7 +231,7 @@ def election_requires_majority(state: NodeState, record: Record, cluster: Cluste
 
 @rule("thesis 4.2.2", TWO_MAJORITIES)
 def leader_is_voter(state: NodeState, record: Record, cluster: ClusterState) -> str:
-    """A non-voter may be elected only while its configuration is uncommitted: it may be needed to commit it."""
+    """A non-voter may be elected only while its removal is uncommitted."""
     known = state.configuration
     if record["role"] != LEADER or known is None or state.node in known.voters or known.index > state.commit_index:
         return ""
@@ -261,14 +261,14 @@ def commit_index_is_monotonic(state: NodeState, record: Record, cluster: Cluster
 @rule("§5.3")
 def no_entry_from_future_term(state: NodeState, record: Record, cluster: ClusterState) -> str:
     """An entry's term is at most the node's current term."""
-    return "the entry is of a later term" if record["entry_term"] > record["term"] else ""
+    return "the entry is from a later term" if record["entry_term"] > record["term"] else ""
 
 
 @rule("§5.4.2, Figure 8", LOST_WRITE)
 def leader_commits_current_term(state: NodeState, record: Record, cluster: ClusterState) -> str:
     """A leader commits only entries of its own term by counting replicas."""
     counts = state.leads and record["entry_term"] != record["term"]
-    return "it leads, and the entry is not of its own term" if counts else ""
+    return "it is the leader, and the entry is from another term" if counts else ""
 
 
 @rule("Figure 2, AppendEntries step 5", DIVERGENCE)
@@ -327,7 +327,7 @@ def snapshots_only_applied(state: NodeState, record: Record, cluster: ClusterSta
 
 @rule("§7")
 def snapshot_index_is_monotonic(state: NodeState, record: Record, cluster: ClusterState) -> str:
-    return f"it had a snapshot of {state.snapshot}" if record["index"] < state.snapshot else ""
+    return f"it had a snapshot at index {state.snapshot}" if record["index"] < state.snapshot else ""
 
 
 @rule("Figure 13, step 6", LOST_WRITE)
@@ -353,20 +353,20 @@ def single_server_change(state: NodeState, record: Record, cluster: ClusterState
     if not state.leads or state.configuration is None:
         return ""
     changed = state.configuration.voters.symmetric_difference(record["voters"])
-    return f"that is a change of {_names(changed)} at once" if len(changed) > 1 else ""
+    return f"this adds or removes {_names(changed)} at once" if len(changed) > 1 else ""
 
 
 @rule("thesis 4.1", TWO_MAJORITIES)
 def one_config_change_at_a_time(state: NodeState, record: Record, cluster: ClusterState) -> str:
-    """A leader begins no change before the last one is committed."""
+    """A leader starts a membership change only after the previous one is committed."""
     known = state.configuration
     early = state.leads and known is not None and known.index > state.commit_index
-    return f"the change before that, by entry {known.index}, was not committed yet" if early and known else ""
+    return f"the previous change, at entry {known.index}, was not committed yet" if early and known else ""
 
 
 @rule("thesis 4.1, as corrected in 2015", TWO_MAJORITIES)
 def config_change_needs_commit_in_term(state: NodeState, record: Record, cluster: ClusterState) -> str:
-    """A leader begins no change before it has committed an entry of its own term."""
+    """A leader starts a membership change only after committing an entry of its own term."""
     early = state.leads and state.commit_term != state.term
     return "it had not committed anything in this term yet" if early else ""
 
@@ -380,7 +380,7 @@ def configurations_agree(state: NodeState, record: Record, cluster: ClusterState
     known = cluster.configurations.get(current.index, current)
     if current == known:
         return ""
-    return f"by entry {known.index} {_names(known.voters)} vote elsewhere, and {_names(current.voters)} here"
+    return f"entry {known.index} lists the voters {_names(current.voters)} here, but {_names(known.voters)} elsewhere"
 
 
 def _configuration(state: NodeState, record: Record) -> Configuration | None:

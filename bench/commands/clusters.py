@@ -29,28 +29,28 @@ def clusters_command() -> None:
 
 
 @click.command("down", epilog="Example: python -m bench down --name other")
-@click.option("--all", "every", is_flag=True, help="Stop all running clusters, if there are any.")
+@click.option("--all", "stop_all", is_flag=True, help="Stop all running clusters, if there are any.")
 @name_option
 @click.pass_context
-def down_command(ctx: click.Context, every: bool, name: str) -> None:
+def down_command(ctx: click.Context, stop_all: bool, name: str) -> None:
     """Stop the cluster.
 
     Returns when all of its processes have exited. Exit status: 0 if it stopped; 2 if it did not, or does not exist.
     """
-    if not every:
-        _take_down(name, name_suffix(name))
+    if not stop_all:
+        _stop(name, name_suffix(name))
         return
     if ctx.get_parameter_source("name") is not ParameterSource.DEFAULT:
         raise click.UsageError("--all and --name conflict; use one of them")
     names = registry.running()
-    failed = [cluster for cluster in names if not _try_take_down(cluster)]
+    failed = [cluster for cluster in names if not _try_stop(cluster)]
     if not names:
         click.echo("no cluster is running")
     if failed:
         raise UserError(f"still running: {', '.join(failed)}")
 
 
-def _take_down(name: str, options: str) -> None:
+def _stop(name: str, options: str) -> None:
     """Stop the cluster and wait until it is gone. Raises UserError and WaitTimeoutError."""
     entry = registry.look_up(name)
     response = send_command(name, "down", by=f"python -m bench down{options} (pid {os.getpid()})")
@@ -62,15 +62,15 @@ def _take_down(name: str, options: str) -> None:
             return run.state is not RunState.RUNNING
         return not registry.is_taken(name) or registry.look_up(name) not in (entry, None)
 
-    wait_until(has_stopped, f"{name} has ended; kill -9 of its process is safe too", DOWN_DEADLINE_S)
+    wait_until(has_stopped, f"{name} has stopped (it is safe to kill -9 its process)", DOWN_DEADLINE_S)
     click.echo(f"{name} is down; ended: {', '.join([*response['nodes'], 'Toxiproxy'])}")
     click.echo(storage_summary(run))
 
 
-def _try_take_down(name: str) -> bool:
+def _try_stop(name: str) -> bool:
     """Stop one cluster. Print an error instead of raising it, so that the others are still stopped."""
     try:
-        _take_down(name, " --all")
+        _stop(name, " --all")
     except UserError as error:
         click.echo(f"bench: {error}", err=True)
         return False

@@ -12,7 +12,7 @@ import click
 from faults.errors import UserCodeError, UserError, describe_os_error
 from faults.signals import interrupting
 
-KILLED = 128
+SIGNAL_EXIT_BASE = 128
 """Added to the signal number for the exit status, as shells do. Status 1 would mean INVALID."""
 
 
@@ -35,7 +35,7 @@ def reporting_errors() -> Iterator[None]:
         # After SIGHUP there may be no terminal to write to.
         with contextlib.suppress(OSError):
             _print_error(f"interrupted{by}")
-        sys.exit(KILLED + number)
+        sys.exit(SIGNAL_EXIT_BASE + number)
     except UserCodeError as error:
         click.echo(str(error), err=True)
         sys.exit(2)

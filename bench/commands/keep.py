@@ -13,7 +13,7 @@ from typing import Any
 
 from rich.status import Status
 
-from bench.commands.errors import KILLED
+from bench.commands.errors import SIGNAL_EXIT_BASE
 from bench.commands.options import state_folder
 from bench.commands.output import cluster_table, console, print_lines
 from bench.core.cluster import Cluster
@@ -44,7 +44,7 @@ def keeping_runner(progress: Status) -> Callable[..., Run]:
         if exit_signals:
             # Exit only now that the run is stored.
             _print(f"{run.verdict}; evidence in\n  {run.folder}")
-            sys.exit(KILLED + exit_signals[0])
+            sys.exit(SIGNAL_EXIT_BASE + exit_signals[0])
         return run
 
     return play

@@ -21,7 +21,7 @@ SIGNAL = signal.SIGUSR2
 SIGNAL_INTERVAL_S = 1.0
 """Interval between signals once the limit is reached."""
 GRACE_S = 30.0
-"""Time allowed for uninterrupted cleanup, and for signals to go unhandled before the last resort."""
+"""Time allowed for cleanup after the limit. The watchdog also waits this long before it calls `last_resort`."""
 _last_handled_s: list[float] = [0.0]
 """When the main thread last handled a signal of any limit, since limits may be nested."""
 _last_resort: list[Callable[[], None]] = []
@@ -83,7 +83,7 @@ def time_limit(seconds: float) -> Iterator[None]:
             watchdog.start()
             yield
         finally:
-            # A signal that interrupts this line is handled below, where no further one interrupts.
+            # If a signal interrupts this line, the outer `finally` sets the event instead.
             ended.set()
     except (Exception, SystemExit) as error:
         if reached.is_set():

@@ -12,9 +12,9 @@ from faults.links import CLIENT, Address, Link
 class MessageCounts:
     """The number of messages sent to each link since the cluster started.
 
-    `read_node` returns the current incarnation's counts by destination, and `listens` maps links to those addresses.
-    Counts are read before a node is killed or paused. A crash loses those since the last read, so a total may be too
-    low but never too high. Client links are not counted, because the history has their operations.
+    `read_node` returns the current incarnation's counts by destination address. `listens` has each link's address.
+    Counts are read before a node is killed or paused. A crash loses the messages since the last read, so a total may be
+    too low but never too high. Client links are not counted, because the history has their operations.
     """
 
     def __init__(

@@ -1,8 +1,8 @@
 """The explanation of a violation: the events of a run that led to it. Pure.
 
-A finding names nodes, terms and log indexes. An index adds the terms of the entries written there, a node adds its
-latest term, and the leadership before the first of these terms counts too. The explanation keeps the events that
-concern those terms and indexes, every membership change, and the faults that hit a node between two such events.
+A finding names nodes, terms and log indexes. Three more kinds of term are relevant: those of the entries at its
+indexes, the latest term of each of its nodes, and the term of the preceding leader. The explanation keeps the events of
+these terms and indexes, all membership changes, and the faults that hit a node between two kept events.
 
 No single event causes a liveness violation. Its explanation also summarises the longest period without new faults.
 """
@@ -26,8 +26,8 @@ WIDTH = 100
 MAX_LINES_PER_EVENT = 4
 ELECTIONS = (Kind.CAMPAIGN, Kind.VOTE, Kind.ELECTED, Kind.STEPPED_DOWN)
 ALWAYS_SHOWN = (Kind.CONFIG_CHANGE, Kind.DIVERGED, Kind.REFUSED, Kind.SUMMARY)
-BEGINS, ENDS = (Kind.DOWN, Kind.FAULT), (Kind.UP, Kind.HEALED)
-LATER = (
+FAULT_STARTS, FAULT_ENDS = (Kind.DOWN, Kind.FAULT), (Kind.UP, Kind.HEALED)
+CAUSAL_ORDER = (
     Kind.CAMPAIGN,
     Kind.ELECTED,
     Kind.LOG_WRITE,
@@ -37,7 +37,7 @@ LATER = (
     Kind.DIVERGED,
     Kind.RESPONSE,
 )
-ORDER = {Kind.DOWN: -1, **{kind: position for position, kind in enumerate((*LATER, Kind.SUMMARY), start=1)}}
+ORDER = {Kind.DOWN: -1, **{kind: position for position, kind in enumerate((*CAUSAL_ORDER, Kind.SUMMARY), start=1)}}
 """The order of simultaneous events, in which a crash precedes the restart and a write precedes its commit."""
 
 
@@ -84,7 +84,7 @@ def _relevant(finding: Finding, events: Sequence[Event]) -> Iterator[Event]:
     """Yield the events that concern the finding's terms and indexes."""
     indexes, terms = set(finding.indexes), set(finding.terms)
     for event in reversed(events):
-        # A snapshot has no term, and does not make all of its entries relevant.
+        # Skip snapshots (events without terms), or every entry that they cover would become relevant.
         if event.kind in (Kind.LOG_WRITE, Kind.CONFIG_CHANGE) and event.terms and not indexes.isdisjoint(event.entries):
             indexes.update(event.entries)
             terms.update(event.terms)
@@ -101,7 +101,7 @@ def _relevant(finding: Finding, events: Sequence[Event]) -> Iterator[Event]:
 
 
 def _with_faults(events: Sequence[Event], kept: Sequence[Event]) -> Iterator[Event]:
-    """Yield the kept events, and the faults that were active on each node between its first and last of them.
+    """Yield the kept events, and each node's faults between its first and last kept event.
 
     A leader stays involved until its successor is elected.
     """
@@ -112,16 +112,16 @@ def _with_faults(events: Sequence[Event], kept: Sequence[Event]) -> Iterator[Eve
             if id(event) in chosen:
                 since_s.setdefault(node, faulty_since_s.get(node, event.at_s))
                 until_s[node] = event.at_s
-            elif event.kind in BEGINS:
+            elif event.kind in FAULT_STARTS:
                 faulty_since_s.setdefault(node, event.at_s)
-            elif event.kind in ENDS:
+            elif event.kind in FAULT_ENDS:
                 faulty_since_s.pop(node, None)
         if event.kind is Kind.ELECTED and id(event) in chosen:
             until_s[leader], (leader,) = event.at_s, event.who
     until_s[leader] = kept[-1].at_s
     for event in events:
         involved = any(since_s[node] <= event.at_s <= until_s[node] for node in event.who if node in since_s)
-        if id(event) in chosen or (involved and event.kind in (*BEGINS, *ENDS)):
+        if id(event) in chosen or (involved and event.kind in (*FAULT_STARTS, *FAULT_ENDS)):
             yield event
 
 
@@ -157,7 +157,7 @@ def _with_summary(events: Iterable[Event], evidence: Evidence, due_s: float, now
             if start.kind == kind and start.at_s < until_s <= end_s:
                 summaries[start.target] = f"had been {state} for {until_s - max(since_s, start.at_s):.1f} s"
     yield from (Event(until_s, (node,), summaries[node], Kind.SUMMARY) for node in sorted(summaries))
-    yield from _unserved([item for item in evidence.history if since_s <= item.invoked_s <= now_s])
+    yield from _unserved_request([item for item in evidence.history if since_s <= item.invoked_s <= now_s])
 
 
 def _activity(trace: Iterable[Record], since_s: float, until_s: float, leaders: Mapping[int, str]) -> str:
@@ -171,7 +171,7 @@ def _activity(trace: Iterable[Record], since_s: float, until_s: float, leaders: 
             role = "Follower" if event == "start" else record.get("role", role)
         counts[role if event == "role" else event] += record["at_s"] > since_s
     if stable_s > (since_s + until_s) / 2:
-        elections = f"stood in {counts['Candidate']} and led {counts['Leader']}"
+        elections = f"campaigned in {counts['Candidate']} and led {counts['Leader']}"
         return f"had seen {counted(counts['term'], 'term')} in {until_s - since_s:.1f} s, {elections}"
     if role == "Follower":
         role = f"Follower of {leaders.get(term, 'nobody')}"
@@ -179,8 +179,8 @@ def _activity(trace: Iterable[Record], since_s: float, until_s: float, leaders: 
     return f"had been {role} in term {term} for {until_s - stable_s:.1f} s{stalled}"
 
 
-def _unserved(history: Sequence[Operation]) -> Iterator[Event]:
-    """Yield an event for the last request if every try of it failed."""
+def _unserved_request(history: Sequence[Operation]) -> Iterator[Event]:
+    """Yield an event for the last request if no attempt succeeded."""
     if not history:
         return
     last = max(history, key=lambda operation: operation.invoked_s)

@@ -8,15 +8,15 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from faults.cuts import split
 from faults.links import CLIENT, Link, LinkState, Mode
 
-CUTS = {Mode.BLACKHOLE: "cut", Mode.HOLD: "hold", Mode.REFUSE: "refuse"}
-PAST = "past"
+CUT_LABELS = {Mode.BLACKHOLE: "cut", Mode.HOLD: "hold", Mode.REFUSE: "refuse"}
+BYPASSED = "bypassed"
 UP, SELF = ".", ""
 GAP = "  "
 CORNER = "from/to"
 
 
 def groups_of(nodes: Sequence[str], cut: Collection[Link]) -> tuple[tuple[str, ...], ...]:
-    """Return the sides of the partition, or () unless the cuts form exactly a partition. Ignores client links."""
+    """Return the sides of the partition, or () if the cuts are not exactly a partition. Ignores client links."""
     between = {link for link in cut if link.source != CLIENT}
     remaining, groups = list(nodes), []
     while remaining:
@@ -28,17 +28,17 @@ def groups_of(nodes: Sequence[str], cut: Collection[Link]) -> tuple[tuple[str, .
 
 def link_label(state: LinkState, *, bypassed: bool = False) -> list[str]:
     """Return a short label for each of the link's faults, the cut first."""
-    labels = [CUTS[state.cut]] if state.cut else []
+    labels = [CUT_LABELS[state.cut]] if state.cut else []
     if state.latency_ms or state.jitter_ms:
         labels.append(f"{state.latency_ms}{f'±{state.jitter_ms}' if state.jitter_ms else ''}ms")
     if state.rate_kib_s is not None:
         labels.append(f"{state.rate_kib_s}K")
-    return [*labels, *["noise"] * state.noisy, *[PAST] * bypassed]
+    return [*labels, *["noise"] * state.noisy, *[BYPASSED] * bypassed]
 
 
 def summarize_links(nodes: Sequence[str], faulty: Mapping[Link, Sequence[str]], width: int) -> Iterator[str]:
     """Yield the partition, if any, and a matrix of the rest. `faulty` has the `link_label` of each faulty link."""
-    cuts = {link: labels[0] for link, labels in faulty.items() if labels[0] in CUTS.values()}
+    cuts = {link: labels[0] for link, labels in faulty.items() if labels[0] in CUT_LABELS.values()}
     groups = groups_of(nodes, cuts)
     partition = split(*groups)
     modes = sorted({cuts[link] for link in partition})
@@ -51,7 +51,7 @@ def summarize_links(nodes: Sequence[str], faulty: Mapping[Link, Sequence[str]], 
 
 
 def _partition(groups: Sequence[Sequence[str]], modes: Sequence[str]) -> str:
-    suffix = "" if modes == [CUTS[Mode.BLACKHOLE]] else f" ({', '.join(modes)})"
+    suffix = "" if modes == [CUT_LABELS[Mode.BLACKHOLE]] else f" ({', '.join(modes)})"
     sides = [" ".join(group) for group in groups]
     return f"partition{suffix}: {' | '.join(f'{{{side}}}' for side in sides)}"
 

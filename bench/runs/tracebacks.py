@@ -27,27 +27,27 @@ def line_of(error: BaseException) -> str:
 
 
 def headline(error: BaseException) -> str:
-    """Return the error's location and the first line of its message, or else of its source."""
-    code = [line.strip() for line in _code_of(error)]
+    """Return the error's location and the first line of its message. Without a message, use the source line."""
+    code = [line.strip() for line in _source_lines(error)]
     lines = _message_lines(error) or code or [type(error).__name__]
     return f"{line_of(error)} {lines[0]}".strip()
 
 
 def error_details(error: BaseException) -> tuple[str, ...]:
     """Return the failing source and the rest of the message, such as both values of a failed assertion."""
-    return (*(f">   {line}" for line in _code_of(error)), *(f"    {line}" for line in _message_lines(error)[1:]))
+    return (*(f">   {line}" for line in _source_lines(error)), *(f"    {line}" for line in _message_lines(error)[1:]))
 
 
 def _message_lines(error: BaseException) -> list[str]:
-    return _writable(str(error)).splitlines()
+    return _escape_surrogates(str(error)).splitlines()
 
 
-def _writable(text: str) -> str:
+def _escape_surrogates(text: str) -> str:
     """Escape lone surrogates, which UTF-8 cannot encode."""
     return text.encode(errors="backslashreplace").decode()
 
 
-def _code_of(error: BaseException) -> list[str]:
+def _source_lines(error: BaseException) -> list[str]:
     frames = _user_frames(error)
     if not frames or frames[-1].lineno is None:
         return []
@@ -69,7 +69,7 @@ def user_traceback(error: BaseException) -> str:
         if link is not None:
             link.stack = traceback.StackSummary.from_list([frame for frame in link.stack if _is_user_frame(frame)])
             chain += [link.__cause__, link.__context__, *(link.exceptions or ())]
-    return _writable("".join(summary.format()).rstrip())
+    return _escape_surrogates("".join(summary.format()).rstrip())
 
 
 def _is_user_frame(frame: traceback.FrameSummary) -> bool:

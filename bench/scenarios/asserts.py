@@ -18,7 +18,7 @@ from _pytest.assertion.rewrite import rewrite_asserts
 def compile_with_asserts(source: bytes, path: str) -> CodeType:
     """Compile source with rewritten assertions. Raises SyntaxError, and ValueError for a null byte.
 
-    Written for pytest 9.2, whose function has been the same since 5.0.
+    Written for pytest 9.2, whose private `rewrite_asserts` has not changed since 5.0.
     """
     tree = compile(source, path, "exec", ast.PyCF_ONLY_AST, dont_inherit=True)
     assert isinstance(tree, ast.Module)

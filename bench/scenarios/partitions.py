@@ -11,7 +11,7 @@ from bench.core.cluster import Cluster
 from bench.core.operations import Outcome, Put
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import (
-    WRITES,
+    DEFAULT_WRITES,
     background_requests,
     followers,
     read_back,
@@ -159,7 +159,7 @@ def lagging_follower(
     links = [link for link in peer_links(cluster.nodes) if follower in (link.source, link.target)]
     with cluster.writing() as load:
         with degrade(cluster, links):
-            write_more(cluster, load, 5 * WRITES)
+            write_more(cluster, load, 5 * DEFAULT_WRITES)
         cluster.wait_until(partial(cluster.caught_up, follower), f"{follower} has caught up")
     cluster.wait_until_converged()
     read_back(cluster)

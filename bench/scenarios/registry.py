@@ -22,8 +22,8 @@ from faults.errors import UserError
 
 ScenarioBody = TypeVar("ScenarioBody", bound=Callable[..., None])
 
-MARK = "scenarios"
-EVERY = "all"
+SCENARIOS_ATTRIBUTE = "scenarios"
+ALL = "all"
 LIMIT_S = 300.0
 """Default time limit, many times the duration of the longest built-in scenario."""
 
@@ -34,6 +34,7 @@ class Scenario:
 
     name: str
     family: str
+    """The function's name, which all of its parameter combinations share."""
     description: str
     play: Callable[..., None]
     """The function, with all arguments bound except the `Cluster`."""
@@ -103,11 +104,11 @@ def scenario(
             raise UserError(f"{family} has no docstring; add one that states the property under test")
         if scenarios_of(function.__globals__.get(family)) or scenarios_of(function):
             raise UserError(f"two scenarios are called {family}; rename one of them")
-        members = []
+        variants = []
         for values in itertools.product(*(each or {}).values()):
             arguments = dict(zip(each or {}, values, strict=True))
             size = nodes(**arguments) if callable(nodes) else nodes
-            member = Scenario(
+            variant = Scenario(
                 name=f"{family}[{'-'.join(map(_label, values))}]" if values else family,
                 family=family,
                 description=description,
@@ -122,16 +123,16 @@ def scenario(
                 starts_nodes=starts_nodes,
                 fresh=fresh,
             )
-            _validate(member)
-            members.append(member)
-        vars(function)[MARK] = tuple(by_name(members).values())
+            _validate(variant)
+            variants.append(variant)
+        vars(function)[SCENARIOS_ATTRIBUTE] = tuple(by_name(variants).values())
         return function
 
     return mark
 
 
 def scenarios_of(function: object) -> tuple[Scenario, ...]:
-    return getattr(function, MARK, ())
+    return getattr(function, SCENARIOS_ATTRIBUTE, ())
 
 
 def _validate(scenario: Scenario) -> None:
@@ -150,7 +151,7 @@ def gather(module: ModuleType) -> dict[str, Scenario]:
     """Return the scenarios that a module defines (not imports), in order. Raises UserError for duplicate names."""
     functions = [value for value in vars(module).values() if inspect.isfunction(value)]
     own = dict.fromkeys(function for function in functions if function.__module__ == module.__name__)
-    return by_name(member for function in own for member in scenarios_of(function))
+    return by_name(variant for function in own for variant in scenarios_of(function))
 
 
 def by_name(scenarios: Iterable[Scenario]) -> dict[str, Scenario]:
@@ -170,7 +171,7 @@ def find(name: str, among: Mapping[str, Scenario], listing: str = "python -m ben
     """
     matchers: list[Callable[[Scenario], bool]] = [
         lambda scenario: name in (scenario.name, scenario.family),
-        lambda _: name == EVERY,
+        lambda _: name == ALL,
         lambda scenario: _matches_glob(scenario, name),
     ]
     for matches in matchers:

@@ -14,7 +14,7 @@ from bench.core.operations import Operation, Outcome, Request, WriteRequest, ack
 from bench.core.schedule import AnyFault, Schedule
 from bench.core.workload import OpGenerator, needs_of
 
-WRITES = 30
+DEFAULT_WRITES = 30
 """Default for `write_more`: enough that several writes are in flight when a fault starts."""
 KEYS_PER_READ = 500
 
@@ -72,7 +72,7 @@ def background_requests(cluster: Cluster, requests: Mapping[str, Request]) -> It
 
 
 def read_newest(cluster: Cluster, key: str, among: Sequence[str] | None = None) -> str | None:
-    """Return the value of a linearizable read, retrying on the leader, or on each node if the system reports none."""
+    """Return the value of a linearizable read, with retries. If the system reports no leader, try each node."""
     reads: list[Operation] = []
     turns = itertools.cycle(among or cluster.nodes)
 
@@ -117,7 +117,7 @@ def wait_until_deposed(cluster: Cluster, leader: str) -> None:
     cluster.wait_until(deposed, f"{leader} steps down or is replaced")
 
 
-def write_more(cluster: Cluster, load: Workers, count: int = WRITES) -> None:
+def write_more(cluster: Cluster, load: Workers, count: int = DEFAULT_WRITES) -> None:
     goal = load.acknowledged() + count
     cluster.wait_until(lambda: load.acknowledged() >= goal, f"{count} more writes")
 
@@ -127,11 +127,11 @@ def restart_and_catch_up(cluster: Cluster, node: str) -> None:
     cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
 
 
-def write_then_restart(cluster: Cluster, load: Workers, gone: str) -> None:
-    """Keep writing while the node `gone` is down, then restart it and wait for it to catch up."""
-    cluster.wait_for_leader(other_than=gone)
+def write_then_restart(cluster: Cluster, load: Workers, node: str) -> None:
+    """Keep writing while `node` is down, then restart it and wait for it to catch up."""
+    cluster.wait_for_leader(other_than=node)
     write_more(cluster, load)
-    restart_and_catch_up(cluster, gone)
+    restart_and_catch_up(cluster, node)
 
 
 def retry_until_decided(cluster: Cluster, steps: Callable[[Client, str], Sequence[Operation]]) -> list[Operation]:
@@ -157,7 +157,7 @@ def play_faults(
     rate_per_s: float | None = None,
     retries: bool = True,
 ) -> None:
-    """Run a schedule of faults and `Clients`, then wait until the cluster converges and serves requests.
+    """Run the scheduled faults and client load, then wait until the cluster converges and serves requests.
 
     Unsupported faults are skipped and noted in the timeline. Raises UnsupportedError for an unsupported workload.
     """
@@ -176,7 +176,7 @@ def play_faults(
     )
     unsupported = {need: reason for need in case.needs if (reason := cluster.why_unsupported(need)) is not None}
     for need, reason in unsupported.items():
-        cluster.remark(f"leaves out what needs {need}: {reason}")
+        cluster.remark(f"skipping the faults that need {need}: {reason}")
     Nemesis(cluster, case.without(frozenset(unsupported))).play()
 
 
@@ -185,7 +185,7 @@ def play_faults(
 
 def members(cluster: Cluster) -> tuple[str, ...]:
     """Return the members according to the leader."""
-    status = cluster.wait_until(lambda: cluster.status(cluster.wait_for_leader()), "a leader that answers")
+    status = cluster.wait_until(lambda: cluster.status(cluster.wait_for_leader()), "a leader reports its status")
     return status.members if status else ()
 
 
@@ -205,11 +205,11 @@ def add_member(cluster: Cluster, node: str) -> None:
 def remove_member(cluster: Cluster, node: str) -> None:
     """Remove the node, retrying until it is no longer a member."""
 
-    def gone() -> bool:
+    def try_leave() -> bool:
         operation = cluster.client(cluster.wait_for_leader()).leave(node)
         return operation.outcome is Outcome.OK or node not in members(cluster)
 
-    cluster.wait_until(gone, f"{node} has left")
+    cluster.wait_until(try_leave, f"{node} has left")
 
 
 def transfer_leadership(cluster: Cluster, to: str) -> None:

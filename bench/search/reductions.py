@@ -60,7 +60,7 @@ def size(case: Case) -> Size:
         nodes=len(schedule.nodes),
         clients=sum(fault.number for fault in faults if isinstance(fault, Clients)),
         non_defaults=non_defaults + (case.rate_per_s is not None) + (not case.retries),
-        seconds=round(sum(times) + sum(map(_digits, [*times, *(fault.at_s for fault in faults)])), 3),
+        seconds=round(sum(times) + sum(map(_decimal_places, [*times, *(fault.at_s for fault in faults)])), 3),
         ambiguity=sum(ROLE_AMBIGUITY.get(name, 1) for fault in faults for name in fault.named()),
     )
 
@@ -75,7 +75,7 @@ def _defaults(kind: type[msgspec.Struct]) -> dict[str, Any]:
     return {field.name: field.default for field in fields if field.default is not msgspec.NODEFAULT}
 
 
-def _digits(seconds: float) -> int:
+def _decimal_places(seconds: float) -> int:
     return next(digits for digits in range(4) if digits == 3 or round(seconds, digits) == seconds)
 
 
@@ -103,7 +103,7 @@ def _fewer_faults(case: Case) -> Iterator[Case]:
 
 
 def _fewer_nodes(case: Case) -> Iterator[Case]:
-    """Remove two nodes at a time, which keeps the majority's margin the same."""
+    """Remove two nodes at a time, so that an odd cluster size stays odd."""
     for removed in itertools.combinations(reversed(case.schedule.nodes), 2):
         yield from _without_nodes(case, removed)
 
@@ -241,7 +241,7 @@ PASSES: Mapping[Reduce, bool] = {
 LIVE_PASSES: Mapping[Reduce, bool] = dict.fromkeys(
     (_fewer_faults, _earlier_end, _fewer_clients, _fewer_nodes, remove_one), False
 )
-"""The reductions that are worth a slow live try."""
+"""The passes for live runs, which are too slow for all of `PASSES`."""
 
 
 # Helpers

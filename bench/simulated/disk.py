@@ -1,7 +1,7 @@
 """A simulated disk.
 
 As in `node.disk`, each write is atomic. After a crash during fsync, the write may or may not be durable. Faults can
-make the disk slow, full or non-transactional, which allows torn writes.
+make the disk slow or full, or allow torn writes.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ import msgspec
 
 from node.raft import Entry, HardState, Snapshot
 
-MIN_LATENCY_S, USUAL_SPREAD_S, RARE_S = 0.0003, 0.002, 0.02
-"""SSD fsync latencies. One fsync in fifty takes up to `RARE_S` longer."""
+MIN_LATENCY_S, USUAL_SPREAD_S, MAX_SPIKE_S = 0.0003, 0.002, 0.02
+"""SSD fsync latencies. One fsync in fifty takes up to `MAX_SPIKE_S` longer."""
 
 NO_SPACE = "no space left on device"
 IO_ERROR = "input/output error"
@@ -89,7 +89,7 @@ class SimulatedDisk:
         self._pending = write
         chance = self._rng.random()
         usual_s = MIN_LATENCY_S + USUAL_SPREAD_S * chance * chance
-        return self.extra_s + (usual_s if chance < 0.98 else usual_s + RARE_S * self._rng.random())
+        return self.extra_s + (usual_s if chance < 0.98 else usual_s + MAX_SPIKE_S * self._rng.random())
 
     def sync(self) -> Save:
         """Complete the pending write and return it."""
@@ -111,7 +111,7 @@ class SimulatedDisk:
     def crash(self, *, torn: bool = False) -> Save | None:
         """Crash and return the part of the pending write that became durable, if any.
 
-        Unless the write is `torn`, all of it survives in half of the crashes.
+        Without `torn`, the whole write survives with probability 1/2.
         """
         write, self._pending = self._pending, None
         if write is None or (self._rng.random() < 0.5 and not torn):

@@ -30,7 +30,7 @@ MAX_REORDER_S = 0.3
 """Maximum extra delay of a reordered or duplicated message."""
 KIB = 1024
 MESSAGE_BYTES = 256
-"""The size of a message on a limited link, without its entries' data."""
+"""The size of a message on a bandwidth-limited link, without its entries' data."""
 RESPONSE_TIMEOUT_S = 5.0
 """The next send resets a connection that has had a message in flight for this long."""
 
@@ -129,7 +129,7 @@ class SimulatedLink:
         "held",
         "holding",
         "link",
-        "on_end",
+        "notify_sender",
         "receive",
         "state",
     )
@@ -139,7 +139,7 @@ class SimulatedLink:
         self._random = rng.random
         self.link = link
         self.receive: Receive = _no_receiver
-        self.on_end: Receive = _ignore
+        self.notify_sender: Receive = _ignore
         """Delivers `Hint` and `Lost` to the sending node."""
         self.state = UP
         self.attempted = 0
@@ -192,8 +192,8 @@ class SimulatedLink:
     def _write(self, item: Any, size: int) -> None:
         engine, state, stream, chance = self._engine, self.state, self._stream, self._random()
         when_s = engine.now + MIN_LATENCY_S + USUAL_SPREAD_S * chance * chance * chance
-        jitter_s = state.jitter_ms * (2 * self._random() - 1)
-        when_s += max(0.0, state.latency_ms + jitter_s) / 1000
+        jitter_ms = state.jitter_ms * (2 * self._random() - 1)
+        when_s += max(0.0, state.latency_ms + jitter_ms) / 1000
         if state.rate_kib_s is not None:
             when_s = max(when_s, stream.last_s) + size / (state.rate_kib_s * KIB)
         if self._random() < state.duplication:
@@ -222,8 +222,8 @@ class SimulatedLink:
             self.holding = state.cut is Mode.HOLD
         self.faulty = state != UP
         self.drain()
-        limit_is_over = former.rate_kib_s not in (None, state.rate_kib_s)
-        if not self.holding and (former.cut is Mode.HOLD or limit_is_over):
+        limit_changed = former.rate_kib_s not in (None, state.rate_kib_s)
+        if not self.holding and (former.cut is Mode.HOLD or limit_changed):
             self._resend_pending()
 
     def close(self) -> None:
@@ -239,14 +239,14 @@ class SimulatedLink:
         `DETECTOR_ERROR_RATE`.
         """
         self.close()
-        self._engine.after(MIN_LATENCY_S, self.on_end, Hint(self.link.target))
+        self._engine.after(MIN_LATENCY_S, self.notify_sender, Hint(self.link.target))
         chance = self._random()
-        notices = chance >= DETECTOR_ERROR_RATE if peer_down else chance < DETECTOR_ERROR_RATE
-        if notices:
+        reports_lost = chance >= DETECTOR_ERROR_RATE if peer_down else chance < DETECTOR_ERROR_RATE
+        if reports_lost:
             late_s = (
                 MAX_DETECTION_DELAY_S * self._random() if chance < 2 * DETECTOR_ERROR_RATE else USUAL_SPREAD_S * chance
             )
-            self._engine.after(2 * MIN_LATENCY_S + late_s, self.on_end, Lost(self.link.target))
+            self._engine.after(2 * MIN_LATENCY_S + late_s, self.notify_sender, Lost(self.link.target))
 
     def _resend_pending(self) -> None:
         """Resend pending messages under the current link state, without counting them or applying loss again."""
@@ -299,7 +299,7 @@ class SimulatedNetwork(LinkFaults):
         """Register each node's callback for closed outgoing connections."""
         for source, receive in senders.items():
             for link in self.from_node[source].values():
-                link.on_end = receive
+                link.notify_sender = receive
 
     def state(self) -> Mapping[Link, LinkState]:
         return {link: simulated.state for link, simulated in self.links.items()}
@@ -324,7 +324,9 @@ class SimulatedNetwork(LinkFaults):
 
     def _enforce(self, links: tuple[Link, ...]) -> None:
         clients = [link for link in links if link.source == CLIENT]
-        self._broken = [link for link in clients if _breaks(self.links[link].state.cut, self._wanted[link].cut)]
+        self._broken = [
+            link for link in clients if _closes_connections(self.links[link].state.cut, self._wanted[link].cut)
+        ]
         for link in links:
             wanted = self._wanted[link]
             if link.source == CLIENT:
@@ -340,8 +342,8 @@ class SimulatedNetwork(LinkFaults):
         return {link: self.links[link].attempted for link in links if link.source != CLIENT}
 
 
-def _breaks(former: Mode | None, wanted: Mode | None) -> bool:
-    """Return whether the change closes connections, as refusing and healing a blackhole do."""
+def _closes_connections(former: Mode | None, wanted: Mode | None) -> bool:
+    """Return True if the link now refuses connections or a blackhole ends."""
     return wanted is Mode.REFUSE or (former is Mode.BLACKHOLE and wanted is not Mode.BLACKHOLE)
 
 

@@ -89,7 +89,7 @@ class Observer:
         """Handle a successful result from the server, before the HTTP reply is built."""
 
     def unanswered(self, name: str, request: ClientCall, busy: bool, at_s: float) -> None:
-        """Handle a request timeout on a node that is not paused. A `busy` node may not have read the request yet."""
+        """Handle a request timeout on a running node. A `busy` node may not have read the request yet."""
 
     def replied(self, name: str, replied: Replied) -> None:
         """Handle an outgoing HTTP reply. It may get lost, and its client may have timed out."""

@@ -39,7 +39,7 @@ class VirtualWorld(Environment):
         self.history = history or History()
         self.nodes = {name: SimulatedNode(name, self) for name in names}
         receivers = {name: node.receive for name, node in self.nodes.items()}
-        self.network.deliver_to({CLIENT: self._receive_answer} | receivers)
+        self.network.deliver_to({CLIENT: self._receive_response} | receivers)
         self.network.report_closes_to(receivers)
 
     def initial_configuration(self, members: Iterable[str]) -> Configuration:
@@ -47,7 +47,7 @@ class VirtualWorld(Environment):
         return Configuration.first((name, initial_address(name)) for name in members)
 
     def drain_requests(self) -> None:
-        """Wait for the open requests, and report to the observer those that get no answer."""
+        """Wait for the open requests, and report to the observer those that get no response."""
         engine = self.engine
         deadline_s = engine.now + RESPONSE_TIMEOUT_S
         while engine.now < deadline_s and any(node.unanswered for node in self.nodes.values()):
@@ -72,7 +72,7 @@ class VirtualWorld(Environment):
         self.network.from_node[CLIENT][node].send(call)
         self.engine.after(self.settings.client_timeout_s, self._time_out, call)
 
-    def _receive_answer(self, item: tuple[ClientCall, Response]) -> None:
+    def _receive_response(self, item: tuple[ClientCall, Response]) -> None:
         self._settle(*item)
 
     def _time_out(self, call: ClientCall) -> None:

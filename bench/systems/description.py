@@ -30,7 +30,7 @@ FIELDS = {
     "n": "its number, from 1",
     "data": "its data folder, which the bench creates and keeps across restarts",
     "peers": "the other nodes, formatted by `each`",
-    "members": "all nodes, in the same way",
+    "members": "all nodes, formatted by `each`",
     **ADDRESSES,
     **{f"{name}.{part}": part for name in ADDRESSES for part in ("host", "port")},
 }
@@ -96,7 +96,7 @@ class LeaderRequest(_Table, frozen=True, kw_only=True):
     me: str = ""
     """The JSON path of the node's own ID, if the system assigns IDs."""
     term: str = ""
-    """The JSON path of that leader's term. Omit it if the term may belong to another leader."""
+    """The JSON path of the term. Omit it if a node can report a new term together with an old leader."""
 
 
 class Description(_Table, frozen=True, kw_only=True):

@@ -193,7 +193,9 @@ class Raft(Following, Leading):
             raise TransferInProgressError(self._transfer.target)
         target = self._most_up_to_date_voter() if to is None else to
         if target is None or target == self.id:
-            raise TransferError(f"{self.id} leads already" if to else "there is no other voter to hand leadership to")
+            raise TransferError(
+                f"{self.id} is already the leader" if to else "there is no other voter to hand leadership to"
+            )
         if target not in self._memberships.voters:
             raise TransferError(f"{target} is not a voter; the voters are {', '.join(self._memberships.voters)}")
         self._transfer = PendingTransfer(target, self._now, self._now + self.timing.election_timeout_s)
@@ -203,7 +205,7 @@ class Raft(Following, Leading):
     def nudge(self, peer: str, now: float) -> None:
         """Contact `peer` immediately, because the connection to it may have broken or recovered.
 
-        A leader sends a heartbeat in place of what was in flight and may be lost. A follower repeats its last response
+        A leader sends a heartbeat because its messages in flight may be lost. A follower repeats its last response
         to its leader. Both are needed: when a partition heals link by link, the first heartbeat gets through before the
         way back is open.
         """
@@ -237,8 +239,8 @@ class Raft(Following, Leading):
     def compact(self, snapshot: Snapshot, *, first_kept: int) -> None:
         """Adopt a durable snapshot and discard the entries that it covers before `first_kept`.
 
-        A snapshot older than the one held is ignored. One of the same index replaces it, since it may have the same
-        bytes in a file instead of in memory.
+        Ignores a snapshot older than the current one. A snapshot with the same index replaces the current one, so that
+        an on-disk copy can replace an in-memory one.
         """
         current_index = self.snapshot.meta.index if self.snapshot else 0
         if snapshot.meta.index < current_index:
@@ -287,11 +289,11 @@ class Raft(Following, Leading):
         is_leader = self.role is LEADER
         pending, ahead = self._pending, 0
         if is_leader:
-            runs_ahead, others = self._may_send_before_fsync(), len(pending.messages)
-            self._replicate(self._commit_before_fsync() if runs_ahead else self.commit_index)
-            ahead = len(pending.messages) - others if runs_ahead else 0
-        # A new leader applies nothing, and so acknowledges no write, until earlier leases expire, even if it is deposed
-        # meanwhile.
+            sends_early, already_queued = self._may_send_before_fsync(), len(pending.messages)
+            self._replicate(self._commit_before_fsync() if sends_early else self.commit_index)
+            ahead = len(pending.messages) - already_queued if sends_early else 0
+        # A new leader must not apply entries or acknowledge writes until earlier leases expire. This holds even after
+        # it is deposed.
         last = self.commit_index if self._serves else self.last_applied
         if self.last_applied == last and pending.quiet:
             if not pending.messages:
@@ -362,16 +364,18 @@ class Raft(Following, Leading):
         """Reject a response about entries never sent; a leader's log only grows (§5.3)."""
         beyond = self.role is LEADER and response.match_index > self.log.last_index
         if response.term == self.current_term and (beyond or not (response.success or response.conflict_index)):
-            raise ProtocolViolationError(f"{response.sender} answers what it was never sent")
+            raise ProtocolViolationError(f"{response.sender} responded to entries that were never sent")
 
     def _check_configuration(self, data: bytes, index: int) -> None:
         try:
             configuration = Configuration.decode(data)
         except msgspec.MsgspecError as error:
-            raise ProtocolViolationError(f"no configuration up to {index}: {error}") from error
+            raise ProtocolViolationError(f"invalid configuration at index {index}: {error}") from error
         known = self.configuration.cluster_id
         if known and configuration.cluster_id != known:
-            raise ProtocolViolationError(f"what stands at {index} belongs to cluster {configuration.cluster_id}")
+            raise ProtocolViolationError(
+                f"the configuration at index {index} belongs to cluster {configuration.cluster_id}"
+            )
 
     def _require_leadership(self, now: float) -> None:
         self._require_role(now)

@@ -15,9 +15,9 @@ class LogPosition(msgspec.Struct, frozen=True):
 
 
 class ReadReady(msgspec.Struct, frozen=True):
-    """The read with this ticket may be answered once the entry at `index` has been applied (thesis 6.4).
+    """A read that may be served once the entry at `index` has been applied (thesis 6.4).
 
-    `index` is None when leadership was lost first; then the read must not be answered.
+    `index` is None when leadership was lost first; then the read must fail.
     """
 
     ticket: int

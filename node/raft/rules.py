@@ -157,10 +157,10 @@ class Rules(State):
         return self.log.has(meta.index, meta.term)
 
     def _leader_may_be_alive(self) -> bool:
-        """Presume an unsuspected leader alive for a heartbeat timeout after contact or a vote (thesis 4.2.3).
+        """Assume that the leader is alive for one heartbeat timeout after contact or a vote (thesis 4.2.3).
 
-        This keeps a partitioned server from deposing a working leader. Safety does not depend on it, because a new
-        leader waits for earlier leases (`_former_leases_end_s`).
+        This keeps a partitioned server from deposing a working leader. A lost connection to the leader ends the wait
+        early. That is safe, because a new leader waits for earlier leases (`_former_leases_end_s`).
         """
         if self.role is Role.LEADER:
             return self._lease_holds()

@@ -42,7 +42,7 @@ class HttpServer:
         self._listener = listener
         self._slots = threading.Semaphore(connections)
         self._open: dict[socket.socket, threading.Thread] = {}
-        self._woken, self._wake = socket.socketpair()
+        self._wakeup_reader, self._wakeup_writer = socket.socketpair()
         self._thread = threading.Thread(target=self._accept, name=f"http-{self.address.port}", daemon=True)
 
     def start(self) -> None:
@@ -51,7 +51,7 @@ class HttpServer:
     def stop(self) -> None:
         """Stop accepting connections, and give running requests `STOP_S` to finish."""
         self._stopping = True
-        self._wake.close()
+        self._wakeup_writer.close()
         self._slots.release()
         self._thread.join()
         still_open = list(self._open.items())
@@ -63,10 +63,10 @@ class HttpServer:
             thread.join(max(0.0, deadline - time.monotonic()))
 
     def _accept(self) -> None:
-        with self._listener, self._woken:
+        with self._listener, self._wakeup_reader:
             while self._slots.acquire() and not self._stopping:
-                ready, _, _ = select.select([self._listener, self._woken], [], [])
-                if self._woken in ready:
+                ready, _, _ = select.select([self._listener, self._wakeup_reader], [], [])
+                if self._wakeup_reader in ready:
                     return
                 try:
                     connection, peer = self._listener.accept()
@@ -77,7 +77,7 @@ class HttpServer:
                     # Out of file descriptors or threads; retry later.
                     log.warning("a connection could not be accepted: %s", error)
                     self._slots.release()
-                    select.select([self._woken], [], [], RETRY_S)
+                    select.select([self._wakeup_reader], [], [], RETRY_S)
 
     def _serve(self, connection: socket.socket, peer: tuple[str, int]) -> None:
         self._open[connection] = threading.current_thread()

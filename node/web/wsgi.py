@@ -58,7 +58,7 @@ class RequestReader:
         self._complete: list[Request] = []
         self._extra = b""
         self._in_head = False
-        self._advanced = False
+        self._made_progress = False
         self._head_bytes = 0
         """Bytes received of the current, incomplete head."""
         self._url = b""
@@ -68,9 +68,9 @@ class RequestReader:
 
     def take(self, data: bytes) -> tuple[list[Request], bytes]:
         """Parse `data`. Return the complete requests, and a 100 Continue or error to send after their responses."""
-        self._complete, self._extra, self._advanced = [], b"", False
+        self._complete, self._extra, self._made_progress = [], b"", False
         self._parse(data)
-        self._head_bytes = 0 if self._advanced else self._head_bytes + len(data)
+        self._head_bytes = 0 if self._made_progress else self._head_bytes + len(data)
         if self._head_bytes > MAX_HEAD_BYTES:
             self._refuse("431 Request Header Fields Too Large")
         complete, self._complete = self._complete, []
@@ -122,7 +122,7 @@ class RequestReader:
             self._headers.append((name, value))
 
     def on_headers_complete(self) -> None:
-        self._in_head, self._advanced = False, True
+        self._in_head, self._made_progress = False, True
         headers = {name.lower(): value for name, value in self._headers}
         if int(headers.get(b"content-length", 0)) > MAX_BODY_BYTES:
             self._refuse(TOO_LARGE)
@@ -130,7 +130,7 @@ class RequestReader:
             self._extra = CONTINUE
 
     def on_body(self, part: bytes) -> None:
-        self._advanced = True
+        self._made_progress = True
         self._body_bytes += len(part)
         if self._body_bytes > MAX_BODY_BYTES:
             self._refuse(TOO_LARGE)
@@ -145,7 +145,7 @@ class RequestReader:
 
     def _environ(self) -> dict[str, Any]:
         """Build the WSGI environment. Raises HttpParserError for a malformed URL."""
-        path, _, query = (self._url if self._url.startswith(b"/") else _relative(self._url)).partition(b"?")
+        path, _, query = (self._url if self._url.startswith(b"/") else _path_and_query(self._url)).partition(b"?")
         environ = {
             **self._common,
             "REQUEST_METHOD": self._parser.get_method().decode(),
@@ -155,7 +155,7 @@ class RequestReader:
             "wsgi.input": BytesIO(b"".join(self._body)),
         }
         for name, value in self._headers:
-            variable, text = _variable(name), value.decode("latin-1")
+            variable, text = _environ_key(name), value.decode("latin-1")
             environ[variable] = f"{environ[variable]}, {text}" if variable in environ else text
         for variable in FRAMING_HEADERS:
             environ.pop(variable, None)
@@ -189,14 +189,14 @@ def call_application(application: WSGIApplication, request: Request) -> tuple[by
     return "\r\n".join([*lines, "\r\n"]).encode("latin-1") + b"".join(body), keep_alive
 
 
-def _relative(url: bytes) -> bytes:
+def _path_and_query(url: bytes) -> bytes:
     """Return the path and query of an absolute URL, as sent to a proxy."""
     parsed = parse_url(url)
     return (parsed.path or b"/") + (b"?" + parsed.query if parsed.query else b"")
 
 
 @lru_cache(256)
-def _variable(header: bytes) -> str:
+def _environ_key(header: bytes) -> str:
     name = header.decode("latin-1").upper().replace("-", "_")
     return name if name == "CONTENT_TYPE" else f"HTTP_{name}"
 

@@ -1,4 +1,4 @@
-"""The `Call` and `Model` types."""
+"""Sequential models for the linearizability checker, and the calls that they accept."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ READS = ("read", "get", "get_all")
 def expected_and_new(cas: Call) -> tuple[Any, Any]:
     """Return the two arguments of a compare-and-set. Raises ValueError."""
     if not isinstance(cas.value, tuple | list) or len(cas.value) != 2:
-        raise ValueError(f"a cas has [expected new], not {text(cas.value)}")
+        raise ValueError(f"a cas takes [expected new], not {text(cas.value)}")
     return cas.value[0], cas.value[1]
 
 
@@ -78,13 +78,13 @@ class Model:
     sees: Callable[[Any, Call], Any] | None = None
     """Returns the response that a read-only call would get in a state. Used in counterexamples."""
     seen: Callable[[Call], Iterable[int]] = lambda _: ()
-    """Returns the ranks of the writes that the call observed."""
+    """Returns the log indexes of the writes that the call observed."""
     kinds: Callable[[Call], Iterable[Hashable]] = lambda _: (None,)
     """Returns labels for a write of unknown outcome, to be matched with `wanted`."""
     wanted: Callable[[Any, Call], Iterable[Hashable]] = lambda *_: (None,)
     """Returns the labels of writes that could make an illegal call legal, likeliest first."""
     settled: Callable[[Sequence[Call]], Sequence[Call]] = lambda calls: calls
-    """Resolves the unknown outcomes that other calls reveal."""
+    """Resolves unknown outcomes from other calls, such as a read that saw the write."""
 
 
 Rule = Callable[[Any, Call], Any]

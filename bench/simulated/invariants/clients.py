@@ -1,4 +1,4 @@
-"""State machines, sessions, and the log positions behind responses.
+"""Invariants of state machines, client sessions and responses.
 
 The values that clients receive are checked after the run, by `bench.checkers.CLIENTS`.
 """
@@ -72,7 +72,7 @@ def _must_change_nothing(ledger: Ledger, name: str, again: AppliedCommand) -> No
 
 
 def acknowledged_is_committed(ledger: Ledger, name: str, index: int, term: int, required_index: int) -> None:
-    """An acknowledged write is committed, and ordered after all that clients saw before it began."""
+    """An acknowledged write is committed, and ordered after every index that clients saw before it began."""
     if index > ledger.commit_index or ledger.committed[index] != term:
         violated(
             acknowledged_is_committed, f"{name} acknowledged entry {index} of term {term}, not committed", [name], index
@@ -86,20 +86,20 @@ def acknowledged_is_committed(ledger: Ledger, name: str, index: int, term: int, 
         )
 
 
-def lease_reads_end_with_the_lease(ledger: Ledger, name: str, answer: ClientResponse, at_s: float) -> None:
+def lease_reads_end_with_the_lease(ledger: Ledger, name: str, response: ClientResponse, at_s: float) -> None:
     """A lease read is served during the lease and expires with it (thesis 6.4.1)."""
     server = ledger.servers[name]
-    if not server.clock.at(at_s) < answer.until_s <= server.lease_until_s:
-        reason = f"{name} served a lease read valid until {answer.until_s}; its lease ends at {server.lease_until_s}"
+    if not server.clock.at(at_s) < response.until_s <= server.lease_until_s:
+        reason = f"{name} served a lease read valid until {response.until_s}; its lease ends at {server.lease_until_s}"
         violated(lease_reads_end_with_the_lease, reason, [name])
 
 
-def linearizable_reads_use_no_lease(ledger: Ledger, name: str, answer: ClientResponse) -> None:
+def linearizable_reads_use_no_lease(ledger: Ledger, name: str, response: ClientResponse) -> None:
     """A linearizable read does not rely on a lease, which clock drift can break (thesis 6.4)."""
-    if answer.until_s != math.inf:
+    if response.until_s != math.inf:
         violated(
             linearizable_reads_use_no_lease,
-            f"{name} served a linearizable read from a lease ending at {answer.until_s}",
+            f"{name} served a linearizable read from a lease ending at {response.until_s}",
             [name],
         )
 

@@ -1,4 +1,4 @@
-"""Message storms and dropped requests. `bench.checkers.liveness` checks that a healthy majority makes progress."""
+"""Invariants against message storms and dropped requests. `bench.checkers.liveness` checks progress."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ thousands after a held link heals."""
 
 
 def no_message_storms(ledger: Ledger, name: str) -> None:
-    """An idle server sends little but heartbeats. A message loop would stall the exploration."""
+    """An idle server sends a bounded number of messages. A message loop would stall the simulation."""
     server = ledger.servers[name]
     if server.sends_without_progress > MAX_IDLE_STEPS:
         reason = f"{name} has sent messages {server.sends_without_progress} times since {server.window_start_s:.3f}"

@@ -22,7 +22,7 @@ def test_isolate_cuts_off_only_one_node() -> None:
 
 
 def test_single_node_cannot_be_isolated() -> None:
-    with pytest.raises(ValueError, match="n1 is alone"):
+    with pytest.raises(ValueError, match="cannot isolate n1"):
         isolate("n1", ["n1"])
 
 

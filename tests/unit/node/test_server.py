@@ -212,7 +212,7 @@ def test_write_is_acknowledged_after_commit_and_apply() -> None:
 def test_second_step_before_saved_asserts() -> None:
     cluster = Cluster()
     cluster.servers["n1"].step([], cluster.now)
-    with pytest.raises(AssertionError, match="before the last one was saved"):
+    with pytest.raises(AssertionError, match="before the last round was saved"):
         cluster.servers["n1"].step([], cluster.now)
 
 

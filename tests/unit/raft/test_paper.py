@@ -728,7 +728,7 @@ def test_leadership_goes_to_a_voter_only() -> None:
     network = Network(2)
     leader = network.bootstrap()
     leader.join("n9", "h:9", network.now)
-    for target, why in [("n9", "not a voter"), ("n7", "not a voter"), ("n1", "leads already")]:
+    for target, why in [("n9", "not a voter"), ("n7", "not a voter"), ("n1", "is already the leader")]:
         with pytest.raises(TransferError, match=why):
             leader.transfer_leadership(target, network.now)
     assert leader.transfer_target is None

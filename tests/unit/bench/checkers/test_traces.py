@@ -273,7 +273,7 @@ def test_finding_has_the_rule_time_and_context() -> None:
 def test_overlapping_config_change_names_both_entries() -> None:
     finding = check([*WRITTEN, members("n1", 2, 5, *THREE, "n4"), members("n1", 2, 6, *THREE)])
     assert finding.reason.startswith(
-        "n1 adopted the configuration of entry 6 (voters: n1, n2 and n3), although the change before that, by entry 5"
+        "n1 adopted the configuration of entry 6 (voters: n1, n2 and n3), although the previous change, at entry 5"
     )
 
 

@@ -75,10 +75,10 @@ def test_client_cuts_do_not_affect_groups() -> None:
     ("state", "bypassed", "labels"),
     [
         (LinkState(), False, []),
-        (LinkState(), True, ["past"]),
+        (LinkState(), True, ["bypassed"]),
         (LinkState(cut=Mode.BLACKHOLE), False, ["cut"]),
         (LinkState(cut=Mode.HOLD, latency_ms=200), False, ["hold", "200ms"]),
-        (LinkState(cut=Mode.REFUSE), True, ["refuse", "past"]),
+        (LinkState(cut=Mode.REFUSE), True, ["refuse", "bypassed"]),
         (LinkState(latency_ms=200, jitter_ms=20, rate_kib_s=16), False, ["200±20ms", "16K"]),
         (LinkState(loss=0.5), False, ["noise"]),
     ],
@@ -124,12 +124,12 @@ def test_other_faults_are_shown_below_partition() -> None:
 
 
 def test_matrix_omits_nodes_without_faulty_links() -> None:
-    faulty = {Link("n1", "n2"): ["hold", "past"], Link("n4", "n1"): ["50ms"]}
-    assert render(FIVE, faulty) == ["from/to  n1    n2", "n1             hold+past", "n4       50ms  ."]
+    faulty = {Link("n1", "n2"): ["hold", "bypassed"], Link("n4", "n1"): ["50ms"]}
+    assert render(FIVE, faulty) == ["from/to  n1    n2", "n1             hold+bypassed", "n4       50ms  ."]
 
 
 @pytest.mark.parametrize("nodes", [FIFTEEN[:9], FIFTEEN])
-@pytest.mark.parametrize("labels", [["cut"], ["refuse", "10000±1000ms", "1048576K", "past"]])
+@pytest.mark.parametrize("labels", [["cut"], ["refuse", "10000±1000ms", "1048576K", "bypassed"]])
 @pytest.mark.parametrize("less", [0, 1])
 def test_matrix_wraps_without_losing_links(nodes: tuple[str, ...], labels: list[str], less: int) -> None:
     faulty = dict.fromkeys([*peer_links(nodes), *client_links(nodes)][less:], labels)

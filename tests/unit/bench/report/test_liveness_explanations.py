@@ -85,7 +85,7 @@ def test_repeated_elections_are_counted_and_first_is_shown() -> None:
     terms = [traced(2.0 * term, "term", term=term) for term in range(1, 11)]
     roles = [became(2.0 * term, role, term) for term in range(1, 11) for role in ("Leader", "Follower")]
     evidence = Evidence((), {"n1": tuple(sorted([*terms, *roles], key=lambda record: record["at_s"]))}, (CUT,))
-    assert summaries(evidence) == ["n1 had seen 10 terms in 20.0 s, stood in 0 and led 10"]
+    assert summaries(evidence) == ["n1 had seen 10 terms in 20.0 s, campaigned in 0 and led 10"]
     events = list(explained(evidence))
     assert [event.terms for event in events if event.kind is Kind.ELECTED] == [(1,)]
 
