@@ -38,7 +38,6 @@ class DiscardServer:
         threading.Thread(target=self._accept, name="discard", daemon=True).start()
 
     def close(self) -> None:
-        """Stop accepting connections."""
         # Unlike close(), shutdown() wakes the thread blocked in accept().
         self._listener.shutdown(socket.SHUT_RDWR)
 

@@ -72,7 +72,6 @@ class Counterexample:
     """The legal responses along `order` for each read-only call among `call` and `overlapping`."""
 
     def lines(self) -> Iterator[str]:
-        """Yield a readable description, line by line."""
         of_key = f" of {phrases.short(self.part)}" if self.part else ""
         yield f"the first {self.completed} completed calls{of_key} have no legal order; without the last one they do"
         yield "cannot be linearized:"

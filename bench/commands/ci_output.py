@@ -62,7 +62,6 @@ class Report:
     keep_results: bool
     """Whether to keep each result. Off unless a report is requested, to save memory."""
     explain_failures: bool
-    """Whether to include an explanation of each failed run."""
     waiting: list[Scenario]
     """The scenarios that have not started yet."""
     results: list[ScenarioResult] = field(default_factory=list)

@@ -127,7 +127,6 @@ class Nemesis:
         cluster.pass_time(self._began_s + until_s)
 
     def _poll_statuses(self, at_s: float) -> None:
-        """Poll the nodes' statuses and queue the next poll."""
         self.cluster.poll_statuses()
         next_s = max(at_s + STATUS_POLL_S, self.cluster.now_s - self._began_s)
         self._at(next_s, partial(self._poll_statuses, next_s))

@@ -64,7 +64,6 @@ class Cited(NamedTuple):
 
 
 def cite(operations: Iterable[Operation]) -> tuple[Cited, ...]:
-    """Return references to these operations."""
     return tuple(Cited(operation.client, operation.invoked_s) for operation in operations)
 
 

@@ -166,7 +166,6 @@ class Writer:
         return max(MIN_RETRY_S, RETRY_FACTOR * self._mean_latency_s)
 
     def _candidates(self, now_s: float) -> list[str]:
-        """Return the nodes to try, in order."""
         if self._served_by is not None and self.acknowledged[-1].received_s > now_s - SWITCH_AFTER * self._retry_s:
             return [self._served_by]
         return list(self._turns)
@@ -230,7 +229,6 @@ class Connection:
 
 
 def _content_length(head: bytes) -> int:
-    """Return the Content-Length. Raises ValueError if it is missing."""
     _, header, rest = head.lower().partition(b"\r\ncontent-length:")
     if not header:
         raise ValueError(f"response has no Content-Length: {head.decode(errors='replace')}")

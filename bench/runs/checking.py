@@ -155,7 +155,6 @@ class Recheck:
 
     @property
     def agrees(self) -> bool:
-        """Whether the new findings equal the stored ones."""
         return self.findings == self.stored
 
 

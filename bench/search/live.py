@@ -65,7 +65,6 @@ def rounds_of(case: Case) -> int:
 
 
 def repeated(case: Case, rounds: int) -> Case:
-    """Return the case with its schedule repeated `rounds` times in a row."""
     return case if rounds == 1 else msgspec.structs.replace(case, schedule=case.schedule.repeated(rounds))
 
 

@@ -202,24 +202,21 @@ class SimulatedCluster(Cluster):
 
     # Faults
 
-    def torn(self, node: str) -> contextlib.AbstractContextManager[None]:
-        return self._torn(node)
-
     @contextlib.contextmanager
-    def _torn(self, name: str) -> Iterator[None]:
-        node = self._node(name)
+    def torn(self, node: str) -> Iterator[None]:
+        simulated = self._node(node)
         pending, crashed = ExitStack(), ExitStack()
 
         def crash_torn() -> None:
             pending.close()
-            node.crash(torn=True)
-            self.note("kill", node=name, torn=True)
-            crashed.enter_context(self.node_faults.injected(name, NodeKind.DOWN, NodeState(down=True)))
+            simulated.crash(torn=True)
+            self.note("kill", node=node, torn=True)
+            crashed.enter_context(self.node_faults.injected(node, NodeKind.DOWN, NodeState(down=True)))
 
-        node.disk.transactional = False
+        simulated.disk.transactional = False
         with crashed, pending:
             pending.enter_context(
-                self.node_faults.injected(name, NodeKind.FSYNC_KILL, NodeState(fsync_callbacks=(crash_torn,)))
+                self.node_faults.injected(node, NodeKind.FSYNC_KILL, NodeState(fsync_callbacks=(crash_torn,)))
             )
             yield
 

@@ -27,7 +27,6 @@ class RunDigest:
         """The latest events, which include the message that a node crashed on."""
 
     def note(self, event: DigestEvent) -> None:
-        """Add an event to the digest."""
         self.recent.append(event)
         buffer = self._buffer
         self._encode(event, buffer, len(buffer))
@@ -36,7 +35,6 @@ class RunDigest:
             buffer.clear()
 
     def digest(self) -> str:
-        """Return the digest of all events so far."""
         self._hash.update(self._buffer)
         self._buffer.clear()
         return self._hash.hexdigest()

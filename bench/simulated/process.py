@@ -43,8 +43,7 @@ class ProcessHost(Protocol):
 
     def trace(self, records: Sequence[Transition]) -> None: ...
 
-    def publish(self, status: Status) -> None:
-        """Publish a new status."""
+    def publish(self, status: Status) -> None: ...
 
     def send(self, messages: Sequence[AnyMessage], addresses: Mapping[str, str]) -> None:
         """Send each message to its recipient's address."""

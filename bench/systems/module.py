@@ -78,7 +78,6 @@ class NodeProcess:
             close_write_end(self._handler.queue)
 
     def dump_stacks(self) -> None:
-        """Make the node print all thread stacks, to diagnose a hang."""
         with contextlib.suppress(ProcessLookupError):
             os.kill(self.process.pid, signal.SIGUSR1)
 
@@ -88,7 +87,6 @@ class NodeProcess:
         return self._output.read_bytes()[self._printed_before :].decode(errors="replace")
 
     def ended(self) -> None:
-        """Collect the rest of the log once the process is dead."""
         drain_log(self._handler, DRAIN_TIMEOUT_S)
         self._handler.close()
 

@@ -71,7 +71,6 @@ class Configuration(msgspec.Struct, frozen=True, dict=True):
 
     @cached_property
     def learners(self) -> tuple[str, ...]:
-        """Members that do not vote."""
         return tuple(server.id for server in self.servers if server.suffrage is not Suffrage.VOTER)
 
     @cached_property

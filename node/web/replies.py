@@ -43,7 +43,6 @@ class HttpRequest(NamedTuple):
     """The percent-decoded path."""
     query: Mapping[str, str]
     query_string: str = ""
-    """The raw query."""
     name: str = ""
     """The key or node name at the end of the path, if any."""
     body: Any = None
@@ -77,7 +76,6 @@ NO_LEADER = _reply_for(
 
 
 def invalid_body(error: Exception) -> ApiError:
-    """Return the error for a body that cannot be decoded."""
     return ApiError(400, "bad request", f"invalid request body: {error}")
 
 
