@@ -113,7 +113,7 @@ def _exchange(server: Address, requests: Sequence[bytes]) -> Sequence[HttpRespon
         while len(reader.responses) < len(requests):
             data = connection.recv(65536)
             if not data:
-                raise ConnectionError("it closed the connection instead of answering")
+                raise ConnectionError("the server closed the connection without responding")
             reader.feed(data)
     for response in reader.responses:
         if response.status_code >= 500 or response.status_code == 403:

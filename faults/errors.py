@@ -4,7 +4,7 @@ import difflib
 import errno
 from collections.abc import Collection
 
-FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+DISK_FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 
 class UserError(ValueError):
@@ -21,7 +21,7 @@ class UserCodeError(Exception):
 
 def error_at_line(number: int, reason: str) -> UserError:
     """Return the error for a line of a file. The reason may quote the file, so it is shortened and made printable."""
-    printable = "".join(letter if letter.isprintable() else "?" for letter in reason.strip()[:200])
+    printable = "".join(char if char.isprintable() else "?" for char in reason.strip()[:200])
     return UserError(f"line {number}: {printable}")
 
 
@@ -35,12 +35,12 @@ def require_known(kind: str, name: str, known: Collection[str]) -> str:
 
 
 def describe_os_error(error: OSError) -> str | None:
-    """Describe an OS error and its remedy in one line. Return None if it names no file, since it may be a bug."""
+    """Describe an OS error and its remedy in one line. Return None if the error may be a bug in the bench."""
     if error.errno == errno.EMFILE:
         return "too many open files; raise the limit with ulimit -n, or use fewer nodes and clients"
-    if error.errno in FULL:
+    if error.errno in DISK_FULL_ERRNOS:
         return f"{error.strerror}; make room, or set BENCH_RUNS to another folder; earlier runs are intact"
     if isinstance(error, FileNotFoundError) and error.filename is None:
-        # Only tempfile raises one without a file's name.
+        # Only tempfile raises FileNotFoundError without a filename.
         return f"{error.strerror}; set TMPDIR to a folder that can be written"
     return None if error.filename is None else f"cannot use {error.filename}: {error.strerror}"

@@ -21,11 +21,11 @@ PROBE_TIMEOUT_S = 10.0
 def why_unavailable() -> str | None:
     """Return why syscalls cannot be intercepted here, or None if they can. Probes once, with a real process."""
     if sys.platform != "linux" or platform.machine() not in seccomp.ARCHITECTURES:
-        return f"only Linux on x86_64 and aarch64 has it, and this is {platform.system()} on {platform.machine()}"
+        return f"only Linux on x86_64 and aarch64 is supported, not {platform.system()} on {platform.machine()}"
     try:
         lifeline.selected_mechanism()
     except UserError as error:
-        return f"no process can be started to try it: {error}"
+        return f"cannot start a probe process: {error}"
     with socket.socket() as unused, socket.create_server((LOCALHOST, 0)) as link:
         unused.bind((LOCALHOST, 0))
         peer = Address(*unused.getsockname())
@@ -37,7 +37,7 @@ def why_unavailable() -> str | None:
     if interceptor.install_error is not None:
         return f"the kernel or container forbids seccomp user notification: {interceptor.install_error}"
     if code != 0:
-        reason = os.strerror(code) if code else "it hangs"
+        reason = os.strerror(code) if code else "the probe timed out"
         return f"connections cannot be redirected, which a container may forbid: {reason}"
     return None
 

@@ -1,4 +1,4 @@
-"""Operations that span several rounds: adding a server, removing one, and transferring leadership. Pure.
+"""Operations that span several rounds of the server's loop: joins, removals and leadership transfers. Pure.
 
 The server polls each change once per round. If `poll` raises, the server returns the error to the client.
 """
@@ -36,7 +36,7 @@ CHANGE_ERRORS = (
 
 class Change(Protocol):
     to: Any
-    """The client to answer."""
+    """The client that receives the response."""
 
     def poll(self, raft: Raft, pending: Pending, now: float) -> bool:
         """Advance the change and return whether it has finished. Raises one of `CHANGE_ERRORS`."""
@@ -112,12 +112,11 @@ class Leaving:
 
 
 class Transferring:
-    """A leadership transfer in progress. It finishes when another server leads, and responds with that server's
-    name."""
+    """A leadership transfer in progress. It finishes when the new leader is known, and reports its name."""
 
     def __init__(self, transfer: TransferLeadership, to: Any, now: float) -> None:
         self.to = to
-        self._successor = transfer.to
+        self._requested_target = transfer.to
         self._target: str | None = None
         self._handed_over = False
         self._deadline_s = math.inf
@@ -129,7 +128,7 @@ class Transferring:
 
     def poll(self, raft: Raft, pending: Pending, now: float) -> bool:
         if self._target is None:
-            self._target = raft.transfer_leadership(self._successor, now)
+            self._target = raft.transfer_leadership(self._requested_target, now)
             self._deadline_s = now + 3 * raft.timing.election_timeout_s
             return False
         if raft.role is Role.LEADER and raft.transfer_target is None:

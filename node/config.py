@@ -120,16 +120,16 @@ def _read_raft(reader: _Reader) -> RaftConfig:
     node_id = reader.text("KONSUL_RAFT_NODE_ID", "")
     if not NODE_ID.fullmatch(node_id):
         raise ConfigError(
-            f"KONSUL_RAFT_NODE_ID is {node_id!r}; it must be set, to letters, digits, '.', '_' and '-' (1 to 128)"
+            f"KONSUL_RAFT_NODE_ID is {node_id!r}; it must be set to 1 to 128 letters, digits, '.', '_' or '-'"
         )
     bind = reader.optional_address("KONSUL_RAFT_BIND_ADDR")
     advertise = reader.optional_address("KONSUL_RAFT_ADVERTISE_ADDR") or bind
     if advertise is None:
-        raise ConfigError("KONSUL_RAFT_ADVERTISE_ADDR must be set, to the host:port at which peers reach this node")
+        raise ConfigError("KONSUL_RAFT_ADVERTISE_ADDR must be set to the host:port at which peers reach this node")
     peers = reader.peers("KONSUL_RAFT_PEERS")
     bootstrap = reader.flag("KONSUL_RAFT_BOOTSTRAP")
     if bootstrap and peers and (node_id, str(advertise)) not in peers:
-        raise ConfigError(f"KONSUL_RAFT_PEERS is the whole first configuration and must name {node_id}@{advertise}")
+        raise ConfigError(f"KONSUL_RAFT_PEERS lists all initial members, so it must name {node_id}@{advertise}")
     trace_file = reader.text("KONSUL_RAFT_TRACE_FILE", "")
     flow, transport = _read_limits(reader)
     return RaftConfig(
@@ -220,8 +220,8 @@ class _Reader:
             key, _, value = item.partition("=")
             if key not in known or key in numbers or not _parse_uint(value):
                 raise ConfigError(
-                    f"{name} has {item!r}; it must be name=number,... with numbers of at least 1, and each name once, "
-                    f"of {', '.join(known)}"
+                    f"{name} has {item!r}; it must be name=number,... with numbers of at least 1 and each name once; "
+                    f"the names are {', '.join(known)}"
                 )
             numbers[key] = int(value)
         return numbers
@@ -262,7 +262,7 @@ class _Reader:
     def hosts(self, name: str) -> tuple[str, ...]:
         hosts = tuple(item.strip() for item in self.text(name, "").split(",") if item.strip())
         for host in hosts:
-            if not HOST_NAME.fullmatch(host) and not _is_address(host.strip("[]")):
+            if not HOST_NAME.fullmatch(host) and not _is_ip_address(host.strip("[]")):
                 raise ConfigError(f"{name} has {host!r}; it must be host names or addresses, without scheme or port")
         return hosts
 
@@ -274,7 +274,7 @@ class _Reader:
                 raise ConfigError(f"{name} has {item.strip()!r}; it must be id@host:port,... with each id once")
             peers[id] = str(self._address(name, address))
         if len(set(peers.values())) != len(peers):
-            raise ConfigError(f"{name} gives two nodes one address; each needs its own")
+            raise ConfigError(f"{name} lists one address for two nodes; each needs its own")
         return tuple(peers.items())
 
     def dial(self, name: str) -> dict[str, Address]:
@@ -293,7 +293,7 @@ def _parse_uint(text: str) -> int | None:
     return int(text) if text.isascii() and text.isdigit() and len(text) <= MAX_DIGITS else None
 
 
-def _is_address(text: str) -> bool:
+def _is_ip_address(text: str) -> bool:
     try:
         ip_address(text)
     except ValueError:

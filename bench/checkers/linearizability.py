@@ -30,7 +30,7 @@ from bench.core.operations import Cas, Freshness, Get, Operation, Outcome, Put
 from bench.core.timeline import line
 from bench.core.verdict import Cited, Finding, Verdict
 
-FIRST_TURN = 4096
+FIRST_TURN_STEPS = 4096
 """Steps in a search's first turn. Each further turn is twice as long."""
 MAX_CALLS_SHOWN = 8
 NOTE_INDENT = " " * 12
@@ -44,19 +44,19 @@ class Budget:
     steps: int = 2_000_000
     """Model steps, a few microseconds each."""
     remembered: int = 1_000_000
-    """Configurations in memory at once, a few hundred bytes each."""
+    """Search states in memory at once, a few hundred bytes each."""
     seconds: float = math.inf
     """Measured by `clock`. A time limit makes the verdict nondeterministic."""
     clock: Callable[[], float] | None = None
 
     def __post_init__(self) -> None:
         if self.clock is None and math.isfinite(self.seconds):
-            raise ValueError("seconds need a clock")
+            raise ValueError("a budget with `seconds` needs a `clock`")
 
 
 @dataclass(frozen=True)
 class Counterexample:
-    """The shortest illegal prefix of a part. It ends with the completion of `call`."""
+    """The shortest non-linearizable prefix of one object's calls. It ends with the completion of `call`."""
 
     part: str
     call: Call
@@ -92,10 +92,10 @@ class Counterexample:
 
     def _call_lines(self, call: Call) -> Iterator[str]:
         yield f"  {format_call(call)}"
-        if note := self._allowed(call):
+        if note := self._legal_responses_note(call):
             yield f"{NOTE_INDENT}{note}"
 
-    def _allowed(self, call: Call) -> str:
+    def _legal_responses_note(self, call: Call) -> str:
         seen = next((seen for other, seen in self.legal_responses if other is call), None)
         return "" if seen is None else f"it could have returned {', '.join(map(_format_value, seen)) or 'nothing'}"
 
@@ -103,7 +103,7 @@ class Counterexample:
         """Yield the operations that `lines` shows, each with the responses that would have been legal."""
         for call in (self.call, *self.overlapping[:MAX_CALLS_SHOWN], *self.order[-MAX_CALLS_SHOWN:]):
             if call.source is not None:
-                yield Cited(call.source.client, call.source.invoked_s, self._allowed(call))
+                yield Cited(call.source.client, call.source.invoked_s, self._legal_responses_note(call))
 
 
 @dataclass(frozen=True)
@@ -121,7 +121,7 @@ def _format_value(state: Any) -> str:
         shown = text(state)
         return shown if len(shown) <= MAX_STATE_CHARS else f"{shown[:MAX_STATE_CHARS]}... ({len(shown)} characters)"
     except Exception as error:  # noqa: BLE001  A user's state can raise anything.
-        return f"one that cannot be shown: {type(error).__name__}"
+        return f"unprintable: {type(error).__name__}"
 
 
 def format_call(call: Call) -> str:
@@ -172,23 +172,23 @@ def why_malformed(calls: Sequence[Call], model: Model) -> str:
         return "there is no operation to check"
     for call in calls:
         if not math.isfinite(call.invoked_s) or math.isnan(call.completed_s):
-            return f"{_label(call)} has no time: from {call.invoked_s} to {call.completed_s}"
+            return f"{_label(call)} has invalid times: from {call.invoked_s} to {call.completed_s}"
         if call.completed_s < call.invoked_s:
             return f"{_label(call)} was completed at {call.completed_s:g}, before it was invoked at {call.invoked_s:g}"
         if call.known and not math.isfinite(call.completed_s):
             return f"{_label(call)} has a known outcome but never completed"
     unsupported = first_unsupported(model, calls)
     if unsupported is not None:
-        fitting = " or ".join(name for name, other in MODELS.items() if first_unsupported(other, calls) is None)
-        advice = f"use the model {fitting}" if fitting else "no model here has all operations of this history"
+        suitable = " or ".join(name for name, other in MODELS.items() if first_unsupported(other, calls) is None)
+        advice = f"use the model {suitable}" if suitable else "no built-in model supports this history"
         return f"the model {model.name} has no operation {unsupported.function}: {advice}"
-    busy: dict[object, Call] = {}
+    last_calls: dict[object, Call] = {}
     for call in sorted(calls, key=lambda call: (call.invoked_s, call.completed_s)):
-        former = busy.get(call.client)
-        if former is not None and former.completed_s > call.invoked_s:
-            at = f"{_label(former)} at {former.invoked_s:g} and {call.function} at {call.invoked_s:g}"
+        previous = last_calls.get(call.client)
+        if previous is not None and previous.completed_s > call.invoked_s:
+            at = f"{_label(previous)} at {previous.invoked_s:g} and {call.function} at {call.invoked_s:g}"
             return f"one client has two calls in flight: {at}"
-        busy[call.client] = call
+        last_calls[call.client] = call
     return ""
 
 
@@ -200,7 +200,7 @@ class _OverBudgetError(Exception):
     """An exhausted budget. The message names the limit."""
 
 
-class _Trial:
+class _PartSearches:
     """A part, with its running searches and their memory use."""
 
     def __init__(self, part: Part) -> None:
@@ -211,7 +211,7 @@ class _Trial:
 class _Check:
     def __init__(self, parts: Mapping[str, Part], budget: Budget, model: Model) -> None:
         self._sizes = {name: len(part.calls) for name, part in parts.items()}
-        self._trials = {name: _Trial(part) for name, part in parts.items()}
+        self._undecided = {name: _PartSearches(part) for name, part in parts.items()}
         self._budget = budget
         self._model = model
         self._began_s = budget.clock() if budget.clock is not None else 0.0
@@ -223,60 +223,60 @@ class _Check:
         except ModelFailedError as error:
             return LinearizabilityResult(Verdict.UNKNOWN, str(error), self._sizes, None, self._steps)
         except _OverBudgetError as error:
-            undecided = f"{len(self._trials)} of {len(self._sizes)} parts undecided"
+            undecided = f"{len(self._undecided)} of {len(self._sizes)} parts undecided"
             return LinearizabilityResult(Verdict.UNKNOWN, f"{error}, with {undecided}", self._sizes, None, self._steps)
         count = sum(self._sizes.values())
         if counterexample is None:
             keys = f", checked in {len(self._sizes)} parts" if len(self._sizes) > 1 else ""
             calls = "1 call has" if count == 1 else f"{count} calls have"
-            return LinearizabilityResult(Verdict.VALID, f"{calls} an order{keys}", self._sizes, None, self._steps)
+            return LinearizabilityResult(Verdict.VALID, f"{calls} a legal order{keys}", self._sizes, None, self._steps)
         key = counterexample.call.key or counterexample.part
         of_key = f" of {phrases.short(key)}" if key else ""
         call = counterexample.call
         reason = f"{call.function}{of_key} by client {call.client}, completed at {call.completed_s:.4f}, "
         return LinearizabilityResult(
-            Verdict.INVALID, f"{reason}fits into no order", self._sizes, counterexample, self._steps
+            Verdict.INVALID, f"{reason}cannot be linearized", self._sizes, counterexample, self._steps
         )
 
     def _search(self) -> Counterexample | None:
-        self._guess()
-        turn = FIRST_TURN
-        while self._trials:
-            for name, trial in tuple(self._trials.items()):
-                decided, stuck = self._run_turns(trial, turn)
+        self._try_log_order()
+        turn = FIRST_TURN_STEPS
+        while self._undecided:
+            for name, searches in tuple(self._undecided.items()):
+                decided, stuck = self._run_turns(searches, turn)
                 if stuck is not None:
-                    return _counterexample(name, trial.part, stuck, self._model)
+                    return _counterexample(name, searches.part, stuck, self._model)
                 if decided:
-                    del self._trials[name]
+                    del self._undecided[name]
             turn *= 2
         return None
 
-    def _guess(self) -> None:
+    def _try_log_order(self) -> None:
         """Drop the parts for which the log indexes lead to a legal order."""
-        for name, trial in tuple(self._trials.items()):
-            if linearizes_in_log_order(trial.part, self._model):
-                del self._trials[name]
-            self._steps += trial.part.take_cost(0).steps
+        for name, searches in tuple(self._undecided.items()):
+            if linearizes_in_log_order(searches.part, self._model):
+                del self._undecided[name]
+            self._steps += searches.part.take_cost(0).steps
 
-    def _run_turns(self, trial: _Trial, turn: int) -> tuple[bool, Stuck | None]:
+    def _run_turns(self, searches: _PartSearches, turn: int) -> tuple[bool, Stuck | None]:
         """Give each search one turn. Return whether one finished, and where it got stuck if there is no order."""
-        for search in tuple(trial.remembered):
+        for search in tuple(searches.remembered):
             left = turn
             try:
                 while left > 0:
                     spent = next(search)
                     left -= spent.steps
-                    trial.remembered[search] = spent.remembered
-                    self._spend(spent, trial)
-                    if search not in trial.remembered:
+                    searches.remembered[search] = spent.remembered
+                    self._spend(spent, searches)
+                    if search not in searches.remembered:
                         break
             except StopIteration as ended:
-                self._steps += trial.part.take_cost(0).steps
+                self._steps += searches.part.take_cost(0).steps
                 return True, ended.value
-            self._steps += trial.part.take_cost(0).steps
+            self._steps += searches.part.take_cost(0).steps
         return False, None
 
-    def _spend(self, spent: Cost, trial: _Trial) -> None:
+    def _spend(self, spent: Cost, searches: _PartSearches) -> None:
         """Charge the budget, or raise _OverBudgetError. If memory runs out, first drop this part's larger search."""
         budget = self._budget
         self._steps += spent.steps
@@ -284,9 +284,9 @@ class _Check:
             raise _OverBudgetError(f"not decided within {budget.steps:,} steps")
         if budget.clock is not None and budget.clock() - self._began_s > budget.seconds:
             raise _OverBudgetError(f"not decided within {budget.seconds:g} s")
-        if sum(sum(each.remembered.values()) for each in self._trials.values()) > budget.remembered:
-            del trial.remembered[max(trial.remembered, key=lambda search: trial.remembered[search])]
-            if not trial.remembered:
+        if sum(sum(each.remembered.values()) for each in self._undecided.values()) > budget.remembered:
+            del searches.remembered[max(searches.remembered, key=lambda search: searches.remembered[search])]
+            if not searches.remembered:
                 raise _OverBudgetError(f"not decided with {budget.remembered:,} configurations in memory")
 
 
@@ -307,8 +307,10 @@ def _counterexample(name: str, part: Part, stuck: Stuck, model: Model) -> Counte
 
 def _legal_responses(call: Call, order: Sequence[Call], model: Model) -> tuple[Any, ...]:
     """Return the distinct responses that the call could get at the positions in `order` that real time allows."""
-    after = max((place for place, other in enumerate(order, 1) if other.completed_s < call.invoked_s), default=0)
-    until = min((place for place, other in enumerate(order) if other.invoked_s > call.completed_s), default=len(order))
+    after = max((position for position, other in enumerate(order, 1) if other.completed_s < call.invoked_s), default=0)
+    until = min(
+        (position for position, other in enumerate(order) if other.invoked_s > call.completed_s), default=len(order)
+    )
     states = [model.initial]
     for other in order:
         states.append(model.step(states[-1], other))
@@ -354,7 +356,7 @@ def linearizable(evidence: Evidence) -> Finding:
 
 
 def _violation(reason: str, calls: Sequence[Call], details: tuple[str, ...]) -> Finding:
-    """Return the finding for calls of which the last contradicts the others."""
+    """Return an INVALID finding. The last of `calls` is the one that contradicts the others."""
     finding = Finding(CHECK, Verdict.INVALID, reason, calls[-1].completed_s, details)
     return finding.about(*(call.source for call in calls if call.source is not None))
 

@@ -192,14 +192,14 @@ def writing_report(report: Report, json_to: TextIO | None, junit: Path | None) -
             if json_to is not None:
                 click.echo(json.dumps(report.as_json(), indent=2), file=json_to)
 
-    def give_up() -> None:
+    def write_and_exit() -> None:
         assert report.current is not None
         scenario, seed = report.current
         report.stopped_by = f"{scenario.name} is blocked in C code that no time limit can interrupt"
         report.results.append(ScenarioResult(scenario, seed, None, report.stopped_by))
         try:
             write()
-            click.echo(f"bench: {report.stopped_by}; not run after it: {len(report.waiting)}", err=True)
+            click.echo(f"bench: {report.stopped_by}; scenarios not run: {len(report.waiting)}", err=True)
             sys.stdout.flush()
         finally:
             # Children of the scenario, such as those of `os.system`, would outlive this process.
@@ -208,7 +208,7 @@ def writing_report(report: Report, json_to: TextIO | None, junit: Path | None) -
             os._exit(Verdict.UNKNOWN.exit_status)
 
     try:
-        with last_resort(give_up):
+        with last_resort(write_and_exit):
             yield
     except KeyboardInterrupt:
         report.interrupted, report.stopped_by = True, "interrupted"

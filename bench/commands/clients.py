@@ -1,4 +1,4 @@
-"""Commands that act as a client or an operator. Requests pass the client links and are recorded in the history."""
+"""Client and operator commands. Their requests pass through the client links and are recorded in the history."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The `explore` command: plays random cases until one fails."""
+"""The `explore` command: runs random cases until one fails."""
 
 from __future__ import annotations
 
@@ -50,7 +50,9 @@ Summary = dict[str, object]
 @system_option
 @flaw_option
 @visibility_options
-@click.option("--length", type=click.FloatRange(1), metavar="SECONDS", help="Schedule length; by default 9 or 24.")
+@click.option(
+    "--length", type=click.FloatRange(1), metavar="SECONDS", help="Schedule length; by default set by the seed."
+)
 @click.option("--for", "limit_ms", type=Milliseconds(), help="Stop exploring after this time, such as 10m.")
 @jobs_option
 @click.option("--no-shrink", is_flag=True, help="Report a failing case as it was found.")
@@ -78,14 +80,14 @@ def explore_command(
     chosen = range(parse_seeds(seeds)[0]) if seeds.isdigit() else parse_seeds(seeds)
     if not chosen:
         raise UserError("--seeds 0 selects nothing; give a count such as 1000, or seeds such as 0-999 or 0,5,7-9")
-    without = (
+    unsupported = (
         unsupported_here(system)
         if world == "live"
         else unsupported_live(system)
         if visibility is Visibility.TRACES
         else frozenset()
     )
-    search = SearchSpace(nodes or (5 if system == BUILT_IN else 3), flaw, length, visibility, without, system)
+    search = SearchSpace(nodes or (5 if system == BUILT_IN else 3), flaw, length, visibility, unsupported, system)
     deadline_s = math.inf if limit_ms is None else time.monotonic() + limit_ms / 1000
     out = console(stderr=wants_json)
     summary: Summary = {"schedules": 0, "violation": None}
@@ -137,14 +139,14 @@ def _explore_live(
         raise UserError(f"there is nothing to check: {reason}")
     fetch_programs(system=search.system)
 
-    def counting(runs: Iterable[Run]) -> Iterable[Run]:
+    def count_in_summary(runs: Iterable[Run]) -> Iterable[Run]:
         checked = 0
         for number, run in enumerate(runs, 1):
             checked += run.verdict in (Verdict.VALID, Verdict.INVALID)
             summary.update(schedules=checked, not_checked=number - checked)
             yield run
 
-    in_time = takewhile(lambda _: time.monotonic() < deadline_s, seeds)
+    seeds_until_deadline = takewhile(lambda _: time.monotonic() < deadline_s, seeds)
     with live_pool(runs_folder().absolute(), "explore", search.visibility, jobs) as run_cases:
-        done = follow(out, counting(run_cases(map(search.case_of, in_time))), until_invalid=True)
+        done = follow(out, count_in_summary(run_cases(map(search.case_of, seeds_until_deadline))), until_invalid=True)
     return next((run for run in done if run.verdict is Verdict.INVALID), None)

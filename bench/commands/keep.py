@@ -38,7 +38,7 @@ def keeping_runner(progress: Status) -> Callable[..., Run]:
     """
     state_folder()
 
-    def play(scenario: Scenario, **options: Any) -> Run:
+    def run_and_keep(scenario: Scenario, **options: Any) -> Run:
         exit_signals: list[int] = []
         run = run_scenario(scenario, world="live", on_failure=partial(_keep_cluster, progress, exit_signals), **options)
         if exit_signals:
@@ -47,18 +47,22 @@ def keeping_runner(progress: Status) -> Callable[..., Run]:
             sys.exit(SIGNAL_EXIT_BASE + exit_signals[0])
         return run
 
-    return play
+    return run_and_keep
 
 
 def _keep_cluster(progress: Status, exit_signals: list[int], cluster: Cluster, finding: Finding) -> None:
     assert isinstance(cluster, LiveCluster)
     cluster.keep_faults()
     name = f"kept-{os.getpid()}"
-    ended: ShutdownQueue = queue.SimpleQueue()
-    with _paused(progress), _signals(ended, exit_signals), serving_control_api(cluster, ended) as control:
+    shutdown: ShutdownQueue = queue.SimpleQueue()
+    with (
+        _paused(progress),
+        _shutdown_on_signal(shutdown, exit_signals),
+        serving_control_api(cluster, shutdown) as control,
+    ):
         with registry.reserved(name), registered(name, cluster, control):
             _print_instructions(name, control, finding, cluster)
-            reason = wait_for_shutdown(ended)
+            reason = wait_for_shutdown(shutdown)
         _print(f"{reason}; checking the run")
 
 
@@ -79,11 +83,11 @@ def _paused(progress: Status) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _signals(ended: ShutdownQueue, exit_signals: list[int]) -> Iterator[None]:
+def _shutdown_on_signal(shutdown: ShutdownQueue, exit_signals: list[int]) -> Iterator[None]:
     """End the inspection on a signal. Record SIGTERM and SIGHUP, which also end the program."""
 
     def end(number: int, _: object) -> None:
-        ended.put(f"ended by {SIGNALS[signal.Signals(number)]}")
+        shutdown.put(f"ended by {SIGNALS[signal.Signals(number)]}")
         if number != signal.SIGINT:
             exit_signals.append(number)
 

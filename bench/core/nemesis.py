@@ -68,7 +68,7 @@ RECOVERY_TIMEOUTS = 20
 """Election timeouts allowed for convergence and service after the last fault."""
 READ_BATCH_SIZE = 500
 RECOVERY_CHECKS = ("nodes_converge", "service_recovers")
-"""Liveness checks, which interference by the bench can cause to fail."""
+"""The liveness checks. They can also fail because the bench interfered with the run."""
 FINAL_PROBES = (
     Put("end", "1", client_id="last wishes", sequence=1),
     Get("end", Freshness.LINEARIZABLE),
@@ -87,10 +87,10 @@ class Nemesis:
         self.cluster = cluster
         self.case = case
         self._rng = self._random("player")
-        self._due: list[tuple[float, int, Callable[[], None]]] = []
+        self._queue: list[tuple[float, int, Callable[[], None]]] = []
         """Heap of pending actions, ordered by schedule time."""
-        self._order = itertools.count()
-        self._clients = itertools.count()
+        self._tiebreaker = itertools.count()
+        self._client_numbers = itertools.count()
         self._all_workers: list[Workers] = []
         self._began_s = 0.0
         """The cluster's time at schedule time 0."""
@@ -103,7 +103,7 @@ class Nemesis:
         self._began_s = cluster.now_s
         with ExitStack() as active:
             for fault in schedule.faults:
-                self._at(fault.at_s, partial(self._begin, fault, active))
+                self._at(fault.at_s, partial(self._inject, fault, active))
             # Queued after the faults at time 0, which may keep a node down.
             self._at(0.0, self._start_all)
             self._at(STATUS_POLL_S, partial(self._poll_statuses, STATUS_POLL_S))
@@ -114,13 +114,13 @@ class Nemesis:
 
     def _at(self, at_s: float, action: Callable[[], None]) -> None:
         """Queue an action for schedule time `at_s`."""
-        heapq.heappush(self._due, (at_s, next(self._order), action))
+        heapq.heappush(self._queue, (at_s, next(self._tiebreaker), action))
 
     def _pass_time(self, until_s: float) -> None:
         """Advance to schedule time `until_s`, running each action when it is due."""
-        cluster, due = self.cluster, self._due
-        while due and due[0][0] <= until_s:
-            at_s, _, action = heapq.heappop(due)
+        cluster, queue = self.cluster, self._queue
+        while queue and queue[0][0] <= until_s:
+            at_s, _, action = heapq.heappop(queue)
             if self._began_s + at_s > cluster.now_s:
                 cluster.pass_time(self._began_s + at_s)
             action()
@@ -139,7 +139,7 @@ class Nemesis:
 
     # Faults
 
-    def _begin(self, fault: AnyFault, active: ExitStack) -> None:
+    def _inject(self, fault: AnyFault, active: ExitStack) -> None:
         self.cluster.note_fault(fault)
         block = active.enter_context(ExitStack())
         block.enter_context(INJECTORS[type(fault)](self, fault))
@@ -204,7 +204,7 @@ class Nemesis:
     @contextmanager
     def clients(self, fault: Clients) -> Iterator[None]:
         case = self.case
-        numbers = list(itertools.islice(self._clients, fault.number))
+        numbers = list(itertools.islice(self._client_numbers, fault.number))
         generators = [
             make_generator(case.workload, number, self._random(f"client/{number}"), retries=case.retries)
             for number in numbers
@@ -265,10 +265,10 @@ class Nemesis:
 
     def _await_recovery(self) -> None:
         deadline_s = self._next_deadline_s() + self._residual_delay_s()
-        read_back = -1
+        writes_read_back = -1
         # Repeat, because a write still in flight may be acknowledged meanwhile.
-        while read_back != (acknowledged := self._count_acknowledged_writes()):
-            read_back = acknowledged
+        while writes_read_back != (acknowledged := self._count_acknowledged_writes()):
+            writes_read_back = acknowledged
             self._wait_until_converged(deadline_s)
             deadline_s = self._read_back(deadline_s)
         for probe in FINAL_PROBES:
@@ -276,7 +276,7 @@ class Nemesis:
         self.cluster.check_final_state()
 
     def _next_deadline_s(self) -> float:
-        """Return the deadline for progress that is due from now on."""
+        """Return the time by which the cluster must next make progress."""
         return self.cluster.now_s + RECOVERY_TIMEOUTS * self.case.settings.election_timeout_s
 
     def _residual_delay_s(self) -> float:
@@ -296,7 +296,7 @@ class Nemesis:
                     # Report a crashed node first: it may be the reason why there is no majority.
                     cluster.check_all_running()
                     statuses = cluster.statuses()
-                    details = tuple(f"{node}: {status or 'silent'}" for node, status in statuses.items())
+                    details = tuple(f"{node}: {status or 'no response'}" for node, status in statuses.items())
                     leader = leader_among(statuses.values())
                     nodes = tuple(statuses) if leader is None else (leader.name,)
                     reason = divergence(statuses.values())
@@ -315,7 +315,7 @@ class Nemesis:
     def _read_back(self, deadline_s: float) -> float:
         """Read all acknowledged keys from every member for the durability check, and return the next deadline.
 
-        If nodes do not report progress, falls back to one linearizable read of each key.
+        If nodes do not report their applied index, falls back to one linearizable read of each key.
         """
         keys = acknowledged_keys(self.cluster.history)
         if self.cluster.why_unsupported("progress") is not None:
@@ -358,7 +358,7 @@ class Nemesis:
             if done > served:
                 served, deadline_s = done, max(deadline_s, self._next_deadline_s())
             if cluster.now_s >= deadline_s:
-                last, reason = (attempts[-1].request, attempts[-1].reason) if attempts else (requests[0], "no answer")
+                last, reason = (attempts[-1].request, attempts[-1].reason) if attempts else (requests[0], "no response")
                 raise ViolationError("service_recovers", f"{describe_request(last)}: {reason}", since_s=0.0)
             self._poll_and_wait()
         workers.stop()

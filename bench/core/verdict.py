@@ -31,7 +31,7 @@ class Visibility(StrEnum):
     WHITE_BOX = "white-box"
     """Each node's internal state after every event. Simulation only."""
     TRACES = "traces"
-    """The nodes' traces, the most that a live run provides."""
+    """The nodes' traces. This is the highest level for a live run."""
     BLACK_BOX = "black-box"
     """Client responses, status responses, and the times at which nodes started and stopped."""
 

@@ -5,7 +5,7 @@
     GET /poll      one status, for pages without a stream
     GET /picture   the timeline of the last minute, as SVG
 
-All but the first require the token.
+/stream, /poll and /picture require the control API's token.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from bench.core.workload import WORKLOADS
 from bench.dashboard.cache import Cache
 
 PAGE = "page"
-REPORT = Path(report.__file__).with_name("static")
+REPORT_STATIC = Path(report.__file__).with_name("static")
 """The timeline script and styles, shared with the report."""
 MAX_STREAMS = 3
 """A browser opens at most six connections per server across all tabs. This leaves three for other requests."""
@@ -54,7 +54,7 @@ def page_blueprint() -> Blueprint:
 
     @blueprint.get("/report/<path:name>")
     def report_asset(name: str) -> Response:
-        return send_from_directory(REPORT, name)
+        return send_from_directory(REPORT_STATIC, name)
 
     return blueprint
 

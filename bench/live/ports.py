@@ -1,9 +1,10 @@
 """Port reservations that last for the lifetime of a cluster.
 
-Two sockets hold each port, until they are closed or the process ends. The first is a claim that all benches on the
-machine see, whatever their users and temporary folders are. The second is bound to the port but does not listen, which
-keeps out programs that do not set SO_REUSEADDR. A node sets it and can listen beside that socket; while it is down,
-connections are refused, as they must be. Any other program that sets SO_REUSEADDR can take the port meanwhile.
+Two sockets hold each port until they are closed or the process exits:
+
+* The claim is a machine-wide lock that keeps other benches from choosing the port.
+* A TCP socket, bound but not listening, keeps out programs that do not set SO_REUSEADDR. Nodes set it, so they can
+  listen on the port, and connections are refused while they are down. Any other program that sets it can take the port.
 """
 
 from __future__ import annotations
@@ -28,23 +29,23 @@ POLL_S = 0.01
 
 
 class Ports:
-    """A set of reserved ports, released by `close` or at process exit. `first_free` raises UserError if none is
-    free."""
+    """A set of reserved ports, released by `close` or at process exit."""
 
     def __init__(self) -> None:
         self._held = contextlib.ExitStack()
 
     def first_free(self, base: int) -> Address:
-        why: str | None = None
+        """Reserve the first free port at or above `base`. Raises UserError if there is none."""
+        reason: str | None = None
         for port in range(base, base + SPAN):
             try:
                 self._held.enter_context(_reserve(port))
             except OSError as error:
-                why = error.strerror
+                reason = error.strerror
             else:
                 return Address(HOST, port)
         raise UserError(
-            f"no port from {base} to {base + SPAN - 1} is free: {why}; stop what holds them (python -m bench down)"
+            f"no port from {base} to {base + SPAN - 1} is free: {reason}; stop other clusters (python -m bench down)"
         )
 
     def close(self) -> None:

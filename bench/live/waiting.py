@@ -17,7 +17,10 @@ MAX_SLOW_PAUSE_S = 0.1
 def wait_until(
     condition: Callable[[], T | None], what: str, timeout_s: float = 30.0, *, seen: Callable[[], str] | None = None
 ) -> T:
-    """Poll `condition` and return its first truthy value. Raises WaitTimeoutError with `what` and `seen()`."""
+    """Poll `condition` and return its first truthy value.
+
+    Raises WaitTimeoutError. For its message, `what` describes the condition and `seen` returns the current state.
+    """
     polled_s = time.monotonic()
     deadline = polled_s + timeout_s
     pause_s = FIRST_PAUSE_S
@@ -25,7 +28,7 @@ def wait_until(
         if time.monotonic() > deadline:
             details = f". Last status:{seen()}" if seen is not None else ""
             raise WaitTimeoutError(f"not within {timeout_s:g} s: {what}{details}")
-        # Requesting every node's status is expensive. Polled without rest, it takes the CPU from the nodes.
+        # Sleep longer after a slow poll, so that polling does not starve the nodes of CPU.
         time.sleep(max(pause_s, min(4 * (time.monotonic() - polled_s), MAX_SLOW_PAUSE_S)))
         polled_s = time.monotonic()
         pause_s = min(2 * pause_s, MAX_PAUSE_S)

@@ -35,7 +35,7 @@ RETRY_FACTOR = 4
 INITIAL_LATENCY_S = 0.25
 """The latency assumed before the first response."""
 SWITCH_AFTER, ABANDON_AFTER = 2, 50
-"""Retry intervals until the writer tries other nodes, and until it abandons a request."""
+"""How many retry intervals the writer waits before it tries other nodes, and before it abandons a request."""
 
 
 class TimedResponse(NamedTuple):
@@ -55,21 +55,21 @@ def drive(address: Address, requests: Iterable[bytes], *, connections: int = 1) 
 
     Raises OSError if a connection breaks or no response arrives within `RESPONSE_TIMEOUT_S`.
     """
-    waiting = iter(requests)
+    unsent = iter(requests)
     with selectors.DefaultSelector() as selector:
         try:
-            for request in itertools.islice(waiting, connections):
+            for request in itertools.islice(unsent, connections):
                 connection = Connection(address)
                 selector.register(connection.socket, selectors.EVENT_READ, connection)
                 connection.send(request)
             while selector.get_map():
-                yield from _read_responses(selector, waiting)
+                yield from _read_responses(selector, unsent)
         finally:
             for key in list(selector.get_map().values()):
                 key.data.close()
 
 
-def _read_responses(selector: selectors.BaseSelector, waiting: Iterator[bytes]) -> Iterator[TimedResponse]:
+def _read_responses(selector: selectors.BaseSelector, unsent: Iterator[bytes]) -> Iterator[TimedResponse]:
     """Yield complete responses. Their connections send the next request, or close if none is left."""
     ready = selector.select(RESPONSE_TIMEOUT_S)
     if not ready:
@@ -79,7 +79,7 @@ def _read_responses(selector: selectors.BaseSelector, waiting: Iterator[bytes]) 
         response = connection.receive()
         if response is None:
             continue
-        request = next(waiting, None)
+        request = next(unsent, None)
         if request is None:
             selector.unregister(connection.socket)
             connection.close()
@@ -108,13 +108,13 @@ class Writer:
         self.acknowledged: list[Acknowledged] = []
         """In response order."""
         self._nodes = nodes
-        self._turns = dict.fromkeys(nodes)
+        self._rotation = dict.fromkeys(nodes)
         """The nodes, least recently tried first."""
         self._requests = requests
         self._is_acknowledged = is_acknowledged
         self._selector = selectors.DefaultSelector()
         self._idle: dict[str, list[Connection]] = {node: [] for node in nodes}
-        self._waiting: dict[Connection, str] = {}
+        self._pending: dict[Connection, str] = {}
         """The node of each pending request, oldest first."""
         self._pending_since_s = dict.fromkeys(nodes, -math.inf)
         """Time of the last request to each node, or -inf if the node has responded since."""
@@ -150,14 +150,14 @@ class Writer:
             (node for node in self._candidates(now_s) if self._pending_since_s[node] < now_s - self._retry_s), None
         )
         if node is not None:
-            self._turns[node] = self._turns.pop(node)
+            self._rotation[node] = self._rotation.pop(node)
             self._pending_since_s[node] = now_s
             # A node that is down closes the connection, or refuses it.
             with contextlib.suppress(OSError):
                 connection = self._idle[node].pop() if self._idle[node] else self._connect(node)
-                self._waiting[connection] = node
+                self._pending[connection] = node
                 connection.send(next(self._requests))
-        oldest = next(iter(self._waiting), None)
+        oldest = next(iter(self._pending), None)
         if oldest is not None and oldest.sent_s < now_s - ABANDON_AFTER * self._retry_s:
             self._drop(oldest)
 
@@ -168,7 +168,7 @@ class Writer:
     def _candidates(self, now_s: float) -> list[str]:
         if self._served_by is not None and self.acknowledged[-1].received_s > now_s - SWITCH_AFTER * self._retry_s:
             return [self._served_by]
-        return list(self._turns)
+        return list(self._rotation)
 
     def _connect(self, node: str) -> Connection:
         connection = Connection(self._nodes[node])
@@ -182,7 +182,7 @@ class Writer:
             self._drop(connection)
             return
         if response is not None:
-            node = self._waiting.pop(connection)
+            node = self._pending.pop(connection)
             self._pending_since_s[node] = -math.inf
             self._idle[node].append(connection)
             if self._is_acknowledged(response.status):
@@ -194,7 +194,7 @@ class Writer:
         """Discard a connection that timed out or was closed by the node."""
         self._selector.unregister(connection.socket)
         connection.close()
-        if self._waiting.pop(connection, None) == self._served_by:
+        if self._pending.pop(connection, None) == self._served_by:
             self._served_by = None
         for idle in self._idle.values():
             if connection in idle:

@@ -21,7 +21,7 @@ CHAR_WIDTH = 6.1
 """Approximate; must match axis.js."""
 LINE_HEIGHT = 15
 MAX_LABEL_CHARS = 110
-TICKS = 10
+MAX_TICKS = 10
 LEGEND_WIDTH = 680
 """Narrow enough for small screens."""
 MIN_ARROW_WIDTH = 3
@@ -45,7 +45,7 @@ LANE_STYLES = {
     Group.RATE: LaneStyle("acknowledged reads and writes", 54, LINE_HEIGHT),
     Group.LATENCY: LaneStyle("latency", 50),
 }
-KINDS = {
+LEGEND_TEXTS = {
     "leader": "leader",
     "follower": "follower",
     "candidate": "candidate",
@@ -66,8 +66,8 @@ KINDS = {
     "lost": "a lost message",
 }
 """The legend text for each CSS class."""
-LINES = {"vote": 0, "start": 0, "order": 0, "message": 10, "lost": 10}
-"""The classes whose legend key is a dot or a line, with its length."""
+LEGEND_LINE_LENGTHS = {"vote": 0, "start": 0, "order": 0, "message": 10, "lost": 10}
+"""The CSS classes that the legend shows as a line instead of a box. Length 0 draws a dot."""
 
 
 def svg(axis: Axis, styles: str = "") -> str:
@@ -76,8 +76,8 @@ def svg(axis: Axis, styles: str = "") -> str:
 
 
 def ticks(from_s: float, to_s: float) -> Iterator[float]:
-    """Yield round times that divide the period into at most `TICKS` steps."""
-    rough = (to_s - from_s) / TICKS
+    """Yield round times that divide the period into at most `MAX_TICKS` steps."""
+    rough = (to_s - from_s) / MAX_TICKS
     power = 10.0 ** math.floor(math.log10(rough))
     step = next(step for step in (power, 2 * power, 5 * power, 10 * power) if step >= rough * 0.999)
     for index in range(math.ceil(from_s / step), math.floor(to_s / step + 1e-9) + 1):
@@ -85,7 +85,7 @@ def ticks(from_s: float, to_s: float) -> Iterator[float]:
 
 
 FREE, HIDDEN = ' data-free=""', ' display="none"'
-BELOW = ("pause", "fault", "cut")
+BELOW_ROLE = ("pause", "fault", "cut")
 """Faults during which a node keeps its role. They are drawn below the role."""
 
 
@@ -126,8 +126,8 @@ class _Drawing:
     # Beside and below the plot
 
     def _names(self) -> Iterator[str]:
-        for group, below in self.titles.items():
-            yield f'<text class="title" x="{LEFT}" y="{below}">{LANE_STYLES[group].title}</text>'
+        for group, baseline in self.titles.items():
+            yield f'<text class="title" x="{LEFT}" y="{baseline}">{LANE_STYLES[group].title}</text>'
         for lane, top in self._lanes():
             _, height, above = LANE_STYLES[lane.group]
             if lane.name:
@@ -140,14 +140,15 @@ class _Drawing:
     def _legend(self) -> tuple[str, int]:
         """Return the legend and the total height of the picture."""
         drawn, x, y = [], float(LEFT), self.bottom + LINE_HEIGHT
-        for kind in (kind for kind in KINDS if kind in self.kinds):
-            width = len(KINDS[kind]) * CHAR_WIDTH + 32
+        for kind in (kind for kind in LEGEND_TEXTS if kind in self.kinds):
+            width = len(LEGEND_TEXTS[kind]) * CHAR_WIDTH + 32
             if x + width > LEFT + LEGEND_WIDTH:
                 x, y = float(LEFT), y + LINE_HEIGHT
             key = f'<rect class="{kind}" x="{x:g}" y="{y - 9}" width="10" height="10"/>'
-            if kind in LINES:
-                key = f'<path class="{kind}" d="M{x + 5 - LINES[kind] / 2:g} {y - 4}h{LINES[kind]}"/>'
-            drawn.append(f'{key}<text x="{x + 15:g}" y="{y}">{KINDS[kind]}</text>')
+            if kind in LEGEND_LINE_LENGTHS:
+                length = LEGEND_LINE_LENGTHS[kind]
+                key = f'<path class="{kind}" d="M{x + 5 - length / 2:g} {y - 4}h{length}"/>'
+            drawn.append(f'{key}<text x="{x + 15:g}" y="{y}">{LEGEND_TEXTS[kind]}</text>')
             x += width
         for sentence in self.axis.omissions:
             y += LINE_HEIGHT
@@ -188,7 +189,7 @@ class _Drawing:
         if lane.steps:
             yield self._commits(lane.steps, top + 33)
         for span in lane.spans:
-            yield self._rect(span, *((top + 22, 12) if span.kind in BELOW else (top + 2, 18)))
+            yield self._rect(span, *((top + 22, 12) if span.kind in BELOW_ROLE else (top + 2, 18)))
         for mark in lane.marks:
             self.kinds[mark.kind] = None
             d = f"M{self.x(mark.at_s)} {top + 20}h0"
@@ -235,13 +236,13 @@ class _Drawing:
 
     def _message_window_s(self) -> float:
         """Return the longest visible period at which messages are still shown."""
-        flights = [
+        latencies_s = [
             message.arrived_s - message.sent_s for message in self.axis.messages if message.arrived_s is not None
         ]
-        if not flights:
+        if not latencies_s:
             return 0.0
         return min(
-            median(flights) * WIDTH / MIN_ARROW_WIDTH,
+            median(latencies_s) * WIDTH / MIN_ARROW_WIDTH,
             (self.axis.to_s - self.axis.from_s) * MAX_VISIBLE_MESSAGES / len(self.axis.messages),
         )
 
@@ -259,7 +260,7 @@ class _Drawing:
     def _labels(self, lane: Lane, top: int) -> Iterator[str]:
         for span in lane.spans:
             if span.label:
-                y = 12 if lane.group is not Group.NODES else 32 if span.kind in BELOW else 15
+                y = 12 if lane.group is not Group.NODES else 32 if span.kind in BELOW_ROLE else 15
                 yield self._label(span, top + y, free=LANE_STYLES[lane.group].above > 0)
 
     def _label(self, span: Span, y: int, *, free: bool) -> str:

@@ -1,1 +1,1 @@
-"""One run: `runner` plays it, `checking` applies the checks, and `store` keeps it on disk with its `manifest`."""
+"""One run: `runner` executes it, `checking` applies the checks, and `store` keeps it on disk with its `manifest`."""

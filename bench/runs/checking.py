@@ -71,7 +71,8 @@ def checks_for_case(visibility: Visibility) -> tuple[Check, ...]:
 def checks_for_scenario(own: Iterable[Check], visibility: Visibility = Visibility.WHITE_BOX) -> tuple[Check, ...]:
     """Return the scenario's own checks plus the common ones.
 
-    Random faults need not all affect traffic. In black-box mode, consistency checks replace those that read traces.
+    Every fault must affect traffic, unless `own` has the weaker `some_fault_touched_traffic`. In black-box mode,
+    consistency checks replace those that read traces.
     """
     own = tuple(own)
     if visibility is Visibility.BLACK_BOX:
@@ -106,18 +107,19 @@ def finding_of(error: ViolationError, now_s: float) -> Finding:
 def excused(finding: Finding, evidence: Evidence) -> Finding:
     """Downgrade a violation to UNKNOWN if the nodes may not be its cause.
 
-    Other causes are a failure of the bench, bypassed faulty links, a hung client, and a disk that lost fsynced data.
+    The bench may have failed, traffic may have bypassed a faulty link, a client may have hung, or a disk may have
+    lost fsynced data.
     """
     if finding.check != OUTCOME:
         finding = stable_storage.excused(finding, evidence)
     if finding.check == "no_node_crashes":
         return interference.excused(finding, evidence)
-    excuse = interference.interference_reason(evidence) or hung_client_reason(evidence)
-    if finding.verdict is not Verdict.INVALID or excuse is None:
+    other_cause = interference.interference_reason(evidence) or hung_client_reason(evidence)
+    if finding.verdict is not Verdict.INVALID or other_cause is None:
         return finding
     if finding.check not in (OUTCOME, *RECOVERY_CHECKS):
         return finding
-    return replace(finding, verdict=Verdict.UNKNOWN, reason=f"{finding.reason}; but {excuse}")
+    return replace(finding, verdict=Verdict.UNKNOWN, reason=f"{finding.reason}; but {other_cause}")
 
 
 def run_check(check: Check, evidence: Evidence) -> Finding:
@@ -136,7 +138,7 @@ def run_check(check: Check, evidence: Evidence) -> Finding:
     if not isinstance(finding, Finding):
         return Finding(name, Verdict.UNKNOWN, f"the check returned {finding!r}, which is not a Finding")
     if name_of(check).startswith(USER_PREFIX):
-        # A user check may depend on anything that interference affects.
+        # A user check's assumptions are unknown, so any interference by the bench may have caused its violation.
         finding = interference.excused(finding, evidence)
     return replace(finding, detected_by=CHECK_VISIBILITY.get(check))
 
@@ -162,8 +164,8 @@ def recheck(run: StoredRun, own: Iterable[Check] = ()) -> Recheck:
     """Repeat a stored run's offline checks, taking user checks from `own`. Raises UserError."""
     stored = run.findings()
     online = (DID_NOT_END,) if stored is None else stored.online
-    played = stored is None or not stored.all or combined(stored.all) is not Verdict.SKIPPED
-    names = run.manifest.checks if played else ()
+    was_run = stored is None or not stored.all or combined(stored.all) is not Verdict.SKIPPED
+    names = run.manifest.checks if was_run else ()
     evidence = run.evidence()
     unused = list(own)
     return Recheck(

@@ -36,7 +36,7 @@ from bench.runs.tracebacks import error_details, headline, line_of, user_traceba
 from bench.scenarios.registry import LIMIT_S, Scenario
 from bench.simulated.cluster import SimulatedCluster, observer_for
 from bench.systems import BUILT_IN, find_system
-from faults.errors import FULL, UserError
+from faults.errors import DISK_FULL_ERRNOS, UserError
 from faults.install import find_server
 from faults.signals import preserving_interrupt
 
@@ -308,7 +308,7 @@ def _skipped_faults(case: Case, need: str, reason: str) -> Finding:
 
 
 def _ends_all_runs(error: BaseException) -> bool:
-    return isinstance(error, KeyboardInterrupt) or (isinstance(error, OSError) and error.errno in FULL)
+    return isinstance(error, KeyboardInterrupt) or (isinstance(error, OSError) and error.errno in DISK_FULL_ERRNOS)
 
 
 def _timed_out(cluster: Cluster, error: TimeLimitError, reason: str) -> Finding:

@@ -38,18 +38,18 @@ def two_halves(leader: str, others: list[str]) -> tuple[Side, Side]:
     return [leader, others[0]], others[1:]
 
 
-def both_ways(near: Side, far: Side) -> frozenset[Link]:
-    return cuts.split(near, far)
+def both_ways(leader_side: Side, other_side: Side) -> frozenset[Link]:
+    return cuts.split(leader_side, other_side)
 
 
-def nothing_out(near: Side, far: Side) -> frozenset[Link]:
+def nothing_out(leader_side: Side, other_side: Side) -> frozenset[Link]:
     """Return the links from the leader's side to the other side."""
-    return cuts.one_way(near, far)
+    return cuts.one_way(leader_side, other_side)
 
 
-def nothing_in(near: Side, far: Side) -> frozenset[Link]:
+def nothing_in(leader_side: Side, other_side: Side) -> frozenset[Link]:
     """Return the links from the other side to the leader's side."""
-    return cuts.one_way(far, near)
+    return cuts.one_way(other_side, leader_side)
 
 
 SIZES = {leader_alone: 3, leader_with_minority: 5, two_halves: 4}
@@ -68,18 +68,17 @@ def split_brain(
 ) -> None:
     """Only a majority acknowledges writes during a partition, and all nodes converge after it heals."""
     old = write(cluster, "before")
-    near, far = shape(old, [node for node in cluster.nodes if node != old])
-    with cluster.network.cutting(direction(near, far), mode=mode):
+    leader_side, other_side = shape(old, [node for node in cluster.nodes if node != old])
+    with cluster.network.cutting(direction(leader_side, other_side), mode=mode):
         with background_requests(cluster, {old: Put("early", "lost")}) as early_writes:
-            far_has_majority = len(far) * 2 > len(cluster.nodes)
-            if far_has_majority or cluster.why_unsupported("lease") is None:
+            others_have_majority = len(other_side) * 2 > len(cluster.nodes)
+            if others_have_majority or cluster.why_unsupported("lease") is None:
                 wait_until_deposed(cluster, old)
-            if far_has_majority:
-                write(cluster, "meanwhile", among=list(far))
-            minority = _without_majority(cluster, near, far)
+            if others_have_majority:
+                write(cluster, "meanwhile", among=list(other_side))
+            minority = _without_majority(cluster, leader_side, other_side)
             with background_requests(cluster, {node: Put(f"late-{node}", "lost") for node in minority}) as late_writes:
-                # On a busy machine the leader may have just stepped down, and then there is no traffic until an
-                # election.
+                # A leader that has just stepped down sends nothing, so the cut may see no traffic until an election.
                 cluster.wait_until_faults_hit()
         acknowledged = [put for put in (*early_writes, *late_writes) if put.outcome is Outcome.OK]
         assert not acknowledged, "a write was acknowledged without a majority"
@@ -89,8 +88,8 @@ def split_brain(
     read_back(cluster)
 
 
-def _without_majority(cluster: Cluster, near: Side, far: Side) -> list[str]:
-    return [node for side in (near, far) for node in side if len(side) * 2 <= len(cluster.nodes)]
+def _without_majority(cluster: Cluster, leader_side: Side, other_side: Side) -> list[str]:
+    return [node for side in (leader_side, other_side) for node in side if len(side) * 2 <= len(cluster.nodes)]
 
 
 @scenario(nodes=5, checks=[*SAFETY, *CLIENTS])
@@ -173,7 +172,7 @@ TAIL_CLIENTS = 8
 def conflicting_tails(cluster: Cluster) -> None:
     """A partitioned leader's uncommitted entries are overwritten, even if its log is the longest.
 
-    Raft §5.3 and §5.4.1: the one other node that has the acknowledged write must win, though its log is shorter.
+    Raft §5.3 and §5.4.1: the surviving node with the acknowledged write must be elected despite its shorter log.
     """
     old = write(cluster, "before")
     others = followers(cluster, old)

@@ -27,9 +27,9 @@ from faults.lifeline import die_with_parent
 from faults.processes import launch
 from faults.signals import interrupting
 
-TRIES_PER_CASE = 2
-MIN_TRY_S = 15.0
-"""A try repeats a short schedule for this long, which makes a rare failure likelier and costs no extra start."""
+ATTEMPTS_PER_CASE = 2
+ATTEMPT_LENGTH_S = 15.0
+"""An attempt repeats a short schedule for up to this long, to hit a rare failure without starting more clusters."""
 
 RunCases = Callable[[Iterable[Case]], Generator[Run, None, None]]
 """Runs cases and yields each run as it ends. The folders of VALID runs are removed."""
@@ -50,18 +50,18 @@ def live_pool(runs: Path, name: str, visibility: Visibility, jobs: int | None) -
             ended, running = wait(running, return_when=FIRST_COMPLETED)
             yield from (future.result() for future in ended)
 
-    others = set(multiprocessing.active_children())
+    earlier_children = set(multiprocessing.active_children())
     with ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), _start_worker) as pool:
         try:
             yield run_cases
         finally:
-            for worker in set(multiprocessing.active_children()) - others:
+            for worker in set(multiprocessing.active_children()) - earlier_children:
                 worker.terminate()
 
 
 def rounds_of(case: Case) -> int:
-    """Return how often a try repeats the schedule while shrinking."""
-    return max(1, int(MIN_TRY_S / max(1.0, case.schedule.length_s)))
+    """Return how many times an attempt repeats the schedule while shrinking."""
+    return max(1, int(ATTEMPT_LENGTH_S / max(1.0, case.schedule.length_s)))
 
 
 def repeated(case: Case, rounds: int) -> Case:
@@ -69,11 +69,11 @@ def repeated(case: Case, rounds: int) -> Case:
 
 
 def shrink_live(violation: Violation, run_cases: RunCases) -> Iterator[ShrinkProgress]:
-    """Shrink on real processes. A smaller case is accepted if one of its tries has the same violation."""
+    """Shrink on real processes. A smaller case is accepted if one of its attempts has the same violation."""
 
     def fails(case: Case) -> Violation | None:
-        with closing(run_cases([repeated(case, rounds_of(case))] * TRIES_PER_CASE)) as tries:
-            for run in tries:
+        with closing(run_cases([repeated(case, rounds_of(case))] * ATTEMPTS_PER_CASE)) as attempts:
+            for run in attempts:
                 if finding := first_violation(run.findings, violation.fingerprint):
                     return Violation(case, finding, run_folder=run.folder)
         return None
@@ -89,7 +89,7 @@ def _start_worker() -> None:
     # An idle worker must not die of SIGTERM: it would keep the queue's lock, and the others would wait for ever.
     signal.signal(signal.SIGTERM, lambda *_: _terminated.set())
     preload()
-    # Wait for the forkserver's imports. On a busy machine they take longer than Toxiproxy may take to start.
+    # Wait for the forkserver's imports. On a busy machine they would use up Toxiproxy's startup timeout.
     launch(time.sleep, (0,), name="first").join()
 
 

@@ -17,7 +17,8 @@ Modules
 * `engine`, `clock`: the event queue and the nodes' drifting clocks.
 * `network`, `disk`: the live faults, plus message loss, duplication, reordering and torn writes.
 * `process`: the counterpart of `node.driver`. `requests`, `http_server`: HTTP without sockets.
-* `node`, `environment`, `world`, `settings`: one node, the state that nodes share, the whole, and its configuration.
+* `node`, `environment`: one node, and the state that nodes share.
+* `world`, `settings`: the whole simulation and its configuration.
 * `cluster`, `clients`: the `Cluster` and the workload clients that scenarios use.
 * `observer`: hooks for every event. `invariants` checks events; `causal_recorder` collects them for explanations.
 * `digest`: the hash of a run. `flaws`: the seeded bugs.

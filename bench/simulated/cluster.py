@@ -50,7 +50,7 @@ UNSUPPORTED = {
 
 
 def observer_for(visibility: Visibility) -> Observer:
-    """Return the observer for a run: the invariants, if its checks may read the nodes' core."""
+    """Return the invariant checker for a white-box run, and a no-op observer otherwise."""
     return Invariants() if visibility is Visibility.WHITE_BOX else Observer()
 
 
@@ -148,7 +148,7 @@ class SimulatedCluster(Cluster):
         super().check_final_state()
         settled_s = self.network.settled_s()
         if settled_s > self.now_s + NEGLIGIBLE_DELAY_MS / 1000:
-            # The nodes have converged, but one whose messages queue behind delayed ones may lose its leader again.
+            # Delayed messages still block some links, so a converged node may yet lose contact with its leader.
             self.pass_time(settled_s)
             self.wait_until_converged()
         with self._catch_violations():
@@ -160,9 +160,9 @@ class SimulatedCluster(Cluster):
         completed: list[Operation] = []
         self.world.call(client, node, asked, completed.append)
         # This wait always succeeds, because a client timeout also completes the operation.
-        given_up_s = self.plan.settings.client_timeout_s + POLL_S
+        timeout_s = self.plan.settings.client_timeout_s + POLL_S
         return self.wait_until(
-            lambda: completed[0] if completed else None, f"a response to {describe_request(asked)}", given_up_s
+            lambda: completed[0] if completed else None, f"a response to {describe_request(asked)}", timeout_s
         )
 
     def workers(
@@ -223,48 +223,48 @@ class SimulatedCluster(Cluster):
     @contextlib.contextmanager
     def moved(self, node: str) -> Iterator[None]:
         simulated = self._node(node)
-        former = self.world.addresses[node]
+        previous = self.world.addresses[node]
         self._crash(node)
-        simulated.move(self._another_address(node))
+        simulated.move(self._new_address(node))
         self.note("move", node=node, address=simulated.address)
         self.start(node)
-        with self._unreachable(node, former):
+        with self._unreachable(node, previous):
             yield
 
     @contextlib.contextmanager
     def wrong_address(self, node: str) -> Iterator[str]:
-        address = self._another_address(node)
+        address = self._new_address(node)
         with self._unreachable(node, frozenset((address,))):
             yield address
 
     @contextlib.contextmanager
     def _unreachable(self, node: str, addresses: frozenset[str]) -> Iterator[None]:
-        """Route these addresses to the node when the block ends. Until then they are unreachable."""
+        """Leave the addresses unreachable during the block, then route them to the node."""
         try:
             yield
         finally:
             self._node(node).add_addresses(addresses)
 
-    def _another_address(self, node: str) -> str:
+    def _new_address(self, node: str) -> str:
         return f"{node}:{7000 + next(self._address_counter)}"
 
-    def _enforce(self, node: str, former: NodeState, state: NodeState) -> None:
+    def _enforce(self, node: str, previous: NodeState, state: NodeState) -> None:
         simulated = self._node(node)
         simulated.disk.full, simulated.disk.extra_s = state.disk_full, state.disk_latency_ms / 1000
-        if state.fsync_fails != former.fsync_fails:
+        if state.fsync_fails != previous.fsync_fails:
             simulated.disk.fails_next = state.fsync_fails
-        if state.fsync_callbacks != former.fsync_callbacks:
+        if state.fsync_callbacks != previous.fsync_callbacks:
             simulated.at_next_fsync = state.at_next_fsync
-        if state.clock_rate != former.clock_rate:
+        if state.clock_rate != previous.clock_rate:
             self._set_clock_rate(node, self._base_rates[node] if state.clock_rate is None else state.clock_rate)
         if state.down:
             self._crash(node)
-        if state.paused != former.paused:
+        if state.paused != previous.paused:
             self.note("pause" if state.paused else "resume", node=node)
             # A resumed node processes its inbox immediately.
             with self._catch_violations():
                 (simulated.pause if state.paused else simulated.resume)()
-        if state.may_start and not former.may_start:
+        if state.may_start and not previous.may_start:
             self.start(node)
 
     def _set_clock_rate(self, node: str, rate: float) -> None:
@@ -305,7 +305,7 @@ class SimulatedCluster(Cluster):
     def _start(self, node: str, *, bootstrap: bool) -> None:
         start_s = self.plan.settings.start_s
         if not start_s:
-            self._run(node, bootstrap)
+            self._start_process(node, bootstrap)
             return
         self._booting[node] = boot = next(self._boots)
         self.world.engine.after(start_s * (1 + self._boot_random.random()), self._on_booted, (node, boot, bootstrap))
@@ -315,9 +315,9 @@ class SimulatedCluster(Cluster):
         if self._booting.get(node) == boot:
             del self._booting[node]
             if self.node_faults.state(node).may_start:
-                self._run(node, bootstrap)
+                self._start_process(node, bootstrap)
 
-    def _run(self, node: str, bootstrap: bool) -> None:
+    def _start_process(self, node: str, bootstrap: bool) -> None:
         with self._catch_violations():
             self._node(node).start(
                 self.world.initial_configuration(self.plan.members)
@@ -330,7 +330,7 @@ class SimulatedCluster(Cluster):
 
     @contextlib.contextmanager
     def _catch_violations(self) -> Iterator[None]:
-        """Record violations, and turn an exception in node code into one. Wrap every call that runs nodes in this.
+        """Record violations, including exceptions in node code. Use this around every call that runs nodes.
 
         Exceptions from the bench or a scenario propagate unchanged.
         """

@@ -11,7 +11,7 @@ RECENT_EVENTS = 2000
 BUFFER_BYTES = 1 << 16
 
 DigestEvent = tuple[float, str, object]
-"""The time, the node, and a message, transition, request or response. Never prose, so rewording changes no digest."""
+"""(time, node, message or other record). It contains no prose, so rewording an error leaves digests unchanged."""
 
 
 class RunDigest:
@@ -24,7 +24,7 @@ class RunDigest:
         self._encode = msgspec.msgpack.Encoder().encode_into
         self._hash = hashlib.blake2b(digest_size=16)
         self.recent: deque[DigestEvent] = deque(maxlen=RECENT_EVENTS)
-        """The latest events, which include the message that a node crashed on."""
+        """Kept so that an explanation can show the message that crashed a node."""
 
     def note(self, event: DigestEvent) -> None:
         self.recent.append(event)

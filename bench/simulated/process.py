@@ -73,7 +73,6 @@ class Process:
 
     __slots__ = (
         "_busy",
-        "_chance",
         "_clock",
         "_deadline_s",
         "_disk",
@@ -81,8 +80,9 @@ class Process:
         "_host",
         "_in_slow_fsync",
         "_inbox",
+        "_paused_effects",
         "_published",
-        "_stalled",
+        "_random",
         "_timer_s",
         "_watch",
         "dead",
@@ -106,7 +106,7 @@ class Process:
         self._engine = engine
         self._clock = clock
         self._disk = disk
-        self._chance = chance
+        self._random = chance
         self._watch = watch
         self._host = host
         self.dead = False
@@ -114,7 +114,7 @@ class Process:
         self._busy = False
         self._in_slow_fsync = False
         """Whether a slow fsync is in progress, during which input also goes to `Server.during_fsync`."""
-        self._stalled: Effects | None = None
+        self._paused_effects: Effects | None = None
         self._inbox: list[Any] = []
         self._timer_s = self._deadline_s = math.inf
         self._published: Status | None = None
@@ -156,11 +156,11 @@ class Process:
 
     def resume(self) -> None:
         self.paused = False
-        stalled, self._stalled = self._stalled, None
-        if stalled is not None:
-            self._finish_step(stalled)
+        effects, self._paused_effects = self._paused_effects, None
+        if effects is not None:
+            self._finish_step(effects)
         elif not self._busy:
-            self._wake()
+            self._drain_inbox()
         elif self._in_slow_fsync:
             self._step_during_fsync([item for item in self._inbox if type(item) is Envelope])
 
@@ -168,7 +168,7 @@ class Process:
         """Reschedule the timer after a change of the clock rate."""
         self._timer_s = math.inf
         if not self._busy:
-            self._arm()
+            self._arm_timer()
 
     def deliver(self, item: Any) -> None:
         """Process a `node.server.Item`, or queue it if the process is blocked."""
@@ -182,7 +182,7 @@ class Process:
 
     # The loop
 
-    def _wake(self) -> None:
+    def _drain_inbox(self) -> None:
         items, self._inbox = self._inbox, []
         self._step(items)
 
@@ -202,11 +202,11 @@ class Process:
         if effects.has_changes and effects.must_save:
             if effects.ahead:
                 self._host.send(effects.messages_before_fsync, server.addresses)
-            self._save(effects)
+            self._start_fsync(effects)
         else:
             self._carry_out(effects, now)
 
-    def _save(self, effects: Effects) -> None:
+    def _start_fsync(self, effects: Effects) -> None:
         self._busy = True
         try:
             took_s = self._disk.begin(Save(effects.hard_state, effects.entries, effects.snapshot))
@@ -220,24 +220,24 @@ class Process:
             self._step_during_fsync(())
 
     def _step_during_fsync(self, arrived: Sequence[Envelope]) -> None:
-        done = self.server.during_fsync(arrived, self._clock.at(self._engine.now))
-        if done.trace:
-            self._host.trace(done.trace)
-        self._publish_and_send(done)
-        self._arm()
+        output = self.server.during_fsync(arrived, self._clock.at(self._engine.now))
+        if output.trace:
+            self._host.trace(output.trace)
+        self._publish_and_send(output)
+        self._arm_timer()
 
     def _on_synced(self, effects: Effects) -> None:
         if self.dead:
             return
         self._in_slow_fsync = False
         self._host.persisted(self._disk.sync())
-        self._engine.after(MAX_WAKEUP_S * self._chance(), self._on_saved, effects)
+        self._engine.after(MAX_WAKEUP_S * self._random(), self._on_wakeup, effects)
 
-    def _on_saved(self, effects: Effects) -> None:
+    def _on_wakeup(self, effects: Effects) -> None:
         if self.dead:
             return
         if self.paused:
-            self._stalled = effects
+            self._paused_effects = effects
         else:
             self._finish_step(effects)
 
@@ -245,49 +245,49 @@ class Process:
         self._busy = False
         self._carry_out(effects, self._clock.at(self._engine.now))
         if self._inbox and not self.dead:
-            self._wake()
+            self._drain_inbox()
 
     def _carry_out(self, effects: Effects, now: float) -> None:
         """Carry out the effects of a durable step, in the order of the fields of `RoundOutput`."""
         host = self._host
-        done = self.server.saved(now)
-        if not done.has_extras:
-            if done.messages:
-                host.send(done.messages, self.server.addresses)
-            self._arm()
+        output = self.server.saved(now)
+        if not output.has_extras:
+            if output.messages:
+                host.send(output.messages, self.server.addresses)
+            self._arm_timer()
             return
         if effects.snapshot is not None:
             host.snapshot_installed()
-        if done.trace:
-            host.trace(done.trace)
+        if output.trace:
+            host.trace(output.trace)
             host.changed()
-        self._publish_and_send(done)
-        for answer in done.responses:
+        self._publish_and_send(output)
+        for answer in output.responses:
             host.answer(answer)
-        if done.draft is not None:
-            self._engine.after(MAX_SNAPSHOT_WRITE_S * self._chance(), self._on_drafted, done.draft)
-        if done.first_kept:
-            host.compacted(done.first_kept)
-            self._disk.compact(done.first_kept)
-        for line in done.log_lines:
+        if output.draft is not None:
+            self._engine.after(MAX_SNAPSHOT_WRITE_S * self._random(), self._write_snapshot, output.draft)
+        if output.first_kept:
+            host.compacted(output.first_kept)
+            self._disk.compact(output.first_kept)
+        for line in output.log_lines:
             host.log_line(line)
-        if done.ended:
+        if output.ended:
             for answer in self.server.give_up():
                 host.answer(answer)
             self._end("")
         else:
-            self._arm()
+            self._arm_timer()
 
-    def _publish_and_send(self, done: RoundOutput) -> None:
-        if done.status is not self._published:
-            self._published = done.status
-            self._host.publish(done.status)
-        if done.messages:
-            self._host.send(done.messages, self.server.addresses)
+    def _publish_and_send(self, output: RoundOutput) -> None:
+        if output.status is not self._published:
+            self._published = output.status
+            self._host.publish(output.status)
+        if output.messages:
+            self._host.send(output.messages, self.server.addresses)
 
     # Time
 
-    def _arm(self) -> None:
+    def _arm_timer(self) -> None:
         """Reschedule the timer if the deadline moved earlier. A timer that fires too early rearms itself."""
         deadline_s = self._deadline_s = self.server.deadline
         when_s = self._clock.when(deadline_s)
@@ -303,7 +303,7 @@ class Process:
         if self.paused or (self._busy and not self._in_slow_fsync):
             return
         if self._clock.at(when_s) < self._deadline_s:
-            self._arm()
+            self._arm_timer()
         elif self._busy:
             self._step_during_fsync(())
         else:
@@ -311,7 +311,7 @@ class Process:
 
     # Snapshots
 
-    def _on_drafted(self, draft: SnapshotDraft) -> None:
+    def _write_snapshot(self, draft: SnapshotDraft) -> None:
         """Encode and persist the snapshot. A paused process receives the result when it resumes."""
         if self.dead:
             return

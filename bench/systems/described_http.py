@@ -1,4 +1,4 @@
-"""HTTP requests and response parsing for a described system. No I/O.
+"""HTTP requests and response parsing for a system described in a TOML file. No I/O.
 
 An ambiguous response has the outcome UNKNOWN.
 """
@@ -71,7 +71,7 @@ def parse_response(description: Description, request: Request, status: int, cont
     try:
         return _parse_success(template, content)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
-        return Response(Outcome.UNKNOWN, f"status {status}, and an answer that cannot be read: {error}")
+        return Response(Outcome.UNKNOWN, f"status {status}, malformed body: {error}")
 
 
 def _parse_success(template: RequestSpec, content: bytes) -> Response:

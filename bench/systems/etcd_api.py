@@ -131,7 +131,7 @@ class EtcdConnection:
             status, content = self._post("/v3/maintenance/transfer-leadership", {"targetID": str(names[to])})
             return Response(Outcome.OK, result=to) if status == HTTPStatus.OK else parse_error(content)
         except UNREADABLE as error:
-            return Response(Outcome.UNKNOWN, f"a body that cannot be read: {error}")
+            return Response(Outcome.UNKNOWN, f"malformed body: {error}")
 
     def _post(self, path: str, body: Mapping[str, Any]) -> tuple[int, bytes]:
         self._connection.request("POST", path, msgspec.json.encode(body))

@@ -167,7 +167,7 @@ class Member(msgspec.Struct, frozen=True):
     id: int
     urls: list[str] = msgspec.field(name="peerURLs")
     name: str = ""
-    """Empty until it has been started."""
+    """Empty until the member first starts."""
     is_learner: bool = msgspec.field(name="isLearner", default=False)
 
     @property
@@ -206,7 +206,7 @@ def parse_response(request: WriteRequest | ReadRequest, status: int, content: by
     try:
         return _parse_success(request, SUCCESS.decode(content)) if status == HTTPStatus.OK else parse_error(content)
     except UNREADABLE as error:
-        return Response(Outcome.UNKNOWN, f"status {status}, and a body that cannot be read: {error}")
+        return Response(Outcome.UNKNOWN, f"status {status}, malformed body: {error}")
 
 
 def parse_error(content: bytes) -> Response:
@@ -228,7 +228,7 @@ def _parse_success(request: WriteRequest | ReadRequest, body: Body) -> Response:
         case Put():
             return Response(Outcome.OK, modify_index=body.header.revision)
         case _ if body.succeeded and not any(op.wrote for op in body.responses):
-            # An empty delete creates no revision, so the header has that of another write.
+            # Deleting a missing key creates no revision, so the header's revision belongs to another write.
             return Response(Outcome.FAILED, NO_KEY if isinstance(request, Delete) else "nothing to delete")
         case _ if body.succeeded:
             return Response(Outcome.OK, modify_index=body.header.revision)
@@ -260,9 +260,9 @@ LOG_FIELDS = msgspec.json.Decoder(dict[str, Any])
 def parse_log_line(text: str) -> Line:
     """Parse a log line. Lines that are not JSON, such as panics, count as errors."""
     try:
-        logged, fields = LOG_RECORD.decode(text), LOG_FIELDS.decode(text)
+        record, fields = LOG_RECORD.decode(text), LOG_FIELDS.decode(text)
     except UNREADABLE:
         return Line(text, logging.ERROR)
     extra = " ".join(f"{name}={value}" for name, value in fields.items() if name not in STANDARD_LOG_FIELDS)
-    level = LEVELS.get(logged.level, logging.ERROR)
-    return Line(f"{logged.msg} {extra}".rstrip(), level, logged.ts.timestamp())
+    level = LEVELS.get(record.level, logging.ERROR)
+    return Line(f"{record.msg} {extra}".rstrip(), level, record.ts.timestamp())

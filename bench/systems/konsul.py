@@ -154,7 +154,7 @@ class KonsulSystem(KonsulApiSystem):
 
 
 class KonsulConnection:
-    """A `bench.systems.protocol.Connection`. It follows no redirect."""
+    """A `bench.systems.protocol.Connection`. It does not follow redirects."""
 
     def __init__(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> None:
         self._url = f"http://{node.client}"
@@ -193,8 +193,8 @@ class KonsulConnection:
 # Environment
 
 
-def environment(node: NodePlan, cluster: Plan, founders: Sequence[NodePlan]) -> dict[str, str]:
-    """Return the node's environment. `founders` is the initial configuration, or empty unless it bootstraps."""
+def environment(node: NodePlan, cluster: Plan, initial_members: Sequence[NodePlan]) -> dict[str, str]:
+    """Return the node's environment. `initial_members` is empty unless this node bootstraps the cluster."""
     variables = {
         "KONSUL_HOST": node.http.host,
         "KONSUL_PORT": str(node.http.port),
@@ -212,8 +212,8 @@ def environment(node: NodePlan, cluster: Plan, founders: Sequence[NodePlan]) -> 
     }
     if cluster.flaw is not None:
         variables["KONSUL_RAFT_FLAW"] = cluster.flaw
-    if founders:
-        peers = ",".join(f"{founder.name}@{founder.raft}" for founder in founders)
+    if initial_members:
+        peers = ",".join(f"{member.name}@{member.raft}" for member in initial_members)
         variables |= {"KONSUL_RAFT_BOOTSTRAP": "true", "KONSUL_RAFT_PEERS": peers}
     return variables
 

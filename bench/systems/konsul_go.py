@@ -1,6 +1,6 @@
 """The adapter for the original Konsul binary, which the built-in node imitates.
 
-Both share their variables and endpoints. A build of Konsul's public sources differs as follows:
+Both use the same environment variables and endpoints. Konsul, built from its public sources, differs:
 
 * One node bootstraps the cluster, and the bench joins the others to it.
 * A follower rejects a write with the leader's Raft address, which serves no clients. A leader deposed during a write
@@ -172,7 +172,7 @@ class KonsulGoSystem(KonsulApiSystem):
 
 
 class KonsulGoConnection(KonsulConnection):
-    """A `bench.systems.protocol.Connection`. It follows no redirect."""
+    """A `bench.systems.protocol.Connection`. It does not follow redirects."""
 
     def call(self, request: Request) -> Response:
         match request:

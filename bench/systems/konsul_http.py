@@ -207,7 +207,7 @@ def parse_response(request: Request, status: int, body: Body, redirect: str = ""
             else _parse_error(request, status, body, redirect)
         )
     except UNREADABLE as error:
-        return Response(Outcome.UNKNOWN, f"status {status}, and a body that cannot be read: {error}")
+        return Response(Outcome.UNKNOWN, f"status {status}, malformed body: {error}")
 
 
 def _parse_success(request: Request, body: Body) -> Response:

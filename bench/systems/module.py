@@ -66,7 +66,7 @@ class NodeProcess:
         interceptor: SyscallInterceptor | None = None,
     ) -> None:
         self._output = folder / "stdout.log"
-        self._printed_before = self._output.stat().st_size if self._output.exists() else 0
+        self._output_offset = self._output.stat().st_size if self._output.exists() else 0
         """The size in bytes of earlier incarnations' output."""
         with SPAWN_LOCK:
             self._handler: Any = multiprocessing_logging.MultiProcessingHandler(
@@ -84,7 +84,7 @@ class NodeProcess:
     def printed(self) -> str:
         if not self._output.exists():
             return ""
-        return self._output.read_bytes()[self._printed_before :].decode(errors="replace")
+        return self._output.read_bytes()[self._output_offset :].decode(errors="replace")
 
     def ended(self) -> None:
         drain_log(self._handler, DRAIN_TIMEOUT_S)

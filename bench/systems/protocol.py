@@ -164,8 +164,8 @@ class System(abc.ABC):
     ) -> RunningNode:
         """Start the node, and copy its log to `stream`.
 
-        A node without data bootstraps the cluster with the other initial members if `bootstrap` is set. Otherwise it
-        has lost its data or has yet to join.
+        `bootstrap` matters only if the node has no data. If true, the node forms a new cluster with the other initial
+        members. If false, the node has lost its data or has yet to join.
         """
 
     def is_ready(self, node: NodePlan) -> bool:

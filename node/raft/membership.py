@@ -2,11 +2,11 @@
 
 A configuration is an ordinary log entry. It is in force on each server as soon as it is in that server's log, committed
 or not. Each configuration also carries the cluster's id, derived from the first configuration, and a message must name
-that id to be accepted. A stricter check, that the receiver's own configuration has the sender, would be wrong. Say a
-fifth server joined. Its promotion and a write are stored on it and on two of the four old servers, and those two die.
-Only the fifth has the write, so only the fifth may be elected. It needs the votes of the other two, one of which may
-never have heard of it, and both must listen to it (thesis 4.1: requests are processed without consulting the
-configuration).
+that id to be accepted.
+
+The sender need not be in the receiver's configuration (thesis 4.1). For example, n5 joins n1 to n4. Its promotion and a
+write reach only n1, n2 and n5, and then n1 and n2 crash. Only n5 has the write, so n3 and n4 must vote for it, even if
+their configurations lack it.
 """
 
 from __future__ import annotations
@@ -138,7 +138,7 @@ class Memberships:
         return True
 
     def truncate_from(self, index: int) -> bool:
-        """Go back to the configuration in force before `index`; returns whether it changed."""
+        """Revert to the configuration in force before `index`, and return whether it changed."""
         before = len(self._by_index)
         self._by_index = [pair for pair in self._by_index if pair[0] < index]
         self._refresh()

@@ -3,8 +3,8 @@
 POST /raft/messages queues an `Envelope` for the driver and returns 202. Raft responses travel as separate messages on
 the reverse link. GET /raft/identity identifies this node to a leader that is about to add it.
 
-Messages bypass Flask, which takes longer per message than the core does and holds the GIL meanwhile. A write waits for
-two messages in sequence, and an election for six.
+Messages bypass Flask, which takes longer per message than the core does and holds the GIL meanwhile. The delay would
+add up: a write takes two consecutive messages, and an election six.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from node.web.replies import ApiError
 if TYPE_CHECKING:
     from _typeshed.wsgi import StartResponse, WSGIApplication, WSGIEnvironment
 
-EMPTY = [("Content-Length", "0")]
+NO_BODY_HEADERS = [("Content-Length", "0")]
 
 
 def peer_app(driver: Driver, *, hosts: frozenset[str] = frozenset()) -> Flask:
@@ -54,7 +54,7 @@ def _message_middleware(driver: Driver, hosts: frozenset[str], fallback: WSGIApp
         except ApiError as error:
             return response_of(error.reply)(environ, start_response)
         driver.deliver(envelope)
-        start_response("202 Accepted", EMPTY)
+        start_response("202 Accepted", NO_BODY_HEADERS)
         return []
 
     return application
@@ -67,8 +67,8 @@ def _check_membership(driver: Driver, envelope: wire.Envelope) -> None:
         raise ApiError(
             403,
             "not a member",
-            f"{envelope.sender} does not belong to the cluster of {status.node_id}; join it first, on its leader",
+            f"{envelope.sender} does not belong to the cluster of {status.node_id}; join it through the leader",
         )
     other_recipients = {message.recipient for message in envelope.messages} - {status.node_id}
     if other_recipients or envelope.sender == status.node_id:
-        raise ApiError(421, "misdirected", f"this is {status.node_id}; the message is not for it")
+        raise ApiError(421, "misdirected", f"{status.node_id} is not the recipient of this message")

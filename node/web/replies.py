@@ -108,7 +108,7 @@ def redirect(request: HttpRequest, status: Status, now: float) -> Reply:
         return NO_LEADER
     leader, http_address = target
     query = f"?{request.query_string}" if request.query_string else ""
-    message = f"{status.node_id} does not lead; {leader} does"
+    message = f"{status.node_id} is not the leader; {leader} is"
     body = {"error": NOT_LEADER.name, "message": message, "leader_addr": raft_address(status, leader)}
     # Escape slashes in the key, or a client may normalize a/../b to b.
     path = quote(request.path.removesuffix(request.name)) + quote(request.name, safe="")
@@ -133,7 +133,7 @@ def must_identify(join: AddServer, status: Status) -> bool:
 def check_identity(join: AddServer, status: Status, node_id: str, cluster_id: str) -> None:
     """Raise ApiError if the node at the join address has another ID or belongs to another cluster."""
     if node_id != join.server_id:
-        raise ApiError(400, "another node", f"{node_id} answers at {join.address}, not {join.server_id}")
+        raise ApiError(400, "another node", f"the node at {join.address} is {node_id}, not {join.server_id}")
     if cluster_id not in ("", status.cluster_id):
         message = f"{join.server_id} belongs to another cluster; start it with an empty data folder"
         raise ApiError(409, "another cluster", message)

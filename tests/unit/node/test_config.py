@@ -158,7 +158,7 @@ def test_raft_is_disabled_by_default() -> None:
         ("KONSUL_RAFT_LIMITS", "bytes_in_flight=0", "at least 1"),
         ("KONSUL_RAFT_LIMITS", "bytes_in_flight=1.5", "at least 1"),
         ("KONSUL_RAFT_LIMITS", "bytes_in_flight=1,bytes_in_flight=2", "each name once"),
-        ("KONSUL_RAFT_LIMITS", "bites_in_flight=1", "of bytes_per_message, .*, unanswered_bytes, waiting_messages"),
+        ("KONSUL_RAFT_LIMITS", "bites_in_flight=1", "are bytes_per_message, .*, unanswered_bytes, waiting_messages"),
         ("KONSUL_RAFT_LIMITS", "entries_per_message=1", "'entries_per_message=1'"),
         ("KONSUL_RAFT_FLAW", "os", "'os'; there are ack_before_fsync, "),
         ("KONSUL_RAFT_LOG_LEVEL", "loud", "debug, info"),

@@ -144,7 +144,7 @@ def test_redirect_preserves_path_and_query(path: str, query_string: str, locatio
     reply = refused(FOLLOWER, HttpRequest(path, {}, query_string))
     assert reply == Reply(
         307,
-        {"error": "not leader", "message": "n1 does not lead; n2 does", "leader_addr": "127.0.0.1:2"},
+        {"error": "not leader", "message": "n1 is not the leader; n2 is", "leader_addr": "127.0.0.1:2"},
         f"http://127.0.0.1:8501{location}",
     )
 

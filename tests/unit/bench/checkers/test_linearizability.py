@@ -203,9 +203,9 @@ def test_counterexample_names_the_key() -> None:
     ("calls", "why"),
     [
         ([write(1, 2, 1)], "before it was invoked"),
-        ([write(1, math.nan, 1)], "has no time"),
-        ([write(1, 0, math.nan)], "has no time"),
-        ([write(1, -math.inf, 0)], "has no time"),
+        ([write(1, math.nan, 1)], "has invalid times"),
+        ([write(1, 0, math.nan)], "has invalid times"),
+        ([write(1, -math.inf, 0)], "has invalid times"),
         ([write(1, 0, math.inf)], "never completed"),
         ([call("dance", at=(0, 1))], "the model register has no operation dance"),
         ([Call(3, "write", 1, None, 0, 2), Call(3, "read", None, 1, 1, 3)], "write of client 3 at 0 and read at 1"),
@@ -307,7 +307,7 @@ def test_a_model_whose_states_cannot_be_compared_is_named() -> None:
 def test_unprintable_state_keeps_the_counterexample() -> None:
     result = check(write(1, 0, 1), model=Model("odd", Odd(), lambda *_: ILLEGAL)).counterexample
     assert result is not None
-    assert [*result.lines()][-1] == "after which the state is one that cannot be shown: LookupError"
+    assert [*result.lines()][-1] == "after which the state is unprintable: LookupError"
 
 
 def test_failing_partition_names_the_model() -> None:

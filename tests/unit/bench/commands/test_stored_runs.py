@@ -331,10 +331,10 @@ def write_file(tmp_path: Path, text: str, name: str = "history.edn") -> Path:
 
 def test_history_file_is_checked_against_model(tmp_path: Path) -> None:
     right = bench("check", write_file(tmp_path, WRITTEN + OK % ("get", '"a"')))
-    assert (right.exit_code, right.output) == (0, "VALID 2 calls have an order\n")
+    assert (right.exit_code, right.output) == (0, "VALID 2 calls have a legal order\n")
     wrong = bench("check", write_file(tmp_path, WRITTEN + OK % ("get", '"b"')), "--model", "register")
     assert wrong.exit_code == 1
-    assert "INVALID get of k by client 0, completed at 3.0000, fits into no order" in wrong.output
+    assert "INVALID get of k by client 0, completed at 3.0000, cannot be linearized" in wrong.output
     assert 'client 0 get k: returned "b"' in wrong.output
 
 
@@ -354,7 +354,7 @@ def test_invalid_history_reports_file_and_line(tmp_path: Path) -> None:
 def test_history_is_checked_against_user_model(tmp_path: Path) -> None:
     history = write_file(tmp_path, WRITTEN + OK % ("get", '"a"'))
     for then, expected in {
-        "return state if call.response == state else ILLEGAL": "VALID 2 calls have an order",
+        "return state if call.response == state else ILLEGAL": "VALID 2 calls have a legal order",
         "return [state]": "UNKNOWN the model mine failed at get of client 0: TypeError: unhashable type: 'list'",
         "while True: pass": "UNKNOWN the model mine does not return: it was stopped after 0.1 s",
     }.items():

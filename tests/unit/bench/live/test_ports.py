@@ -59,7 +59,7 @@ def test_port_in_use_is_skipped(bench: Ports) -> None:
 def test_no_free_port_error_gives_cause_and_remedy(bench: Ports, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ports, "SPAN", 1)
     held = bench.first_free(BASE)
-    with pytest.raises(UserError, match=r"in use; stop what holds them \(python -m bench down\)"):
+    with pytest.raises(UserError, match=r"in use; stop other clusters \(python -m bench down\)"):
         bench.first_free(held.port)
 
 

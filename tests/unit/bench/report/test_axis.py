@@ -142,7 +142,7 @@ def test_overlapping_faults_form_one_band() -> None:
 def test_cited_operations_get_own_lanes_with_notes() -> None:
     write, read = put(1.0), Operation(3, "n2", Get("k"), Response(Outcome.OK, result=None), 2.0, 2.01)
     cited = Cited(write.client, 1.0), Cited(read.client, 2.0, "it could have returned 'v'")
-    violation = Finding("linearizable", Verdict.INVALID, "it fits into no order", 2.01, operations=cited)
+    violation = Finding("linearizable", Verdict.INVALID, "it cannot be linearized", 2.01, operations=cited)
     result = axis(record(9.0, SCENARIO_END), history=(write, read, *busy(4, 3.0)), findings=(violation,))
     shown = [lane.spans[0].label for lane in result.lanes if lane.group is Group.EVIDENCE]
     assert shown == ["asks n1: put k = v: ok", "asks n2: get k: ok, no such key", "it could have returned 'v'"]

@@ -301,7 +301,7 @@ def test_only_definite_errors_count_as_failed(
 def test_unparsable_response_is_unknown(request_: Request, status: int, body: bytes) -> None:
     response = parse_response(request_, status, body)
     assert response.outcome is Outcome.UNKNOWN
-    assert "cannot be read" in response.reason
+    assert "malformed body" in response.reason
 
 
 @pytest.fixture
