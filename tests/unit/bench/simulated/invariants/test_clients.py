@@ -132,7 +132,7 @@ def test_detects_linearizable_read_served_from_a_lease() -> None:
 
 
 def test_detects_different_content_at_one_index() -> None:
-    ledger = Ledger(contents={3: b"x"})
+    ledger = Ledger(checksums={3: b"x"})
     clients.state_machines_agree(ledger, "b", 3, b"x")
     clients.state_machines_agree(ledger, "b", 4, b"y")
     assert_violated(clients.state_machines_agree, ledger, "b", 3, b"y", match="b has a different state at index 3")

@@ -56,13 +56,13 @@ def test_detects_uncommitted_join(server: str, address: str) -> None:
 def test_detects_uncommitted_leave() -> None:
     left = client_call(Leave("c"), required_index=1)
     operators.leave_is_committed(committed(FIRST, FIRST.without_server("c")), "a", left, None)
-    assert_violated(operators.leave_is_committed, committed(FIRST), "a", left, None, match="c left; that was never")
+    assert_violated(operators.leave_is_committed, committed(FIRST), "a", left, None, match="c left, but the change")
 
 
 def test_earlier_removal_does_not_satisfy_a_leave() -> None:
     ledger = committed(FIRST.without_server("c"), FIRST)
     left = client_call(Leave("c"), required_index=2)
-    assert_violated(operators.leave_is_committed, ledger, "a", left, None, match="c left; that was never")
+    assert_violated(operators.leave_is_committed, ledger, "a", left, None, match="c left, but the change")
 
 
 @pytest.mark.parametrize("index", [4, 8])
@@ -70,4 +70,4 @@ def test_detects_unpersisted_or_outdated_snapshot(index: int) -> None:
     ledger, request = Ledger(disks={"a": Disk(snapshot_index=7)}), client_call(TakeSnapshot())
     request.applied_index = 5
     operators.snapshot_is_durable(ledger, "a", request, 7)
-    assert_violated(operators.snapshot_is_durable, ledger, "a", request, index, match=f"a snapshot of {index}")
+    assert_violated(operators.snapshot_is_durable, ledger, "a", request, index, match=f"a snapshot at index {index}")
