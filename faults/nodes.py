@@ -28,8 +28,6 @@ from faults.keep_on_failure import KeepOnFailure
 
 
 class NodeKind(StrEnum):
-    """The kinds of faults on nodes."""
-
     DOWN = "down"
     PAUSE = "pause"
     FULL_DISK = "full disk"
@@ -113,7 +111,6 @@ class NodeState:
 
 
 HEALTHY = NodeState()
-"""A node without faults."""
 
 
 class NodeFaults:

@@ -217,7 +217,6 @@ class Driver:
                 self._transport.send(message, address)
 
     def _finish_round(self, done: RoundOutput) -> None:
-        """Handle all fields of `done`, in order."""
         self._unsent_responses = done.responses
         self._publish(done)
         self._unsent_responses = ()

@@ -59,8 +59,6 @@ class TimedRecord(NamedTuple):
 
 
 class RuleViolation(NamedTuple):
-    """A transition that is not allowed."""
-
     written: TimedRecord
     rule: Rule
     why_not: str

@@ -27,7 +27,6 @@ class Kind(StrEnum):
     VOTE = "vote"
     ELECTED = "elected"
     STEPPED_DOWN = "stepped_down"
-    """A leader stepped down."""
     LOG_WRITE = "log_write"
     CONFIG_CHANGE = "config_change"
     """A leader appended a configuration entry."""

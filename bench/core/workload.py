@@ -112,7 +112,6 @@ class ClientState:
             self.next_request = None
 
     def switch_node(self) -> None:
-        """Switch to the next node."""
         self.node = next(self._nodes)
 
 

@@ -16,7 +16,6 @@ from bench.report.shapes import Group, Lane, Mark, Message, Span, Step
 from faults.links import Kind
 
 STEPS = 400
-"""The number of time buckets for the commit index."""
 FAULT_STYLES = {DOWN: "down", "pause": "pause", Kind.CUT: "cut"}
 """The CSS class for each kind of fault; the default is "fault"."""
 Faults = Mapping[str, Sequence[Span]]

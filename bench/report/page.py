@@ -48,8 +48,6 @@ DESCRIPTIONS = {
 
 
 class FindingView(NamedTuple):
-    """A finding with its context."""
-
     finding: Finding
     description: str
     risk: str
@@ -64,7 +62,6 @@ class Attached(NamedTuple):
     file: Path
     """The name under which the browser saves it."""
     address: str
-    """The content as a data URL."""
 
 
 def page(view: RunView) -> str:

@@ -49,8 +49,6 @@ NOT_APPENDED = ("not leader", "no leader")
 
 
 class Sent(NamedTuple):
-    """A message between nodes."""
-
     message: Message
     at_s: float
     arrived_s: float | None = None
@@ -58,8 +56,6 @@ class Sent(NamedTuple):
 
 
 class _Step(NamedTuple):
-    """One step of a node."""
-
     at_s: float
     effects: Effects = Effects()
     inbox: Sequence[PeerItem] = ()
@@ -352,6 +348,5 @@ def _describe_entry(entry: Entry) -> str:
 
 
 def _parts(entry: Entry) -> tuple[SetKey | DeleteKey, ...]:
-    """Return a command's changes, key by key."""
     operation = Command.decode(entry.data).operation
     return operation.operations if isinstance(operation, Batch) else (operation,)

@@ -32,8 +32,6 @@ log = logging.getLogger(__name__)
 
 
 class Header(msgspec.Struct, forbid_unknown_fields=True):
-    """The first line of a file."""
-
     format: int
     meta: SnapshotMeta
     size: int

@@ -190,7 +190,6 @@ ENDPOINTS = (
 
 
 def _consistency(request: HttpRequest) -> Consistency:
-    """Parse the requested consistency level. Raises ApiError 400."""
     level = request.query.get("consistency", "consistent" if _flag(request, "consistent") else "default")
     kind = CONSISTENCY_LEVELS.get(level)
     if kind is None:

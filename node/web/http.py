@@ -69,7 +69,6 @@ def check_host(headers: Mapping[str, Any], hosts: frozenset[str]) -> None:
 
 
 def content_length(environ: Mapping[str, Any]) -> int:
-    """Return the length of the request body in bytes."""
     return int(environ.get("CONTENT_LENGTH") or 0)
 
 
