@@ -16,9 +16,10 @@ Effects on TCP
 
 Overlapping faults
 ------------------
-A `with` block's fault ends with the block. A command's fault ends when the next command of its kind replaces it. `heal`
-ends both. Active faults add up: the strictest cut (refuse, blackhole, hold) and the lowest limit win, and latencies
-add. A stricter cut discards held bytes. A node runs when no active fault stops it.
+A fault injected by a `with` block ends with the block. A fault injected by a command lasts until the next command of
+the same kind. `heal` ends both. Overlapping faults combine: the strictest cut wins (refuse > blackhole > hold), the
+lowest limit wins, and latencies add up. Replacing a hold with a stricter cut discards the held bytes. A node stays
+stopped until every fault that stops it has ended.
 
 Modules
 -------

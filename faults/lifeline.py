@@ -36,7 +36,7 @@ MARK = "RAFT_BENCH_LIFELINE"
 
 
 class Lifeline(Protocol):
-    """A tie between a child's life and the bench's. The child calls `hold` first."""
+    """A mechanism that kills a child when the bench dies. The child calls `hold` at startup to enable it."""
 
     def hold(self) -> None: ...
 
@@ -63,7 +63,7 @@ def release_forkserver() -> None:
 
 
 def die_with_parent() -> None:
-    """Make this worker die with its parent, and leave the process group that Ctrl-C and CI servers signal.
+    """Make this worker die with its parent, and shield it from signals to the process group, such as Ctrl-C.
 
     A worker killed while it holds a queue's lock would block its parent forever.
     """

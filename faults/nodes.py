@@ -35,7 +35,7 @@ class NodeKind(StrEnum):
     SLOW_DISK = "slow disk"
     NO_MEMORY = "no memory"
     CLOCK = "clock"
-    FSYNC_KILL = "strike"
+    FSYNC_KILL = "fsync kill"
 
 
 @dataclass(frozen=True)
@@ -85,7 +85,7 @@ class NodeState:
 
     @property
     def resource_faults(self) -> list[str]:
-        """Descriptions of the disk and memory faults, to follow the node's name."""
+        """Descriptions of the disk and memory faults, as phrases without a subject."""
         descriptions = {
             SLOW_DISK.format(self.disk_latency_ms): self.disk_latency_ms > 0,
             FULL_DISK: self.disk_full,
@@ -96,7 +96,10 @@ class NodeState:
     @property
     def pending_fsync_faults(self) -> list[str]:
         """Descriptions of the faults that the next fsync triggers."""
-        descriptions = {FAILED_FSYNC: self.fsync_fails, "dies in its next save": bool(self.fsync_callbacks)}
+        descriptions = {
+            FAILED_FSYNC: self.fsync_fails,
+            "will be killed during its next fsync": bool(self.fsync_callbacks),
+        }
         return [text for text, active in descriptions.items() if active]
 
     @property

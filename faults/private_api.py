@@ -16,7 +16,9 @@ def written_for(version: str) -> Iterator[None]:
     try:
         yield
     except AttributeError as error:
-        raise ImportError(f"{error}: this was written for {version}; install that, or mend this") from error
+        raise ImportError(
+            f"{error}: this was written for {version}; install that version, or update this code"
+        ) from error
 
 
 def replace(module: Any, name: str, replacement: object, *, version: str) -> None:

@@ -1,4 +1,4 @@
-"""Recovery of disk space that programs preallocate with zeros. etcd preallocates 2 x 64 MB per member."""
+"""Reclaims the disk space that programs preallocate with zeros. etcd preallocates 2 x 64 MB per member."""
 
 from __future__ import annotations
 

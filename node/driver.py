@@ -1,6 +1,6 @@
 """The thread that runs `node.server.Server` and performs its I/O.
 
-    inbox -> step -> send a leader's entries, save -> saved -> trace, publish, send, answer -> wait for more
+    inbox -> step -> send the leader's entries -> persist -> trace, publish status, send, respond -> wait
 
 Other threads use `Driver`'s public methods, which enqueue an item and may return a future. `Driver.status` is immutable
 and replaced after each round, so readers never block. They must use `Status.is_leader_at` rather than the role: after a
@@ -95,15 +95,15 @@ class Driver:
         self._transport = transport(self._envelope, self._on_hint, self._on_lost)
         self._on_failure = on_failure
         self._inbox: queue.SimpleQueue[Item | _SnapshotResult | None] = queue.SimpleQueue()
-        """None only wakes the driver."""
+        """A None item wakes the driver and is otherwise ignored."""
         self._running = True
         self._round_items: Sequence[Item | _SnapshotResult] = ()
-        """Kept so that their clients get an error if the round fails."""
+        """The current round's input, kept so that its requests get an error if the round fails."""
         self._postponed: list[Item | _SnapshotResult] = []
         """Items that arrived during a slow fsync."""
         self._saver = ThreadPoolExecutor(1, thread_name_prefix="saver")
         self._unsent_responses: Sequence[ClientResponse] = ()
-        self._writer: threading.Thread | None = None
+        self._snapshot_thread: threading.Thread | None = None
         self._first_kept = 0
         self._compacting = False
         self.failed = False
@@ -130,8 +130,7 @@ class Driver:
         self._inbox.put(envelope)
 
     def submit(self, request: ClientRequest) -> Future[ClientResponse]:
-        """Submit a request. The future yields a successful response or raises one of
-        `node.client_requests.ERROR_CODES`."""
+        """Enqueue a request. On failure, the future raises an error listed in `node.client_requests.ERROR_CODES`."""
         future: Future[ClientResponse] = Future()
         self._inbox.put(IncomingRequest(request, future))
         if not self._running:
@@ -167,8 +166,8 @@ class Driver:
                 self._inbox.put(item)
             self._reject_queued()
             self._saver.shutdown()
-            if self._writer is not None:
-                self._writer.join()
+            if self._snapshot_thread is not None:
+                self._snapshot_thread.join()
 
     def _round(self, items: Iterable[Item]) -> None:
         """Run one round, persisting before it sends, applies or responds (Raft, Figure 2).
@@ -177,13 +176,13 @@ class Driver:
         """
         effects = self._server.step(items, time.monotonic())
         self._send(effects.messages_before_fsync)
-        slowly = effects.must_save and self._server.fsync_is_slow
-        stored = self._save_in_background(effects) if slowly else self._save(effects)
+        slow_disk = effects.must_save and self._server.fsync_is_slow
+        stored = self._save_in_background(effects) if slow_disk else self._save(effects)
         began_s = time.monotonic()
-        done = self._server.saved(began_s, stored)
+        output = self._server.saved(began_s, stored)
         if effects.committed:
             self.meters.apply_s.observe(time.monotonic() - began_s)
-        self._finish_round(done)
+        self._finish_round(output)
 
     def _save(self, effects: Effects) -> Snapshot | None:
         if effects.snapshot is not None:
@@ -205,34 +204,34 @@ class Driver:
             self._postponed += arrived
         return saving.result()
 
-    def _publish(self, done: RoundOutput) -> None:
+    def _publish(self, output: RoundOutput) -> None:
         """Write the trace, publish the status and send the messages, in that order."""
-        self._trace.write(done.trace)
-        self.status = done.status
-        self._send(done.messages)
+        self._trace.write(output.trace)
+        self.status = output.status
+        self._send(output.messages)
 
     def _send(self, messages: Iterable[AnyMessage]) -> None:
         for message in messages:
             if (address := self._server.addresses.get(message.recipient)) is not None:
                 self._transport.send(message, address)
 
-    def _finish_round(self, done: RoundOutput) -> None:
-        self._unsent_responses = done.responses
-        self._publish(done)
+    def _finish_round(self, output: RoundOutput) -> None:
+        self._unsent_responses = output.responses
+        self._publish(output)
         self._unsent_responses = ()
-        _resolve_futures(done.responses)
-        if done.draft is not None:
-            self._writer = threading.Thread(target=self._write_snapshot, args=(done.draft,), name="snapshot")
-            self._writer.start()
-        self._compact(done.first_kept)
-        for record in done.trace:
+        _resolve_futures(output.responses)
+        if output.draft is not None:
+            self._snapshot_thread = threading.Thread(target=self._write_snapshot, args=(output.draft,), name="snapshot")
+            self._snapshot_thread.start()
+        self._compact(output.first_kept)
+        for record in output.trace:
             if (describe := LOGGED.get(type(record))) is not None:
                 log.info("%s", describe(record))
-        for line in done.log_lines:
+        for line in output.log_lines:
             log.info("%s", line)
-        for waited_s in done.commit_latencies_s:
+        for waited_s in output.commit_latencies_s:
             self.meters.commit_s.observe(waited_s)
-        self._running = not done.ended
+        self._running = not output.ended
 
     def _wait(self) -> Iterable[Item]:
         """Return the next round's items, waiting at most until the server's deadline."""

@@ -15,15 +15,15 @@ MAX_BYTES = 8 * 1024 * 1024
 """Several times the largest message (`FlowLimits.bytes_per_message`, or one maximum-size value)."""
 
 
-PORTS = 65536
+MAX_PORT = 65535
 
 HostPort = Annotated[str, msgspec.Meta(pattern=r"^[^\s:@,=/]+:[0-9]{1,5}$")]
 
 
 def check_address(address: str) -> str:
     """Return `address`, or raise ValueError if its port is out of range. `HostPort` checks the syntax."""
-    if not 0 < int(address.rpartition(":")[2]) < PORTS:
-        raise ValueError(f"{address} has no port between 1 and {PORTS - 1}")
+    if not 0 < int(address.rpartition(":")[2]) <= MAX_PORT:
+        raise ValueError(f"{address} has no port between 1 and {MAX_PORT}")
     return address
 
 

@@ -22,7 +22,7 @@ CHECK = "traces_follow_raft"
 ROUNDING_S = 1e-6
 """In a simulation, a node can restart with the same timestamp as its crash."""
 MAX_CONTEXT = 6
-"""Records shown with a violation, from the node itself and again from the others."""
+"""A violation shows up to this many records from the node, and as many from the other nodes."""
 RELATED: Mapping[str, tuple[str, tuple[str, ...]]] = {
     "start": ("term", ("start", "role")),
     "term": ("term", ("vote", "role")),
@@ -35,7 +35,7 @@ RELATED: Mapping[str, tuple[str, tuple[str, ...]]] = {
     "membership": ("index", ("membership",)),
     "snapshot_installed": ("index", ("snapshot_taken", "snapshot_installed")),
 }
-"""Per event, the other nodes' records to show with a violation: the field that must match, and their events."""
+"""Selects other nodes' records to show with a violation: event -> (field that must match, events to show)."""
 COMPARED_INDEXES: Mapping[str, Callable[[NodeState, Record], tuple[int, ...]]] = {
     "log_is_persistent": lambda _, record: (record["last_index"], record["last_index"] + 1),
     "leader_is_voter": lambda state, _: (state.configuration.index,) if state.configuration else (),
@@ -44,7 +44,7 @@ COMPARED_INDEXES: Mapping[str, Callable[[NodeState, Record], tuple[int, ...]]] =
     "commit_index_is_monotonic": lambda state, _: (state.commit_index,),
     "follower_commit_trails_leader": lambda _, record: (record["commit_index"] - 1,),
 }
-"""Per rule, the log indexes that a violation is about besides the record's own."""
+"""Extra log indexes to report with a violation, by rule."""
 
 
 class TimedRecord(NamedTuple):
@@ -59,19 +59,19 @@ class TimedRecord(NamedTuple):
 
 
 class RuleViolation(NamedTuple):
-    written: TimedRecord
+    timed: TimedRecord
     rule: Rule
     why_not: str
     state: NodeState
     """The node's state before the transition."""
 
     def __str__(self) -> str:
-        _, node, record = self.written
+        _, node, record = self.timed
         return f"{node} {phrase(record)}, although {self.why_not} ({self.rule.name}: Raft {self.rule.paper})"
 
 
 class TraceChecker:
-    """An incremental checker of trace records. See `ClusterState.last_s` for the argument."""
+    """An incremental checker of trace records. `last_s` has the time of each node's last record."""
 
     def __init__(self, last_s: Mapping[str, float] | None = None) -> None:
         self.cluster = ClusterState(last_s)
@@ -100,19 +100,19 @@ def traces_follow_raft(evidence: Evidence) -> Finding:
     for node, trace in evidence.traces.items():
         if trace and trace[0]["event"] != "start":
             return Finding(CHECK, Verdict.UNKNOWN, f"the trace of {node} does not begin with its start")
-    written = in_order(_with_losses(evidence))
-    violation = first_violation(written, _last_s(evidence))
+    records = in_order(_mark_data_losses(evidence))
+    violation = first_violation(records, _last_record_times(evidence))
     if violation is not None:
-        return finding_of(violation, tuple(_details(violation, written)))
-    if not any(record.get("role") == LEADER for _, _, record in written):
+        return finding_of(violation, tuple(_details(violation, records)))
+    if not any(record.get("role") == LEADER for _, _, record in records):
         return Finding(CHECK, Verdict.UNKNOWN, "no trace shows a leader, so little was checked")
     nodes = counted(sum(map(bool, evidence.traces.values())), "node")
-    return Finding(CHECK, Verdict.VALID, f"{counted(len(written), 'record')} of {nodes} follow Raft")
+    return Finding(CHECK, Verdict.VALID, f"{counted(len(records), 'record')} of {nodes} follow Raft")
 
 
 def finding_of(violation: RuleViolation, details: tuple[str, ...]) -> Finding:
     """Return the INVALID finding for a violated rule."""
-    (_, node, record), rule = violation.written, violation.rule.name
+    (_, node, record), rule = violation.timed, violation.rule.name
     indexes = tuple(record[field] for field in ("index", "commit_index") if field in record)
     if rule in COMPARED_INDEXES:
         indexes += COMPARED_INDEXES[rule](violation.state, record)
@@ -125,18 +125,18 @@ def finding_of(violation: RuleViolation, details: tuple[str, ...]) -> Finding:
 
 def in_order(traces: Mapping[str, tuple[Record, ...]]) -> list[TimedRecord]:
     """Merge the traces in the order of the nodes' shared clock."""
-    written = []
+    records = []
     for node, trace in traces.items():
         at_s = -math.inf
         for record in trace:
             at_s = max(at_s, record["at_s"])
-            written.append(TimedRecord(at_s, node, record))
+            records.append(TimedRecord(at_s, node, record))
     # The sort is stable, so each node's records keep their order.
-    return sorted(written, key=itemgetter(0))
+    return sorted(records, key=itemgetter(0))
 
 
-def _with_losses(evidence: Evidence) -> Mapping[str, tuple[Record, ...]]:
-    """Return the traces with each start after a loss of persisted state marked, so that the node counts as new."""
+def _mark_data_losses(evidence: Evidence) -> Mapping[str, tuple[Record, ...]]:
+    """Mark each start that follows a loss of persisted state, so that the checker treats the node as new."""
     traces = dict(evidence.traces)
     for node, _, down_s, _ in losses(evidence):
         trace = traces.get(node, ())
@@ -150,19 +150,19 @@ def _starts_after(record: Record, down_s: float) -> bool:
     return bool(record["event"] in ("start", START_AFTER_LOSS) and record["at_s"] > down_s - ROUNDING_S)
 
 
-def first_violation(written: list[TimedRecord], last_s: Mapping[str, float]) -> RuleViolation | None:
+def first_violation(records: list[TimedRecord], last_s: Mapping[str, float]) -> RuleViolation | None:
     """Return the first illegal transition. `last_s` has the time of each node's last record."""
     checker = TraceChecker(last_s)
-    for timed in written:
+    for timed in records:
         if timed.record["event"] == START_AFTER_LOSS:
             checker.lose_disk(timed.node)
         if (violation := checker.check(timed.node, timed.record)) is not None:
-            return violation._replace(written=timed)
+            return violation._replace(timed=timed)
     return None
 
 
-def _last_s(evidence: Evidence) -> Mapping[str, float]:
-    """Return the time of each node's last record; empty if a clock fault may have dated effects before causes."""
+def _last_record_times(evidence: Evidence) -> Mapping[str, float]:
+    """Return the time of each node's last record, or {} if a clock fault makes timestamps incomparable."""
     if any(record["event"] == "clock_rate" for record in evidence.timeline):
         return {}
     return {node: trace[-1]["at_s"] for node, trace in evidence.traces.items() if trace}
@@ -171,14 +171,14 @@ def _last_s(evidence: Evidence) -> Mapping[str, float]:
 # Formatting
 
 
-def _details(violation: RuleViolation, written: list[TimedRecord]) -> Iterator[str]:
+def _details(violation: RuleViolation, records: list[TimedRecord]) -> Iterator[str]:
     """Yield the node's last records, the illegal one, and related records of other nodes."""
-    before = written[: written.index(violation.written)]
-    _, node, record = violation.written
+    before = records[: records.index(violation.timed)]
+    _, node, record = violation.timed
     own = [timed for timed in before if timed.node == node and timed.record["event"] not in ("lease", "applied")]
-    others = [timed for timed in written if timed.node != node and _is_related(timed.record, record)]
+    others = [timed for timed in records if timed.node != node and _is_related(timed.record, record)]
     yield from (f"before: {_line(timed)}" for timed in own[-MAX_CONTEXT:])
-    yield f"not allowed: {_line(violation.written)}"
+    yield f"not allowed: {_line(violation.timed)}"
     yield from (f"others: {_line(timed)}" for timed in others[:MAX_CONTEXT])
 
 
@@ -187,5 +187,5 @@ def _is_related(other: Record, record: Record) -> bool:
     return other["event"] in events and bool(other.get(field) == record[field])
 
 
-def _line(written: TimedRecord) -> str:
-    return f"{written.record['at_s']:.4f} {written.node} {raw(written.record)}"
+def _line(timed: TimedRecord) -> str:
+    return f"{timed.record['at_s']:.4f} {timed.node} {raw(timed.record)}"

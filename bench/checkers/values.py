@@ -1,8 +1,8 @@
 """The values of a Jepsen history, and their text in EDN.
 
-Values compare as Clojure's `=` compares them: `1` equals `1N`, but neither `1.0` nor `true`, and `:a` is no string. So
-only integers, strings, nil, vectors and sets are Python's own (`int`, `str`, `None`, `tuple`, `frozenset`). All values
-are hashable.
+Equality follows Clojure's `=`: `1` equals `1N`, but neither `1.0` nor `true`, and `:a` differs from `":a"`.
+Integers, strings, nil, vectors and sets map to `int`, `str`, `None`, `tuple` and `frozenset`. Other values use the
+classes in this module. All values are hashable.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Arguments that several commands take."""
+"""Options shared by several commands."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def world_option(default: str) -> Callable[[F], F]:
         type=click.Choice(["live", "simulated"]),
         default=default,
         show_default=True,
-        help="Live is real processes behind the real Toxiproxy. Simulated is the same node in virtual time, which is "
+        help="live: real processes behind Toxiproxy. simulated: the same node code in virtual time, which is "
         "fast, and deterministic for a given seed.",
     )
 
@@ -143,6 +143,6 @@ def _require_writable(folder: Path, variable: str) -> Path:
     except OSError as error:
         reason = "not a folder" if folder.exists() and not folder.is_dir() else error.strerror
         raise UserError(
-            f"cannot write to {folder.absolute()} ({reason}); set {variable} to a folder that can be written"
+            f"cannot write to {folder.absolute()} ({reason}); set {variable} to a writable folder"
         ) from error
     return folder

@@ -1,4 +1,4 @@
-"""The `replay` command: plays a case again, in either world."""
+"""The `replay` command: reruns a case, live or simulated."""
 
 from __future__ import annotations
 
@@ -39,8 +39,8 @@ from faults.errors import UserError
 @world_option("simulated")
 @system_option
 @visibility_options
-@click.option("--tries", type=click.IntRange(1), default=1, help="Live only: play it this often, and count failures.")
-@click.option("--rounds", type=click.IntRange(1, 100), default=1, help="Repeat the schedule this often in each run.")
+@click.option("--tries", type=click.IntRange(1), default=1, help="Live only: run it N times and count failures.")
+@click.option("--rounds", type=click.IntRange(1, 100), default=1, help="Repeat the schedule N times in each run.")
 @jobs_option
 @click.option("--json", "wants_json", is_flag=True, help="Print the result as JSON.")
 def replay_command(
@@ -55,8 +55,8 @@ def replay_command(
 ) -> None:
     """Run a case again, check it, and explain a violation.
 
-    CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`. In virtual time a case always gives the same
-    run. Live, faults that real processes cannot have are left out and listed.
+    CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`. A simulated run is deterministic. A live run
+    skips and lists the faults that it does not support.
     """
     case, name, stored_visibility = find_case(source)
     case, visibility = repeated(case.on(system), rounds), visibility or stored_visibility
@@ -65,13 +65,13 @@ def replay_command(
     if world == "live":
         fetch_programs(system=case.system)
     if tries == 1:
-        with out.status("playing"):
+        with out.status("running"):
             done = [run_case(case, runs=runs, world=world, name=name, visibility=visibility)]
     elif world == "live":
         with live_pool(runs, name, visibility, jobs) as run_cases:
             done = follow(out, run_cases([case] * tries))
     else:
-        raise UserError("--tries is for --world live: in virtual time every try is the same")
+        raise UserError("--tries is for --world live: simulated runs are deterministic")
     verdict = worst(run.verdict for run in done)
     shown = next(run for run in done if run.verdict is verdict)
     if wants_json:
@@ -82,13 +82,13 @@ def replay_command(
 
 
 def find_case(source: str) -> tuple[Case, str, Visibility]:
-    """Return the case in a file or a stored run, a name for its runs, and how it was checked. Raises UserError."""
+    """Load a case from a file or a stored run. Return it with its name and visibility. Raises UserError."""
     if source.endswith(".json") or Path(source).is_file():
         file = Path(source)
     else:
         file = store.find(runs_path(), source).folder / store.CASE
         if not file.exists():
-            raise UserError(f"{source} played no case; `show {source}` prints the command that repeats it")
+            raise UserError(f"{source} has no case file; `show {source}` prints the command that repeats it")
     if not (file.parent / store.MANIFEST).exists():
         return case_file.load(file), file.stem, Visibility.WHITE_BOX
     manifest = store.read(file.parent).manifest
@@ -99,7 +99,7 @@ def follow(out: Console, runs: Iterable[Run], *, until_invalid: bool = False) ->
     """Print a line for each live run as it ends, and the totals even after Ctrl-C. Return the runs."""
     done: list[Run] = []
     try:
-        with out.status("playing on real processes"):
+        with out.status("running on real processes"):
             for run in runs:
                 done.append(run)
                 why = "" if run.verdict is Verdict.VALID else f"  {run.fingerprint or run.decisive.reason}"

@@ -21,7 +21,7 @@ from faults.links import BYPASS, CLIENT, KEPT, OVERLAP_ENDED, RESTARTED
 
 
 class Kind(StrEnum):
-    """The part that an event can play in an explanation."""
+    """The category by which explanations select events."""
 
     CAMPAIGN = "campaign"
     VOTE = "vote"
@@ -65,8 +65,8 @@ class Event(NamedTuple):
     def __str__(self) -> str:
         if self.kind is Kind.VIOLATION:
             return f"VIOLATION: {self.text}"
-        did = f"were {self.text[4:]}" if self.who[1:] and self.text.startswith("was ") else self.text
-        return f"{phrases.listed(sorted(self.who))} {did}"
+        predicate = f"were {self.text[4:]}" if self.who[1:] and self.text.startswith("was ") else self.text
+        return f"{phrases.listed(sorted(self.who))} {predicate}"
 
 
 class Row(NamedTuple):
@@ -204,7 +204,7 @@ def event_of(record: Record, **fields: object) -> Event:
 
 
 def actions(timeline: Iterable[Record]) -> Iterator[Event]:
-    """Yield the events of a timeline, without status polls and without a case's faults that other records show."""
+    """Yield the events of a timeline, without status polls and scheduled faults that duplicate other records."""
     for record in timeline:
         fault = fault_of(record["fault"]) if "fault" in record else None
         repeated = fault is not None and not isinstance(fault, Clients | FullDisk | Move | SlowDisk)
@@ -244,7 +244,7 @@ def _of_trace(
             case {"event": "membership"}:
                 voters = record["voters"]
             case {"event": "vote", "term": term, "candidate": candidate, "node": node}:
-                # A node's only vote in a term, if it is for the winner, is part of the winner's event.
+                # The winner's event lists its votes. Show only double votes and votes for losers separately.
                 twice = any(vote["node"] == node and vote["candidate"] != candidate for vote in votes[term])
                 if twice or (candidate, term) not in winners:
                     earlier = voted.get(term) if voted.get(term) != candidate else None
@@ -289,8 +289,8 @@ def of_states(traces: Mapping[str, Iterable[Record]], timeline: Iterable[Record]
 def of_faults(timeline: Iterable[Record]) -> Iterator[Event]:
     """Yield the faults on nodes, and the net changes of links, until the scenario ends or fails."""
     active: dict[Link, frozenset[str]] = defaultdict(frozenset)
-    guard_block = itertools.takewhile(lambda record: record["event"] not in (SCENARIO_END, ERROR), timeline)
-    for at_s, group in itertools.groupby(guard_block, key=lambda record: float(record["at_s"])):
+    during_scenario = itertools.takewhile(lambda record: record["event"] not in (SCENARIO_END, ERROR), timeline)
+    for at_s, group in itertools.groupby(during_scenario, key=lambda record: float(record["at_s"])):
         records = list(group)
         yield from (event for event in actions(records) if event.kind is not Kind.OTHER)
         for name, links in _update_links(active, records).items():
@@ -312,13 +312,13 @@ def _update_links(active: dict[Link, frozenset[str]], records: Iterable[Record])
             active[link] |= {record["event"]}
         else:
             active[link] -= set(LINK_FAULTS if record["event"] == "heal" else record["detail"].split(", "))
-    back = {link for link in before if "cut" in before[link] - active[link]}
+    restored = {link for link in before if "cut" in before[link] - active[link]}
     return {
         **{f"links_{kind}": {link for link in before if kind in active[link] - before[link]} for kind in LINK_FAULTS},
         "links_reset": {link for record, link in touched if record["event"] == "cut" and "cut" not in active[link]}
-        - back,
-        "links_back": back,
-        "links_healthy": {link for link in before if before[link] and not active[link]} - back,
+        - restored,
+        "links_back": restored,
+        "links_healthy": {link for link in before if before[link] and not active[link]} - restored,
     }
 
 

@@ -20,7 +20,7 @@ STATUS = "said"
 """Timeline event: the `ReportedStatus` of a `node`, requested at `since_s`."""
 
 UNKNOWN_ROLE = "Unknown"
-"""The role of a node that does not report any."""
+"""The role of a node whose status has no role."""
 
 STATE_DIGEST = "held"
 """Timeline event: the state `digest` of a `node` at log `index`, for systems that can hash a past state."""

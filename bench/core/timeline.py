@@ -24,7 +24,7 @@ DECIMALS = 6
 
 
 def lines(evidence: Evidence) -> list[str]:
-    """Return faults, role changes and operations until the scenario ends. Operations of busy clients are summed up."""
+    """Return faults, role changes and operations until the scenario ends. Long runs of operations are summarized."""
     end_s = next((record["at_s"] for record in evidence.timeline if record["event"] == SCENARIO_END), math.inf)
     traced = (event_of(record) for record in _traced(evidence) if record["event"] in (*STARTS, "stop", "role"))
     rows: list[tuple[Event, Operation | None]] = [(event, None) for event in (*actions(evidence.timeline), *traced)]
@@ -103,7 +103,7 @@ class Change(NamedTuple):
 
 
 def intervals(evidence: Evidence, until_s: float) -> Iterator[tuple[Change, float]]:
-    """Yield the start of each fault up to `until_s` with its end time, which is infinite if it is still active.
+    """Yield (start, end time) for each fault that began by `until_s`. An active fault ends at infinity.
 
     An error in the scenario ends all faults. At the instant of the error they still count as active.
     """
@@ -138,7 +138,7 @@ def active_faults_between(evidence: Evidence, since_s: float, until_s: float) ->
 
 
 def changes(evidence: Evidence) -> Iterator[Change]:
-    """Yield every start and end of a fault, unordered. A node with a trace is down until that shows its start."""
+    """Yield every start and end of a fault, unordered. A traced node counts as down until it traces a start."""
     for record in evidence.timeline:
         if record["event"] == ERROR:
             yield Change(record["at_s"], "", ERROR)

@@ -43,7 +43,7 @@ def distinct_writes(series: int, client: int) -> OpGenerator:
 
 
 def retrying(generator: OpGenerator, client_id: str) -> OpGenerator:
-    """Wrap a generator so that each request is retried until it is decided.
+    """Wrap a generator so that each request is retried until it succeeds or is finally rejected.
 
     Writes get sequence numbers, which make retries idempotent (thesis 6.3). The generator receives all attempts of a
     write as one operation, and only the last attempt of a read. `client_id` must be unique in the cluster.
@@ -120,9 +120,9 @@ class ClientState:
 PADDING_BYTES = (0,) * 17 + (300, 1500, 6000)
 """Most values are far smaller than the message and link limits; a few exceed them."""
 PER_KEY = 40
-"""Steps after which a client moves to a new list, counter or set, to bound their size."""
+"""The number of steps after which a client moves to a new list, counter or set, to bound their size."""
 GROUPS, KEYS_PER_GROUP = 8, 16
-"""The key groups of each `bulk` client."""
+"""Each `bulk` client cycles through its groups of keys, writing one group per batch."""
 LIST, COUNTER, SET = "work.list", "work.counter", "work.set"
 """Key prefixes by which `bench.checkers.totals` recognizes lists, counters and sets."""
 
@@ -138,7 +138,7 @@ class Work(NamedTuple):
 
 
 def register(work: Work) -> OpGenerator:
-    """Read, write and compare-and-set only two keys, for high contention."""
+    """Read, write and compare-and-set two keys. Using so few keeps contention high."""
     rng = work.rng
     seen: dict[str, int] = {}
     for count in itertools.count(1):

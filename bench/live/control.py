@@ -114,7 +114,7 @@ def control_app(token: str, commands: Mapping[str, Command], *blueprints: Bluepr
 
     @app.post("/key")
     def new_key() -> Response:
-        """Return a single-use key. Other users can read it from a browser's command line, but cannot reuse it."""
+        """Return a single-use key, which replaces the token in browser URLs: other users can see those in `ps`."""
         keys.add(key := secrets.token_urlsafe(32))
         return _json_response({"key": key})
 
@@ -135,7 +135,7 @@ def control_app(token: str, commands: Mapping[str, Command], *blueprints: Bluepr
             reason = describe_os_error(error)
             if reason is None:
                 raise
-            return _json_response({"error": f"the bench of this cluster failed: {reason}"}, 500)
+            return _json_response({"error": f"the bench process failed: {reason}"}, 500)
 
     app.register_error_handler(HTTPException, _error_response)
     return app

@@ -33,7 +33,7 @@ class LiveWorkers:
         self._rate = rate
         self._random = rng.random
         self._clients = [
-            (number, ClientState(generator, nodes, turn)) for turn, (number, generator) in enumerate(clients)
+            (number, ClientState(generator, nodes, offset)) for offset, (number, generator) in enumerate(clients)
         ]
         self._stopping = threading.Event()
         self._threads: list[threading.Thread] = []
@@ -75,7 +75,7 @@ class LiveWorkers:
         try:
             self._work(number, client, at_once)
         except UnsupportedError:
-            # A scenario left this client behind, and the cluster is gone.
+            # The cluster shut down while this client was still running.
             return
         except BaseException as error:  # noqa: BLE001
             # Re-raised in the thread that waits for these clients; on stderr it would go unnoticed.

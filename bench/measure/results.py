@@ -1,4 +1,4 @@
-"""The samples of a measurement, their percentiles, and a picture of them."""
+"""The samples of a measurement, their percentiles, and an SVG plot."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class Series(NamedTuple):
     samples: list[float]
 
     def summary(self) -> dict[str, float]:
-        """Return p50, p99 and max by nearest rank, so each is a measured value; nothing if there are no samples."""
+        """Return p50, p99 and max (nearest-rank method), or {} if there are no samples."""
         ordered = sorted(self.samples)
         percents = {"p50": 50, "p99": 99, "max": 100} if ordered else {}
         return {name: ordered[math.ceil(percent * len(ordered) / 100) - 1] for name, percent in percents.items()}

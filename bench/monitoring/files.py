@@ -21,7 +21,7 @@ DEFAULT_URL = "http://127.0.0.1:9090"
 DURATION = re.compile(r"\b(\d+)(ms|s|m|h)\b")
 UNITS_MS = {"h": 3_600_000, "m": 60_000, "s": 1_000, "ms": 1}
 MAX_SPEEDUP = 60
-"""Maximum speed-up: four scrapes per second."""
+"""At this speed-up, Prometheus scrapes four times per second."""
 
 
 def faster(text: str, times: int) -> str:
@@ -38,7 +38,7 @@ def faster(text: str, times: int) -> str:
 def contents(
     folder: Path, *, targets: Mapping[str, Address] | None = None, times_faster: int = 1, url: str = DEFAULT_URL
 ) -> dict[Path, str]:
-    """Return the text of each configuration file in `folder`.
+    """Return the configuration files to write to `folder`, as text by path.
 
     `targets` maps nodes to addresses, and defaults to those of manually started nodes. `url` is Prometheus's address.
     """

@@ -1,4 +1,4 @@
-"""The lanes of nodes and links: roles, terms, votes, commits and faults. Pure."""
+"""The node and link lanes of a run's diagram: roles, terms, votes, commits and faults. Pure."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from bench.core.timeline import DOWN, Change, intervals
 from bench.report.shapes import Group, Lane, Mark, Message, Span, Step
 from faults.links import Kind
 
-STEPS = 400
+COMMIT_BUCKETS = 400
 FAULT_STYLES = {DOWN: "down", "pause": "pause", Kind.CUT: "cut"}
 """The CSS class for each kind of fault; the default is "fault"."""
 Faults = Mapping[str, Sequence[Span]]
@@ -30,11 +30,11 @@ def faults(evidence: Evidence, to_s: float) -> Faults:
     spans: dict[str, list[Span]] = {}
     for start, end_s in intervals(evidence, to_s):
         if start.at_s < min(end_s, to_s):
-            spans.setdefault(start.target, []).append(_fault(start, min(end_s, to_s)))
+            spans.setdefault(start.target, []).append(_fault_span(start, min(end_s, to_s)))
     return spans
 
 
-def _fault(start: Change, until_s: float) -> Span:
+def _fault_span(start: Change, until_s: float) -> Span:
     text = f"{start.target} {start.what}" if "->" not in start.target else f"{start.target} is {start.what}"
     return Span(start.at_s, until_s, FAULT_STYLES.get(start.kind, "fault"), text, start.what)
 
@@ -73,17 +73,17 @@ def lane(node: str, evidence: Evidence, faults: Sequence[Span], from_s: float, t
     # A hung or paused leader cannot trace the end of its leadership, so use the expiry of its last lease.
     leaderships = elections.leaderships(replace(evidence, traces={node: tuple(trace)}))
     expired = [
-        _RoleChange(held.until_s, "Former", held.term, LEASE_OVER)
-        for held in leaderships
-        if held.until_s > held.since_s
+        _RoleChange(leadership.until_s, "Former", leadership.term, LEASE_EXPIRED)
+        for leadership in leaderships
+        if leadership.until_s > leadership.since_s
     ]
     down = [_RoleChange(fault.from_s) for fault in faults if fault.kind == "down"]
     return Lane(
         group=Group.NODES,
         name=node,
-        spans=(*_role_spans(node, [*expired, *_changes(records), *down], to_s), *faults),
+        spans=(*_role_spans(node, [*expired, *_role_changes(records), *down], to_s), *faults),
         marks=tuple(_marks(trace)),
-        steps=tuple(_steps(trace, from_s, to_s)),
+        steps=tuple(_commit_steps(trace, from_s, to_s)),
     )
 
 
@@ -96,7 +96,7 @@ ROLES = {
     UNKNOWN_ROLE: ("role", "no known leader"),
 }
 """The CSS class and label of each role. Other roles of third-party systems keep their own names."""
-LEASE_OVER = "its lease has expired, but it has not stepped down yet"
+LEASE_EXPIRED = "its lease has expired, but it has not stepped down yet"
 
 
 class _RoleChange(NamedTuple):
@@ -123,7 +123,7 @@ def _role_spans(node: str, changes: Iterable[_RoleChange], to_s: float) -> Itera
         current = change
 
 
-def _changes(records: Iterable[Record]) -> Iterator[_RoleChange]:
+def _role_changes(records: Iterable[Record]) -> Iterator[_RoleChange]:
     role = ""
     for record in records:
         if record["event"] in ("start", "stop", "term", "role", STATUS):
@@ -144,18 +144,18 @@ MARKS |= dict.fromkeys(("transfer", "membership", "snapshot_taken", "snapshot_in
 """The style of each record that is drawn as a mark."""
 
 
-def _steps(trace: Iterable[Record], from_s: float, to_s: float) -> Iterator[Step]:
+def _commit_steps(trace: Iterable[Record], from_s: float, to_s: float) -> Iterator[Step]:
     """Yield the last commit in each time bucket. Commits before `from_s` fall into the first."""
     last: dict[int, Step] = {}
     for record in trace:
         if record["event"] == "commit":
             at_s = max(record["at_s"], from_s)
-            last[int((at_s - from_s) / (to_s - from_s) * STEPS)] = Step(at_s, record["commit_index"])
+            last[int((at_s - from_s) / (to_s - from_s) * COMMIT_BUCKETS)] = Step(at_s, record["commit_index"])
     yield from last.values()
 
 
 def votes(traces: Mapping[str, Iterable[Record]]) -> Iterator[Message]:
-    """Yield the votes that elected a leader. Traces have no arrival times, so the election is the upper bound."""
+    """Yield the votes that elected a leader. Traces have no arrival times, so each is drawn as arriving at the win."""
     cast = [
         (node, record)
         for node, trace in traces.items()

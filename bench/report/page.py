@@ -32,7 +32,7 @@ from bench.simulated.flaws import about
 
 STATIC = Path(__file__).with_name("static")
 LOG_TAIL = 20
-SENTENCES = {
+VERDICT_SUMMARIES = {
     None: "The run has not been checked yet.",
     Verdict.INVALID: "A property was violated.",
     Verdict.UNKNOWN: "No violation was found, but some checks were inconclusive.",
@@ -56,12 +56,12 @@ class FindingView(NamedTuple):
     """The faults active at the time of the violation."""
 
 
-class Attached(NamedTuple):
+class EmbeddedCase(NamedTuple):
     """The case, embedded so that the page alone is enough to reproduce the run."""
 
     file: Path
     """The name under which the browser saves it."""
-    address: str
+    data_url: str
 
 
 def page(view: RunView) -> str:
@@ -70,11 +70,11 @@ def page(view: RunView) -> str:
     decisive = manifest.verdict if manifest.verdict in (Verdict.INVALID, Verdict.UNKNOWN) else None
     by_time = sorted(view.findings, key=lambda finding: finding.at_s if finding.at_s is not None else math.inf)
     findings = [_finding_view(finding, view) for finding in by_time]
-    attached = _attached(view)
+    attached = _embed_case(view)
     return _template().render(
         manifest=manifest,
         outcome=terminal.outcome(view.run),
-        sentence=SENTENCES[manifest.verdict],
+        sentence=VERDICT_SUMMARIES[manifest.verdict],
         header=terminal.header(manifest),
         failures=[item for item in findings if item.finding.verdict is decisive],
         others=[item for item in findings if item.finding.verdict is not decisive],
@@ -89,14 +89,14 @@ def page(view: RunView) -> str:
     )
 
 
-def _attached(view: RunView) -> Attached | None:
+def _embed_case(view: RunView) -> EmbeddedCase | None:
     if view.case is None:
         return None
     file = Path(f"{view.run.manifest.name}.json")
-    return Attached(file, f"data:application/json;base64,{base64.b64encode(view.case.to_json()).decode()}")
+    return EmbeddedCase(file, f"data:application/json;base64,{base64.b64encode(view.case.to_json()).decode()}")
 
 
-def _next_commands(view: RunView, attached: Attached | None) -> Iterator[tuple[str, str]]:
+def _next_commands(view: RunView, attached: EmbeddedCase | None) -> Iterator[tuple[str, str]]:
     """Yield (purpose, command) pairs."""
     run, manifest = view.run, view.run.manifest
     live = ["--world", "live"] if manifest.world == "live" else []

@@ -19,7 +19,7 @@ from bench.scenarios.steps import (
     write_then_restart,
 )
 
-CHANGES = 100
+CHURN_CHANGES = 100
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], spare=1, needs=["join", "leave"])
@@ -91,7 +91,7 @@ def membership_churn(cluster: Cluster) -> None:
     spare = [node for node in cluster.nodes if node not in initial_members]
     # Clients must use all nodes: a new member may become leader, and the others would redirect to it forever.
     with cluster.writing(), cluster.working(list(map(joins_and_leaves, spare))) as changes:
-        write_more(cluster, changes, CHANGES)
+        write_more(cluster, changes, CHURN_CHANGES)
     for node in spare:
         add_member(cluster, node)
     cluster.wait_until_converged()

@@ -1,6 +1,6 @@
 """The events that only the simulator sees: log writes, lost and late messages, and diverging states.
 
-A case is replayed with this observer to explain it, so exploring does not pay for it.
+Recording is slow, so the bench attaches this observer only when it replays a case to explain it.
 """
 
 from __future__ import annotations
@@ -127,9 +127,9 @@ class CausalRecorder(Observer):
         return ()
 
     def add_state(self, node: str, keys: Iterable[str], at_s: float) -> None:
-        """Add events for the entry that last changed each key on the node by then, and for its applied index."""
+        """Add events for the node's state at `at_s`: its applied index, and the last entry that wrote each key."""
         writers = {
-            part.key: entry for done_s, entry in self._commands[node] if done_s <= at_s for part in _parts(entry)
+            part.key: entry for done_s, entry in self._commands[node] if done_s <= at_s for part in _key_changes(entry)
         }
         facts = [
             f"had {key} from entry {entry.index}: {_describe_entry(entry)}"
@@ -137,9 +137,9 @@ class CausalRecorder(Observer):
             if (entry := writers.get(key))
         ]
         index = next((index for done_s, index in reversed(self._applied[node]) if done_s <= at_s), 0)
-        self._events += [Event(at_s, (node,), did, Kind.SUMMARY) for did in facts]
-        did = f"had applied entries up to {index}" if index else "had applied nothing"
-        self._events.append(Event(at_s, (node,), did, Kind.SUMMARY, entries=(index,)))
+        self._events += [Event(at_s, (node,), text, Kind.SUMMARY) for text in facts]
+        text = f"had applied entries up to {index}" if index else "had applied nothing"
+        self._events.append(Event(at_s, (node,), text, Kind.SUMMARY, entries=(index,)))
 
     def add_unprocessed(self, delivered: Iterable[DigestEvent]) -> None:
         """Add events for the delivered requests that no completed step processed, as when a node crashed on one."""
@@ -149,12 +149,12 @@ class CausalRecorder(Observer):
             if deliveries[id(message)] <= self._processed[id(message)]:
                 continue
             if isinstance(message, RequestVote):
-                did = f"received a vote request for term {message.term} from {message.sender}"
-                self._add_once(Event(at_s, (node,), did, Kind.VOTE, (message.term,)), message)
+                text = f"received a vote request for term {message.term} from {message.sender}"
+                self._add_once(Event(at_s, (node,), text, Kind.VOTE, (message.term,)), message)
             elif isinstance(message, AppendEntries) and message.entries:
                 indexes = tuple(entry.index for entry in message.entries)
-                did = f"received entry {listed([*map(str, indexes)])} from {message.sender} in term {message.term}"
-                self._add_once(Event(at_s, (node,), did, Kind.RECEIVED, entries=indexes), message)
+                text = f"received entry {listed([*map(str, indexes)])} from {message.sender} in term {message.term}"
+                self._add_once(Event(at_s, (node,), text, Kind.RECEIVED, entries=indexes), message)
                 self._record_arrival(message, at_s)
 
     # Observer methods
@@ -218,8 +218,8 @@ class CausalRecorder(Observer):
         nodes, terms = listed(sorted(others)), set(others.values()) - {entry.term}
         how = f"where {nodes} had applied that of term {min(terms)}" if terms else f"and diverged from {nodes}"
         first = ", the first after its snapshot" if self._restored.get(name) == entry.index - 1 > 0 else ""
-        did = f"applied entry {entry.index} of term {entry.term}{again}{first}, {how}"
-        self._divergence = Event(at_s, (name,), did, Kind.DIVERGED, entries=(entry.index,))
+        text = f"applied entry {entry.index} of term {entry.term}{again}{first}, {how}"
+        self._divergence = Event(at_s, (name,), text, Kind.DIVERGED, entries=(entry.index,))
         self._events.append(self._divergence)
 
     def performed(self, name: str, entry: Entry, result: Result, store: KeyValueStore, at_s: float) -> None:
@@ -237,8 +237,8 @@ class CausalRecorder(Observer):
         ok = response.outcome is Outcome.OK
         index = response.modify_index if ok else self._write_indexes.get((write.client_id, write.sequence))
         if index is not None:
-            did = f"{'acknowledged' if ok else 'rejected'} client {replied.request.client}'s {describe_request(write)}"
-            self._events.append(Event(replied.at_s, (name,), did, Kind.RESPONSE, entries=(index,)))
+            text = f"{'acknowledged' if ok else 'rejected'} client {replied.request.client}'s {describe_request(write)}"
+            self._events.append(Event(replied.at_s, (name,), text, Kind.RESPONSE, entries=(index,)))
 
     # Disk writes
 
@@ -250,21 +250,21 @@ class CausalRecorder(Observer):
     def _appended(self, name: str, entry: Entry, step: _Step) -> Event:
         terms, index = self._disks[name].terms, entry.index
         verb = "rewrote" if (name, index, entry.term) in self._ever_saved else "appended"
-        did, kind, indexes = f"{verb} entry {index} of term {entry.term}", Kind.LOG_WRITE, [index]
+        text, kind, indexes = f"{verb} entry {index} of term {entry.term}", Kind.LOG_WRITE, [index]
         if terms.get(index) not in (None, entry.term):
-            did += f" in place of that of term {terms[index]}"
+            text += f" in place of that of term {terms[index]}"
         message = next((item for item in step.inbox if isinstance(item, AppendEntries) and entry in item.entries), None)
         if message is None:
             if index > 1 and step.never_led:
-                did += ", although it was not the leader"
-            did += f": {_describe_entry(entry)}"
+                text += ", although it was not the leader"
+            text += f": {_describe_entry(entry)}"
             kind = Kind.CONFIG_CHANGE if entry.kind is EntryKind.CONFIGURATION and index > 1 else kind
         else:
-            did += f" from {message.sender}"
+            text += f" from {message.sender}"
             if message.prev_log_index == index - 1 and terms.get(index - 1) not in (None, message.prev_log_term):
-                did += f", although its entry {index - 1} has term {terms[index - 1]}, not {message.prev_log_term}"
+                text += f", although its entry {index - 1} has term {terms[index - 1]}, not {message.prev_log_term}"
                 indexes.append(index - 1)
-        return Event(step.at_s, (name,), did, kind, (entry.term,), indexes)
+        return Event(step.at_s, (name,), text, kind, (entry.term,), indexes)
 
     def _installed(self, name: str, snapshot: Snapshot, step: _Step) -> Event:
         index, last_index = snapshot.meta.index, self._disks[name].last_index
@@ -283,7 +283,7 @@ class CausalRecorder(Observer):
         return True
 
     def _add_once(self, event: Event, cause: Message | None = None) -> None:
-        """Add an event unless it is a repetition, with the send time of its cause if that arrived late."""
+        """Add an event unless it is a duplicate. If the message `cause` arrived late, append its send time."""
         if (timeless := event._replace(at_s=0.0)) in self._added:
             return
         self._added.add(timeless)
@@ -295,19 +295,19 @@ class CausalRecorder(Observer):
         term, campaigns = raft.current_term, raft.role in (Role.CANDIDATE, Role.LEADER)
         match message:
             case RequestVoteResponse(granted=True) if campaigns and message.term < term:
-                did = f"received {message.sender}'s vote for term {message.term} in term {term}"
-                self._add_once(Event(at_s, (raft.id,), did, Kind.VOTE, (term,)), message)
+                text = f"received {message.sender}'s vote for term {message.term} in term {term}"
+                self._add_once(Event(at_s, (raft.id,), text, Kind.VOTE, (term,)), message)
             case TimeoutNow() if campaigns:
-                did = f"received TimeoutNow from {message.sender}, the leader of term {message.term}"
-                self._add_once(Event(at_s, (raft.id,), did, Kind.VOTE, (term,)), message)
+                text = f"received TimeoutNow from {message.sender}, the leader of term {message.term}"
+                self._add_once(Event(at_s, (raft.id,), text, Kind.VOTE, (term,)), message)
             case AppendEntriesResponse():
                 if (mismatch := self._mismatch(message)) is not None:
                     index, claim = mismatch
-                    did = f"heard that {message.sender} {claim}"
-                    self._add_once(Event(at_s, (raft.id,), did, Kind.RECEIVED, entries=(index,)), message)
+                    text = f"heard that {message.sender} {claim}"
+                    self._add_once(Event(at_s, (raft.id,), text, Kind.RECEIVED, entries=(index,)), message)
 
     def _mismatch(self, response: AppendEntriesResponse) -> tuple[int, str] | None:
-        """Return the index and claim of a response that is outdated or concerns an entry on which the logs differ."""
+        """Return (index, description) if the response is outdated or refers to an entry on which the logs differ."""
         leader, follower = self._disks[response.recipient], self._disks[response.sender]
         key = response.recipient, response.sender, response.term
         matched = self._match_indexes[key]
@@ -320,8 +320,10 @@ class CausalRecorder(Observer):
         claim = "has" if response.success else "rejects the entries after"
         if not response.success and index not in follower.terms:
             index, claim = response.conflict_index - 1, "ends with"
-        here, there = leader.terms.get(index, "none"), follower.terms.get(index, "none")
-        return None if here == there else (index, f"{claim} entry {index}, whose term is {here} here and {there} there")
+        leader_term, follower_term = leader.terms.get(index, "none"), follower.terms.get(index, "none")
+        if leader_term == follower_term:
+            return None
+        return index, f"{claim} entry {index} (term {leader_term} on the leader, {follower_term} on the follower)"
 
     def _lost_entries(self) -> Iterator[Event]:
         """Yield an event for each entry that was sent to nodes that never stored it."""
@@ -331,8 +333,8 @@ class CausalRecorder(Observer):
                 if (message.recipient, entry.index, entry.term) not in self._ever_saved:
                     missed[message.sender, entry.index, entry.term].setdefault(message.recipient, at_s)
         for (sender, index, term), targets in missed.items():
-            did = f"sent entry {index} of term {term} to {listed(sorted(targets))}, where it did not arrive"
-            yield Event(min(targets.values()), (sender,), did, Kind.LOST, entries=(index,), unreached=tuple(targets))
+            text = f"sent entry {index} of term {term} to {listed(sorted(targets))}, where it did not arrive"
+            yield Event(min(targets.values()), (sender,), text, Kind.LOST, entries=(index,), unreached=tuple(targets))
 
 
 def _describe_entry(entry: Entry) -> str:
@@ -343,10 +345,10 @@ def _describe_entry(entry: Entry) -> str:
         return f"voters {listed(members.voters)}{f', learners {listed(members.learners)}' if members.learners else ''}"
     return "; ".join(
         f"put {part.key} = {short(part.value)}" if isinstance(part, SetKey) else f"delete {part.key}"
-        for part in _parts(entry)
+        for part in _key_changes(entry)
     )
 
 
-def _parts(entry: Entry) -> tuple[SetKey | DeleteKey, ...]:
+def _key_changes(entry: Entry) -> tuple[SetKey | DeleteKey, ...]:
     operation = Command.decode(entry.data).operation
     return operation.operations if isinstance(operation, Batch) else (operation,)

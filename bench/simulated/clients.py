@@ -16,18 +16,20 @@ class SimulatedWorkers:
     def __init__(
         self,
         world: VirtualWorld,
-        scripts: Sequence[tuple[int, OpGenerator]],
+        generators: Sequence[tuple[int, OpGenerator]],
         nodes: Sequence[str],
         *,
         rate: Rate,
         resolve: Callable[[str], str],
     ) -> None:
         self._world = world
-        self._random = world.engine.random(f"workers/{scripts[0][0] if scripts else ''}").random
-        self._clients = [(number, ClientState(script, nodes, turn)) for turn, (number, script) in enumerate(scripts)]
+        self._random = world.engine.random(f"workers/{generators[0][0] if generators else ''}").random
+        self._clients = [
+            (number, ClientState(generator, nodes, offset)) for offset, (number, generator) in enumerate(generators)
+        ]
         self._rate = rate
         self._resolve = resolve
-        self._working = False
+        self._running = False
         self._in_flight = 0
 
     @property
@@ -38,7 +40,7 @@ class SimulatedWorkers:
         return sum(state.acknowledged for _, state in self._clients)
 
     def start(self, *, at_once: bool = False) -> None:
-        self._working = True
+        self._running = True
         for client in self._clients:
             if at_once:
                 self._send(client)
@@ -46,14 +48,14 @@ class SimulatedWorkers:
                 self._schedule_next(client, 0.0)
 
     def stop(self) -> None:
-        self._working = False
+        self._running = False
 
     def _schedule_next(self, client: tuple[int, ClientState], latency_s: float) -> None:
         self._world.engine.after(self._rate.wait_s(latency_s, self._random()), self._send, client)
 
     def _send(self, client: tuple[int, ClientState]) -> None:
         number, state = client
-        if not self._working or state.next_request is None:
+        if not self._running or state.next_request is None:
             return
         try:
             node = self._resolve(state.node)

@@ -5,7 +5,7 @@ and the peer port for the member list and key hashes.
 
 Differences from the built-in node:
 
-* An index is a *revision*. Leader changes and deletes of missing keys create none.
+* An index is a *revision*. Leader changes and deletes of missing keys do not increment it.
 * A member reports the term of its last applied entry, which is stale on a new leader. So a leader is confirmed only
   once it serves a linearizable read and reports the same term before and after.
 * A member does not report uncommitted entries. A new leader has at least one.
@@ -112,11 +112,11 @@ class EtcdSystem(System):
     def start(
         self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], bootstrap: bool, stream: logging.Handler
     ) -> ProgramProcess:
-        founders = {name: str(peers[name].raft) for name in cluster.members}
-        members: Mapping[str, str] = founders
+        initial_members = {name: str(peers[name].raft) for name in cluster.members}
+        members: Mapping[str, str] = initial_members
         if not bootstrap and not node.data.exists():
-            members = self._api.admit(node, [peer for peer in peers.values() if peer is not node]) or founders
-        options = build_options(node, members, cluster.settings, is_new=members is founders)
+            members = self._api.admit(node, [peer for peer in peers.values() if peer is not node]) or initial_members
+        options = build_options(node, members, cluster.settings, is_new=members is initial_members)
         self._serving.discard(node.folder)
         binary = self.fetch(lambda _: None)
         running = ProgramProcess([str(binary), *options], node=node, stream=stream, read=parse_log_line)
@@ -152,7 +152,7 @@ class EtcdSystem(System):
         leader = next((member.name for member in members if member.id == reported.leader), None)
         leads = leader == node.name and self._confirm_leader(node, reported)
         revision = reported.header.revision
-        # An unapplied entry may be a write, and so may a new leader's uncommitted entries.
+        # Report one extra index while unapplied or uncommitted entries may still raise the revision.
         behind = reported.applied < reported.committed or (leader == node.name and not leads)
         return NodeStatus(
             name=node.name,
@@ -173,8 +173,11 @@ class EtcdSystem(System):
     def _confirm_leader(self, node: NodePlan, reported: Status) -> bool:
         """Return whether the node is the leader of the term it reports. See the module docstring."""
         if self._confirmed_terms.get(node.folder) != reported.header.raft_term:
-            again = self._api.status(node.http) if self._api.reads(node.http, CONFIRM_TIMEOUT_S) else None
-            if again is None or (again.leader, again.header.raft_term) != (reported.leader, reported.header.raft_term):
+            rechecked = self._api.status(node.http) if self._api.reads(node.http, CONFIRM_TIMEOUT_S) else None
+            if rechecked is None or (rechecked.leader, rechecked.header.raft_term) != (
+                reported.leader,
+                reported.header.raft_term,
+            ):
                 return False
             self._confirmed_terms[node.folder] = reported.header.raft_term
         return True
@@ -216,7 +219,7 @@ def read_version(program: str) -> tuple[int, ...]:
         raise UserError(f"{program} cannot be run ({error}); {HINT}") from error
     version = re.search(r"etcd Version: (\d+)\.(\d+)\.(\d+)", result.stdout)
     if version is None:
-        raise UserError(f"{program} does not say which etcd it is; {HINT}")
+        raise UserError(f"{program} does not print an etcd version; {HINT}")
     return tuple(map(int, version.groups()))
 
 
@@ -240,8 +243,8 @@ def build_release(release: str, progress: Progress) -> Path:
 def build_options(node: NodePlan, members: Mapping[str, str], settings: Settings, *, is_new: bool) -> list[str]:
     """Return etcd's options. `members` maps names to peer addresses, and is ignored once the node has data.
 
-    The election timeout is `heartbeat_timeout_s`, or ten heartbeats. Below etcd's default it enables pre-vote, as etcd
-    advises, so that a spurious timeout does not depose the leader.
+    The election timeout is `heartbeat_timeout_s` (ten heartbeats). If that is below etcd's default, pre-vote is
+    enabled, so that a spurious timeout does not depose the leader.
     """
     timeout_ms = round(settings.heartbeat_timeout_s * 1000)
     options = {

@@ -55,9 +55,9 @@ class ProgramProcess:
     ) -> None:
         self._output = node.folder / "stdout.log"
         self._output.touch(mode=0o600)
-        self._printed_before = self._output.stat().st_size
+        self._start_offset = self._output.stat().st_size
         """The size in bytes of earlier incarnations' output."""
-        self._node, self._stream, self._read = node.name, stream, read
+        self._node, self._stream, self._parse_line = node.name, stream, read
         self._listeners = tuple(node.dial.values())
         self._sent = SentBytesCounter(self._listeners)
         self._trace, self._zero_s = node.trace, node.zero_s
@@ -95,7 +95,7 @@ class ProgramProcess:
         """Return the tail of this incarnation's output."""
         with self._output.open("rb") as output:
             size = output.seek(0, os.SEEK_END)
-            output.seek(max(self._printed_before, size - TAIL_BYTES))
+            output.seek(max(self._start_offset, size - TAIL_BYTES))
             return output.read().decode(errors="replace")
 
     def ended(self) -> None:
@@ -104,18 +104,18 @@ class ProgramProcess:
 
     def _forward_output(self) -> None:
         with self._output.open("rb") as output:
-            output.seek(self._printed_before)
+            output.seek(self._start_offset)
             pending = b""
             while True:
                 # Check before reading, so that the final output is not missed.
                 exited = self._exited.wait(POLL_S)
                 if skipped := skip_backlog(output, MAX_BYTES_PER_POLL):
-                    self._log(Line(f"printed {skipped} bytes that are in {self._output} alone", logging.WARNING))
+                    self._log(Line(f"skipped {skipped} bytes of output; see {self._output}", logging.WARNING))
                     pending = b""
                 for line in output:
                     pending = pending[:MAX_BYTES_PER_POLL] + line
                     if pending.endswith(b"\n"):
-                        self._log(self._read(pending.decode(errors="replace").rstrip()))
+                        self._log(self._parse_line(pending.decode(errors="replace").rstrip()))
                         pending = b""
                 if exited:
                     return

@@ -61,7 +61,7 @@ class SnapshotFiles:
     def fallback_index(self) -> int | None:
         """The index of the oldest snapshot. Falling back to it needs all later entries.
 
-        None until `retention` snapshots exist, because the fallback is then the whole log.
+        None while there are fewer than `retention` snapshots: the node then falls back to replaying the whole log.
         """
         return self._kept[0].index if len(self._kept) >= self._retention else None
 

@@ -6,7 +6,7 @@ every `CHECKPOINT_BYTES`, because SQLite's automatic checkpoints swallow write a
 The file is created under a temporary name and then renamed, so an empty or truncated file always means damage. The node
 refuses to start from it, since it could vote twice in a term. An exclusive lock keeps two nodes from sharing a folder.
 
-The stored log may begin anywhere at or before the newest snapshot; the `base` table records where, and the cluster ID.
+The stored log may begin anywhere at or before the newest snapshot; the `base` table has its start and the cluster ID.
 Installing the leader's snapshot takes three crash-safe steps:
 
 1. Persist the hard state, so that the snapshot's term never exceeds the node's.
@@ -57,7 +57,7 @@ class Stored(NamedTuple):
     log: Log
 
 
-Change = tuple[str, Sequence[object]]
+Statement = tuple[str, Sequence[object]]
 """An SQL statement and its parameters."""
 
 
@@ -70,7 +70,7 @@ class _Base(NamedTuple):
 
 
 class Storage:
-    """The open database of one node. Raises StorageError if it is damaged, locked or another node's.
+    """The open database of one node. Raises StorageError if it is damaged, locked or owned by another node.
 
     After any other error (sqlite3.Error, OSError) the disk's contents are unknown, and the caller must stop.
     """
@@ -120,13 +120,13 @@ class Storage:
 
         Raises sqlite3.Error on failure, after which the caller must stop.
         """
-        changes: list[Change] = []
+        changes: list[Statement] = []
         if hard_state is not None:
             values = hard_state.current_term, hard_state.voted_for
             changes.append(("UPDATE hard_state SET current_term = ?, voted_for = ?", values))
         if entries and entries[0].index <= self._last_index:
             changes.append(("DELETE FROM entries WHERE idx >= ?", (entries[0].index,)))
-        self._write([*changes, *_insertions(entries)], _size_of(entries))
+        self._write([*changes, *_insert_statements(entries)], _size_of(entries))
         if entries:
             self._last_index = entries[-1].index
 
@@ -168,7 +168,7 @@ class Storage:
     def close(self) -> None:
         self._connection.close()
 
-    def _write(self, changes: Sequence[Change], data_bytes: int) -> None:
+    def _write(self, changes: Sequence[Statement], data_bytes: int) -> None:
         """Commit `changes` atomically, then checkpoint if due. `data_bytes` is the payload inserted or deleted."""
         if len(changes) > 1:
             changes = [("BEGIN IMMEDIATE", ()), *changes]
@@ -203,13 +203,13 @@ class Storage:
         if snapshot is None or snapshot.meta.index < base.after:
             if base.after:
                 lost = ", ".join(str(path) for path in self._snapshots.damaged) or str(self._snapshots.folder)
-                raise self._damaged(f"the log begins after entry {base.after} and no whole snapshot reaches it: {lost}")
+                raise self._damaged(f"the log begins after entry {base.after} and no intact snapshot covers it: {lost}")
             return snapshot
         meta, cluster_id = snapshot.meta, base.cluster_id or self._cluster_id_in_log()
         if cluster_id and meta.configuration.cluster_id != cluster_id:
             raise self._damaged(
-                f"the snapshot at {meta.index} in {self._snapshots.folder} is of cluster "
-                f"{meta.configuration.cluster_id}, the log of {cluster_id}"
+                f"the snapshot at {meta.index} in {self._snapshots.folder} belongs to cluster "
+                f"{meta.configuration.cluster_id}, but the log to {cluster_id}"
             )
         if meta.term > hard_state.current_term:
             raise self._damaged(f"a snapshot of term {meta.term} where the current term is {hard_state.current_term}")
@@ -225,12 +225,12 @@ class Storage:
         try:
             return Configuration.decode(row[0]).cluster_id if row else ""
         except msgspec.MsgspecError as error:
-            raise self._damaged(f"no configuration where one should be: {error}") from error
+            raise self._damaged(f"invalid configuration entry: {error}") from error
 
     def _replace_log(self, snapshot: Snapshot, entries: Sequence[Entry]) -> None:
         meta = snapshot.meta
         set_base = _base_update(_Base(meta.index, meta.term, meta.configuration.cluster_id))
-        changes = [("DELETE FROM entries", ()), set_base, *_insertions(entries)]
+        changes = [("DELETE FROM entries", ()), set_base, *_insert_statements(entries)]
         self._write(changes, self._stored_bytes() + _size_of(entries))
         self._last_index = entries[-1].index if entries else 0
 
@@ -300,7 +300,7 @@ class Storage:
 
     def _damaged(self, reason: str) -> StorageError:
         return StorageError(
-            f"{self.file} is damaged ({' '.join(reason.split())}); the node will not start over it. "
+            f"{self.file} is damaged ({' '.join(reason.split())}); the node refuses to start. "
             "Restore it, or move it away and let the node join again under a new id"
         )
 
@@ -309,17 +309,17 @@ def _size_of(entries: Sequence[Entry]) -> int:
     return sum(len(entry.data) for entry in entries)
 
 
-def _base_update(base: _Base) -> Change:
+def _base_update(base: _Base) -> Statement:
     return "UPDATE base SET idx = ?, term = ?, cluster_id = ?", base
 
 
-def _insertions(entries: Sequence[Entry]) -> Iterator[Change]:
+def _insert_statements(entries: Sequence[Entry]) -> Iterator[Statement]:
     for first in range(0, len(entries), MAX_ROWS_PER_INSERT):
         group = entries[first : first + MAX_ROWS_PER_INSERT]
         values = [(entry.index, entry.term, entry.kind.value, entry.data) for entry in group]
-        yield _insert(len(group)), tuple(chain.from_iterable(values))
+        yield _insert_sql(len(group)), tuple(chain.from_iterable(values))
 
 
 @cache
-def _insert(rows: int) -> str:
+def _insert_sql(rows: int) -> str:
     return f"INSERT INTO entries VALUES {', '.join(['(?, ?, ?, ?)'] * rows)}"

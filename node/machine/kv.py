@@ -48,7 +48,7 @@ class Command(msgspec.Struct, frozen=True):
     operation: SetKey | DeleteKey | Batch
     client_id: str = ""
     sequence: Index = 0
-    """Counts the client's writes from 1; 0 means a write that is never retried."""
+    """Counts the client's writes from 1; 0 disables deduplication."""
 
     def encode(self) -> bytes:
         return msgspec.json.encode(self)
@@ -101,7 +101,7 @@ class Session(msgspec.Struct, frozen=True, array_like=True):
     """The sequence number and result of a client's last write."""
 
     sequence: int
-    answer: Result
+    result: Result
 
 
 class KeyValueStore:
@@ -158,7 +158,7 @@ class KeyValueStore:
         self._sessions.move_to_end(command.client_id)
         if len(self._sessions) > MAX_SESSIONS:
             self._sessions.popitem(last=False)
-        return session.answer
+        return session.result
 
     def _perform(self, index: int, operation: SetKey | DeleteKey | Batch) -> Result:
         if isinstance(operation, Batch):

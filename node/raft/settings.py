@@ -11,12 +11,12 @@ CLOCK_RATIO = 1.1
 
 @dataclass(frozen=True)
 class Timing:
-    """Konsul's three timeouts and its commit timeout, in seconds."""
+    """Raft timeouts in seconds, named as in Konsul's configuration."""
 
     heartbeat_timeout_s: float = 1.0
     """Silence after which a follower suspects its leader and stops rejecting candidates."""
     election_timeout_s: float = 1.0
-    """An election times out after one to two times this duration, and a leadership transfer after exactly this."""
+    """The timeout of a leadership transfer. An election's timeout is random, between 1x and 2x this value."""
     leader_lease_timeout_s: float = 0.5
     """Lease duration, from the send time of the last request that a majority acknowledged."""
     commit_timeout_s: float = 0.05
@@ -31,7 +31,7 @@ class Timing:
 
     @property
     def turn_s(self) -> float:
-        """The delay between successive candidates: long enough to collect votes, so that they do not split."""
+        """The delay between successive candidates: long enough to collect votes, which avoids split votes."""
         return min(self.heartbeat_interval_s, MAX_TURN_S)
 
     @property
@@ -53,7 +53,7 @@ class FlowLimits:
     bytes_per_message: int = 256 * 1024
     entries_in_flight: int = 8192
     bytes_in_flight: int = 1024 * 1024
-    """Entry payload, sized to the transport's capacity. The last message may exceed both in-flight limits."""
+    """Counts entry payloads only, and fits the transport's capacity. The last message may exceed in-flight limits."""
     entries_applied_at_once: int = 128
     """Batch size for applying, so that a lagging follower keeps receiving between batches."""
     snapshot_chunk_bytes: int = 128 * 1024

@@ -1,6 +1,6 @@
 """The endpoints that call the server: how each parses its request and renders its response. Pure.
 
-    request -> parse_request -> early_reply? -> (the server answers) -> reply_to -> reply
+    request -> parse_request -> early_reply? -> (the server responds) -> reply_to -> reply
 
 The Flask application (`node.web.client_api`) and the simulation both follow this path and add only I/O.
 
@@ -176,8 +176,8 @@ ENDPOINTS = (
     Endpoint("DELETE", "/kv/<key:name>", _delete, _render_delete),
     Endpoint("POST", "/batch/kv/get", _get_all, _render_batch_get, bodies.BATCH_GET),
     *(
-        Endpoint("POST", f"/batch/kv/{what}", _write_all, _render_batch_write, body)
-        for what, body in bodies.BATCHES.items()
+        Endpoint("POST", f"/batch/kv/{action}", _write_all, _render_batch_write, body)
+        for action, body in bodies.BATCHES.items()
     ),
     Endpoint("POST", "/cluster/join", _join, _render_ok, bodies.JOIN),
     Endpoint("DELETE", "/cluster/leave/<name>", _leave, _render_ok),

@@ -25,7 +25,7 @@ from node.web.replies import ApiError, Reply, invalid_body
 T = TypeVar("T")
 
 BACKLOG = 1024
-PORTS_TRIED = 100
+MAX_PORT_ATTEMPTS = 100
 WILDCARDS = {"0.0.0.0", "::"}
 
 
@@ -48,7 +48,7 @@ def new_app(name: str, *, hosts: frozenset[str] = frozenset()) -> Flask:
     # Otherwise a request for the key a//b is redirected to a/b.
     app.url_map.merge_slashes = False
     app.url_map.converters["key"] = _KeyConverter
-    # An error raised by an error handler ends the thread instead of becoming an answer.
+    # An error raised by an error handler ends the thread instead of becoming a response.
     app.config["PROPAGATE_EXCEPTIONS"] = True
     app.register_error_handler(ApiError, _handle_api_error)
     app.register_error_handler(HTTPException, _handle_http_exception)
@@ -76,7 +76,7 @@ def decode_body(environ: Mapping[str, Any], decode: Callable[[bytes], T], *, at_
     """Decode the body as JSON, ignoring Content-Type (`curl -d` declares a form). Raises ApiError 400 or 413.
 
     `decode` must use a decoder created before any thread started (see `node.wire`). The body is read directly, because
-    Flask's accessors cost a sixth of its time per request.
+    Flask's accessors take a sixth of Flask's time per request.
     """
     size = content_length(environ)
     if size > at_most:
@@ -110,7 +110,9 @@ def _handle_unexpected_error(error: Exception) -> Response:
     if isinstance(error, MemoryError):
         raise error
     logging.getLogger(__name__).error("a request failed: %s %s", request.method, request.path, exc_info=error)
-    return json_response({"error": "internal error", "message": "the node could not answer; see its log"}, 500)
+    return json_response(
+        {"error": "internal error", "message": "the node failed to handle the request; see its log"}, 500
+    )
 
 
 def allowed_hosts(config: Config, listeners: Sequence[socket.socket]) -> frozenset[str]:
@@ -124,9 +126,9 @@ def allowed_hosts(config: Config, listeners: Sequence[socket.socket]) -> frozens
 
 def bind(host: str, port: int | FirstFree, purpose: str) -> socket.socket:
     """Listen on `port`, or on the first free port for a `FirstFree`. Raises ConfigError on failure."""
-    first, tried = (port, 1) if isinstance(port, int) else (port.port, PORTS_TRIED)
+    first, attempts = (port, 1) if isinstance(port, int) else (port.port, MAX_PORT_ATTEMPTS)
     reason = ""
-    for candidate in range(first, first + tried):
+    for candidate in range(first, first + attempts):
         listener = socket.socket()
         if isinstance(port, int):
             # Only for an explicit port. With SO_REUSEADDR, a port that is bound but not listening looks free, and the
@@ -137,9 +139,9 @@ def bind(host: str, port: int | FirstFree, purpose: str) -> socket.socket:
             listener.listen(BACKLOG)
         except OSError as error:
             listener.close()
-            reason = f"{host}:{candidate} cannot be listened on ({error.strerror or error})"
+            reason = f"cannot listen on {host}:{candidate} for {purpose} ({error.strerror or error})"
             if error.errno != errno.EADDRINUSE:
                 break
         else:
             return listener
-    raise ConfigError(f"{reason}, for {purpose}; choose another port, or stop the process that uses it")
+    raise ConfigError(f"{reason}; choose another port, or stop the process that uses it")

@@ -506,7 +506,7 @@ def test_stolen_port_is_a_bench_failure_not_a_node_crash(cluster: LiveCluster) -
     cluster.kill(victim)
     with (
         socket.create_server(cluster.node_plan(victim).http),
-        pytest.raises(DidNotStartError, match="cannot be listened on"),
+        pytest.raises(DidNotStartError, match="cannot listen on"),
     ):
         cluster.restart(victim)
     cluster.restart(victim)
@@ -514,4 +514,4 @@ def test_stolen_port_is_a_bench_failure_not_a_node_crash(cluster: LiveCluster) -
     assert cluster.violation is None
     finding = no_bench_failure(Evidence((), {}, tuple(cluster.timeline)))
     assert (finding.verdict, f"(pid {os.getpid()})" in finding.reason) == (Verdict.UNKNOWN, True)
-    assert "cannot be listened on" in "".join(finding.details)
+    assert "cannot listen on" in "".join(finding.details)

@@ -56,7 +56,7 @@ def test_port_in_use_is_reported(shell: Shell) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         error = shell.refused(KONSUL_PORT=str(port))
-    assert f"127.0.0.1:{port} cannot be listened on" in error
+    assert f"cannot listen on 127.0.0.1:{port}" in error
     assert "KONSUL_PORT" in error
 
 

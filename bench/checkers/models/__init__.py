@@ -19,11 +19,10 @@ States must be hashable and immutable. If `call.known` is false, the outcome is 
 Values compare by type: `1` equals neither `1.0` nor `true`. An EDN keyword is `bench.checkers.values.Symbol(":a")`.
 EDN's `true` equals `True` but is not the same object.
 
-A history is linearizable if the part for each object is (Herlihy and Wing, 1990). A model's `partition` splits the
-calls by object, which makes the check much faster.
+A history is linearizable if each object's subhistory is linearizable (Herlihy and Wing, 1990). A model's `partition`
+splits the calls by object, which makes the check much faster.
 
-`model` defines the types, `simple` a register, list, counter and set, and `keys` the built-in node's key-value
-store.
+Modules: `model` (the types), `simple` (register, list, counter and set), `keys` (the key-value store).
 """
 
 from __future__ import annotations

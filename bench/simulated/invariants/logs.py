@@ -20,7 +20,7 @@ def state_is_persisted(ledger: Ledger, step: Step) -> None:
             [step.name],
         )
     if disk.last_index != log.last_index or not disk.holds(log.last_index, log.last_term):
-        reason = f"{step.name} has entries to {log.last_index} of term {log.last_term}, its disk to {disk.last_index}"
+        reason = f"{step.name} has entries up to {log.last_index} (term {log.last_term}), on disk to {disk.last_index}"
         violated(state_is_persisted, reason, [step.name], max(log.last_index, disk.last_index))
 
 
@@ -30,10 +30,10 @@ def restart_recovers_synced_state(ledger: Ledger, name: str, raft: Raft) -> None
     kept = {index: log.term_at(index) for index in range(max(log.first_index, disk.base_index + 1), log.last_index + 1)}
     synced = {index: term for index, term in disk.terms.items() if index >= log.first_index}
     if kept != synced or (raft.current_term, raft.voted_for) != (disk.term, disk.voted_for):
-        reason = f"{name} restarted in term {raft.current_term} with a log to {log.last_index}"
+        reason = f"{name} restarted in term {raft.current_term} with entries up to {log.last_index}"
         violated(
             restart_recovers_synced_state,
-            f"{reason}; it had synced term {disk.term} and a log to {disk.last_index}",
+            f"{reason}; it had synced term {disk.term} and entries up to {disk.last_index}",
             [name],
             disk.last_index,
         )
@@ -103,7 +103,7 @@ def log_matching(ledger: Ledger, step: Step) -> None:
 def match_index_is_monotonic(ledger: Ledger, step: Step) -> None:
     """Match indexes never decrease within a term (CCF's MonotonicMatchIndex).
 
-    They may reset to 0 for a server that was wiped, or removed and added again in one step.
+    A match index may reset to 0 if its server was wiped, or was removed and re-added in one step.
     """
     before = step.before
     reconfigured = step.configuration_index != before.configuration_index

@@ -37,7 +37,7 @@ def test_first_free_skips_reserved_port(taken: int) -> None:
 
 def test_explicit_port_in_use_is_an_error() -> None:
     with socket.create_server((HOST, 0)) as other:
-        pattern = f"{HOST}:{port_of(other)} cannot be listened on .*, for tests; choose another"
+        pattern = f"cannot listen on {HOST}:{port_of(other)} for tests .*; choose another"
         with pytest.raises(ConfigError, match=pattern):
             bind(HOST, port_of(other), "tests")
 
@@ -53,5 +53,5 @@ def test_explicit_port_in_time_wait_is_reused() -> None:
 
 
 def test_non_local_address_is_an_error() -> None:
-    with pytest.raises(ConfigError, match=r"192\.0\.2\.1:\d+ cannot be listened on"):
+    with pytest.raises(ConfigError, match=r"cannot listen on 192\.0\.2\.1:\d+"):
         bind("192.0.2.1", FirstFree(20000), "tests")

@@ -218,7 +218,7 @@ def test_compacted_log_without_intact_snapshot_is_rejected(tmp_path: Path) -> No
     fill(tmp_path, 40, 60)
     for index in (40, 60):
         emptied(file_of(tmp_path, index))
-    with pytest.raises(StorageError, match=r"begins after entry 40 and no whole snapshot reaches it: .*1-40\.damaged"):
+    with pytest.raises(StorageError, match=r"begins after entry 40 and no intact snapshot covers it: .*1-40\.damaged"):
         load(tmp_path)
 
 
@@ -228,7 +228,7 @@ def test_snapshot_older_than_log_base_is_rejected(tmp_path: Path) -> None:
     for index in (40, 60):
         file_of(tmp_path, index).unlink()
     write(tmp_path, snapshot(20))
-    with pytest.raises(StorageError, match="begins after entry 40 and no whole snapshot reaches it"):
+    with pytest.raises(StorageError, match="begins after entry 40 and no intact snapshot covers it"):
         load(tmp_path)
 
 
@@ -236,7 +236,7 @@ def test_a_snapshot_of_another_cluster_is_refused(tmp_path: Path) -> None:
     fill(tmp_path, 40, 60)
     other = Configuration.first([("n1", "127.0.0.1:9999")])
     write(tmp_path, snapshot(70, configuration=other))
-    with pytest.raises(StorageError, match=f"of cluster {other.cluster_id}"):
+    with pytest.raises(StorageError, match=f"belongs to cluster {other.cluster_id}"):
         load(tmp_path)
 
 

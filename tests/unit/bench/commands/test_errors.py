@@ -52,7 +52,7 @@ def test_runs_folder_must_not_be_a_file(tmp_path: Path, monkeypatch: pytest.Monk
     file.touch()
     monkeypatch.setenv("BENCH_RUNS", str(file))
     assert error_of("run", "three_nodes", "--world", "simulated") == (
-        f"bench: cannot write to {file} (not a folder); set BENCH_RUNS to a folder that can be written"
+        f"bench: cannot write to {file} (not a folder); set BENCH_RUNS to a writable folder"
     )
 
 

@@ -139,7 +139,7 @@ def test_invalid_release_or_path_is_rejected(name: str, message: str) -> None:
     ("output", "message"),
     [
         ("etcd Version: 3.3.25", "is etcd 3.3.25, and 3.4 or newer is needed; name a release"),
-        ("no", "does not say which etcd it is"),
+        ("no", "does not print an etcd version"),
     ],
 )
 def test_old_or_unknown_version_is_rejected(tmp_path: Path, output: str, message: str) -> None:

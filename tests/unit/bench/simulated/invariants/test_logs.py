@@ -38,7 +38,7 @@ def test_detects_unpersisted_entry() -> None:
     ledger.disks["a"].term = 1
     logs.state_is_persisted(ledger, step(log=entries(1)))
     longer = step(log=entries(1, 1))
-    assert_violated(logs.state_is_persisted, ledger, longer, match="entries to 2 of term 1, its disk to 1")
+    assert_violated(logs.state_is_persisted, ledger, longer, match=r"entries up to 2 \(term 1\), on disk to 1")
 
 
 def test_match_index_may_decrease_only_in_a_new_term() -> None:
@@ -111,7 +111,11 @@ def test_detects_truncated_entries_that_reappear() -> None:
     logs.restart_recovers_synced_state(ledger, "a", raft("a", Log(entries(1, 2)), HardState(2)))
     ghost = raft("a", Log([*entries(1, 2), entry(3, 2)]), HardState(2))
     assert_violated(
-        logs.restart_recovers_synced_state, ledger, "a", ghost, match="a log to 3; it had synced term 2 and a log to 2"
+        logs.restart_recovers_synced_state,
+        ledger,
+        "a",
+        ghost,
+        match="entries up to 3; it had synced term 2 and entries up to 2",
     )
 
 
