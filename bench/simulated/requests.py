@@ -15,7 +15,7 @@ from urllib.parse import parse_qsl, unquote
 import msgspec
 
 from bench.core.operations import Freshness, Get, Outcome, Request, Response
-from bench.systems import konsul_http
+from bench.systems import http_request, konsul_http
 from node.server import ClientRequest
 from node.web.endpoints import ENDPOINTS, Endpoint
 from node.web.replies import ApiError, HttpRequest, Reply, invalid_body
@@ -57,7 +57,7 @@ def parse_request(request: Request) -> ParsedRequest:
         return ParsedRequest(sent.path, endpoint, read, error.reply)
 
 
-def _body_of(sent: konsul_http.HttpRequest, endpoint: Endpoint) -> object:
+def _body_of(sent: http_request.HttpRequest, endpoint: Endpoint) -> object:
     if endpoint.body is None or (sent.body is None and not endpoint.needs_body):
         return None
     return msgspec.convert(sent.body, endpoint.body.type)

@@ -8,7 +8,7 @@ Code that drives live clusters depends only on `protocol.System`. A built-in sys
 * `etcd`, `etcd_api`, `etcd_http`: unmodified etcd.
 * `command`, `description`, `described_http`, `templates`: any program, described by a TOML file or `--command`.
 * `user_class`: a `System` subclass in a user's Python file.
-* `program`, `module`, `forkserver`: node processes. `sessions`: HTTP sessions.
+* `program`, `module`, `forkserver`: node processes. `http_request`, `sessions`: shared HTTP code.
 
 A case stores only the system's name: ``etcd`` (on PATH), ``etcd@3.5.2`` (a release), ``etcd@/path/to/etcd`` (a binary),
 a file's absolute path, or the encoded `--command` options.

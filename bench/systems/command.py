@@ -26,12 +26,13 @@ import requests
 from bench.core.case import Plan
 from bench.core.cluster import NodeStatus
 from bench.core.evidence import UNKNOWN_ROLE
-from bench.core.operations import Get, Outcome, Put, Request, Response
-from bench.systems.described_http import as_bytes, build_request, extract, parse_response
+from bench.core.operations import Get, Put, Request, Response
+from bench.systems.described_http import build_request, extract, parse_response
 from bench.systems.description import Description, LeaderRequest, decode_inline, read
+from bench.systems.http_request import HttpRequest, as_bytes
 from bench.systems.program import Line, ProgramProcess
 from bench.systems.protocol import NodePlan, System
-from bench.systems.sessions import ThreadLocalSession, new_session
+from bench.systems.sessions import HttpConnection, ThreadLocalSession
 from bench.systems.templates import fill
 from faults.errors import UserError
 from faults.go_build import Progress
@@ -152,9 +153,10 @@ class CommandSystem(System):
 
     def _curl(self, node: NodePlan, request: Request) -> str:
         http = build_request(self._description, request)
+        fields, content = http.encode()
         method = ["-X", http.method] if http.method != "GET" else []
-        headers = [word for name, value in http.headers.items() for word in ("-H", f"{name}: {value}")]
-        body = ["-d", http.body.decode()] if http.body else []
+        headers = [word for name, value in fields.items() for word in ("-H", f"{name}: {value}")]
+        body = ["-d", content.decode()] if content else []
         return shlex.join(["curl", *method, *headers, *body, f"http://{node.client}{http.path}"])
 
     def put_request(self, key: str, value: str) -> bytes:
@@ -291,33 +293,18 @@ def node_processes(folder: Path) -> list[psutil.Process]:
     return find_by_env(NODE_MARK, str(folder))
 
 
-class CommandConnection:
-    """A `bench.systems.protocol.Connection` that does not follow redirects."""
+class CommandConnection(HttpConnection):
+    """A client of a described system. Requests without a template raise UnsupportedError."""
 
     def __init__(self, description: Description, client: Address, timeout_s: float) -> None:
-        self._description, self._client, self._timeout_s = description, client, timeout_s
-        self._session = new_session()
+        super().__init__(client, timeout_s)
+        self._description = description
 
-    def call(self, request: Request) -> Response:
-        """Send the request. Raises UnsupportedError if the description has no template for it."""
-        http = build_request(self._description, request)
-        try:
-            response = self._session.request(
-                http.method,
-                f"http://{self._client}{http.path}",
-                # Encode here: a header may contain the value, and str headers are limited to Latin-1.
-                headers={name: value.encode() for name, value in http.headers.items()},
-                data=http.body,
-                timeout=self._timeout_s,
-                allow_redirects=False,
-            )
-        except requests.RequestException as error:
-            # Behind a proxy, a dead node looks like one that received the request and never responded.
-            return Response(Outcome.UNKNOWN, type(error).__name__)
+    def _build(self, request: Request) -> HttpRequest:
+        return build_request(self._description, request)
+
+    def _parse(self, request: Request, response: requests.Response) -> Response:
         return parse_response(self._description, request, response.status_code, response.content)
-
-    def close(self) -> None:
-        self._session.close()
 
 
 # Template fields

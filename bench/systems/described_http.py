@@ -6,8 +6,7 @@ An ambiguous response has the outcome UNKNOWN.
 from __future__ import annotations
 
 from base64 import b64decode, b64encode
-from collections.abc import Mapping
-from typing import Any, NamedTuple
+from typing import Any
 from urllib.parse import quote
 
 import msgspec
@@ -15,18 +14,11 @@ import msgspec
 from bench.core.cluster import UnsupportedError
 from bench.core.operations import Cas, Get, Outcome, Put, Request, Response
 from bench.systems.description import CasRequest, Description, GetRequest, RequestSpec
+from bench.systems.http_request import HttpRequest
 from bench.systems.templates import fill, fill_table
 
 MISMATCH = "cas mismatch"
 SUCCESSFUL, REDIRECTIONS = range(200, 300), range(300, 400)
-JSON = {"Content-Type": "application/json"}
-
-
-class HttpRequest(NamedTuple):
-    method: str
-    path: str
-    headers: Mapping[str, str]
-    body: bytes
 
 
 def find_template(description: Description, request: Request) -> RequestSpec:
@@ -45,17 +37,8 @@ def build_request(description: Description, request: Request) -> HttpRequest:
     fields["expected"] = getattr(request, "expected_index", 0)
     path = fill(template.path, {name: quote(str(value), safe="") for name, value in fields.items()})
     headers = {name: fill(value, fields) for name, value in template.headers.items()}
-    if template.body is None or isinstance(template.body, str):
-        return HttpRequest(template.method, path, headers, fill(template.body or "", fields).encode())
-    body = msgspec.json.encode(fill_table(template.body, fields))
-    return HttpRequest(template.method, path, JSON | headers, body)
-
-
-def as_bytes(request: HttpRequest) -> bytes:
-    """Serialize the request as HTTP/1.1."""
-    headers = {"Host": "localhost", "Content-Length": len(request.body), **request.headers}
-    lines = (f"{request.method} {request.path} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items()))
-    return "\r\n".join((*lines, "", "")).encode() + request.body
+    body = fill(template.body, fields) if isinstance(template.body, str) else fill_table(template.body, fields)
+    return HttpRequest(template.method, path, body, headers)
 
 
 def parse_response(description: Description, request: Request, status: int, content: bytes) -> Response:

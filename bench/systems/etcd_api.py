@@ -108,7 +108,8 @@ class EtcdConnection:
             if isinstance(request, Transfer):
                 return self._transfer(request.to)
             assert isinstance(request, WriteRequest | ReadRequest), "etcd supports no other request"
-            return parse_response(request, *self._post(*build_request(request)))
+            http = build_request(request)
+            return parse_response(request, *self._post(http.path, http.body))
         except (OSError, HTTPException) as error:
             # The next request reconnects.
             self._connection.close()

@@ -10,7 +10,7 @@ from base64 import b64decode, b64encode
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from http import HTTPStatus
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 
@@ -29,6 +29,7 @@ from bench.core.operations import (
     SetAll,
     WriteRequest,
 )
+from bench.systems.http_request import HttpRequest
 from bench.systems.program import Line
 
 MISMATCH, NO_KEY = "cas mismatch", "key not found"
@@ -45,15 +46,10 @@ STANDARD_LOG_FIELDS = ("ts", "level", "msg", "caller")
 # Requests
 
 
-class HttpRequest(NamedTuple):
-    path: str
-    body: Mapping[str, Any]
-
-
 def build_request(request: WriteRequest | ReadRequest) -> HttpRequest:
     match request:
         case Put(key=key, value=value):
-            return HttpRequest("/v3/kv/put", {"key": _base64(key), "value": _base64(value)})
+            return HttpRequest("POST", "/v3/kv/put", {"key": _base64(key), "value": _base64(value)})
         case Cas(key=key, value=value, expected_index=expected):
             return _transaction([Item(key, value, expected)])
         case Delete(key=key, expected_index=expected):
@@ -62,10 +58,10 @@ def build_request(request: WriteRequest | ReadRequest) -> HttpRequest:
             return _transaction(items)
         case Get(key=key, freshness=freshness):
             # etcd has no lease reads, so they are sent as linearizable reads.
-            return HttpRequest("/v3/kv/range", _range(key, serializable=freshness is Freshness.STALE))
+            return HttpRequest("POST", "/v3/kv/range", _range(key, serializable=freshness is Freshness.STALE))
         case GetAll(keys=keys):
             return HttpRequest(
-                "/v3/kv/txn", {"success": [{"request_range": _range(key, serializable=True)} for key in keys]}
+                "POST", "/v3/kv/txn", {"success": [{"request_range": _range(key, serializable=True)} for key in keys]}
             )
 
 
@@ -77,7 +73,9 @@ def _transaction(items: Sequence[Item]) -> HttpRequest:
         for item in expected
     ]
     failure = [{"request_range": _range(item.key, serializable=False)} for item in expected]
-    return HttpRequest("/v3/kv/txn", {"compare": compare, "success": list(map(_write, items)), "failure": failure})
+    return HttpRequest(
+        "POST", "/v3/kv/txn", {"compare": compare, "success": list(map(_write, items)), "failure": failure}
+    )
 
 
 def _write(item: Item) -> Mapping[str, Any]:
@@ -92,16 +90,6 @@ def _range(key: str, *, serializable: bool) -> Mapping[str, Any]:
 
 def _base64(text: str) -> str:
     return b64encode(text.encode()).decode()
-
-
-def as_bytes(request: HttpRequest) -> bytes:
-    """Serialize the request as HTTP/1.1."""
-    body = msgspec.json.encode(request.body)
-    return b"POST %s HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s" % (
-        request.path.encode(),
-        len(body),
-        body,
-    )
 
 
 # Responses. etcd omits zero, false and empty fields, and encodes 64-bit integers as strings.

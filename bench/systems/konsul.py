@@ -7,25 +7,17 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-import msgspec
 import requests
 
 from bench.core.case import Plan, Settings
 from bench.core.cluster import NodeStatus
-from bench.core.operations import Outcome, Put, Request, Response
+from bench.core.operations import Put, Request, Response
 from bench.systems import forkserver
-from bench.systems.konsul_http import (
-    STATUS,
-    HttpRequest,
-    StatusBody,
-    as_bytes,
-    build_request,
-    parse_response,
-    redirect_target,
-)
+from bench.systems.http_request import HttpRequest, as_bytes
+from bench.systems.konsul_http import STATUS, StatusBody, build_request, parse_response, redirect_target
 from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan, System
-from bench.systems.sessions import ThreadLocalSession, decode, new_session
+from bench.systems.sessions import HttpConnection, ThreadLocalSession, decode
 from faults import syscall_probe
 from faults.errors import UserError
 from faults.links import Address
@@ -153,41 +145,20 @@ class KonsulSystem(KonsulApiSystem):
 # Client
 
 
-class KonsulConnection:
-    """A `bench.systems.protocol.Connection`. It does not follow redirects."""
+class KonsulConnection(HttpConnection):
+    """A client of Konsul's HTTP API."""
 
     def __init__(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> None:
-        self._url = f"http://{node.client}"
+        super().__init__(node.client, timeout_s)
         self._addresses = {peer: plan.raft for peer, plan in peers.items()}
         self._nodes_by_address = {str(plan.client): peer for peer, plan in peers.items()}
-        self._timeout_s = timeout_s
-        self._session = new_session()
 
-    def call(self, request: Request) -> Response:
-        try:
-            response = self._send(build_request(request, self._addresses))
-        except requests.RequestException as error:
-            # Behind a proxy, a dead node looks like one that received the request and never responded.
-            return Response(Outcome.UNKNOWN, type(error).__name__)
-        return self._parse(request, response)
-
-    def close(self) -> None:
-        self._session.close()
+    def _build(self, request: Request) -> HttpRequest:
+        return build_request(request, self._addresses)
 
     def _parse(self, request: Request, response: requests.Response) -> Response:
         redirect = redirect_target(response.headers.get("Location", ""), self._nodes_by_address)
         return parse_response(request, response.status_code, response.content, redirect)
-
-    def _send(self, request: HttpRequest) -> requests.Response:
-        return self._session.request(
-            request.method,
-            f"{self._url}{request.path}",
-            # Send UTF-8: `json=` would escape each non-ASCII character to 6 or 12 bytes.
-            data=None if request.body is None else msgspec.json.encode(request.body),
-            headers=None if request.body is None else {"Content-Type": "application/json"},
-            timeout=self._timeout_s,
-            allow_redirects=False,
-        )
 
 
 # Environment

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from http import HTTPStatus
-from typing import Any, Literal, NamedTuple, TypeVar
+from typing import Any, Literal, TypeVar
 from urllib.parse import quote, urlencode, urlsplit
 
 import msgspec
@@ -30,6 +30,7 @@ from bench.core.operations import (
     Transfer,
     WriteRequest,
 )
+from bench.systems.http_request import HttpRequest
 from faults.links import Address
 
 T = TypeVar("T")
@@ -46,12 +47,6 @@ DEFINITE_FAILURES = {
 """Errors that guarantee the request never takes effect."""
 
 # Requests
-
-
-class HttpRequest(NamedTuple):
-    method: str
-    path: str
-    body: Mapping[str, Any] | None = None
 
 
 READ_QUERIES = {
@@ -106,15 +101,6 @@ def _batch(action: str, request: SetAll | DeleteAll, body: Mapping[str, Any]) ->
 def _request_id(request: WriteRequest) -> dict[str, Any]:
     """Return the request ID that makes retries of a write idempotent."""
     return {"client_id": request.client_id, "sequence": request.sequence} if request.sequence else {}
-
-
-def as_bytes(request: HttpRequest) -> bytes:
-    """Serialize the request as HTTP/1.1."""
-    head = f"{request.method} {request.path} HTTP/1.1\r\nHost: localhost\r\n".encode()
-    if request.body is None:
-        return head + b"\r\n"
-    body = msgspec.json.encode(request.body)
-    return b"%sContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s" % (head, len(body), body)
 
 
 # Responses

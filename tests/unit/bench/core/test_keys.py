@@ -26,7 +26,8 @@ from bench.core.workload import FULL_SPEED, OpGenerator
 from bench.live.workers import LiveWorkers
 from bench.scenarios.steps import write_more
 from bench.simulated.cluster import SimulatedCluster
-from bench.systems.konsul_http import as_bytes, build_request, parse_response
+from bench.systems.http_request import as_bytes
+from bench.systems.konsul_http import build_request, parse_response
 from node.config import Address
 from node.machine.kv import KeyValueStore
 from node.standalone import Standalone

@@ -14,8 +14,9 @@ from bench.core.operations import Cas, Delete, Get, Outcome, Put, Request, Respo
 from bench.runs.case_file import load
 from bench.systems import find_system
 from bench.systems.command import CommandConnection
-from bench.systems.described_http import as_bytes, build_request, parse_response
+from bench.systems.described_http import build_request, parse_response
 from bench.systems.description import Description, read
+from bench.systems.http_request import as_bytes
 from bench.systems.templates import fill, fill_table
 from faults.errors import UserError
 from faults.links import Address
@@ -94,8 +95,8 @@ def test_template_fills_fields_and_keeps_other_braces() -> None:
 def test_request_follows_template(tmp_path: Path) -> None:
     put = build_request(load_description(tmp_path), Put("a/b", 'say "hi"'))
     assert put[:2] == ("PUT", "/kv/a%2Fb")
-    assert put.body == b'{"value":"say \\"hi\\"","note":["for a/b"]}'
-    assert build_request(load_description(tmp_path), Cas("k", "v", 7)).body == b'{"value":"v","cas":7}'
+    assert put.encode()[1] == b'{"value":"say \\"hi\\"","note":["for a/b"]}'
+    assert build_request(load_description(tmp_path), Cas("k", "v", 7)).encode()[1] == b'{"value":"v","cas":7}'
     assert as_bytes(build_request(load_description(tmp_path), Get("k"))).startswith(b"GET /kv/k?fresh HTTP/1.1\r\n")
     with pytest.raises(UnsupportedError, match="has no template"):
         build_request(load_description(tmp_path), Delete("k"))

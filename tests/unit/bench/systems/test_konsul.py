@@ -38,8 +38,9 @@ from bench.core.operations import (
 )
 from bench.core.workload import WORKLOADS, Work
 from bench.systems import SYSTEMS, find_system
+from bench.systems.http_request import HttpRequest
 from bench.systems.konsul import KonsulSystem, environment
-from bench.systems.konsul_http import HttpRequest, build_request, parse_response
+from bench.systems.konsul_http import build_request, parse_response
 from bench.systems.protocol import NodePlan
 from faults.errors import UserError
 from faults.links import Address
