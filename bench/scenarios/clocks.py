@@ -6,7 +6,7 @@ from bench.checkers import CLIENTS, SAFETY, traces_follow_raft
 from bench.core.cluster import Cluster
 from bench.core.operations import Outcome
 from bench.scenarios.registry import scenario
-from bench.scenarios.steps import followers, put, read_back, read_newest, write, write_more
+from bench.scenarios.steps import followers, put, read_back, read_newest, verified_writes, write, write_more
 
 FAST, SLOW = 1.04, 0.96
 """Clock rates far beyond realistic drift, and just within the tolerance of leases."""
@@ -25,7 +25,7 @@ def clock_skew(cluster: Cluster, leader_rate: float) -> None:
     cluster.set_clock_rate(old, leader_rate)
     for node in others:
         cluster.set_clock_rate(node, FAST + SLOW - leader_rate)
-    with cluster.writing() as load:
+    with verified_writes(cluster) as load:
         write_more(cluster, load)
         with cluster.network.partitioned([old], others):
             new = cluster.wait_for_leader(among=others)
@@ -34,8 +34,6 @@ def clock_skew(cluster: Cluster, leader_rate: float) -> None:
         cluster.wait_for_leader(other_than=new)
         write_more(cluster, load)
         cluster.resume(new)
-    cluster.wait_until_converged()
-    read_back(cluster)
 
 
 @scenario(nodes=3, checks=[traces_follow_raft, *CLIENTS], needs=["clocks"])

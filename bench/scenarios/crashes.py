@@ -15,6 +15,7 @@ from bench.scenarios.steps import (
     followers,
     read_back,
     restart_and_catch_up,
+    verified_writes,
     write,
     write_more,
     write_then_restart,
@@ -28,29 +29,25 @@ LARGE_VALUE = "x" * 10_000
 def kill_leader(cluster: Cluster) -> None:
     """After kill -9 of the leader, another takes over, no acknowledged write is lost, and the old one catches up."""
     old = cluster.wait_for_leader()
-    with cluster.writing() as load:
+    with verified_writes(cluster) as load:
         write_more(cluster, load)
         cluster.kill(old)
         cluster.wait_for_leader(other_than=old)
         write_more(cluster, load)
         cluster.restart(old)
         cluster.wait_until(lambda: cluster.status(old) is not None, f"{old} responds again")
-    cluster.wait_until_converged()
-    read_back(cluster)
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS])
 def rolling_restart(cluster: Cluster) -> None:
     """Killing and restarting each node in turn under load loses no acknowledged write."""
     cluster.wait_for_leader()
-    with cluster.writing() as load:
+    with verified_writes(cluster) as load:
         for node in cluster.nodes:
             write_more(cluster, load)
             cluster.restart(node)
             cluster.wait_for_leader()
             cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
-    cluster.wait_until_converged()
-    read_back(cluster)
 
 
 def all_nodes(cluster: Cluster) -> list[str]:
@@ -65,7 +62,7 @@ def all_followers(cluster: Cluster) -> list[str]:
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], each={"victims_of": [all_nodes, all_followers]})
 def simultaneous_restart(cluster: Cluster, victims_of: Callable[[Cluster], list[str]]) -> None:
     """With all nodes or all followers down, no write is acknowledged, and earlier writes survive."""
-    with cluster.writing() as load:
+    with verified_writes(cluster) as load:
         write_more(cluster, load)
         victims = victims_of(cluster)
         for node in victims:
@@ -77,28 +74,24 @@ def simultaneous_restart(cluster: Cluster, victims_of: Callable[[Cluster], list[
         for node in victims:
             cluster.restart(node)
         write_more(cluster, load)
-    cluster.wait_until_converged()
-    read_back(cluster)
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["power_loss"])
 def power_loss(cluster: Cluster) -> None:
     """Acknowledged writes survive a simultaneous power loss on all nodes."""
-    with cluster.writing() as load:
+    with verified_writes(cluster) as load:
         write_more(cluster, load)
         cluster.power_off(cluster.nodes)
         for node in cluster.nodes:
             cluster.restart(node)
         write_more(cluster, load)
-    cluster.wait_until_converged()
-    read_back(cluster)
 
 
 @scenario(nodes=5, checks=[*SAFETY, *CLIENTS])
 def cascading_failures(cluster: Cluster) -> None:
     """When successive leaders are killed, the cluster accepts writes only while a majority is up."""
     killed: list[str] = []
-    with cluster.writing() as load:
+    with verified_writes(cluster) as load:
         while 2 * (len(killed) + 1) < len(cluster.nodes):
             write_more(cluster, load)
             killed.append(cluster.kill(cluster.wait_for_leader()))
@@ -111,8 +104,6 @@ def cascading_failures(cluster: Cluster) -> None:
         write_more(cluster, load)
         for node in killed:
             restart_and_catch_up(cluster, node)
-    cluster.wait_until_converged()
-    read_back(cluster)
 
 
 @scenario(nodes=5, checks=[*SAFETY, *CLIENTS])
@@ -121,7 +112,7 @@ def several_faults_at_once(cluster: Cluster) -> None:
     old = write(cluster, "before")
     dead, paused, delayed, *_ = (node for node in cluster.nodes if node != old)
     slow = {link for link in peer_links(cluster.nodes) if delayed in (link.source, link.target)}
-    with cluster.writing() as load, cluster.network.delayed(slow, latency_ms=40, jitter_ms=20):
+    with verified_writes(cluster) as load, cluster.network.delayed(slow, latency_ms=40, jitter_ms=20):
         cluster.pause(paused)
         cluster.kill(dead)
         write_more(cluster, load)
@@ -131,8 +122,6 @@ def several_faults_at_once(cluster: Cluster) -> None:
         cluster.wait_for_leader(other_than=old)
         write_more(cluster, load)
         cluster.restart(old)
-    cluster.wait_until_converged()
-    read_back(cluster)
 
 
 def leader(cluster: Cluster) -> str:
@@ -143,41 +132,30 @@ def follower(cluster: Cluster) -> str:
     return all_followers(cluster)[0]
 
 
-def crash_and_recover(cluster: Cluster, inject_fault: Callable[[], str]) -> None:
-    """Crash a node with `inject_fault` under load, keep writing, restart it and read all keys back."""
-    with cluster.writing() as load:
-        write_more(cluster, load)
-        write_then_restart(cluster, load, inject_fault())
-    cluster.wait_until_converged()
-    read_back(cluster)
+each_victim = partial(scenario, nodes=3, checks=[*SAFETY, *CLIENTS], each={"victim_of": [leader, follower]})
+"""The decorator for a family whose fault hits the leader or a follower."""
 
 
-@scenario(
-    nodes=3,
-    checks=[*SAFETY, *CLIENTS],
-    each={"victim_of": [leader, follower]},
-    needs=["full_disk"],
-)
+@each_victim(needs=["full_disk"])
 def full_disk(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
     """A full disk on one node loses no acknowledged write, and the others continue when that node exits."""
-    crash_and_recover(cluster, lambda: cluster.fill_disk(victim_of(cluster)))
+    with verified_writes(cluster) as load:
+        write_more(cluster, load)
+        write_then_restart(cluster, load, cluster.fill_disk(victim_of(cluster)))
 
 
-@scenario(
-    nodes=3,
-    checks=[*SAFETY, *CLIENTS],
-    each={"victim_of": [leader, follower]},
-    needs=["failed_fsync"],
-)
+@each_victim(needs=["failed_fsync"])
 def failed_fsync(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
     """A failed fsync on one node loses no acknowledged write, and the others continue when that node exits."""
-    crash_and_recover(cluster, lambda: cluster.fail_fsync(victim_of(cluster)))
+    with verified_writes(cluster) as load:
+        write_more(cluster, load)
+        write_then_restart(cluster, load, cluster.fail_fsync(victim_of(cluster)))
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["older_disk"])
 def older_disk(cluster: Cluster) -> None:
     """A follower restarted from an older copy of its disk catches up."""
-    with cluster.writing() as load:
+    with verified_writes(cluster) as load:
         write_more(cluster, load)
         victim = cluster.kill(follower(cluster))
         cluster.copy_disk(victim)
@@ -186,8 +164,6 @@ def older_disk(cluster: Cluster) -> None:
         cluster.kill(victim)
         cluster.restart(victim, older=True)
         cluster.wait_until(partial(cluster.caught_up, victim), f"{victim} has caught up")
-    cluster.wait_until_converged()
-    read_back(cluster)
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["lost_files", "snapshot"])
@@ -209,20 +185,13 @@ def lost_log(cluster: Cluster) -> None:
     read_back(cluster)
 
 
-@scenario(
-    nodes=3,
-    checks=[*SAFETY, *CLIENTS],
-    each={"victim_of": [leader, follower]},
-    needs=["memory_limit"],
-)
+@each_victim(needs=["memory_limit"])
 def memory_pressure(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
     """A node that runs out of memory loses no acknowledged write, and the others continue when it exits."""
-    with cluster.writing() as load, cluster.working([large_values(client) for client in range(2)]):
+    with verified_writes(cluster) as load, cluster.working([large_values(client) for client in range(2)]):
         write_more(cluster, load)
         victim = cluster.exhaust_memory(victim_of(cluster))
         write_then_restart(cluster, load, victim)
-    cluster.wait_until_converged()
-    read_back(cluster)
 
 
 def large_values(client: int) -> OpGenerator:
@@ -231,36 +200,27 @@ def large_values(client: int) -> OpGenerator:
         yield Put(f"large-{client}-{count}", LARGE_VALUE)
 
 
-@scenario(
-    nodes=3,
-    checks=[*SAFETY, *CLIENTS],
-    each={"victim_of": [leader, follower]},
-    needs=["slow_disk"],
-)
+@each_victim(needs=["slow_disk"])
 def slow_disk(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
     """A slow disk on one node may delay writes but loses none."""
-    with cluster.writing() as load:
+    with verified_writes(cluster) as load:
         write_more(cluster, load)
         victim = cluster.slow_disk(victim_of(cluster), latency_ms=150)
         write_more(cluster, load)
         cluster.slow_disk(victim, latency_ms=0)
         cluster.wait_until(partial(cluster.caught_up, victim), f"{victim} has caught up")
-    cluster.wait_until_converged()
-    read_back(cluster)
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["slow_disk"])
 def slow_disks(cluster: Cluster) -> None:
     """The cluster keeps accepting writes while every node's fsync is slow."""
-    with cluster.writing() as load:
+    with verified_writes(cluster) as load:
         write_more(cluster, load)
         for node in cluster.nodes:
             cluster.slow_disk(node, latency_ms=150)
         write_more(cluster, load)
         for node in cluster.nodes:
             cluster.slow_disk(node, latency_ms=0)
-    cluster.wait_until_converged()
-    read_back(cluster)
 
 
 def stays_hung(cluster: Cluster, node: str) -> None:

@@ -14,6 +14,7 @@ from bench.scenarios.steps import (
     read_back,
     remove_member,
     transfer_leadership,
+    verified_writes,
     write,
     write_more,
     write_then_restart,
@@ -104,21 +105,17 @@ def membership_churn(cluster: Cluster) -> None:
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS, leadership_transfer_is_prompt], needs=["transfer"])
 def leadership_transfer(cluster: Cluster) -> None:
     """Leadership transfers to each node in turn under load, without an election timeout (thesis 3.10)."""
-    with cluster.writing() as load:
+    with verified_writes(cluster) as load:
         for node in (*cluster.nodes, *cluster.nodes):
             transfer_leadership(cluster, node)
             write_more(cluster, load)
-    cluster.wait_until_converged()
-    read_back(cluster)
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS, leadership_transfer_is_prompt], needs=["transfer"])
 def graceful_rolling_restart(cluster: Cluster) -> None:
     """In a graceful rolling restart, the leader hands over before it exits, avoiding an election timeout."""
-    with cluster.writing() as load:
+    with verified_writes(cluster) as load:
         for node in cluster.nodes:
             write_more(cluster, load)
             cluster.shut_down(node)
             write_then_restart(cluster, load, node)
-    cluster.wait_until_converged()
-    read_back(cluster)

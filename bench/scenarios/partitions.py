@@ -16,6 +16,7 @@ from bench.scenarios.steps import (
     followers,
     read_back,
     restart_and_catch_up,
+    verified_writes,
     wait_until_deposed,
     write,
     write_more,
@@ -108,27 +109,23 @@ def majorities_ring(cluster: Cluster) -> None:
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS])
 def flapping_network(cluster: Cluster) -> None:
     """Writes continue and none is lost while each node in turn is isolated and reconnected."""
-    with cluster.writing() as load:
+    with verified_writes(cluster) as load:
         for node in [*cluster.nodes, *cluster.nodes]:
             with cluster.network.isolated(node):
                 write_more(cluster, load, 10)
             write_more(cluster, load, 10)
-    cluster.wait_until_converged()
-    read_back(cluster)
 
 
 @scenario(nodes=5, checks=[*SAFETY, *CLIENTS], needs=["noise"])
 def noisy_network(cluster: Cluster) -> None:
     """Acknowledged writes survive a leader crash with 10% message loss, duplication and reordering."""
-    with cluster.writing() as load, cluster.noise(loss=0.1, duplication=0.1, reordering=0.1):
+    with verified_writes(cluster) as load, cluster.noise(loss=0.1, duplication=0.1, reordering=0.1):
         write_more(cluster, load)
         old = cluster.kill(cluster.wait_for_leader())
         cluster.wait_for_leader(other_than=old)
         write_more(cluster, load)
         restart_and_catch_up(cluster, old)
         write_more(cluster, load)
-    cluster.wait_until_converged()
-    read_back(cluster)
 
 
 def delayed(cluster: Cluster, links: Collection[Link]) -> AbstractContextManager[None]:
@@ -156,12 +153,10 @@ def lagging_follower(
     leader = write(cluster, "before")
     follower = followers(cluster, leader)[0]
     links = [link for link in peer_links(cluster.nodes) if follower in (link.source, link.target)]
-    with cluster.writing() as load:
+    with verified_writes(cluster) as load:
         with degrade(cluster, links):
             write_more(cluster, load, 5 * DEFAULT_WRITES)
         cluster.wait_until(partial(cluster.caught_up, follower), f"{follower} has caught up")
-    cluster.wait_until_converged()
-    read_back(cluster)
 
 
 TAIL_CLIENTS = 8

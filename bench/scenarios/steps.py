@@ -103,6 +103,15 @@ def read_back(cluster: Cluster) -> None:
             )
 
 
+@contextmanager
+def verified_writes(cluster: Cluster) -> Iterator[Workers]:
+    """Write during the block, then wait for convergence and read every acknowledged key back."""
+    with cluster.writing() as load:
+        yield load
+    cluster.wait_until_converged()
+    read_back(cluster)
+
+
 def _try_read_all(client: Client, keys: Sequence[str]) -> bool:
     return client.get_all(keys).outcome is Outcome.OK
 
