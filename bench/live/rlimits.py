@@ -21,37 +21,14 @@ def change(pid: int, previous: NodeState, state: NodeState) -> None:
     for process in tree(pid):
         with contextlib.suppress(psutil.NoSuchProcess):
             if state.disk_full != previous.disk_full:
-                (fill_disk if state.disk_full else free_disk)(process.pid)
+                _set_limit(process, psutil.RLIMIT_FSIZE, 0 if state.disk_full else None)
             if state.memory_full != previous.memory_full:
-                (exhaust_memory if state.memory_full else free_memory)(process.pid)
+                # Limit data, not address space, since malloc reserves far more than it uses.
+                _set_limit(process, psutil.RLIMIT_DATA, process.memory_info().data if state.memory_full else None)
 
 
-def fill_disk(pid: int) -> None:
-    """Make all file writes of the process fail."""
-    _set_limit(pid, psutil.RLIMIT_FSIZE, 0)
-
-
-def free_disk(pid: int) -> None:
-    _set_limit(pid, psutil.RLIMIT_FSIZE, _default_limit(psutil.RLIMIT_FSIZE))
-
-
-def exhaust_memory(pid: int) -> None:
-    """Make further allocations fail. Limits data, not address space, since malloc reserves far more than it uses."""
-    _set_limit(pid, psutil.RLIMIT_DATA, int(psutil.Process(pid).memory_info().data))
-
-
-def free_memory(pid: int) -> None:
-    _set_limit(pid, psutil.RLIMIT_DATA, _default_limit(psutil.RLIMIT_DATA))
-
-
-def _set_limit(pid: int, resource: int, soft: int) -> None:
-    """Set a soft limit. Raises psutil.NoSuchProcess."""
-    process = psutil.Process(pid)
+def _set_limit(process: psutil.Process, resource: int, soft: int | None) -> None:
+    """Set a soft limit. None restores the one inherited from the bench. Raises psutil.NoSuchProcess."""
+    inherited, _ = psutil.Process().rlimit(resource)
     _, hard = process.rlimit(resource)
-    process.rlimit(resource, (soft, hard))
-
-
-def _default_limit(resource: int) -> int:
-    """Return this process's soft limit, which its children inherit."""
-    soft, _ = psutil.Process().rlimit(resource)
-    return soft
+    process.rlimit(resource, (inherited if soft is None else soft, hard))
