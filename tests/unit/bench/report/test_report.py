@@ -57,7 +57,7 @@ def test_report_describes_explains_and_reproduces_violation(
     (violation,) = [finding for finding in result.findings if finding.verdict is Verdict.INVALID]
     assert f'data-at="{violation.at_s}">{violation.reason}</a>' in page
     assert describe_check(violation.check) in page
-    assert "entries are taken behind whatever stands there" in page, "the seeded bug"
+    assert "without checking the term of the preceding entry" in page, "the seeded bug"
     assert f"VIOLATION: {violation.reason}" in page, "the explanation"
     assert "python -m bench replay bug.json" in page
     (address,) = re.findall('download="bug.json" href="data:application/json;base64,([^"]*)"', page)
