@@ -17,7 +17,7 @@ from bench.core.operations import Freshness, Get, Operation
 from bench.core.verdict import Finding, Verdict
 
 MAX_RATIO = 1.1
-"""The largest ratio of two clock rates that the built-in node tolerates (`node.raft.settings`)."""
+"""The largest ratio of two clock rates that the bundled node tolerates (`node.raft.settings`)."""
 
 
 def drift_is_bounded(rates: Collection[float]) -> bool:

@@ -238,7 +238,7 @@ def leader_is_voter(state: NodeState, record: Record, cluster: ClusterState) -> 
     return f"it is not a voter in the configuration at {known.index}, which is committed"
 
 
-@rule("thesis 6.3", STALE_READS)
+@rule("thesis 6.4.1", STALE_READS)
 def only_leader_holds_lease(state: NodeState, record: Record, cluster: ClusterState) -> str:
     return "" if state.leads else "it does not lead in this term"
 

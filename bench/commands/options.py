@@ -46,7 +46,7 @@ def world_option(default: str) -> Callable[[F], F]:
         type=click.Choice(["live", "simulated"]),
         default=default,
         show_default=True,
-        help="live: real processes behind Toxiproxy. simulated: the same node code in virtual time, which is "
+        help="Live is real processes behind Toxiproxy. Simulated is the same node code in virtual time, which is "
         "fast, and deterministic for a given seed.",
     )
 

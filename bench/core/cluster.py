@@ -531,7 +531,7 @@ class Cluster(abc.ABC):
         """Kill the node if it is running, start it on the same data, and wait until it responds.
 
         `wipe` deletes its data, `older` restores the copy from `copy_disk`, and `without` deletes one kind of files
-        (`log` or `snapshots` for the built-in node). After any of these, the checkers report no violation of properties
+        (`log` or `snapshots` for the bundled node). After any of these, the checkers report no violation of properties
         that rely on stable storage (Raft, Figure 2). Raises DidNotStartError, or ValueError for a missing copy or
         unknown kind.
         """

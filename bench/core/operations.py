@@ -268,7 +268,7 @@ NON_TEXT_CATEGORIES = ("Cc", "Cs", "Zl", "Zp")
 MAX_KEY_BYTES = 4096
 """In bytes of UTF-8. Percent-encoding can triple the size, and servers accept URLs of about 16 KiB."""
 MAX_REQUEST_BYTES = 512 * 1024
-"""In bytes of JSON. The built-in node accepts a body of 1 MiB, in which a key may appear twice."""
+"""In bytes of JSON. The bundled node accepts a body of 1 MiB, in which a key may appear twice."""
 
 
 def check_key(key: str) -> str:

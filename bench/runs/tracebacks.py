@@ -10,7 +10,7 @@ import traceback
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-BENCH_PACKAGES = (ROOT / "bench", ROOT / "faults", ROOT / "node")
+OWN_PACKAGES = (ROOT / "bench", ROOT / "faults", ROOT / "node")
 SCENARIOS_FOLDER = ROOT / "bench" / "scenarios"
 """Built-in scenarios count as user code."""
 SCENARIO_HELPERS = ("asserts.py", "files.py", "registry.py", "steps.py")
@@ -78,4 +78,4 @@ def _is_user_frame(frame: traceback.FrameSummary) -> bool:
     file = Path(frame.filename).resolve()
     if SCENARIOS_FOLDER in file.parents:
         return file.name not in SCENARIO_HELPERS
-    return not any(package in file.parents for package in BENCH_PACKAGES)
+    return not any(package in file.parents for package in OWN_PACKAGES)

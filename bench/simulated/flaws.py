@@ -1,4 +1,4 @@
-"""Descriptions of the flaws that seed bugs in the built-in node."""
+"""Descriptions of the flaws that seed bugs in the bundled node."""
 
 from __future__ import annotations
 

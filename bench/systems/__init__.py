@@ -3,8 +3,8 @@
 Code that drives live clusters depends only on `protocol.System`. A built-in system needs a module here and an entry in
 `SYSTEMS`.
 
-* `konsul`, `konsul_http`: the built-in node, the only one that can be simulated.
-* `konsul_go`: the original Konsul binary, which the built-in node imitates.
+* `konsul`, `konsul_http`: the bundled node, the only one that can be simulated.
+* `konsul_go`: the original Konsul binary, which the bundled node imitates.
 * `etcd`, `etcd_api`, `etcd_http`: unmodified etcd.
 * `command`, `description`, `described_http`, `templates`: any program, described by a TOML file or `--command`.
 * `user_class`: a `System` subclass in a user's Python file.
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 BUILT_IN = "konsul"
 COMMAND = "command"
 """The name of a system that was described on the command line."""
-CANNOT_SIMULATE = "cannot simulate {}: only the built-in node can be simulated; add --world live"
+CANNOT_SIMULATE = "cannot simulate {}: only the bundled node can be simulated; add --world live"
 
 SYSTEMS = {BUILT_IN: "konsul:KonsulSystem", "konsul-go": "konsul_go:KonsulGoSystem", "etcd": "etcd:EtcdSystem"}
 """Adapters, which take the part of the name after "@"."""

@@ -169,7 +169,7 @@ def read(file: Path) -> Description:
         with file.open("rb") as stream:
             content = stream.read(MAX_FILE_BYTES + 1)
         if len(content) > MAX_FILE_BYTES:
-            raise UserError(f"{file} has more than {MAX_FILE_BYTES} bytes, too many for a description")
+            raise UserError(f"more than {MAX_FILE_BYTES} bytes, too many for a description")
         return _decode(lambda: msgspec.toml.decode(content, type=Description), "TOML")
     except OSError as error:
         raise UserError(f"{file} cannot be read: {error.strerror}") from error

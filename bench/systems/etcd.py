@@ -3,7 +3,7 @@
 The syscall interceptor routes peer connections through the links. The bench uses the HTTP gateway on the client port,
 and the peer port for the member list and key hashes.
 
-Differences from the built-in node:
+Differences from the bundled node:
 
 * An index is a *revision*. Leader changes and deletes of missing keys do not increment it.
 * A member reports the term of its last applied entry, which is stale on a new leader. So a leader is confirmed only

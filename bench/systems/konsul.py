@@ -1,4 +1,4 @@
-"""The adapter for the built-in node."""
+"""The adapter for the bundled node."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ INTERCEPTED = "intercepted"
 
 
 class KonsulApiSystem(System):
-    """The HTTP API and data layout that Konsul and the built-in node share."""
+    """The HTTP API and data layout that Konsul and the bundled node share."""
 
     def __init__(self) -> None:
         self._session = ThreadLocalSession()
@@ -66,7 +66,7 @@ class KonsulApiSystem(System):
 
 
 class KonsulSystem(KonsulApiSystem):
-    """The built-in node, which by default dials its links directly.
+    """The bundled node, which by default dials its links directly.
 
     Variant ``intercepted`` is routed by the syscall interceptor, like a third-party system. Others raise UserError.
     """

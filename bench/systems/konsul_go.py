@@ -1,4 +1,4 @@
-"""The adapter for the original Konsul binary, which the built-in node imitates.
+"""The adapter for the original Konsul binary, which the bundled node imitates.
 
 Both use the same environment variables and endpoints. Konsul, built from its public sources, differs:
 

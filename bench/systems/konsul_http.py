@@ -1,4 +1,4 @@
-"""HTTP requests and response parsing for the built-in node.
+"""HTTP requests and response parsing for the bundled node.
 
 An unparsable response has the outcome UNKNOWN, regardless of its status.
 """

@@ -89,9 +89,10 @@ class Terminal:
 @contextmanager
 def terminal_in(folder: Path, toxiproxy: Path) -> Iterator[Terminal]:
     terminal = Terminal(folder, toxiproxy)
-    yield terminal
-    if terminal.control_file().exists():
-        terminal.run("down")
+    try:
+        yield terminal
+    finally:
+        terminal.run("down", "--all")
 
 
 @pytest.fixture
@@ -379,7 +380,7 @@ def test_cluster_starts_without_prometheus(terminal: Terminal) -> None:
     assert terminal.status()["prometheus"] is None
 
 
-@pytest.mark.parametrize(("number", "said"), [("INT", "ended by Ctrl-C"), ("TERM", "ended by SIGTERM")])
+@pytest.mark.parametrize(("number", "message"), [("INT", "ended by Ctrl-C"), ("TERM", "ended by SIGTERM")])
 def test_signal_stops_cluster_and_stores_run(terminal: Terminal, number: str, message: str) -> None:
     """Terminals and some CI servers signal the whole process group. The bench must still stop the nodes itself."""
     with terminal.start("up", "3") as bench:

@@ -183,7 +183,7 @@ def test_without_the_interceptor_only_features_that_need_it_are_rejected(
         with pytest.raises(UnsupportedError, match="the kernel is too old"):
             cluster.slow_disk("n1", 10)
     with unopened(plan(1, system="konsul@intercepted"), tmp_path / "led", toxiproxy) as cluster:
-        with pytest.raises(UserError, match=r"the kernel is too old; take konsul"), cluster:
+        with pytest.raises(UserError, match=r"the kernel is too old; use konsul"), cluster:
             pytest.fail("it has started")
         assert cluster.pid("n1") is None
 

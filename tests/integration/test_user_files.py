@@ -155,7 +155,7 @@ def test_keep_leaves_failed_cluster_running_until_down(kept: Kept) -> None:
 
 
 @pytest.mark.parametrize(
-    ("number", "status", "words"),
+    ("number", "status", "text"),
     [
         ("INT", 1, "1 of 2 VALID"),
         ("TERM", 143, "INVALID; evidence in"),

@@ -61,8 +61,7 @@ def snapshot_is_durable(ledger: Ledger, name: str, request: ClientCall, value: A
     index = ledger.disks[name].snapshot_index
     if not request.applied_index <= value <= index:
         reason = f"{name} reports a snapshot at index {value}, requested at index {request.applied_index}"
-        reason += f"; the snapshot on its disk ends at {index}"
-        violated(snapshot_is_durable, reason, [name], index)
+        violated(snapshot_is_durable, f"{reason}; the snapshot on its disk ends at {index}", [name], index)
 
 
 BY_REQUEST_TYPE: Mapping[type, Callable[[Ledger, str, ClientCall, Any], None]] = {

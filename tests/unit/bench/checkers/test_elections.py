@@ -115,11 +115,11 @@ def test_leadership_lasts_while_the_lease_does(until_s: float | None) -> None:
 
 
 @pytest.mark.parametrize("events", [(), (bench(1.4, "pause", "n1"), bench(5, "kill", "n1")), (bench(5, "kill", "n1"),)])
-def test_silent_leader_leads_until_its_last_lease_expires(happened: tuple[Record, ...]) -> None:
+def test_silent_leader_leads_until_its_last_lease_expires(events: tuple[Record, ...]) -> None:
     """A leader that hangs in fsync, starves or is paused cannot record that it stepped down."""
-    run = evidence(*happened, n1=[*leads(1, 2, until_s=1.5), lease(1.2, 1.7)], n2=leads(1.7, 3))
+    run = evidence(*events, n1=[*leads(1, 2, until_s=1.5), lease(1.2, 1.7)], n2=leads(1.7, 3))
     assert one_leader_at_a_time(run).verdict is Verdict.VALID
-    overlapping = evidence(*happened, n1=[*leads(1, 2, until_s=1.5), lease(1.2, 1.8)], n2=leads(1.7, 3))
+    overlapping = evidence(*events, n1=[*leads(1, 2, until_s=1.5), lease(1.2, 1.8)], n2=leads(1.7, 3))
     assert one_leader_at_a_time(overlapping).verdict is Verdict.INVALID
 
 

@@ -1,4 +1,4 @@
-"""Scenarios must pass on correct systems that behave differently from the built-in node."""
+"""Scenarios must pass on correct systems that behave differently from the bundled node."""
 
 from __future__ import annotations
 

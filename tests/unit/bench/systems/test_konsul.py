@@ -1,4 +1,4 @@
-"""Tests for the built-in node's adapter."""
+"""Tests for the bundled node's adapter."""
 
 from __future__ import annotations
 
