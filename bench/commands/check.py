@@ -34,9 +34,7 @@ MAX_CONFIGURATIONS = 2_000_000
 @click.argument("run", metavar="RUN|FILE")
 @click.option("--scenarios", type=click.Path(path_type=Path), metavar="FILE", help="The file with your own checks.")
 @click.option("--model", help=f"The model for a FILE: {', '.join(MODELS)} or FILE.py::NAME. The default is kv.")
-@click.option(
-    "--seconds", type=click.FloatRange(0, min_open=True), default=60, show_default=True, help="Time limit for a FILE."
-)
+@click.option("--seconds", type=click.IntRange(1), default=60, show_default=True, help="Time limit for a FILE.")
 @click.option("--to", type=click.Choice(list(history_formats.WRITERS)), help="Only print the history in this format.")
 def check_command(run: str, scenarios: Path | None, model: str | None, seconds: float, to: str | None) -> None:
     """Check a stored run, or a history for linearizability.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import signal
 import sys
+import traceback
 from collections.abc import Iterator
 
 import click
@@ -42,10 +43,13 @@ def reporting_errors() -> Iterator[None]:
     except UserError as error:
         _print_error(str(error))
         sys.exit(2)
-    except OSError as error:
-        if (message := describe_os_error(error)) is None:
-            raise
-        _print_error(message)
+    except (click.exceptions.Exit, BrokenPipeError):
+        raise  # click handles these.
+    except Exception as error:  # noqa: BLE001  Python would exit with 1, which means INVALID.
+        if isinstance(error, OSError) and (message := describe_os_error(error)):
+            _print_error(message)
+        else:
+            traceback.print_exc()
         sys.exit(2)
 
 

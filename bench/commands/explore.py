@@ -7,7 +7,7 @@ import math
 import os
 import sys
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from itertools import takewhile
 
 import click
@@ -34,6 +34,7 @@ from bench.core.verdict import Verdict, Visibility
 from bench.live.capabilities import unsupported_here, unsupported_live
 from bench.runs import case_file
 from bench.runs.runner import Run, run_case
+from bench.runs.store import SMALLEST
 from bench.search.explore import Exploration, SearchSpace, combine, explore
 from bench.search.live import live_pool
 from bench.systems import BUILT_IN, find_system
@@ -51,7 +52,7 @@ Summary = dict[str, object]
 @flaw_option
 @visibility_options
 @click.option(
-    "--length", type=click.FloatRange(1), metavar="SECONDS", help="Schedule length; by default set by the seed."
+    "--length", type=click.IntRange(1, 3600), metavar="SECONDS", help="Schedule length; by default set by the seed."
 )
 @click.option("--for", "limit_ms", type=Milliseconds(), help="Stop exploring after this time, such as 10m.")
 @jobs_option
@@ -64,7 +65,7 @@ def explore_command(
     system: str | None,
     flaw: str | None,
     visibility: Visibility | None,
-    length: float | None,
+    length: int | None,
     limit_ms: int | None,
     jobs: int | None,
     no_shrink: bool,
@@ -80,13 +81,11 @@ def explore_command(
     chosen = range(parse_seeds(seeds)[0]) if seeds.isdigit() else parse_seeds(seeds)
     if not chosen:
         raise UserError("--seeds 0 selects nothing; give a count such as 1000, or seeds such as 0-999 or 0,5,7-9")
-    unsupported = (
-        unsupported_here(system)
-        if world == "live"
-        else unsupported_live(system)
-        if visibility is Visibility.TRACES
-        else frozenset()
-    )
+    unsupported = unsupported_live(system) if visibility is Visibility.TRACES else frozenset()
+    if world == "live":
+        unsupported = unsupported_here(system)
+    if flaw and "flaws" in unsupported:
+        raise UserError(f"cannot seed a bug into {system}: --flaw works only with the bundled node")
     search = SearchSpace(nodes or (5 if system == BUILT_IN else 3), flaw, length, visibility, unsupported, system)
     deadline_s = math.inf if limit_ms is None else time.monotonic() + limit_ms / 1000
     out = console(stderr=wants_json)
@@ -98,8 +97,8 @@ def explore_command(
         )
         if failed is not None:
             case = case_file.load(failed.case_file)
-            file = shrink_and_print(out, failed, case, 0 if no_shrink else DEFAULT_LIMIT_S[world], jobs)
-            summary["violation"] = {"seed": case.seed, "file": str(file), **as_json(failed)}
+            summary["violation"] = {"seed": case.seed, "file": str(failed.folder / SMALLEST), **as_json(failed)}
+            shrink_and_print(out, failed, case, 0 if no_shrink else DEFAULT_LIMIT_S[world], jobs)
     finally:
         if wants_json:
             click.echo(json.dumps(summary))
@@ -138,15 +137,12 @@ def _explore_live(
     if (reason := find_system(search.system).why_unsupported("keys")) is not None:
         raise UserError(f"there is nothing to check: {reason}")
     fetch_programs(system=search.system)
-
-    def count_in_summary(runs: Iterable[Run]) -> Iterable[Run]:
-        checked = 0
-        for number, run in enumerate(runs, 1):
-            checked += run.verdict in (Verdict.VALID, Verdict.INVALID)
-            summary.update(schedules=checked, not_checked=number - checked)
-            yield run
-
     seeds_until_deadline = takewhile(lambda _: time.monotonic() < deadline_s, seeds)
-    with live_pool(runs_folder().absolute(), "explore", search.visibility, jobs) as run_cases:
-        done = follow(out, count_in_summary(run_cases(map(search.case_of, seeds_until_deadline))), until_invalid=True)
+    done: list[Run] = []
+    try:
+        with live_pool(runs_folder().absolute(), "explore", search.visibility, jobs) as run_cases:
+            follow(out, run_cases(map(search.case_of, seeds_until_deadline)), done, until_invalid=True)
+    finally:
+        checked = sum(run.verdict in (Verdict.VALID, Verdict.INVALID) for run in done)
+        summary.update(schedules=checked, not_checked=len(done) - checked)
     return next((run for run in done if run.verdict is Verdict.INVALID), None)

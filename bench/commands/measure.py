@@ -57,10 +57,10 @@ def measure_command(
                     progress.update(f"{name}: {number} of {count * len(plans)}")
     finally:
         _print(results, picture, as_json)
+        picture.write_text(svg(results), encoding="utf-8")
 
 
 def _print(results: list[Series], picture: Path, as_json: bool) -> None:
-    picture.write_text(svg(results), encoding="utf-8")
     if as_json:
         rows = [series._asdict() | series.summary() for series in results]
         machine = msgspec.to_builtins(this_machine())

@@ -64,21 +64,25 @@ def replay_command(
     out, runs = console(stderr=wants_json), runs_folder().absolute()
     if world == "live":
         fetch_programs(system=case.system)
-    if tries == 1:
-        with out.status("running"):
-            done = [run_case(case, runs=runs, world=world, name=name, visibility=visibility)]
-    elif world == "live":
-        with live_pool(runs, name, visibility, jobs) as run_cases:
-            done = follow(out, run_cases([case] * tries))
-    else:
+    elif tries > 1:
         raise UserError("--tries is for --world live: simulated runs are deterministic")
-    verdict = worst(run.verdict for run in done)
-    shown = next(run for run in done if run.verdict is verdict)
-    if wants_json:
-        click.echo(json.dumps({**as_json(shown), "tries": Counter(run.verdict for run in done)}, indent=2))
-    elif shown.folder.exists():
+    done: list[Run] = []
+    try:
+        if tries == 1:
+            with out.status("running"):
+                done.append(run_case(case, runs=runs, world=world, name=name, visibility=visibility))
+        else:
+            with live_pool(runs, name, visibility, jobs) as run_cases:
+                follow(out, run_cases([case] * tries), done)
+    finally:
+        verdicts = Counter(run.verdict for run in done)
+        shown = next((run for run in done if run.verdict is worst(verdicts)), None)
+        if wants_json:
+            result = as_json(shown) if shown else {"verdict": Verdict.UNKNOWN}
+            click.echo(json.dumps({**result, "tries": verdicts}, indent=2))
+    if not wants_json and shown and shown.folder.exists():
         print_run(out, shown.folder, case)
-    sys.exit(verdict.exit_status)
+    sys.exit(worst(verdicts).exit_status)
 
 
 def find_case(source: str) -> tuple[Case, str, Visibility]:
@@ -89,15 +93,14 @@ def find_case(source: str) -> tuple[Case, str, Visibility]:
         file = store.find(runs_path(), source).folder / store.CASE
         if not file.exists():
             raise UserError(f"{source} has no case file; `show {source}` prints the command that repeats it")
-    if not (file.parent / store.MANIFEST).exists():
+    if not (file.parent / store.HISTORY).exists():
         return case_file.load(file), file.stem, Visibility.WHITE_BOX
     manifest = store.read(file.parent).manifest
     return case_file.load(file), manifest.name, manifest.visibility
 
 
-def follow(out: Console, runs: Iterable[Run], *, until_invalid: bool = False) -> list[Run]:
-    """Print a line for each live run as it ends, and the totals even after Ctrl-C. Return the runs."""
-    done: list[Run] = []
+def follow(out: Console, runs: Iterable[Run], done: list[Run], *, until_invalid: bool = False) -> None:
+    """Print each live run as it ends and append it to `done`. Prints the totals even after Ctrl-C."""
     try:
         with out.status("running on real processes"):
             for run in runs:
@@ -109,7 +112,6 @@ def follow(out: Console, runs: Iterable[Run], *, until_invalid: bool = False) ->
     finally:
         for verdict, count in Counter(run.verdict for run in done).items():
             print_lines(out, f"{count} of {len(done)} {verdict}")
-    return done
 
 
 def print_run(out: Console, folder: Path, case: Case) -> None:

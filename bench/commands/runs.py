@@ -33,6 +33,8 @@ def runs_command(as_json: bool, keep: int | None) -> None:
     """
     folder = runs_path()
     if keep is not None:
+        if as_json:
+            raise click.UsageError("--prune prints no JSON; leave out --json")
         _prune(folder, keep)
         return
     out = console()

@@ -6,7 +6,6 @@ import os
 import time
 from collections.abc import Generator
 from contextlib import closing, suppress
-from pathlib import Path
 
 import click
 from rich.console import Console
@@ -66,14 +65,16 @@ def shrink_command(
         fetch_programs(system=case.system)
         with live_pool(runs, name, visibility, jobs) as run_cases:
             tries = run_cases([repeated(case, rounds_of(case))] * LIVE_REPRODUCTION_TRIES)
-            run = follow(out, tries, until_invalid=True)[-1]
+            done: list[Run] = []
+            follow(out, tries, done, until_invalid=True)
+        run = done[-1]
     else:
         run = run_case(case, runs=runs, world=world, name=name, visibility=visibility)
     shrink_and_print(out, run, case, DEFAULT_LIMIT_S[world] if limit_ms is None else limit_ms / 1000, jobs)
 
 
-def shrink_and_print(out: Console, run: Run, case: Case, limit_s: float, jobs: int | None) -> Path:
-    """Shrink the case of a failed run for about `limit_s`, print the result, and return the smallest case's file."""
+def shrink_and_print(out: Console, run: Run, case: Case, limit_s: float, jobs: int | None) -> None:
+    """Shrink the case of a failed run for about `limit_s`, save the smallest in the run's folder, and print it."""
     finding = first_violation(run.findings)
     if finding is None:
         raise UserError(f"nothing to shrink: the case is {run.verdict}; see: python -m bench replay")
@@ -104,7 +105,6 @@ def shrink_and_print(out: Console, run: Run, case: Case, limit_s: float, jobs: i
     print_run(out, folder, best.case)
     live = ["--world", "live", "--rounds", str(rounds_of(best.case))] if manifest.world == "live" else []
     print_lines(out, f"to reproduce the smallest case\n  {terminal.replay_command(file, manifest.visibility, *live)}")
-    return file
 
 
 def _shrink_steps(violation: Violation, manifest: Manifest, jobs: int | None) -> Generator[ShrinkProgress, None, None]:

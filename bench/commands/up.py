@@ -128,6 +128,7 @@ def _run(cluster_plan: Plan, profile: str, runs: Path, options: UpOptions) -> No
         if signal.getsignal(number) is signal.SIG_IGN:
             continue  # Started with nohup.
         signal.signal(number, lambda *_, text=text: shutdown.put(f"ended by {text}"))
+    trace_checks = () if find_system(cluster_plan.system).why_unsupported("traces") else SAFETY
     new_recording = store.Recording(
         runs,
         Manifest(
@@ -137,7 +138,7 @@ def _run(cluster_plan: Plan, profile: str, runs: Path, options: UpOptions) -> No
             plan=cluster_plan,
             profile=profile,
             # Only a later `check` command runs these, so that shutdown stays fast.
-            checks=tuple(map(name_of, (*SAFETY, *CONSISTENCY, no_bench_failure))),
+            checks=tuple(map(name_of, (*trace_checks, *CONSISTENCY, no_bench_failure))),
         ),
     )
     with new_recording as recording:

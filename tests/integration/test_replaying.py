@@ -50,7 +50,9 @@ def test_signal_stops_all_clusters_and_reports_finished_tries(
     send: Callable[[int, int], None], number: int, status: int, suffix: str, toxiproxy: Path, tmp_path: Path
 ) -> None:
     """A terminal signals the whole process group, and `kill` a single process."""
-    replay = bench(tmp_path, toxiproxy, "replay", RELIABLE_CASE, "--world", "live", "--jobs", "2", "--tries", "99")
+    replay = bench(
+        tmp_path, toxiproxy, "replay", RELIABLE_CASE, "--world", "live", "--jobs", "2", "--tries", "99", "--json"
+    )
     assert replay.stdout is not None
     lines = iter(replay.stdout.readline, "")
     assert any(line.startswith("INVALID") for line in lines), "the first try ends"
@@ -60,6 +62,7 @@ def test_signal_stops_all_clusters_and_reports_finished_tries(
     output = "".join(lines)
     assert replay.wait(30) == status, output
     assert re.search(r"(\d+) of \1 INVALID", output), output
+    assert '"tries": {' in output
     assert output.endswith(f"bench: interrupted{suffix}\n")
     assert not psutil.wait_procs(started, timeout=30)[1], "nothing is left running"
 

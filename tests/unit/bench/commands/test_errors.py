@@ -62,3 +62,15 @@ def test_unusable_temp_folder_suggests_tmpdir(monkeypatch: pytest.MonkeyPatch) -
 
     monkeypatch.setattr("bench.runs.store.runs_in", none_usable)
     assert error_of("runs").endswith("; set TMPDIR to a folder that can be written")
+
+
+def test_a_bug_in_the_bench_keeps_its_traceback_and_does_not_exit_as_invalid(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bench.runs.store.runs_in", None)
+    result = CliRunner().invoke(cli, ["runs"])
+    assert (result.exit_code, "Traceback" in result.stderr) == (2, True)
+
+
+@pytest.mark.parametrize("command", ["explore --length nan", "check x --seconds nan", "runs --prune 1 --json"])
+def test_meaningless_options_are_refused(command: str) -> None:
+    result = CliRunner().invoke(cli, command.split())
+    assert (result.exit_code, command.split()[-1] in result.stderr) == (2, True)

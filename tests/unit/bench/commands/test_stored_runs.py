@@ -356,10 +356,10 @@ def test_history_is_checked_against_user_model(tmp_path: Path) -> None:
     for then, expected in {
         "return state if call.response == state else ILLEGAL": "VALID 2 calls have a legal order",
         "return [state]": "UNKNOWN the model mine failed at get of client 0: TypeError: unhashable type: 'list'",
-        "while True: pass": "UNKNOWN the model mine does not return: it was stopped after 0.1 s",
+        "while True: pass": "UNKNOWN the model mine does not return: it was stopped after 1 s",
     }.items():
         file = write_file(tmp_path, MODEL.format(then=then), "mine.py")
-        assert bench("check", history, "--model", f"{file}::register", "--seconds", "0.1").output.strip() == expected
+        assert bench("check", history, "--model", f"{file}::register", "--seconds", "1").output.strip() == expected
 
 
 def test_unknown_model_lists_available_ones(tmp_path: Path) -> None:
