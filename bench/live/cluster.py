@@ -532,6 +532,9 @@ class LiveCluster(Cluster):
         healthy = [node for node in self.nodes if self.node_faults.state(node) == HEALTHY]
         if not self.blockers().cut:
             self.wait_until(lambda: all(map(self._answers, healthy)), "every node answers", UP_DEADLINE_S)
+            # An open port is not enough: a node that never reports a status has not started, or is described wrongly.
+            if len(healthy) == len(self.nodes):
+                self.wait_until(lambda: all(self.statuses().values()), "every node reports its status", UP_DEADLINE_S)
         return self.now_s - began_s
 
     def _has_process(self, node: str) -> bool:

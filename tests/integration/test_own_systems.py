@@ -233,3 +233,15 @@ def test_a_node_with_huge_output_does_not_block_the_start(here: Path, toxiproxy:
     with unopened(plan(1, system=system), here, toxiproxy) as found, found:
         assert found.is_running("n1")
     assert found.recording.log.stat().st_size < 10_000_000
+
+
+@pytest.mark.usefixtures("toxiproxy")
+def test_a_case_is_unknown_if_a_node_never_reports_its_status(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bench.live.cluster.UP_DEADLINE_S", 3.0)
+    shutil.copy(TOYS / "register.py", tmp_path)
+    system = tmp_path / "wrong.toml"
+    system.write_text((TOYS / "register.toml").read_text() + '[leader]\ncommand = "false"\nname = "leader"\n')
+    schedule = Schedule(nodes=("n1",), members=("n1",), length_s=1, faults=())
+    case = Case(schedule=schedule, workload="keys", retries=False, system=str(system))
+    run = run_case(case, runs=tmp_path, world="live")
+    assert (run.verdict, "every node" in run.decisive.reason) == (Verdict.UNKNOWN, True), run.explain()
