@@ -82,7 +82,7 @@ class SyscallInterceptor:
         self.synced = SyncTracker()
         self.install_error: str | None = None
         self.redirects: Counter[int] = Counter()
-        """The number of redirected connections per listener port."""
+        """The number of redirected connections per proxy port."""
         self._dial = dict(dial)
         self._data = data
         self._bench_socket, self._child_socket = socket.socketpair()
@@ -301,8 +301,8 @@ def redirect_sockaddr(sockaddr: bytes, dial: Mapping[Address, Address]) -> bytes
     host = getattr(host, "ipv4_mapped", None) or host
     port = int.from_bytes(sockaddr[2:4])
     is_local = host.is_loopback or host.is_unspecified
-    listener = dial.get(Address(str(host), port)) or (dial.get(Address(LOCALHOST, port)) if is_local else None)
-    if listener is None:
+    proxy = dial.get(Address(str(host), port)) or (dial.get(Address(LOCALHOST, port)) if is_local else None)
+    if proxy is None:
         return sockaddr
-    target = ip_address(listener.host if family == socket.AF_INET else f"::ffff:{listener.host}")
-    return sockaddr[:2] + listener.port.to_bytes(2) + sockaddr[4 : span.start] + target.packed + sockaddr[span.stop :]
+    target = ip_address(proxy.host if family == socket.AF_INET else f"::ffff:{proxy.host}")
+    return sockaddr[:2] + proxy.port.to_bytes(2) + sockaddr[4 : span.start] + target.packed + sockaddr[span.stop :]

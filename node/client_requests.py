@@ -104,7 +104,7 @@ class ClientResponse(NamedTuple):
     """The client handle that came with the request."""
     value: Any = None
     error: Exception | None = None
-    """One of `ERROR_CODES`, in place of a value."""
+    """An exception of a type listed in `ERROR_CODES`, in place of a value."""
     until_s: float = math.inf
     """Expiry time on the server's clock. After it the value may be stale, and LeadershipLostError replaces it."""
     position: LogPosition | None = None

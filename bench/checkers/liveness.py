@@ -75,7 +75,7 @@ def liveness_deadline_s(settings: Settings) -> float:
 
 
 def _leased_intervals(leadership: Leadership, evidence: Evidence) -> Iterator[Leadership]:
-    """Yield the parts of a leadership between lease gaps. A leader that fails to step down may renew much later."""
+    """Split a leadership wherever its lease lapsed. A leader that fails to step down may renew the lease later."""
     leases = [
         record
         for record in evidence.traces[leadership.node]

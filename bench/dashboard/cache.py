@@ -14,7 +14,7 @@ CPU_BUDGET = 0.01
 
 
 class Cache(Generic[T]):
-    """The result of `compute`, refreshed on read when it is invalidated or older than `ttl_s`. Thread-safe."""
+    """The result of `compute`, kept until invalidated or for `ttl_s` (longer if `CPU_BUDGET` requires). Thread-safe."""
 
     def __init__(self, compute: Callable[[], T], ttl_s: float) -> None:
         self._compute = compute
@@ -22,7 +22,6 @@ class Cache(Generic[T]):
         self._computing = threading.Lock()
         self._changed = threading.Condition()
         self._version = 0
-        """Incremented by each invalidation."""
         self._cached: tuple[T, int] | None = None
         """The value, and the version at which its computation started."""
         self._due_s = 0.0

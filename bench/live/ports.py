@@ -2,7 +2,7 @@
 
 Two sockets hold each port until they are closed or the process exits:
 
-* The claim is a machine-wide lock that keeps other benches from choosing the port.
+* A lock socket (the *claim*) keeps other benches from choosing the port.
 * A TCP socket, bound but not listening, keeps out programs that do not set SO_REUSEADDR. Nodes set it, so they can
   listen on the port, and connections are refused while they are down. Any other program that sets it can take the port.
 """

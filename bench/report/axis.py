@@ -121,7 +121,6 @@ def _band(overlapping: Sequence[Span]) -> Span:
 
 
 def _since(lane: Lane, from_s: float) -> Lane:
-    """Drop the shapes that ended before `from_s`."""
     if not from_s:
         return lane
     return msgspec.structs.replace(

@@ -1,6 +1,6 @@
 """The explanation of a violation: the events of a run that led to it. Pure.
 
-A finding names nodes, terms and log indexes. Three more kinds of term are relevant: those of the entries at its
+A finding names nodes, terms and log indexes. The relevant terms are those, plus the terms of the entries at its
 indexes, the latest term of each of its nodes, and the term of the preceding leader. The explanation keeps the events of
 these terms and indexes, all membership changes, and the faults that hit a node between two kept events.
 
@@ -162,21 +162,21 @@ def _with_summary(events: Iterable[Event], evidence: Evidence, due_s: float, now
 
 def _activity(trace: Iterable[Record], since_s: float, until_s: float, leaders: Mapping[int, str]) -> str:
     """Describe the role that a node held for most of the period, or else its repeated elections."""
-    role, term, stable_s = "Follower", 0, since_s
+    role, term, stable_since_s = "Follower", 0, since_s
     counts: dict[str, int] = defaultdict(int)
     for record in itertools.takewhile(lambda record: record["at_s"] <= until_s, trace):
         event, term = record["event"], record["term"]
         if event in ("start", "term", "role"):
-            stable_s = max(stable_s, record["at_s"])
+            stable_since_s = max(stable_since_s, record["at_s"])
             role = "Follower" if event == "start" else record.get("role", role)
         counts[role if event == "role" else event] += record["at_s"] > since_s
-    if stable_s > (since_s + until_s) / 2:
+    if stable_since_s > (since_s + until_s) / 2:
         elections = f"campaigned in {counts['Candidate']} and led {counts['Leader']}"
         return f"had seen {counted(counts['term'], 'term')} in {until_s - since_s:.1f} s, {elections}"
     if role == "Follower":
         role = f"Follower of {leaders.get(term, 'nobody')}"
     stalled = " and committed nothing" if role == "Leader" and not counts["commit"] else ""
-    return f"had been {role} in term {term} for {until_s - stable_s:.1f} s{stalled}"
+    return f"had been {role} in term {term} for {until_s - stable_since_s:.1f} s{stalled}"
 
 
 def _unserved_request(history: Sequence[Operation]) -> Iterator[Event]:

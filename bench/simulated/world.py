@@ -43,7 +43,6 @@ class VirtualWorld(Environment):
         self.network.report_closes_to(receivers)
 
     def initial_configuration(self, members: Iterable[str]) -> Configuration:
-        """Return the configuration that bootstraps a cluster of these nodes."""
         return Configuration.first((name, initial_address(name)) for name in members)
 
     def drain_requests(self) -> None:

@@ -42,7 +42,6 @@ def build_request(description: Description, request: Request) -> HttpRequest:
 
 
 def parse_response(description: Description, request: Request, status: int, content: bytes) -> Response:
-    """Convert an HTTP response to the operation's outcome."""
     template = find_template(description, request)
     if isinstance(template, GetRequest) and status in template.absent:
         return Response(Outcome.OK)

@@ -35,7 +35,6 @@ class Parts(NamedTuple):
 
 
 def names() -> tuple[str, ...]:
-    """Return the names of all flaws, sorted."""
     return tuple(sorted(module.name for module in pkgutil.iter_modules(__path__)))
 
 

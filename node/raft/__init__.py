@@ -14,8 +14,8 @@ Rules
 3. *The term is handled before any role logic* (§5.1).
 4. *Only the four `_become_*` methods change the role.*
 5. *Each safety rule is a small method* in `rules`. `node.flaws` overrides them to seed bugs.
-6. *Messages are not trusted.* If no correct peer could send one, it raises `ProtocolViolationError` before any state
-   changes. Internal errors fail assertions.
+6. *Messages are not trusted.* `receive` raises `ProtocolViolationError`, before any state changes, for a message that
+   no correct peer could send. Internal errors fail assertions.
 
 Leases
 ------

@@ -237,7 +237,7 @@ class Raft(Following, Leading):
         return SnapshotMeta(index, self.log.term_at(index), configuration, configuration_index)
 
     def compact(self, snapshot: Snapshot, *, first_kept: int) -> None:
-        """Adopt a durable snapshot and discard the entries that it covers before `first_kept`.
+        """Adopt a durable snapshot and discard the entries that it covers, keeping those from `first_kept` on.
 
         Ignores a snapshot older than the current one. A snapshot with the same index replaces the current one, so that
         an on-disk copy can replace an in-memory one.

@@ -25,7 +25,7 @@ class ReadReady(msgspec.Struct, frozen=True):
 
 
 class Effects(msgspec.Struct, frozen=True, kw_only=True):
-    """The work that the caller must do, in field order."""
+    """The work that the caller must do, in field order except for `messages_before_fsync`."""
 
     hard_state: HardState | None = None
     snapshot: Snapshot | None = None

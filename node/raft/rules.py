@@ -118,7 +118,7 @@ class Rules(State):
         return HardState(self.current_term, self.voted_for)
 
     def _lease_base_s(self, sent_at_s: float) -> float:
-        """Start the lease when the request was *sent*; the follower cannot have granted it earlier."""
+        """Start the lease when the request was *sent*; the follower starts its own timer later, on receipt."""
         return sent_at_s
 
     def _lease_holds(self) -> bool:

@@ -101,7 +101,6 @@ def _parse_request(endpoint: Endpoint, name: str) -> HttpRequest:
 
 
 def _submit(backend: Driver | Standalone, client_request: ClientRequest) -> ClientResponse:
-    """Submit a request and wait for its response or timeout."""
     try:
         return backend.submit(client_request).result(REQUEST_TIMEOUTS_S[type(client_request)])
     except tuple(ERROR_CODES) as error:

@@ -1,7 +1,7 @@
 """An adapter between HTTP/1.1 bytes and WSGI.
 
 It parses with llhttp through httptools, at 11 us per request against 43 us for waitress's pure Python. One replicated
-write takes five requests.
+write takes five HTTP requests, counting those between nodes.
 """
 
 from __future__ import annotations

@@ -80,7 +80,7 @@ class Model:
     seen: Callable[[Call], Iterable[int]] = lambda _: ()
     """Returns the log indexes of the writes that the call observed."""
     kinds: Callable[[Call], Iterable[Hashable]] = lambda _: (None,)
-    """Returns labels for a write of unknown outcome, to be matched with `wanted`."""
+    """Returns labels for a write of unknown outcome. The search tries the write when `wanted` returns one of them."""
     wanted: Callable[[Any, Call], Iterable[Hashable]] = lambda *_: (None,)
     """Returns the labels of writes that could make an illegal call legal, likeliest first."""
     settled: Callable[[Sequence[Call]], Sequence[Call]] = lambda calls: calls

@@ -96,7 +96,6 @@ def _within_timeout(server: ServerState, elapsed_s: float) -> bool:
 
 
 def _leader_may_be_gone(step: Step) -> bool:
-    """Return whether the step's input suggests that a leader is gone."""
     return any(isinstance(item, Lost | SteppedDown) for item in step.inbox)
 
 

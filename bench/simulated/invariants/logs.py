@@ -84,20 +84,20 @@ def log_matching(ledger: Ledger, step: Step) -> None:
     The check is inductive: an index and a term must determine the entry and the preceding term.
     """
     entries = step.effects.entries
-    previous = step.log.term_at(entries[0].index - 1)
+    prev_term = step.log.term_at(entries[0].index - 1)
     for entry in entries:
-        known_previous, known = ledger.entries.get((entry.index, entry.term), (previous, entry))
-        if known_previous != previous or (known is not entry and known != entry):
+        known_prev_term, known = ledger.entries.get((entry.index, entry.term), (prev_term, entry))
+        if known_prev_term != prev_term or (known is not entry and known != entry):
             reason = f"{step.name} has a different entry at index {entry.index} of term {entry.term}, or just before it"
             violated(log_matching, reason, [step.name], entry.index)
-        if entry.term < previous:
+        if entry.term < prev_term:
             violated(
                 log_matching,
-                f"{step.name} has entry {entry.index} of term {entry.term} after an entry of term {previous}",
+                f"{step.name} has entry {entry.index} of term {entry.term} after an entry of term {prev_term}",
                 [step.name],
                 entry.index,
             )
-        previous = entry.term
+        prev_term = entry.term
 
 
 def match_index_is_monotonic(ledger: Ledger, step: Step) -> None:
