@@ -38,7 +38,6 @@ def between(a: str, b: str) -> frozenset[Link]:
 
 
 def one_way(sources: Collection[str], targets: Collection[str]) -> frozenset[Link]:
-    """Return the links from `sources` to `targets`."""
     both = sorted(set(sources) & set(targets))
     if both:
         raise ValueError(f"{', '.join(both)} cannot be cut off from itself")

@@ -1,4 +1,4 @@
-"""Context managers that change signal handling. Main thread only."""
+"""Context managers that change signal handling. All but `postponed` are for the main thread only."""
 
 from __future__ import annotations
 

@@ -13,7 +13,7 @@ Rules
    after the server has stopped.
 3. *Apply before responding.* A write that commits in the round in which its leader steps down still succeeds.
 4. *The status never runs ahead of the trace.* Its lease is the last one recorded.
-5. *A slow disk is not a failure.* After a slow fsync, the caller calls `during_fsync` during the next one. That keeps
+5. *A slow disk is not a failure.* If one fsync was slow, call `during_fsync` while the next one runs. That keeps
    heartbeats flowing; everything else waits.
 """
 
@@ -99,7 +99,7 @@ POLL_S = 0.02
 SLOW_FSYNC_FRACTION = 1 / 2
 """An fsync counts as slow above this fraction of the heartbeat interval."""
 LEASE_STEP = 1 / 2
-"""A lease extension is recorded and published once it reaches this fraction of the heartbeat interval."""
+"""The lease is traced and published again once it has grown by this fraction of the heartbeat interval."""
 
 
 class Origin(NamedTuple):
@@ -246,7 +246,6 @@ class Server:
         self._snapshots = Snapshots(raft, machine, policy, self._pending, now)
         self._changes: list[Change] = []
         self._shutdown_transfer: Change | None = None
-        """The leadership transfer that precedes shutdown."""
         self._polling = False
         """Whether a change or the shutdown transfer is in progress."""
         self._ended = False
@@ -307,14 +306,14 @@ class Server:
 
     @property
     def fsync_is_slow(self) -> bool:
-        """Whether the last fsync was slow, so that the caller should call `during_fsync` during the next."""
+        """Whether the last fsync was slow. If so, call `during_fsync` while the next one runs."""
         return self._last_fsync_s > SLOW_FSYNC_FRACTION * self.raft.timing.heartbeat_interval_s
 
     def during_fsync(self, arrived: Iterable[Delivery], now: float) -> RoundOutput:
         """Exchange heartbeats while the last `step` is being persisted. Pass `arrived` to the next `step` as well.
 
-        Heartbeats stop once the fsync takes twice as long as the previous one: the disk may be hung, and the other
-        nodes must be able to elect a new leader.
+        Heartbeats stop once the fsync takes twice as long as the previous one, or a heartbeat timeout: the disk may be
+        hung, and the other nodes must be able to elect a new leader.
         """
         effects, raft = self._unsaved_effects, self.raft
         assert effects is not None, "nothing is being saved"

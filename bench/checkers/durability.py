@@ -78,20 +78,19 @@ def acknowledged_writes_survive(evidence: Evidence) -> Finding:
 
 
 def _summarize(acknowledged: Iterable[list[Effect]], unread: int) -> Finding:
-    keys = list(acknowledged)
-    if not keys:
+    per_key = list(acknowledged)
+    if not per_key:
         return Finding(CHECK, Verdict.UNKNOWN, "no write was acknowledged, so nothing was checked")
     if unread:
-        reason = f"{unread} of {counted(len(keys), 'written key')} not read back after the last acknowledged write, "
+        reason = f"{unread} of {counted(len(per_key), 'written key')} not read back after the last acknowledged write, "
         reason += "so end the scenario with read_back(cluster)"
         return Finding(CHECK, Verdict.UNKNOWN, reason)
-    count = sum(effect.acknowledged for key_effects in keys for effect in key_effects)
-    each = "each read back" if count == len(keys) else f"of {len(keys)} keys, the last of each read back"
+    count = sum(effect.acknowledged for key_effects in per_key for effect in key_effects)
+    each = "each read back" if count == len(per_key) else f"of {len(per_key)} keys, the last of each read back"
     return Finding(CHECK, Verdict.VALID, f"{counted(count, 'acknowledged write')}, {each}")
 
 
 def _by_key(evidence: Evidence) -> tuple[dict[str, list[Effect]], dict[str, list[FreshRead]]]:
-    """Group the possible effects and the fresh reads by key."""
     fresh, duplicated = _Freshness(evidence), duplicated_writes(evidence)
     effects: dict[str, list[Effect]] = defaultdict(list)
     reads: dict[str, list[FreshRead]] = defaultdict(list)
@@ -128,7 +127,7 @@ class _KeyHistory:
         """Whether every acknowledged write has a log index. Otherwise only real time orders the writes."""
         self._done_s = [effect.write.completed_s for effect in done]
         self._last = list(itertools.accumulate(done, self._later))
-        """The latest write of each prefix, by log index or else by invocation time."""
+        """`_last[i]` is the latest write acknowledged by `_done_s[i]`, in log order or else by invocation time."""
         self._of_value: dict[str | None, list[Effect]] = defaultdict(list)
         for effect in effects:
             self._of_value[effect.value].append(effect)
@@ -142,7 +141,7 @@ class _KeyHistory:
         return other if self._start(other) > self._start(effect) else effect
 
     def _start(self, effect: Effect) -> float:
-        """Return the write's log index, or else its invocation time. It overwrites all writes that end before that."""
+        """Return a lower bound on the write's position: it overwrites every write whose `_end` is smaller."""
         return effect.log_index if self._by_log else effect.write.invoked_s
 
     def _end(self, effect: Effect) -> float:

@@ -69,7 +69,7 @@ class Counterexample:
     state: Any
     """The model's state after `order`."""
     legal_responses: tuple[tuple[Call, tuple[Any, ...]], ...] = ()
-    """The legal responses along `order` for each read-only call among `call` and `overlapping`."""
+    """Each read among `call` and `overlapping`, with the values that it could have returned given `order`."""
 
     def lines(self) -> Iterator[str]:
         of_key = f" of {phrases.short(self.part)}" if self.part else ""
@@ -339,10 +339,10 @@ def linearizable(evidence: Evidence) -> Finding:
     if not calls:
         return Finding(CHECK, Verdict.UNKNOWN, "the history has no write or fresh read")
     if inversion := _out_of_log_order(kv.settled(calls)):
-        earlier, later = inversion
-        reason = f"index {later.response} was acknowledged at {later.completed_s:.4f}, and index {earlier.response} "
-        reason += f"belongs to a write invoked at {earlier.invoked_s:.4f}"
-        return _violation(reason, (later, earlier), (format_call(later), format_call(earlier)))
+        lower, higher = inversion
+        reason = f"index {higher.response} was acknowledged at {higher.completed_s:.4f}, and index {lower.response} "
+        reason += f"belongs to a write invoked at {lower.invoked_s:.4f}"
+        return _violation(reason, (higher, lower), (format_call(higher), format_call(lower)))
     checked = check_linearizable(calls, kv, replace(BUDGET, steps=BUDGET.steps + STEPS_PER_CALL * len(calls)))
     counterexample = checked.counterexample
     if counterexample is None:

@@ -1,7 +1,7 @@
 """Checks of the node statuses that the bench polls (`STATUS` in the timeline). They need no traces.
 
-A live poll takes time. Two leaders therefore provably overlap only if one reports leading the same term both before
-and after the other's poll: a deposed leader never leads that term again (Raft §5.2). A simulated poll takes no time.
+A live poll takes time, unlike a simulated one. So leaders A and B provably overlap only if A reports leading the same
+term before and after B's poll. A then led throughout, since a deposed leader never regains its term (Raft §5.2).
 
 Some systems do not always report their term. Unknown terms are not compared.
 """

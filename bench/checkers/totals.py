@@ -110,7 +110,6 @@ def _observe_reads(reads: Iterable[Operation], fresh: Callable[[Operation], bool
 
 
 def _observe_changes(changes: Iterable[Change]) -> Iterator[Observation]:
-    """Yield the value of each acknowledged change, which counts as a fresh observation."""
     for change in changes:
         if change.acknowledged:
             assert isinstance(change.operation.request, Cas)

@@ -111,7 +111,6 @@ def traces_follow_raft(evidence: Evidence) -> Finding:
 
 
 def finding_of(violation: RuleViolation, details: tuple[str, ...]) -> Finding:
-    """Return the INVALID finding for a violated rule."""
     (_, node, record), rule = violation.timed, violation.rule.name
     indexes = tuple(record[field] for field in ("index", "commit_index") if field in record)
     if rule in COMPARED_INDEXES:

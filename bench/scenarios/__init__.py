@@ -85,7 +85,6 @@ MODULES = (
 
 rewrite_asserts_in(__name__)
 SCENARIOS = by_name(member for name in MODULES for member in gather(import_module(f"{__name__}.{name}")).values())
-"""The built-in scenarios, by name."""
 
 __all__ = [
     "CLIENT",

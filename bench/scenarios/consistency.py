@@ -46,7 +46,6 @@ def stale_and_linearizable_reads(cluster: Cluster) -> None:
 
 
 def _assert_not_stale(read: Operation) -> None:
-    """Assert that the read either failed or returned the new value."""
     assert read.outcome is not Outcome.OK or read.value == "new", f"{read.node} answered a read with an old value"
 
 

@@ -69,8 +69,8 @@ def simultaneous_restart(cluster: Cluster, victims_of: Callable[[Cluster], list[
             cluster.kill(node)
         if cluster.why_unsupported("lease") is None:
             cluster.wait_until(lambda: cluster.leader() is None, "no node leads without a majority")
-        refused = [cluster.client(node).put(f"alone-{node}", "lost") for node in cluster.nodes if node not in victims]
-        assert not [put for put in refused if put.outcome is Outcome.OK], "a minority acknowledged a write"
+        attempts = [cluster.client(node).put(f"alone-{node}", "lost") for node in cluster.nodes if node not in victims]
+        assert not [put for put in attempts if put.outcome is Outcome.OK], "a minority acknowledged a write"
         for node in victims:
             cluster.restart(node)
         write_more(cluster, load)
@@ -98,8 +98,8 @@ def cascading_failures(cluster: Cluster) -> None:
         write_more(cluster, load)
         last = cluster.kill(cluster.wait_for_leader())
         rest = [node for node in cluster.nodes if node not in (*killed, last)]
-        refused = [cluster.client(node).put(f"alone-{node}", "lost") for node in rest]
-        assert not [put for put in refused if put.outcome is Outcome.OK], "a minority acknowledged a write"
+        attempts = [cluster.client(node).put(f"alone-{node}", "lost") for node in rest]
+        assert not [put for put in attempts if put.outcome is Outcome.OK], "a minority acknowledged a write"
         cluster.restart(last)
         write_more(cluster, load)
         for node in killed:

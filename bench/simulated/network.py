@@ -251,10 +251,10 @@ class SimulatedLink:
     def _resend_pending(self) -> None:
         """Resend pending messages under the current link state, without counting them or applying loss again."""
         stream = self._stream
-        in_flight = [*self.held, *(sent.item for sent in stream.unanswered.values()), *stream.waiting]
+        pending = [*self.held, *(sent.item for sent in stream.unanswered.values()), *stream.waiting]
         self.close()
         resend = self._enqueue if self.faulty else self.send
-        for item in in_flight:
+        for item in pending:
             resend(item)
 
 
@@ -343,7 +343,6 @@ class SimulatedNetwork(LinkFaults):
 
 
 def _closes_connections(former: Mode | None, wanted: Mode | None) -> bool:
-    """Return True if the link now refuses connections or a blackhole ends."""
     return wanted is Mode.REFUSE or (former is Mode.BLACKHOLE and wanted is not Mode.BLACKHOLE)
 
 

@@ -1,4 +1,4 @@
-"""A simulated node: a disk, a clock and an address, which survive crashes, and the current process."""
+"""A simulated node. Its disk, clock and address survive a crash; its process does not."""
 
 from __future__ import annotations
 

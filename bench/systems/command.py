@@ -220,7 +220,6 @@ class CommandSystem(System):
 
 class Leader(NamedTuple):
     name: str | None = None
-    """None if there is no known leader."""
     term: int = 0
 
 

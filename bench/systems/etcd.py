@@ -8,7 +8,7 @@ Differences from the bundled node:
 * An index is a *revision*. Leader changes and deletes of missing keys do not increment it.
 * A member reports the term of its last applied entry, which is stale on a new leader. So a leader is confirmed only
   once it serves a linearizable read and reports the same term before and after.
-* A member does not report uncommitted entries. A new leader has at least one.
+* A member does not report uncommitted entries, so `status` assumes that an unconfirmed leader has one.
 * An isolated leader claims leadership until it notices, possibly after another is elected. It does not notice while its
   disk hangs (etcd#15247).
 """

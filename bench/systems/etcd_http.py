@@ -190,7 +190,6 @@ UNREADABLE = (msgspec.MsgspecError, ValueError, RecursionError)
 
 
 def parse_response(request: WriteRequest | ReadRequest, status: int, content: bytes) -> Response:
-    """Convert an HTTP response to the operation's outcome."""
     try:
         return _parse_success(request, SUCCESS.decode(content)) if status == HTTPStatus.OK else parse_error(content)
     except UNREADABLE as error:

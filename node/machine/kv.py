@@ -17,7 +17,7 @@ from typing import Annotated
 import msgspec
 
 MAX_SESSIONS = 10_000
-"""Maximum number of client sessions. It must be the same on every server."""
+"""Must be the same on every server."""
 
 Index = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 
@@ -89,7 +89,7 @@ class Value(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class Result(msgspec.Struct, frozen=True):
-    """The result of a command. `modify_index` is its log index, or the key's actual index after a failed CAS."""
+    """A command's result. `modify_index` is its log index if DONE, the key's after a failed non-batch CAS, else 0."""
 
     status: Decision
     modify_index: int
