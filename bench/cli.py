@@ -110,7 +110,6 @@ def _starts_nodes(arguments: Sequence[str]) -> bool:
 
 
 def main() -> None:
-    """Run the command in `sys.argv`."""
     if _starts_nodes(sys.argv[1:]):
         from bench.systems.forkserver import preload
 

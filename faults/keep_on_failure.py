@@ -15,7 +15,7 @@ Callback = Callable[[], None]
 
 
 class KeepOnFailure:
-    """The cleanup policy of fault blocks: while `wanted` is set, an exception leaves the faults active.
+    """The cleanup policy of fault blocks: while `enabled` is set, an exception leaves the faults active.
 
     `on_error` is called once per exception, before any cleanup.
     """

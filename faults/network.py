@@ -77,7 +77,7 @@ class NetworkFaults(Protocol):
     def delay(self, links: Collection[Link], latency_ms: int, jitter_ms: int = 0) -> None: ...
     def limit(self, links: Collection[Link], rate_kib_s: int) -> None: ...
     def heal(self, links: Collection[Link] | None = None, only: Kind | None = None) -> None:
-        """End all faults, or those of one kind, on these links (default: all), even those of active `with` blocks."""
+        """End the faults on `links` (default: all), even those of open `with` blocks. `only` selects one kind."""
         ...
 
     def state(self) -> Mapping[Link, LinkState]:
@@ -290,7 +290,7 @@ class ToxiproxyNetwork(LinkFaults):
     def _reported_state(self, link: Link, actual: LinkState) -> LinkState:
         """Return the desired state if the proxy is as configured, else the actual one.
 
-        Deferred toxics have no visible effect, so they count as applied.
+        Toxics that wait for a cut to end (`defer_while_cut`) count as applied, because the cut hides them.
         """
         return self._wanted[link] if actual == self._applied[link].up else actual
 

@@ -147,7 +147,7 @@ class NodeFaults:
             yield
 
     def command(self, node: str, kind: NodeKind, effect: NodeState) -> None:
-        """Inject a fault that replaces the previous command's fault of this kind."""
+        """Inject a fault until it is healed, or replaced by another `command` of the same kind."""
         self._change(node, with_fault(ActiveFault(kind, effect, by_command=True)))
 
     def heal(self, node: str, kinds: Collection[NodeKind]) -> None:

@@ -48,7 +48,6 @@ class DataLoss(NamedTuple):
     """The effect of a power loss on a folder."""
 
     lost_bytes: dict[Path, int]
-    """Bytes lost per file."""
     left: list[Path]
     """Files left intact because their synced content is unknown."""
 
@@ -70,7 +69,6 @@ class SyncTracker:
         self.unknown_file_synced |= newer.unknown_file_synced
 
     def mark_all_synced(self, folder: Path) -> None:
-        """Mark all files in the folder as synced."""
         for path in _files(folder):
             with contextlib.suppress(FileNotFoundError), path.open("rb", buffering=0) as file:
                 self.record_sync(file.fileno())

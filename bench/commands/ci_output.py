@@ -32,7 +32,7 @@ JUNIT_ELEMENTS = {
 """The JUnit element and counter attribute for each verdict. A test case with no such element passed."""
 FAILED = (Verdict.INVALID, Verdict.UNKNOWN)
 REPLACE_ERRNOS = (errno.EBUSY, errno.EACCES, errno.EPERM)
-"""Errors from replacing a file that may still be writable in place, such as a bind mount."""
+"""If an atomic replace fails with one of these, as on a bind mount, the file is written in place."""
 
 
 @dataclass(frozen=True)

@@ -42,7 +42,6 @@ from bench.systems import BUILT_IN
 MAX_LISTED = 20
 """The maximum number of runs or scenarios that the summary lists."""
 FAILURE_LABELS = {Verdict.INVALID: "failed", Verdict.UNKNOWN: "were UNKNOWN"}
-"""The wording for seeds with each failing verdict."""
 
 
 @click.command(

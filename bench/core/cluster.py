@@ -154,7 +154,6 @@ class NodeStatus:
     log_digest: str = ""
     """Hash chain over the applied entries. Correct nodes have the same digest at the same ``applied_index``."""
     addresses: Mapping[str, str] = field(default_factory=dict)
-    """Each member's address."""
     learners: tuple[str, ...] = ()
     """Members that do not vote yet."""
     snapshot_index: int = 0
@@ -329,13 +328,9 @@ class Monitor(Protocol):
 class Recorder(Protocol):
     """A thread-safe sink for the history and the timeline."""
 
-    def event(self, event: Event) -> None:
-        """Write an event of the history."""
-        ...
+    def event(self, event: Event) -> None: ...
 
-    def note(self, record: Record) -> None:
-        """Write a record of the timeline."""
-        ...
+    def note(self, record: Record) -> None: ...
 
 
 class Cluster(abc.ABC):
@@ -579,7 +574,7 @@ class Cluster(abc.ABC):
             self._lose_files(node, without)
 
     def fail_fsync(self, node: str) -> str:
-        """Make only the node's next fsync fail, and wait as `fill_disk` does."""
+        """Make only the node's next fsync fail, and wait for the node to exit; kill it after a timeout."""
         self._require("failed_fsync")
         return self._inject_fatal_fault(node, NodeKind.FAILED_FSYNC, NodeState(fsync_fails=True), "an fsync failed")
 
@@ -608,7 +603,7 @@ class Cluster(abc.ABC):
         return self._inject_fatal_fault(node, NodeKind.FULL_DISK, NodeState(disk_full=True), "its disk is full")
 
     def exhaust_memory(self, node: str) -> str:
-        """Make the node's allocations fail until its restart, and wait as `fill_disk` does."""
+        """Make the node's allocations fail until its restart, and wait for it to exit; kill it after a timeout."""
         self._require("memory_limit")
         return self._inject_fatal_fault(node, NodeKind.NO_MEMORY, NodeState(memory_full=True), "its memory is used up")
 
@@ -732,7 +727,7 @@ class Cluster(abc.ABC):
         return self.role(node) == "Leader"
 
     def role(self, node: str) -> str | None:
-        """Return ``Follower``, ``Candidate`` or ``Leader``, or None if the node does not respond."""
+        """Return the node's `NodeStatus.role`, or None if the node does not respond."""
         status = self.status(node)
         return status.role if status else None
 
@@ -881,7 +876,7 @@ class Cluster(abc.ABC):
         return converged
 
     def poll_statuses(self) -> None:
-        """Poll every node, and record changed statuses and all leaders' statuses in the timeline.
+        """Poll every node, and record its status in the timeline if it changed or the node is a leader.
 
         Does nothing if nodes do not report terms, because successive leaders would appear to conflict.
         """

@@ -23,7 +23,7 @@ SIGNAL_INTERVAL_S = 1.0
 GRACE_S = 30.0
 """Time allowed for cleanup after the limit. The watchdog also waits this long before it calls `last_resort`."""
 _last_handled_s: list[float] = [0.0]
-"""When the main thread last handled a signal of any limit, since limits may be nested."""
+"""When the main thread last handled `SIGNAL`. Shared, because only the innermost limit's handler runs."""
 _last_resort: list[Callable[[], None]] = []
 
 

@@ -55,7 +55,7 @@ class BackgroundWorkload:
         self._workers, self._state = None, {"workload": None, "clients": 0}
 
     def state(self) -> dict[str, Any]:
-        """Return the current workload and the number of writes acknowledged to any client in the last second."""
+        """Return the current workload and the number of writes and admin requests acknowledged in the last second."""
         recent = self._cluster.history.completed_since(self._cluster.now_s - RATE_WINDOW_S)
         written = [op for op in recent if op.outcome is Outcome.OK and not isinstance(op.request, ReadRequest)]
         return {**self._state, "acknowledged_per_s": len(written)}

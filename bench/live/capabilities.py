@@ -44,7 +44,6 @@ def why_no_interceptor(need: str) -> str | None:
 
 
 def why_no_prometheus() -> str | None:
-    """Return why Prometheus is unavailable, or None if it is installed."""
     try:
         find_prometheus()
     except UserError as error:

@@ -97,7 +97,7 @@ class Acknowledged(NamedTuple):
 
 
 class Writer:
-    """A background client that writes every `PACE_S` to the node that last acknowledged a write.
+    """A background client that writes at most every `PACE_S` to the node that last acknowledged a write.
 
     If that node stops responding, the client tries all nodes in turn without waiting for pending writes.
     """

@@ -44,7 +44,7 @@ class Clients:
         """The operations that violations cite, each with a note on its legal results."""
         rest = [op for op in operations if _key(op) not in notes] if notes else operations
         self.scripted = _scripted(rest)
-        """The operations that the scenario issued directly."""
+        """The operations of clients that sent only a few, which are presumably the scenario's own."""
         scripted_clients = {op.client for op in self.scripted}
         self.others = [op for op in rest if op.client not in scripted_clients]
         """The remaining operations, in invocation order."""
@@ -69,7 +69,7 @@ class Clients:
             yield Lane(group=group, spans=(note_bar,))
 
     def _bars(self, row: Iterable[Operation], chosen: Collection[int]) -> Iterator[Span]:
-        """Yield a row's bars. Consecutive operations outside `chosen` merge while `decided` stays the same."""
+        """Yield a row's bars. Operations outside `chosen` get one bar per streak of decided or undecided ones."""
         for (alone, _), group in itertools.groupby(row, key=lambda op: (id(op) in chosen, op.decided)):
             if alone:
                 yield from map(self._bar, group)

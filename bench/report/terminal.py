@@ -157,7 +157,6 @@ def _shortened(lines: list[str], run: StoredRun) -> list[str]:
 
 
 def explanation(causes: Explanation) -> str:
-    """Return the events that led to a violation."""
     return "\n".join(["events leading to the violation, in seconds from the start", *causes.lines()])
 
 

@@ -84,14 +84,13 @@ def checks_for_scenario(own: Iterable[Check], visibility: Visibility = Visibilit
 def name_of(check: Check) -> str:
     """Return the name under which a run stores the check.
 
-    User checks get a prefix, so they cannot shadow built-in ones. Those that share a name are matched by order.
+    User checks get a prefix, so they cannot shadow built-in ones. `recheck` tells same-named ones apart by order.
     """
     name = getattr(check, "__name__", type(check).__name__)
     return name if BUILT_IN_CHECKS.get(name) is check else f"{USER_PREFIX}{name}"
 
 
 def find(name: str, own: Iterable[Check] = ()) -> Check | None:
-    """Return the built-in or user check with this name, or None."""
     return BUILT_IN_CHECKS.get(name) or next((check for check in own if name_of(check) == name), None)
 
 

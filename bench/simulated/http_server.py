@@ -62,7 +62,6 @@ class SimulatedHttpServer:
 
     @property
     def unanswered(self) -> ClientCall | None:
-        """A request that is still waiting for its response, if any."""
         return next((request for request in self._waiting.values() if not request.answered), None)
 
     def receive(self, request: ClientCall) -> None:
@@ -116,11 +115,11 @@ class SimulatedHttpServer:
 
     def _handle(self, request: ClientCall) -> None:
         process, engine = self._process, self._world.engine
-        _, _, read, server_request = parse_request(request.request)
+        _, _, http_request, server_request = parse_request(request.request)
         if isinstance(server_request, Reply):
             self._reject(request, server_request)
             return
-        rejection = early_reply(read, server_request, process.status, self._clock.at(engine.now))
+        rejection = early_reply(http_request, server_request, process.status, self._clock.at(engine.now))
         if rejection is not None:
             self._reject(request, rejection)
             return
@@ -158,9 +157,9 @@ class SimulatedHttpServer:
     def _respond(self, answer: ClientResponse) -> None:
         request: ClientCall = answer.to
         self._unsent.pop(id(request), None)
-        _, endpoint, read, _ = parse_request(request.request)
+        _, endpoint, http_request, _ = parse_request(request.request)
         now = self._clock.at(self._world.engine.now)
-        self._reply(request, reply_to(endpoint, read, answer, self._process.status, now))
+        self._reply(request, reply_to(endpoint, http_request, answer, self._process.status, now))
 
     def _reply(self, request: ClientCall, reply: Reply) -> None:
         if request.answered:

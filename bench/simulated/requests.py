@@ -47,14 +47,14 @@ def parse_request(request: Request) -> ParsedRequest:
     quoted, _, query = sent.path.partition("?")
     path = unquote(quoted)
     endpoint, name = _endpoint_at(sent.method, path)
-    read = HttpRequest(path, dict(parse_qsl(query, keep_blank_values=True)), query, name)
+    received = HttpRequest(path, dict(parse_qsl(query, keep_blank_values=True)), query, name)
     try:
-        read = read._replace(body=_body_of(sent, endpoint))
-        return ParsedRequest(sent.path, endpoint, read, endpoint.parse_request(read))
+        received = received._replace(body=_body_of(sent, endpoint))
+        return ParsedRequest(sent.path, endpoint, received, endpoint.parse_request(received))
     except msgspec.ValidationError as error:
-        return ParsedRequest(sent.path, endpoint, read, invalid_body(error).reply)
+        return ParsedRequest(sent.path, endpoint, received, invalid_body(error).reply)
     except ApiError as error:
-        return ParsedRequest(sent.path, endpoint, read, error.reply)
+        return ParsedRequest(sent.path, endpoint, received, error.reply)
 
 
 def _body_of(sent: http_request.HttpRequest, endpoint: Endpoint) -> object:

@@ -3,8 +3,8 @@
 Both use the same environment variables and endpoints. Konsul, built from its public sources, differs:
 
 * One node bootstraps the cluster, and the bench joins the others to it.
-* A follower rejects a write with the leader's Raft address, which serves no clients. A leader deposed during a write
-  returns the same error although the write may commit, so the outcome is UNKNOWN.
+* A follower rejects a write and names the leader's Raft address, which serves no clients. A leader deposed during a
+  write returns the same error although the write may commit, so the outcome is UNKNOWN.
 * There are no lease reads. The client sends linearizable reads instead.
 * A delete does not report whether the key existed. The client reads first, then deletes conditionally.
 * Each key of a batch gets its own index, which may differ between nodes.
@@ -198,7 +198,6 @@ class KonsulGoConnection(KonsulConnection):
 
 
 def parse_response(request: Request, status: int, content: bytes) -> Response:
-    """Convert an HTTP response to the operation's outcome."""
     if isinstance(request, Delete | SetAll | DeleteAll) and status == HTTPStatus.OK:
         return Response(Outcome.OK)  # Konsul returns no index for these.
     parsed = konsul_http.parse_response(request, status, content)

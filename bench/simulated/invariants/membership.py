@@ -42,7 +42,7 @@ def new_voter_has_log(ledger: Ledger, step: Step) -> None:
 def campaigns_until_removal_commits(ledger: Ledger, step: Step) -> None:
     """A removed server keeps campaigning until its removal is committed (thesis 4.2.2).
 
-    It may be the only server with that entry, and then it votes for no other candidate.
+    If only this server has the removal entry, it rejects all other candidates, which may still need its vote.
     """
     if step.name in step.voters or step.configuration_index <= max(step.commit_index, ledger.commit_index):
         return
