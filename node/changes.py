@@ -31,7 +31,6 @@ CHANGE_ERRORS = (
     LeadershipLostError,
     ChangeTimeoutError,
 )
-"""Errors with which a change can fail."""
 
 
 class Change(Protocol):

@@ -18,7 +18,6 @@ class Standalone:
         self._lock = threading.Lock()
 
     def submit(self, request: ClientRequest) -> Future[ClientResponse]:
-        """Execute a read or write and return a completed future."""
         future: Future[ClientResponse] = Future()
         with self._lock:
             future.set_result(ClientResponse(None, self._execute(request)))

@@ -34,7 +34,7 @@ MAX_CLOCK_LAG_NS = 10**9
 """How far `:time` may go backwards. A Jepsen client can pause between reading the clock and writing the event."""
 REFUSED = Symbol(":refused")
 WRITES = frozenset().union(*(model.operations for model in MODELS.values())) - set(READS)
-"""The completion of these operations repeats their argument. Any other completion holds the result."""
+"""Operations whose `:ok` event repeats the argument in `:value`. For all others, `:value` is the result."""
 
 Numbered = Iterator[tuple[int, str]]
 
@@ -309,15 +309,15 @@ def jepsen(calls: Iterable[Call]) -> Iterator[str]:
         fields["value"] = call.response if kind == "ok" and call.function not in WRITES else call.value
         if kind == "fail":
             fields["error"] = REFUSED
-        at = (
+        modify_index = (
             call.at
             if call.function not in WRITES
             else call.response.at
             if isinstance(call.response, Refused)
             else call.response
         )
-        if kind in ("ok", "fail") and call.function != "cas" and at is not None:
-            fields["modify-index"] = at
+        if kind in ("ok", "fail") and call.function != "cas" and modify_index is not None:
+            fields["modify-index"] = modify_index
         yield _line(fields)
 
 

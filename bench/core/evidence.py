@@ -11,7 +11,7 @@ from bench.core.case import Settings
 from bench.core.operations import Operation, split_by_key
 
 ERROR = "error"
-"""Timeline event: an exception in the scenario ended the ``with`` blocks of its faults."""
+"""Timeline event: the scenario raised an exception, which heals the faults of its open ``with`` blocks."""
 SCENARIO_END = "scenario_end"
 """Timeline event: the scenario ended. Later events belong to the bench's own checks and cleanup."""
 FAILURE = "bench_failure"

@@ -156,8 +156,8 @@ def _operation(event: Invoked, response: Response, at_s: float) -> Operation:
 def merge_attempts(first: Operation, second: Operation) -> Operation:
     """Merge two attempts of an idempotent write. The result has the first decided response, or else the last one.
 
-    A state machine's response to either attempt holds for both. Without one, the write is FAILED only if every attempt
-    is: after the response "overwritten", an earlier attempt whose response was lost may still commit.
+    A state machine's response to either attempt holds for both. Without such a response, the write is FAILED only if
+    both attempts failed: an attempt whose response was lost may still commit, even if its retry was overwritten.
     """
     decisive = first if first.decided else second
     response = decisive.response
@@ -172,7 +172,7 @@ def merge_retries(tries: Iterable[Operation]) -> Iterator[Operation]:
     merged: dict[object, Operation] = {}
     for number, operation in enumerate(tries):
         sequence = getattr(operation.request, "sequence", 0)
-        write = operation.request if sequence else number
-        earlier = merged.pop(write, None)
-        merged[write] = operation if earlier is None else merge_attempts(earlier, operation)
+        merge_key = operation.request if sequence else number
+        earlier = merged.pop(merge_key, None)
+        merged[merge_key] = operation if earlier is None else merge_attempts(earlier, operation)
     return iter(merged.values())

@@ -65,7 +65,7 @@ STATUS_POLL_S = 0.1
 REJOIN_INTERVAL_S = 1.0
 """Interval between requests to correct a member's address."""
 RECOVERY_TIMEOUTS = 20
-"""Election timeouts allowed for convergence and service after the last fault."""
+"""After the last fault, the cluster has this many election timeouts to converge or serve the next request."""
 READ_BATCH_SIZE = 500
 RECOVERY_CHECKS = ("nodes_converge", "service_recovers")
 """The liveness checks. They can also fail because the bench interfered with the run."""
@@ -396,7 +396,6 @@ INJECTORS: dict[type[Fault], Injector] = {
     JoinAtWrongAddress: Nemesis.join_at_wrong_address,
     Move: Nemesis.move,
 }
-"""For each fault type, the context manager that injects and heals it."""
 
 NODE_FAULTS: dict[type[Fault], tuple[NodeKind, Callable[[Any], NodeState]]] = {
     Pause: (NodeKind.PAUSE, lambda _: NodeState(paused=True)),

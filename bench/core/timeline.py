@@ -17,7 +17,7 @@ from faults.active import FAILED_FSYNC, FULL_DISK, NO_MEMORY, SLOW_DISK
 from faults.links import Kind, LinkState
 
 MAX_LISTED = 4
-"""Maximum number of operations, per client or in a row, that are listed individually."""
+"""A client with more operations than this is busy. Longer sequences of busy clients' operations are summarized."""
 LOG_LINES = 2000
 DECIMALS = 6
 """Times that are equal to this many decimals count as simultaneous, because node clocks have rounding errors."""
@@ -103,7 +103,7 @@ class Change(NamedTuple):
 
 
 def intervals(evidence: Evidence, until_s: float) -> Iterator[tuple[Change, float]]:
-    """Yield (start, end time) for each fault that began by `until_s`. An active fault ends at infinity.
+    """Yield (starting change, end time) for each fault begun by `until_s`. An active fault ends at infinity.
 
     An error in the scenario ends all faults. At the instant of the error they still count as active.
     """

@@ -75,13 +75,13 @@ class Commands:
         fields = [(p.name, p.annotation, msgspec.NODEFAULT if p.default is p.empty else p.default) for p in parameters]
 
         def perform(request: msgspec.Struct) -> dict[str, Any]:
-            warnings, records = len(self._cluster.warnings), len(self._cluster.timeline)
+            n_warnings, n_records = len(self._cluster.warnings), len(self._cluster.timeline)
             if name not in HARMLESS:
                 self._scenario.record_interference(name)
             try:
-                return {**method(**msgspec.structs.asdict(request)), "warnings": self._cluster.warnings[warnings:]}
+                return {**method(**msgspec.structs.asdict(request)), "warnings": self._cluster.warnings[n_warnings:]}
             finally:
-                if len(self._cluster.timeline) > records:
+                if len(self._cluster.timeline) > n_records:
                     self._on_change()
 
         return msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True), perform

@@ -36,7 +36,7 @@ class RegistryEntry:
     folder: str
 
     def page(self, key: str = "") -> str:
-        """Return the dashboard URL with `key` or the token in its fragment, which browsers never send."""
+        """Return the dashboard URL. `key`, or else the token, goes in the fragment, which browsers never send."""
         return f"{self.url}/#{key or self.token}"
 
 

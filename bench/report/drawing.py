@@ -1,4 +1,4 @@
-"""Rendering of an axis as SVG, which static/axis.js can zoom. Pure.
+"""A run's timeline chart (`Axis`) as SVG, which static/axis.js can zoom. Pure.
 
 The plot is always `WIDTH` units wide. Zooming stretches the shapes in `g.time`. Labels are in `g.words`, which is not
 stretched; each carries the range in which it may be placed.
@@ -235,7 +235,7 @@ class _Drawing:
         yield f'<path class="heads" d="{"".join(heads)}"/></g>' if heads else "</g>"
 
     def _message_window_s(self) -> float:
-        """Return the longest visible period at which messages are still shown."""
+        """Return the widest zoom window that still shows message arrows."""
         latencies_s = [
             message.arrived_s - message.sent_s for message in self.axis.messages if message.arrived_s is not None
         ]

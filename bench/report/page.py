@@ -65,7 +65,6 @@ class EmbeddedCase(NamedTuple):
 
 
 def page(view: RunView) -> str:
-    """Render the report."""
     manifest = view.run.manifest
     decisive = manifest.verdict if manifest.verdict in (Verdict.INVALID, Verdict.UNKNOWN) else None
     by_time = sorted(view.findings, key=lambda finding: finding.at_s if finding.at_s is not None else math.inf)

@@ -44,12 +44,10 @@ def both_ways(leader_side: Side, other_side: Side) -> frozenset[Link]:
 
 
 def nothing_out(leader_side: Side, other_side: Side) -> frozenset[Link]:
-    """Return the links from the leader's side to the other side."""
     return cuts.one_way(leader_side, other_side)
 
 
 def nothing_in(leader_side: Side, other_side: Side) -> frozenset[Link]:
-    """Return the links from the other side to the leader's side."""
     return cuts.one_way(other_side, leader_side)
 
 

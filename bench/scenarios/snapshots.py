@@ -70,7 +70,6 @@ def wiped(cluster: Cluster) -> Iterator[str]:
 
 @contextmanager
 def isolated(cluster: Cluster) -> Iterator[str]:
-    """Yield a follower that is isolated for the duration of the block."""
     victim = followers(cluster, cluster.wait_for_leader())[0]
     with cluster.network.isolated(victim):
         yield victim

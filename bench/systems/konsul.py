@@ -24,7 +24,6 @@ from faults.links import Address
 from faults.syscalls import SyscallInterceptor
 
 MODULE = "node"
-"""Run as ``python -m node``."""
 
 INTERCEPTED = "intercepted"
 
@@ -68,7 +67,7 @@ class KonsulApiSystem(System):
 class KonsulSystem(KonsulApiSystem):
     """The bundled node, which by default dials its links directly.
 
-    Variant ``intercepted`` is routed by the syscall interceptor, like a third-party system. Others raise UserError.
+    In variant ``intercepted``, the syscall interceptor redirects its connections. An unknown variant raises UserError.
     """
 
     name = "konsul"

@@ -219,5 +219,4 @@ class System(abc.ABC):
         raise UnsupportedError(f"{self.name} defines no HTTP request for writes")
 
     def is_acknowledged(self, status: int) -> bool:
-        """Return whether this HTTP status means success."""
         return status == HTTPStatus.OK

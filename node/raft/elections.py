@@ -138,8 +138,8 @@ class Elections(Rules):
     def _note_contact(self, leader: str, lease_s: float) -> None:
         """Grant a lease to the leader, or to the candidate we voted for, and reset the election timer.
 
-        A partition cuts links one by one, so a message that arrives within a round trip of a lost connection may be the
-        last. In that case the timer is shortened to `Timing.turn_s`.
+        If a connection to the leader broke less than a round trip ago, the timer is only `Timing.turn_s`: a partition
+        cuts links one by one, so this message may be the leader's last.
         """
         if leader != self._contact:
             self._contact, self._lost_contact_s = leader, LONG_AGO

@@ -1,7 +1,7 @@
 """Raft messages, log entries and hard state. All are frozen, and validated when decoded.
 
-A response is a separate message on the reverse link. It echoes the request's `sent_at_s`, a reading of the requester's
-clock that the leader uses for leases and reads.
+A response is a separate message on the reverse link. Except in a pre-vote, it echoes the request's `sent_at_s`, which
+is on the requester's clock. The leader uses that time for leases and reads.
 """
 
 from __future__ import annotations
