@@ -41,7 +41,6 @@ Change = Callable[[tuple[ActiveFault[S], ...]], tuple[ActiveFault[S], ...]]
 
 
 def total(faults: Iterable[ActiveFault[S]], healthy: S) -> S:
-    """Return the combined effect of the faults, starting from `healthy`."""
     return sum((fault.effect for fault in faults), healthy)
 
 

@@ -147,7 +147,6 @@ UP = LinkState()
 
 
 def peer_links(nodes: Iterable[str]) -> tuple[Link, ...]:
-    """Return a link for every ordered pair of nodes."""
     return tuple(itertools.starmap(Link, itertools.permutations(nodes, 2)))
 
 

@@ -75,7 +75,6 @@ class ToxiproxyServer:
 
     @property
     def has_crashed(self) -> bool:
-        """Whether the process exited unexpectedly."""
         return self._process is not None and not self._process.alive and not self._stopped
 
     def ran_out_of_files(self) -> bool:

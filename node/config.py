@@ -92,7 +92,6 @@ class Config:
 
     @property
     def hosts(self) -> tuple[str, ...]:
-        """All configured host names and addresses of this node."""
         addresses = [self.http_advertise, *((self.raft.bind, self.raft.advertise) if self.raft else ())]
         return (self.host, *(address.host for address in addresses if address is not None), *self.allowed_hosts)
 
@@ -289,7 +288,6 @@ class _Reader:
 
 
 def _parse_uint(text: str) -> int | None:
-    """Parse a non-negative integer; return None if `text` is invalid or too long."""
     return int(text) if text.isascii() and text.isdigit() and len(text) <= MAX_DIGITS else None
 
 

@@ -1,8 +1,8 @@
 """Outgoing Raft messages: a bounded queue and a sender thread per peer. Sending never blocks.
 
 Pipelining. HTTP responses carry no Raft data, so a sender writes requests back to back on one connection, and a second
-thread reads the responses only to track the bytes in flight. With one request at a time, a latency of 200 ms would act
-like 200 to 400 ms.
+thread reads the responses only to track the bytes in flight. Otherwise a message would wait for the previous response,
+and take up to 400 ms on a link with a latency of 200 ms.
 
 Flow control. At the in-flight limit (`TransportLimits`) the sender waits, and a full queue drops messages. One request
 of any size is always allowed, so that an oversized entry can still be sent. `BATCH_BYTES` caps a batch. While a peer is
@@ -13,7 +13,7 @@ Reconnecting. When a connection breaks, or is silent for `RESPONSE_TIMEOUT_S`, t
 and the next batch reconnects. A refused connection is retried every `RETRY_S`, without back-off, while there is traffic
 for the peer.
 
-Counting. A message counts as sent to the dialled address once it is written or refused there. Peers without a route
+Counting. A message counts as sent once it is written to the socket or the connection is refused. Peers without a route
 (`node.dialling`) are not dialled.
 
 Hints. After a partition heals, the leader should not wait for its next heartbeat. The transport prompts the core to
@@ -169,7 +169,6 @@ class PeerSender:
         threading.Thread(target=self._run, name=f"send-{peer}", daemon=True).start()
 
     def offer(self, message: AnyMessage) -> None:
-        """Queue `message`, or drop it if the queue is full."""
         connection = self._connection
         if connection is not None and connection.is_stuck():
             connection.close()

@@ -57,10 +57,10 @@ def _writes(part: Part, model: Model) -> Mapping[int, _Write]:
 
 def _respects_real_time(order: Sequence[_Write]) -> bool:
     """Return whether no write completed before one of its predecessors was invoked."""
-    first_s = math.inf
+    earliest_completion_s = math.inf
     for write in reversed(order):
-        first_s = min(first_s, write.completed_s)
-        if first_s < write.invoked_s:
+        earliest_completion_s = min(earliest_completion_s, write.completed_s)
+        if earliest_completion_s < write.invoked_s:
             return False
     return True
 
@@ -93,8 +93,8 @@ class _Progress(NamedTuple):
 class _OrderBuilder:
     """An attempt to build an order.
 
-    Writes of unknown outcome are placed eagerly, because a late one may end up after the write that overwrote it. An
-    early one may precede a call that did not see it, so after a dead end the builder backtracks and places them lazily.
+    A write of unknown outcome is placed as soon as a read needs it, or it may land after the write that overwrote it.
+    That can be too early for another call, so at a dead end the builder backtracks and places such writes lazily.
     """
 
     def __init__(self, part: Part, writes: Mapping[int, _Write], model: Model) -> None:
@@ -102,15 +102,15 @@ class _OrderBuilder:
         self._writes = tuple(writes.values())
         self._wanted = model.wanted
         self._eager = True
-        place = _Positions(self._writes)
+        positions = _Positions(self._writes)
         ranked = {write.number for write in self._writes if write.acknowledged}
         reads = (number for number in range(part.end) if number not in ranked)
-        self._read_windows = _read_windows(part, model, tuple(writes), reads, place)
+        self._read_windows = _read_windows(part, model, tuple(writes), reads, positions)
         self._unknown: dict[Hashable, list[_Window]] = defaultdict(list)
         """Writes of unknown outcome by `Model.kinds`, in order of invocation."""
         for number in range(part.end, len(part.calls)):
             for kind in model.kinds(part.calls[number]):
-                self._unknown[kind].append(_Window(number, *place.of(part.calls[number])))
+                self._unknown[kind].append(_Window(number, *positions.of(part.calls[number])))
         self._progress = _Progress(part.initial)
 
     def succeeds(self) -> bool:
@@ -125,7 +125,7 @@ class _OrderBuilder:
         return not self._progress.waiting and self._progress.begun == len(self._read_windows)
 
     def _retry_lazily(self, done: int, checkpoints: list[_Progress]) -> bool:
-        """Backtrack, and try to get past write number `done` with lazy placement."""
+        """Backtrack, and try to get past the write at position `done` with lazy placement."""
         start = max(done - MAX_BACKTRACK_WRITES, 0)
         self._progress, self._eager = checkpoints[start], False
         del checkpoints[start + 1 :]
@@ -136,7 +136,7 @@ class _OrderBuilder:
         return succeeded
 
     def _advance(self, done: int) -> bool:
-        """Place write number `done` and the calls that belong before it. Return whether that succeeded."""
+        """Place the write at position `done` and the calls that belong before it. Return whether that succeeded."""
         begun, waiting = self._progress.begun, list(self._progress.waiting)
         while begun < len(self._read_windows) and self._read_windows[begun].after <= done:
             waiting.append(self._read_windows[begun])
@@ -154,15 +154,15 @@ class _OrderBuilder:
     def _place_reads(self, done: int) -> bool:
         """Place the waiting read-only calls that are legal here. Return whether there were any."""
         left: list[_Window] = []
-        first_s = math.inf
+        earliest_completion_s = math.inf
         """The earliest completion of an unplaced call. Calls that were invoked later must wait."""
         for read in self._progress.waiting:
             call = self._part.calls[read.number]
             force = self._eager or read.until <= done
-            if call.invoked_s <= first_s and self._place(read.number, done, force=force):
+            if call.invoked_s <= earliest_completion_s and self._place(read.number, done, force=force):
                 continue
             left.append(read)
-            first_s = min(first_s, call.completed_s)
+            earliest_completion_s = min(earliest_completion_s, call.completed_s)
         placed_any = len(left) < len(self._progress.waiting)
         self._progress = self._progress._replace(waiting=tuple(left))
         return placed_any

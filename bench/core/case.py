@@ -145,7 +145,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     rate_per_s: Annotated[float, msgspec.Meta(gt=0, le=10_000)] | None = None
     """Request rate per client. With None, a client pauses about 0.25 s after each response."""
     retries: bool = True
-    """Whether clients retry each request until it is decided. Retried writes are idempotent."""
+    """Whether clients retry each request until its outcome is known. Retried writes are idempotent."""
     system: str = "konsul"
     flaw: str | None = None
     version: int = VERSION

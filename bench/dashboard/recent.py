@@ -71,14 +71,14 @@ class _Trace:
         return tuple(self._records)
 
     def _new_lines(self) -> list[bytes]:
-        """Return the new complete lines. Before the last `TAIL_BYTES`, keep only the latest of each state event."""
+        """Return the new complete lines. Skip all but the last `TAIL_BYTES`, except the latest state events."""
         if not self._file.exists() or self._file.stat().st_size == self._read_bytes:
             return []
         with self._file.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as trace:
             offset, self._read_bytes = self._read_bytes, trace.rfind(b"\n") + 1
             first = max(offset, trace.rfind(b"\n", 0, max(0, self._read_bytes - TAIL_BYTES)) + 1)
-            skipped = sorted(trace.rfind(f'"event":"{event}"'.encode(), offset, first) for event in STATE_EVENTS)
-            lines = [trace[trace.rfind(b"\n", 0, at) + 1 : trace.find(b"\n", at)] for at in skipped if at >= 0]
+            state_offsets = sorted(trace.rfind(f'"event":"{event}"'.encode(), offset, first) for event in STATE_EVENTS)
+            lines = [trace[trace.rfind(b"\n", 0, at) + 1 : trace.find(b"\n", at)] for at in state_offsets if at >= 0]
             return lines + trace[first : self._read_bytes].splitlines()
 
 

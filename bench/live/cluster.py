@@ -156,7 +156,6 @@ class LiveCluster(Cluster):
         return incarnation.process.pid if incarnation is not None and incarnation.process.alive else None
 
     def state(self, node: str) -> str:
-        """Return ``running``, ``paused`` or ``down``."""
         incarnation = self._processes.get(node)
         if incarnation is None or not incarnation.process.alive:
             return "down"
@@ -305,7 +304,6 @@ class LiveCluster(Cluster):
         return "".join(f"\n  {node}: {self.status(node) or self._describe_unresponsive(node)}" for node in self.nodes)
 
     def _describe_unresponsive(self, node: str) -> str:
-        """Describe an unresponsive node: its state, the cause if known, and its last output."""
         incarnation, state = self._processes.get(node), self.state(node)
         if incarnation is None or state != "running":
             return f"{state}, no response"
@@ -532,7 +530,7 @@ class LiveCluster(Cluster):
         healthy = [node for node in self.nodes if self.node_faults.state(node) == HEALTHY]
         if not self.blockers().cut:
             self.wait_until(lambda: all(map(self._answers, healthy)), "every node answers", UP_DEADLINE_S)
-            # An open port is not enough: a node that never reports a status has not started, or is described wrongly.
+            # An open port is not enough: a node that never reports a status has not started or has a faulty adapter.
             if len(healthy) == len(self.nodes):
                 self.wait_until(lambda: all(self.statuses().values()), "every node reports its status", UP_DEADLINE_S)
         return self.now_s - began_s

@@ -114,7 +114,7 @@ def control_app(token: str, commands: Mapping[str, Command], *blueprints: Bluepr
 
     @app.post("/key")
     def new_key() -> Response:
-        """Return a single-use key, which replaces the token in browser URLs: other users can see those in `ps`."""
+        """Return a single-use key for the browser's URL. A token in the URL would be visible to others in `ps`."""
         keys.add(key := secrets.token_urlsafe(32))
         return _json_response({"key": key})
 

@@ -62,7 +62,7 @@ def _user_frames(error: BaseException) -> list[traceback.FrameSummary]:
 
 
 def user_traceback(error: BaseException) -> str:
-    """Format the traceback, including chained errors, with only the user's frames."""
+    """Format the traceback, including chained errors, without the bench's frames."""
     summary = traceback.TracebackException.from_exception(error)
     chain: list[traceback.TracebackException | None] = [summary]
     for link in chain:

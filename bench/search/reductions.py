@@ -269,7 +269,7 @@ def _with_duration(fault: AnyFault, for_s: float) -> AnyFault:
 
 
 def _renamed(fault: AnyFault, names: Mapping[str, str | None]) -> AnyFault | None:
-    """Return the fault with nodes renamed, or removed if mapped to None. Returns None if it has no target left."""
+    """Return the fault with nodes renamed, or removed if mapped to None. Return None if that empties a field."""
     renamed = _fields_renamed(fault, fault.NAMES, names)
     if not isinstance(renamed, Ask):
         return renamed

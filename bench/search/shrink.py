@@ -52,7 +52,6 @@ def shrink(
 
 
 def _truncate_at(violation: Violation) -> Reduce:
-    """Return a reduction that drops everything after the time of the violation."""
     violation_s = violation.finding.at_s
     return lambda case: iter(()) if violation_s is None else truncate_at(case, round(violation_s + 0.001, 3))
 
@@ -64,7 +63,7 @@ def _apply_reduction(
     offset: int | None = 0
     while offset is not None:
         smaller = _smaller_variants(progress.case, reduce, seeds)
-        # Reductions that were just rejected go last.
+        # Resume at the position of the last success: the variants before it are likely to be rejected again.
         candidates = [case for case in (*smaller[offset:], *smaller[:offset]) if case not in rejected]
         offset = None
         for case, violation in zip(candidates, tries(candidates), strict=False):

@@ -117,7 +117,7 @@ class CausalRecorder(Observer):
         yield from self._lost_entries()
 
     def first_divergence(self) -> tuple[int, ...]:
-        """Return the first index at which the nodes' states differ, or else their logs; empty if they all agree."""
+        """Return `(index,)` of the first difference between the nodes' states or, if none, their logs. Else `()`."""
         if self._divergence is not None:
             return tuple(self._divergence.entries)
         disks = [disk for disk in self._disks.values() if disk.last_index]
@@ -275,7 +275,7 @@ class CausalRecorder(Observer):
     # Messages
 
     def _record_arrival(self, message: Message, at_s: float) -> bool:
-        """Record the arrival of a message. Return False for a duplicate."""
+        """Record the arrival of a message. Return False for a duplicate, or if its send was not recorded."""
         sent = self.messages.get(id(message))
         if sent is None or sent.arrived_s is not None:
             return False

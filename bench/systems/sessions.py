@@ -63,7 +63,7 @@ class HttpConnection(abc.ABC):
             response = self._session.request(
                 http.method,
                 f"http://{self._address}{http.path}",
-                # Encode here: a header may contain the value, and str headers are limited to Latin-1.
+                # Encode here: a header may carry a key's value, and str headers are limited to Latin-1.
                 headers={name: value.encode() for name, value in headers.items()},
                 data=body,
                 timeout=self._timeout_s,

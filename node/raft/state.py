@@ -176,7 +176,7 @@ class State:
         self._leases: dict[str | None, Lease] = {}
         """Leases by holder, granted by this server or reported by its voters."""
         self._elected_s = self._serves_from_s = LONG_AGO
-        """Leader only: the election time and the expiry of the last earlier lease."""
+        """Leader only: when it was elected, and when all leases of earlier leaders have expired."""
         self._refused: dict[str, PreVote | RequestVote] = {}
         """Requests rejected while the leader seemed alive, by sender."""
         self._preferred = NO_PREFERENCE
@@ -209,7 +209,6 @@ class State:
 
     @property
     def transfer_target(self) -> str | None:
-        """The target of the leadership transfer in progress, if any."""
         return self._transfer.target if self._transfer else None
 
     @property
@@ -311,7 +310,6 @@ class State:
 
 
 def memberships_of(log: Log, snapshot: Snapshot | None) -> Memberships:
-    """Collect the configurations in a log and its snapshot."""
     if snapshot is None:
         return Memberships(entries=log.between(log.first_index, log.last_index))
     meta = snapshot.meta

@@ -46,7 +46,6 @@ def check_headers(host: str | None, origin: str | None, allowed: frozenset[str])
 
 
 def normalize_hosts(hosts: Iterable[str]) -> frozenset[str]:
-    """Normalize host names and addresses for comparison."""
     return frozenset(_normalize(host) for host in hosts)
 
 
@@ -65,7 +64,6 @@ def _is_loopback(name: str) -> bool:
 
 
 def _normalize(name: str) -> str:
-    """Lower-case `name`, strip brackets and a trailing dot, and canonicalize an IP address."""
     bare = name.strip("[]").removesuffix(".").lower()
     try:
         return str(ip_address(bare))

@@ -40,7 +40,6 @@ def peer_app(driver: Driver, *, hosts: frozenset[str] = frozenset()) -> Flask:
 
 
 def _message_middleware(driver: Driver, hosts: frozenset[str], fallback: WSGIApplication) -> WSGIApplication:
-    """Return a WSGI application that handles Raft messages and passes other requests to `fallback`."""
 
     def application(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         if environ["PATH_INFO"] != wire.PATH:

@@ -88,7 +88,6 @@ def _remove_element(state: frozenset[Any], call: Call) -> Any:
 
 
 def _read_set(state: frozenset[Any], call: Call) -> Any:
-    """Check a read, which may list the elements in any order."""
     elements = isinstance(call.response, tuple | list | frozenset | set | None) and frozenset(call.response or ())
     return state if not call.known or elements == state else ILLEGAL
 

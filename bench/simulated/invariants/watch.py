@@ -178,9 +178,9 @@ class Invariants(Observer):
         self._check_state_machine(name, index, content.encode())
 
     def _check_state_machine(self, name: str, index: int, data: Data) -> None:
-        content = checksum(data)
-        clients.state_machines_agree(self.ledger, name, index, content)
-        self.ledger.checksums[index] = content
+        state_checksum = checksum(data)
+        clients.state_machines_agree(self.ledger, name, index, state_checksum)
+        self.ledger.checksums[index] = state_checksum
 
     # Requests
 
