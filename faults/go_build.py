@@ -225,7 +225,6 @@ def run(
 
 
 def _kill(child: subprocess.Popen[str]) -> None:
-    """Kill the child's process group if the child is still running."""
     if child.poll() is None:
         with contextlib.suppress(ProcessLookupError):
             os.killpg(child.pid, signal.SIGKILL)

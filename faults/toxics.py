@@ -43,8 +43,8 @@ def is_silent(streams: Streams) -> bool:
 def released_holds(previous: Streams, wanted: Streams) -> list[str]:
     """Return the names of the hold toxics to remove. Let their bytes drain before calling `remaining_calls`.
 
-    A program may have closed the silent connection. Toxiproxy notices that on the second held chunk, and deadlocks on
-    the third if the next toxic is being removed at that moment.
+    A program may have closed the silent connection. Toxiproxy notices on forwarding the second held chunk. It deadlocks
+    on the third if the next toxic is being removed at that moment.
     """
     if wanted.up.cut is Mode.REFUSE:
         return []

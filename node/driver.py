@@ -57,7 +57,6 @@ LOGGED: dict[type[Transition], Callable[[Any], str]] = {
     RoleChanged: lambda record: f"{record.role.value} in term {record.term}",
     SnapshotInstalled: lambda record: f"installed the leader's snapshot at {record.index}",
 }
-"""Trace records that also go to the log."""
 
 
 class _SnapshotResult(NamedTuple):
@@ -260,7 +259,6 @@ class Driver:
                 item.to.set_exception(LeadershipLostError("the node failed before the request completed"))
 
     def _reject_queued(self) -> None:
-        """Reject the requests left in the inbox after the last round."""
         while True:
             try:
                 item = self._inbox.get_nowait()

@@ -30,7 +30,6 @@ class Pending:
         self.reads: list[tuple[int, Read, Any]] = []
         """Reads as (index, read, client). Each waits until its index is applied."""
         self.responses: list[ClientResponse] = []
-        """Responses not yet delivered."""
         self.waited_s: list[float] = []
         """Latencies of the writes committed since the last `take_latencies`."""
 
@@ -98,7 +97,7 @@ class Pending:
                 self.answer(to, values(read.keys), applied, lease_until_s if by_lease else math.inf)
 
     def lose_leadership(self) -> None:
-        """Fail pending writes, whose outcome is now unknown, and lease and linearizable reads.
+        """Fail waiting lease reads, linearizable reads and writes. The outcome of those writes is unknown.
 
         Such a read may be waiting for the lost term's no-op, which may never commit.
         """

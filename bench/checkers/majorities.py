@@ -3,7 +3,7 @@
 A node is healthy while it is up and has no active fault. Two nodes are connected while their links have no fault. An
 interval starts only after the delays from earlier faults have passed.
 
-The nodes must be a majority of every configuration held by any node, up or down, so that they can make progress
+The healthy nodes must be a majority of each node's configuration (even a down node's), so that they make progress
 whichever one is committed. An interval lasts while a subset of its nodes remains such a majority. A membership
 change starts a new interval.
 """

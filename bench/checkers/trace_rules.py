@@ -90,7 +90,7 @@ class ClusterState:
     leader_commits: dict[int, int] = field(default_factory=dict)
     """The leader's highest commit index, by term."""
     spans: dict[int, tuple[int, int]] = field(default_factory=dict)
-    """The first and the last committed entry of each term."""
+    """The lowest and highest commit index traced for entries of each term."""
     configurations: dict[int, Configuration] = field(default_factory=dict)
     """Committed configurations by index."""
 
@@ -219,12 +219,12 @@ def election_safety(state: NodeState, record: Record, cluster: ClusterState) -> 
 
 @rule("§5.2", TWO_LEADERS)
 def election_requires_majority(state: NodeState, record: Record, cluster: ClusterState) -> str:
-    """A leader has the votes of a majority. A voter whose trace ends before the election counts in its favour."""
+    """A leader has the votes of a majority. A voter whose trace ends before the election counts as a yes."""
     if record["role"] != LEADER or state.configuration is None:
         return ""
     voters, votes = state.configuration.voters, cluster.votes.get((record["term"], state.node), set())
-    refused = {voter for voter in voters - votes if cluster.traced_after(voter, record["at_s"])}
-    if len(voters - refused) >= state.configuration.majority:
+    withheld = {voter for voter in voters - votes if cluster.traced_after(voter, record["at_s"])}
+    if len(voters - withheld) >= state.configuration.majority:
         return ""
     return f"of the voters {_names(voters)} only {_names(voters & votes)} voted for it"
 
@@ -267,8 +267,8 @@ def no_entry_from_future_term(state: NodeState, record: Record, cluster: Cluster
 @rule("§5.4.2, Figure 8", LOST_WRITE)
 def leader_commits_current_term(state: NodeState, record: Record, cluster: ClusterState) -> str:
     """A leader commits only entries of its own term by counting replicas."""
-    counts = state.leads and record["entry_term"] != record["term"]
-    return "it is the leader, and the entry is from another term" if counts else ""
+    from_other_term = state.leads and record["entry_term"] != record["term"]
+    return "it is the leader, and the entry is from another term" if from_other_term else ""
 
 
 @rule("Figure 2, AppendEntries step 5", DIVERGENCE)
@@ -472,7 +472,7 @@ def _on_commit(state: NodeState, record: Record, cluster: ClusterState) -> None:
 
 
 def _on_applied(state: NodeState, record: Record, cluster: ClusterState) -> None:
-    """Track the applied index. After a start, the first one is that of the snapshot."""
+    """Track the applied index. If it precedes this incarnation's first commit, it is the snapshot's index."""
     state.applied = record["index"]
     cluster.digests.setdefault(state.applied, (state.node, record["digest"]))
     if not state.commit_index:

@@ -27,7 +27,7 @@ from bench.scenarios.files import execute_file, load
 from faults.errors import UserError
 
 MAX_CONFIGURATIONS = 2_000_000
-"""The number of configurations that the linearizability search may cache: about half a GiB."""
+"""The number of search states that the linearizability check may cache: about half a GiB."""
 
 
 @click.command("check", epilog="Example: python -m bench check history.edn --model register")

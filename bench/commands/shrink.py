@@ -112,7 +112,7 @@ def _shrink_steps(violation: Violation, manifest: Manifest, jobs: int | None) ->
         with live_pool(runs_folder().absolute(), manifest.name, manifest.visibility, jobs) as run_cases:
             yield from shrink_live(violation, run_cases)
     else:
-        # This visibility looks for cases to replay live, so they should fail with most seeds, not just one.
+        # Cases found with TRACES are meant for live replay, so they should fail with most seeds, not just one.
         steady = manifest.visibility is Visibility.TRACES and fails_with_most_seeds(violation, manifest.visibility)
         with simulated_pool(manifest.visibility, jobs or os.cpu_count() or 1, steady=steady) as tries:
             yield from shrink(violation, tries)

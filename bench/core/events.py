@@ -204,7 +204,7 @@ def event_of(record: Record, **fields: object) -> Event:
 
 
 def actions(timeline: Iterable[Record]) -> Iterator[Event]:
-    """Yield the events of a timeline, without status polls and scheduled faults that duplicate other records."""
+    """Yield the events of a timeline, omitting status polls, the end marker and duplicate records of faults."""
     for record in timeline:
         fault = fault_of(record["fault"]) if "fault" in record else None
         repeated = fault is not None and not isinstance(fault, Clients | FullDisk | Move | SlowDisk)

@@ -36,7 +36,7 @@ LONG_S = 20.0
 """Schedules from this length up to `DENSE_S` have a fault that outlasts the election deadline."""
 
 DENSE_S = 60.0
-"""Schedules at least this long have as many patterns per second as one of the default length."""
+"""From this length on, the number of patterns is scaled by `length_s / DEFAULT_LENGTH_S`."""
 DEFAULT_LENGTH_S = 9.0
 
 
@@ -207,7 +207,7 @@ def _stale_append_response(draw: _Sampler, at_s: float) -> list[AnyFault]:
     late: dict[str, Any] = {"sources": (follower,), "targets": (leader,), "both_ways": False}
     reelected_s = at_s + draw.rng.uniform(4.0, 4.4)
     return [
-        # A short burst, so that the interim leader appends fewer entries than this one.
+        # A short burst, so that the interim leader appends fewer entries than `leader`.
         Clients(**draw.span(at_s, 0.9, 1.1), number=40),
         *(Ask(**draw.span(at_s + after_s, 0, 0), node="leader", what=Transfer(leader)) for after_s in (0.1, 2.6, 3.0)),
         Delay(**draw.span(at_s + 0.5, 4.5, 5.5), **late, latency_ms=3000, jitter_ms=500),

@@ -98,7 +98,7 @@ class Finding:
     """The operations that show the violation; the HTML page gives each a lane."""
 
     def about(self, *operations: Operation) -> Finding:
-        """Return a copy with the nodes, indexes and keys of these operations; the last one got the wrong response."""
+        """Return a copy that cites these operations. Pass the wrong response last: `keys` comes from it alone."""
         parts = (part.request for last in operations[-1:] for part in split_by_key(last))
         return replace(
             self,

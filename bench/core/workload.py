@@ -88,7 +88,7 @@ FULL_SPEED = Rate()
 
 
 class ClientState:
-    """A client's generator and current node. The client moves to the next node after an undecided response."""
+    """A client's generator and current node. The client moves to the next node after a retryable error."""
 
     def __init__(self, generator: OpGenerator, nodes: Sequence[str], first: int = 0) -> None:
         self._generator = generator
@@ -128,7 +128,7 @@ LIST, COUNTER, SET = "work.list", "work.counter", "work.set"
 
 
 class Work(NamedTuple):
-    """A client's number and random generator. Values are unique across clients."""
+    """A client's number and random generator. `value` returns values that no other client writes."""
 
     client: int
     rng: random.Random

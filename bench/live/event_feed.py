@@ -43,7 +43,6 @@ class EventFeed:
         self._lock = threading.Lock()
 
     def after(self, number: int) -> list[FeedEvent]:
-        """Return the events with a higher number."""
         with self._lock:
             new = sorted([*self._read_timeline(), *self._read_log()])
             self._events.extend(FeedEvent(next(self._numbers), *fields) for fields in new)

@@ -17,7 +17,7 @@ Call = Callable[[int, str, Request], Operation]
 class LiveWorkers:
     """One thread per client, each given as (number, generator).
 
-    `call` resolves roles. It raises NoSuchNodeError if no node has the role, and UnsupportedError after shutdown.
+    `call` sends a request. It raises NoSuchNodeError for a vacant role ("leader"), and UnsupportedError after shutdown.
     """
 
     def __init__(
@@ -46,7 +46,7 @@ class LiveWorkers:
         return not any(thread.is_alive() for thread in self._threads)
 
     def acknowledged(self) -> int:
-        """Return the number of acknowledged writes. Re-raises a client's error, so that pollers fail fast."""
+        """Count acknowledged writes and admin requests. Re-raises a client's error, so that pollers fail fast."""
         self._raise_failure()
         return sum(client.acknowledged for _, client in self._clients)
 
@@ -66,7 +66,6 @@ class LiveWorkers:
         self._stopping.set()
 
     def join(self, timeout_s: float) -> None:
-        """Wait up to `timeout_s` for all clients to finish."""
         deadline_s = time.monotonic() + timeout_s
         for thread in self._threads:
             thread.join(max(0.0, deadline_s - time.monotonic()))

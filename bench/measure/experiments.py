@@ -44,7 +44,7 @@ def failover(cluster: LiveCluster, fault: Fault) -> Samples:
 
 
 def election(cluster: LiveCluster, fault: Fault) -> Samples:
-    """Yield the time from the first pre-vote to the new leader's first commit. Yields nothing without traces."""
+    """Yield the time from the first pre-vote or candidacy to the new leader's first commit, if there are traces."""
     if cluster.why_unsupported("traces") is not None:
         return
     with cluster:

@@ -255,7 +255,6 @@ class StoredRun:
         return total
 
     def case(self) -> Case | None:
-        """Return the case, or None if the run has none."""
         return _load(self.folder / CASE, Case.from_json) if (self.folder / CASE).exists() else None
 
     def findings(self) -> Findings | None:
@@ -366,7 +365,7 @@ def find(folder: Path, name: str) -> StoredRun:
 
 
 def prune(folder: Path, keep: int) -> Iterator[tuple[StoredRun, int]]:
-    """Remove all but the `keep` newest runs and those still running. Yields each removed run with its size in bytes."""
+    """Remove runs older than the `keep` newest, unless still running. Yield each with its size in bytes."""
     for run in runs_in(folder).runs[keep:]:
         if run.state is not RunState.RUNNING:
             size_bytes = run.size_bytes

@@ -96,7 +96,6 @@ def play(cluster: SimulatedCluster, case: Case, visibility: Visibility) -> Findi
 
 
 def _check_evidence(cluster: SimulatedCluster, visibility: Visibility) -> Finding | None:
-    """Return the first INVALID finding of the checks on the run's evidence."""
     evidence = cluster.black_box_evidence() if visibility is Visibility.BLACK_BOX else cluster.evidence()
     checks = [check for check in checking.checks_for_case(visibility) if check in checking.CHECK_VISIBILITY]
     if visibility is Visibility.WHITE_BOX:

@@ -76,7 +76,7 @@ class SimulatedDisk:
         self.fails_next = False
         """Whether the next fsync fails. Later ones succeed."""
         self.transactional = True
-        """If False, a torn write leaves a prefix of its entries and no hard state. Snapshots are always atomic."""
+        """If False, a torn write stores a prefix of its entries but not its hard state. Snapshots stay atomic."""
 
     def begin(self, write: Save) -> float:
         """Start a write and return its duration in seconds. Raises DiskError."""

@@ -78,7 +78,6 @@ class Leading(Elections):
         return progress.next_index <= self.log.last_index and self._has_room(progress)
 
     def _has_room(self, progress: Progress) -> bool:
-        """Return whether the follower's in-flight limits allow more entries."""
         limits = self.limits
         entries = progress.next_index - 1 - progress.match_index
         return entries < limits.entries_in_flight and progress.bytes_in_flight < limits.bytes_in_flight

@@ -85,7 +85,7 @@ class Log(NamedTuple):
         return narrowed
 
     def with_exclusions(self, exclusions: Iterable[frozenset[tuple[str, int]]]) -> Log | None:
-        """Return the state with these exclusions, minus those already satisfied. Return None if one is violated."""
+        """Return the state with only the still undecided `exclusions`, or None if one of them is violated."""
         undecided = set()
         for exclusion in exclusions:
             if (narrowed := self.assume_match(Item(key, None, index) for key, index in exclusion)) == self:
@@ -111,7 +111,7 @@ class Log(NamedTuple):
             write._replace(kept=tuple(pair for pair in write.kept if pair[0] not in new)) for write in self.writes
         ]
         new_first_keys = {
-            write.kept[0][0]: now.kept[0][0] for write, now in zip(self.writes, remaining, strict=True) if now.kept
+            write.kept[0][0]: rest.kept[0][0] for write, rest in zip(self.writes, remaining, strict=True) if rest.kept
         }
         # The index of a fully overwritten write can no longer be observed.
         exclusions = frozenset(

@@ -38,7 +38,6 @@ from node.raft.transitions import Role
 from node.server import Lost
 
 STORM_WINDOW_S = 5.0
-"""The window for detecting message storms."""
 
 
 @dataclass(slots=True)
@@ -173,7 +172,6 @@ class Ledger:
     sequences: dict[str, int] = field(default_factory=dict)
     """The latest sequence of each client."""
     values: dict[str, Value | None] = field(default_factory=dict)
-    """The latest value of each key."""
     disks: dict[str, Disk] = field(default_factory=dict)
     copies: dict[str, Disk] = field(default_factory=dict)
     """Disk backups."""
