@@ -9,6 +9,8 @@ import sys
 
 import pytest
 
+from bench.systems import forkserver
+
 MAX_WORKERS = 8
 
 
@@ -37,3 +39,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if not config.getoption("--long"):
         config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("long")])
         items[:] = [item for item in items if not item.get_closest_marker("long")]
+
+
+@pytest.fixture(scope="session", autouse=True)
+def preloaded_forkserver() -> None:
+    """Preload the node. If another test started the forkserver first, every node would spend 0.5 s on imports."""
+    forkserver.preload()

@@ -457,7 +457,7 @@ def test_only_one_concurrent_up_gets_a_name(terminal: Terminal) -> None:
 
 
 @pytest.mark.parametrize(
-    ("arguments", "said"),
+    ("arguments", "message"),
     [
         (["cut", "n1", "n1"], "there is no link from n1 to itself"),
         (["delay", "n1", "n1", "1ms"], "there is no link from n1 to itself"),
