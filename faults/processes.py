@@ -44,7 +44,7 @@ EXIT_CANNOT_EXECUTE = 126
 """The shell's exit status for a command that cannot be executed."""
 DEAD = (psutil.STATUS_ZOMBIE, psutil.STATUS_DEAD)
 HALTED = (psutil.STATUS_STOPPED, *DEAD)
-TERMINAL_SIGNALS = (signal.SIGINT, signal.SIGHUP)
+TTY_SIGNALS = (signal.SIGINT, signal.SIGHUP)
 
 
 def allow_open_files(number: int) -> None:
@@ -211,7 +211,7 @@ def _run_child(
     if installer is not None:
         installer.install()
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
-    for number in TERMINAL_SIGNALS:
+    for number in TTY_SIGNALS:
         signal.signal(number, signal.SIG_IGN)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, TERMINATION_SIGNALS)
     target(*args)

@@ -35,10 +35,10 @@ from node.raft.messages import AnyMessage
 from node.raft.transitions import RoleChanged, SnapshotInstalled
 from node.server import (
     Bootstrap,
-    Hint,
+    ConnectionChanged,
     IncomingRequest,
     Item,
-    Lost,
+    PeerUnreachable,
     RoundOutput,
     Server,
     SnapshotDraft,
@@ -301,10 +301,10 @@ class Driver:
     # Transport callbacks, called from the transport's threads
 
     def _on_hint(self, peer: str) -> None:
-        self._inbox.put(Hint(peer))
+        self._inbox.put(ConnectionChanged(peer))
 
     def _on_lost(self, peer: str) -> None:
-        self._inbox.put(Lost(peer))
+        self._inbox.put(PeerUnreachable(peer))
 
     def _envelope(self, messages: Sequence[AnyMessage]) -> wire.Envelope:
         status = self.status

@@ -71,14 +71,14 @@ __all__ = [
     "Bootstrap",
     "ClientRequest",
     "ClientResponse",
+    "ConnectionChanged",
     "Consistency",
-    "Hint",
     "IncomingRequest",
     "Item",
     "Leased",
-    "Lost",
     "MakeSnapshot",
     "Origin",
+    "PeerUnreachable",
     "Read",
     "RemoveServer",
     "RoundOutput",
@@ -139,13 +139,13 @@ class ViolationLogLine(str):
     __slots__ = ()
 
 
-class Hint(NamedTuple):
+class ConnectionChanged(NamedTuple):
     """A notice that the connection to `peer` broke or was restored."""
 
     peer: str
 
 
-class Lost(NamedTuple):
+class PeerUnreachable(NamedTuple):
     """A notice that the connection to `peer` broke and reconnecting failed."""
 
     peer: str
@@ -161,7 +161,7 @@ class Stop(NamedTuple):
     """A command to stop, after transferring leadership if possible."""
 
 
-Item = Delivery | IncomingRequest | Hint | Lost | Bootstrap | SnapshotWritten | Stop
+Item = Delivery | IncomingRequest | ConnectionChanged | PeerUnreachable | Bootstrap | SnapshotWritten | Stop
 
 
 class RoundOutput(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -473,10 +473,10 @@ class Server:
         """Return the configured cluster ID or, until there is one, the first ID received."""
         return self.raft.configuration.cluster_id or self._learned_cluster_id
 
-    def _on_hint(self, hint: Hint, now: float) -> None:
+    def _on_hint(self, hint: ConnectionChanged, now: float) -> None:
         self.raft.nudge(hint.peer, now)
 
-    def _on_lost(self, lost: Lost, now: float) -> None:
+    def _on_lost(self, lost: PeerUnreachable, now: float) -> None:
         self.raft.lose(lost.peer, now)
 
     def _on_bootstrap(self, bootstrap: Bootstrap, now: float) -> None:
@@ -650,8 +650,8 @@ class Server:
 _ON_ENVELOPE = Server._on_envelope
 HANDLERS: dict[type, Callable[[Server, Any, float], None]] = {
     IncomingRequest: Server._on_request,
-    Hint: Server._on_hint,
-    Lost: Server._on_lost,
+    ConnectionChanged: Server._on_hint,
+    PeerUnreachable: Server._on_lost,
     Bootstrap: Server._on_bootstrap,
     SnapshotWritten: Server._on_snapshot_written,
     Stop: Server._on_stop,

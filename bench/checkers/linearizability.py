@@ -300,7 +300,11 @@ def _counterexample(name: str, part: Part, stuck: Stuck, model: Model) -> Counte
         and (not other.known or other.completed_s >= call.invoked_s)
     )
     order = part.in_order(stuck.order)
-    reads = [read for read in (call, *overlapping) if model.sees is not None and read.known and model.read_only(read)]
+    reads = [
+        read
+        for read in (call, *overlapping)
+        if model.expected_response is not None and read.known and model.read_only(read)
+    ]
     legal_responses = tuple((read, _legal_responses(read, order, model)) for read in reads)
     return Counterexample(name, call, stuck.at + 1, overlapping, order, stuck.state, legal_responses)
 
@@ -314,10 +318,10 @@ def _legal_responses(call: Call, order: Sequence[Call], model: Model) -> tuple[A
     states = [model.initial]
     for other in order:
         states.append(model.step(states[-1], other))
-    assert model.sees is not None
+    assert model.expected_response is not None
     responses: list[Any] = []
     for state in states[after : until + 1]:
-        if (seen := model.sees(state, call)) not in responses:
+        if (seen := model.expected_response(state, call)) not in responses:
             responses.append(seen)
     return tuple(responses)
 

@@ -114,7 +114,7 @@ def _shrink_steps(violation: Violation, manifest: Manifest, jobs: int | None) ->
     else:
         # Cases found with TRACES are meant for live replay, so they should fail with most seeds, not just one.
         steady = manifest.visibility is Visibility.TRACES and fails_with_most_seeds(violation, manifest.visibility)
-        with simulated_pool(manifest.visibility, jobs or os.cpu_count() or 1, steady=steady) as tries:
+        with simulated_pool(manifest.visibility, jobs or os.cpu_count() or 1, require_most_seeds=steady) as tries:
             yield from shrink(violation, tries)
 
 

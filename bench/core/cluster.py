@@ -79,7 +79,7 @@ NEEDS = {
     "transfer": "the leader transfers leadership",
     "snapshot": "a node takes a snapshot on request",
     "batches": "several keys are written at once",
-    "identity": "a retried write takes effect once",
+    "deduplication": "a retried write takes effect once",
     "prometheus": "Prometheus monitors the nodes",
     "keys": "clients write and read keys",
     "cas": "clients use compare-and-set",
@@ -418,14 +418,14 @@ class Cluster(abc.ABC):
                 raise ViolationError("no_node_crashes", f"{node} exited unexpectedly", nodes=(node,))
 
     def _is_up(self, node: str) -> bool:
-        if not self._answers(node):
+        if not self._responds(node):
             return False
         status = self.status(node)
         if status is None:
             return False
         return bool(status.members) or status.role == UNKNOWN_ROLE or node not in self.plan.members
 
-    def _answers(self, node: str) -> bool:
+    def _responds(self, node: str) -> bool:
         """Return whether the node responds. Raises DidNotStartError if it never will."""
         return self.status(node) is not None
 
@@ -537,7 +537,7 @@ class Cluster(abc.ABC):
         self.node_faults.heal(node, ENDED_BY_RESTART)
         self.note("restart", node=node, wipe=wipe, older=older, without=without)
         if self.node_faults.state(node).may_start:
-            self.wait_until(lambda: self._answers(node), f"{node} answers after it was started", UP_DEADLINE_S)
+            self.wait_until(lambda: self._responds(node), f"{node} answers after it was started", UP_DEADLINE_S)
         return node
 
     def copy_disk(self, node: str) -> str:
@@ -580,17 +580,17 @@ class Cluster(abc.ABC):
 
     def shut_down(self, node: str) -> str:
         """Shut the node down gracefully and wait for it to exit. A leader transfers leadership first."""
-        node = self._running(node)
+        node = self._resolve_alive(node)
         self._stop_gracefully(node)
         return self.kill(node)
 
     def pause(self, node: str) -> str:
-        node = self._running(node)
+        node = self._resolve_alive(node)
         self.node_faults.command(node, NodeKind.PAUSE, NodeState(paused=True))
         return node
 
     def resume(self, node: str) -> str:
-        node = self._running(node)
+        node = self._resolve_alive(node)
         self.node_faults.heal(node, [NodeKind.PAUSE])
         return node
 
@@ -632,7 +632,7 @@ class Cluster(abc.ABC):
         self._require("noise")
         return self.network.noisy(loss=loss, duplication=duplication, reordering=reordering)
 
-    def torn(self, node: str) -> AbstractContextManager[None]:
+    def killed_during_fsync(self, node: str) -> AbstractContextManager[None]:
         """Kill the node during its next fsync, leaving a torn write, and keep it down until the block ends.
 
         Has no effect if the node does not fsync within the block.
@@ -655,12 +655,12 @@ class Cluster(abc.ABC):
         """Flip a bit in the newest snapshot of a node that is down."""
         raise UnsupportedError(self.why_unsupported("snapshot_files"))
 
-    def monitor(self, times_faster: int = 1) -> Monitor:
-        """Run Prometheus until the cluster stops, with the durations in its rules divided by `times_faster`."""
+    def monitor(self, speedup: int = 1) -> Monitor:
+        """Run Prometheus until the cluster stops, with the durations in its rules divided by `speedup`."""
         raise UnsupportedError(self.why_unsupported("prometheus"))
 
     def _inject_fatal_fault(self, node: str, kind: NodeKind, state: NodeState, reason: str) -> str:
-        node = self._running(node)
+        node = self._resolve_alive(node)
         self.node_faults.command(node, kind, state)
         self.note(kind.value.replace(" ", "_"), node=node)
         try:
@@ -675,7 +675,7 @@ class Cluster(abc.ABC):
         if reason is not None:
             raise UnsupportedError(reason)
 
-    def _running(self, node: str) -> str:
+    def _resolve_alive(self, node: str) -> str:
         """Resolve a name or role. Raises NoSuchNodeError if the node is down."""
         node = self.resolve(node)
         if not self._has_process(node):
@@ -806,7 +806,7 @@ class Cluster(abc.ABC):
 
         Disables retries if the system does not deduplicate writes. Raises UnsupportedError for an unsupported workload.
         """
-        retries = retries and self.why_unsupported("identity") is None
+        retries = retries and self.why_unsupported("deduplication") is None
         for need in needs_of(workload, retries=retries):
             self._require(need)
         numbers = [next(self._series) for _ in range(clients)]

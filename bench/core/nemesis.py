@@ -167,7 +167,7 @@ class Nemesis:
     def crash(self, fault: Crash) -> AbstractContextManager[None]:
         node = self._resolve(fault.node)
         if fault.torn:
-            return self.cluster.torn(node)
+            return self.cluster.killed_during_fsync(node)
         return self.cluster.node_faults.injected(node, NodeKind.DOWN, NodeState(down=True))
 
     def on_node(self, fault: Pause | SlowDisk | FullDisk | Drift) -> AbstractContextManager[None]:

@@ -301,7 +301,7 @@ NEEDS: Mapping[str, tuple[str, ...]] = {
 
 def needs_of(workload: str, *, retries: bool = True) -> tuple[str, ...]:
     """Return the capabilities (`bench.core.cluster.NEEDS`) that a workload requires."""
-    return ("keys", *NEEDS.get(workload, ("cas",)), *(("identity",) if retries else ()))
+    return ("keys", *NEEDS.get(workload, ("cas",)), *(("deduplication",) if retries else ()))
 
 
 def workloads(without: Collection[str]) -> list[str]:

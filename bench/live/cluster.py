@@ -200,7 +200,7 @@ class LiveCluster(Cluster):
         self._require("snapshot_files")
         return len(self.system.snapshot_files(self._plans[self.resolve(node)]))
 
-    def monitor(self, times_faster: int = 1) -> Prometheus:
+    def monitor(self, speedup: int = 1) -> Prometheus:
         """Start a Prometheus that scrapes the nodes.
 
         Raises UnsupportedError if it is not installed, UserError if it fails to start, and ValueError on a second call.
@@ -216,12 +216,12 @@ class LiveCluster(Cluster):
             self.recording.prometheus_log,
             get_targets=lambda: self.scrape_targets(self.statuses()),
             on_exit=self._on_prometheus_exit,
-            times_faster=times_faster,
+            speedup=speedup,
         )
         self._monitoring.callback(prometheus.stop)
         prometheus.start()
         self.prometheus = prometheus
-        self.remark(f"{prometheus} monitors the nodes, with rule durations divided by {times_faster}")
+        self.remark(f"{prometheus} monitors the nodes, with rule durations divided by {speedup}")
         return prometheus
 
     def scrape_targets(self, statuses: Mapping[str, NodeStatus | None]) -> dict[str, Address]:
@@ -351,7 +351,7 @@ class LiveCluster(Cluster):
                 elif not incarnation.process.alive:
                     self.start(node)
 
-    def torn(self, node: str) -> contextlib.AbstractContextManager[None]:
+    def killed_during_fsync(self, node: str) -> contextlib.AbstractContextManager[None]:
         self._require("torn_writes")
         node = self.resolve(node)
         return self.node_faults.injected(node, NodeKind.FSYNC_KILL, self._fsync_kill_state(node))
@@ -359,7 +359,7 @@ class LiveCluster(Cluster):
     def kill_during_next_fsync(self, node: str) -> str:
         """Kill the node during its next fsync. It stays down until it is restarted."""
         self._require("torn_writes")
-        node = self._running(node)
+        node = self._resolve_alive(node)
         self.node_faults.command(node, NodeKind.FSYNC_KILL, self._fsync_kill_state(node))
         return node
 
@@ -379,7 +379,7 @@ class LiveCluster(Cluster):
     def cut_power(self, nodes: Iterable[str]) -> dict[str, DataLoss]:
         """Emulate a power loss (see `faults.power_loss`), and return the data that each node lost."""
         self._require("power_loss")
-        names = dict.fromkeys(map(self._running, nodes))
+        names = dict.fromkeys(map(self._resolve_alive, nodes))
         for node in names:
             # A process that cannot be paused is dead or dying.
             with contextlib.suppress(ProcessLookupError):
@@ -392,7 +392,7 @@ class LiveCluster(Cluster):
         return lost
 
     def _on_exit(self, node: str, incarnation: RunningNode) -> None:
-        incarnation.ended()
+        incarnation.drain_log()
         self._disks[node].record_exit(incarnation.process.interceptor)
 
     def start(self, node: str) -> None:
@@ -495,7 +495,9 @@ class LiveCluster(Cluster):
         self.note(FAILURE, detail=failure)
 
     def _note_fault(self, fault: FaultEvent) -> None:
-        attempted = {} if fault.attempted is None else {"attempted": fault.attempted, "counted": self.system.counts}
+        attempted = (
+            {} if fault.attempted is None else {"attempted": fault.attempted, "counted": self.system.traffic_unit}
+        )
         if fault.action == RESTARTED:
             self.warnings.append(f"Toxiproxy was restarted ({fault.detail}): every connection broke")
             log_warning(self._stream, self.warnings[-1])
@@ -529,7 +531,7 @@ class LiveCluster(Cluster):
         began_s = self.now_s
         healthy = [node for node in self.nodes if self.node_faults.state(node) == HEALTHY]
         if not self.blockers().cut:
-            self.wait_until(lambda: all(map(self._answers, healthy)), "every node answers", UP_DEADLINE_S)
+            self.wait_until(lambda: all(map(self._responds, healthy)), "every node answers", UP_DEADLINE_S)
             # An open port is not enough: a node that never reports a status has not started or has a faulty adapter.
             if len(healthy) == len(self.nodes):
                 self.wait_until(lambda: all(self.statuses().values()), "every node reports its status", UP_DEADLINE_S)
@@ -558,7 +560,7 @@ class LiveCluster(Cluster):
                 self.note(PORT_TAKEN, node=node, address=str(address), detail=program)
                 self._without_port.add(node)
 
-    def _answers(self, node: str) -> bool:
+    def _responds(self, node: str) -> bool:
         incarnation = self._processes.get(node)
         if incarnation is not None and not incarnation.process.alive:
             if incarnation.process.exit_code != 0 and node not in self._without_port:

@@ -298,7 +298,7 @@ class Commands:
             "left": left,
             "bypassed": bypassed,
             "affected": affected,
-            "counted": self._cluster.system.counts,
+            "counted": self._cluster.system.traffic_unit,
         }
 
     def _links_to_heal(self, a: str | None, b: str | None) -> frozenset[Link] | None:

@@ -36,7 +36,7 @@ def faster(text: str, times: int) -> str:
 
 
 def contents(
-    folder: Path, *, targets: Mapping[str, Address] | None = None, times_faster: int = 1, url: str = DEFAULT_URL
+    folder: Path, *, targets: Mapping[str, Address] | None = None, speedup: int = 1, url: str = DEFAULT_URL
 ) -> dict[Path, str]:
     """Return the configuration files to write to `folder`, as text by path.
 
@@ -47,7 +47,7 @@ def contents(
     replacements = {json.dumps(DEFAULT_DASHBOARDS): dashboards, json.dumps(DEFAULT_URL): json.dumps(url)}
     texts = {}
     for file in sorted(file for file in FILES.rglob("*") if file.is_file()):
-        text = faster(file.read_text(), times_faster)
+        text = faster(file.read_text(), speedup)
         for default, actual in replacements.items():
             text = text.replace(default, actual)
         texts[folder / file.relative_to(FILES)] = text

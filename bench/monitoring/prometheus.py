@@ -65,10 +65,10 @@ class Prometheus:
         *,
         get_targets: Callable[[], Mapping[str, Address]],
         on_exit: Callable[[str], None],
-        times_faster: int = 1,
+        speedup: int = 1,
     ) -> None:
         self.url = f"http://{address}"
-        self.times_faster = times_faster
+        self.speedup = speedup
         self._argv = [
             str(binary),
             f"--config.file={folder / files.CONFIGURATION}",
@@ -101,7 +101,7 @@ class Prometheus:
     def start(self) -> None:
         """Start the server and wait until it is ready. Raises UserError."""
         self._targets = dict(self._get_targets())
-        files.write(files.contents(self._folder, targets=self._targets, times_faster=self.times_faster, url=self.url))
+        files.write(files.contents(self._folder, targets=self._targets, speedup=self.speedup, url=self.url))
         self._log.touch()
         self._process = launch_program(self._argv, env={}, output=self._log, name="prometheus")
         deadline_s = time.monotonic() + START_DEADLINE_S

@@ -7,7 +7,7 @@ from pathlib import Path
 from bench.core.case import Case
 from bench.core.workload import WORKLOADS
 from bench.corpus import BUGS
-from bench.systems import find_system, is_file
+from bench.systems import find_system, is_path
 from faults.errors import UserError, require_known
 
 
@@ -15,7 +15,7 @@ def load(file: Path) -> Case:
     """Load the case, and check that its system, workload and flaw exist. Raises UserError and OSError."""
     try:
         case = Case.from_json(file.read_bytes())
-        if not is_file(case.system):  # A system's file may have moved; --system can still name it.
+        if not is_path(case.system):  # A system's file may have moved; --system can still name it.
             find_system(case.system)
         require_known("workload", case.workload, WORKLOADS)
         if case.flaw is not None:

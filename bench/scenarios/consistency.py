@@ -157,7 +157,7 @@ def _racing_cas(key: str) -> OpGenerator:
     nodes=3,
     checks=[*SAFETY, *CONSISTENCY],
     each={"mode": list(Mode)},
-    needs=["identity", "transfer"],
+    needs=["deduplication", "transfer"],
     settings=FREQUENT_SNAPSHOTS,
     fresh=True,
 )

@@ -170,7 +170,7 @@ def play_faults(
 
     Unsupported faults are skipped and noted in the timeline. Raises UnsupportedError for an unsupported workload.
     """
-    plan, retries = cluster.plan, retries and cluster.why_unsupported("identity") is None
+    plan, retries = cluster.plan, retries and cluster.why_unsupported("deduplication") is None
     for need in needs_of(workload, retries=retries):
         if (reason := cluster.why_unsupported(need)) is not None:
             raise UnsupportedError(reason)

@@ -62,7 +62,7 @@ def _adapt_to_third_party(case: Case, without: frozenset[str]) -> Case:
     workload = case.workload
     if supported and workload not in supported:
         workload = random.Random(f"{case.seed}/possible").choice(supported)
-    retries = case.retries and "identity" not in without
+    retries = case.retries and "deduplication" not in without
     return msgspec.structs.replace(case, schedule=schedule, retries=retries, workload=workload)
 
 

@@ -45,13 +45,13 @@ def freeze() -> None:
 
 
 @contextmanager
-def simulated_pool(visibility: Visibility, jobs: int, *, steady: bool = False) -> Iterator[CaseRunner]:
+def simulated_pool(visibility: Visibility, jobs: int, *, require_most_seeds: bool = False) -> Iterator[CaseRunner]:
     """Yield a function that simulates cases in `jobs` processes.
 
     With `steady`, a violation counts only if most other seeds reproduce it
     (`bench.search.trial.fails_with_most_seeds`).
     """
-    try_case = partial(_try_case, visibility=visibility, steady=steady)
+    try_case = partial(_try_case, visibility=visibility, require_most_seeds=require_most_seeds)
     if jobs == 1:
         freeze()
         yield partial(map, try_case)
@@ -70,6 +70,10 @@ def simulated_pool(visibility: Visibility, jobs: int, *, steady: bool = False) -
         yield try_cases
 
 
-def _try_case(case: Case, visibility: Visibility, steady: bool) -> Violation | None:
+def _try_case(case: Case, visibility: Visibility, require_most_seeds: bool) -> Violation | None:
     violation = run_trial(case, visibility).violation
-    return None if violation is not None and steady and not fails_with_most_seeds(violation, visibility) else violation
+    return (
+        None
+        if violation is not None and require_most_seeds and not fails_with_most_seeds(violation, visibility)
+        else violation
+    )

@@ -190,7 +190,7 @@ class SimulatedCluster(Cluster):
                     f"\n  {node}: {status or self._describe_unresponsive(node)}"
                     for node, status in self.statuses().items()
                 )
-                raise WaitTimeoutError(f"not within {timeout_s:g} s: {what}. Last status:{seen}")
+                raise WaitTimeoutError(f"timed out after {timeout_s:g} s waiting until: {what}. Last status:{seen}")
             next_poll_s = min(deadline_s, engine.now + POLL_S)
             with self._catch_violations():
                 while not world.changed and engine.step(next_poll_s):
@@ -203,7 +203,7 @@ class SimulatedCluster(Cluster):
     # Faults
 
     @contextlib.contextmanager
-    def torn(self, node: str) -> Iterator[None]:
+    def killed_during_fsync(self, node: str) -> Iterator[None]:
         simulated = self._node(node)
         pending, crashed = ExitStack(), ExitStack()
 

@@ -2,7 +2,7 @@
 
 A link delivers messages in order. The cut modes match the live ones: *blackhole* and *refuse* drop new and in-flight
 messages, and *hold* delivers them after healing. Noise drops, duplicates or reorders single messages. As with
-`node.transport`, a node receives a `Hint` when one of its outgoing connections closes.
+`node.transport`, a node receives a `ConnectionChanged` when one of its outgoing connections closes.
 
 Peer links have the buffer limits of `node.transport`. Only faulty links enforce them, because only there do messages
 stay in flight for long.
@@ -22,7 +22,7 @@ from bench.simulated.engine import Engine
 from faults.links import CLIENT, UP, Link, LinkState, Mode, client_links, peer_links
 from faults.network import LinkFaults
 from node.raft.messages import AnyMessage
-from node.server import Hint, Lost, Origin
+from node.server import ConnectionChanged, Origin, PeerUnreachable
 
 MIN_LATENCY_S, USUAL_SPREAD_S = 0.0002, 0.0012
 """The latency through a proxy on one machine."""
@@ -140,7 +140,7 @@ class SimulatedLink:
         self.link = link
         self.receive: Receive = _no_receiver
         self.notify_sender: Receive = _ignore
-        """Delivers `Hint` and `Lost` to the sending node."""
+        """Delivers `ConnectionChanged` and `PeerUnreachable` to the sending node."""
         self.state = UP
         self.attempted = 0
         """The number of messages sent while the link was faulty."""
@@ -235,18 +235,18 @@ class SimulatedLink:
     def reset(self, *, peer_down: bool = False) -> None:
         """Close the connection and notify the sender.
 
-        With `peer_down`, reconnecting fails too, and the sender also receives `Lost`. That detection is unreliable: see
-        `DETECTOR_ERROR_RATE`.
+        With `peer_down`, reconnecting fails too, and the sender also receives `PeerUnreachable`. That detection is
+        unreliable: see `DETECTOR_ERROR_RATE`.
         """
         self.close()
-        self._engine.after(MIN_LATENCY_S, self.notify_sender, Hint(self.link.target))
+        self._engine.after(MIN_LATENCY_S, self.notify_sender, ConnectionChanged(self.link.target))
         chance = self._random()
         reports_lost = chance >= DETECTOR_ERROR_RATE if peer_down else chance < DETECTOR_ERROR_RATE
         if reports_lost:
             late_s = (
                 MAX_DETECTION_DELAY_S * self._random() if chance < 2 * DETECTOR_ERROR_RATE else USUAL_SPREAD_S * chance
             )
-            self._engine.after(2 * MIN_LATENCY_S + late_s, self.notify_sender, Lost(self.link.target))
+            self._engine.after(2 * MIN_LATENCY_S + late_s, self.notify_sender, PeerUnreachable(self.link.target))
 
     def _resend_pending(self) -> None:
         """Resend pending messages under the current link state, without counting them or applying loss again."""

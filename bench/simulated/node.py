@@ -22,7 +22,18 @@ from node.machine.kv import Result
 from node.machine.state_machine import FrozenState, StateMachine
 from node.raft import Configuration, Entry, Log, Snapshot, Transition
 from node.raft.messages import AnyMessage
-from node.server import Applied, Bootstrap, ClientResponse, Hint, Leased, Lost, Origin, Server, Status, Stop
+from node.server import (
+    Applied,
+    Bootstrap,
+    ClientResponse,
+    ConnectionChanged,
+    Leased,
+    Origin,
+    PeerUnreachable,
+    Server,
+    Status,
+    Stop,
+)
 
 MAX_CLOCK_OFFSET_S = 1000.0
 """Maximum offset between clocks. It is large to expose code that compares the clocks of different nodes."""
@@ -349,6 +360,6 @@ class SimulatedNode:
 
 
 CONNECTION_LOG_LINES = {
-    Hint: "lost a connection to {}",
-    Lost: "cannot reach {}",
+    ConnectionChanged: "lost a connection to {}",
+    PeerUnreachable: "cannot reach {}",
 }

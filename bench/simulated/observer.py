@@ -14,9 +14,9 @@ from bench.simulated.requests import ClientCall, Replied
 from node.machine.kv import KeyValueStore, Result
 from node.machine.state_machine import FrozenState
 from node.raft import Effects, Entry, HardState, Message, Raft, Snapshot
-from node.server import ClientResponse, Leased, Lost, Status
+from node.server import ClientResponse, Leased, PeerUnreachable, Status
 
-PeerItem = Message | Lost
+PeerItem = Message | PeerUnreachable
 """A message from a peer, or the loss of its connection."""
 
 

@@ -21,7 +21,7 @@ from bench.simulated.observer import PeerItem
 from node.machine.state_machine import StateMachine
 from node.raft import Effects, Raft, Snapshot, Transition
 from node.raft.messages import AnyMessage
-from node.server import ClientResponse, Lost, RoundOutput, Server, SnapshotDraft, SnapshotWritten, Status
+from node.server import ClientResponse, PeerUnreachable, RoundOutput, Server, SnapshotDraft, SnapshotWritten, Status
 
 MAX_INBOX = 10_000
 """Peer messages beyond this inbox size are dropped."""
@@ -196,7 +196,9 @@ class Process:
             peer_items = items[0].messages
         else:
             peer_items = [
-                item.messages[0] if type(item) is Envelope else item for item in items if type(item) in (Envelope, Lost)
+                item.messages[0] if type(item) is Envelope else item
+                for item in items
+                if type(item) in (Envelope, PeerUnreachable)
             ]
         self._watch(server.raft, effects, self._engine.now, peer_items)
         if effects.has_changes and effects.must_save:

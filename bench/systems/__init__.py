@@ -36,14 +36,14 @@ SYSTEMS = {BUILT_IN: "konsul:KonsulSystem", "konsul-go": "konsul_go:KonsulGoSyst
 LOADERS = {".toml": "command:load_system", ".py": "user_class:load_system"}
 
 
-def is_file(name: str) -> bool:
+def is_path(name: str) -> bool:
     """Return whether the system name is a file path. The file need not exist."""
     return Path(name).suffix in LOADERS and name.partition("@")[0] not in (COMMAND, *SYSTEMS)
 
 
 def find_system(name: str) -> System:
     """Return the system with this name. Raises UserError."""
-    if is_file(name):
+    if is_path(name):
         return _create(LOADERS[Path(name).suffix], Path(name).absolute())
     kind, _, variant = name.partition("@")
     if kind == COMMAND:

@@ -50,7 +50,7 @@ UNSUPPORTED = {
     "traces": "it writes no trace, so only black-box checks apply",
     "lease": "the description does not cover leader leases",
     "flaws": "it has no seeded bugs",
-    "identity": "the description does not cover idempotent retries",
+    "deduplication": "the description does not cover idempotent retries",
     "progress": "the description does not cover the applied index",
     "batches": "the description does not cover multi-key writes",
     "snapshot": "the description does not cover taking snapshots",
@@ -75,7 +75,7 @@ HINTS = {
 class CommandSystem(System):
     """A system defined by a `Description`, whose nodes run in `folder`."""
 
-    counts = "byte"
+    traffic_unit = "byte"
 
     def __init__(self, name: str, description: Description, folder: Path) -> None:
         self.name = name
@@ -276,7 +276,7 @@ class _Incarnation(ProgramProcess):
                 addresses |= {str(Address(*tcp.laddr)) for tcp in connections if tcp.status == psutil.CONN_LISTEN}
         return addresses
 
-    def ended(self) -> None:
+    def drain_log(self) -> None:
         """Kill the node's remaining descendants, in any process group."""
         deadline_s = time.monotonic() + CLEANUP_TIMEOUT_S
         while (survivors := node_processes(self._folder)) and time.monotonic() < deadline_s:
@@ -284,7 +284,7 @@ class _Incarnation(ProgramProcess):
                 with contextlib.suppress(psutil.Error):
                     process.kill()
             time.sleep(0.01)
-        super().ended()
+        super().drain_log()
 
 
 def node_processes(folder: Path) -> list[psutil.Process]:

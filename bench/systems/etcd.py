@@ -64,7 +64,7 @@ UNSUPPORTED = {
     "redirects": "etcd forwards requests to the leader instead of redirecting",
     "candidates": "etcd does not report the candidate role",
     "flaws": "etcd has no seeded bugs",
-    "identity": "etcd does not deduplicate retried writes",
+    "deduplication": "etcd does not deduplicate retried writes",
     "snapshot": "etcd takes no snapshots on request",
     "snapshot_index": "etcd does not report its snapshot index",
     "older_disk": "etcd exits if it has lost acknowledged entries",
@@ -79,7 +79,7 @@ class EtcdSystem(System):
     """An etcd cluster. `variant` is a release, a binary's path, or empty for the etcd on PATH. Raises UserError."""
 
     name = "etcd"
-    counts = "byte"
+    traffic_unit = "byte"
 
     def __init__(self, variant: str = "") -> None:
         if variant and not RELEASE.fullmatch(variant) and "/" not in variant:

@@ -70,7 +70,7 @@ UNSUPPORTED = {
     "lease": "an isolated Konsul leader may claim leadership after it was replaced",
     "redirects": "Konsul names the leader's Raft address, where no client is served",
     "flaws": "Konsul has no seeded bugs",
-    "identity": "Konsul does not deduplicate retried writes",
+    "deduplication": "Konsul does not deduplicate retried writes",
     "batches": "Konsul gives each key of a batch its own index, which the checkers do not model",
     "transfer": "Konsul does not transfer leadership on request",
 }
@@ -80,7 +80,7 @@ class KonsulGoSystem(KonsulApiSystem):
     """A Konsul cluster. `variant` is a binary's path, or empty for the konsul on PATH. Raises UserError."""
 
     name = "konsul-go"
-    counts = "byte"
+    traffic_unit = "byte"
 
     def __init__(self, variant: str = "") -> None:
         if variant and "/" not in variant:

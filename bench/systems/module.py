@@ -86,7 +86,7 @@ class NodeProcess:
             return ""
         return self._output.read_bytes()[self._output_offset :].decode(errors="replace")
 
-    def ended(self) -> None:
+    def drain_log(self) -> None:
         drain_log(self._handler, DRAIN_TIMEOUT_S)
         self._handler.close()
 

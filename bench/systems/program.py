@@ -98,7 +98,7 @@ class ProgramProcess:
             output.seek(max(self._start_offset, size - TAIL_BYTES))
             return output.read().decode(errors="replace")
 
-    def ended(self) -> None:
+    def drain_log(self) -> None:
         self._exited.set()
         self._reader.join()
 

@@ -121,7 +121,7 @@ class RunningNode(Protocol):
         """Return this incarnation's output."""
         ...
 
-    def ended(self) -> None:
+    def drain_log(self) -> None:
         """Collect the rest of the log once the process is dead."""
         ...
 
@@ -196,7 +196,7 @@ class System(abc.ABC):
         """Return a digest of the node's state at this index, for comparison between nodes, or None if unavailable."""
         return None
 
-    counts = "message"
+    traffic_unit = "message"
     """The unit of `messages_sent`."""
 
     def messages_sent(self, node: NodePlan) -> Mapping[Address, int] | None:

@@ -6,5 +6,5 @@ from node.raft import Entry, Raft
 
 
 class Flawed(Raft):
-    def _conflicts(self, entry: Entry) -> bool:
+    def _must_store(self, entry: Entry) -> bool:
         return True

@@ -6,5 +6,5 @@ from node.raft import Entry, Raft
 
 
 class Flawed(Raft):
-    def _conflicts(self, entry: Entry) -> bool:
-        return entry.index <= self.log.base_index or super()._conflicts(entry)
+    def _must_store(self, entry: Entry) -> bool:
+        return entry.index <= self.log.base_index or super()._must_store(entry)

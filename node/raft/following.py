@@ -58,7 +58,7 @@ class Following(Elections):
     def _store(self, entries: Iterable[Entry]) -> None:
         """Append entries, truncating the log at the first conflict (Figure 2, AppendEntries steps 3 and 4)."""
         for entry in entries:
-            if not self._conflicts(entry):
+            if not self._must_store(entry):
                 continue
             if entry.index <= self.log.last_index:
                 self._truncate_from(entry.index)

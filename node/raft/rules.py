@@ -63,7 +63,7 @@ class Rules(State):
         """Accept entries only if the preceding entry matches (§5.3)."""
         return self.log.has(request.prev_log_index, request.prev_log_term)
 
-    def _conflicts(self, entry: Entry) -> bool:
+    def _must_store(self, entry: Entry) -> bool:
         """Store an entry only if it is missing or its term differs (Figure 2, AppendEntries step 3).
 
         Truncating at a matching entry would let a delayed message erase acknowledged entries.
@@ -143,7 +143,7 @@ class Rules(State):
 
     def _is_confirmed(self, read: PendingRead) -> bool:
         """Require a majority to acknowledge a message sent after the read arrived (thesis 6.4, step 3)."""
-        return read.requested_at_s <= self._confirmed_s()
+        return read.requested_at_s <= self._majority_acked_s()
 
     def _may_install(self, chunk: InstallSnapshot) -> bool:
         """Install only snapshots beyond the commit index; an older one would drop committed entries (Figure 13)."""

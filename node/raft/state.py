@@ -229,10 +229,10 @@ class State:
         the old ones upheld the lease until then."""
         confirmed_s = self._confirmed_cache
         if confirmed_s is None:
-            confirmed_s = self._confirmed_s()
+            confirmed_s = self._majority_acked_s()
         return max(confirmed_s + self.timing.leader_lease_timeout_s, self._members_changed_s)
 
-    def _confirmed_s(self) -> float:
+    def _majority_acked_s(self) -> float:
         """Return the latest send time that a majority has acknowledged."""
         if self._confirmed_cache is None:
             send_times = {name: progress.acked_sent_at_s for name, progress in self._progress.items()}

@@ -226,7 +226,7 @@ def test_node_restarts_on_older_or_partial_data(up: Terminal) -> None:
     unknown = up.run("restart", victim, "--without", "manners")
     assert (unknown.returncode, "there are log, snapshots" in unknown.stderr) == (2, True)
     assert up.run("restart", victim).returncode == 0
-    assert up.run("member", "snapshot", victim).returncode == 0
+    wait_until(lambda: up.run("member", "snapshot", victim).returncode == 0, "it has applied something to snapshot")
     refused = up.run("restart", victim, "--without", "log")
     assert (refused.returncode, f"{victim} did not start" in refused.stderr) == (2, True)
     assert up.run("restart", victim, "--wipe").returncode == 0
@@ -289,7 +289,7 @@ def test_missing_leader_error_lists_paused_nodes_and_resume_resumes_all(up: Term
     assert [up.run("pause", node).returncode for node in (first, second)] == [0, 0]
     wait_until(lambda: up.run("status", "--leader").returncode == 2, f"{leader} has stepped down")
     message = up.run("isolate", "leader").stderr
-    assert message.startswith(f"bench: there is no leader: {first} and {second} are paused; resume, or name")
+    assert message.startswith(f"bench: there is no leader right now: {first} and {second} are paused; resume, or name")
     assert up.run("resume").stdout == f"{first} is resumed\n{second} is resumed\n"
     assert {row["state"] for row in up.status()["nodes"]} == {"running"}
 

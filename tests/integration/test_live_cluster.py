@@ -49,7 +49,7 @@ def follower_of(cluster: LiveCluster) -> str:
 
 def test_killed_and_paused_nodes_do_not_block_the_merged_log(cluster: LiveCluster) -> None:
     log = cluster.recording.log
-    for _ in range(5):
+    for _ in range(2):
         leader = cluster.wait_for_leader()
         elections = log.read_text().count("Leader in term")
         victim = cluster.kill(leader)
@@ -250,7 +250,7 @@ def test_idle_node_survives_a_full_disk(cluster: LiveCluster) -> None:
 def test_node_killed_during_fsync_stays_down_until_healed(cluster: LiveCluster) -> None:
     node = follower_of(cluster)
     with cluster.writing():
-        with cluster.torn(node):
+        with cluster.killed_during_fsync(node):
             cluster.wait_until(lambda: cluster.state(node) == "down", f"{node} dies during its next fsync")
             with cluster.node_faults.injected(node, NodeKind.PAUSE, NodeState(paused=True)):
                 pass
@@ -265,7 +265,7 @@ def test_healing_cancels_a_pending_kill_during_fsync(cluster: LiveCluster) -> No
     node = follower_of(cluster)
     cluster.wait_until_converged()
     before = cluster.pid(node)
-    with cluster.torn(node):
+    with cluster.killed_during_fsync(node):
         pass
     write(cluster, "k")
     cluster.wait_until_converged()

@@ -42,7 +42,7 @@ def run_promtool(promtool: str, *arguments: str, stdin: bytes = b"") -> subproce
 
 @pytest.mark.parametrize("times", [1, FASTER])
 def test_alert_rules_pass_their_promtool_cases(promtool: str, tmp_path: Path, times: int) -> None:
-    write(contents(tmp_path, times_faster=times))
+    write(contents(tmp_path, speedup=times))
     cases = tmp_path / CASES.name
     (named,) = (line for line in CASES.read_text().splitlines() if line.endswith(ALERTS.name))
     cases.write_text(faster(CASES.read_text().replace(named, f"  - {ALERTS.name}"), times))
@@ -51,7 +51,7 @@ def test_alert_rules_pass_their_promtool_cases(promtool: str, tmp_path: Path, ti
 
 
 def test_promtool_accepts_the_configuration(promtool: str, tmp_path: Path) -> None:
-    write(contents(tmp_path, times_faster=FASTER))
+    write(contents(tmp_path, speedup=FASTER))
     result = run_promtool(promtool, "check", "config", str(tmp_path / CONFIGURATION))
     assert (result.returncode, b"4 rules found" in result.stdout) == (0, True), result.stderr.decode()
 
@@ -228,7 +228,7 @@ def test_two_lasting_leaders_fire_the_split_brain_alert(prometheus: Path, tmp_pa
             tmp_path / "log",
             get_targets=lambda: targets,
             on_exit=lambda _: None,
-            times_faster=FASTER,
+            speedup=FASTER,
         )
         exits.callback(server.stop)
         server.start()

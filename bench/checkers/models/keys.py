@@ -357,7 +357,7 @@ kv = model_from_rules(
     _is_read_only,
     _partition,
     rank=_index_of,
-    sees=_legal_response,
+    expected_response=_legal_response,
     seen=_indexes_seen,
     kinds=_kinds,
     wanted=_enabling_kinds,

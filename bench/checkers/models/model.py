@@ -75,7 +75,7 @@ class Model:
     """The supported functions. If empty, `step` decides."""
     rank: Callable[[Call], int | None] = lambda _: None
     """Returns the log index that a write reported, or None."""
-    sees: Callable[[Any, Call], Any] | None = None
+    expected_response: Callable[[Any, Call], Any] | None = None
     """Returns the response that a read-only call would get in a state. Used in counterexamples."""
     seen: Callable[[Call], Iterable[int]] = lambda _: ()
     """Returns the log indexes of the writes that the call observed."""

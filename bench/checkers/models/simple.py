@@ -32,7 +32,7 @@ register = model_from_rules(
     None,
     {"read": _read, "get": _read, "write": _write, "put": _write, "cas": _cas},
     _is_read_only,
-    sees=lambda state, _: state,
+    expected_response=lambda state, _: state,
 )
 """A value for each key; None at first."""
 
@@ -50,7 +50,11 @@ def _read_list(state: tuple[Any, ...], call: Call) -> Any:
 
 
 append = model_from_rules(
-    "append", (), {"append": _append, "read": _read_list, "get": _read_list}, _is_read_only, sees=lambda state, _: state
+    "append",
+    (),
+    {"append": _append, "read": _read_list, "get": _read_list},
+    _is_read_only,
+    expected_response=lambda state, _: state,
 )
 """A list for each key, which is read as a whole; empty at first."""
 
@@ -74,7 +78,7 @@ counter = model_from_rules(
     0,
     {"add": _add, "dec": _subtract, "read": _read_number, "get": _read_number},
     _is_read_only,
-    sees=lambda state, _: state,
+    expected_response=lambda state, _: state,
 )
 """A number for each key; 0 at first."""
 
@@ -97,6 +101,6 @@ members = model_from_rules(
     frozenset(),
     {"add": _add_element, "remove": _remove_element, "read": _read_set},
     _is_read_only,
-    sees=lambda state, _: set(state),
+    expected_response=lambda state, _: set(state),
 )
 """A set for each key, which is read as a whole; empty at first."""

@@ -7,7 +7,7 @@ from bench.simulated.invariants.violation import listed, violated
 from node.raft import Message, PreVote, RequestVote, RequestVoteResponse, SteppedDown
 from node.raft.quorum import has_majority
 from node.raft.transitions import MembershipChanged, Role, RoleChanged, TermChanged, Voted
-from node.server import Lost
+from node.server import PeerUnreachable
 
 EPSILON_S = 1e-6
 
@@ -96,7 +96,7 @@ def _within_timeout(server: ServerState, elapsed_s: float) -> bool:
 
 
 def _leader_may_be_gone(step: Step) -> bool:
-    return any(isinstance(item, Lost | SteppedDown) for item in step.inbox)
+    return any(isinstance(item, PeerUnreachable | SteppedDown) for item in step.inbox)
 
 
 def _disruptive_candidate(ledger: Ledger, step: Step, term: int) -> str | None:

@@ -35,7 +35,7 @@ from node.raft import (
 )
 from node.raft.snapshot import Data
 from node.raft.transitions import Role
-from node.server import Lost
+from node.server import PeerUnreachable
 
 STORM_WINDOW_S = 5.0
 
@@ -216,7 +216,7 @@ def note_contact(ledger: Ledger, step: Step) -> None:
     """Record leader contact, even if the entries were rejected. A vote in a later term takes precedence."""
     _, voted_in = step.before.last_vote
     for item in step.inbox:
-        if isinstance(item, (Heartbeat, Lost, SteppedDown)):
+        if isinstance(item, (Heartbeat, PeerUnreachable, SteppedDown)):
             note_leader_signal(step.before, item, step.now_s)
         elif (
             isinstance(item, (AppendEntries, InstallSnapshot))
@@ -241,7 +241,7 @@ def note_leader_signal(server: ServerState, item: observer.PeerItem, now_s: floa
     if isinstance(item, Heartbeat):
         if item.term >= server.term:
             server.contact = item.sender
-    elif isinstance(item, Lost):
+    elif isinstance(item, PeerUnreachable):
         server.lost_s[item.peer] = now_s
         if item.peer == server.contact:
             server.contact_s = -math.inf

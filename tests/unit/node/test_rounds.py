@@ -42,7 +42,7 @@ from node.raft.snapshot import Data
 from node.records import Stopped
 from node.server import (
     Bootstrap,
-    Hint,
+    ConnectionChanged,
     IncomingRequest,
     Item,
     Read,
@@ -420,7 +420,12 @@ def test_queued_items_form_one_round_in_order(make_harness: MakeHarness) -> None
     harness.record.release_all()
     assert pending.result(WAIT_S).value == READ
     assert harness.next_items() == ()
-    assert harness.next_items() == (Bootstrap(CONFIGURATION), envelope, Hint("n2"), IncomingRequest(READ, pending))
+    assert harness.next_items() == (
+        Bootstrap(CONFIGURATION),
+        envelope,
+        ConnectionChanged("n2"),
+        IncomingRequest(READ, pending),
+    )
 
 
 def test_deadline_starts_round_without_input(make_harness: MakeHarness) -> None:

@@ -44,8 +44,8 @@ from node.server import (
     Applied,
     Bootstrap,
     ClientResponse,
+    ConnectionChanged,
     Consistency,
-    Hint,
     IncomingRequest,
     Item,
     Leased,
@@ -934,7 +934,7 @@ def test_protocol_violation_is_logged() -> None:
 def test_hint_makes_leader_send_immediately() -> None:
     cluster = Cluster()
     assert cluster.round("n1").messages == ()
-    assert [message.recipient for message in cluster.round("n1", Hint("n2")).messages] == ["n2"]
+    assert [message.recipient for message in cluster.round("n1", ConnectionChanged("n2")).messages] == ["n2"]
 
 
 # Gaps found by mutation testing

@@ -23,7 +23,7 @@ def restarts_toxiproxy(cluster: Cluster) -> None:
 
 
 def times_out(cluster: Cluster) -> None:
-    raise WaitTimeoutError("not within 20 s: a leader")
+    raise WaitTimeoutError("timed out after 20 s waiting until: a leader")
 
 
 def fails_assertion(cluster: Cluster) -> None:

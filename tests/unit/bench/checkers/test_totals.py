@@ -31,7 +31,7 @@ WRONG: dict[str, tuple[list[Operation], str]] = {
     "out of order": ([A, AB, fresh(3, LISTED, "b a")], "neither list is a prefix of the other"),
     "twice in a list": ([A, AB, read(3, LISTED, "a b a")], "twice, which was added once"),
     "never added": ([A, AB, read(3, LISTED, "a b x")], "has x, which no client added"),
-    "refused and there": ([A, REFUSED, read(3, LISTED, "a c")], "has c, which was refused"),
+    "refused and there": ([A, REFUSED, read(3, LISTED, "a c")], "has c, which was refused or added only later"),
     "lost from a set": ([IN_A, IN_B, fresh(3, MEMBERS, "a")], "b was added to"),
     "twice in a set": ([IN_A, IN_B, read(3, MEMBERS, "b a b")], "twice"),
     "counted too few": ([ONE, TWO, fresh(3, NUMBER, "1")], "after at least 2 and"),

@@ -53,7 +53,7 @@ BODIES = {
     "wait_times_out": (
         "cluster.wait_until(lambda: cluster.leads('n1') and cluster.leads('n2'), 'two lead')",
         Verdict.INVALID,
-        "not within 20 s: two lead",
+        "timed out after 20 s waiting until: two lead",
     ),
 }
 """Each scenario's body, expected verdict and expected message."""
@@ -129,7 +129,7 @@ SHOWN = {
     "what was waited for and what each node said": (
         "cluster.pause('n3'); cluster.wait_until(lambda: cluster.leads('n3'), 'n3 leads', 2)",
         [
-            "not within 2 s: n3 leads. Last status:",
+            "timed out after 2 s waiting until: n3 leads. Last status:",
             ">   cluster.pause('n3'); cluster.wait_until(",
             "  n3: paused, no response",
             "n3 is paused",

@@ -43,8 +43,8 @@ def test_node_stays_down_until_both_torn_write_faults_end() -> None:
     with SimulatedCluster(plan(3, seed=1)) as cluster:
         leader = cluster.wait_for_leader()
         with ExitStack() as first, ExitStack() as second:
-            first.enter_context(cluster.torn(leader))
-            second.enter_context(cluster.torn(leader))
+            first.enter_context(cluster.killed_during_fsync(leader))
+            second.enter_context(cluster.killed_during_fsync(leader))
             cluster.client(leader).put("k", "v")
             assert not cluster.is_running(leader)
             first.close()

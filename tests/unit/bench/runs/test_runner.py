@@ -133,7 +133,11 @@ NOISY = case(Noise(at_s=1.0, for_s=1.0, loss=0.5), Clients(at_s=0.0, for_s=4.0, 
 
 @pytest.mark.parametrize(
     ("workload", "retries", "skipped"),
-    [("mixed", False, ["batches"]), ("batches", True, ["batches", "identity"]), ("register", True, ["identity"])],
+    [
+        ("mixed", False, ["batches"]),
+        ("batches", True, ["batches", "deduplication"]),
+        ("register", True, ["deduplication"]),
+    ],
 )
 def test_case_with_unsupported_workload_is_skipped(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workload: str, retries: bool, skipped: list[str]
@@ -142,7 +146,7 @@ def test_case_with_unsupported_workload_is_skipped(
 
     class Plain(SimulatedCluster):
         def why_unsupported(self, need: str) -> str | None:
-            return "it writes one key, once" if need in ("batches", "identity") else super().why_unsupported(need)
+            return "it writes one key, once" if need in ("batches", "deduplication") else super().why_unsupported(need)
 
     variant = msgspec.structs.replace(NOISY, workload=workload, retries=retries)
     monkeypatch.setattr(runner, "SimulatedCluster", Plain)

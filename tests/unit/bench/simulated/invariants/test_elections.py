@@ -22,7 +22,7 @@ from node.raft import (
     TimeoutNow,
 )
 from node.raft.transitions import Role, RoleChanged, TermChanged, Transition, Voted
-from node.server import Lost
+from node.server import PeerUnreachable
 from tests.unit.bench.simulated.invariants.steps import (
     CLOCK,
     NOTHING,
@@ -65,7 +65,7 @@ def test_detects_vote_soon_after_leader_contact() -> None:
 
 def test_message_just_after_a_lost_connection_is_not_contact() -> None:
     ledger, voter = Ledger(), server("a")
-    inbox = [append_entries("b", 1), Lost("b"), append_entries("b", 1)]
+    inbox = [append_entries("b", 1), PeerUnreachable("b"), append_entries("b", 1)]
     note_contact(ledger, step(before=voter, now_s=5.0, inbox=inbox, messages=[ACCEPTED]))
     elections.leader_stickiness(ledger, step(before=voter, now_s=5.02, messages=[granted("c", 2)]))
     note_contact(ledger, step(before=voter, now_s=5.6, inbox=[append_entries("b", 1)], messages=[ACCEPTED]))
@@ -79,7 +79,7 @@ def test_vote_is_allowed_after_losing_a_leader_known_from_heartbeats() -> None:
     ledger, voter = Ledger(), server("a")
     note_contact(ledger, step(before=voter, now_s=5.0, inbox=[append_entries("b", 1)], messages=[ACCEPTED]))
     note_leader_signal(voter, Heartbeat(sender="c", recipient="a", term=2, lease_s=0.5, sent_at_s=0.0), 5.7)
-    note_leader_signal(voter, Lost("c"), 5.8)
+    note_leader_signal(voter, PeerUnreachable("c"), 5.8)
     elections.leader_stickiness(ledger, step(before=voter, now_s=5.8, messages=[granted("b", 3)]))
 
 
