@@ -16,11 +16,12 @@ from bench.measure.experiments import MEASUREMENTS
 @pytest.mark.usefixtures("toxiproxy")
 @pytest.mark.parametrize("name", MEASUREMENTS)
 def test_a_measurement_yields_samples_and_a_picture(name: str, tmp_path: Path) -> None:
-    command = ["measure", name, "--trials", "1", "--profile", "low-latency", "--json"]
+    # Long timeouts keep the leader in place although other tests share the cores.
+    command = ["measure", name, "--trials", "1", "--profile", "high-latency", "--json"]
     done = CliRunner().invoke(cli, command, env={"BENCH_RUNS": str(tmp_path)}, catch_exceptions=False)
     assert done.exit_code == 0, done.output
     document = json.loads(done.stdout)
     ((sample,),) = (series["samples"] for series in document["results"])
     # A new leader serves only after the old leader's lease.
-    assert sample > (100 * PROFILES["low-latency"].leader_lease_timeout_s if name == "failover" else 0)
+    assert sample > (100 * PROFILES["high-latency"].leader_lease_timeout_s if name == "failover" else 0)
     assert Path(document["picture"]).read_text().count("<circle") == 1

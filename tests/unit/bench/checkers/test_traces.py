@@ -16,6 +16,7 @@ from bench.core.verdict import Finding, Verdict
 from bench.scenarios import SCENARIOS
 from bench.search.explore import case_of
 from bench.simulated.cluster import SimulatedCluster
+from tests.marks import long_except
 
 Line = tuple[str, Record]
 """A node and its next trace record."""
@@ -357,7 +358,7 @@ def simulate(seed: int, flaw: str | None = None) -> Evidence:
     return cluster.evidence()
 
 
-@pytest.mark.parametrize("seed", range(16))
+@pytest.mark.parametrize("seed", long_except(range(3), range(16)))
 def test_correct_nodes_follow_raft(seed: int) -> None:
     finding = traces_follow_raft(simulate(seed))
     assert (finding.verdict, finding.details) == (Verdict.VALID, ()), finding.reason

@@ -54,6 +54,7 @@ REUSABLE = {
 
 
 @pytest.mark.parametrize("scenario", REUSABLE.values(), ids=REUSABLE.keys())
+@pytest.mark.long
 def test_scenario_is_valid_on_a_reused_cluster(scenario: Scenario) -> None:
     with SimulatedCluster(scenario.plan(seed=SEED)) as cluster:
         with cluster.workload("mixed") as load:

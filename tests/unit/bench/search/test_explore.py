@@ -245,6 +245,7 @@ def test_missing_deduplication_is_detected(monkeypatch: pytest.MonkeyPatch) -> N
     assert violation.finding.check == "writes_take_effect_once"
 
 
+@pytest.mark.long
 def test_reapplying_a_superseded_write_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     """A duplicate request can arrive after the client's next request."""
     apply = KeyValueStore.apply

@@ -33,6 +33,7 @@ from bench.simulated.invariants import Invariants
 from bench.simulated.network import SimulatedNetwork
 from faults.links import CLIENT, OVERLAP_ENDED, UP, Kind, Link, LinkState, Mode
 from faults.nodes import NodeState
+from tests.marks import long_except
 
 LINK = Link("a", "b")
 NODES = ("n1", "n2", "n3")
@@ -279,7 +280,9 @@ def expected(*kinds: str) -> tuple[bool, float, bool, float]:
     return not STOPS & set(kinds), 0.05 * kinds.count("slow disk"), "full disk" in kinds, rate
 
 
-@pytest.mark.parametrize(("first", "second", "over"), overlapping(ON_NODES))
+@pytest.mark.parametrize("first", long_except(["pause", "slow disk"], ON_NODES))
+@pytest.mark.parametrize("second", ON_NODES)
+@pytest.mark.parametrize("over", ENDS_FIRST)
 def test_node_faults_end_independently(first: str, second: str, over: str) -> None:
     ends_s, left = ((3, 4), second) if over == "the first" else ((4, 3), first)
     samples = sample_n3(on_n3(first, 1, ends_s[0]), on_n3(second, 2, ends_s[1]))
