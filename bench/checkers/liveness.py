@@ -176,7 +176,7 @@ def _find_outage(majority: Majority, requests: Iterable[Requests], deadline_s: f
         relevant = [
             attempt
             for attempt in unserved
-            if majority.since_s <= attempt.at_s < majority.until_s and attempt.node in majority.reached
+            if majority.since_s <= attempt.at_s < majority.until_s and attempt.node in majority.client_reachable
         ]
         for _, group in itertools.groupby(relevant, key=lambda attempt: bisect.bisect(served_s, attempt.at_s)):
             streak = list(group)

@@ -29,7 +29,7 @@ class Majority(NamedTuple):
     until_s: float
     nodes: Nodes
     """The nodes that were healthy throughout."""
-    reached: Nodes
+    client_reachable: Nodes
     """The subset that clients could reach throughout."""
 
     @property
@@ -59,12 +59,16 @@ def majorities(evidence: Evidence) -> Iterator[Majority]:
         disturbed = {event.target for event in simultaneous if isinstance(event, Change) and event.what}
         remaining = cluster.majority_of(current.nodes - disturbed) if current is not None and not changed else Nodes()
         if current is not None and remaining:
-            current = current._replace(nodes=remaining, reached=cluster.reached(current.reached & remaining))
+            current = current._replace(
+                nodes=remaining, client_reachable=cluster.client_reachable(current.client_reachable & remaining)
+            )
             continue
         if current is not None:
             yield current._replace(until_s=at_s)
         nodes = cluster.majority_of(cluster.names)
-        current = Majority(cluster.settled_s(nodes, at_s), end_s, nodes, cluster.reached(nodes)) if nodes else None
+        current = (
+            Majority(cluster.settled_s(nodes, at_s), end_s, nodes, cluster.client_reachable(nodes)) if nodes else None
+        )
     if current is not None:
         yield current
 
@@ -158,7 +162,7 @@ class _ClusterState:
         ]
         return max([at_s, *(self._settled_s[target] for target in within)])
 
-    def reached(self, nodes: Nodes) -> Nodes:
+    def client_reachable(self, nodes: Nodes) -> Nodes:
         return Nodes(node for node in nodes if not self._faults.get(f"{CLIENT}->{node}"))
 
     def _is_unknown_node(self, target: str) -> bool:

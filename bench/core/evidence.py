@@ -16,13 +16,13 @@ SCENARIO_END = "scenario_end"
 """Timeline event: the scenario ended. Later events belong to the bench's own checks and cleanup."""
 FAILURE = "bench_failure"
 """Timeline event: a component of the bench failed, as described in `detail`."""
-STATUS = "said"
+STATUS = "status"
 """Timeline event: the `ReportedStatus` of a `node`, requested at `since_s`."""
 
 UNKNOWN_ROLE = "Unknown"
 """The role of a node whose status has no role."""
 
-STATE_DIGEST = "held"
+STATE_DIGEST = "state_digest"
 """Timeline event: the state `digest` of a `node` at log `index`, for systems that can hash a past state."""
 
 PORT_TAKEN = "port_taken"

@@ -96,7 +96,7 @@ class Following(Elections):
             self._incoming.take(chunk)
             received = self._incoming.received
             if self._incoming.complete:
-                snapshot, self._incoming = self._incoming.finished(), None
+                snapshot, self._incoming = self._incoming.verified_snapshot(), None
                 received = 0 if snapshot is None else received
                 if snapshot is not None:
                     self._install(snapshot)

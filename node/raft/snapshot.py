@@ -75,7 +75,7 @@ class Incoming:
         if chunk.offset == self.received:
             self._data += chunk.data
 
-    def finished(self) -> Snapshot | None:
+    def verified_snapshot(self) -> Snapshot | None:
         """Return the snapshot, or None on a checksum mismatch."""
         snapshot = Snapshot(self._meta, bytes(self._data))
         return snapshot if snapshot.checksum == self._checksum else None

@@ -94,7 +94,7 @@ def test_expired_lease_ends_a_leadership() -> None:
 
 
 def test_served_request_proves_a_leader_without_traces() -> None:
-    status = event_at(1.0, "said", since_s=0.9, node="n1", role="Leader", term=2)
+    status = event_at(1.0, "status", since_s=0.9, node="n1", role="Leader", term=2)
     served = [Operation(0, "n1", PUT, OK, at_s, at_s + 0.1) for at_s in (9.0, 17.0, 25.0)]
     assert check(*served, timeline=[status]).verdict is Verdict.VALID
     assert check(*served[:2], timeline=[status]).reason.endswith("no leader from 17.1000 to 30.0000")
