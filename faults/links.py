@@ -72,7 +72,7 @@ class Kind(StrEnum):
 
 
 KEPT = "keep"
-"""Event: a fault stays active after an exception ended its block."""
+"""Event: a fault stays active after an exception ended its `with` block."""
 OVERLAP_ENDED = "one_over"
 """Event: a fault ended, but another of the same kind is still active on the link."""
 RESTARTED = "toxiproxy_restarted"

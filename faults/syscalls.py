@@ -105,7 +105,7 @@ class SyscallInterceptor:
             raise
 
     def close(self) -> None:
-        """Stop serving once the process is dead. Surviving descendants can no longer connect or fsync."""
+        """Stop serving; call this after the process dies. Surviving descendants can no longer connect or fsync."""
         # Wakes the thread, whether it waits for the installation or for a call.
         with contextlib.suppress(OSError):
             self._child_socket.shutdown(socket.SHUT_RDWR)
@@ -234,7 +234,7 @@ class SyscallInterceptor:
                 for file in syscall_files.open_synced_files(call):
                     exits.callback(os.close, file)
                     files.append(file)
-            # Success proves that the thread ID was still the caller's when the files were opened.
+            # If the response succeeds, the caller is alive, so the files did not come from a reused thread ID.
             if seccomp.respond(listener, call):
                 with self._assume_synced_on_error():
                     for file in files:

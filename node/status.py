@@ -29,7 +29,7 @@ class RedirectTarget(NamedTuple):
 
 
 class Status(msgspec.Struct, frozen=True):
-    """A node's state at the end of a round."""
+    """A node's state at the end of a `node.server` round."""
 
     node_id: str
     role: Role

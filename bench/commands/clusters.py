@@ -68,7 +68,7 @@ def _stop(name: str, options: str) -> None:
 
 
 def _try_stop(name: str) -> bool:
-    """Stop one cluster. Print an error instead of raising it, so that the others are still stopped."""
+    """Stop one cluster. Print a UserError instead of raising it, so that the others are still stopped."""
     try:
         _stop(name, " --all")
     except UserError as error:

@@ -171,7 +171,6 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         return tuple(dict.fromkeys(need for fault in self.schedule.faults for need in fault.needs))
 
     def on(self, system: str | None) -> Case:
-        """Return the case for `system`, or unchanged if that is None."""
         return self if system is None else msgspec.structs.replace(self, system=system)
 
     def without(self, needs: frozenset[str]) -> Case:

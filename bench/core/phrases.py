@@ -63,7 +63,6 @@ def times(number: int) -> str:
 
 
 def in_term(term: int | None) -> str:
-    """Return the suffix " in term N", or an empty string for an unknown term."""
     return f" in term {term}" if term else ""
 
 
@@ -279,5 +278,4 @@ def listed(names: Sequence[str], conjunction: str = "and") -> str:
 
 
 def describe_target(name: str) -> str:
-    """Return a node name unchanged, or a role with its article."""
     return {"leader": "the leader", "follower": "a follower"}[name] if name in ROLES else name

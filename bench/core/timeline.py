@@ -17,7 +17,7 @@ from faults.active import FAILED_FSYNC, FULL_DISK, NO_MEMORY, SLOW_DISK
 from faults.links import Kind, LinkState
 
 MAX_LISTED = 4
-"""A client with more operations than this is busy. Longer sequences of busy clients' operations are summarized."""
+"""Limit on consecutive operations listed singly. A client with at most this many in total is never summarized."""
 LOG_LINES = 2000
 DECIMALS = 6
 """Times that are equal to this many decimals count as simultaneous, because node clocks have rounding errors."""
@@ -138,7 +138,7 @@ def active_faults_between(evidence: Evidence, since_s: float, until_s: float) ->
 
 
 def changes(evidence: Evidence) -> Iterator[Change]:
-    """Yield every start and end of a fault, unordered. A traced node counts as down until it traces a start."""
+    """Yield every start and end of a fault, unordered. A node with a trace stays down until it records a start."""
     for record in evidence.timeline:
         if record["event"] == ERROR:
             yield Change(record["at_s"], "", ERROR)

@@ -102,7 +102,6 @@ def _violation_window(
 
 
 def _bands(faults: Iterable[Span]) -> Iterator[Span]:
-    """Merge overlapping faults into bands."""
     overlapping: list[Span] = []
     for span in sorted(faults, key=lambda span: span.from_s):
         if overlapping and span.from_s > max(other.to_s for other in overlapping):

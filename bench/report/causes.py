@@ -1,7 +1,7 @@
 """The explanation of a violation: the events of a run that led to it. Pure.
 
-A finding names nodes, terms and log indexes. The relevant terms are those, plus the terms of the entries at its
-indexes, the latest term of each of its nodes, and the term of the preceding leader. The explanation keeps the events of
+A finding names nodes, terms and log indexes. Also relevant are the terms of the entries at those indexes, the latest
+term of each named node, and the term of the preceding leader. The explanation keeps the events of
 these terms and indexes, all membership changes, and the faults that hit a node between two kept events.
 
 No single event causes a liveness violation. Its explanation also summarises the longest period without new faults.
@@ -103,7 +103,7 @@ def _relevant(finding: Finding, events: Sequence[Event]) -> Iterator[Event]:
 def _with_faults(events: Sequence[Event], kept: Sequence[Event]) -> Iterator[Event]:
     """Yield the kept events, and each node's faults between its first and last kept event.
 
-    A leader stays involved until its successor is elected.
+    For a leader, that period extends until its successor is elected.
     """
     since_s, until_s, faulty_since_s = dict[str, float](), dict[str, float](), dict[str, float]()
     chosen, leader = set(map(id, kept)), ""

@@ -43,7 +43,7 @@ class Size(NamedTuple):
     non_defaults: int
     """The number of non-default settings and fault fields, plus the complexity of the workload."""
     seconds: float
-    """The length of the schedule and all faults, plus a second per decimal place: 2 s reads better than 1.937 s."""
+    """Schedule length plus fault durations. Each decimal place costs a second, so shrinking prefers 2 to 1.937."""
     ambiguity: int
     """See `ROLE_AMBIGUITY`."""
 

@@ -117,7 +117,7 @@ class CausalRecorder(Observer):
         yield from self._lost_entries()
 
     def first_divergence(self) -> tuple[int, ...]:
-        """Return `(index,)` of the first difference between the nodes' states or, if none, their logs. Else `()`."""
+        """Return `(index,)` where the nodes' states first differ, falling back to their logs; `()` if both agree."""
         if self._divergence is not None:
             return tuple(self._divergence.entries)
         disks = [disk for disk in self._disks.values() if disk.last_index]

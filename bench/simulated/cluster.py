@@ -46,11 +46,9 @@ UNSUPPORTED = {
     "snapshot_files": "a simulated disk has no snapshot files to corrupt",
     "prometheus": "Prometheus needs wall-clock time",
 }
-"""Capabilities that the simulator lacks, with the reason."""
 
 
 def observer_for(visibility: Visibility) -> Observer:
-    """Return the invariant checker for a white-box run, and a no-op observer otherwise."""
     return Invariants() if visibility is Visibility.WHITE_BOX else Observer()
 
 
@@ -168,7 +166,7 @@ class SimulatedCluster(Cluster):
     def workers(
         self, scripts: Sequence[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED
     ) -> SimulatedWorkers:
-        numbered = [(self.new_client(), script) for script in scripts]
+        numbered = [(self.new_client(), generator) for generator in scripts]
         return SimulatedWorkers(self.world, numbered, nodes, rate=rate, resolve=self.resolve)
 
     # Time

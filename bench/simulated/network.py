@@ -241,8 +241,8 @@ class SimulatedLink:
         self.close()
         self._engine.after(MIN_LATENCY_S, self.notify_sender, ConnectionChanged(self.link.target))
         chance = self._random()
-        reports_lost = chance >= DETECTOR_ERROR_RATE if peer_down else chance < DETECTOR_ERROR_RATE
-        if reports_lost:
+        reports_unreachable = chance >= DETECTOR_ERROR_RATE if peer_down else chance < DETECTOR_ERROR_RATE
+        if reports_unreachable:
             late_s = (
                 MAX_DETECTION_DELAY_S * self._random() if chance < 2 * DETECTOR_ERROR_RATE else USUAL_SPREAD_S * chance
             )
@@ -291,7 +291,6 @@ class SimulatedNetwork(LinkFaults):
         """source -> target -> link."""
 
     def deliver_to(self, receivers: Mapping[str, Receive]) -> None:
-        """Register the receiver for each link target."""
         for link in (*self.links.values(), *self.responses.values()):
             link.receive = receivers[link.link.target]
 
@@ -362,7 +361,6 @@ def _wire_size(item: Any) -> int:
 
 
 def initial_address(node: str) -> str:
-    """Return the address of a node that has never moved."""
     return f"{node}:7000"
 
 

@@ -120,7 +120,6 @@ class SimulatedNode:
 
     @property
     def running(self) -> bool:
-        """Whether the node is up and not paused."""
         return self.process is not None and not self.process.paused
 
     @property
@@ -220,7 +219,6 @@ class SimulatedNode:
         self._world.observer.copied(self.name)
 
     def restore_disk(self) -> None:
-        """Restore the disk that `copy_disk` saved."""
         assert self.process is None, f"{self.name} is still running"
         assert self._disk_copy is not None, "nothing was copied"
         self.disk.restore(self._disk_copy)

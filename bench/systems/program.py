@@ -1,6 +1,6 @@
 """Node processes that run an unmodified program under the syscall interceptor.
 
-The program's output goes to its folder and, line by line, to the cluster log.
+The program's output goes to the node's folder and, line by line, to the cluster log.
 """
 
 from __future__ import annotations

@@ -40,7 +40,7 @@ class Effects(msgspec.Struct, frozen=True, kw_only=True):
     reads: tuple[ReadReady, ...] = ()
     transitions: tuple[Transition, ...] = ()
     has_changes: bool = False
-    """False if there is nothing besides messages."""
+    """Whether the step produced anything besides messages."""
 
     @property
     def must_save(self) -> bool:

@@ -8,7 +8,7 @@ from node.raft import Role
 from node.server import ClientRequest, Consistency, MakeSnapshot, Read, TransferLeadership
 
 MAX_IDLE_STEPS = 20_000
-"""Maximum steps per `STORM_WINDOW_S` in which an idle server sends messages. A correct server takes hundreds, or
+"""Limit on an idle server's message-sending steps per `STORM_WINDOW_S`. A correct server takes hundreds, or
 thousands after a held link heals."""
 
 
