@@ -1,8 +1,8 @@
 """Mechanisms that kill all children when the bench dies, even by kill -9 and even if they are paused.
 
 * `ParentDeathSignal`: Linux sends SIGKILL when the parent exits (PR_SET_PDEATHSIG, which survives exec). The parent is
-  the forkserver, which exits when its pipe has no writers. Each child closes its inherited write end first, or the two
-  would keep each other alive.
+  the forkserver, which exits when its pipe has no writers. Each child closes its inherited write end first, or it and
+  the forkserver would keep each other alive.
 * `ReaperPipe`: a reaper process reads a pipe that only the bench keeps open. Each child first writes its pid to a
   copy of the write end and closes it. EOF thus means that the bench is gone and all children are registered.
 

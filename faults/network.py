@@ -2,7 +2,7 @@
 
 A directed link is one proxy. Cutting A->B drops A's requests and the responses on the same connections, but nothing on
 connections that B opened. Some systems, such as etcd, also send on connections that the peer opened. For them
-(`both_ways`), A->B is one stream of each of the two proxies.
+(`both_ways`), a fault on A->B affects the bytes from A to B in both proxies.
 
 The desired state is kept here, so that an unresponsive Toxiproxy can be restarted with all active faults. The reported
 state is read back from Toxiproxy, which may have failed to apply a change.

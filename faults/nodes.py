@@ -151,7 +151,6 @@ class NodeFaults:
         self._change(node, with_fault(ActiveFault(kind, effect, by_command=True)))
 
     def heal(self, node: str, kinds: Collection[NodeKind]) -> None:
-        """End all faults of these kinds on the node."""
         self._change(node, without_kinds(kinds))
 
     def _change(self, node: str, change: Change[NodeState]) -> None:

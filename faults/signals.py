@@ -22,7 +22,6 @@ Handler = Callable[[int, Any], Any] | signal.Handlers
 
 @contextlib.contextmanager
 def handled(signums: Iterable[signal.Signals], handler: Handler) -> Iterator[None]:
-    """Install a handler for these signals during the block."""
     previous = {signum: signal.signal(signum, handler) for signum in signums}
     try:
         yield

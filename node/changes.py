@@ -1,4 +1,4 @@
-"""Operations that span several rounds of the server's loop: joins, removals and leadership transfers. Pure.
+"""Operations that span several rounds of the server's loop: joins, removals and leadership transfers. No I/O.
 
 The server polls each change once per round. If `poll` raises, the server returns the error to the client.
 """

@@ -99,7 +99,7 @@ class Pending:
     def lose_leadership(self) -> None:
         """Fail waiting lease reads, linearizable reads and writes. The outcome of those writes is unknown.
 
-        Such a read may be waiting for the lost term's no-op, which may never commit.
+        The reads could otherwise wait forever for this leader's no-op entry to commit.
         """
         error = LeadershipLostError("leadership was lost before the request completed; it may or may not take effect")
         reads = [(read, to) for _, read, to in self.reads if read.consistency is not Consistency.DEFAULT]
@@ -109,7 +109,7 @@ class Pending:
         self.reads = [waiting for waiting in self.reads if waiting[1].consistency is Consistency.DEFAULT]
 
     def interrupt(self, to: Any) -> None:
-        """Fail a request with an unknown outcome because the node is shutting down."""
+        """Fail a request at shutdown. Its outcome is unknown."""
         error = LeadershipLostError("the node went down before the request completed; it may or may not take effect")
         self.refuse(to, error)
 

@@ -3,8 +3,8 @@
 A node is healthy while it is up and has no active fault. Two nodes are connected while their links have no fault. An
 interval starts only after the delays from earlier faults have passed.
 
-The healthy nodes must be a majority of each node's configuration (even a down node's), so that they make progress
-whichever one is committed. An interval lasts while a subset of its nodes remains such a majority. A membership
+The healthy nodes must be a majority of each node's configuration (even a down node's), because any of these
+may be the committed one. An interval lasts while a subset of its nodes remains such a majority. A membership
 change starts a new interval.
 """
 
@@ -119,7 +119,7 @@ class _ClusterState:
         self._delay_s: dict[str, float] = {}
         """The total delay that overlapping faults may have caused."""
         self._settled_s: dict[str, float] = {}
-        """When that delay has passed, for healed nodes and links."""
+        """The time of healing plus `_delay_s`, by node or link."""
         self._members: dict[str, Members] = {}
 
     def apply(self, event: Change | Members) -> bool:

@@ -135,9 +135,9 @@ def _find_unexpected(history: KeyHistory) -> Iterator[Violation]:
     for seen in history.seen:
         for element in seen.elements:
             if element not in invoked_s or invoked_s[element] > seen.operation.completed_s:
-                refused = [change.operation for change in history.changes if change.element == element]
-                why = "was refused or added only later" if refused else "no client added"
-                yield Violation(f"{history.key} has {element}, which {why}", (*refused[:1], seen.operation))
+                attempts = [change.operation for change in history.changes if change.element == element]
+                why = "was refused or added only later" if attempts else "no client added"
+                yield Violation(f"{history.key} has {element}, which {why}", (*attempts[:1], seen.operation))
 
 
 def _find_duplicates(history: KeyHistory) -> Iterator[Violation]:

@@ -67,7 +67,6 @@ class Report:
     results: list[ScenarioResult] = field(default_factory=list)
     interrupted: bool = False
     stopped_by: str = "the bench was killed"
-    """Why no more scenarios are run."""
     current: tuple[Scenario, int] | None = None
     """The most recently started scenario and its seed."""
 
@@ -123,7 +122,6 @@ class Report:
         }
 
     def seed_of(self, result: ScenarioResult) -> int | None:
-        """Return the seed, or None for a live run."""
         return result.seed if self.world == "simulated" else None
 
     def as_junit(self) -> bytes:

@@ -113,7 +113,7 @@ class History:
 def operations(events: Iterable[Event]) -> tuple[Operation, ...]:
     """Rebuild the operations from events.
 
-    Raises ValueError for a duplicate invocation, or a completion without an earlier invocation.
+    Raises ValueError for an invocation that is already pending, or a completion without an earlier invocation.
     """
     pending: dict[int, Invoked] = {}
     finished: list[Operation] = []

@@ -100,7 +100,6 @@ class BackgroundScenario:
         self._interference = command
 
     def state(self) -> dict[str, Any]:
-        """Return the name, verdict and reason of the current or last scenario."""
         return self._state
 
     def _can_run(self, scenario: Scenario) -> bool:

@@ -69,7 +69,7 @@ class Clients:
             yield Lane(group=group, spans=(note_bar,))
 
     def _bars(self, row: Iterable[Operation], chosen: Collection[int]) -> Iterator[Span]:
-        """Yield a row's bars. Operations outside `chosen` get one bar per streak of decided or undecided ones."""
+        """Yield a row's bars. Adjacent operations not in `chosen` share a bar while `decided` stays the same."""
         for (alone, _), group in itertools.groupby(row, key=lambda op: (id(op) in chosen, op.decided)):
             if alone:
                 yield from map(self._bar, group)
@@ -168,7 +168,6 @@ def _style(response: Response) -> str:
 
 
 def _row_label(row: Iterable[Operation]) -> str:
-    """Return the row's label, or "" if it has too many clients."""
     clients = sorted({op.client for op in row})
     if len(clients) > MAX_NAMES_PER_ROW:
         return ""
@@ -181,14 +180,14 @@ def _rows(operations: Iterable[Operation]) -> Iterator[list[Operation]]:
     for op in operations:
         by_client[op.client].append(op)
     rows: list[list[Operation]] = []
-    free: list[tuple[float, int]] = []
+    row_ends: list[tuple[float, int]] = []
     """A heap of (free since, row index)."""
     for client_ops in sorted(by_client.values(), key=lambda client_ops: client_ops[0].invoked_s):
-        if free and free[0][0] < client_ops[0].invoked_s:
-            _, row = heapq.heappop(free)
+        if row_ends and row_ends[0][0] < client_ops[0].invoked_s:
+            _, row = heapq.heappop(row_ends)
             rows[row] += client_ops
         else:
             row = len(rows)
             rows.append(client_ops)
-        heapq.heappush(free, (max(op.completed_s for op in client_ops), row))
+        heapq.heappush(row_ends, (max(op.completed_s for op in client_ops), row))
     yield from rows

@@ -153,9 +153,9 @@ class CommandSystem(System):
 
     def _curl(self, node: NodePlan, request: Request) -> str:
         http = build_request(self._description, request)
-        fields, content = http.encode()
+        header_values, content = http.encode()
         method = ["-X", http.method] if http.method != "GET" else []
-        headers = [word for name, value in fields.items() for word in ("-H", f"{name}: {value}")]
+        headers = [word for name, value in header_values.items() for word in ("-H", f"{name}: {value}")]
         body = ["-d", content.decode()] if content else []
         return shlex.join(["curl", *method, *headers, *body, f"http://{node.client}{http.path}"])
 
@@ -277,7 +277,7 @@ class _Incarnation(ProgramProcess):
         return addresses
 
     def drain_log(self) -> None:
-        """Kill the node's remaining descendants, in any process group."""
+        """Kill the node's remaining descendants, in any process group, then drain its log."""
         deadline_s = time.monotonic() + CLEANUP_TIMEOUT_S
         while (survivors := node_processes(self._folder)) and time.monotonic() < deadline_s:
             for process in survivors:

@@ -54,7 +54,7 @@ READ_QUERIES = {
     Freshness.LEASE: "?consistency=leader&metadata=true",
     Freshness.LINEARIZABLE: "?consistent=true&metadata=true",
 }
-"""The query string for each read mode. The metadata contains the modify index."""
+"""`metadata=true` adds the modify index to the response."""
 
 
 def build_request(request: Request, addresses: Mapping[str, Address]) -> HttpRequest:
@@ -176,7 +176,6 @@ PARSERS: Mapping[type, Parser] = {
     **dict.fromkeys((Join, Leave, TakeSnapshot), ADMIN_PARSER),
     **dict.fromkeys((Put, Cas, Delete, SetAll, DeleteAll), WRITE_PARSER),
 }
-"""The decoder and converter of a successful response, by request type."""
 UNREADABLE = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
 
 
@@ -185,7 +184,7 @@ Body = bytes | Mapping[str, object]
 
 
 def parse_response(request: Request, status: int, body: Body, redirect: str = "") -> Response:
-    """Convert an HTTP response to the operation's outcome. `redirect` is the redirect target, if any."""
+    """Convert an HTTP response to the operation's outcome."""
     try:
         return (
             _parse_success(request, body)

@@ -33,7 +33,7 @@ class ThreadLocalSession(threading.local):
         self.requests = new_session()
 
     def query(self, method: str, url: str, body: Any = None, timeout_s: float = TIMEOUT_S) -> bytes | None:
-        """Send `body` as JSON and return the response body, or None on an error, a redirect or a timeout."""
+        """Send `body` as JSON and return the response body, or None on a network error or a status other than 200."""
         try:
             response = self.requests.request(method, url, json=body, timeout=timeout_s, allow_redirects=False)
         except requests.RequestException:

@@ -163,7 +163,7 @@ class Elections(Rules):
             self._serves_from_s = self._former_leases_end_s()
 
     def _end_leases_before(self, term: int) -> None:
-        """Drop all leases before `term`. A leader that transfers leadership has already waited for them."""
+        """Drop all leases before `term`. Safe in a transfer: the old leader already waited for them to expire."""
         self._leases = {name: lease for name, lease in self._leases.items() if lease.term >= term}
 
     def _suspect(self) -> None:

@@ -156,11 +156,11 @@ class Ledger:
     transfer_targets: set[tuple[str, int]] = field(default_factory=set)
     """Recipients of TimeoutNow, with the term in which they may campaign."""
     entries: dict[tuple[int, int], tuple[int, Entry]] = field(default_factory=dict)
-    """The preceding entry's term and the entry itself, by index and term."""
+    """(index, term) -> (term of the preceding entry, entry)."""
     committed: list[int] = field(default_factory=lambda: [0])
     """The term of the committed entry at each index."""
     committed_in: dict[int, int] = field(default_factory=dict)
-    """The highest index first committed in each term."""
+    """By term: the highest index that became committed during that term."""
     configurations: list[tuple[int, tuple[str, ...]]] = field(default_factory=list)
     """Index and voters of each committed configuration."""
     checksums: dict[int, bytes] = field(default_factory=dict)
