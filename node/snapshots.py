@@ -76,7 +76,7 @@ class Snapshots:
         self.deadline = -math.inf
 
     def begin(self, now: float) -> SnapshotDraft | None:
-        """Return a snapshot to write, if one is due and none is in progress. Apply committed entries first."""
+        """Return a snapshot to write, if one is due and none is in progress. Call after applying entries."""
         if self._in_progress:
             self.deadline = math.inf
             return None

@@ -17,7 +17,7 @@ Counting. A message counts as sent once it is written to the socket or the conne
 (`node.dialling`) are not dialled.
 
 Hints. After a partition heals, the leader should not wait for its next heartbeat. The transport prompts the core to
-contact a peer at once when a stable connection ends (healing a blackhole ends it), or when the peer accepts connections
+contact a peer at once when a stable connection ends (as it does when a blackhole heals), or when the peer listens
 again. That message can be lost while healing is still in progress, so the end of the next connection is a hint too.
 Further short-lived connections, such as those to a dead node's proxy, give no hint, which prevents a loop.
 """
@@ -56,7 +56,7 @@ RETRY_S = 0.015
 IMMEDIATE_CLOSE_S = 0.1
 """A connection that ends this soon without a response indicates a dead peer, rather than a healed blackhole."""
 LOST_REPORT_INTERVAL_S = 0.1
-"""Minimum interval between reports of a lost peer. A report triggers a probe, whose failure triggers a report."""
+"""Limits the rate of a loop: reporting a lost peer triggers a probe, and a failed probe triggers another report."""
 RETRY_WINDOW_S = 2.0
 """A refused connection is retried for this long after the last message was queued."""
 

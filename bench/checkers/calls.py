@@ -48,7 +48,7 @@ def calls_of(
 ) -> Iterator[Call]:
     """Yield the calls that must be linearizable.
 
-    `fresh` selects the reads to include, and `duplicated` the writes that may have an unreported effect.
+    `fresh` selects the reads to include, and `duplicated` the writes that the network may have duplicated.
     """
     for operation in operations:
         request, response = operation.request, operation.response

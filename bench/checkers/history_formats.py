@@ -86,7 +86,7 @@ def parse_edn(lines: Iterable[tuple[int, str]], *, unwrap: bool = False) -> Iter
 
 
 def _values(tokens: Numbered, opened_at: int, bracket: str, depth: int) -> Iterator[tuple[int, Any]]:
-    """Yield the values up to the end of `bracket`, or of the text."""
+    """Yield the values until `bracket` is closed or, if it is "", until the text ends."""
     if depth > MAX_DEPTH:
         raise error_at_line(opened_at, f"more than {MAX_DEPTH} brackets are open")
     for line, token in tokens:

@@ -93,8 +93,8 @@ class _Progress(NamedTuple):
 class _OrderBuilder:
     """An attempt to build an order.
 
-    A write of unknown outcome is placed as soon as a read needs it, or it may land after the write that overwrote it.
-    That can be too early for another call, so at a dead end the builder backtracks and places such writes lazily.
+    The builder places a write of unknown outcome as soon as a read needs it. Placed later, it could hide a newer write.
+    Early placement can make another call illegal, so at a dead end the builder backtracks and places such writes late.
     """
 
     def __init__(self, part: Part, writes: Mapping[int, _Write], model: Model) -> None:
@@ -153,7 +153,7 @@ class _OrderBuilder:
 
     def _place_reads(self, done: int) -> bool:
         """Place the waiting read-only calls that are legal here. Return whether there were any."""
-        left: list[_Window] = []
+        unplaced: list[_Window] = []
         earliest_completion_s = math.inf
         """The earliest completion of an unplaced call. Calls that were invoked later must wait."""
         for read in self._progress.waiting:
@@ -161,10 +161,10 @@ class _OrderBuilder:
             force = self._eager or read.until <= done
             if call.invoked_s <= earliest_completion_s and self._place(read.number, done, force=force):
                 continue
-            left.append(read)
+            unplaced.append(read)
             earliest_completion_s = min(earliest_completion_s, call.completed_s)
-        placed_any = len(left) < len(self._progress.waiting)
-        self._progress = self._progress._replace(waiting=tuple(left))
+        placed_any = len(unplaced) < len(self._progress.waiting)
+        self._progress = self._progress._replace(waiting=tuple(unplaced))
         return placed_any
 
     def _place(self, number: int, done: int, *, force: bool = True) -> bool:
@@ -186,7 +186,7 @@ class _OrderBuilder:
         return False
 
     def _candidate_writes(self, before: int, done: int) -> Iterator[int]:
-        """Yield writes of unknown outcome that may precede the call. The earliest of each kind is enough."""
+        """Yield writes of unknown outcome that may precede call `before`. The earliest of each kind is enough."""
         progress, calls, bits = self._progress, self._part.calls, self._part.bits
         others = (read.number for read in progress.waiting if read.number != before)
         until_s = min(calls[number].completed_s for number in (before, *others))

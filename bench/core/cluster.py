@@ -155,7 +155,6 @@ class NodeStatus:
     """Hash chain over the applied entries. Correct nodes have the same digest at the same ``applied_index``."""
     addresses: Mapping[str, str] = field(default_factory=dict)
     learners: tuple[str, ...] = ()
-    """Members that do not vote yet."""
     snapshot_index: int = 0
     """The last index in the newest snapshot, taken or installed; 0 if there is none."""
 
@@ -301,7 +300,7 @@ class Workers(Protocol):
 
     @property
     def idle(self) -> bool:
-        """Whether all clients have finished."""
+        """Whether the last requests have completed, after `stop`."""
         ...
 
     def acknowledged(self) -> int:
@@ -337,7 +336,7 @@ class Cluster(abc.ABC):
     """Base class of live and simulated clusters.
 
     Entering a cluster starts every node and waits until each has the configuration, so that an early partition cannot
-    leave a node without one. Use `opened` instead to start the nodes yourself. Both release all resources on any error.
+    leave a node without one. Use `opened` instead to start the nodes yourself. Either way, an error stops everything.
     """
 
     network: NetworkFaults
@@ -464,7 +463,7 @@ class Cluster(abc.ABC):
     def workers(self, scripts: Sequence[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED) -> Workers:
         """Create one background client per generator. Each runs until it is stopped or its generator ends.
 
-        After an undecided response, a client sends its next request to the next of `nodes`. That request is a retry
+        Unless a response is `Response.decided`, the client moves to the next of `nodes`. It repeats the request
         only if the generator is `bench.core.workload.retrying`. Roles are resolved for each request.
         """
 
@@ -493,7 +492,6 @@ class Cluster(abc.ABC):
         raise UnsupportedError(self.why_unsupported("older_disk"))
 
     def _kinds_of_files(self, node: str) -> Collection[str]:
-        """Return the kinds of files in the node's data folder."""
         raise UnsupportedError(self.why_unsupported("lost_files"))
 
     def _lose_files(self, node: str, kind: str) -> None:
@@ -551,7 +549,7 @@ class Cluster(abc.ABC):
         return node
 
     def _validate_disk_options(self, node: str, *, wipe: bool, older: bool, without: str) -> None:
-        """Validate the disk options of `restart`. Raises ValueError or UnsupportedError."""
+        """Raise ValueError or UnsupportedError if `restart` cannot use these options."""
         if wipe + older + bool(without) > 1:
             raise ValueError("wipe, older and without are mutually exclusive; choose one")
         if older:
@@ -913,5 +911,4 @@ class Cluster(abc.ABC):
         self.note("over" if over else "begins", fault=fault)
 
     def remark(self, words: str) -> None:
-        """Add a free-text remark to the timeline."""
         self.note("remark", words=words)

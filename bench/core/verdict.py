@@ -91,7 +91,7 @@ class Finding:
     indexes: tuple[int, ...] = field(default=(), compare=False)
     """Log indexes."""
     keys: tuple[str, ...] = field(default=(), compare=False)
-    """The keys for which the first node gave a wrong response."""
+    """The keys for which `nodes[0]` gave a wrong response."""
     since_s: float | None = field(default=None, compare=False)
     """For a liveness violation, the time from which progress was due."""
     operations: tuple[Cited, ...] = field(default=(), compare=False)

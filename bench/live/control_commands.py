@@ -87,7 +87,7 @@ class Commands:
         return msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True), perform
 
     def status(self, *, scan_bypasses: bool = True) -> dict[str, Any]:
-        """Return the state of nodes, links, alerts and background activity. The bypass scan is the slowest part."""
+        """Return the state of nodes, links, alerts and background activity. `scan_bypasses` makes it slower."""
         cluster = self._cluster
         statuses = cluster.statuses()
         members, leader = members_of(statuses.values()), leader_among(statuses.values())
@@ -291,11 +291,11 @@ class Commands:
         network.heal(links, only)
         after = network.state()
         healed = sorted(link for link in after if after[link] != before[link])
-        left = {str(link): str(after[link]) for link in healed if after[link] != UP}
+        still_faulty = {str(link): str(after[link]) for link in healed if after[link] != UP}
         bypassed = sorted(map(str, self._cluster.bypassed().intersection(healed)))
         return {
             "links": list(map(str, healed)),
-            "left": left,
+            "left": still_faulty,
             "bypassed": bypassed,
             "affected": affected,
             "counted": self._cluster.system.traffic_unit,

@@ -84,7 +84,7 @@ def _bind(address: Address) -> socket.socket:
 
 
 def listening_program(address: Address) -> str | None:
-    """Return the name of the program that listens on a reserved port, or None."""
+    """Wait up to `CLOSING_S` for a reserved port to become free. Return the program that still listens, or None."""
     deadline_s = time.monotonic() + CLOSING_S
     while _is_taken(address):
         if time.monotonic() > deadline_s:

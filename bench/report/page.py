@@ -53,7 +53,6 @@ class FindingView(NamedTuple):
     risk: str
     """The possible consequence, if known."""
     active_faults: list[str]
-    """The faults active at the time of the violation."""
 
 
 class EmbeddedCase(NamedTuple):

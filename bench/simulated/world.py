@@ -18,7 +18,6 @@ from node.raft import Configuration
 from node.server import RESPONSE_TIMEOUT_S
 
 POLL_S = 0.05
-"""Interval between checks for unanswered requests."""
 
 
 class VirtualWorld(Environment):

@@ -1,4 +1,4 @@
-"""HTTP clients for etcd: one for the bench, which bypasses the links, and one for workloads."""
+"""HTTP clients for etcd: `Api` for the bench bypasses the links, and `EtcdConnection` for workloads uses them."""
 
 from __future__ import annotations
 

@@ -90,7 +90,7 @@ class Rules(State):
     def _commit_before_fsync(self) -> int:
         """Return the commit index to send with entries that the leader has not yet persisted (thesis 10.2.1).
 
-        It must not advance: a single voter commits on its own copy, which a crash can still lose (etcd#14370).
+        Send the previous one: a sole voter commits entries before its fsync, and a crash can lose them (etcd#14370).
         """
         return self._written_commit
 
@@ -167,7 +167,7 @@ class Rules(State):
         return not self._suspects and self._now < self._last_contact_s + self.timing.heartbeat_timeout_s
 
     def _may_adopt_term(self, message: AnyMessage) -> bool:
-        """Adopt a higher term (§5.1), except from a pre-vote or from a candidate while a leader may be alive.
+        """Adopt a higher term (§5.1), but not from a candidate while a leader may be alive, nor ever from a pre-vote.
 
         A removed or partitioned server must not depose the leader (thesis 4.2.3, 9.6). A leadership transfer is exempt,
         because the leader has already stepped down.

@@ -19,7 +19,7 @@ Items = Annotated[dict[Key, str], msgspec.Meta(min_length=1, max_length=MAX_KEYS
 
 
 def check_session(client_id: str, sequence: int) -> None:
-    """Raise ValueError for an overlong client ID, or a sequence without one: such clients would share a session."""
+    """Raise ValueError if invalid. A sequence needs a client ID, or all anonymous clients would share one session."""
     if len(client_id) > MAX_CLIENT_ID:
         raise ValueError(f"client_id is longer than {MAX_CLIENT_ID} characters")
     if sequence and not client_id:

@@ -16,7 +16,7 @@ response is impossible. For example:
 States must be hashable and immutable. If `call.known` is false, the outcome is unknown: `step` must ignore
 `call.response` and return the effect that the call would have, or ILLEGAL if it could have none.
 
-Values compare by type: `1` equals neither `1.0` nor `true`. An EDN keyword is `bench.checkers.values.Symbol(":a")`.
+Types must match: `1` equals neither `1.0` nor `true`. An EDN keyword is `bench.checkers.values.Symbol(":a")`.
 EDN's `true` equals `True` but is not the same object.
 
 A history is linearizable if each object's subhistory is linearizable (Herlihy and Wing, 1990). A model's `partition`

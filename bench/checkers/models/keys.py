@@ -48,7 +48,7 @@ class Log(NamedTuple):
     exclusions: frozenset[frozenset[tuple[str, int]]] = frozenset()
     """Constraints from refused conditional writes: in each set of (key, modify_index) claims, at least one is false.
 
-    A write of several keys is identified by its first key.
+    The keys of a batch share one index, so a claim about any of them names the first key in `VisibleWrite.kept`.
     """
 
     def __repr__(self) -> str:
@@ -166,8 +166,8 @@ def _write(log: Log, call: Call) -> Any:
     before = log.assume_match(items)
     if before is None or (call.function == "delete" and log.last_write_to(items[0].key) is None):
         return ILLEGAL
-    known = before.with_exclusions(log.exclusions)
-    return _or_illegal(known and known.after_write(items, call.response if call.known else None))
+    narrowed = before.with_exclusions(log.exclusions)
+    return _or_illegal(narrowed and narrowed.after_write(items, call.response if call.known else None))
 
 
 def _refused(log: Log, call: Call, items: Sequence[Item], actual_index: int | None) -> Log | None:
@@ -178,8 +178,8 @@ def _refused(log: Log, call: Call, items: Sequence[Item], actual_index: int | No
         return log if absent else log.assume_mismatch(items)
     if expected in (None, actual_index) and not (absent and actual_index == 0):
         return None
-    known = log.at(key, actual_index)
-    return known and known.with_exclusions(log.exclusions)
+    narrowed = log.at(key, actual_index)
+    return narrowed and narrowed.with_exclusions(log.exclusions)
 
 
 def _get(log: Log, call: Call) -> Any:
@@ -334,7 +334,6 @@ def _group_name(keys: Sequence[str]) -> str:
 
 
 def keys_of(call: Call) -> tuple[str, ...]:
-    """Return the keys that a `kv` call accesses."""
     match call.function:
         case function if function in BATCHES:
             return tuple(item.key for item in call.value) or ("",)
