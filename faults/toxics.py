@@ -29,7 +29,7 @@ def request_streams(state: LinkState) -> Streams:
 
 
 def duplex_streams(forward: LinkState, reverse: LinkState) -> Streams:
-    """Return the streams of a proxy that carries both links. A refused reverse link becomes a blackhole here."""
+    """Return the streams of a proxy that carries a link and its reverse. A refused reverse becomes a blackhole."""
     if forward.cut is Mode.REFUSE:
         return Streams(forward, UP)
     return Streams(forward, replace(reverse, cut=Mode.BLACKHOLE) if reverse.cut is Mode.REFUSE else reverse)
@@ -43,8 +43,8 @@ def is_silent(streams: Streams) -> bool:
 def released_holds(previous: Streams, wanted: Streams) -> list[str]:
     """Return the names of the hold toxics to remove. Let their bytes drain before calling `remaining_calls`.
 
-    A program may have closed the silent connection. Toxiproxy notices on forwarding the second held chunk. It deadlocks
-    on the third if the next toxic is being removed at that moment.
+    A program may have closed the held connection. Toxiproxy detects that only when it forwards the second held
+    chunk, and deadlocks on the third chunk if the next toxic in the chain is being removed at that moment.
     """
     if wanted.up.cut is Mode.REFUSE:
         return []
@@ -114,7 +114,7 @@ def _add_call(proxy: Any, name: str, toxic: Mapping[str, Any]) -> Call:
 
 CUTS: dict[Mode | None, tuple[tuple[str, str, dict[str, int]], ...]] = {
     Mode.BLACKHOLE: (("timeout", "blackhole", {"timeout": 0}),),
-    # Adding or removing a toxic flushes a chunk from the one in front of it. A no-op guard shields the hold from that.
+    # Adding or removing a toxic flushes a chunk from the preceding toxic, so a no-op guard follows the hold.
     Mode.HOLD: (("bandwidth", "hold", {"rate": 0}), ("latency", "hold_guard", {"latency": 0, "jitter": 0})),
 }
 """The toxics of a cut, on each stream."""

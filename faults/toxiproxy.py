@@ -1,7 +1,7 @@
 """A managed Toxiproxy server, controlled through toxiproxy-python 0.1.1.
 
-The library has no timeout and treats 5xx as success, so `faults.batched_http` replaces its `requests`. It also stores
-the server address on a class, so a lock guards each call.
+The library has no timeout and treats 5xx as success, so `faults.batched_http` replaces its `requests`. The library also
+stores the server address on a class, so a lock guards each call.
 """
 
 from __future__ import annotations

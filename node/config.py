@@ -170,7 +170,6 @@ def _read_timing(reader: _Reader) -> Timing:
 
 
 def _read_limits(reader: _Reader) -> tuple[FlowLimits, TransportLimits]:
-    """Read the limits from Konsul's KONSUL_RAFT_MAX_APPEND_ENTRIES and our KONSUL_RAFT_LIMITS."""
     entries = reader.count("KONSUL_RAFT_MAX_APPEND_ENTRIES", FlowLimits.entries_per_message)
     flow = [field.name for field in fields(FlowLimits) if field.name != "entries_per_message"]
     transport = [field.name for field in fields(TransportLimits)]

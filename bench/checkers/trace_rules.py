@@ -5,7 +5,7 @@ everything that the paper, the thesis and its 2015 correction allow, not only wh
 returns why a record is illegal, or an empty string.
 
 A node persists, then traces, then acts. A killed node may have persisted state that it never traced, but no other
-node has seen that state, and its next `start` record reports it. So a rule may rely on:
+node has seen that state, and the next `start` record reports it. So a rule may rely on:
 
 * The node's own records, in order. Persistent state must survive a restart; volatile state resets at `start`.
 * The records of other nodes, at any time: a committed entry stays committed.
@@ -151,7 +151,7 @@ def term_is_persistent(state: NodeState, record: Record, cluster: ClusterState) 
 
 @rule("Figure 2, persistent state", TWO_LEADERS)
 def vote_is_persistent(state: NodeState, record: Record, cluster: ClusterState) -> str:
-    """votedFor survives a crash. A traced vote was persisted; an untraced one may have been."""
+    """votedFor survives a crash. A node may also restart with a vote that it persisted but never traced."""
     if record["term"] != state.term or state.voted_for in (None, record["voted_for"]):
         return ""
     return f"it had voted for {state.voted_for} in this term before it was down"
@@ -343,8 +343,8 @@ def old_snapshots_are_not_installed(state: NodeState, record: Record, cluster: C
 def leader_append_only(state: NodeState, record: Record, cluster: ClusterState) -> str:
     """A leader never takes a configuration out of its log."""
     known = state.configuration
-    back = state.leads and known is not None and record["index"] <= known.index
-    return f"it leads, and its log has a configuration at {known.index}" if back and known else ""
+    truncated = state.leads and known is not None and record["index"] <= known.index
+    return f"it leads, and its log has a configuration at {known.index}" if truncated and known else ""
 
 
 @rule("thesis 4.1", TWO_MAJORITIES)
@@ -472,7 +472,7 @@ def _on_commit(state: NodeState, record: Record, cluster: ClusterState) -> None:
 
 
 def _on_applied(state: NodeState, record: Record, cluster: ClusterState) -> None:
-    """Track the applied index. If it precedes this incarnation's first commit, it is the snapshot's index."""
+    """An `applied` record before this incarnation's first `commit` gives the index of the restored snapshot."""
     state.applied = record["index"]
     cluster.digests.setdefault(state.applied, (state.node, record["digest"]))
     if not state.commit_index:

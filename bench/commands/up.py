@@ -121,7 +121,7 @@ def _run(cluster_plan: Plan, profile: str, runs: Path, options: UpOptions) -> No
     shutdown: ShutdownQueue = queue.SimpleQueue()
     out = console()
     started_s = time.monotonic()
-    server = fetch_programs(system=cluster_plan.system)
+    toxiproxy = fetch_programs(system=cluster_plan.system)
     fetch_s = time.monotonic() - started_s
     # Install the handlers only now: fetching Toxiproxy can take a minute, and Ctrl-C must abort it.
     for number, text in SIGNALS.items():
@@ -142,7 +142,7 @@ def _run(cluster_plan: Plan, profile: str, runs: Path, options: UpOptions) -> No
         ),
     )
     with new_recording as recording:
-        cluster = LiveCluster(cluster_plan, recording, system=find_system(cluster_plan.system), server=server)
+        cluster = LiveCluster(cluster_plan, recording, system=find_system(cluster_plan.system), server=toxiproxy)
         with contextlib.ExitStack() as exits:
             with out.status(f"starting {len(cluster_plan.nodes)} nodes and Toxiproxy"):
                 exits.enter_context(cluster)
@@ -207,8 +207,8 @@ def _print(out: Console, text: str) -> None:
 def _first_write(cluster: LiveCluster) -> str | None:
     """Try a write, and return the node that acknowledged it, or None.
 
-    On a busy machine the first leader may already have lost its lease. If the system reports no leader, every node is
-    tried. If it supports no writes, the first node is returned.
+    On a busy machine the write can fail because the leader has lost its lease. If the system cannot report its leader,
+    every node is tried. If it supports no writes, the first node is returned.
     """
     if cluster.why_unsupported("keys") is not None:
         return cluster.nodes[0]

@@ -65,7 +65,6 @@ def _add_security_headers(response: Response) -> Response:
 
 
 def cluster_blueprint(statuses: Cache[Status], picture: Cache[str], events_after: EventsAfter) -> Blueprint:
-    """Return the routes that serve cluster data."""
     blueprint = Blueprint("cluster", __name__)
     streams = threading.Semaphore(MAX_STREAMS)
 

@@ -525,8 +525,8 @@ class LiveCluster(Cluster):
     def await_started(self) -> float:
         """Wait until all fault-free nodes respond, and return the seconds waited.
 
-        Some systems take half a minute to start. Without this wait, short faults would be over by then and all clients
-        would use the first node to respond. Does not wait if links are cut, because an isolated node may not respond.
+        Some systems take half a minute to start. Without this wait, short faults would end during startup and clients
+        would use only the fastest node. Does not wait if links are cut, because an isolated node may not respond.
         """
         began_s = self.now_s
         healthy = [node for node in self.nodes if self.node_faults.state(node) == HEALTHY]

@@ -140,7 +140,7 @@ class Recording:
             self._ended_s = time.monotonic()
 
     def end_writes(self) -> None:
-        """Refuse further records, for example from a thread that a scenario left running."""
+        """Refuse further records from leftover threads. Cut the traces and log back to `stop_recording`, if called."""
         with self._lock:
             self._over = True
         while self._final_sizes:
@@ -273,7 +273,6 @@ class StoredRun:
         return Evidence(operations, traces, self._parse_lines(TIMELINE, _records), plan.settings, leases)
 
     def log_tail(self, lines: int) -> list[str]:
-        """Return the last lines of the nodes' log."""
         if not (self.folder / LOG).exists():
             return []
         with (self.folder / LOG).open("rb") as log:
@@ -300,7 +299,7 @@ def _load(file: Path, parse: Callable[[bytes], T]) -> T:
 
 
 def _records(lines: list[bytes]) -> tuple[Record, ...]:
-    """Decode a trace or the timeline. Bad lines are skipped only at the end or before a `start` (a crash)."""
+    """Decode a trace or the timeline. Skip bad lines only where a crash leaves them: last, or before a `start`."""
     decode = msgspec.json.Decoder(dict[str, Any]).decode
     records: list[Record] = []
     torn: UserError | None = None

@@ -133,7 +133,7 @@ def follower(cluster: Cluster) -> str:
 
 
 each_victim = partial(scenario, nodes=3, checks=[*SAFETY, *CLIENTS], each={"victim_of": [leader, follower]})
-"""The decorator for a family whose fault hits the leader or a follower."""
+"""Like `scenario`, but defines two variants: the fault hits the leader in one and a follower in the other."""
 
 
 @each_victim(needs=["full_disk"])

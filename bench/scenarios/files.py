@@ -20,7 +20,6 @@ from bench.scenarios.registry import Scenario, find, gather
 from faults.errors import UserCodeError, UserError
 
 LOAD_TIMEOUT_S = 60.0
-"""Time limit for executing a file's top level."""
 
 
 def select_scenarios(arguments: Iterable[str]) -> list[Scenario]:

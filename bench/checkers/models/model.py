@@ -99,7 +99,6 @@ def model_from_rules(
     partition: Any = by_key,
     **hints: Any,
 ) -> Model:
-    """Build a model from one step function per kind of call."""
 
     def step(state: Any, call: Call) -> Any:
         return rules[call.function](state, call)

@@ -1,4 +1,4 @@
-"""Pre-votes and leader stickiness. Both depend on messages, which traces do not record."""
+"""Invariants for pre-votes and leader stickiness. Both depend on messages, which traces do not record."""
 
 from __future__ import annotations
 
@@ -88,10 +88,7 @@ def no_disruptive_candidates(ledger: Ledger, step: Step) -> None:
 
 
 def _within_timeout(server: ServerState, elapsed_s: float) -> bool:
-    """Return whether the heartbeat timeout is still running.
-
-    A deferred vote is granted exactly when the timeout expires, so this allows for rounding.
-    """
+    """Allow for rounding, because a deferred vote is granted exactly when the timeout expires."""
     return elapsed_s < server.raft.timing.heartbeat_timeout_s - EPSILON_S
 
 
