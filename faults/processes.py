@@ -257,7 +257,7 @@ def _lifeline() -> tuple[Sequence[Lifeline], Connection]:
 
 def _start_forkserver() -> None:
     """Start the forkserver if necessary, with termination signals blocked."""
-    # Starting the resource tracker unblocks them in this thread, so it must run before.
+    # Start the resource tracker first, because starting it unblocks these signals in this thread.
     resource_tracker.ensure_running()
     previous = signal.pthread_sigmask(signal.SIG_BLOCK, TERMINATION_SIGNALS)
     try:

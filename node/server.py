@@ -12,7 +12,7 @@ Rules
 2. *One round at a time.* A second `step` before `saved` fails an assertion. So do an unrequested snapshot and a `step`
    after the server has stopped.
 3. *Apply before responding.* A write that commits in the round in which its leader steps down still succeeds.
-4. *The status never runs ahead of the trace.* Its lease is the last one recorded.
+4. *The status never runs ahead of the trace.* The status reports the last traced lease.
 5. *A slow disk is not a failure.* If one fsync was slow, call `during_fsync` while the next one runs. That keeps
    heartbeats flowing; everything else waits.
 """
@@ -111,7 +111,6 @@ class Origin(NamedTuple):
 
 
 def has_configured_address(configuration: Configuration, origin: Origin) -> bool:
-    """Return whether the sender is a member and advertises its configured address."""
     member = configuration.get(origin.sender)
     return member is not None and member.address == origin.raft_address
 
@@ -170,7 +169,7 @@ class RoundOutput(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     trace: Sequence[Transition] = ()
     """Records to write first, so that the trace covers everything a killed node did."""
     status: Status
-    """Must be published before sending: a transfer target may win at once, and only one node may claim leadership."""
+    """Publish this before sending `messages`, or a transfer target may win while this node still reports leading."""
     messages: Sequence[AnyMessage]
     """Messages to send. Delivery may fail."""
     responses: Sequence[ClientResponse] = ()

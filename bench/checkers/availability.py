@@ -62,8 +62,8 @@ def gaps_of(evidence: Evidence) -> list[Gap]:
 def _describe(gap: Gap, evidence: Evidence) -> str:
     faults = active_faults_between(evidence, gap.since_s, gap.until_s)
     more = [f"and {counted(len(faults) - MAX_FAULTS_SHOWN, 'more fault')}"] if len(faults) > MAX_FAULTS_SHOWN else []
-    cause = ", ".join([*faults[:MAX_FAULTS_SHOWN], *more]) or "with no active fault"
-    return f"{gap.lasted_s:.2f} s without an acknowledgement, from {gap.since_s:.3f}, {cause}"
+    active_faults = ", ".join([*faults[:MAX_FAULTS_SHOWN], *more]) or "with no active fault"
+    return f"{gap.lasted_s:.2f} s without an acknowledgement, from {gap.since_s:.3f}, {active_faults}"
 
 
 def _gaps(writes: list[Operation], end_s: float) -> Iterator[Gap]:

@@ -141,7 +141,7 @@ class _KeyHistory:
         return other if self._start(other) > self._start(effect) else effect
 
     def _start(self, effect: Effect) -> float:
-        """Return a lower bound on the write's position: it overwrites every write whose `_end` is smaller."""
+        """Return the write's log index or invocation time. Write B overwrites write A if `_end(A) < _start(B)`."""
         return effect.log_index if self._by_log else effect.write.invoked_s
 
     def _end(self, effect: Effect) -> float:

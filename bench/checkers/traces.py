@@ -20,7 +20,7 @@ from bench.core.verdict import Finding, Verdict
 
 CHECK = "traces_follow_raft"
 ROUNDING_S = 1e-6
-"""In a simulation, a node can restart with the same timestamp as its crash."""
+"""Tolerance for comparing times: a simulated node can restart with the same timestamp as its crash."""
 MAX_CONTEXT = 6
 """A violation shows up to this many records from the node, and as many from the other nodes."""
 RELATED: Mapping[str, tuple[str, tuple[str, ...]]] = {
@@ -50,7 +50,7 @@ COMPARED_INDEXES: Mapping[str, Callable[[NodeState, Record], tuple[int, ...]]] =
 class TimedRecord(NamedTuple):
     """A record with the earliest time at which it can have been written.
 
-    This can be later than its own timestamp, because a lease expiry that the node notices late is backdated.
+    `at_s` can be later than the record's timestamp, because a node backdates a lease expiry that it detects late.
     """
 
     at_s: float
@@ -139,9 +139,9 @@ def _mark_data_losses(evidence: Evidence) -> Mapping[str, tuple[Record, ...]]:
     traces = dict(evidence.traces)
     for node, _, down_s, _ in losses(evidence):
         trace = traces.get(node, ())
-        at = next((at for at, record in enumerate(trace) if _starts_after(record, down_s)), None)
-        if at is not None:
-            traces[node] = (*trace[:at], {**trace[at], "event": START_AFTER_LOSS}, *trace[at + 1 :])
+        position = next((i for i, record in enumerate(trace) if _starts_after(record, down_s)), None)
+        if position is not None:
+            traces[node] = (*trace[:position], {**trace[position], "event": START_AFTER_LOSS}, *trace[position + 1 :])
     return traces
 
 

@@ -60,7 +60,6 @@ def print_lines(out: Console, lines: str, *, beside: str = "") -> None:
 
 
 def _coloured(text: str) -> str:
-    """Return the text as markup, colouring a leading verdict."""
     word = text.partition(" ")[0]
     colour = VERDICT_COLOURS.get(Verdict(word)) if word in set(Verdict) else None
     return f"[{colour}]{word}[/]{escape(text[len(word) :])}" if colour else escape(text)

@@ -20,7 +20,7 @@ STATUS = "status"
 """Timeline event: the `ReportedStatus` of a `node`, requested at `since_s`."""
 
 UNKNOWN_ROLE = "Unknown"
-"""The role of a node whose status has no role."""
+"""Placeholder for a node that does not report its role."""
 
 STATE_DIGEST = "state_digest"
 """Timeline event: the state `digest` of a `node` at log `index`, for systems that can hash a past state."""
@@ -39,7 +39,6 @@ class ReportedStatus(NamedTuple):
 
     role: str
     term: int | None
-    """None if it is unknown."""
     applied_index: int
     digest: str
     """Digest of the applied log; empty if not reported."""

@@ -121,7 +121,6 @@ def _bootstrap_faults(draw: _Sampler) -> list[AnyFault]:
 
 
 def _isolation(draw: _Sampler, at_s: float) -> list[AnyFault]:
-    """Isolate one node in one or both directions."""
     sides: dict[str, Any] = draw.rng.choice(
         (
             {"sources": (draw.victim(),)},
@@ -303,7 +302,6 @@ def _delay(draw: _Sampler, at_s: float) -> list[AnyFault]:
 
 
 def _limit(draw: _Sampler, at_s: float) -> list[AnyFault]:
-    """Limit one node's bandwidth, half the time under extra load."""
     side: dict[str, Any] = {draw.rng.choice(("sources", "targets")): (draw.victim(),)}
     span, rate_kib_s = draw.span(at_s, 0.5, 5), draw.rng.choice((1, 4, 16, 64))
     faults: list[AnyFault] = [Limit(**span, **side, both_ways=draw.chance(0.3), rate_kib_s=rate_kib_s)]
@@ -323,7 +321,6 @@ def _slow_disk(draw: _Sampler, at_s: float) -> list[AnyFault]:
 
 
 def _full_disk(draw: _Sampler, at_s: float) -> list[AnyFault]:
-    """Fill the disk of one node or of a majority."""
     victims = (draw.victim(),) if draw.chance(0.7) else draw.sample_nodes(len(draw.nodes) // 2 + 1)
     return [FullDisk(**draw.span(at_s, 0.2, 3), node=node) for node in victims]
 

@@ -72,7 +72,6 @@ class Run:
 
     @property
     def fingerprint(self) -> Fingerprint | None:
-        """The fingerprint of the first violation, if any."""
         violation = first_violation(self.findings)
         return None if violation is None else violation.fingerprint
 
@@ -205,7 +204,7 @@ def _start_play_stop(scenario: Scenario, cluster: Cluster, on_failure: OnFailure
         with ExitStack() as stop_limit, ExitStack() as running:
             with time_limit(START_STOP_LIMIT_S):
                 running.enter_context(cluster if scenario.starts_nodes else cluster.opened())
-            # The limit for stopping begins when `running` unwinds, and ends after it.
+            # This callback starts the time limit just before the cluster stops; `stop_limit` cancels it afterwards.
             running.callback(lambda: stop_limit.enter_context(time_limit(START_STOP_LIMIT_S)))
             outcome = play(scenario, cluster)
             cluster.note(SCENARIO_END)
@@ -293,7 +292,6 @@ def _as_scenario(case: Case, name: str, visibility: Visibility) -> Scenario:
 
 
 def _unmet_needs(cluster: Cluster, needs: Iterable[str]) -> dict[str, str]:
-    """Return the needs that the cluster cannot meet, each with the reason."""
     return {need: reason for need in needs if (reason := cluster.why_unsupported(need)) is not None}
 
 

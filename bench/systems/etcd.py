@@ -242,7 +242,7 @@ def build_release(release: str, progress: Progress) -> Path:
 
 
 def build_options(node: NodePlan, members: Mapping[str, str], settings: Settings, *, is_new: bool) -> list[str]:
-    """Return etcd's options. `members` maps names to peer addresses, and is ignored once the node has data.
+    """Return etcd's options. `members` maps names to peer addresses; etcd ignores it once the node has data.
 
     The election timeout is `heartbeat_timeout_s` (ten heartbeats). If that is below etcd's default, pre-vote is
     enabled, so that a spurious timeout does not depose the leader.

@@ -218,7 +218,6 @@ class Storage:
         return snapshot
 
     def _cluster_id_in_log(self) -> str:
-        """Return the cluster ID of the log's first configuration, or an empty string if it has none."""
         row = self._connection.execute(
             "SELECT data FROM entries WHERE kind = ? ORDER BY idx LIMIT 1", (EntryKind.CONFIGURATION.value,)
         ).fetchone()

@@ -89,7 +89,7 @@ class Value(msgspec.Struct, frozen=True, gc=False, array_like=True):
 
 
 class Result(msgspec.Struct, frozen=True):
-    """A command's result. `modify_index` is its log index if DONE, the key's after a failed non-batch CAS, else 0."""
+    """A command's result. `modify_index` is the log index (DONE), the key's version (non-batch CONFLICT), or 0."""
 
     status: Decision
     modify_index: int

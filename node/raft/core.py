@@ -281,7 +281,7 @@ class Raft(Following, Leading):
             self._become_pre_candidate()
 
     def take_effects(self) -> Effects:
-        """Return the effects accumulated since the last call. The caller must persist before sending."""
+        """Return the effects accumulated since the last call. Only `messages_before_fsync` may precede the fsync."""
         was_leader = self.role is LEADER
         if was_leader:
             self._maintain_membership()
@@ -303,7 +303,7 @@ class Raft(Following, Leading):
         self._pending = PendingEffects()
         first = pending.first_unsaved
         if is_leader or not was_leader:
-            # The limit is skipped right after a leadership transfer, so that waiting clients get their responses.
+            # A leader that just handed over skips this limit, so that its waiting clients get their responses.
             last = min(last, self.last_applied + self.limits.entries_applied_at_once)
         committed = self.log.between(self.last_applied + 1, last)
         self.last_applied, self._written_commit = last, self.commit_index

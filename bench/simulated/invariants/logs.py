@@ -57,14 +57,14 @@ def only_conflicts_are_truncated(
             violated(only_conflicts_are_truncated, reason, [name], meta.index, min(dropped))
     elif entries and entries[0].index <= disk.last_index:
         first = entries[0]
-        former = disk.terms.get(first.index)
-        if former == first.term:
+        stored_term = disk.terms.get(first.index)
+        if stored_term == first.term:
             reason = f"{name} writes entry {first.index} of term {first.term} again, and drops the entries after it"
             violated(only_conflicts_are_truncated, reason, [name], first.index)
-        if first.index <= ledger.commit_index and former == ledger.committed[first.index]:
+        if first.index <= ledger.commit_index and stored_term == ledger.committed[first.index]:
             violated(
                 only_conflicts_are_truncated,
-                f"{name} drops the committed entry {first.index} of term {former}",
+                f"{name} drops the committed entry {first.index} of term {stored_term}",
                 [name],
                 first.index,
             )
