@@ -63,7 +63,6 @@ class SyncTracker:
         """Whether an unidentified file was synced. If so, no file is truncated."""
 
     def merge(self, newer: SyncTracker) -> None:
-        """Merge the record of a later incarnation into this one."""
         self.files |= newer.files
         self.written_durably |= newer.written_durably
         self.unknown_file_synced |= newer.unknown_file_synced

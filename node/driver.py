@@ -244,7 +244,6 @@ class Driver:
         return None if deadline_s == math.inf else max(0.0, deadline_s - time.monotonic())
 
     def _drain(self, timeout_s: float | None) -> list[Item | _SnapshotResult]:
-        """Drain the inbox, waiting up to `timeout_s` for the first item."""
         items: list[Item | _SnapshotResult | None] = []
         with suppress(queue.Empty):
             items.append(self._inbox.get(timeout=timeout_s))

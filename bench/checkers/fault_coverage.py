@@ -111,7 +111,6 @@ def _attempt_times(evidence: Evidence) -> Mapping[str, Sequence[float]]:
 
 
 def _count_attempts(attempts_s: Mapping[str, Sequence[float]], faulty: Mapping[str, float], until_s: float) -> int:
-    """Count the client attempts on these links while each was faulty."""
     return sum(
         bisect_left(attempts_s.get(link, ()), until_s) - bisect_left(attempts_s.get(link, ()), since_s)
         for link, since_s in faulty.items()

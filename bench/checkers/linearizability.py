@@ -372,13 +372,13 @@ def _out_of_log_order(calls: Sequence[Call]) -> tuple[Call, Call] | None:
     """
     writes = [call for call in calls if call.known and isinstance(call.response, int) and call.function != "get"]
     done = sorted(writes, key=lambda call: call.completed_s)
-    last, number = None, 0
+    highest, number = None, 0
     for call in sorted(writes, key=lambda call: call.invoked_s):
         while number < len(done) and done[number].completed_s < call.invoked_s:
-            last = done[number] if last is None or done[number].response > last.response else last
+            highest = done[number] if highest is None or done[number].response > highest.response else highest
             number += 1
-        if last is not None and call.response <= last.response:
-            return call, last
+        if highest is not None and call.response <= highest.response:
+            return call, highest
     return None
 
 

@@ -55,9 +55,9 @@ class Stuck(NamedTuple):
     """The point beyond which no order is legal."""
 
     at: int
-    """The number of the call whose completion cannot be reached."""
+    """The index in `Part.calls` of the call that cannot be linearized."""
     order: Order
-    """The longest order found that reaches the completion before it."""
+    """The longest legal order found that includes all calls completed before that call."""
     state: Any
     """The state after `order`."""
 

@@ -207,8 +207,8 @@ def actions(timeline: Iterable[Record]) -> Iterator[Event]:
     """Yield the events of a timeline, omitting status polls, the end marker and duplicate records of faults."""
     for record in timeline:
         fault = fault_of(record["fault"]) if "fault" in record else None
-        repeated = fault is not None and not isinstance(fault, Clients | FullDisk | Move | SlowDisk)
-        if not repeated and record["event"] not in (STATUS, SCENARIO_END):
+        is_duplicate = fault is not None and not isinstance(fault, Clients | FullDisk | Move | SlowDisk)
+        if not is_duplicate and record["event"] not in (STATUS, SCENARIO_END):
             yield event_of(record)
 
 

@@ -331,7 +331,6 @@ class Nemesis:
         return deadline_s
 
     def _misaddressed_members(self) -> list[str]:
-        """Return the members whose address differs from the one in the leader's configuration."""
         status = self.cluster.leader()
         return (
             [node for node, address in status.addresses.items() if address != self.cluster.address(node)]
@@ -370,7 +369,6 @@ class Nemesis:
 
 
 def _retry_until_ok(requests: Iterator[Request], attempts: list[Operation]) -> OpGenerator:
-    """Yield each request until it succeeds, appending every attempt to `attempts`."""
     for request in requests:
         operation = yield request
         attempts.append(operation)

@@ -43,7 +43,7 @@ def distinct_writes(series: int, client: int) -> OpGenerator:
 
 
 def retrying(generator: OpGenerator, client_id: str) -> OpGenerator:
-    """Wrap a generator so that each request is retried until it succeeds or is finally rejected.
+    """Wrap a generator so that each request is retried until it succeeds or the state machine rejects it.
 
     Writes get sequence numbers, which make retries idempotent (thesis 6.3). The generator receives all attempts of a
     write as one operation, and only the last attempt of a read. `client_id` must be unique in the cluster.
@@ -62,7 +62,6 @@ def retrying(generator: OpGenerator, client_id: str) -> OpGenerator:
 
 
 def until_done(request: Request, may_retry: Callable[[], bool]) -> OpGenerator:
-    """Retry a request until it succeeds or `may_retry` returns false."""
     operation = yield request
     while operation.outcome is not Outcome.OK and may_retry():
         operation = yield request
@@ -96,7 +95,7 @@ class ClientState:
         self._nodes = itertools.cycle([*nodes[offset:], *nodes[:offset]])
         self.node = next(self._nodes)
         self.next_request: Request | None = next(generator, None)
-        """The next request, or None once the generator has ended."""
+        """None once the generator has ended."""
         self.acknowledged = 0
         """Number of acknowledged writes and admin requests."""
 
@@ -169,7 +168,6 @@ def lists(work: Work) -> OpGenerator:
 
 
 def counters(work: Work) -> OpGenerator:
-    """Increment counters."""
     return _read_modify_write(work, COUNTER, lambda old, _: str(int(old or "0") + 1))
 
 

@@ -191,7 +191,6 @@ class Writer:
                 self._mean_latency_s += (response.latency_ms / 1000 - self._mean_latency_s) / 8
 
     def _drop(self, connection: Connection) -> None:
-        """Discard a connection that timed out or was closed by the node."""
         self._selector.unregister(connection.socket)
         connection.close()
         if self._pending.pop(connection, None) == self._served_by:

@@ -76,7 +76,7 @@ def svg(axis: Axis, styles: str = "") -> str:
 
 
 def ticks(from_s: float, to_s: float) -> Iterator[float]:
-    """Yield round times that divide the period into at most `MAX_TICKS` steps."""
+    """Yield tick times, such as 0.2, 0.4, 0.6, that divide the period into at most `MAX_TICKS` steps."""
     rough = (to_s - from_s) / MAX_TICKS
     power = 10.0 ** math.floor(math.log10(rough))
     step = next(step for step in (power, 2 * power, 5 * power, 10 * power) if step >= rough * 0.999)

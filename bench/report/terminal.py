@@ -138,7 +138,6 @@ def replay_command(file: Path, visibility: Visibility, *options: str) -> str:
 
 
 def command(name: str, file: Path, *options: str) -> str:
-    """Return a shell-quoted command line."""
     return shlex.join([*PROGRAM.split(), name, str(relative_path(file)), *options])
 
 

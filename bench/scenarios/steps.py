@@ -45,7 +45,7 @@ def put(cluster: Cluster, key: str, value: str, among: Sequence[str] | None = No
 
 
 def decide(cluster: Cluster, write: WriteRequest) -> Operation:
-    """Retry a write until its outcome is known. The write must carry a client ID, which makes retries safe."""
+    """Retry a write until its outcome is known. It needs a client ID and sequence number for safe retries."""
 
     def decided() -> Operation | None:
         operation = cluster.client(cluster.wait_for_leader()).call(write)

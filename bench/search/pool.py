@@ -48,7 +48,7 @@ def freeze() -> None:
 def simulated_pool(visibility: Visibility, jobs: int, *, require_most_seeds: bool = False) -> Iterator[CaseRunner]:
     """Yield a function that simulates cases in `jobs` processes.
 
-    With `steady`, a violation counts only if most other seeds reproduce it
+    With `require_most_seeds`, a violation counts only if most other seeds reproduce it
     (`bench.search.trial.fails_with_most_seeds`).
     """
     try_case = partial(_try_case, visibility=visibility, require_most_seeds=require_most_seeds)

@@ -73,7 +73,7 @@ class SimulatedHttpServer:
         self._unless_paused(self._handle, request)
 
     def resume(self) -> None:
-        """Resume the handlers. Call this before resuming the process, so that they see its stale status."""
+        """Resume the handlers. Call this before `Process.resume`, so that they read the pre-pause status."""
         deferred, self._deferred = self._deferred, []
         for callback, argument in deferred:
             callback(argument)

@@ -3,8 +3,8 @@
     inbox -> step -> send a leader's entries, write -> (fsync) -> trace, publish, send, respond
 
 During an fsync or a pause, input waits in the inbox, as it does while the live driver's thread is blocked. If fsyncs
-are slow, `Server.during_fsync` also sees that input early. A crash can happen at any point. This module decides only
-the timing; all protocol logic is in the server.
+are slow, `Server.during_fsync` also gets peer messages at once. A crash can happen at any point. This module decides
+only the timing; all protocol logic is in the server.
 """
 
 from __future__ import annotations
@@ -101,7 +101,7 @@ class Process:
         watch: Callable[[Raft, Effects, float, Sequence[PeerItem]], None],
         host: ProcessHost,
     ) -> None:
-        """Create the process. `watch` receives each step's core, effects, time and peer input before the fsync."""
+        """Create the process. Each step calls `watch(raft, effects, at_s, peer_items)` before its fsync."""
         self.server = server
         self._engine = engine
         self._clock = clock
@@ -113,7 +113,7 @@ class Process:
         self.paused = False
         self._busy = False
         self._in_slow_fsync = False
-        """Whether a slow fsync is in progress, during which input also goes to `Server.during_fsync`."""
+        """Whether a slow fsync is in progress, during which peer messages also go to `Server.during_fsync`."""
         self._paused_effects: Effects | None = None
         self._inbox: list[Any] = []
         self._timer_s = self._deadline_s = math.inf

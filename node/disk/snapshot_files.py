@@ -2,8 +2,8 @@
 
 `<term>-<index>.snap` holds a JSON header line (metadata, size, checksum) followed by the data. It is streamed to a
 temporary file, fsynced and renamed, and then the folder is fsynced. A wrong checksum therefore means corruption, not a
-crash, and the node falls back to the previous snapshot. For that purpose `retention` files are kept, along with all log
-entries after the oldest.
+crash, and the node falls back to the previous snapshot. The node keeps the newest `retention` snapshots, and all
+log entries after the oldest of them.
 """
 
 from __future__ import annotations
