@@ -38,11 +38,11 @@ MARK = "RAFT_BENCH_LIFELINE"
 class Lifeline(Protocol):
     """A mechanism that kills a child when the bench dies. The child calls `hold` at startup to enable it."""
 
-    def hold(self) -> None: ...
+    def arm(self) -> None: ...
 
 
 class ParentDeathSignal:
-    def hold(self) -> None:
+    def arm(self) -> None:
         release_forkserver()
         parent = os.getppid()
         libc = ctypes.CDLL(None, use_errno=True)
@@ -69,7 +69,7 @@ def die_with_parent() -> None:
     """
     os.setpgid(0, 0)
     if selected_mechanism() == "pdeathsig":
-        ParentDeathSignal().hold()
+        ParentDeathSignal().arm()
 
 
 class ReaperPipe:
@@ -78,7 +78,7 @@ class ReaperPipe:
     def __init__(self, writer: Connection) -> None:
         self._writer = writer
 
-    def hold(self) -> None:
+    def arm(self) -> None:
         self._writer.send_bytes(b"+%d" % os.getpid())
         self._writer.close()
 

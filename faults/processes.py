@@ -206,7 +206,7 @@ def _run_child(
     args: tuple[Any, ...],
 ) -> None:
     for line in lifelines:
-        line.hold()
+        line.arm()
     os.setpgid(0, 0)
     if installer is not None:
         installer.install()

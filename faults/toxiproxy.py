@@ -129,13 +129,13 @@ class ToxiproxyServer:
             assert self._process is not None
             raise ToxiproxyError(f"Toxiproxy at {self._api} has ended with exit status {self._process.exit_code}")
         if self.is_suspended():
-            raise ToxiproxyError(f"Toxiproxy at {self._api} does not answer: its process is suspended")
+            raise ToxiproxyError(f"Toxiproxy at {self._api} does not respond: its process is suspended")
         with self._select_server():
             try:
                 return request()
             except NO_RESPONSE as error:
                 reason = str(error).partition("\n")[0]
-                raise ToxiproxyError(f"Toxiproxy at {self._api} does not answer correctly: {reason}") from error
+                raise ToxiproxyError(f"Toxiproxy at {self._api} does not respond correctly: {reason}") from error
 
     def call_pipelined(self, requests: Iterable[Callable[[], object]]) -> None:
         """Pipeline these calls in order. Raises ToxiproxyError."""

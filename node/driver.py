@@ -91,7 +91,7 @@ class Driver:
         self._trace = trace
         self._raft_address = raft_address
         self._http_address = http_address
-        self._transport = transport(self._envelope, self._on_hint, self._on_lost)
+        self._transport = transport(self._envelope, self._on_connection_changed, self._on_lost)
         self._on_failure = on_failure
         self._inbox: queue.SimpleQueue[Item | _SnapshotResult | None] = queue.SimpleQueue()
         """A None item wakes the driver and is otherwise ignored."""
@@ -156,7 +156,7 @@ class Driver:
             self._on_failure()
         finally:
             self._running = False
-            responses = self._server.give_up()
+            responses = self._server.fail_all()
             self.status = self._server.status
             self._transport.close()
             _resolve_futures([*self._unsent_responses, *responses])
@@ -299,7 +299,7 @@ class Driver:
 
     # Transport callbacks, called from the transport's threads
 
-    def _on_hint(self, peer: str) -> None:
+    def _on_connection_changed(self, peer: str) -> None:
         self._inbox.put(ConnectionChanged(peer))
 
     def _on_lost(self, peer: str) -> None:

@@ -113,7 +113,7 @@ class Pending:
         error = LeadershipLostError("the node went down before the request completed; it may or may not take effect")
         self.refuse(to, error)
 
-    def give_up(self) -> None:
+    def fail_all(self) -> None:
         """Fail all pending requests at shutdown."""
         proposed = [proposal.to for proposal in self._proposals.values()]
         for to in [*proposed, *(to for _, to in self._confirmations.values()), *(to for _, _, to in self.reads)]:

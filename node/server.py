@@ -389,14 +389,14 @@ class Server:
         if effects.transitions:
             self._note_role_changes(effects.transitions, now)
 
-    def give_up(self) -> list[ClientResponse]:
+    def fail_all(self) -> list[ClientResponse]:
         """Mark the server as stopped and fail all pending requests. Call this after the last round or a disk error."""
         self._ended = True
         self.status = msgspec.structs.replace(self.status, ended=True)
-        self._pending.give_up()
+        self._pending.fail_all()
         for change in self._changes:
             self._pending.interrupt(change.to)
-        self._snapshots.give_up()
+        self._snapshots.fail_all()
         return self._pending.take_responses()
 
     # Input handlers
@@ -472,11 +472,11 @@ class Server:
         """Return the configured cluster ID or, until there is one, the first ID received."""
         return self.raft.configuration.cluster_id or self._learned_cluster_id
 
-    def _on_hint(self, hint: ConnectionChanged, now: float) -> None:
+    def _on_connection_changed(self, hint: ConnectionChanged, now: float) -> None:
         self.raft.nudge(hint.peer, now)
 
     def _on_lost(self, lost: PeerUnreachable, now: float) -> None:
-        self.raft.lose(lost.peer, now)
+        self.raft.report_unreachable(lost.peer, now)
 
     def _on_bootstrap(self, bootstrap: Bootstrap, now: float) -> None:
         if self.raft.current_term or self.raft.log.last_index:
@@ -485,7 +485,7 @@ class Server:
             self.raft.bootstrap(bootstrap.configuration, now)
 
     def _on_snapshot_written(self, written: SnapshotWritten, now: float) -> None:
-        self._first_kept = self._snapshots.keep(written)
+        self._first_kept = self._snapshots.on_written(written)
 
     def _on_stop(self, stop: Stop, now: float) -> None:
         if self.status.is_leader_at(now) and self._shutdown_transfer is None:
@@ -524,7 +524,7 @@ class Server:
         self._polling = True
 
     def _on_snapshot(self, request: MakeSnapshot, to: Any, now: float) -> None:
-        self._snapshots.ask(to)
+        self._snapshots.request(to)
 
     def _poll_changes(self, now: float) -> None:
         changes, self._changes = self._changes, []
@@ -649,7 +649,7 @@ class Server:
 _ON_ENVELOPE = Server._on_envelope
 HANDLERS: dict[type, Callable[[Server, Any, float], None]] = {
     IncomingRequest: Server._on_request,
-    ConnectionChanged: Server._on_hint,
+    ConnectionChanged: Server._on_connection_changed,
     PeerUnreachable: Server._on_lost,
     Bootstrap: Server._on_bootstrap,
     SnapshotWritten: Server._on_snapshot_written,

@@ -66,7 +66,7 @@ class Snapshots:
         """The last index in the newest snapshot, or 0 if there is none."""
         return self._raft.snapshot.meta.index if self._raft.snapshot else 0
 
-    def ask(self, to: Any) -> None:
+    def request(self, to: Any) -> None:
         """Request a snapshot of the current state for the client `to`."""
         self._queued.append(to)
         self.deadline = -math.inf
@@ -96,7 +96,7 @@ class Snapshots:
         self._in_progress = True
         return SnapshotDraft(self._raft.describe_snapshot(), self._machine.freeze())
 
-    def keep(self, written: SnapshotWritten) -> int:
+    def on_written(self, written: SnapshotWritten) -> int:
         """Record a durable snapshot, compact the log, and return the first index to keep."""
         assert self._in_progress, "no snapshot is in progress"
         self._in_progress, self.deadline = False, -math.inf
@@ -106,7 +106,7 @@ class Snapshots:
         self._respond_to_waiting()
         return self._first_kept
 
-    def give_up(self) -> None:
+    def fail_all(self) -> None:
         """Fail waiting clients at shutdown. A snapshot in progress may still complete, so its outcome is unknown."""
         for to in self._waiting:
             self._pending.interrupt(to)

@@ -17,6 +17,6 @@ def hung_client_reason(evidence: Evidence) -> str | None:
     for operation in evidence.history:
         waited_s = end_s - operation.invoked_s
         if math.isinf(operation.completed_s) and waited_s > timeout_s + MARGIN_S:
-            problem = f"client {operation.client} waited {waited_s:.0f} s for an answer from {operation.node}"
+            problem = f"client {operation.client} waited {waited_s:.0f} s for a response from {operation.node}"
             return f"{problem}, past its timeout of {timeout_s:g} s; set that timeout on its connection"
     return None

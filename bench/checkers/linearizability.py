@@ -160,7 +160,9 @@ def check_linearizable(calls: Sequence[Call], model: Model, budget: Budget | Non
     if problem:
         return LinearizabilityResult(Verdict.UNKNOWN, problem)
     try:
-        parts = {name: Part(model, part_calls) for name, part_calls in model.partition(model.settled(calls)).items()}
+        parts = {
+            name: Part(model, part_calls) for name, part_calls in model.partition(model.resolve_unknown(calls)).items()
+        }
         return _Check(parts, budget or Budget(), model).result()
     except Exception as error:  # noqa: BLE001  A user's model, or a comparison of its states, can raise anything.
         return LinearizabilityResult(Verdict.UNKNOWN, f"the model {model.name} failed: {type(error).__name__}: {error}")
@@ -342,7 +344,7 @@ def linearizable(evidence: Evidence) -> Finding:
     calls = list(calls_of(evidence.history, fresh, duplicated_writes(evidence)))
     if not calls:
         return Finding(CHECK, Verdict.UNKNOWN, "the history has no write or fresh read")
-    if inversion := _out_of_log_order(kv.settled(calls)):
+    if inversion := _out_of_log_order(kv.resolve_unknown(calls)):
         lower, higher = inversion
         reason = f"index {higher.response} was acknowledged at {higher.completed_s:.4f}, and index {lower.response} "
         reason += f"belongs to a write invoked at {lower.invoked_s:.4f}"

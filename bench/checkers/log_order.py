@@ -100,16 +100,16 @@ class _OrderBuilder:
     def __init__(self, part: Part, writes: Mapping[int, _Write], model: Model) -> None:
         self._part = part
         self._writes = tuple(writes.values())
-        self._wanted = model.wanted
+        self._wanted = model.needed_labels
         self._eager = True
         positions = _Positions(self._writes)
         ranked = {write.number for write in self._writes if write.acknowledged}
         reads = (number for number in range(part.end) if number not in ranked)
         self._read_windows = _read_windows(part, model, tuple(writes), reads, positions)
         self._unknown: dict[Hashable, list[_Window]] = defaultdict(list)
-        """Writes of unknown outcome by `Model.kinds`, in order of invocation."""
+        """Writes of unknown outcome by `Model.write_labels`, in order of invocation."""
         for number in range(part.end, len(part.calls)):
-            for kind in model.kinds(part.calls[number]):
+            for kind in model.write_labels(part.calls[number]):
                 self._unknown[kind].append(_Window(number, *positions.of(part.calls[number])))
         self._progress = _Progress(part.initial)
 

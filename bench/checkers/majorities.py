@@ -130,7 +130,7 @@ class _ClusterState:
         faults = self._faults.setdefault(event.target, {})
         if event.what:
             faults[event.kind] = event.what
-            self._delay_s[event.target] = self._delay_s.get(event.target, 0.0) + event.late_s
+            self._delay_s[event.target] = self._delay_s.get(event.target, 0.0) + event.added_delay_s
             return False
         for kind in [kind for kind in faults if event.kind in (kind, ALL)]:
             del faults[kind]

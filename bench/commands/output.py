@@ -119,7 +119,7 @@ def _event_line(at_s: float, subject: str, text: str) -> Text:
 
 def role_of(row: Mapping[str, Any]) -> str:
     """Return the node's role, or its process state if it reported no role."""
-    return str(row["role"] or ("no answer" if row["state"] == "running" else row["state"]))
+    return str(row["role"] or ("no response" if row["state"] == "running" else row["state"]))
 
 
 @dataclass(frozen=True)

@@ -233,7 +233,7 @@ def divergence(statuses: Iterable[NodeStatus | None]) -> str:
 
 
 def members_of(statuses: Iterable[NodeStatus | None]) -> dict[str, str]:
-    """Map each member to ``voter`` or ``staged`` (a learner).
+    """Map each member to ``voter`` or ``learner`` (a learner).
 
     Uses the leader's configuration or, without a leader, that of the node with the highest term and longest log.
     """
@@ -241,7 +241,7 @@ def members_of(statuses: Iterable[NodeStatus | None]) -> dict[str, str]:
     if not configured:
         return {}
     newest = leader_among(configured) or max(configured, key=lambda status: (status.term, status.last_index))
-    return {node: "staged" if node in newest.learners else "voter" for node in newest.members}
+    return {node: "learner" if node in newest.learners else "voter" for node in newest.members}
 
 
 class Client:
@@ -460,7 +460,7 @@ class Cluster(abc.ABC):
         """Send a request as `client` and wait for the outcome."""
 
     @abc.abstractmethod
-    def workers(self, scripts: Sequence[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED) -> Workers:
+    def workers(self, generators: Sequence[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED) -> Workers:
         """Create one background client per generator. Each runs until it is stopped or its generator ends.
 
         Unless a response is `Response.decided`, the client moves to the next of `nodes`. It repeats the request
@@ -535,7 +535,7 @@ class Cluster(abc.ABC):
         self.node_faults.heal(node, ENDED_BY_RESTART)
         self.note("restart", node=node, wipe=wipe, older=older, without=without)
         if self.node_faults.state(node).may_start:
-            self.wait_until(lambda: self._responds(node), f"{node} answers after it was started", UP_DEADLINE_S)
+            self.wait_until(lambda: self._responds(node), f"{node} responds after it was started", UP_DEADLINE_S)
         return node
 
     def copy_disk(self, node: str) -> str:
@@ -765,10 +765,10 @@ class Cluster(abc.ABC):
 
     @contextlib.contextmanager
     def working(
-        self, scripts: Sequence[OpGenerator], nodes: Collection[str] | None = None, rate: Rate = FULL_SPEED
+        self, generators: Sequence[OpGenerator], nodes: Collection[str] | None = None, rate: Rate = FULL_SPEED
     ) -> Iterator[Workers]:
         """Run `workers` until the block ends, then wait for their requests in flight."""
-        workers = self.workers(scripts, list(nodes or self.nodes), rate)
+        workers = self.workers(generators, list(nodes or self.nodes), rate)
         workers.start()
         try:
             yield workers

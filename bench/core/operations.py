@@ -169,7 +169,7 @@ class Response(NamedTuple):
         return self.outcome is Outcome.OK or self.reason in DECISIONS
 
 
-NO_RESPONSE = Response(Outcome.UNKNOWN, "no answer yet")
+NO_RESPONSE = Response(Outcome.UNKNOWN, "no response yet")
 """Placeholder for a request in flight."""
 
 

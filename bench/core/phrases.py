@@ -110,7 +110,7 @@ def operation(op: Operation) -> str:
     took = f" after {took_s:.4f} s" if math.isfinite(took_s) and took_s >= SLOW_S else ""
     missing = isinstance(op.request, Get) and op.outcome is Outcome.OK and op.response.result is None
     result = "ok, no such key" if missing else outcome(op.response, with_result=True)
-    return f"asks {op.node}: {describe_request(op.request)}: {result}{took}{tries}"
+    return f"to {op.node}: {describe_request(op.request)}: {result}{took}{tries}"
 
 
 def outcome(response: Response, *, with_result: bool = False) -> str:
@@ -171,7 +171,7 @@ def _put(item: Item) -> str:
 
 
 def _if_at(expected_index: int | None) -> str:
-    return "" if expected_index is None else f" if at {expected_index}"
+    return "" if expected_index is None else f" if its index is {expected_index}"
 
 
 def short(value: str) -> str:
@@ -219,9 +219,9 @@ def _fault(scheduled: AnyFault) -> str:
         case Clients(number=number):
             return f"{number} client{'s write and read' if number > 1 else ' writes and reads'}"
         case Ask(node=node, what=what):
-            return f"{describe_target(node)} is asked: {describe_request(what)}"
+            return f"{describe_target(node)} gets the request: {describe_request(what)}"
         case JoinAtWrongAddress(node=node):
-            return f"the leader is asked: join {describe_target(node)} at a wrong address"
+            return f"the leader gets the request: join {describe_target(node)} at a wrong address"
         case Move(node=node):
             return f"{describe_target(node)} moves to another address and tries to rejoin"
 

@@ -98,7 +98,7 @@ class Change(NamedTuple):
     kind: str
     what: str = ""
     """The state from then on; empty when the fault ends."""
-    late_s: float = 0.0
+    added_delay_s: float = 0.0
     """The delay that the fault adds."""
 
 

@@ -178,7 +178,7 @@ class LiveCluster(Cluster):
     def address(self, node: str) -> str:
         return str(self._plans[node].raft)
 
-    def bypassed(self) -> frozenset[Link]:
+    def scan_bypasses(self) -> frozenset[Link]:
         """Scan all nodes, and return every link whose traffic has bypassed Toxiproxy so far."""
         for node in self.nodes:
             self._scan_bypasses(node)
@@ -264,8 +264,8 @@ class LiveCluster(Cluster):
         response = self._connections.call(client, node, request)
         return self.history.completed(number, response, self.now_s)
 
-    def workers(self, scripts: Sequence[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED) -> LiveWorkers:
-        clients = [(self.new_client(), generator) for generator in scripts]
+    def workers(self, generators: Sequence[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED) -> LiveWorkers:
+        clients = [(self.new_client(), generator) for generator in generators]
         rng = random.Random(f"{self.plan.seed}/workers/{len(self._workers)}")
         workers = LiveWorkers(clients, nodes, self.call, rate=rate, rng=rng)
         self._workers.append(workers)
@@ -435,7 +435,7 @@ class LiveCluster(Cluster):
     def _stop_gracefully(self, node: str) -> None:
         with self.node_faults.lock:
             self._traffic.end_incarnation(node)
-            self.bypassed()
+            self.scan_bypasses()
             # The node needs its links until it has transferred leadership.
             incarnation = self._processes[node]
             incarnation.process.stop()
@@ -451,7 +451,7 @@ class LiveCluster(Cluster):
         """
         may_stop = may_stop or self._may_still_exit.get(node) is incarnation
         self._traffic.end_incarnation(node)
-        self.bypassed()
+        self.scan_bypasses()
         dead = not incarnation.process.alive
         incarnation.process.kill()
         self._on_exit(node, incarnation)
@@ -506,7 +506,7 @@ class LiveCluster(Cluster):
         if fault.action in ("heal", KEPT):
             # Scan in the background: the scenario may be measuring recovery time.
             self._wait_for_scan()
-            self._last_scan = self._scanner.submit(self.bypassed)
+            self._last_scan = self._scanner.submit(self.scan_bypasses)
 
     def keep_faults(self) -> None:
         """Keep the cluster and its faults after the scenario ends, and stop recording."""
@@ -531,7 +531,7 @@ class LiveCluster(Cluster):
         began_s = self.now_s
         healthy = [node for node in self.nodes if self.node_faults.state(node) == HEALTHY]
         if not self.blockers().cut:
-            self.wait_until(lambda: all(map(self._responds, healthy)), "every node answers", UP_DEADLINE_S)
+            self.wait_until(lambda: all(map(self._responds, healthy)), "every node responds", UP_DEADLINE_S)
             # An open port is not enough: a node that never reports a status has not started or has a faulty adapter.
             if len(healthy) == len(self.nodes):
                 self.wait_until(lambda: all(self.statuses().values()), "every node reports its status", UP_DEADLINE_S)

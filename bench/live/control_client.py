@@ -34,7 +34,7 @@ def send_command(cluster: str, command: str, **arguments: object) -> dict[str, A
             response = session.post(f"{entry.url}/{command}", json=arguments, headers=headers, timeout=TIMEOUT_S)
             body = response.json()
         except requests.RequestException as error:
-            raise UserError(f"the bench of {cluster} (pid {entry.pid}) does not answer: {error}") from error
+            raise UserError(f"the bench of {cluster} (pid {entry.pid}) does not respond: {error}") from error
     if response.status_code != 200:
         raise UserError(str(body.get("error")))
     for warning in body.pop("warnings", ()):

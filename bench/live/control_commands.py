@@ -91,7 +91,7 @@ class Commands:
         cluster = self._cluster
         statuses = cluster.statuses()
         members, leader = members_of(statuses.values()), leader_among(statuses.values())
-        state, bypassed = cluster.network.state(), cluster.bypassed() if scan_bypasses else cluster.known_bypassed
+        state, bypassed = cluster.network.state(), cluster.scan_bypasses() if scan_bypasses else cluster.known_bypassed
         descriptions = {link: f"{state[link]}{', bypassed' * (link in bypassed)}" for link in state}
         labels = {str(link): link_label(state[link], bypassed=link in bypassed) for link in state}
         rows, has_progress = [], cluster.why_unsupported("progress") is None
@@ -292,7 +292,7 @@ class Commands:
         after = network.state()
         healed = sorted(link for link in after if after[link] != before[link])
         still_faulty = {str(link): str(after[link]) for link in healed if after[link] != UP}
-        bypassed = sorted(map(str, self._cluster.bypassed().intersection(healed)))
+        bypassed = sorted(map(str, self._cluster.scan_bypasses().intersection(healed)))
         return {
             "links": list(map(str, healed)),
             "left": still_faulty,

@@ -175,4 +175,4 @@ class Prometheus:
                 response.raise_for_status()
                 return response
             except requests.RequestException as error:
-                raise UserError(f"Prometheus at {self.url} does not answer ({type(error).__name__})") from error
+                raise UserError(f"Prometheus at {self.url} does not respond ({type(error).__name__})") from error

@@ -154,19 +154,19 @@ class SimulatedCluster(Cluster):
 
     # Clients
 
-    def call(self, client: int, node: str, asked: Request) -> Operation:
+    def call(self, client: int, node: str, request: Request) -> Operation:
         completed: list[Operation] = []
-        self.world.call(client, node, asked, completed.append)
+        self.world.call(client, node, request, completed.append)
         # This wait always succeeds, because a client timeout also completes the operation.
         timeout_s = self.plan.settings.client_timeout_s + POLL_S
         return self.wait_until(
-            lambda: completed[0] if completed else None, f"a response to {describe_request(asked)}", timeout_s
+            lambda: completed[0] if completed else None, f"a response to {describe_request(request)}", timeout_s
         )
 
     def workers(
-        self, scripts: Sequence[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED
+        self, generators: Sequence[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED
     ) -> SimulatedWorkers:
-        numbered = [(self.new_client(), generator) for generator in scripts]
+        numbered = [(self.new_client(), generator) for generator in generators]
         return SimulatedWorkers(self.world, numbered, nodes, rate=rate, resolve=self.resolve)
 
     # Time

@@ -35,7 +35,7 @@ SQUARINGS = 4
 class SimulatedHttpServer:
     """The HTTP handlers of one incarnation. `send` delivers a request's response to the client."""
 
-    __slots__ = ("_chance", "_clock", "_deferred", "_name", "_process", "_send", "_unsent", "_waiting", "_world")
+    __slots__ = ("_clock", "_deferred", "_draw_random", "_name", "_process", "_send", "_unsent", "_waiting", "_world")
 
     def __init__(
         self,
@@ -44,14 +44,14 @@ class SimulatedHttpServer:
         *,
         world: Environment,
         clock: DriftingClock,
-        chance: Callable[[], float],
+        draw_random: Callable[[], float],
         send: Callable[[tuple[ClientCall, Response]], None],
     ) -> None:
         self._name = name
         self._process = process
         self._world = world
         self._clock = clock
-        self._chance = chance
+        self._draw_random = draw_random
         self._send = send
         self._waiting: dict[int, ClientCall] = {}
         """Requests that the server has not answered."""
@@ -61,7 +61,7 @@ class SimulatedHttpServer:
         """Callbacks to run when the process resumes."""
 
     @property
-    def unanswered(self) -> ClientCall | None:
+    def timed_out(self) -> ClientCall | None:
         return next((request for request in self._waiting.values() if not request.answered), None)
 
     def receive(self, request: ClientCall) -> None:
@@ -95,7 +95,7 @@ class SimulatedHttpServer:
             self._respond(answer)
             return
         self._unsent[id(request)] = answer
-        fraction = self._chance()
+        fraction = self._draw_random()
         for _ in range(SQUARINGS):
             fraction *= fraction
         world.engine.after(MAX_WAKEUP_S * fraction, self._on_woken, answer)
@@ -147,7 +147,7 @@ class SimulatedHttpServer:
         if process.dead or request.answered or id(request) not in self._waiting:
             return
         if not process.paused:
-            world.observer.unanswered(self._name, request, process.busy, world.engine.now)
+            world.observer.timed_out(self._name, request, process.busy, world.engine.now)
         self._unless_paused(self._time_out, request)
 
     def _time_out(self, request: ClientCall) -> None:

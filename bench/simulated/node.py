@@ -83,9 +83,9 @@ class SimulatedNode:
         "_world",
         "address",
         "at_next_fsync",
-        "chance",
         "clock",
         "disk",
+        "draw_random",
         "name",
         "process",
         "records",
@@ -96,7 +96,7 @@ class SimulatedNode:
         rng = world.engine.random(f"node/{name}")
         self.name = name
         self._world = world
-        self.chance = rng.random
+        self.draw_random = rng.random
         low, high = world.settings.clock_rates
         self.clock = DriftingClock(initial_s=MAX_CLOCK_OFFSET_S * rng.random(), rate=rng.uniform(low, high))
         self.disk = SimulatedDisk(world.engine.random(f"disk/{name}"))
@@ -123,9 +123,9 @@ class SimulatedNode:
         return self.process is not None and not self.process.paused
 
     @property
-    def unanswered(self) -> ClientCall | None:
+    def timed_out(self) -> ClientCall | None:
         """A request that is still waiting for its response, if any."""
-        return self._http.unanswered if self._http is not None else None
+        return self._http.timed_out if self._http is not None else None
 
     # Lifecycle and faults
 
@@ -141,7 +141,7 @@ class SimulatedNode:
             engine=world.engine,
             clock=self.clock,
             disk=self.disk,
-            chance=self.chance,
+            draw_random=self.draw_random,
             watch=partial(world.observer.stepped, self.name),
             host=self,
         )
@@ -150,7 +150,7 @@ class SimulatedNode:
             self.process,
             world=world,
             clock=self.clock,
-            chance=self._http_random,
+            draw_random=self._http_random,
             send=self._responses.send,
         )
         if server.raft.snapshot is not None:
@@ -281,7 +281,9 @@ class SimulatedNode:
 
     def fsync_started(self, took_s: float) -> None:
         if self.at_next_fsync is not None:
-            self._world.engine.after(took_s * self.chance(), self._during_fsync, (self.process, self.at_next_fsync))
+            self._world.engine.after(
+                took_s * self.draw_random(), self._during_fsync, (self.process, self.at_next_fsync)
+            )
 
     def _during_fsync(self, planned: tuple[Process, Callable[[], None]]) -> None:
         process, action = planned

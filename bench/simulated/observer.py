@@ -88,7 +88,7 @@ class Observer:
     def answered(self, name: str, request: ClientCall, answer: ClientResponse, at_s: float) -> None:
         """Handle a successful result from the server, before the HTTP reply is built."""
 
-    def unanswered(self, name: str, request: ClientCall, busy: bool, at_s: float) -> None:
+    def timed_out(self, name: str, request: ClientCall, busy: bool, at_s: float) -> None:
         """Handle a request timeout on a running node. A `busy` node may not have read the request yet."""
 
     def replied(self, name: str, replied: Replied) -> None:

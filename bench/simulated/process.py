@@ -69,7 +69,7 @@ class ProcessHost(Protocol):
 
 
 class Process:
-    """The event loop of one server. `chance` returns a random number in [0, 1)."""
+    """The event loop of one server. `draw_random` returns a random number in [0, 1)."""
 
     __slots__ = (
         "_busy",
@@ -97,7 +97,7 @@ class Process:
         engine: Engine,
         clock: DriftingClock,
         disk: SimulatedDisk,
-        chance: Callable[[], float],
+        draw_random: Callable[[], float],
         watch: Callable[[Raft, Effects, float, Sequence[PeerItem]], None],
         host: ProcessHost,
     ) -> None:
@@ -106,7 +106,7 @@ class Process:
         self._engine = engine
         self._clock = clock
         self._disk = disk
-        self._random = chance
+        self._random = draw_random
         self._watch = watch
         self._host = host
         self.dead = False
@@ -202,7 +202,7 @@ class Process:
             ]
         self._watch(server.raft, effects, self._engine.now, peer_items)
         if effects.has_changes and effects.must_save:
-            if effects.ahead:
+            if effects.early_message_count:
                 self._host.send(effects.messages_before_fsync, server.addresses)
             self._start_fsync(effects)
         else:
@@ -274,7 +274,7 @@ class Process:
         for line in output.log_lines:
             host.log_line(line)
         if output.ended:
-            for answer in self.server.give_up():
+            for answer in self.server.fail_all():
                 host.answer(answer)
             self._end("")
         else:

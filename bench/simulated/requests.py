@@ -35,7 +35,7 @@ class ParsedRequest(NamedTuple):
     target: str
     """The path and the query, as the client wrote them."""
     endpoint: Endpoint
-    read: HttpRequest
+    http_request: HttpRequest
     server_request: ClientRequest | Reply
     """The request for the server, or the error reply if it is malformed."""
 

@@ -266,7 +266,7 @@ class _Incarnation(ProgramProcess):
         if not self._is_polled:
             return f"it has not written {self._ready!r}"
         listens = ", ".join(sorted(self._listen_addresses())) or "no address"
-        return f"nothing answers at {self._ready}; it listens at {listens}"
+        return f"nothing responds at {self._ready}; it listens at {listens}"
 
     def _listen_addresses(self) -> set[str]:
         addresses = set()

@@ -174,7 +174,7 @@ class EtcdSystem(System):
     def _confirm_leader(self, node: NodePlan, reported: Status) -> bool:
         """Return whether the node is the leader of the term it reports. See the module docstring."""
         if self._confirmed_terms.get(node.folder) != reported.header.raft_term:
-            rechecked = self._api.status(node.http) if self._api.reads(node.http, CONFIRM_TIMEOUT_S) else None
+            rechecked = self._api.status(node.http) if self._api.serves_reads(node.http, CONFIRM_TIMEOUT_S) else None
             if rechecked is None or (rechecked.leader, rechecked.header.raft_term) != (
                 reported.leader,
                 reported.header.raft_term,

@@ -50,7 +50,7 @@ class Api:
     def members(self, peer: Address) -> list[Member] | None:
         return decode(MEMBERS, self._session.query("GET", f"http://{peer}/members"))
 
-    def reads(self, http: Address, timeout_s: float) -> bool:
+    def serves_reads(self, http: Address, timeout_s: float) -> bool:
         """Return whether the member serves a linearizable read."""
         read = build_request(Get("any", Freshness.LINEARIZABLE))
         return self._session.query("POST", f"http://{http}{read.path}", read.body, timeout_s) is not None

@@ -217,7 +217,7 @@ class Raft(Following, Leading):
         elif peer == self.leader and self._last_response is not None:
             self._send(self._last_response)
 
-    def lose(self, peer: str, now: float) -> None:
+    def report_unreachable(self, peer: str, now: float) -> None:
         """Record that the connection to `peer` broke and reconnecting failed. The peer may still be alive."""
         self._advance_clock(now)
         self._refused.pop(peer, None)
@@ -312,7 +312,7 @@ class Raft(Following, Leading):
             snapshot=pending.snapshot,
             entries=() if first is None else self.log.between(first, self.log.last_index),
             messages=tuple(pending.messages),
-            ahead=ahead,
+            early_message_count=ahead,
             committed=committed,
             reads=tuple(pending.reads),
             transitions=tuple(pending.transitions),

@@ -33,7 +33,7 @@ class Effects(msgspec.Struct, frozen=True, kw_only=True):
     entries: tuple[Entry, ...] = ()
     """Entries to persist. They replace the log from `entries[0].index` on, or all of it if there is a snapshot."""
     messages: tuple[AnyMessage, ...] = ()
-    ahead: int = 0
+    early_message_count: int = 0
     """Number of trailing `messages` that may be sent before persisting."""
     committed: tuple[Entry, ...] = ()
     """Entries to apply, in order. Those beyond `FlowLimits.entries_applied_at_once` follow in the next step."""
@@ -48,11 +48,15 @@ class Effects(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def messages_before_fsync(self) -> tuple[AnyMessage, ...]:
-        return self.messages[len(self.messages) - self.ahead :]
+        return self.messages[len(self.messages) - self.early_message_count :]
 
     @property
     def messages_after_fsync(self) -> tuple[AnyMessage, ...]:
-        return self.messages[: len(self.messages) - self.ahead] if self.ahead else self.messages
+        return (
+            self.messages[: len(self.messages) - self.early_message_count]
+            if self.early_message_count
+            else self.messages
+        )
 
 
 NOTHING = Effects()

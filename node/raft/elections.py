@@ -11,7 +11,7 @@ from node.raft.messages import (
     EntryKind,
     PreVote,
     PreVoteResponse,
-    Promise,
+    RemainingLease,
     RequestVote,
     RequestVoteResponse,
     SteppedDown,
@@ -321,10 +321,10 @@ class Elections(Rules):
             )
         )
 
-    def _promises_besides(self, candidate: str) -> tuple[Promise, ...]:
+    def _promises_besides(self, candidate: str) -> tuple[RemainingLease, ...]:
         """Return the unexpired leases of all servers except the candidate."""
         return tuple(
-            Promise(name, lease.term, lease.until_s - self._now)
+            RemainingLease(name, lease.term, lease.until_s - self._now)
             for name, lease in self._leases.items()
             if name != candidate and lease.until_s > self._now
         )

@@ -46,7 +46,7 @@ class Message(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     term: Count
 
 
-class Promise(msgspec.Struct, frozen=True, gc=False):
+class RemainingLease(msgspec.Struct, frozen=True, gc=False):
     """An unexpired lease reported by a voter. The new leader waits for it to expire."""
 
     leader: Name | None
@@ -83,7 +83,7 @@ class RequestVote(Message, frozen=True, kw_only=True):
 
 class RequestVoteResponse(Message, frozen=True, kw_only=True):
     granted: bool
-    promises: tuple[Promise, ...] = ()
+    promises: tuple[RemainingLease, ...] = ()
     """Leases granted to other servers. Sent only with a granted vote."""
     sent_at_s: float
 

@@ -178,7 +178,7 @@ def left_behind(found: LiveCluster) -> list[psutil.Process]:
         ),
         ("sh -c 'echo no licence; exit 3'", DidNotStartError, "did not start; last output: no licence"),
         ("sh leaves.sh", DidNotStartError, "did not start: it exited with status 0, .* in the foreground"),
-        ("sh silent.sh", WaitTimeoutError, r"n1: .*nothing answers at 127\.0\.0\.1:\d+; it listens at no address"),
+        ("sh silent.sh", WaitTimeoutError, r"n1: .*nothing responds at 127\.0\.0\.1:\d+; it listens at no address"),
         (
             "python3 -u -m http.server 0 --bind 127.0.0.1",
             WaitTimeoutError,

@@ -31,7 +31,7 @@ from collections.abc import Mapping
 
 from bench.checkers.models.keys import Refused, kv
 from bench.checkers.models.model import ILLEGAL, READS, Call, Model, first_unsupported
-from bench.checkers.models.simple import append, counter, members, register
+from bench.checkers.models.simple import append, counter, register, set_model
 
 __all__ = [
     "ILLEGAL",
@@ -44,9 +44,9 @@ __all__ = [
     "counter",
     "first_unsupported",
     "kv",
-    "members",
     "register",
+    "set_model",
 ]
 
-MODELS: Mapping[str, Model] = {model.name: model for model in (register, kv, append, counter, members)}
+MODELS: Mapping[str, Model] = {model.name: model for model in (register, kv, append, counter, set_model)}
 """The models by their name on the command line."""

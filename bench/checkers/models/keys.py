@@ -38,7 +38,7 @@ class VisibleWrite(NamedTuple):
         return self.low == index == self.high or self.low < index < self.high
 
 
-class Log(NamedTuple):
+class StoreState(NamedTuple):
     """The store's state. Indexes increase across all keys, which fixes the order of acknowledged writes."""
 
     last: int = 0
@@ -61,7 +61,7 @@ class Log(NamedTuple):
     def value(self, key: str) -> Any:
         return next((value for write in self.writes for name, value in write.kept if name == key), None)
 
-    def at(self, key: str, index: int | None) -> Log | None:
+    def at(self, key: str, index: int | None) -> StoreState | None:
         """Return the state narrowed so that the key has this modify_index (0: absent), or None if impossible."""
         write = self.last_write_to(key)
         if index is None or write is None:
@@ -77,14 +77,14 @@ class Log(NamedTuple):
         )
         return self._replace(last=max(self.last, index), writes=writes)
 
-    def assume_match(self, items: Iterable[Item]) -> Log | None:
+    def assume_match(self, items: Iterable[Item]) -> StoreState | None:
         """Return the state narrowed so that each key has its expected index, or None if impossible."""
-        narrowed: Log | None = self
+        narrowed: StoreState | None = self
         for item in items:
             narrowed = narrowed and narrowed.at(item.key, item.expected_index)
         return narrowed
 
-    def with_exclusions(self, exclusions: Iterable[frozenset[tuple[str, int]]]) -> Log | None:
+    def with_exclusions(self, exclusions: Iterable[frozenset[tuple[str, int]]]) -> StoreState | None:
         """Return the state with only the still undecided `exclusions`, or None if one of them is violated."""
         undecided = set()
         for exclusion in exclusions:
@@ -94,7 +94,7 @@ class Log(NamedTuple):
                 undecided.add(frozenset(claim for claim in exclusion if self.at(*claim) != self))
         return self._replace(exclusions=frozenset(undecided))
 
-    def assume_mismatch(self, items: Sequence[Item]) -> Log | None:
+    def assume_mismatch(self, items: Sequence[Item]) -> StoreState | None:
         """Return the state narrowed so that some key lacks its expected index, or None if impossible."""
         if self.assume_match(items) is None:
             return self
@@ -102,7 +102,7 @@ class Log(NamedTuple):
         exclusion = frozenset((write.kept[0][0], index) for write, index in claims if write and index is not None)
         return self.with_exclusions({*self.exclusions, exclusion})
 
-    def after_write(self, items: Iterable[Item], reported_index: int | None) -> Log | None:
+    def after_write(self, items: Iterable[Item], reported_index: int | None) -> StoreState | None:
         """Return the state after a write, or None if its reported index is impossible."""
         if reported_index is not None and reported_index <= self.last:
             return None
@@ -128,7 +128,7 @@ class Log(NamedTuple):
         writes = (
             write._replace(high=min(write.high, new_write.high)) for write in (*remaining, new_write) if write.kept
         )
-        return Log(self.last if reported_index is None else reported_index, tuple(writes), exclusions)
+        return StoreState(self.last if reported_index is None else reported_index, tuple(writes), exclusions)
 
 
 def _truncate(value: str) -> str:
@@ -154,11 +154,11 @@ The argument of `cas_index` is (value, expected index). The argument of `delete`
 BATCHES = ("set_all", "delete_all")
 
 
-def _or_illegal(log: Log | None) -> Any:
+def _or_illegal(log: StoreState | None) -> Any:
     return ILLEGAL if log is None else log
 
 
-def _write(log: Log, call: Call) -> Any:
+def _write(log: StoreState, call: Call) -> Any:
     """Apply all items of a write, or none if a condition fails."""
     items = ITEMS[call.function](call)
     if call.known and isinstance(call.response, Refused):
@@ -170,7 +170,7 @@ def _write(log: Log, call: Call) -> Any:
     return _or_illegal(narrowed and narrowed.after_write(items, call.response if call.known else None))
 
 
-def _refused(log: Log, call: Call, items: Sequence[Item], actual_index: int | None) -> Log | None:
+def _refused(log: StoreState, call: Call, items: Sequence[Item], actual_index: int | None) -> StoreState | None:
     key, expected = (items[0].key, items[0].expected_index) if items else ("", None)
     # Deleting an absent key is refused regardless of the expected index.
     absent = call.function == "delete" and log.last_write_to(key) is None
@@ -182,20 +182,20 @@ def _refused(log: Log, call: Call, items: Sequence[Item], actual_index: int | No
     return narrowed and narrowed.with_exclusions(log.exclusions)
 
 
-def _get(log: Log, call: Call) -> Any:
+def _get(log: StoreState, call: Call) -> Any:
     if not call.known:
         return log
     narrowed = log.at(_key_of(call), call.at) if call.response == log.value(_key_of(call)) else None
     return _or_illegal(narrowed if narrowed is None or narrowed == log else narrowed.with_exclusions(log.exclusions))
 
 
-def _get_all(log: Log, call: Call) -> Any:
+def _get_all(log: StoreState, call: Call) -> Any:
     """Check a batch read. Its argument lists the keys, and its response maps the existing ones to their values."""
     values = {key: value for write in log.writes for key, value in write.kept if key in call.value}
     return log if not call.known or dict(call.response) == values else ILLEGAL
 
 
-def _append(log: Log, call: Call) -> Any:
+def _append(log: StoreState, call: Call) -> Any:
     """Append text to the key's value, which may be absent."""
     current = log.value(_key_of(call))
     if type(call.value) is not str or type(current) not in (str, type(None)):
@@ -203,7 +203,7 @@ def _append(log: Log, call: Call) -> Any:
     return _write(log, call._replace(function="put", value=(current or "") + call.value))
 
 
-def _cas(log: Log, call: Call) -> Any:
+def _cas(log: StoreState, call: Call) -> Any:
     """Compare and set by value, like a register."""
     expected, new = expected_and_new(call)
     matches = log.value(_key_of(call)) == expected
@@ -218,7 +218,7 @@ def _is_read_only(call: Call) -> bool:
     )
 
 
-def _legal_response(log: Log, call: Call) -> Any:
+def _legal_response(log: StoreState, call: Call) -> Any:
     keys = keys_of(call)
     if call.function not in ITEMS:
         values = {key: log.value(key) for key in keys}
@@ -226,7 +226,7 @@ def _legal_response(log: Log, call: Call) -> Any:
     return Symbol(", ".join(_describe_key(log, key) for key in keys))
 
 
-def _describe_key(log: Log, key: str) -> str:
+def _describe_key(log: StoreState, key: str) -> str:
     write = log.last_write_to(key)
     return f"no {key}" if write is None else f"{key} {write}".rstrip()
 
@@ -258,7 +258,7 @@ def _kinds(call: Call) -> Iterator[Hashable]:
             yield call.function, item.key, item.expected_index, ANY
 
 
-def _enabling_kinds(log: Log, call: Call) -> Iterator[Hashable]:
+def _enabling_kinds(log: StoreState, call: Call) -> Iterator[Hashable]:
     """Yield the kinds of write that could make the call legal. Single-key writes come before batches."""
     values = (call.response,) if call.function in ("get", "read") else (ANY, None)
     for key, value, function in itertools.product(keys_of(call), values, ITEMS):
@@ -344,7 +344,7 @@ def keys_of(call: Call) -> tuple[str, ...]:
 
 kv = model_from_rules(
     "kv",
-    Log(),
+    StoreState(),
     {
         **dict.fromkeys(ITEMS, _write),
         "get": _get,
@@ -358,8 +358,8 @@ kv = model_from_rules(
     rank=_index_of,
     expected_response=_legal_response,
     seen=_indexes_seen,
-    kinds=_kinds,
-    wanted=_enabling_kinds,
-    settled=_resolve_from_reads,
+    write_labels=_kinds,
+    needed_labels=_enabling_kinds,
+    resolve_unknown=_resolve_from_reads,
 )
 """An initially empty key-value store. A write returns its log index or `Refused`."""

@@ -79,11 +79,11 @@ class Model:
     """Returns the response that a read-only call would get in a state. Used in counterexamples."""
     seen: Callable[[Call], Iterable[int]] = lambda _: ()
     """Returns the log indexes of the writes that the call observed."""
-    kinds: Callable[[Call], Iterable[Hashable]] = lambda _: (None,)
+    write_labels: Callable[[Call], Iterable[Hashable]] = lambda _: (None,)
     """Returns labels for a write of unknown outcome. The search tries the write when `wanted` returns one of them."""
-    wanted: Callable[[Any, Call], Iterable[Hashable]] = lambda *_: (None,)
+    needed_labels: Callable[[Any, Call], Iterable[Hashable]] = lambda *_: (None,)
     """Returns the labels of writes that could make an illegal call legal, likeliest first."""
-    settled: Callable[[Sequence[Call]], Sequence[Call]] = lambda calls: calls
+    resolve_unknown: Callable[[Sequence[Call]], Sequence[Call]] = lambda calls: calls
     """Resolves unknown outcomes from other calls, such as a read that saw the write."""
 
 

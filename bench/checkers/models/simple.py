@@ -96,7 +96,7 @@ def _read_set(state: frozenset[Any], call: Call) -> Any:
     return state if not call.known or elements == state else ILLEGAL
 
 
-members = model_from_rules(
+set_model = model_from_rules(
     "set",
     frozenset(),
     {"add": _add_element, "remove": _remove_element, "read": _read_set},

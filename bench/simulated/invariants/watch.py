@@ -203,7 +203,7 @@ class Invariants(Observer):
         if (invariant := operators.BY_REQUEST_TYPE.get(type(request.request))) is not None:
             invariant(ledger, name, request, answer.value)
 
-    def unanswered(self, name: str, request: ClientCall, busy: bool, at_s: float) -> None:
+    def timed_out(self, name: str, request: ClientCall, busy: bool, at_s: float) -> None:
         liveness.no_needless_timeouts(self.ledger, name, request.server_request, busy)
 
     def never_answered(self, name: str, request: ClientCall) -> None:

@@ -45,6 +45,6 @@ def test_toxiproxy_client_uses_our_address_and_timeout(monkeypatch: pytest.Monke
     monkeypatch.setattr("faults.batched_http.socket.create_connection", refuse)
     server = ToxiproxyServer(tmp_path / "server", Address("127.0.0.7", 7), [], tmp_path / "log")
     for call in (server.proxies, server.reset, lambda: server.call(lambda: APIConsumer.delete("/proxies/x"))):
-        with pytest.raises(ToxiproxyError, match=r"127\.0\.0\.7:7 does not answer"):
+        with pytest.raises(ToxiproxyError, match=r"127\.0\.0\.7:7 does not respond"):
             call()
     assert attempts == 3 * [(("127.0.0.7", 7), 2.5)]

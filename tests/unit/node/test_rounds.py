@@ -178,7 +178,7 @@ class ScriptedServer(Server):
             ended=current.responses and self._stopping,
         )
 
-    def give_up(self) -> list[ClientResponse]:
+    def fail_all(self) -> list[ClientResponse]:
         self._record.note("give up")
         self.status = msgspec.structs.replace(self.status, ended=True)
         return [response._replace(value=None, error=LeadershipLostError()) for response in self._answers()]
@@ -358,7 +358,9 @@ def test_round_order_is_persist_trace_publish_send_respond(make_harness: MakeHar
 
 
 def test_early_messages_are_sent_before_fsync(make_harness: MakeHarness) -> None:
-    effects = msgspec.structs.replace(saving(None, ENTRIES), messages=(message("n3"), message("n2")), ahead=1)
+    effects = msgspec.structs.replace(
+        saving(None, ENTRIES), messages=(message("n3"), message("n2")), early_message_count=1
+    )
     harness = make_harness(Round(), Round(effects, messages=effects.messages_after_fsync)).start()
     harness.ask()
     assert harness.events_from("send")[:3] == [("send", 1), ("save", 1), ("saved", 1)]

@@ -522,7 +522,7 @@ def test_give_up_fails_pending_requests() -> None:
         cluster.ask("n1", operation, to)
     server = cluster.servers["n1"]
     server.step([IncomingRequest(MakeSnapshot(), "snapshot")], cluster.now)
-    outcome = {response.to: type(response.error) for response in server.give_up()}
+    outcome = {response.to: type(response.error) for response in server.fail_all()}
     assert outcome == {**dict.fromkeys(questions, LeadershipLostError), "snapshot": StoppingError}
     assert server.status.ended
     assert not server.status.is_leader_at(cluster.now)
@@ -999,7 +999,7 @@ def test_stopped_server_starts_no_snapshot() -> None:
     cluster = Cluster()
     done = cluster.round("n2", Stop(), IncomingRequest(MakeSnapshot(), "me"))
     assert (done.ended, done.draft) == (True, None)
-    assert [type(response.error) for response in cluster.servers["n2"].give_up()] == [StoppingError]
+    assert [type(response.error) for response in cluster.servers["n2"].fail_all()] == [StoppingError]
 
 
 def test_compaction_index_is_reported_once() -> None:

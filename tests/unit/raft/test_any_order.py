@@ -40,7 +40,7 @@ class AnyOrder(RuleBasedStateMachine):
 
     @precondition(lambda self: self.network.in_flight)
     @rule(place=PLACES)
-    def lose(self, place: int) -> None:
+    def report_unreachable(self, place: int) -> None:
         messages = self.network.in_flight
         del messages[place % len(messages)]
 

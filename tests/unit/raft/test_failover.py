@@ -10,8 +10,8 @@ from node.raft import (
     HeartbeatResponse,
     PreVote,
     PreVoteResponse,
-    Promise,
     Raft,
+    RemainingLease,
     RequestVote,
     RequestVoteResponse,
     Role,
@@ -33,7 +33,7 @@ def test_successor_is_elected_at_once_and_serves_after_the_old_lease() -> None:
     network.isolate("n1")
     died_s = network.now
     for name in ("n2", "n3"):
-        network.nodes[name].lose("n1", network.now)
+        network.nodes[name].report_unreachable("n1", network.now)
     network.advance(0.05)
     successor = network.nodes["n2"]
     assert successor.role is Role.LEADER
@@ -54,7 +54,7 @@ def test_new_leader_defers_membership_changes_until_the_old_lease_expires() -> N
     network.advance(0.25)
     network.isolate("n1")
     for name in ("n2", "n3"):
-        network.nodes[name].lose("n1", network.now)
+        network.nodes[name].report_unreachable("n1", network.now)
     network.advance(0.05)
     successor = network.nodes["n2"]
     assert successor.commit_index == successor.log.last_index
@@ -70,7 +70,7 @@ def test_new_leader_defers_transfer_until_the_old_lease_expires() -> None:
     network.advance(0.25)
     network.isolate("n1")
     for name in ("n2", "n3"):
-        network.nodes[name].lose("n1", network.now)
+        network.nodes[name].report_unreachable("n1", network.now)
     network.advance(0.05)
     network.nodes["n2"].transfer_leadership("n3", network.now)
     network.advance(0.2)
@@ -85,7 +85,7 @@ def test_false_suspicion_changes_neither_term_nor_leader() -> None:
     leader = network.bootstrap()
     network.advance(0.25)
     term = leader.current_term
-    network.nodes["n2"].lose("n1", network.now)
+    network.nodes["n2"].report_unreachable("n1", network.now)
     network.settle()
     assert (network.leader(), leader.current_term) == (leader, term)
     assert network.nodes["n2"].leader == "n1"
@@ -98,7 +98,7 @@ def test_rejected_pre_vote_is_reconsidered_when_the_leader_is_lost() -> None:
     request = PreVote(sender="n3", recipient="n1", term=1, next_term=2, last_log_index=1, last_log_term=1)
     node.receive(request, NOW)
     (refusal,) = node.take_effects().messages
-    node.lose("n2", NOW + 0.005)
+    node.report_unreachable("n2", NOW + 0.005)
     (consent,) = node.take_effects().messages
     assert isinstance(refusal, PreVoteResponse)
     assert isinstance(consent, PreVoteResponse)
@@ -112,7 +112,7 @@ def test_last_message_over_a_lost_connection_delays_the_election_only_briefly() 
     network.advance(0.25)
     network.cut = {("n2", "n1"), ("n3", "n1")}
     for name in ("n2", "n3"):
-        network.nodes[name].lose("n1", network.now)
+        network.nodes[name].report_unreachable("n1", network.now)
     leader.propose(b"the last", network.now)
     network.settle()
     assert network.nodes["n2"].leader == "n1"
@@ -126,7 +126,7 @@ def test_response_from_the_leader_clears_suspicion() -> None:
     leader = network.bootstrap()
     network.advance(0.25)
     for name in ("n2", "n3"):
-        network.nodes[name].lose("n1", network.now)
+        network.nodes[name].report_unreachable("n1", network.now)
         network.advance(0.02)
     assert network.leader() is leader
 
@@ -134,7 +134,7 @@ def test_response_from_the_leader_clears_suspicion() -> None:
 def test_steady_heartbeats_clear_suspicion_after_a_round_trip() -> None:
     node = follower()
     append(node, term=1, prev=(1, 1), terms=[])
-    node.lose("n2", NOW)
+    node.report_unreachable("n2", NOW)
     late_s = NOW + TIMING.round_trip_s
     append(node, term=1, prev=(1, 1), terms=[], now=late_s - 0.01)
     assert node.deadline < late_s + 0.01
@@ -146,7 +146,7 @@ def test_rejected_vote_is_granted_when_the_leader_is_lost() -> None:
     node = follower()
     append(node, term=1, prev=(1, 1), terms=[])
     assert not ask_vote(node, sender="n3", term=2, last=(1, 1))
-    node.lose("n2", NOW + 0.005)
+    node.report_unreachable("n2", NOW + 0.005)
     (vote,) = node.take_effects().messages
     assert isinstance(vote, RequestVoteResponse)
     assert (vote.recipient, vote.term, vote.granted) == ("n3", 2, True)
@@ -158,7 +158,7 @@ def test_only_one_reconsidered_vote_is_granted_and_no_later_term_adopted() -> No
     append(node, term=1, prev=(1, 1), terms=[])
     for term, name in ((2, "n3"), (3, "n4")):
         assert not ask_vote(node, sender=name, term=term, last=(1, 1))
-    node.lose("n2", NOW)
+    node.report_unreachable("n2", NOW)
     votes = [vote for vote in node.take_effects().messages if isinstance(vote, RequestVoteResponse)]
     assert [(vote.recipient, vote.granted) for vote in votes] == [("n3", True), ("n4", False)]
     assert node.current_term == 2
@@ -168,8 +168,8 @@ def test_vote_for_an_unreachable_candidate_is_not_reconsidered() -> None:
     node = follower()
     append(node, term=1, prev=(1, 1), terms=[])
     assert not ask_vote(node, sender="n3", term=2, last=(1, 1))
-    node.lose("n3", NOW)
-    node.lose("n2", NOW)
+    node.report_unreachable("n3", NOW)
+    node.report_unreachable("n2", NOW)
     assert node.take_effects().messages == ()
 
 
@@ -177,7 +177,7 @@ def test_node_with_a_newer_log_campaigns_despite_granting_a_pre_vote() -> None:
     """The other could not win, and each waited for up to two timeouts."""
     node = follower()
     append(node, term=1, prev=(1, 1), terms=[])
-    node.lose("n2", NOW)
+    node.report_unreachable("n2", NOW)
     node.receive(PreVote(sender="n3", recipient="n1", term=1, next_term=2, last_log_index=1, last_log_term=1), NOW)
     node.take_effects()
     append(node, term=1, prev=(1, 1), terms=[1], now=NOW + 0.005)
@@ -200,7 +200,7 @@ def test_only_the_best_ranked_waiting_pre_vote_is_granted() -> None:
         request = PreVote(sender=name, recipient="n1", term=1, next_term=2, last_log_index=last_index, last_log_term=1)
         node.receive(request, NOW)
     node.take_effects()
-    node.lose("n2", NOW)
+    node.report_unreachable("n2", NOW)
     granted = {m.recipient: m.granted for m in node.take_effects().messages if isinstance(m, PreVoteResponse)}
     assert granted == {"n4": True, "n3": False}
 
@@ -208,7 +208,7 @@ def test_only_the_best_ranked_waiting_pre_vote_is_granted() -> None:
 def test_vote_reports_leases_granted_to_others() -> None:
     node = follower()
     append(node, term=1, prev=(1, 1), terms=[])
-    node.lose("n2", NOW + 0.1)
+    node.report_unreachable("n2", NOW + 0.1)
     node.take_effects()
     request = RequestVote(
         sender="n3", recipient="n1", term=2, last_log_index=1, last_log_term=1, lease_s=LEASE_S, sent_at_s=NOW
@@ -233,7 +233,7 @@ def test_heartbeat_response_grants_the_requested_lease(saving: bool) -> None:
         node.receive(heartbeat, NOW + 0.3)
         (answer,) = node.take_effects().messages
     assert isinstance(answer, HeartbeatResponse)
-    node.lose("n2", NOW + 0.4)
+    node.report_unreachable("n2", NOW + 0.4)
     node.take_effects()
     request = RequestVote(
         sender="n3", recipient="n1", term=2, last_log_index=2, last_log_term=1, lease_s=LEASE_S, sent_at_s=NOW
@@ -280,7 +280,7 @@ def test_restarted_node_assumes_a_lease_to_an_unknown_leader() -> None:
 
 def test_stepping_down_releases_the_lease() -> None:
     """Both `SteppedDown` and a message from a later term release it."""
-    promise = Promise("n3", 1, 0.4)
+    promise = RemainingLease("n3", 1, 0.4)
     messages = (
         SteppedDown(sender="n3", recipient="n1", term=1),
         RequestVoteResponse(sender="n3", recipient="n1", term=2, granted=False, sent_at_s=NOW),
@@ -303,7 +303,7 @@ def test_leader_cut_off_from_the_majority_steps_down_early() -> None:
     network.advance(0.25)
     network.isolate("n1")
     for name in ("n2", "n3"):
-        leader.lose(name, network.now)
+        leader.report_unreachable(name, network.now)
     lease_s = leader.lease_until_s
     while leader.role is Role.LEADER:
         network.advance(0.01)
@@ -315,7 +315,7 @@ def test_leader_stays_if_an_unreachable_follower_responds() -> None:
     leader = network.bootstrap()
     network.advance(0.25)
     for name in ("n2", "n3"):
-        leader.lose(name, network.now)
+        leader.report_unreachable(name, network.now)
     network.settle()
     network.advance(1)
     assert network.leader() is leader
@@ -364,7 +364,7 @@ def next_vote(node: Raft, *, term: int, now: float) -> RequestVoteResponse:
         lease_s=LEASE_S,
         sent_at_s=now,
     )
-    node.lose("n3", now)
+    node.report_unreachable("n3", now)
     node.take_effects()
     node.receive(request, now)
     (vote,) = node.take_effects().messages
@@ -377,8 +377,8 @@ def test_vote_is_rejected_while_the_leader_is_not_suspected() -> None:
     node = follower()
     append(node, term=1, prev=(1, 1), terms=[])
     assert not ask_vote(node, sender="n3", term=2, last=(1, 1), now=NOW + 0.1)
-    node.lose("n3", NOW + 0.1)
+    node.report_unreachable("n3", NOW + 0.1)
     assert not ask_vote(node, sender="n3", term=2, last=(1, 1), now=NOW + 0.1), "n3 is not the leader"
-    node.lose("n2", NOW + 0.1)
+    node.report_unreachable("n2", NOW + 0.1)
     node.take_effects()
     assert ask_vote(node, sender="n3", term=2, last=(1, 1), now=NOW + 0.1)

@@ -482,7 +482,7 @@ def test_pre_vote_with_a_stale_log_makes_the_voter_campaign() -> None:
     append(node, term=1, prev=(2, 1), terms=[], now=NOW)
     assert not ask_pre_vote(node, next_term=2, last=(1, 1), now=WITHIN_TIMEOUT)
     assert node.deadline > WITHIN_TIMEOUT, "a leader may live"
-    node.lose("n2", WITHIN_TIMEOUT)
+    node.report_unreachable("n2", WITHIN_TIMEOUT)
     node.take_effects()
     assert not ask_pre_vote(node, sender="n3", next_term=2, last=(1, 1), now=WITHIN_TIMEOUT)
     assert node.deadline == WITHIN_TIMEOUT

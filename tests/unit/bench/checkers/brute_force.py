@@ -243,7 +243,7 @@ def cross_check(kind: str, calls: list[Call]) -> bool:
     """Return whether the history is linearizable, asserting that the searches and heuristic match brute force."""
     name = MODEL_OF[kind]
     expected = has_an_order(name, [call for call in calls if call.known], [call for call in calls if not call.known])
-    settled = Part(MODELS[name], MODELS[name].settled(calls))
+    settled = Part(MODELS[name], MODELS[name].resolve_unknown(calls))
     assert (run_search(breadth_first(settled)) is None) == expected, (name, calls)
     assert expected or not linearizes_in_log_order(settled, MODELS[name]), (name, calls)
     part = Part(MODELS[name], calls)

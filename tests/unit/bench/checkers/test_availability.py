@@ -13,7 +13,7 @@ from bench.core.verdict import Finding, Verdict
 
 OK = Response(Outcome.OK)
 REFUSED = Response(Outcome.FAILED, "not leader")
-LOST = Response(Outcome.UNKNOWN, "no answer")
+LOST = Response(Outcome.UNKNOWN, "no response")
 
 
 def write(since_s: float, until_s: float, response: Response = OK, *tries: Try) -> Operation:

@@ -19,7 +19,7 @@ from faults.links import RESTARTED
 
 
 def restarts_toxiproxy(cluster: Cluster) -> None:
-    cluster.note(RESTARTED, links="n1->n2", detail="Toxiproxy does not answer")
+    cluster.note(RESTARTED, links="n1->n2", detail="Toxiproxy does not respond")
 
 
 def times_out(cluster: Cluster) -> None:
@@ -35,11 +35,11 @@ def sees_two_leaders(cluster: Cluster) -> None:
 
 
 def test_proxy_restart_is_reported_with_time_and_cause() -> None:
-    record = {"event": RESTARTED, "at_s": 3.5, "links": "", "detail": "Toxiproxy does not answer"}
+    record = {"event": RESTARTED, "at_s": 3.5, "links": "", "detail": "Toxiproxy does not respond"}
     finding = no_bench_failure(Evidence((), {}, (record,)))
     assert finding.verdict is Verdict.UNKNOWN
     assert "at 3.5000" in finding.reason
-    assert "Toxiproxy does not answer" in finding.reason
+    assert "Toxiproxy does not respond" in finding.reason
     assert no_bench_failure(Evidence((), {}, ())).verdict is Verdict.VALID
 
 

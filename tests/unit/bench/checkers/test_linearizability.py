@@ -16,7 +16,7 @@ from bench.checkers import Budget, check_linearizable, linearizability, lineariz
 from bench.checkers.calls import calls_of
 from bench.checkers.linearizability import LinearizabilityResult
 from bench.checkers.log_order import linearizes_in_log_order
-from bench.checkers.models import ILLEGAL, MODELS, Call, Model, Refused, append, counter, kv, members, register
+from bench.checkers.models import ILLEGAL, MODELS, Call, Model, Refused, append, counter, kv, register, set_model
 from bench.checkers.order_search import Part
 from bench.core.evidence import Evidence, Record
 from bench.core.nemesis import Nemesis
@@ -156,8 +156,8 @@ def test_a_list_only_grows() -> None:
 
 def test_set_contains_added_elements() -> None:
     added = call("add", 1, at=(0, 1))
-    assert is_legal(added, call("read", None, [1], at=(2, 3)), model=members)
-    assert not is_legal(added, call("read", None, [], at=(2, 3)), model=members)
+    assert is_legal(added, call("read", None, [1], at=(2, 3)), model=set_model)
+    assert not is_legal(added, call("read", None, [], at=(2, 3)), model=set_model)
 
 
 def test_custom_model_needs_only_a_step_function() -> None:
@@ -463,7 +463,7 @@ def test_illegal_store_history_is_invalid(name: str) -> None:
     result = check_run(*ILLEGAL_HISTORIES[name])
     assert result.verdict is Verdict.INVALID
     assert result.at_s is not None
-    assert [line for line in result.details if "asks n1" in line]
+    assert [line for line in result.details if "to n1" in line]
 
 
 def test_lease_read_is_fresh_only_with_bounded_drift() -> None:
@@ -582,7 +582,7 @@ def test_legal_responses_include_every_value_during_the_read() -> None:
 
 
 def test_string_is_not_a_list_or_set_of_characters() -> None:
-    for model, function in ((append, "append"), (members, "add")):
+    for model, function in ((append, "append"), (set_model, "add")):
         written = [call(function, "a", at=(0, 1)), call(function, "b", at=(2, 3))]
         assert is_legal(*written, call("read", None, ["a", "b"], at=(4, 5)), model=model)
         assert not is_legal(*written, call("read", None, "ab", at=(4, 5)), model=model)
@@ -635,7 +635,7 @@ def test_heuristic_never_places_a_write_before_an_earlier_read() -> None:
 
 def settled(*operations: Operation, twice: bool = False) -> list[tuple[Any, float]]:
     """Return each write's response and completion time after resolution."""
-    calls = kv.settled(tuple(calls_of(operations, duplicated=lambda _: twice)))
+    calls = kv.resolve_unknown(tuple(calls_of(operations, duplicated=lambda _: twice)))
     return [(call.response, call.completed_s) for call in calls if call.function != "get"]
 
 

@@ -28,7 +28,7 @@ from node.flaws import Parts, load
 from node.raft import Raft
 
 OK = Response(Outcome.OK)
-LOST = Response(Outcome.UNKNOWN, "no answer")
+LOST = Response(Outcome.UNKNOWN, "no response")
 REFUSED = Response(Outcome.FAILED, "bad request")
 PUT = Put("k", "v")
 FRESH = Get("k", Freshness.LINEARIZABLE)
@@ -318,7 +318,7 @@ def test_hung_client_is_unknown() -> None:
     hung = [Operation(number, "n1", PUT, LOST, 2.0 + number, math.inf) for number in range(12)]
     finding = check(*hung, traces=LED)
     assert finding.verdict is Verdict.UNKNOWN
-    assert "client 0 waited 28 s for an answer from n1, past its timeout of 8 s" in finding.reason
+    assert "client 0 waited 28 s for a response from n1, past its timeout of 8 s" in finding.reason
 
 
 # Nodes with liveness bugs

@@ -12,7 +12,13 @@ from faults.links import peer_links
 
 
 def render(nodes: int, short: dict[str, list[str]], width: int = 80, *, terminal: bool = True) -> list[str]:
-    row = {"state": "running", "role": "Candidate", "member": "staged", "term": 12345, "http": "http://127.0.0.1:12345"}
+    row = {
+        "state": "running",
+        "role": "Candidate",
+        "member": "learner",
+        "term": 12345,
+        "http": "http://127.0.0.1:12345",
+    }
     row |= {"pid": 12345, "commit_index": 123456, "applied_index": 1234567}
     rows = [row | {"node": f"n{number}"} for number in range(1, nodes + 1)]
     out = io.StringIO()
@@ -30,7 +36,7 @@ def test_status_fits_80_columns_untruncated(nodes: int, width: int, terminal: bo
     links = {name: labels for name, labels in ALL_CUT.items() if all(int(end[1:]) <= nodes for end in name.split("->"))}
     lines = render(nodes, links, width, terminal=terminal)
     assert [line for line in lines if len(line) > 80 or "…" in line] == []
-    row = "  ".join(["n1  ", "12345", "Candidate", "staged", "12345", "123456", "1234567"])
+    row = "  ".join(["n1  ", "12345", "Candidate", "learner", "12345", "123456", "1234567"])
     assert f"{row}  http://127.0.0.1:12345" in lines
     assert len(lines) >= 1 + nodes
 
@@ -80,7 +86,7 @@ def test_unresponsive_node_shows_state_and_dashes() -> None:
     Console(file=out, width=80).print(cluster_table({"nodes": rows, "link_labels": {}}))
     cells = [line.split() for line in out.getvalue().splitlines()[1:]]
     dashes = ["-"] * 4
-    assert cells == [["n1", "-", *role.split(), *dashes, "h"] for role in ("no answer", "paused", "down")]
+    assert cells == [["n1", "-", *role.split(), *dashes, "h"] for role in ("no response", "paused", "down")]
 
 
 def printed(text: str, beside: str = "", *, terminal: bool = True) -> list[str]:

@@ -97,7 +97,7 @@ def member_status(role: str, term: int, members: str, *learners: str, last_index
     [
         ([], {}),
         ([None, member_status("Follower", 0, "")], {}),
-        ([None, member_status("Leader", 1, "12", "n2")], {"n1": "voter", "n2": "staged"}),
+        ([None, member_status("Leader", 1, "12", "n2")], {"n1": "voter", "n2": "learner"}),
         ([member_status("Follower", 3, "123"), member_status("Leader", 2, "1")], {"n1": "voter"}),
         ([member_status("Leader", 2, "123"), member_status("Leader", 3, "1")], {"n1": "voter"}),
         (

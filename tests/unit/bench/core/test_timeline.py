@@ -43,7 +43,7 @@ def test_operations_faults_and_roles_are_in_time_order() -> None:
     assert lines == [
         ["1.0000", "n1", "became Leader in term 2"],
         ["2.0000", "bench", "cut n1<->n2 (hold)"],
-        ["2.5000", "client", "7  asks n2: get k: ok, v"],
+        ["2.5000", "client", "7  to n2: get k: ok, v"],
         ["2.7500", "n1", "became Follower in term 2 (lease over)"],
         ["3.0000", "bench", "healed n1<->n2 (messages affected: 4)"],
     ]
@@ -78,14 +78,14 @@ def test_busy_clients_are_summarized_between_other_events() -> None:
     busy = (*acknowledged, put(1, 1.5, Outcome.FAILED, "not leader"))
     lines = split_lines(record(1.45, "pause", node="n3"), history=(*busy, put(2, 1.05)))
     assert lines == [
-        ["1.0000", "client", "1  asks n1: put k = v: ok"],
-        ["1.0500", "client", "2  asks n1: put k = v: ok"],
-        ["1.1000", "client", "1  asks n1: put k = v: ok"],
-        ["1.2000", "client", "1  asks n1: put k = v: ok"],
-        ["1.3000", "client", "1  asks n1: put k = v: ok"],
-        ["1.4000", "client", "1  asks n1: put k = v: ok"],
+        ["1.0000", "client", "1  to n1: put k = v: ok"],
+        ["1.0500", "client", "2  to n1: put k = v: ok"],
+        ["1.1000", "client", "1  to n1: put k = v: ok"],
+        ["1.2000", "client", "1  to n1: put k = v: ok"],
+        ["1.3000", "client", "1  to n1: put k = v: ok"],
+        ["1.4000", "client", "1  to n1: put k = v: ok"],
         ["1.4500", "n3", "was paused"],
-        ["1.5000", "client", "1  asks n1: put k = v: failed (not leader)"],
+        ["1.5000", "client", "1  to n1: put k = v: failed (not leader)"],
     ]
     more = tuple(put(1, 1.5 + number / 100, Outcome.FAILED, "not leader") for number in range(6))
     assert split_lines(history=(*busy[:5], *more)) == [
@@ -95,10 +95,10 @@ def test_busy_clients_are_summarized_between_other_events() -> None:
 
 def test_slow_and_missing_responses_are_marked() -> None:
     late = Operation(1, "n1", Put("k", "v"), Response(Outcome.OK, modify_index=9), 1.0, 2.5)
-    never = Operation(2, "n1", Put("k", "v"), Response(Outcome.UNKNOWN, "no answer yet"), 3.0, math.inf)
+    never = Operation(2, "n1", Put("k", "v"), Response(Outcome.UNKNOWN, "no response yet"), 3.0, math.inf)
     assert [line[2] for line in split_lines(history=(late, never))] == [
-        "1  asks n1: put k = v: ok, at index 9 after 1.5000 s",
-        "2  asks n1: put k = v: unknown (no answer yet)",
+        "1  to n1: put k = v: ok, at index 9 after 1.5000 s",
+        "2  to n1: put k = v: unknown (no response yet)",
     ]
 
 

@@ -145,7 +145,7 @@ def test_cited_operations_get_own_lanes_with_notes() -> None:
     violation = Finding("linearizable", Verdict.INVALID, "it cannot be linearized", 2.01, operations=cited)
     result = axis(record(9.0, SCENARIO_END), history=(write, read, *busy(4, 3.0)), findings=(violation,))
     shown = [lane.spans[0].label for lane in result.lanes if lane.group is Group.EVIDENCE]
-    assert shown == ["asks n1: put k = v: ok", "asks n2: get k: ok, no such key", "it could have returned 'v'"]
+    assert shown == ["to n1: put k = v: ok", "to n2: get k: ok, no such key", "it could have returned 'v'"]
     assert list(lanes(result, Group.CLIENTS)) == ["client 4"]
     assert result.violation_window is not None
     assert result.violation_window[0] < 1.0 < 2.01 < result.violation_window[1], (
@@ -156,7 +156,7 @@ def test_cited_operations_get_own_lanes_with_notes() -> None:
 def test_scenario_operations_get_labelled_lanes() -> None:
     result = axis(record(9.0, SCENARIO_END), history=(put(1.0), put(2.0, client=1, value="w"), *busy(2, 3.0)))
     shown = [lane.spans[0].label for lane in result.lanes if lane.group is Group.SCENARIO]
-    assert shown == ["asks n1: put k = v: ok", "asks n1: put k = w: ok"]
+    assert shown == ["to n1: put k = v: ok", "to n1: put k = w: ok"]
     assert list(lanes(result, Group.CLIENTS)) == ["client 2"]
 
 

@@ -115,7 +115,7 @@ class Harness:
             engine=self.engine,
             clock=self.clock,
             disk=self.disk,
-            chance=lambda: 0.5,
+            draw_random=lambda: 0.5,
             watch=lambda *_: None,
             host=self.host,
         )
