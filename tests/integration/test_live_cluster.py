@@ -407,8 +407,14 @@ def test_leaving_the_block_leaves_no_process(tmp_path: Path, toxiproxy: Path) ->
     assert forked() <= before
 
 
+def connections() -> set[tuple[object, object]]:
+    """Return the local and remote address of each TCP connection of this process."""
+    return {(c.laddr, c.raddr) for c in psutil.Process().net_connections("tcp") if c.raddr}
+
+
 def test_leftover_clients_and_faults_end_with_the_cluster(tmp_path: Path, toxiproxy: Path) -> None:
-    threads, before = set(threading.enumerate()), forked()
+    # Earlier tests may have left connections to the same ports for the garbage collector.
+    threads, before, earlier = set(threading.enumerate()), forked(), connections()
     with unopened(plan(2), tmp_path, toxiproxy) as cluster, ExitStack() as pause, ExitStack() as cut:
         with cluster:
             leader = cluster.wait_for_leader()
@@ -422,8 +428,7 @@ def test_leftover_clients_and_faults_end_with_the_cluster(tmp_path: Path, toxipr
             ours = {tuple(cluster.node_plan(node).client) for node in cluster.nodes}
         assert workers.idle
         assert [thread for thread in set(threading.enumerate()) - threads if thread.name.startswith("client-")] == []
-        connected = {tuple(c.raddr) for c in psutil.Process().net_connections("tcp") if c.raddr}
-        assert connected & ours == set()
+        assert {remote for _, remote in connections() - earlier} & ours == set()
         for late in (lambda: client.put("late", "1"), lambda: cluster.start("n1")):
             with pytest.raises(UnsupportedError, match="has been stopped"):
                 late()
