@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from html import escape
 from typing import NamedTuple
 
-WIDTH, LABEL_WIDTH, PLOT_WIDTH, ROW_HEIGHT = 900, 200, 480, 28
+WIDTH, LABEL_WIDTH, PLOT_WIDTH, ROW_HEIGHT = 960, 200, 480, 28
 
 
 class Series(NamedTuple):
