@@ -48,7 +48,7 @@ class DataLoss(NamedTuple):
     """The effect of a power loss on a folder."""
 
     lost_bytes: dict[Path, int]
-    left: list[Path]
+    skipped: list[Path]
     """Files left intact because their synced content is unknown."""
 
 
@@ -103,7 +103,7 @@ class SyncTracker:
                     synced.checksum is None
                     or _checksum(file.fileno(), SyncedState(0, 0), synced.length) != synced.checksum
                 ):
-                    lost.left.append(path)
+                    lost.skipped.append(path)
                 elif info.st_size > synced.length:
                     file.truncate(synced.length)
                     lost.lost_bytes[path] = info.st_size - synced.length

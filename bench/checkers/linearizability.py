@@ -43,7 +43,7 @@ class Budget:
 
     steps: int = 2_000_000
     """Model steps, a few microseconds each."""
-    remembered: int = 1_000_000
+    in_memory: int = 1_000_000
     """Search states in memory at once, a few hundred bytes each."""
     seconds: float = math.inf
     """Measured by `clock`. A time limit makes the verdict nondeterministic."""
@@ -207,7 +207,7 @@ class _PartSearches:
 
     def __init__(self, part: Part) -> None:
         self.part = part
-        self.remembered: dict[Search, int] = {depth_first(part): 0, breadth_first(part): 0}
+        self.in_memory: dict[Search, int] = {depth_first(part): 0, breadth_first(part): 0}
 
 
 class _Check:
@@ -262,15 +262,15 @@ class _Check:
 
     def _run_turns(self, searches: _PartSearches, turn: int) -> tuple[bool, Stuck | None]:
         """Give each search one turn. Return whether one finished, and where it got stuck if there is no order."""
-        for search in tuple(searches.remembered):
+        for search in tuple(searches.in_memory):
             left = turn
             try:
                 while left > 0:
                     spent = next(search)
                     left -= spent.steps
-                    searches.remembered[search] = spent.remembered
+                    searches.in_memory[search] = spent.in_memory
                     self._spend(spent, searches)
-                    if search not in searches.remembered:
+                    if search not in searches.in_memory:
                         break
             except StopIteration as ended:
                 self._steps += searches.part.take_cost(0).steps
@@ -286,10 +286,10 @@ class _Check:
             raise _OverBudgetError(f"not decided within {budget.steps:,} steps")
         if budget.clock is not None and budget.clock() - self._began_s > budget.seconds:
             raise _OverBudgetError(f"not decided within {budget.seconds:g} s")
-        if sum(sum(each.remembered.values()) for each in self._undecided.values()) > budget.remembered:
-            del searches.remembered[max(searches.remembered, key=lambda search: searches.remembered[search])]
-            if not searches.remembered:
-                raise _OverBudgetError(f"not decided with {budget.remembered:,} configurations in memory")
+        if sum(sum(each.in_memory.values()) for each in self._undecided.values()) > budget.in_memory:
+            del searches.in_memory[max(searches.in_memory, key=lambda search: searches.in_memory[search])]
+            if not searches.in_memory:
+                raise _OverBudgetError(f"not decided with {budget.in_memory:,} configurations in memory")
 
 
 def _counterexample(name: str, part: Part, stuck: Stuck, model: Model) -> Counterexample:
@@ -331,7 +331,7 @@ def _legal_responses(call: Call, order: Sequence[Call], model: Model) -> tuple[A
 # Checks of a run
 
 CHECK = "linearizable"
-BUDGET = Budget(steps=500_000, remembered=300_000)
+BUDGET = Budget(steps=500_000, in_memory=300_000)
 """A few seconds at most. A typical run needs milliseconds."""
 STEPS_PER_CALL = 10
 """Added to the budget, because a long run can have a million calls."""

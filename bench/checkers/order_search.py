@@ -40,7 +40,7 @@ class ModelFailedError(Exception):
 class Cost(NamedTuple):
     steps: int
     """Model steps since the last yield."""
-    remembered: int
+    in_memory: int
     """Configurations now in memory."""
 
 
@@ -141,9 +141,9 @@ class Part:
             ) from error
         return new
 
-    def take_cost(self, remembered: int) -> Cost:
+    def take_cost(self, in_memory: int) -> Cost:
         steps, self.steps = self.steps, 0
-        return Cost(steps, remembered)
+        return Cost(steps, in_memory)
 
     def linearize_reads(self, at: int, mask: int, state: Any, order: Order) -> tuple[int, Order]:
         """Linearize all open read-only calls that are legal in this state."""

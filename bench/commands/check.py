@@ -93,7 +93,7 @@ def _check_history(file: str, model: Model, seconds: float) -> Verdict:
 
 def _linearize(calls: list[Call], model: Model, seconds: float) -> LinearizabilityResult:
     """Check linearizability. A user's model that hangs or exits makes the result UNKNOWN."""
-    budget = Budget(steps=sys.maxsize, remembered=MAX_CONFIGURATIONS, seconds=seconds, clock=time.monotonic)
+    budget = Budget(steps=sys.maxsize, in_memory=MAX_CONFIGURATIONS, seconds=seconds, clock=time.monotonic)
     try:
         with time_limit(seconds + 1):
             return check_linearizable(calls, model, budget)

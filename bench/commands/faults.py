@@ -36,7 +36,7 @@ def power_off_command(nodes: tuple[str, ...], name: str) -> None:
         click.echo(f"{node} is powered off; it lost {counted(sum(loss['lost'].values()), 'unsynced byte')}")
         for path, size in loss["lost"].items():
             click.echo(f"  {path}: {counted(size, 'byte')}")
-        for path in loss["left"]:
+        for path in loss["skipped"]:
             click.echo(f"  {path}: unchanged (written in place or with O_SYNC)")
 
 
@@ -195,7 +195,7 @@ def heal_command(a: str | None, b: str | None, only: str | None, name: str) -> N
     click.echo(f"healed: {', '.join(healed)}" if healed else NOTHING_TO_HEAL)
     if response["affected"]:
         click.echo(f"affected by the faults: {counted(response['affected'], response['counted'])} between nodes")
-    for link, state in response["left"].items():
+    for link, state in response["still_faulty"].items():
         click.echo(f"still on {link}: {state}")
 
 

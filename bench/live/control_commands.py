@@ -177,7 +177,7 @@ class Commands:
             "nodes": {
                 node: {
                     "lost": {str(path): size for path, size in loss.lost_bytes.items()},
-                    "left": list(map(str, loss.left)),
+                    "skipped": list(map(str, loss.skipped)),
                 }
                 for node, loss in lost.items()
             }
@@ -295,7 +295,7 @@ class Commands:
         bypassed = sorted(map(str, self._cluster.scan_bypasses().intersection(healed)))
         return {
             "links": list(map(str, healed)),
-            "left": still_faulty,
+            "still_faulty": still_faulty,
             "bypassed": bypassed,
             "affected": affected,
             "counted": self._cluster.system.traffic_unit,

@@ -1,6 +1,6 @@
 """The report of a run: roles, faults and client operations on one time axis, in a self-contained HTML file.
 
-    StoredRun -> RunView -> Axis -> SVG -> report.html, `show --svg` and the dashboard
+    StoredRun -> RunView -> Chart -> SVG -> report.html, `show --svg` and the dashboard
 
 `run_view` loads a run, and `explain` and `causes` select the events that led to a violation. `axis`, `node_lanes` and
 `client_lanes` turn evidence into `shapes`, measured in seconds. `drawing` lays them out as SVG, which `static/axis.js`

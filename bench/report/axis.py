@@ -18,7 +18,7 @@ from bench.core.evidence import Evidence
 from bench.core.verdict import Finding, Verdict
 from bench.report import node_lanes
 from bench.report.client_lanes import Clients
-from bench.report.shapes import Axis, Lane, Message, Pin, Span
+from bench.report.shapes import Chart, Lane, Message, Pin, Span
 
 MAX_OPERATIONS = 1500
 MAX_MESSAGES = 800
@@ -37,7 +37,7 @@ def axis_of(
     from_s: float = 0.0,
     now_s: float | None = None,
     max_operations: int = MAX_OPERATIONS,
-) -> Axis:
+) -> Chart:
     """Build the axis for the evidence since `from_s`.
 
     `messages` are the messages between nodes, if known. `final_burst_s` is the period that led to the first violation.
@@ -57,7 +57,7 @@ def axis_of(
     sent = messages or tuple(node_lanes.votes(evidence.traces))
     drawn = closest([message.sent_s for message in sent], instants, MAX_MESSAGES)
     lanes = (*member_lanes, *node_lanes.link_lanes(faults, members), *clients.lanes(selected))
-    return Axis(
+    return Chart(
         from_s=from_s,
         to_s=to_s,
         violation_window=_violation_window(

@@ -1,4 +1,4 @@
-"""A run's timeline chart (`Axis`) as SVG, which static/axis.js can zoom. Pure.
+"""A run's timeline chart as SVG, which static/axis.js can zoom. Pure.
 
 The plot is always `WIDTH` units wide. Zooming stretches the shapes in `g.time`. Labels are in `g.words`, which is not
 stretched; each carries the range in which it may be placed.
@@ -13,7 +13,7 @@ from statistics import median
 from typing import NamedTuple
 
 from bench.core.phrases import xml_safe
-from bench.report.shapes import Axis, Column, Group, Lane, Message, Span, Step
+from bench.report.shapes import Chart, Column, Group, Lane, Message, Span, Step
 
 WIDTH, LEFT, RIGHT = 1000, 96, 10
 """The widths of the plot, the lane names and the right margin."""
@@ -70,7 +70,7 @@ LEGEND_LINE_LENGTHS = {"vote": 0, "start": 0, "order": 0, "message": 10, "lost":
 """The CSS classes that the legend shows as a line instead of a box. Length 0 draws a dot."""
 
 
-def svg(axis: Axis, styles: str = "") -> str:
+def svg(axis: Chart, styles: str = "") -> str:
     """Render the axis. For a standalone file, pass the contents of axis.css as `styles`."""
     return "".join(_Drawing(axis).document(styles))
 
@@ -90,7 +90,7 @@ BELOW_ROLE = ("pause", "fault", "cut")
 
 
 class _Drawing:
-    def __init__(self, axis: Axis) -> None:
+    def __init__(self, axis: Chart) -> None:
         self.axis = axis
         self.scale = WIDTH / (axis.to_s - axis.from_s)
         self.top = LINE_HEIGHT * (len(axis.pins) + 1) + 6

@@ -15,7 +15,7 @@ from bench.core.verdict import Finding, first_violation
 from bench.report.axis import axis_of
 from bench.report.causes import Explanation
 from bench.report.explain import Replay, explain_stored_run, replay_with_causes
-from bench.report.shapes import Axis, Message
+from bench.report.shapes import Chart, Message
 from bench.runs.manifest import Manifest, code_digest
 from bench.runs.store import StoredRun
 
@@ -36,7 +36,7 @@ class RunView:
     case: Case | None
     explanation: Explanation | None
     """The explanation of the first violation."""
-    axis: Axis
+    axis: Chart
 
 
 def view_of(run: StoredRun) -> RunView:

@@ -96,7 +96,7 @@ class Pin(_Shape, frozen=True):
     text: str
 
 
-class Axis(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class Chart(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """All shapes of a run, in seconds since its start."""
 
     from_s: float = 0.0

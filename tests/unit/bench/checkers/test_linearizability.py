@@ -236,7 +236,7 @@ def test_exhausted_budget_is_unknown() -> None:
         "not decided within 20,000 steps, with 1 of 1 parts undecided",
     )
     assert result.steps < 21_000
-    result = check(*calls, budget=Budget(remembered=2_000))
+    result = check(*calls, budget=Budget(in_memory=2_000))
     assert "not decided with 2,000 configurations in memory" in result.reason
     ticks = itertools.count()
     result = check(*calls, budget=Budget(seconds=3, clock=lambda: next(ticks)))

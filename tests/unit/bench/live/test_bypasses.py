@@ -126,7 +126,13 @@ def test_bypass_excuses_a_failed_assertion_but_not_a_violation(
 def test_heal_reports_bypassed_links_and_affected_messages(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    response = {"links": ["ada->bo", "cy->bo"], "left": {}, "bypassed": ["cy->bo"], "affected": 1, "counted": "message"}
+    response = {
+        "links": ["ada->bo", "cy->bo"],
+        "still_faulty": {},
+        "bypassed": ["cy->bo"],
+        "affected": 1,
+        "counted": "message",
+    }
     monkeypatch.setattr("bench.commands.faults.send_command", lambda *_, **__: response)
     assert CliRunner().invoke(cli, ["heal"]).output.splitlines() == [
         "healed: ada->bo, cy->bo (bypassed)",

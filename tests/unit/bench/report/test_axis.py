@@ -14,7 +14,7 @@ from bench.core.verdict import Cited, Finding, Verdict
 from bench.report.axis import MAX_OPERATIONS, axis_of
 from bench.report.drawing import svg as drawn
 from bench.report.drawing import ticks
-from bench.report.shapes import Axis, Group, Lane, Message, Span
+from bench.report.shapes import Chart, Group, Lane, Message, Span
 
 OK = Response(Outcome.OK)
 SVG = "{http://www.w3.org/2000/svg}"
@@ -41,11 +41,11 @@ def axis(
     history: tuple[Operation, ...] = (),
     findings: tuple[Finding, ...] = (),
     **traces: tuple[Record, ...],
-) -> Axis:
+) -> Chart:
     return axis_of(Evidence(history, traces, timeline), ["n1", "n2"], findings)
 
 
-def lanes(result: Axis, group: Group) -> dict[str, Lane]:
+def lanes(result: Chart, group: Group) -> dict[str, Lane]:
     return {lane.name: lane for lane in result.lanes if lane.group is group}
 
 
@@ -265,6 +265,6 @@ def test_label_that_does_not_fit_is_hidden() -> None:
     )
     labels = {
         label.text: label.get("display")
-        for label in ET.fromstring(drawn(Axis(to_s=10, lanes=(lane,)))).iter(f"{SVG}text")
+        for label in ET.fromstring(drawn(Chart(to_s=10, lanes=(lane,)))).iter(f"{SVG}text")
     }
     assert (labels["wide"], labels["narrow"]) == (None, "none")
