@@ -106,7 +106,8 @@ class ProgramProcess:
         with self._output.open("rb") as output:
             output.seek(self._start_offset)
             pending = b""
-            while True:
+            exited = False
+            while not exited:
                 # Check before reading, so that the final output is not missed.
                 exited = self._exited.wait(POLL_S)
                 if skipped := skip_backlog(output, MAX_BYTES_PER_POLL):
@@ -117,8 +118,8 @@ class ProgramProcess:
                     if pending.endswith(b"\n"):
                         self._log(self._parse_line(pending.decode(errors="replace").rstrip()))
                         pending = b""
-                if exited:
-                    return
+            if pending:
+                self._log(self._parse_line(pending.decode(errors="replace")))
 
     def _log(self, line: Line) -> None:
         record = logging.LogRecord("log", line.level, __file__, 0, line.text[:MAX_LINE_CHARS], None, None)

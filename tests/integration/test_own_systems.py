@@ -228,6 +228,13 @@ def test_a_node_that_ignores_sigterm_is_killed(here: Path, toxiproxy: Path) -> N
     assert left_behind(found) == []
 
 
+def test_last_output_without_a_newline_is_logged(here: Path, toxiproxy: Path) -> None:
+    (here / "abrupt.sh").write_text("printf 'up\\nlast words'; exec sleep 60")
+    with unopened(plan(1, system=command_system_name("sh abrupt.sh", "up")), here, toxiproxy) as found, found:
+        found.kill("n1")
+    assert "last words" in found.recording.log.read_text()
+
+
 def test_a_node_with_huge_output_does_not_block_the_start(here: Path, toxiproxy: Path) -> None:
     system = command_system_name("python3 chatty.py {client}")
     with unopened(plan(1, system=system), here, toxiproxy) as found, found:
