@@ -35,7 +35,7 @@ RETRY_FACTOR = 4
 INITIAL_LATENCY_S = 0.25
 """The latency assumed before the first response."""
 SWITCH_AFTER, ABANDON_AFTER = 2, 50
-"""How many retry intervals the writer waits before it tries other nodes, and before it abandons a request."""
+"""Retry intervals until the writer tries other nodes, and until it abandons a request."""
 
 
 class TimedResponse(NamedTuple):

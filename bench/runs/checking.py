@@ -82,7 +82,7 @@ def checks_for_scenario(own: Iterable[Check], visibility: Visibility = Visibilit
 
 
 def name_of(check: Check) -> str:
-    """Return the name under which a run stores the check.
+    """Return the check's name in a stored run.
 
     User checks get a prefix, so they cannot shadow built-in ones. `recheck` tells same-named ones apart by order.
     """

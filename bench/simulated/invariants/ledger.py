@@ -160,7 +160,7 @@ class Ledger:
     committed: list[int] = field(default_factory=lambda: [0])
     """The term of the committed entry at each index."""
     committed_in: dict[int, int] = field(default_factory=dict)
-    """By term: the highest index that became committed during that term."""
+    """The highest index committed during each term."""
     configurations: list[tuple[int, tuple[str, ...]]] = field(default_factory=list)
     """Index and voters of each committed configuration."""
     checksums: dict[int, bytes] = field(default_factory=dict)
