@@ -29,6 +29,7 @@ from faults import syscall_probe
 from faults.errors import UserError
 from faults.links import CLIENT, RESTARTED, UP, Address, Link, peer_links
 from faults.nodes import NodeKind, NodeState
+from faults.processes import launch
 from faults.toxiproxy import ToxiproxyError
 from tests.integration.live import unopened
 
@@ -400,6 +401,13 @@ def forked() -> set[psutil.Process]:
     return {process for child in psutil.Process().children() for process in child.children(recursive=True)}
 
 
+@pytest.fixture
+def reaper() -> None:
+    """Start the reaper, which the first launch creates and which outlives every cluster."""
+    launch(print, (), name="first").join()
+
+
+@pytest.mark.usefixtures("reaper")
 def test_leaving_the_block_leaves_no_process(tmp_path: Path, toxiproxy: Path) -> None:
     before = forked()
     with unopened(plan(2), tmp_path, toxiproxy) as cluster, cluster:
@@ -412,6 +420,7 @@ def connections() -> set[tuple[object, object]]:
     return {(c.laddr, c.raddr) for c in psutil.Process().net_connections("tcp") if c.raddr}
 
 
+@pytest.mark.usefixtures("reaper")
 def test_leftover_clients_and_faults_end_with_the_cluster(tmp_path: Path, toxiproxy: Path) -> None:
     # Earlier tests may have left connections to the same ports for the garbage collector.
     threads, before, earlier = set(threading.enumerate()), forked(), connections()
