@@ -53,8 +53,8 @@ def calls_of(
     for operation in operations:
         request, response = operation.request, operation.response
         if isinstance(request, Get) and response.outcome is Outcome.OK and fresh(operation):
-            at = None if response.result is None else response.modify_index
-            yield _make_call(operation, "get", request.key, None, response.result)._replace(at=at)
+            index = None if response.result is None else response.modify_index
+            yield _make_call(operation, "get", request.key, None, response.result)._replace(read_index=index)
         elif type(request) in WRITES:
             yield from _calls_of_write(operation, duplicated(operation))
 

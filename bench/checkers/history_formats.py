@@ -269,7 +269,9 @@ def _call(start: Event, end: Event, invoked_s: float, completed_s: float) -> Cal
         raise error_at_line(end.line, "cannot compare a Java object by its address; convert it in the test's client")
     # For a missing key, some stores report the index of the whole store.
     index = end.modify_index if is_read and result is not None else None
-    return Call(start.process, start.function, argument, result, invoked_s, completed_s, start.key, known, at=index)
+    return Call(
+        start.process, start.function, argument, result, invoked_s, completed_s, start.key, known, read_index=index
+    )
 
 
 def _argument(start: Event) -> Any:
@@ -310,9 +312,9 @@ def jepsen(calls: Iterable[Call]) -> Iterator[str]:
         if kind == "fail":
             fields["error"] = REFUSED
         modify_index = (
-            call.at
+            call.read_index
             if call.function not in WRITES
-            else call.response.at
+            else call.response.actual_index
             if isinstance(call.response, Refused)
             else call.response
         )

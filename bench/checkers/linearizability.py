@@ -142,11 +142,11 @@ def _outcome(call: Call) -> str:
         return "unknown"
     outcome, index = "ok", call.response
     if isinstance(call.response, Refused):
-        outcome, index = "refused", call.response.at
+        outcome, index = "refused", call.response.actual_index
     elif call.function == "cas":
         outcome, index = "refused" if call.response is False else "ok", None
     elif call.function in READS or (call.response is not None and call.function not in ITEMS):
-        outcome, index = f"returned {_format_value(call.response)}", call.at
+        outcome, index = f"returned {_format_value(call.response)}", call.read_index
     return f"{outcome}{'' if index is None else f' at index {index}'}, completed at {call.completed_s:.4f}"
 
 
@@ -293,11 +293,11 @@ class _Check:
 
 
 def _counterexample(name: str, part: Part, stuck: Stuck, model: Model) -> Counterexample:
-    call = part.calls[stuck.at]
+    call = part.calls[stuck.position]
     overlapping = tuple(
         other
         for number, other in enumerate(part.calls)
-        if number != stuck.at
+        if number != stuck.position
         and other.invoked_s <= call.completed_s
         and (not other.known or other.completed_s >= call.invoked_s)
     )
@@ -308,7 +308,7 @@ def _counterexample(name: str, part: Part, stuck: Stuck, model: Model) -> Counte
         if model.expected_response is not None and read.known and model.read_only(read)
     ]
     legal_responses = tuple((read, _legal_responses(read, order, model)) for read in reads)
-    return Counterexample(name, call, stuck.at + 1, overlapping, order, stuck.state, legal_responses)
+    return Counterexample(name, call, stuck.position + 1, overlapping, order, stuck.state, legal_responses)
 
 
 def _legal_responses(call: Call, order: Sequence[Call], model: Model) -> tuple[Any, ...]:

@@ -54,7 +54,7 @@ Configuration = tuple[int, int, Any, Order]
 class Stuck(NamedTuple):
     """The point beyond which no order is legal."""
 
-    at: int
+    position: int
     """The index in `Part.calls` of the call that cannot be linearized."""
     order: Order
     """The longest legal order found that includes all calls completed before that call."""
@@ -111,19 +111,19 @@ class Part:
         free = list(range(end))
         available = end
         tables: tuple[list[tuple[int, ...]], list[tuple[int, ...]], list[int]] = ([], [], [])
-        for at in range(end):
-            now_s = calls[at].completed_s
+        for position in range(end):
+            now_s = calls[position].completed_s
             while arriving and calls[arriving[-1]].invoked_s <= now_s:
                 number = arriving.pop()
                 insort(open_, number)
                 self.bits[number] = 1 << heapq.heappop(free)
             while available < len(calls) and calls[available].invoked_s <= now_s:
                 available += 1
-            tables[0].append((at, *reversed(open_[1:])))
+            tables[0].append((position, *reversed(open_[1:])))
             tables[1].append(tuple(number for number in open_ if self.read_only[number]))
             tables[2].append(available)
-            open_.remove(at)
-            heapq.heappush(free, self.bits[at].bit_length() - 1)
+            open_.remove(position)
+            heapq.heappush(free, self.bits[position].bit_length() - 1)
         return tables
 
     def step(self, number: int, state: Any) -> Any:
@@ -145,21 +145,21 @@ class Part:
         steps, self.steps = self.steps, 0
         return Cost(steps, in_memory)
 
-    def linearize_reads(self, at: int, mask: int, state: Any, order: Order) -> tuple[int, Order]:
+    def linearize_reads(self, position: int, mask: int, state: Any, order: Order) -> tuple[int, Order]:
         """Linearize all open read-only calls that are legal in this state."""
-        for number in self.open_reads[at]:
+        for number in self.open_reads[position]:
             if not mask & self.bits[number] and self.step(number, state) == state:
                 mask |= self.bits[number]
                 order = (order[0] + 1, number, order)
         return mask, order
 
-    def children(self, at: int, mask: int, used: int, state: Any, order: Order) -> Iterator[Configuration]:
-        """Yield the configurations that one more call can reach before call `at` completes."""
-        for number in self.open[at]:
+    def children(self, position: int, mask: int, used: int, state: Any, order: Order) -> Iterator[Configuration]:
+        """Yield the configurations that one more call can reach before call `position` completes."""
+        for number in self.open[position]:
             bit = self.bits[number]
             if not mask & bit and (new := self.step(number, state)) is not ILLEGAL:
                 yield mask | bit, used, new, (order[0] + 1, number, order)
-        for number in range(self.end, self.available[at]):
+        for number in range(self.end, self.available[position]):
             bit, predecessor = self.bits[number], self.predecessors[number]
             if used & bit or predecessor & ~used:
                 continue
@@ -191,26 +191,26 @@ def depth_first(part: Part) -> Search:
     while stack:
         if part.steps >= STEPS_PER_YIELD:
             yield part.take_cost(len(seen) + len(stack))
-        at, children = stack[-1]
+        position, children = stack[-1]
         child = next(children, None)
         if child is None:
             stack.pop()
             continue
         mask, used, state, order = child
-        while at < part.end:
-            if not mask & part.bits[at]:
-                mask, order = part.linearize_reads(at, mask, state, order)
-                if not mask & part.bits[at]:
+        while position < part.end:
+            if not mask & part.bits[position]:
+                mask, order = part.linearize_reads(position, mask, state, order)
+                if not mask & part.bits[position]:
                     break
-            mask ^= part.bits[at]
-            at += 1
+            mask ^= part.bits[position]
+            position += 1
         else:
             return None
-        if (at, order[0]) > (farthest.at, farthest.order[0]):
-            farthest = Stuck(at, order, state)
-        if (at, mask, used, state) not in seen:
-            seen.add((at, mask, used, state))
-            stack.append((at, part.children(at, mask, used, state, order)))
+        if (position, order[0]) > (farthest.position, farthest.order[0]):
+            farthest = Stuck(position, order, state)
+        if (position, mask, used, state) not in seen:
+            seen.add((position, mask, used, state))
+            stack.append((position, part.children(position, mask, used, state, order)))
     return farthest
 
 
@@ -221,12 +221,12 @@ Frontier = dict[tuple[Any, int], dict[int, Order]]
 def breadth_first(part: Part) -> Search:
     """Search all orders together, one completion at a time. Raises ModelFailedError."""
     frontier: Frontier = {(part.initial, 0): {0: EMPTY_ORDER}}
-    for at in range(part.end):
-        bit = part.bits[at]
+    for position in range(part.end):
+        bit = part.bits[position]
         next_frontier: Frontier = {}
         visited: Frontier = {}
         kept = len(frontier)
-        farthest = Stuck(at, EMPTY_ORDER, part.initial)
+        farthest = Stuck(position, EMPTY_ORDER, part.initial)
         waiting = deque(
             (mask, used, state, order) for (state, mask), orders in frontier.items() for used, order in orders.items()
         )
@@ -235,14 +235,14 @@ def breadth_first(part: Part) -> Search:
                 yield part.take_cost(kept + len(waiting))
             mask, used, state, order = waiting.popleft()
             if not mask & bit:
-                mask, order = part.linearize_reads(at, mask, state, order)
+                mask, order = part.linearize_reads(position, mask, state, order)
             if mask & bit:
                 _keep_minimal(next_frontier, (state, mask ^ bit), used, order)
             elif _keep_minimal(visited, (state, mask), used, order):
                 kept += 1
                 if order[0] >= farthest.order[0]:
-                    farthest = Stuck(at, order, state)
-                waiting.extend(part.children(at, mask, used, state, order))
+                    farthest = Stuck(position, order, state)
+                waiting.extend(part.children(position, mask, used, state, order))
         if not next_frontier:
             return farthest
         frontier = next_frontier

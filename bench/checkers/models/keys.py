@@ -18,7 +18,7 @@ MAX_VALUE_CHARS = 20
 class Refused(NamedTuple):
     """The response to a conditional write whose condition was false."""
 
-    at: int | None = None
+    actual_index: int | None = None
     """The key's modify_index: 0 if the key was absent, None if not reported (as for batches)."""
 
 
@@ -61,7 +61,7 @@ class StoreState(NamedTuple):
     def value(self, key: str) -> Any:
         return next((value for write in self.writes for name, value in write.kept if name == key), None)
 
-    def at(self, key: str, index: int | None) -> StoreState | None:
+    def assuming_index(self, key: str, index: int | None) -> StoreState | None:
         """Return the state narrowed so that the key has this modify_index (0: absent), or None if impossible."""
         write = self.last_write_to(key)
         if index is None or write is None:
@@ -81,7 +81,7 @@ class StoreState(NamedTuple):
         """Return the state narrowed so that each key has its expected index, or None if impossible."""
         narrowed: StoreState | None = self
         for item in items:
-            narrowed = narrowed and narrowed.at(item.key, item.expected_index)
+            narrowed = narrowed and narrowed.assuming_index(item.key, item.expected_index)
         return narrowed
 
     def with_exclusions(self, exclusions: Iterable[frozenset[tuple[str, int]]]) -> StoreState | None:
@@ -91,7 +91,7 @@ class StoreState(NamedTuple):
             if (narrowed := self.assume_match(Item(key, None, index) for key, index in exclusion)) == self:
                 return None
             if narrowed is not None:
-                undecided.add(frozenset(claim for claim in exclusion if self.at(*claim) != self))
+                undecided.add(frozenset(claim for claim in exclusion if self.assuming_index(*claim) != self))
         return self._replace(exclusions=frozenset(undecided))
 
     def assume_mismatch(self, items: Sequence[Item]) -> StoreState | None:
@@ -162,7 +162,7 @@ def _write(log: StoreState, call: Call) -> Any:
     """Apply all items of a write, or none if a condition fails."""
     items = ITEMS[call.function](call)
     if call.known and isinstance(call.response, Refused):
-        return _or_illegal(_refused(log, call, items, call.response.at))
+        return _or_illegal(_refused(log, call, items, call.response.actual_index))
     before = log.assume_match(items)
     if before is None or (call.function == "delete" and log.last_write_to(items[0].key) is None):
         return ILLEGAL
@@ -178,14 +178,14 @@ def _refused(log: StoreState, call: Call, items: Sequence[Item], actual_index: i
         return log if absent else log.assume_mismatch(items)
     if expected in (None, actual_index) and not (absent and actual_index == 0):
         return None
-    narrowed = log.at(key, actual_index)
+    narrowed = log.assuming_index(key, actual_index)
     return narrowed and narrowed.with_exclusions(log.exclusions)
 
 
 def _get(log: StoreState, call: Call) -> Any:
     if not call.known:
         return log
-    narrowed = log.at(_key_of(call), call.at) if call.response == log.value(_key_of(call)) else None
+    narrowed = log.assuming_index(_key_of(call), call.read_index) if call.response == log.value(_key_of(call)) else None
     return _or_illegal(narrowed if narrowed is None or narrowed == log else narrowed.with_exclusions(log.exclusions))
 
 
@@ -236,14 +236,14 @@ def _index_of(call: Call) -> int | None:
 
 
 def _indexes_seen(call: Call) -> Iterator[int]:
-    if call.at is not None:
-        yield call.at
+    if call.read_index is not None:
+        yield call.read_index
     if not call.known or call.function not in ITEMS:
         return
     if not isinstance(call.response, Refused):
         yield from (item.expected_index for item in ITEMS[call.function](call) if item.expected_index)
-    elif call.response.at and call.function not in BATCHES:
-        yield call.response.at
+    elif call.response.actual_index and call.function not in BATCHES:
+        yield call.response.actual_index
 
 
 ANY = type("Any", (), {"__repr__": lambda _: "ANY"})()
@@ -278,8 +278,8 @@ def _resolve_from_reads(calls: Sequence[Call]) -> Sequence[Call]:
         return calls
     observed: dict[tuple[str, Any, int], float] = {}
     for call in calls:
-        if call.known and call.at is not None:
-            version = _key_of(call), call.response, call.at
+        if call.known and call.read_index is not None:
+            version = _key_of(call), call.response, call.read_index
             observed[version] = min(call.completed_s, observed.get(version, math.inf))
     writers: dict[tuple[str, Any], list[int]] = defaultdict(list)
     for number, call in enumerate(calls):

@@ -32,7 +32,7 @@ class Call(NamedTuple):
     happen are left out of a history."""
     source: Operation | None = None
     """The operation that the call was converted from."""
-    at: int | None = None
+    read_index: int | None = None
     """The log index of the value that a read returned. None if it was not reported or there was no value."""
 
 

@@ -108,7 +108,7 @@ def of_kv(state: Any, call: Call) -> Outcomes:
 def fits(call: Call, response: Any) -> bool:
     """Return whether the call's recorded response matches the object's. The record may omit the index."""
     if isinstance(response, ReadResult):
-        return not call.known or (call.response == response.value and call.at in (None, response.at))
+        return not call.known or (call.response == response.value and call.read_index in (None, response.at))
     if not call.known or response == call.response:
         return True
     left_out = {None: int | float, Refused(): Refused}
@@ -205,7 +205,7 @@ def history(kind: str, rng: random.Random, count: int, *, clients: int = 3, cras
 def _unpack_read(read: Call, rng: random.Random) -> Call:
     """Unpack a read's result, and sometimes keep its log index."""
     value, at = read.response
-    return read._replace(response=value, at=at if isinstance(at, int) and rng.random() < 0.7 else None)
+    return read._replace(response=value, read_index=at if isinstance(at, int) and rng.random() < 0.7 else None)
 
 
 def mutated(kind: str, rng: random.Random, calls: list[Call]) -> list[Call]:
@@ -222,7 +222,7 @@ def mutated(kind: str, rng: random.Random, calls: list[Call]) -> list[Call]:
         refused = Refused(None if call.function.endswith("_all") else rng.randrange(5))
         response = rng.choice([None, Refused()] if kind == "guesses" else [1, 2, 3, 4, 5, None, refused, Refused()])
     crashed: dict[str, Any] = {"known": False, "response": None, "at": None}
-    changed: dict[str, Any] = {"response": response, "at": None if response is None else call.at}
+    changed: dict[str, Any] = {"response": response, "read_index": None if response is None else call.read_index}
     changes = [changed, changed, {"completed_s": call.invoked_s}, crashed]
     if call.function == "get" and call.known and call.response is not None:
         changes.append({"at": rng.randrange(1, 8)})
@@ -251,8 +251,8 @@ def cross_check(kind: str, calls: list[Call]) -> bool:
     assert [depth is None, breadth is None] == [expected, expected], (name, calls)
     assert expected or not linearizes_in_log_order(part, MODELS[name]), (name, calls)
     if depth is not None and breadth is not None:
-        assert depth.at == breadth.at, (name, calls)
-        must, may = part.calls[: depth.at + 1], part.calls[depth.at + 1 :]
+        assert depth.position == breadth.position, (name, calls)
+        must, may = part.calls[: depth.position + 1], part.calls[depth.position + 1 :]
         assert not has_an_order(name, must, may), (name, calls)
         assert has_an_order(name, must[:-1], [must[-1], *may]), (name, calls)
     return expected

@@ -228,7 +228,7 @@ def test_round_trip_keeps_every_kind_of_call() -> None:
         Call(0, "cas_index", ("v", 3), Refused(4), 5, 6, "k"),
         Call(0, "delete", None, 7, 7, 8, "k"),
         Call(0, "get", None, None, 9, 10, "k"),
-        Call(0, "get", None, "v", 10.25, 10.5, "k", at=7),
+        Call(0, "get", None, "v", 10.25, 10.5, "k", read_index=7),
         Call(0, "cas", (1, None), False, 11, 12, "k"),
         Call(0, "put", "", None, 13, 14, "k", known=False),
         Call(1, "put", "", None, 15, math.inf, "k", known=False),

@@ -97,7 +97,7 @@ def test_read_may_observe_either_of_two_equal_writes() -> None:
     """The first write was overwritten, so the read observes the slower second one."""
     puts = [call("put", "a", at=(0, 1), key="k"), call("put", "a", at=(0, 5), key="k")]
     other, gave_up = call("put", "b", 6, at=(2, 3), key="k"), crashed("delete", None, 0)._replace(key="k")
-    shown = call("get", None, "a", at=(6, 7), key="k")._replace(at=7)
+    shown = call("get", None, "a", at=(6, 7), key="k")._replace(read_index=7)
     assert cross_check("kv", [*puts, other, gave_up, shown])
 
 
@@ -670,6 +670,6 @@ def test_heuristic_respects_the_time_a_write_was_first_observed() -> None:
         crashed("delete", None, 5)._replace(key="k"),
         call("put", "v", 1, at=(0, 1), key="k"),
         call("cas_index", ("w", 0), 3, at=(0, 10), key="k"),
-        call("get", None, "w", at=(2, 4), key="k")._replace(at=3),
+        call("get", None, "w", at=(2, 4), key="k")._replace(read_index=3),
     ]
     assert not linearizes_in_log_order(Part(kv, history), kv)
