@@ -69,7 +69,7 @@ def show_command(name: str, in_browser: bool, svg: Path | None) -> None:
     with out.status("drawing"):
         report = writer.write(run)
     if svg is not None:
-        svg.write_text(drawing.svg(report.axis, page.styles()), encoding="utf-8")
+        svg.write_text(drawing.svg(report.chart, page.styles()), encoding="utf-8")
     print_lines(out, f"written to\n  {(svg or run.report).absolute()}")
     if in_browser and not webbrowser.open(run.report.absolute().as_uri()):
         print_lines(out, "no browser was found; open that file in one")

@@ -233,7 +233,7 @@ def divergence(statuses: Iterable[NodeStatus | None]) -> str:
 
 
 def members_of(statuses: Iterable[NodeStatus | None]) -> dict[str, str]:
-    """Map each member to ``voter`` or ``learner`` (a learner).
+    """Map each member to ``voter`` or ``learner`` (non-voter).
 
     Uses the leader's configuration or, without a leader, that of the node with the highest term and longest log.
     """
@@ -327,9 +327,9 @@ class Monitor(Protocol):
 class Recorder(Protocol):
     """A thread-safe sink for the history and the timeline."""
 
-    def event(self, event: Event) -> None: ...
+    def add_to_history(self, event: Event) -> None: ...
 
-    def note(self, record: Record) -> None: ...
+    def add_to_timeline(self, record: Record) -> None: ...
 
 
 class Cluster(abc.ABC):
@@ -345,7 +345,7 @@ class Cluster(abc.ABC):
 
     def __init__(self, plan: Plan, recorder: Recorder | None) -> None:
         self.plan = plan
-        self.history = History(recorder.event if recorder is not None else None)
+        self.history = History(recorder.add_to_history if recorder is not None else None)
         self.failed_s: float | None = None
         """The last time that an exception ended a fault's ``with`` block."""
         self.timeline: list[Record] = []
@@ -904,7 +904,7 @@ class Cluster(abc.ABC):
         record = {"at_s": self.now_s, "event": event, **fields}
         self.timeline.append(record)
         if self._recorder is not None:
-            self._recorder.note(record)
+            self._recorder.add_to_timeline(record)
 
     def note_fault(self, fault: AnyFault, *, over: bool = False) -> None:
         """Record the start or end of a scheduled fault."""

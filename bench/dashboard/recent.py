@@ -35,12 +35,12 @@ class RecentActivity:
     def picture(self) -> str:
         """Return the timeline as SVG."""
         # Imported late so that clusters start faster.
-        from bench.report.axis import axis_of
+        from bench.report.chart import chart_of
         from bench.report.drawing import svg
 
         now_s = self._cluster.now_s
-        axis = axis_of(self.evidence(), self._cluster.nodes, from_s=max(0.0, now_s - WINDOW_S), now_s=now_s)
-        return svg(axis)
+        chart = chart_of(self.evidence(), self._cluster.nodes, from_s=max(0.0, now_s - WINDOW_S), now_s=now_s)
+        return svg(chart)
 
     def evidence(self) -> Evidence:
         cluster = self._cluster

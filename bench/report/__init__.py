@@ -2,8 +2,8 @@
 
     StoredRun -> RunView -> Chart -> SVG -> report.html, `show --svg` and the dashboard
 
-`run_view` loads a run, and `explain` and `causes` select the events that led to a violation. `axis`, `node_lanes` and
-`client_lanes` turn evidence into `shapes`, measured in seconds. `drawing` lays them out as SVG, which `static/axis.js`
+`run_view` loads a run, and `explain` and `causes` select the events that led to a violation. `chart`, `node_lanes` and
+`client_lanes` turn evidence into `shapes`, measured in seconds. `drawing` lays them out as SVG, which `static/chart.js`
 only zooms, so the picture also works without scripts. `page` renders the HTML and `writer` stores it. `terminal` and
 `link_matrix` produce plain text.
 

@@ -27,7 +27,7 @@ MARGIN = 0.2
 """The padding on each side of the violation window, as a fraction of its length."""
 
 
-def axis_of(
+def chart_of(
     evidence: Evidence,
     members: Sequence[str],
     findings: Iterable[Finding] = (),
@@ -38,7 +38,7 @@ def axis_of(
     now_s: float | None = None,
     max_operations: int = MAX_OPERATIONS,
 ) -> Chart:
-    """Build the axis for the evidence since `from_s`.
+    """Build the chart for the evidence since `from_s`.
 
     `messages` are the messages between nodes, if known. `final_burst_s` is the period that led to the first violation.
     `now_s` is the current time of a run in progress. `max_operations` limits the operations drawn individually.
@@ -53,7 +53,7 @@ def axis_of(
     spans = itertools.chain(*faults.values(), *(lane.spans for lane in member_lanes))
     instants = sorted([pin.at_s for pin in pins] or {span.from_s for span in spans})
     clients = Clients(evidence, violations, from_s, to_s)
-    selected = closest([op.invoked_s for op in clients.others], instants, max_operations)
+    selected = closest([op.invoked_s for op in clients.background], instants, max_operations)
     sent = messages or tuple(node_lanes.votes(evidence.traces))
     drawn = closest([message.sent_s for message in sent], instants, MAX_MESSAGES)
     lanes = (*member_lanes, *node_lanes.link_lanes(faults, members), *clients.lanes(selected))
@@ -67,7 +67,7 @@ def axis_of(
         bands=tuple(_bands(itertools.chain(*faults.values()))),
         messages=tuple(sent[index] for index in sorted(drawn)),
         pins=tuple(pins),
-        omissions=tuple(_omissions((len(selected), len(clients.others)), (len(drawn), len(sent)), bool(messages))),
+        omissions=tuple(_omissions((len(selected), len(clients.background)), (len(drawn), len(sent)), bool(messages))),
     )
 
 

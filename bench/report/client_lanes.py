@@ -46,7 +46,7 @@ class Clients:
         self.scripted = _scripted(rest)
         """The operations of clients that sent only a few, which are presumably the scenario's own."""
         scripted_clients = {op.client for op in self.scripted}
-        self.others = [op for op in rest if op.client not in scripted_clients]
+        self.background = [op for op in rest if op.client not in scripted_clients]
         """The remaining operations, in invocation order."""
 
     def lanes(self, single: Collection[int]) -> Iterator[Lane]:
@@ -55,8 +55,8 @@ class Clients:
             yield from self._own_lane(op, Group.EVIDENCE, note)
         for op in self.scripted:
             yield from self._own_lane(op, Group.SCENARIO)
-        chosen = {id(self.others[index]) for index in single}
-        for row in _rows(self.others):
+        chosen = {id(self.background[index]) for index in single}
+        for row in _rows(self.background):
             yield Lane(group=Group.CLIENTS, name=_row_label(row), spans=tuple(self._bars(row, chosen)))
         yield from self._charts()
 

@@ -1,4 +1,4 @@
-"""A run's timeline chart as SVG, which static/axis.js can zoom. Pure.
+"""A run's timeline chart as SVG, which static/chart.js can zoom. Pure.
 
 The plot is always `WIDTH` units wide. Zooming stretches the shapes in `g.time`. Labels are in `g.words`, which is not
 stretched; each carries the range in which it may be placed.
@@ -18,7 +18,7 @@ from bench.report.shapes import Chart, Column, Group, Lane, Message, Span, Step
 WIDTH, LEFT, RIGHT = 1000, 96, 10
 """The widths of the plot, the lane names and the right margin."""
 CHAR_WIDTH = 6.1
-"""Approximate; must match axis.js."""
+"""Approximate; must match chart.js."""
 LINE_HEIGHT = 15
 MAX_LABEL_CHARS = 110
 MAX_TICKS = 10
@@ -70,9 +70,9 @@ LEGEND_LINE_LENGTHS = {"vote": 0, "start": 0, "order": 0, "message": 10, "lost":
 """The CSS classes that the legend shows as a line instead of a box. Length 0 draws a dot."""
 
 
-def svg(axis: Chart, styles: str = "") -> str:
-    """Render the axis. For a standalone file, pass the contents of axis.css as `styles`."""
-    return "".join(_Drawing(axis).document(styles))
+def svg(chart: Chart, styles: str = "") -> str:
+    """Render the chart. For a standalone file, pass the contents of chart.css as `styles`."""
+    return "".join(_Drawing(chart).document(styles))
 
 
 def ticks(from_s: float, to_s: float) -> Iterator[float]:
@@ -90,14 +90,14 @@ BELOW_ROLE = ("pause", "fault", "cut")
 
 
 class _Drawing:
-    def __init__(self, axis: Chart) -> None:
-        self.axis = axis
-        self.scale = WIDTH / (axis.to_s - axis.from_s)
-        self.top = LINE_HEIGHT * (len(axis.pins) + 1) + 6
+    def __init__(self, chart: Chart) -> None:
+        self.chart = chart
+        self.scale = WIDTH / (chart.to_s - chart.from_s)
+        self.top = LINE_HEIGHT * (len(chart.pins) + 1) + 6
         self.tops: list[int] = []
         self.titles: dict[Group, int] = {}
         y = self.top
-        for lane in axis.lanes:
+        for lane in chart.lanes:
             if lane.group not in self.titles:
                 self.titles[lane.group] = y + LINE_HEIGHT
                 y += LINE_HEIGHT + 5
@@ -108,20 +108,20 @@ class _Drawing:
         """The CSS classes used so far, for the legend."""
 
     def document(self, styles: str) -> Iterator[str]:
-        axis = self.axis
-        window = ' data-broke="{:.6f} {:.6f}"'.format(*axis.violation_window) if axis.violation_window else ""
+        chart = self.chart
+        window = ' data-broke="{:.6f} {:.6f}"'.format(*chart.violation_window) if chart.violation_window else ""
         plot = "".join(self._plot())
         legend, height = self._legend()
         size = f'width="{LEFT + WIDTH + RIGHT}" height="{height}" viewBox="0 0 {LEFT + WIDTH + RIGHT} {height}"'
-        yield f'<svg xmlns="http://www.w3.org/2000/svg" class="axis" {size} data-from="{axis.from_s:.6f}" '
-        yield f'data-to="{axis.to_s:.6f}"{window}>'
+        yield f'<svg xmlns="http://www.w3.org/2000/svg" class="chart" {size} data-from="{chart.from_s:.6f}" '
+        yield f'data-to="{chart.to_s:.6f}"{window}>'
         yield f'<style>{styles}</style><rect class="ground" width="100%" height="100%"/>' if styles else ""
         yield f'<svg class="plot" x="{LEFT}" width="{WIDTH}" height="{self.bottom}">{plot}</svg>'
         yield from self._names()
         yield f"{legend}</svg>"
 
     def x(self, at_s: float) -> str:
-        return _number((at_s - self.axis.from_s) * self.scale)
+        return _number((at_s - self.chart.from_s) * self.scale)
 
     # Beside and below the plot
 
@@ -150,7 +150,7 @@ class _Drawing:
                 key = f'<path class="{kind}" d="M{x + 5 - length / 2:g} {y - 4}h{length}"/>'
             drawn.append(f'{key}<text x="{x + 15:g}" y="{y}">{LEGEND_TEXTS[kind]}</text>')
             x += width
-        for sentence in self.axis.omissions:
+        for sentence in self.chart.omissions:
             y += LINE_HEIGHT
             drawn.append(f'<text x="{LEFT}" y="{y}">{sentence}</text>')
         return "".join(drawn), y + 8
@@ -159,20 +159,20 @@ class _Drawing:
 
     def _plot(self) -> Iterator[str]:
         yield '<g class="ticks">'
-        for at_s in ticks(self.axis.from_s, self.axis.to_s):
+        for at_s in ticks(self.chart.from_s, self.chart.to_s):
             yield f'<path d="M{self.x(at_s)} {self.top}V{self.bottom}"/>'
             yield f'<text x="{self.x(at_s)}" dx="3" y="{self.top - 5}">{at_s:g} s</text>'
         yield '</g><g class="time">'
-        for band in self.axis.bands:
+        for band in self.chart.bands:
             yield self._rect(band, self.top, self.bottom - self.top)
         for lane, top in self._lanes():
             yield from self._node_lane(lane, top) if lane.group is Group.NODES else self._plain_lane(lane, top)
         yield from self._messages()
-        for number, pin in enumerate(self.axis.pins):
+        for number, pin in enumerate(self.chart.pins):
             x, y = self.x(pin.at_s), LINE_HEIGHT * (number + 1) + 2
             yield f'<path class="pin" d="M{x} {y}V{self.bottom}">{_title(pin.text)}</path>'
         yield '</g><g class="words">'
-        for number, pin in enumerate(self.axis.pins):
+        for number, pin in enumerate(self.chart.pins):
             label = pin.text if len(pin.text) <= MAX_LABEL_CHARS else f"{pin.text[:MAX_LABEL_CHARS]}..."
             yield self._label(
                 Span(pin.at_s, pin.at_s, "broken", label=label), LINE_HEIGHT * (number + 1) - 2, free=True
@@ -182,7 +182,7 @@ class _Drawing:
         yield "</g>"
 
     def _lanes(self) -> Iterator[tuple[Lane, int]]:
-        return zip(self.axis.lanes, self.tops, strict=True)
+        return zip(self.chart.lanes, self.tops, strict=True)
 
     def _node_lane(self, lane: Lane, top: int) -> Iterator[str]:
         """Draw a node's roles, with its commits and faults below."""
@@ -197,7 +197,7 @@ class _Drawing:
 
     def _commits(self, steps: Iterable[Step], bottom: int) -> str:
         self.kinds["commits"] = None
-        highest = max((step.commit_index for lane in self.axis.lanes for step in lane.steps), default=1)
+        highest = max((step.commit_index for lane in self.chart.lanes for step in lane.steps), default=1)
         segments = [f"H{self.x(step.at_s)}V{_number(bottom - 10 * step.commit_index / highest)}" for step in steps]
         return f'<path class="commits" d="M0 {bottom}{"".join(segments)}H{WIDTH}V{bottom}z"/>'
 
@@ -222,9 +222,9 @@ class _Drawing:
     def _messages(self) -> Iterator[str]:
         tops = {lane.name: top for lane, top in self._lanes() if lane.group is Group.NODES}
         heads, window_s = [], self._message_window_s()
-        hidden = HIDDEN if window_s < self.axis.to_s - self.axis.from_s else ""
+        hidden = HIDDEN if window_s < self.chart.to_s - self.chart.from_s else ""
         yield f'<g class="messages" data-closer="{window_s:.6f}"{hidden}>'
-        for message in self.axis.messages:
+        for message in self.chart.messages:
             if message.source in tops and message.target in tops:
                 # Connect the facing edges of the bars, to keep clear of their labels.
                 down = tops[message.source] < tops[message.target]
@@ -237,13 +237,13 @@ class _Drawing:
     def _message_window_s(self) -> float:
         """Return the widest zoom window that still shows message arrows."""
         latencies_s = [
-            message.arrived_s - message.sent_s for message in self.axis.messages if message.arrived_s is not None
+            message.arrived_s - message.sent_s for message in self.chart.messages if message.arrived_s is not None
         ]
         if not latencies_s:
             return 0.0
         return min(
             median(latencies_s) * WIDTH / MIN_ARROW_WIDTH,
-            (self.axis.to_s - self.axis.from_s) * MAX_VISIBLE_MESSAGES / len(self.axis.messages),
+            (self.chart.to_s - self.chart.from_s) * MAX_VISIBLE_MESSAGES / len(self.chart.messages),
         )
 
     def _message(self, message: Message, from_y: int, to_y: int) -> str:
@@ -265,8 +265,8 @@ class _Drawing:
 
     def _label(self, span: Span, y: int, *, free: bool) -> str:
         """Draw the span's label at its start, within the plot. Unless `free`, hide a label wider than its span."""
-        x, width = (span.from_s - self.axis.from_s) * self.scale, len(span.label) * CHAR_WIDTH + 6
-        fits = free or (span.to_s - self.axis.from_s) * self.scale - max(x, 0) >= width
+        x, width = (span.from_s - self.chart.from_s) * self.scale, len(span.label) * CHAR_WIDTH + 6
+        fits = free or (span.to_s - self.chart.from_s) * self.scale - max(x, 0) >= width
         place = f'x="{_number(max(0.0, min(x, WIDTH - width)) + 3)}" y="{y}"'
         bounds = f'data-x="{_number(x)}" data-to="{self.x(span.to_s)}"{FREE if free else ""}{"" if fits else HIDDEN}'
         return f'<text class="{span.kind}" {place} {bounds}>{_text(span.label)}</text>'

@@ -78,7 +78,7 @@ def page(view: RunView) -> str:
         others=[item for item in findings if item.finding.verdict is not decisive],
         flaw=about(manifest.plan.flaw) if manifest.plan.flaw is not None else "",
         bug=BUGS.get(manifest.plan.flaw or ""),
-        picture=Markup(svg(view.axis)),
+        picture=Markup(svg(view.chart)),
         explanation=view.explanation.events if view.explanation is not None else (),
         faults=terminal.faults(view.case.schedule).splitlines() if view.case is not None else [],
         attached=attached,
@@ -130,13 +130,13 @@ def describe_check(check: str) -> str:
 @cache
 def styles() -> str:
     """Return the CSS of the picture."""
-    return (STATIC / "axis.css").read_text(encoding="utf-8")
+    return (STATIC / "chart.css").read_text(encoding="utf-8")
 
 
 @cache
 def _template() -> jinja2.Template:
     """Return the page's template, with the CSS, the script, and its digest for the content security policy."""
-    script = "\n".join((STATIC / file).read_text(encoding="utf-8") for file in ("axis.js", "page.js"))
+    script = "\n".join((STATIC / file).read_text(encoding="utf-8") for file in ("chart.js", "page.js"))
     digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
     environment = jinja2.Environment(
         autoescape=True, undefined=jinja2.StrictUndefined, trim_blocks=True, lstrip_blocks=True

@@ -12,8 +12,8 @@ from bench.core.events import raw
 from bench.core.evidence import Evidence, Record
 from bench.core.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Finding, first_violation
-from bench.report.axis import axis_of
 from bench.report.causes import Explanation
+from bench.report.chart import chart_of
 from bench.report.explain import Replay, explain_stored_run, replay_with_causes
 from bench.report.shapes import Chart, Message
 from bench.runs.manifest import Manifest, code_digest
@@ -36,11 +36,11 @@ class RunView:
     case: Case | None
     explanation: Explanation | None
     """The explanation of the first violation."""
-    axis: Chart
+    chart: Chart
 
 
 def view_of(run: StoredRun) -> RunView:
-    """Load the run and build its axis. Raises UserError if its files cannot be read."""
+    """Load the run and build its chart. Raises UserError if its files cannot be read."""
     evidence = run.evidence()
     findings = stored.all if (stored := run.findings()) is not None else ()
     case, violation = run.case(), first_violation(findings)
@@ -48,14 +48,14 @@ def view_of(run: StoredRun) -> RunView:
     explanation = replay.explanation
     if violation is None or explanation is None or explanation.finding.fingerprint != violation.fingerprint:
         explanation = explain_stored_run(evidence, run.manifest, violation) if violation is not None else None
-    axis = axis_of(
+    chart = chart_of(
         replace(evidence, traces={**evidence.traces, **dict(_complete_traces(evidence.traces, replay.traces))}),
         run.manifest.plan.nodes,
         findings,
         messages=tuple(_messages(replay)),
         final_burst_s=explanation.final_burst_s if explanation is not None else None,
     )
-    return RunView(run, evidence, findings, case, explanation, axis)
+    return RunView(run, evidence, findings, case, explanation, chart)
 
 
 def _replay(case: Case | None, manifest: Manifest, operations: int) -> Replay:

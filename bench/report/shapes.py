@@ -17,7 +17,7 @@ class Span(_Shape, frozen=True):
     from_s: float
     to_s: float
     kind: str
-    """CSS classes from axis.css, such as ``leader``, ``down``, ``cut`` or ``ok``."""
+    """CSS classes from chart.css, such as ``leader``, ``down``, ``cut`` or ``ok``."""
     text: str = ""
     """The tooltip."""
     label: str = ""

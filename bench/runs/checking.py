@@ -84,7 +84,7 @@ def checks_for_scenario(own: Iterable[Check], visibility: Visibility = Visibilit
 def name_of(check: Check) -> str:
     """Return the check's name in a stored run.
 
-    User checks get a prefix, so they cannot shadow built-in ones. `recheck` tells same-named ones apart by order.
+    User checks get a prefix, so they cannot shadow built-in ones. `recheck` matches same-named ones by order.
     """
     name = getattr(check, "__name__", type(check).__name__)
     return name if BUILT_IN_CHECKS.get(name) is check else f"{USER_PREFIX}{name}"

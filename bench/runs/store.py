@@ -109,11 +109,11 @@ class Recording:
     def store_case(self, case: Case) -> None:
         (self.folder / CASE).write_bytes(case.to_json())
 
-    def event(self, event: history.Event) -> None:
+    def add_to_history(self, event: history.Event) -> None:
         """Append to the history. Raises RunOverError after `end_writes`."""
         self._append(self._history, event)
 
-    def note(self, record: Record) -> None:
+    def add_to_timeline(self, record: Record) -> None:
         """Append to the timeline. Raises RunOverError after `end_writes`."""
         self._append(self._timeline, record)
 

@@ -37,14 +37,14 @@ class ShrinkProgress:
 
 
 def shrink(
-    original: Violation, tries: CaseRunner, seeds: Iterable[int] = SEEDS, passes: Mapping[Reduce, bool] = PASSES
+    original: Violation, run_cases: CaseRunner, seeds: Iterable[int] = SEEDS, passes: Mapping[Reduce, bool] = PASSES
 ) -> Iterator[ShrinkProgress]:
     """Shrink a case, yielding the progress after each try. The caller can stop at any time and keep the last result."""
     progress, rejected, seeds = ShrinkProgress(original), {original.case}, tuple(seeds)
     while not progress.minimal:
         before = progress.violation
         for reduce, vary_seed in {_truncate_at(before): False, **passes}.items():
-            for step in _apply_reduction(progress, reduce, tries, seeds if vary_seed else (), rejected):
+            for step in _apply_reduction(progress, reduce, run_cases, seeds if vary_seed else (), rejected):
                 progress = step
                 yield progress
         progress = replace(progress, minimal=progress.violation is before)
@@ -57,7 +57,7 @@ def _truncate_at(violation: Violation) -> Reduce:
 
 
 def _apply_reduction(
-    progress: ShrinkProgress, reduce: Reduce, tries: CaseRunner, seeds: Iterable[int], rejected: set[Case]
+    progress: ShrinkProgress, reduce: Reduce, run_cases: CaseRunner, seeds: Iterable[int], rejected: set[Case]
 ) -> Iterator[ShrinkProgress]:
     """Apply one reduction until it makes no more progress."""
     offset: int | None = 0
@@ -66,7 +66,7 @@ def _apply_reduction(
         # Resume at the position of the last success: the variants before it are likely to be rejected again.
         candidates = [case for case in (*smaller[offset:], *smaller[:offset]) if case not in rejected]
         offset = None
-        for case, violation in zip(candidates, tries(candidates), strict=False):
+        for case, violation in zip(candidates, run_cases(candidates), strict=False):
             progress = replace(progress, tries=progress.tries + 1)
             if violation is not None and violation.fingerprint == progress.violation.fingerprint:
                 progress, offset = replace(progress, violation=violation), smaller.index(case)

@@ -60,44 +60,44 @@ def eventually(page: Chrome, condition: Callable[[], bool]) -> None:
 
 def test_report_opens_with_violation_in_view(report: Chrome) -> None:
     assert in_view(report, ".findings a")
-    assert in_view(report, ".axis .pin")
-    assert 'it could have returned "24.1"' in find(report, ".axis .words").text
+    assert in_view(report, ".chart .pin")
+    assert 'it could have returned "24.1"' in find(report, ".chart .words").text
     assert errors(report) == []
 
 
 def test_buttons_and_keys_zoom_and_reset(report: Chrome) -> None:
-    bar = ".axis .cut"
-    find(report, ".axis-tools button[title^='The whole']").click()
+    bar = ".chart .cut"
+    find(report, ".chart-tools button[title^='The whole']").click()
     whole = width_of(report, bar)
-    find(report, ".axis-tools button[title='Zoom in']").click()
+    find(report, ".chart-tools button[title='Zoom in']").click()
     assert width_of(report, bar) == pytest.approx(2 * whole, rel=0.01)
-    find(report, "svg.axis").send_keys("+")
+    find(report, "svg.chart").send_keys("+")
     assert width_of(report, bar) == pytest.approx(4 * whole, rel=0.01)
-    find(report, "svg.axis").send_keys("0")
+    find(report, "svg.chart").send_keys("0")
     assert width_of(report, bar) == pytest.approx(whole, rel=0.01)
     assert errors(report) == []
 
 
 def test_button_zooms_to_the_violation(report: Chrome) -> None:
-    whole = width_of(report, ".axis .cut")
+    whole = width_of(report, ".chart .cut")
     report.find_element(By.XPATH, "//button[text()='where it broke']").click()
-    assert width_of(report, ".axis .cut") > 1.2 * whole
-    assert in_view(report, ".axis .pin")
+    assert width_of(report, ".chart .cut") > 1.2 * whole
+    assert in_view(report, ".chart .pin")
 
 
 def test_clicking_a_finding_moves_cursor_to_its_time(report: Chrome) -> None:
     link = find(report, ".findings a")
     at_s = float(link.get_attribute("data-at") or "nan")
     link.click()
-    readout = find(report, ".axis-tools output").text
+    readout = find(report, ".chart-tools output").text
     assert float(readout.split()[0]) == pytest.approx(at_s, abs=0.001)
-    eventually(report, lambda: in_view(report, ".axis .cursor"))
+    eventually(report, lambda: in_view(report, ".chart .cursor"))
 
 
 def test_labels_are_not_clipped_at_any_width(report: Chrome) -> None:
     for width in (1280, 800):
         report.set_window_size(width, 900)
-        eventually(report, lambda: width_of(report, "svg.axis") < report.execute_script("return innerWidth"))
+        eventually(report, lambda: width_of(report, "svg.chart") < report.execute_script("return innerWidth"))
         assert report.execute_script(CLIPPED_LABELS) == []
 
 

@@ -1,7 +1,7 @@
 // The live page of a cluster. Data comes from bench/dashboard/pages.py and is inserted as text, never as markup.
 // Controls send the same commands as `python -m bench`.
 
-import { draw } from "/report/axis.js";
+import { draw } from "/report/chart.js";
 
 let token = location.hash.slice(1);
 const POLL_MS = 1000, MAX_TRIES = 5, MAX_LOG_ENTRIES = 300;

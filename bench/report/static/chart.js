@@ -18,10 +18,10 @@ export function draw(element, svg) {
 
   const load = (newer) => {
     if (newer !== undefined) {
-      element.querySelector("svg.axis")?.remove();
+      element.querySelector("svg.chart")?.remove();
       element.insertAdjacentHTML("beforeend", newer);
     }
-    picture = element.querySelector("svg.axis");
+    picture = element.querySelector("svg.chart");
     plot = picture.querySelector(".plot");
     [from, to] = [Number(picture.dataset.from), Number(picture.dataset.to)];
     broke = picture.dataset.broke?.split(" ").map(Number);
@@ -111,7 +111,7 @@ export function draw(element, svg) {
     tools.append(control);
   };
   load(svg);
-  tools.className = "axis-tools";
+  tools.className = "chart-tools";
   button("−", "Zoom out", () => zoom(1 / 2));
   button("+", "Zoom in", () => zoom(2));
   button("all", "The whole run", whole);
@@ -135,7 +135,7 @@ export function draw(element, svg) {
     if (event.button === 0 && event.target.closest(".plot")) dragStart = at(event);
   });
   element.addEventListener("pointermove", (event) => {
-    if (!event.target.closest("svg.axis")) return;
+    if (!event.target.closest("svg.chart")) return;
     if (dragStart !== undefined && event.buttons) show(view[0] + dragStart - at(event), view[1] + dragStart - at(event));
     pointer = Math.min(Math.max(at(event), view[0]), view[1]);
     point(event.target);

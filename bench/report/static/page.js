@@ -5,6 +5,6 @@ for (const link of document.querySelectorAll("[data-at]")) {
   link.addEventListener("click", (event) => {
     event.preventDefault();
     picture.look(Number(link.dataset.at));
-    document.getElementById("axis").scrollIntoView({ behavior: "smooth" });
+    document.getElementById("chart").scrollIntoView({ behavior: "smooth" });
   });
 }

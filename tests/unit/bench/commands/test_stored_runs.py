@@ -136,7 +136,7 @@ def test_show_prints_findings_timeline_and_log(runs: Path) -> None:
 
 def test_show_works_on_unfinished_run(runs: Path) -> None:
     with start_up_run(runs) as recording:
-        recording.note({"event": "kill", "at_s": 1.0, "node": "n2"})
+        recording.add_to_timeline({"event": "kill", "at_s": 1.0, "node": "n2"})
         shown = bench("show", "last").output
     assert "still running, in process " in shown
     assert "n2        was killed" in shown
@@ -145,7 +145,7 @@ def test_show_works_on_unfinished_run(runs: Path) -> None:
 
 def test_show_prints_unknown_fault_verbatim(runs: Path) -> None:
     with start_up_run(runs) as recording:
-        recording.note({"event": "begins", "at_s": 1.0, "fault": {"fault": "Flood", "node": "n2"}})
+        recording.add_to_timeline({"event": "begins", "at_s": 1.0, "fault": {"fault": "Flood", "node": "n2"}})
     result = bench("show", "last")
     assert (result.exit_code, "began: {'fault': 'Flood', 'node': 'n2'}" in result.output) == (0, True)
 

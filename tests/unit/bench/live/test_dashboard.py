@@ -114,7 +114,7 @@ def client(cache: Cache[dict[str, int]]) -> FlaskClient:
 def test_page_is_public_but_cluster_data_needs_the_token(client: FlaskClient, calls: Calls) -> None:
     page = client.get("/")
     assert (page.status_code, b"dashboard.js" in page.data) == (200, True)
-    for script in ("/static/dashboard.js", "/static/dashboard.css", "/report/axis.js", "/report/axis.css"):
+    for script in ("/static/dashboard.js", "/static/dashboard.css", "/report/chart.js", "/report/chart.css"):
         assert client.get(script).status_code == 200
     for path in ("/poll", "/stream", "/picture", "/static", "/report/../pages.py"):
         assert client.get(path).status_code in (401, 404), path

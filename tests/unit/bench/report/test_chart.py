@@ -11,7 +11,7 @@ import pytest
 from bench.core.evidence import SCENARIO_END, STATUS, Evidence, Record
 from bench.core.operations import Get, Operation, Outcome, Put, Response
 from bench.core.verdict import Cited, Finding, Verdict
-from bench.report.axis import MAX_OPERATIONS, axis_of
+from bench.report.chart import MAX_OPERATIONS, chart_of
 from bench.report.drawing import svg as drawn
 from bench.report.drawing import ticks
 from bench.report.shapes import Chart, Group, Lane, Message, Span
@@ -36,13 +36,13 @@ def busy(client: int, at_s: float, response: Response = OK, *, last_took_s: floa
     )
 
 
-def axis(
+def chart(
     *timeline: Record,
     history: tuple[Operation, ...] = (),
     findings: tuple[Finding, ...] = (),
     **traces: tuple[Record, ...],
 ) -> Chart:
-    return axis_of(Evidence(history, traces, timeline), ["n1", "n2"], findings)
+    return chart_of(Evidence(history, traces, timeline), ["n1", "n2"], findings)
 
 
 def lanes(result: Chart, group: Group) -> dict[str, Lane]:
@@ -60,7 +60,7 @@ LED = record(0.0, "start", term=1), record(1.0, "role", term=2, role="Leader")
 
 def test_killed_leader_is_down_until_restart() -> None:
     restart = record(5.0, "start", term=2)
-    result = axis(record(3.0, "kill", node="n1"), record(8.0, SCENARIO_END), n1=(*LED, restart))
+    result = chart(record(3.0, "kill", node="n1"), record(8.0, SCENARIO_END), n1=(*LED, restart))
     assert spans_of(lanes(result, Group.NODES)["n1"]) == [
         (0.0, 1.0, "follower, term 1"),
         (1.0, 3.0, "leader, term 2"),
@@ -70,7 +70,7 @@ def test_killed_leader_is_down_until_restart() -> None:
 
 
 def test_instant_restart_is_marked() -> None:
-    result = axis(record(3.0, "kill", node="n1"), n1=(*LED, record(3.0, "start", term=2)))
+    result = chart(record(3.0, "kill", node="n1"), n1=(*LED, record(3.0, "start", term=2)))
     (mark,) = lanes(result, Group.NODES)["n1"].marks
     assert (mark.at_s, mark.kind) == (3.0, "start")
 
@@ -79,21 +79,21 @@ def test_untraced_node_uses_status_responses() -> None:
     statuses = [
         record(at_s, STATUS, node="n2", role=role, term=4) for at_s, role in ((1.0, "Follower"), (2.0, "Leader"))
     ]
-    result = axis(*statuses, record(3.0, SCENARIO_END))
+    result = chart(*statuses, record(3.0, SCENARIO_END))
     assert spans_of(lanes(result, Group.NODES)["n2"]) == [(1.0, 2.0, "follower, term 4"), (2.0, 3.0, "leader, term 4")]
 
 
 def test_roles_keep_their_names_and_omit_unknown_terms() -> None:
     roles = [("Leader", 0), ("Unknown", 0), ("Shutdown", 3), ("replica <1>", 0)]
     statuses = [record(at_s, STATUS, node="n2", role=role, term=term) for at_s, (role, term) in enumerate(roles, 1)]
-    result = axis(*statuses, record(5.0, SCENARIO_END))
+    result = chart(*statuses, record(5.0, SCENARIO_END))
     names = ["leader", "no known leader", "Shutdown, term 3", "replica <1>"]
     assert spans_of(lanes(result, Group.NODES)["n2"]) == [(at_s, at_s + 1, name) for at_s, name in enumerate(names, 1)]
     assert "replica &lt;1>" in drawn(result) or "replica &lt;1&gt;" in drawn(result)
 
 
 def test_directions_with_equal_faults_share_a_lane() -> None:
-    result = axis(
+    result = chart(
         record(1.0, "cut", links="n1->n2,n2->n1", detail="hold"),
         record(2.0, "heal", links="n1->n2,n2->n1", detail=""),
         record(3.0, "cut", links="client->n1", detail="refuse"),
@@ -106,7 +106,7 @@ def test_directions_with_equal_faults_share_a_lane() -> None:
 
 
 def test_overlapping_link_faults_get_separate_lanes() -> None:
-    result = axis(
+    result = chart(
         record(1.0, "delay", links="n1->n2", detail="100ms"),
         record(2.0, "cut", links="n1->n2", detail="hold"),
         record(4.0, SCENARIO_END),
@@ -116,7 +116,7 @@ def test_overlapping_link_faults_get_separate_lanes() -> None:
 
 
 def test_events_after_scenario_end_are_not_drawn() -> None:
-    result = axis(
+    result = chart(
         record(2.0, SCENARIO_END), record(3.0, "kill", node="n1"), n1=(*LED, record(4.0, "role", term=3, role="Leader"))
     )
     assert result.to_s == 2.0
@@ -124,7 +124,7 @@ def test_events_after_scenario_end_are_not_drawn() -> None:
 
 
 def test_overlapping_faults_form_one_band() -> None:
-    result = axis(
+    result = chart(
         record(1.0, "kill", node="n1"),
         record(2.0, "pause", node="n2"),
         record(3.0, "restart", node="n1"),
@@ -143,7 +143,7 @@ def test_cited_operations_get_own_lanes_with_notes() -> None:
     write, read = put(1.0), Operation(3, "n2", Get("k"), Response(Outcome.OK, result=None), 2.0, 2.01)
     cited = Cited(write.client, 1.0), Cited(read.client, 2.0, "it could have returned 'v'")
     violation = Finding("linearizable", Verdict.INVALID, "it cannot be linearized", 2.01, operations=cited)
-    result = axis(record(9.0, SCENARIO_END), history=(write, read, *busy(4, 3.0)), findings=(violation,))
+    result = chart(record(9.0, SCENARIO_END), history=(write, read, *busy(4, 3.0)), findings=(violation,))
     shown = [lane.spans[0].label for lane in result.lanes if lane.group is Group.EVIDENCE]
     assert shown == ["to n1: put k = v: ok", "to n2: get k: ok, no such key", "it could have returned 'v'"]
     assert list(lanes(result, Group.CLIENTS)) == ["client 4"]
@@ -154,7 +154,7 @@ def test_cited_operations_get_own_lanes_with_notes() -> None:
 
 
 def test_scenario_operations_get_labelled_lanes() -> None:
-    result = axis(record(9.0, SCENARIO_END), history=(put(1.0), put(2.0, client=1, value="w"), *busy(2, 3.0)))
+    result = chart(record(9.0, SCENARIO_END), history=(put(1.0), put(2.0, client=1, value="w"), *busy(2, 3.0)))
     shown = [lane.spans[0].label for lane in result.lanes if lane.group is Group.SCENARIO]
     assert shown == ["to n1: put k = v: ok", "to n1: put k = w: ok"]
     assert list(lanes(result, Group.CLIENTS)) == ["client 2"]
@@ -163,7 +163,7 @@ def test_scenario_operations_get_labelled_lanes() -> None:
 def test_large_run_keeps_detail_near_violation() -> None:
     history = tuple(put(index / 100, took_s=0.001) for index in range(4 * MAX_OPERATIONS))
     violation = Finding("state_machine_safety", Verdict.INVALID, "they do not", 30.0)
-    result = axis(history=history, findings=(violation,))
+    result = chart(history=history, findings=(violation,))
     spans = lanes(result, Group.CLIENTS)["client 0"].spans
     single = [span.from_s for span in spans if "many" not in span.kind]
     assert len(single) == MAX_OPERATIONS
@@ -174,7 +174,7 @@ def test_large_run_keeps_detail_near_violation() -> None:
 
 def test_violation_window_is_the_decisive_period() -> None:
     violation = Finding("nodes_converge", Verdict.INVALID, "they do not", 50.0)
-    result = axis_of(Evidence((), {}, (record(60.0, SCENARIO_END),)), ["n1"], (violation,), final_burst_s=(5.0, 5.01))
+    result = chart_of(Evidence((), {}, (record(60.0, SCENARIO_END),)), ["n1"], (violation,), final_burst_s=(5.0, 5.01))
     assert result.violation_window is not None
     assert 4.9 < result.violation_window[0] < 5.0 < 5.01 < result.violation_window[1] < 5.1
 
@@ -185,26 +185,26 @@ def test_aggregated_operations_are_counted() -> None:
         put(10 + index / 100, responses[index >= MAX_OPERATIONS], took_s=0.001) for index in range(2 * MAX_OPERATIONS)
     ]
     violation = Finding("state_machine_safety", Verdict.INVALID, "they do not", 0.0)
-    result = axis(history=(*quiet,), findings=(violation,))
+    result = chart(history=(*quiet,), findings=(violation,))
     (summed,) = [span for span in lanes(result, Group.CLIENTS)["client 0"].spans if "many" in span.kind]
     assert (summed.kind, summed.text) == ("unknown many", f"{MAX_OPERATIONS} operations: 1500 unknown (timeout)")
 
 
 def test_later_client_reuses_a_free_row() -> None:
     history = *busy(1, 1.0), *busy(2, 1.5), *busy(3, 4.0, last_took_s=math.inf)
-    result = axis(record(9.0, SCENARIO_END), history=history)
+    result = chart(record(9.0, SCENARIO_END), history=history)
     assert list(lanes(result, Group.CLIENTS)) == ["clients 1, 3", "client 2"]
 
 
 def test_longest_write_gap_is_labelled() -> None:
-    result = axis(record(9.0, SCENARIO_END), history=(put(1.0), put(1.02, took_s=3.0, client=1), put(4.5)))
+    result = chart(record(9.0, SCENARIO_END), history=(put(1.0), put(1.02, took_s=3.0, client=1), put(4.5)))
     (rate,) = lanes(result, Group.RATE).values()
     assert [span.label for span in rate.spans] == ["3.00 s without an acknowledged write"]
 
 
 def test_charts_show_throughput_and_latency() -> None:
     history = put(8.0, took_s=0.02), put(7.98, took_s=0.05, client=1), put(7.0, Response(Outcome.FAILED), took_s=1.01)
-    result = axis(record(16.0, SCENARIO_END), history=history)
+    result = chart(record(16.0, SCENARIO_END), history=history)
     (rate,), (latency,) = (lanes(result, group).values() for group in (Group.RATE, Group.LATENCY))
     assert [(column.from_s, column.to_s, column.text) for column in rate.columns] == [
         (8.0, 8.1, "20 acknowledged per second")
@@ -215,7 +215,7 @@ def test_charts_show_throughput_and_latency() -> None:
 def test_window_omits_shapes_that_ended_before_it() -> None:
     trace = (*LED, record(2.0, "commit", term=2, commit_index=7), record(3.0, "role", term=3, role="Follower"))
     evidence = Evidence((put(0.5), *busy(1, 4.9)), {"n1": trace}, ())
-    result = axis_of(evidence, ["n1"], from_s=4.0, now_s=6.0)
+    result = chart_of(evidence, ["n1"], from_s=4.0, now_s=6.0)
     (node,) = lanes(result, Group.NODES).values()
     assert spans_of(node) == [(3.0, 6.0, "follower, term 3")]
     assert [(step.at_s, step.commit_index) for step in node.steps] == [(4.0, 7)]
@@ -224,7 +224,7 @@ def test_window_omits_shapes_that_ended_before_it() -> None:
 
 
 def test_empty_run_is_drawn() -> None:
-    assert ET.fromstring(drawn(axis())).tag == f"{SVG}svg"
+    assert ET.fromstring(drawn(chart())).tag == f"{SVG}svg"
 
 
 # The picture
@@ -232,7 +232,7 @@ def test_empty_run_is_drawn() -> None:
 
 def test_client_values_are_escaped() -> None:
     value = "</title><script>alert(1)</script>&\x00\x1b"
-    picture = drawn(axis(history=(put(1.0, value=value[:20]), put(2.0, value=value[20:]))))
+    picture = drawn(chart(history=(put(1.0, value=value[:20]), put(2.0, value=value[20:]))))
     root = ET.fromstring(picture)
     assert not list(root.iter(f"{SVG}script"))
     assert any("</title><script>" in (title.text or "") for title in root.iter(f"{SVG}title"))
@@ -250,7 +250,7 @@ def test_ticks_are_few_round_and_within_the_picture(from_s: float, to_s: float) 
 
 def test_delivered_and_lost_messages_are_drawn() -> None:
     messages = Message("n1", 1.0, "n2", 1.5, "heard"), Message("n2", 2.0, "n1", None, "lost")
-    picture = drawn(axis_of(Evidence((), {}, (record(3.0, SCENARIO_END),)), ["n1", "n2"], messages=messages))
+    picture = drawn(chart_of(Evidence((), {}, (record(3.0, SCENARIO_END),)), ["n1", "n2"], messages=messages))
     kinds = {
         path.get("class"): path
         for path in ET.fromstring(picture).iter(f"{SVG}path")

@@ -139,7 +139,7 @@ def test_checks_and_invariants_have_descriptions() -> None:
 
 def test_run_in_progress_has_a_report(runs: Path) -> None:
     with store.Recording(runs, Manifest(kind=RunKind.UP, name="up-default", world="live", plan=plan(3))) as recording:
-        recording.note({"at_s": 1.0, "event": "kill", "node": "n1"})
+        recording.add_to_timeline({"at_s": 1.0, "event": "kill", "node": "n1"})
         result = bench("show", "last", "--svg", runs / "run.svg")
         assert result.exit_code == 0, result.output
         assert "still running" in page_of(recording.folder)

@@ -48,12 +48,12 @@ def new(runs: Path, name: str = "kill_leader[n1-both_ways]", world: str = "simul
 def unfinished_run(runs: Path, world: str = "simulated") -> Recording:
     """Return an unfinished run with content in every file."""
     recording = new(runs, world=world)
-    history = History(recording.event)
+    history = History(recording.add_to_history)
     number = history.invoked(1, "n1", Put("k", "v"), 1.0)
     history.completed(number, Response(Outcome.OK, modify_index=3), 1.25)
     history.invoked(1, "n2", Get("k"), 1.5)
-    recording.note({"event": "kill", "at_s": 1.0, "node": "n2"})
-    recording.note({"event": "restart", "at_s": 1.5, "node": "n2", "wipe": False})
+    recording.add_to_timeline({"event": "kill", "at_s": 1.0, "node": "n2"})
+    recording.add_to_timeline({"event": "restart", "at_s": 1.5, "node": "n2", "wipe": False})
     recording.trace("n1", [START, LED])
     recording.log.write_text("first\nsecond\nthird\n")
     return recording
@@ -102,8 +102,8 @@ def test_events_after_stop_recording_are_excluded(tmp_path: Path) -> None:
     with unfinished_run(tmp_path) as recording:
         before = recording.evidence()
         recording.stop_recording()
-        recording.note({"event": "kill", "at_s": 3.0, "node": "n1"})
-        History(recording.event).invoked(2, "n1", Get("k"), 3.0)
+        recording.add_to_timeline({"event": "kill", "at_s": 3.0, "node": "n1"})
+        History(recording.add_to_history).invoked(2, "n1", Get("k"), 3.0)
         for file, more in {recording.trace_file("n1"): "{}\n", recording.log: "fourth\n"}.items():
             with file.open("a") as stream:
                 stream.write(more)
@@ -115,7 +115,7 @@ def test_events_after_stop_recording_are_excluded(tmp_path: Path) -> None:
 
 def test_concurrent_events_do_not_interleave(tmp_path: Path) -> None:
     recording = new(tmp_path)
-    history = History(recording.event)
+    history = History(recording.add_to_history)
 
     def ask(client: int) -> None:
         for index in range(200):
@@ -200,12 +200,12 @@ from bench.core.history import History
 from bench.core.operations import Outcome, Put, Response
 from tests.unit.bench.runs.test_store import new
 recording = new(Path(sys.argv[1]))
-history = History(recording.event)
+history = History(recording.add_to_history)
 print(recording.folder, flush=True)
 for count in range(10**9):
     number = history.invoked(0, "n1", Put(str(count), "v" * 100), count)
     history.completed(number, Response(Outcome.OK), count + 0.5)
-    recording.note({"at_s": count, "event": "kill", "node": "n1"})
+    recording.add_to_timeline({"at_s": count, "event": "kill", "node": "n1"})
     if count == 100:
         print("well under way", flush=True)
 """
@@ -258,9 +258,9 @@ def test_damaged_line_is_reported_by_number(file: str, damage: bytes, tmp_path: 
 
 def test_duplicate_completion_is_reported_by_line(tmp_path: Path) -> None:
     with new(tmp_path) as recording:
-        recording.event(Invoked(1.0, 0, 1, "n1", Get("k")))
-        recording.event(Completed(1.5, 0, Outcome.OK))
-        recording.event(Completed(1.5, 0, Outcome.OK))
+        recording.add_to_history(Invoked(1.0, 0, 1, "n1", Get("k")))
+        recording.add_to_history(Completed(1.5, 0, Outcome.OK))
+        recording.add_to_history(Completed(1.5, 0, Outcome.OK))
     with pytest.raises(UserError, match=r"history.jsonl: line 3: request 0 completes"):
         store.read(recording.folder).evidence()
 
@@ -393,7 +393,7 @@ def test_short_write_raises_enospc(tmp_path: Path) -> None:
         "recording = new(Path(sys.argv[1]))\n"
         "resource.setrlimit(resource.RLIMIT_FSIZE, (100, 100))\n"
         "try:\n"
-        "    recording.note({'event': 'x' * 200, 'at_s': 1.0})\n"
+        "    recording.add_to_timeline({'event': 'x' * 200, 'at_s': 1.0})\n"
         "except OSError as error:\n"
         "    print(error.strerror, Path(error.filename).name)\n"
     )
