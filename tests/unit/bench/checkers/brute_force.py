@@ -221,11 +221,11 @@ def mutated(kind: str, rng: random.Random, calls: list[Call]) -> list[Call]:
     if kind in OF_KV and not call.function.startswith("get") and call.known:
         refused = Refused(None if call.function.endswith("_all") else rng.randrange(5))
         response = rng.choice([None, Refused()] if kind == "guesses" else [1, 2, 3, 4, 5, None, refused, Refused()])
-    crashed: dict[str, Any] = {"known": False, "response": None, "at": None}
+    crashed: dict[str, Any] = {"known": False, "response": None, "read_index": None}
     changed: dict[str, Any] = {"response": response, "read_index": None if response is None else call.read_index}
     changes = [changed, changed, {"completed_s": call.invoked_s}, crashed]
     if call.function == "get" and call.known and call.response is not None:
-        changes.append({"at": rng.randrange(1, 8)})
+        changes.append({"read_index": rng.randrange(1, 8)})
     return [*calls[:number], call._replace(**rng.choice(changes)), *calls[number + 1 :]]
 
 
