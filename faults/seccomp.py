@@ -82,7 +82,7 @@ class _Program(ctypes.Structure):
 
 def build_filter() -> bytes:
     """Return the BPF filter. It allows all calls made for another architecture."""
-    machine, _, names = ARCHITECTURES[platform.machine()]
+    audit_arch, _, names = ARCHITECTURES[platform.machine()]
     steps = [(LOAD, 0, 0, NUMBER_OFFSET), (JUMP_IF_EQUAL, 0, 1, IO_URING_SETUP), (RETURN, 0, 0, REFUSE)]
     for number, name in names.items():
         decision = [(RETURN, 0, 0, NOTIFY)]
@@ -91,7 +91,7 @@ def build_filter() -> bytes:
             flag_test = [(LOAD, 0, 0, ARGUMENTS_OFFSET + 8 * argument), (JUMP_IF_ANY, 0, 1, flags)]
             decision = [*flag_test, *decision, (RETURN, 0, 0, ALLOW)]
         steps += [(JUMP_IF_EQUAL, 0, len(decision), number), *decision]
-    steps = [(LOAD, 0, 0, ARCH_OFFSET), (JUMP_IF_EQUAL, 0, len(steps), machine), *steps]
+    steps = [(LOAD, 0, 0, ARCH_OFFSET), (JUMP_IF_EQUAL, 0, len(steps), audit_arch), *steps]
     return b"".join(INSTRUCTION.pack(*step) for step in [*steps, (RETURN, 0, 0, ALLOW)])
 
 

@@ -17,7 +17,7 @@ Counting. A message counts as sent once it is written to the socket or the conne
 (`node.dialling`) are not dialled.
 
 Hints. After a partition heals, the leader should not wait for its next heartbeat. The transport prompts the core to
-contact a peer at once when a stable connection ends (as it does when a blackhole heals), or when the peer listens
+send a peer a message at once when a stable connection ends (as when a blackhole heals), or when the peer listens
 again. That message can be lost while healing is still in progress, so the end of the next connection is a hint too.
 Further short-lived connections, such as those to a dead node's proxy, give no hint, which prevents a loop.
 """

@@ -71,7 +71,7 @@ class _Trace:
         return tuple(self._records)
 
     def _new_lines(self) -> list[bytes]:
-        """Return the new complete lines in the last `TAIL_BYTES`, plus the last skipped line of each state event."""
+        """Return the new complete lines. Before the last `TAIL_BYTES`, keep only the latest of each state event."""
         if not self._file.exists() or self._file.stat().st_size == self._read_bytes:
             return []
         with self._file.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as trace:

@@ -117,8 +117,8 @@ class BackgroundScenario:
     def _problems(self) -> Iterator[str]:
         """Yield existing faults and membership changes that could make a scenario fail."""
         cluster = self._cluster
-        if nodes := describe_blockers(cluster.blockers()._replace(cut=())):
-            yield nodes
+        if blockers := describe_blockers(cluster.blockers()._replace(cut=())):
+            yield blockers
         faulty = [str(link) for link, state in cluster.network.wanted().items() if state != UP]
         if faulty:
             yield f"{listed(faulty)} {'are' if faulty[1:] else 'is'} not up"

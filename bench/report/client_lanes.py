@@ -50,7 +50,7 @@ class Clients:
         """The remaining operations, in invocation order."""
 
     def lanes(self, single: Collection[int]) -> Iterator[Lane]:
-        """Yield all lanes. `single` holds the indexes into `others` to draw individually."""
+        """Yield all lanes. `single` holds the indexes into `background` to draw individually."""
         for op, note in self.cited:
             yield from self._own_lane(op, Group.EVIDENCE, note)
         for op in self.scripted:

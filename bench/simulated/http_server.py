@@ -81,7 +81,7 @@ class SimulatedHttpServer:
     def answer(self, answer: ClientResponse) -> None:
         """Pass the server's response to the waiting handler.
 
-        Only responses that depend on a lease are delayed. Delaying others has no effect and slows exploration by 1%.
+        Only responses that depend on a lease are delayed. Delaying others would only slow exploration, by 1%.
         """
         request: ClientCall = answer.to
         if self._waiting.pop(id(request), None) is None or request.answered:

@@ -1,4 +1,4 @@
-"""HTTP clients for etcd: `Api` for the bench bypasses the links, and `EtcdConnection` for workloads uses them."""
+"""HTTP clients for etcd: the bench's `Api` bypasses the links, and a workload's `EtcdConnection` uses them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""PySyncObj#201: the term is not persisted and resets on every restart."""
+"""PySyncObj#201: the term and vote are not persisted, so they reset on every restart."""
 
 from __future__ import annotations
 

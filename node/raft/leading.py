@@ -142,8 +142,8 @@ class Leading(Elections):
         sending.started = True
         sending.sent += len(data)
         progress.heartbeat_due = False
-        # The follower cannot use a newer commit index before it has the snapshot. Mark it as sent, or the deadline
-        # stays in the past and the caller never sleeps.
+        # The follower cannot use a newer commit index before it has the snapshot. Mark it as sent, or the commit
+        # timeout stays expired and the caller never sleeps.
         progress.sent_commit = self.commit_index
 
     def _on_append_entries_response(self, response: AppendEntriesResponse) -> None:
