@@ -53,7 +53,7 @@ class DataLoss(NamedTuple):
 
 
 class SyncTracker:
-    """A record of the files that one process has synced."""
+    """A record of the files synced by one process or, after `merge`, by successive processes."""
 
     def __init__(self) -> None:
         self.files: dict[FileId, SyncedState] = {}

@@ -154,7 +154,7 @@ class Prometheus:
         ]
 
     def poll_alerts(self) -> list[Alert]:
-        """Return the firing alerts, the previous result on a timeout, or an empty list if the server has exited."""
+        """Return the firing alerts, the previous result if the request fails, or [] if the server has exited."""
         try:
             self._last_alerts = self.alerts(POLL_TIMEOUT_S)
         except UserError:

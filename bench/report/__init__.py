@@ -11,6 +11,6 @@ only zooms, so the picture also works without scripts. `page` renders the HTML a
 * All text is escaped, and the content security policy allows only the page's own script.
 * A failure to write the report never changes the verdict.
 
-There is no chart library: its axis would need syncing on each zoom, plotly and bokeh are larger than a whole report,
-and importing matplotlib takes longer than writing one.
+The report uses no chart library, whose time axis would have to follow each zoom of the SVG. Also, plotly and bokeh are
+larger than a whole report, and importing matplotlib takes longer than writing a report.
 """

@@ -140,7 +140,7 @@ class Recording:
             self._ended_s = time.monotonic()
 
     def end_writes(self) -> None:
-        """Refuse further records from leftover threads. Cut the traces and log back to `stop_recording`, if called."""
+        """Refuse records from leftover threads. Remove trace and log lines written after `stop_recording`."""
         with self._lock:
             self._over = True
         while self._final_sizes:

@@ -32,7 +32,7 @@ COMMAND = "command"
 CANNOT_SIMULATE = "cannot simulate {}: only the bundled node can be simulated; add --world live"
 
 SYSTEMS = {BUILT_IN: "konsul:KonsulSystem", "konsul-go": "konsul_go:KonsulGoSystem", "etcd": "etcd:EtcdSystem"}
-"""Adapters, which take the part of the name after "@"."""
+"""The adapter class of each built-in system. For ``etcd@3.5.2``, its constructor receives ``3.5.2``."""
 LOADERS = {".toml": "command:load_system", ".py": "user_class:load_system"}
 
 

@@ -1,7 +1,7 @@
 """Snapshots: the state machine's bytes in place of a prefix of the log (Raft §7).
 
 Raft does not look into `Snapshot.data`. The data may be bytes or anything that slices to bytes, such as a mapped file,
-so a snapshot need not fit in memory twice. A snapshot travels in chunks. Each chunk identifies its snapshot,
+so the sender need not load it into memory. A snapshot travels in chunks. Each chunk identifies its snapshot,
 and `Incoming` puts the chunks together again.
 """
 
