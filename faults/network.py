@@ -147,8 +147,8 @@ class LinkFaults(abc.ABC):
     def affected_counts(self, links: Collection[Link] | None = None) -> Mapping[Link, int]:
         with self._lock:
             selected = self._validate(tuple(self._wanted) if links is None else links)
-            now = self._meter([link for link in selected if self._wanted[link] != UP])
-            return {link: count - self._sent_before_fault.get(link, count) for link, count in now.items()}
+            sent = self._meter([link for link in selected if self._wanted[link] != UP])
+            return {link: count - self._sent_before_fault.get(link, count) for link, count in sent.items()}
 
     def cutting(self, links: Collection[Link], mode: Mode = Mode.BLACKHOLE) -> AbstractContextManager[None]:
         return self._inject_during(Kind.CUT, links, LinkState(cut=mode))
@@ -243,7 +243,7 @@ class LinkFaults(abc.ABC):
         """Count the messages sent during the fault. Call this before healing, so that no later message counts."""
         if not healed:
             return None
-        return sum(now - self._sent_before_fault.pop(link, now) for link, now in self._meter(healed).items())
+        return sum(sent - self._sent_before_fault.pop(link, sent) for link, sent in self._meter(healed).items())
 
 
 def _kinds(faults: Iterable[ActiveFault[LinkState]]) -> set[str]:
@@ -356,14 +356,14 @@ class ToxiproxyNetwork(LinkFaults):
         self._renew(wanted)
         streams = {link: defer_while_cut(self._applied[link], state) for link, state in wanted.items()}
         self._release_held(streams)
-        if streams != self._applied and all(now == CLEAR for now in streams.values()):
+        if streams != self._applied and all(new == CLEAR for new in streams.values()):
             # Fast path: a reset is three times faster than healing link by link.
             self._server.reset()
             self._applied = streams
         changes = {
-            link: ProxyChange(_proxy(link), self._applied[link], now)
-            for link, now in streams.items()
-            if now != self._applied[link]
+            link: ProxyChange(_proxy(link), self._applied[link], new)
+            for link, new in streams.items()
+            if new != self._applied[link]
         }
         if cuts_now := new_cuts(changes.values()):
             # Record the cuts first, so that they are healed even if this call is interrupted.
@@ -398,7 +398,7 @@ class ToxiproxyNetwork(LinkFaults):
 
     def _release_held(self, streams: Mapping[Link, Streams]) -> None:
         """Release held bytes on all links before any other change."""
-        held = [(link, toxic) for link, now in streams.items() for toxic in released_holds(self._applied[link], now)]
+        held = [(link, toxic) for link, new in streams.items() for toxic in released_holds(self._applied[link], new)]
         for link, toxic in held:
             self._server.call(partial(_proxy(link).destroy_toxic, toxic))
         if held:

@@ -182,7 +182,7 @@ class RoundOutput(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     commit_latencies_s: Sequence[float] = ()
     """Latencies of the writes committed in this round."""
     ended: bool = False
-    """Whether the server has stopped. The caller then calls `Server.give_up`."""
+    """Whether the server has stopped. The caller then calls `Server.fail_all`."""
     has_extras: bool = False
     """False if only `status` and `messages` are set, which allows an optional fast path."""
 
@@ -266,7 +266,7 @@ class Server:
         self._origins: dict[str, Origin] = {}
         """The latest origin of each sender."""
         self._member_origins: dict[str, Origin] = {}
-        """The latest origin of each member that matched its configured address."""
+        """For each member, the latest origin whose Raft address matches the configuration."""
         self._unlisted_leader: Origin | None = None
         """The latest sender outside `_member_origins` that acted as leader of the current term."""
         self._admitted: dict[str, Origin] = {}

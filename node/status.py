@@ -59,7 +59,7 @@ class Status(msgspec.Struct, frozen=True):
         return self.role is Role.LEADER and now < self.lease_until_s and not self.ended
 
     def leader_at(self, now: float) -> str | None:
-        """Return the leader's name, or None if it is unknown or this node has stopped."""
+        """Return the leader's name, or None if it is unknown, this node has stopped, or its own lease expired."""
         if self.ended:
             return None
         if self.role is Role.LEADER:

@@ -1,4 +1,4 @@
-"""The trace file: one JSON line for each change of role, term, vote, commit index or membership.
+"""The trace file: one JSON line for each event, such as a change of role, term, vote, commit index or membership.
 
 All processes on a machine share the monotonic clock, so their traces merge in exact order. If `zero_s` is set, times
 are relative to it and `monotonic_s` holds the raw reading.

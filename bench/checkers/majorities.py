@@ -3,8 +3,8 @@
 A node is healthy while it is up and has no active fault. Two nodes are connected while their links have no fault. An
 interval starts only after the delays from earlier faults have passed.
 
-The healthy nodes must be a majority of each node's configuration (even a down node's), because any of these
-may be the committed one. An interval lasts while a subset of its nodes remains such a majority. A membership
+Any node's configuration, even a down node's, may be the committed one, so the healthy nodes must be a majority of
+each. An interval lasts while a subset of its nodes remains such a majority. A membership
 change starts a new interval.
 """
 

@@ -43,7 +43,7 @@ DEFAULT_LENGTH_S = 9.0
 def generate(rng: random.Random, nodes: int, *, length_s: float = DEFAULT_LENGTH_S) -> Schedule:
     """Return a random schedule for n1..nN, determined by the state of `rng`. All faults heal by `length_s`.
 
-    Schedules between `LONG_S` and `DENSE_S` cut the leader's inbound links for most of the run and have few other
+    Schedules between `LONG_S` and `DENSE_S` cut the leader's inbound links for 11 to 16 s and have few other
     faults, because a missing election is a violation only if nothing else prevents one.
     """
     if nodes < 2:

@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 
 
 class HttpServer:
-    """A server for a WSGI `application`. Connections beyond the limit `connections` wait in the backlog."""
+    """A server for a WSGI `application`. It serves at most `connections` at once; the rest wait in the backlog."""
 
     def __init__(self, application: WSGIApplication, listener: socket.socket, *, connections: int) -> None:
         self.address = Address(*listener.getsockname()[:2])

@@ -7,7 +7,7 @@ cannot show: disks, log contents, messages, match indexes, state machines and th
 An invariant is a function that reads the `Ledger` and one event, and raises on a violation. It changes nothing, and its
 cost does not grow with the length of the run. `watch` checks each event first and records it in the ledger afterwards.
 
-A step is checked once it is durable, because until then a crash undoes it and no other node has seen it.
+A step is checked once it is durable, because until then a crash can undo it.
 Reports quote the first paragraph of an invariant's docstring, so that paragraph must state the property.
 """
 
