@@ -6,7 +6,7 @@ Code that drives live clusters depends only on `protocol.System`. A built-in sys
 * `konsul`, `konsul_http`: the bundled node, the only one that can be simulated.
 * `konsul_go`: the original Konsul binary, which the bundled node imitates.
 * `etcd`, `etcd_api`, `etcd_http`: unmodified etcd.
-* `command`, `description`, `described_http`, `templates`: any program, described by a TOML file or `--command`.
+* `described`: any program, described by a TOML file or `--command`.
 * `user_class`: a `System` subclass in a user's Python file.
 * `program`, `module`, `forkserver`: node processes. `http_request`, `sessions`: shared HTTP code.
 
@@ -32,8 +32,8 @@ COMMAND = "command"
 CANNOT_SIMULATE = "cannot simulate {}: only the bundled node can be simulated; add --world live"
 
 SYSTEMS = {BUILT_IN: "konsul:KonsulSystem", "konsul-go": "konsul_go:KonsulGoSystem", "etcd": "etcd:EtcdSystem"}
-"""The adapter class of each built-in system. For ``etcd@3.5.2``, its constructor receives ``3.5.2``."""
-LOADERS = {".toml": "command:load_system", ".py": "user_class:load_system"}
+"""Adapters, which take the part of the name after "@"."""
+LOADERS = {".toml": "described.system:load_system", ".py": "user_class:load_system"}
 
 
 def is_path(name: str) -> bool:
@@ -47,7 +47,7 @@ def find_system(name: str) -> System:
         return _create(LOADERS[Path(name).suffix], Path(name).absolute())
     kind, _, variant = name.partition("@")
     if kind == COMMAND:
-        system = _create("command:inline_system", variant)
+        system = _create("described.system:inline_system", variant)
     elif kind in SYSTEMS:
         variant = str(Path(variant).absolute()) if "/" in variant else variant
         system = _create(SYSTEMS[kind], variant)

@@ -23,8 +23,8 @@ from bench.runs import case_file
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios import SCENARIOS
 from bench.scenarios.registry import Scenario
-from bench.systems import command, command_system_name
-from bench.systems.command import node_processes
+from bench.systems import command_system_name
+from bench.systems.described.system import node_processes
 from faults.errors import UserError
 from faults.links import Mode
 from tests.integration.live import unopened
@@ -211,7 +211,7 @@ def test_a_failed_start_gives_the_reason_and_leaves_no_process(
 def test_nothing_starts_without_the_syscall_interceptor(
     here: Path, toxiproxy: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(command, "why_unavailable", lambda: "a container forbids it")
+    monkeypatch.setattr("bench.systems.described.system.why_unavailable", lambda: "a container forbids it")
     planned = plan(2, system=command_system_name("sh silent.sh"))
     with (
         unopened(planned, here, toxiproxy) as found,

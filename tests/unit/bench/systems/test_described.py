@@ -13,11 +13,11 @@ from bench.core.cluster import UnsupportedError
 from bench.core.operations import Cas, Delete, Get, Outcome, Put, Request, Response
 from bench.runs.case_file import load
 from bench.systems import find_system
-from bench.systems.command import CommandConnection
-from bench.systems.described_http import build_request, parse_response
-from bench.systems.description import Description, read
+from bench.systems.described.http import build_request, parse_response
+from bench.systems.described.schema import Description, read
+from bench.systems.described.system import TemplateConnection
+from bench.systems.described.templates import fill, fill_table
 from bench.systems.http_request import as_bytes
-from bench.systems.templates import fill, fill_table
 from faults.errors import UserError
 from faults.links import Address
 
@@ -187,7 +187,7 @@ def test_header_accepts_unicode_value(tmp_path: Path) -> None:
         thread = threading.Thread(target=serve, args=(listener,), daemon=True)
         thread.start()
         with closing(
-            CommandConnection(load_description(tmp_path, text), Address(*listener.getsockname()), 10)
+            TemplateConnection(load_description(tmp_path, text), Address(*listener.getsockname()), 10)
         ) as connection:
             assert connection.call(Put("k", "ключ")).outcome is Outcome.OK
         thread.join()

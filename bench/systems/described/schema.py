@@ -13,7 +13,7 @@ from typing import Annotated, Any, TypeVar
 
 import msgspec
 
-from bench.systems.templates import check
+from bench.systems.described.templates import check
 from faults.errors import UserError
 
 D = TypeVar("D", bound="Description")

@@ -13,9 +13,9 @@ import msgspec
 
 from bench.core.cluster import UnsupportedError
 from bench.core.operations import Cas, Get, Outcome, Put, Request, Response
-from bench.systems.description import CasRequest, Description, GetRequest, RequestSpec
+from bench.systems.described.schema import CasRequest, Description, GetRequest, RequestSpec
+from bench.systems.described.templates import fill, fill_table
 from bench.systems.http_request import HttpRequest
-from bench.systems.templates import fill, fill_table
 
 MISMATCH = "cas mismatch"
 SUCCESSFUL, REDIRECTIONS = range(200, 300), range(300, 400)

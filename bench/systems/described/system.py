@@ -27,13 +27,13 @@ from bench.core.case import Plan
 from bench.core.cluster import NodeStatus
 from bench.core.evidence import UNKNOWN_ROLE
 from bench.core.operations import Get, Put, Request, Response
-from bench.systems.described_http import build_request, extract, parse_response
-from bench.systems.description import Description, LeaderRequest, decode_inline, read
+from bench.systems.described.http import build_request, extract, parse_response
+from bench.systems.described.schema import Description, LeaderRequest, decode_inline, read
+from bench.systems.described.templates import fill
 from bench.systems.http_request import HttpRequest, as_bytes
 from bench.systems.program import Line, ProgramProcess
 from bench.systems.protocol import NodePlan, System
 from bench.systems.sessions import HttpConnection, ThreadLocalSession
-from bench.systems.templates import fill
 from faults.errors import UserError
 from faults.go_build import Progress
 from faults.lifeline import find_by_env, tree
@@ -72,7 +72,7 @@ HINTS = {
 }
 
 
-class CommandSystem(System):
+class DescribedSystem(System):
     """A system defined by a `Description`, whose nodes run in `folder`."""
 
     traffic_unit = "byte"
@@ -143,8 +143,8 @@ class CommandSystem(System):
 
     # Client requests
 
-    def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> CommandConnection:
-        return CommandConnection(self._description, node.client, timeout_s)
+    def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> TemplateConnection:
+        return TemplateConnection(self._description, node.client, timeout_s)
 
     def examples(self, node: NodePlan) -> Sequence[str]:
         if self._description.put is None:
@@ -292,7 +292,7 @@ def node_processes(folder: Path) -> list[psutil.Process]:
     return find_by_env(NODE_MARK, str(folder))
 
 
-class CommandConnection(HttpConnection):
+class TemplateConnection(HttpConnection):
     """A client of a described system. Requests without a template raise UnsupportedError."""
 
     def __init__(self, description: Description, client: Address, timeout_s: float) -> None:
@@ -314,7 +314,7 @@ def node_addresses(node: NodePlan) -> dict[str, Address]:
 
 
 def template_fields(node: NodePlan, peers: Mapping[str, NodePlan], description: Description) -> dict[str, str]:
-    """Return the values of the template fields (`bench.systems.description.FIELDS`) for this node."""
+    """Return the values of the template fields (`bench.systems.described.schema.FIELDS`) for this node."""
     fields = _node_fields(node, peers)
     for name, peer in peers.items():
         fields |= {f"{field}:{name}": value for field, value in _node_fields(peer, peers).items()}
@@ -333,10 +333,10 @@ def _node_fields(node: NodePlan, peers: Mapping[str, NodePlan]) -> dict[str, str
 
 def load_system(file: Path) -> System:
     """Return the system that a TOML file describes. Raises UserError."""
-    return CommandSystem(str(file), read(file), file.parent)
+    return DescribedSystem(str(file), read(file), file.parent)
 
 
 def inline_system(options: str) -> System:
     """Return the system that the encoded `--command` options describe. Raises UserError."""
     description = decode_inline(options)
-    return CommandSystem("command", description, Path(description.folder))
+    return DescribedSystem("command", description, Path(description.folder))

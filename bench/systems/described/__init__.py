@@ -1,0 +1,1 @@
+"""Systems that a TOML file describes."""
