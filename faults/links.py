@@ -42,11 +42,17 @@ class Link:
 
 @dataclass(frozen=True)
 class Route:
-    """The listen and upstream addresses of a link's proxy."""
+    """The addresses of one proxy. A link has a route for each port of its target."""
 
     link: Link
     listen: Address
     upstream: Address
+    port_name: str = ""
+
+    @property
+    def name(self) -> str:
+        """The proxy's name in Toxiproxy."""
+        return f"{self.link}.{self.port_name}" if self.port_name else str(self.link)
 
 
 class Mode(StrEnum):

@@ -1,8 +1,8 @@
 """Network faults: the scenario interface (`NetworkFaults`) and its Toxiproxy implementation.
 
-A directed link is one proxy. Cutting A->B drops A's requests and the responses on the same connections, but nothing on
-connections that B opened. Some systems, such as etcd, also send on connections that the peer opened. For them
-(`both_ways`), a fault on A->B affects the bytes from A to B in both proxies.
+A directed link is one proxy per port. Cutting A->B drops A's requests and the responses on the same connections, but
+nothing on connections that B opened. Some systems, such as etcd, also send on connections that the peer opened. For
+them (`both_ways`), a fault on A->B affects the bytes from A to B in both proxies.
 
 The desired state is kept here, so that an unresponsive Toxiproxy can be restarted with all active faults. The reported
 state is read back from Toxiproxy, which may have failed to apply a change.
@@ -269,42 +269,36 @@ class ToxiproxyNetwork(LinkFaults):
     ) -> None:
         super().__init__([route.link for route in routes], meter, keep_on_failure)
         self._server = server
-        self._routes = {route.link: route for route in routes}
+        self._routes = tuple(routes)
         self._on_change = on_change
         self._get_down_nodes = down
         self._both_ways = both_ways
         self._down = frozenset[str]()
         self._ended = frozenset[str]()
         """Nodes that have exited since the last update of the proxies."""
-        self._closed = frozenset[Link]()
-        """Links whose target does not listen."""
-        self._discarded = frozenset[Link]()
-        """Closed links that blackhole or hold traffic, and therefore point to the discard server."""
+        self._closed = frozenset[Route]()
+        """Routes whose target does not listen."""
+        self._discarded = frozenset[Route]()
+        """Closed routes that blackhole or hold traffic, and therefore point to the discard server."""
         self._applied = self._streams()
 
     def state(self) -> Mapping[Link, LinkState]:
-        with self._lock:
-            proxies = self._call_with_restart(self._server.proxies)
-            return {link: self._reported_state(link, parse_link_state(proxies[str(link)])) for link in self._wanted}
-
-    def _reported_state(self, link: Link, actual: LinkState) -> LinkState:
-        """Return the desired state if the proxy is as configured, else the actual one.
+        """Return each link's desired state if its proxies are as configured, else the state of one that differs.
 
         Toxics that wait for a cut to end (`defer_while_cut`) count as applied, because the cut hides them.
         """
-        return self._wanted[link] if actual == self._applied[link].up else actual
+        with self._lock:
+            proxies = self._call_with_restart(self._server.proxies)
+            actual = {route: parse_link_state(proxies[route.name]) for route in self._routes}
+            return self._wanted | {route.link: now for route, now in actual.items() if now != self._applied[route].up}
 
-    def _streams(self) -> dict[Link, Streams]:
+    def _streams(self) -> dict[Route, Streams]:
         """Return the desired state of both streams of each proxy."""
-        if self._both_ways:
-            reverse = {link: self._wanted.get(Link(link.target, link.source)) for link in self._wanted}
-            streams = {
-                link: request_streams(state) if (other := reverse[link]) is None else duplex_streams(state, other)
-                for link, state in self._wanted.items()
-            }
-        else:
-            streams = {link: request_streams(state) for link, state in self._wanted.items()}
-        return streams | {link: REFUSED for link in self._closed if not is_silent(streams[link])}
+        streams = {}
+        for route in self._routes:
+            state, reverse = self._wanted[route.link], self._wanted.get(Link(route.link.target, route.link.source))
+            streams[route] = duplex_streams(state, reverse) if self._both_ways and reverse else request_streams(state)
+        return streams | {route: REFUSED for route in self._closed if not is_silent(streams[route])}
 
     def sync_with_nodes(self) -> None:
         """Close links to dead nodes, reopen links to nodes that listen again, and restart Toxiproxy if it died.
@@ -319,7 +313,7 @@ class ToxiproxyNetwork(LinkFaults):
 
     def is_closed(self, node: str) -> bool:
         """Return whether links to the node are closed because it was not listening at the last poll."""
-        return any(link.target == node for link in self._closed)
+        return any(route.link.target == node for route in self._closed)
 
     def _poll_nodes(self) -> bool:
         """Record which nodes are down or not yet listening. Return whether that changed."""
@@ -327,9 +321,9 @@ class ToxiproxyNetwork(LinkFaults):
         self._down = frozenset(self._get_down_nodes())
         self._ended |= self._down - previous[0]
         self._closed = frozenset(
-            link
-            for link, route in self._routes.items()
-            if link.target in self._down or (link in self._closed and not is_listening(route.upstream))
+            route
+            for route in self._routes
+            if route.link.target in self._down or (route in self._closed and not is_listening(route.upstream))
         )
         return previous != (self._down, self._closed)
 
@@ -346,7 +340,7 @@ class ToxiproxyNetwork(LinkFaults):
             return request()
         except ToxiproxyError as error:
             self._server.restart()
-            self._applied, self._discarded = dict.fromkeys(self._wanted, CLEAR), frozenset()
+            self._applied, self._discarded = dict.fromkeys(self._routes, CLEAR), frozenset()
             self._apply()
             self._changed(RESTARTED, tuple(self._wanted), str(error).partition(": ")[0], None)
             return request()
@@ -354,56 +348,54 @@ class ToxiproxyNetwork(LinkFaults):
     def _apply(self) -> None:
         wanted = self._streams()
         self._renew(wanted)
-        streams = {link: defer_while_cut(self._applied[link], state) for link, state in wanted.items()}
+        streams = {route: defer_while_cut(self._applied[route], state) for route, state in wanted.items()}
         self._release_held(streams)
         if streams != self._applied and all(new == CLEAR for new in streams.values()):
             # Fast path: a reset is three times faster than healing link by link.
             self._server.reset()
             self._applied = streams
         changes = {
-            link: ProxyChange(_proxy(link), self._applied[link], new)
-            for link, new in streams.items()
-            if new != self._applied[link]
+            route: ProxyChange(_proxy(route), self._applied[route], now)
+            for route, now in streams.items()
+            if now != self._applied[route]
         }
         if cuts_now := new_cuts(changes.values()):
             # Record the cuts first, so that they are healed even if this call is interrupted.
-            self._applied |= {link: change.wanted for link, change in changes.items()}
+            self._applied |= {route: change.wanted for route, change in changes.items()}
             self._server.call_pipelined(cuts_now)
-        for link, change in changes.items():
+        for route, change in changes.items():
             for call in remaining_calls(*change):
                 self._server.call(call)
-            self._applied[link] = change.wanted
+            self._applied[route] = change.wanted
 
-    def _renew(self, wanted: Mapping[Link, Streams]) -> None:
+    def _renew(self, wanted: Mapping[Route, Streams]) -> None:
         """Recreate proxies that need a new upstream or that buffer bytes of dead connections.
 
         Removing a toxic with such bytes would block Toxiproxy 2.12.0 for five seconds per chunk.
         """
-        discarded = frozenset(link for link in self._closed if wanted[link] != REFUSED)
+        discarded = frozenset(route for route in self._closed if wanted[route] != REFUSED)
         stale = [
-            link
-            for link, previous in self._applied.items()
+            route
+            for route, previous in self._applied.items()
             if previous != CLEAR
             and previous.up.cut is not Mode.REFUSE
-            and (wanted[link].up.cut is Mode.REFUSE or link.source in self._ended)
+            and (wanted[route].up.cut is Mode.REFUSE or route.link.source in self._ended)
         ]
         renewed = {*stale, *(discarded ^ self._discarded)}
         if renewed:
-            redirected = {
-                link: replace(self._routes[link], upstream=self._server.discard_address) for link in discarded
-            }
-            self._server.renew([(self._routes | redirected)[link] for link in renewed])
+            redirected = {route: replace(route, upstream=self._server.discard_address) for route in discarded}
+            self._server.renew([redirected.get(route, route) for route in renewed])
             self._applied |= dict.fromkeys(renewed, REFUSED)
         self._discarded, self._ended = discarded, frozenset()
 
-    def _release_held(self, streams: Mapping[Link, Streams]) -> None:
+    def _release_held(self, streams: Mapping[Route, Streams]) -> None:
         """Release held bytes on all links before any other change."""
-        held = [(link, toxic) for link, new in streams.items() for toxic in released_holds(self._applied[link], new)]
-        for link, toxic in held:
-            self._server.call(partial(_proxy(link).destroy_toxic, toxic))
+        held = [(route, toxic) for route, now in streams.items() for toxic in released_holds(self._applied[route], now)]
+        for route, toxic in held:
+            self._server.call(partial(_proxy(route).destroy_toxic, toxic))
         if held:
             time.sleep(DELIVERY_S)
 
 
-def _proxy(link: Link) -> Proxy:
-    return Proxy(name=str(link), upstream="", listen="", enabled=True)
+def _proxy(route: Route) -> Proxy:
+    return Proxy(name=route.name, upstream="", listen="", enabled=True)

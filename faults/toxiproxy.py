@@ -101,7 +101,7 @@ class ToxiproxyServer:
         self._process = launch_program(argv, env={"LOG_LEVEL": "warn"}, output=self._log, name="toxiproxy")
         self._wait_until_listening(self._process)
         self._populate(self._routes)
-        missing = {str(route.link) for route in self._routes} - set(self.proxies())
+        missing = {route.name for route in self._routes} - set(self.proxies())
         if missing:
             raise ToxiproxyError(f"Toxiproxy did not create {', '.join(sorted(missing))}; see {self._log}")
 
@@ -157,13 +157,13 @@ class ToxiproxyServer:
 
     def renew(self, routes: Collection[Route]) -> None:
         """Recreate these proxies, disabled and without toxics."""
-        self.call_pipelined(partial(APIConsumer.delete, f"/proxies/{route.link}") for route in routes)
+        self.call_pipelined(partial(APIConsumer.delete, f"/proxies/{route.name}") for route in routes)
         self._populate(routes, enabled=False)
 
     def _populate(self, routes: Iterable[Route], *, enabled: bool = True) -> None:
         # Always set `listen`, or Toxiproxy binds to every interface.
         proxies = [
-            {"name": str(route.link), "listen": str(route.listen), "upstream": str(route.upstream), "enabled": enabled}
+            {"name": route.name, "listen": str(route.listen), "upstream": str(route.upstream), "enabled": enabled}
             for route in routes
         ]
         self.call(lambda: APIConsumer.post("/populate", json=proxies))

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import contextlib
 import threading
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
 import psutil
@@ -17,9 +16,12 @@ class Bypass(NamedTuple):
     link: Link
     local: Address
     remote: Address
+    undeclared: bool = False
+    """Whether the remote port is not one that the bench assigned."""
 
     def __str__(self) -> str:
-        return f"{self.local} to {self.remote}"
+        advice = f'; add NAME = "peers" to [ports], and use {{NAME.port}} in place of {self.remote.port}'
+        return f"{self.local} to {self.remote}{advice if self.undeclared else ''}"
 
 
 Endpoints = tuple[Address, Address]
@@ -54,19 +56,20 @@ class Bypasses:
         with self._lock:
             return frozenset(bypass.link for bypass in self._seen)
 
-    def scan(self, node: str, pid: int) -> list[Bypass]:
-        """Return the node's bypasses that no earlier scan found."""
-        current = bypasses(node, connections_of(pid), self._routes)
+    def scan(self, pids: Mapping[str, int]) -> list[Bypass]:
+        """Return the bypasses between these nodes that no earlier scan found."""
+        owners: dict[int | None, str] = {process.pid: node for node, pid in pids.items() for process in tree(pid)}
+        sockets = [(owners[tcp.pid], tcp) for tcp in psutil.net_connections("tcp") if tcp.pid in owners]
+        assigned = {route.upstream.port for route in self._routes}
+        listeners = {tcp.laddr.port: node for node, tcp in sockets if tcp.laddr and tcp.status == psutil.CONN_LISTEN}
+        current = []
+        for node, tcp in sockets:
+            if tcp.laddr and tcp.raddr:
+                local, remote = Address(*tcp.laddr), Address(*tcp.raddr)
+                current += bypasses(node, [(local, remote)], self._routes)
+                if remote.port not in assigned and (peer := listeners.get(remote.port, node)) != node:
+                    current.append(Bypass(Link(node, peer), local, remote, undeclared=True))
         with self._lock:
             new = [bypass for bypass in current if bypass not in self._seen]
             self._seen.update(new)
         return new
-
-
-def connections_of(pid: int) -> list[Endpoints]:
-    """Return the TCP connections of a process and its descendants; empty if they have exited."""
-    sockets = []
-    for process in tree(pid):
-        with contextlib.suppress(psutil.Error):
-            sockets += process.net_connections("tcp")
-    return [(Address(*sock.laddr), Address(*sock.raddr)) for sock in sockets if sock.laddr and sock.raddr]

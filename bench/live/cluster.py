@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import random
 import signal
 import time
@@ -86,7 +87,7 @@ class LiveCluster(Cluster):
             exits.callback(self._wait_for_scan)
             ports = exits.enter_context(contextlib.closing(Ports()))
             routes = self._lay_out(ports)
-            self._traffic = MessageCounts(self._messages_sent, {route.link: route.listen for route in routes})
+            self._traffic = MessageCounts(self._messages_sent, routes)
             self._bypasses = Bypasses(routes)
             proxies = ToxiproxyServer(
                 self._toxiproxy_binary, ports.first_free(API_BASE), routes, self.recording.toxiproxy_log
@@ -114,29 +115,36 @@ class LiveCluster(Cluster):
             self._monitoring = exits.enter_context(contextlib.ExitStack())
             yield self
 
-    def _lay_out(self, ports: Ports) -> tuple[Route, ...]:
-        """Assign ports and folders to the nodes, and return the route of every link."""
-        nodes = self.nodes
-        http = {node: ports.first_free(HTTP_BASE) for node in nodes}
-        client = {node: ports.first_free(CLIENT_BASE) for node in nodes}
-        raft = {node: ports.first_free(RAFT_BASE) for node in nodes}
-        links = {link: ports.first_free(LINK_BASE) for link in peer_links(nodes)}
+    def _lay_out(self, ports: Ports) -> list[Route]:
+        """Assign ports and folders to the nodes, and return the routes of all links."""
+        nodes, client_port, peer_ports = self.nodes, self.system.client_port, self.system.peer_ports
+        bases = dict.fromkeys(peer_ports, RAFT_BASE) | {client_port: HTTP_BASE}
+        own = {node: {name: ports.first_free(base) for name, base in bases.items()} for node in nodes}
+        public = {node: ports.first_free(CLIENT_BASE) for node in nodes}
+        routes = [Route(Link(CLIENT, node), public[node], own[node][client_port]) for node in nodes]
+        dial: dict[str, dict[Address, Address]] = {node: {} for node in nodes}
+        for link, name in itertools.product(peer_links(nodes), peer_ports):
+            listen, upstream = ports.first_free(LINK_BASE), own[link.target][name]
+            routes.append(Route(link, listen, upstream, name if peer_ports[1:] else ""))
+            dial[link.source][upstream] = listen
+            if name == client_port:  # A follower may forward requests to the address that its leader advertises.
+                dial[link.source][public[link.target]] = listen
         self._plans = {
             node: NodePlan(
                 node,
-                http=http[node],
-                client=client[node],
-                raft=raft[node],
+                http=own[node][client_port],
+                client=public[node],
+                raft=own[node][peer_ports[0]],
                 folder=self.recording.node_folder(node),
                 trace=self.recording.trace_file(node),
                 zero_s=self.recording.zero_s,
-                dial={raft[peer]: links[Link(node, peer)] for peer in nodes if peer != node},
+                dial=dial[node],
+                ports=own[node],
             )
             for node in nodes
         }
         self._disks = {node: Disk(plan.data, self.recording.folder) for node, plan in self._plans.items()}
-        clients = [Route(Link(CLIENT, node), client[node], http[node]) for node in nodes]
-        return (*clients, *(Route(link, listen, raft[link.target]) for link, listen in links.items()))
+        return routes
 
     # Observation
 
@@ -180,21 +188,15 @@ class LiveCluster(Cluster):
 
     def scan_bypasses(self) -> frozenset[Link]:
         """Scan all nodes, and return every link whose traffic has bypassed Toxiproxy so far."""
-        for node in self.nodes:
-            self._scan_bypasses(node)
+        for bypass in self._bypasses.scan({node: pid for node in self.nodes if (pid := self.pid(node))}):
+            self.note(BYPASS, links=str(bypass.link), detail=str(bypass))
+            log_warning(self._stream, f"{bypass.link} was bypassed: {bypass}")
         return self.known_bypassed
 
     @property
     def known_bypassed(self) -> frozenset[Link]:
         """The bypassed links as of the last scan. A scan runs whenever a link heals or a node stops."""
         return self._bypasses.links
-
-    def _scan_bypasses(self, node: str) -> None:
-        """Record the node's new connections that bypass Toxiproxy. Takes a few milliseconds."""
-        pid = self.pid(node)
-        for bypass in self._bypasses.scan(node, pid) if pid is not None else ():
-            self.note(BYPASS, links=str(bypass.link), detail=str(bypass))
-            log_warning(self._stream, f"{bypass.link} was bypassed: {bypass}")
 
     def snapshots(self, node: str) -> int:
         self._require("snapshot_files")
@@ -554,7 +556,7 @@ class LiveCluster(Cluster):
 
     def _check_ports(self, node: str) -> None:
         """Record any program that took one of the node's ports while the node was down."""
-        for address in (self._plans[node].http, self._plans[node].raft):
+        for address in self._plans[node].ports.values():
             program = listening_program(address)
             if program is not None:
                 self.note(PORT_TAKEN, node=node, address=str(address), detail=program)

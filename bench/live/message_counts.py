@@ -6,22 +6,20 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 
-from faults.links import CLIENT, Address, Link
+from faults.links import CLIENT, Address, Link, Route
 
 
 class MessageCounts:
     """The number of messages sent to each link since the cluster started.
 
-    `read_node` returns the current incarnation's counts by destination address. `listens` has each link's address.
+    `read_node` returns the current incarnation's counts by destination address.
     Counts are read before a node is killed or paused. A crash loses the messages since the last read, so a total may be
     too low but never too high. Client links are not counted, because the history has their operations.
     """
 
-    def __init__(
-        self, read_node: Callable[[str], Mapping[Address, int] | None], listens: Mapping[Link, Address]
-    ) -> None:
+    def __init__(self, read_node: Callable[[str], Mapping[Address, int] | None], routes: Collection[Route]) -> None:
         self._read_node = read_node
-        self._listens = listens
+        self._routes = routes
         self._ended: Counter[tuple[str, Address]] = Counter()
         self._running: dict[str, Mapping[Address, int]] = {}
         self._lock = threading.Lock()
@@ -30,10 +28,12 @@ class MessageCounts:
         for node in {link.source for link in links} - {CLIENT}:
             self.read(node)
         with self._lock:
-            return {link: self._total(link.source, self._listens[link]) for link in links if link.source != CLIENT}
+            return {link: self._total(link) for link in links if link.source != CLIENT}
 
-    def _total(self, source: str, listener: Address) -> int:
-        return self._ended[source, listener] + self._running.get(source, {}).get(listener, 0)
+    def _total(self, link: Link) -> int:
+        running = self._running.get(link.source, {})
+        listeners = (route.listen for route in self._routes if route.link == link)
+        return sum(self._ended[link.source, listener] + running.get(listener, 0) for listener in listeners)
 
     def read(self, node: str) -> None:
         """Refresh the node's counts, or keep the last ones if it does not respond."""

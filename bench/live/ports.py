@@ -21,7 +21,7 @@ from faults.errors import UserError
 from faults.links import Address
 
 HOST = "127.0.0.1"
-SPAN = 400
+SPAN = 1400
 """Number of ports tried from a base. All bases are below the ephemeral range, which starts at 32768."""
 CLOSING_S = 2.0
 """Time allowed for a killed process to release its ports. Large processes exit slowly."""

@@ -71,7 +71,7 @@ from __future__ import annotations
 import abc
 import logging
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from http import HTTPStatus
 from pathlib import Path
 from typing import Protocol
@@ -102,6 +102,8 @@ class NodePlan:
     """The run's time origin on the monotonic clock."""
     dial: Mapping[Address, Address]
     """For each peer's address, the listener of this node's link to it."""
+    ports: Mapping[str, Address] = field(default_factory=dict)
+    """The address of each port that the system names."""
 
     @property
     def data(self) -> Path:
@@ -141,6 +143,10 @@ class System(abc.ABC):
 
     name: str
     """The name stored in cases."""
+    client_port = "client"
+    """The name of the port that becomes `NodePlan.http`."""
+    peer_ports: Sequence[str] = ("peer",)
+    """The names of the ports on which links carry traffic between nodes. The first becomes `NodePlan.raft`."""
     both_ways = True
     """Whether a node may also send on connections that its peer opened."""
 
