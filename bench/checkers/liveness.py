@@ -71,7 +71,7 @@ def healthy_majority_is_available(evidence: Evidence) -> Finding:
 
 
 def liveness_deadline_s(settings: Settings) -> float:
-    return max(DEADLINE_TIMEOUTS * settings.election_timeout_s, MIN_DEADLINE_S)
+    return max(DEADLINE_TIMEOUTS * settings.election_timeout_s, MIN_DEADLINE_S) * settings.patience
 
 
 def _leased_intervals(leadership: Leadership, evidence: Evidence) -> Iterator[Leadership]:

@@ -18,6 +18,7 @@ from bench.commands.options import (
     Milliseconds,
     flaw_option,
     jobs_option,
+    patience_option,
     require_simulatable,
     runs_folder,
     system_option,
@@ -35,10 +36,13 @@ from bench.live.capabilities import unsupported_here, unsupported_live
 from bench.runs import case_file
 from bench.runs.runner import Run, run_case
 from bench.runs.store import SMALLEST
+from bench.search import kill_loops
 from bench.search.explore import Exploration, SearchSpace, combine, explore
 from bench.search.live import live_pool
 from bench.systems import BUILT_IN, find_system
 from faults.errors import UserError
+
+SAMPLE_SEEDS = 100
 
 Summary = dict[str, object]
 """The JSON document. It is filled in along the way, so that an interrupted search still reports its progress."""
@@ -49,13 +53,16 @@ Summary = dict[str, object]
 @click.option("--nodes", type=click.IntRange(2, 9), help="The cluster size; by default 5, or 3 for other systems.")
 @click.option("--seeds", default="1000", show_default=True, help="How many seeds (1000), or which (0-999 or 0,5,7-9).")
 @system_option
+@patience_option
 @flaw_option
 @visibility_options
 @click.option(
     "--length", type=click.IntRange(1, 3600), metavar="SECONDS", help="Schedule length; by default set by the seed."
 )
+@click.option("--clients", type=click.IntRange(1, 256), help="The most clients at once; 24 for third-party systems.")
 @click.option("--for", "limit_ms", type=Milliseconds(), help="Stop exploring after this time, such as 10m.")
 @jobs_option
+@click.option("--shrink-for", "shrink_ms", type=Milliseconds(), help="Time for shrinking; by default 1m, or 5m live.")
 @click.option("--no-shrink", is_flag=True, help="Report a failing case as it was found.")
 @click.option("--json", "wants_json", is_flag=True, help="Print the result as JSON.")
 def explore_command(
@@ -63,11 +70,14 @@ def explore_command(
     nodes: int | None,
     seeds: str,
     system: str | None,
+    patience: float | None,
     flaw: str | None,
     visibility: Visibility | None,
     length: int | None,
+    clients: int | None,
     limit_ms: int | None,
     jobs: int | None,
+    shrink_ms: int | None,
     no_shrink: bool,
     wants_json: bool,
 ) -> None:
@@ -86,11 +96,15 @@ def explore_command(
         unsupported = unsupported_here(system)
     if flaw and "flaws" in unsupported:
         raise UserError(f"cannot seed a bug into {system}: --flaw works only with the bundled node")
-    search = SearchSpace(nodes or (5 if system == BUILT_IN else 3), flaw, length, visibility, unsupported, system)
+    if system != BUILT_IN:
+        nodes, clients, patience = nodes or 3, clients or kill_loops.CLIENTS, patience or find_system(system).patience
+    search = SearchSpace(nodes or 5, flaw, length, visibility, unsupported, system, clients, patience or 1.0)
+    shrink_s = 0 if no_shrink else DEFAULT_LIMIT_S[world] if shrink_ms is None else shrink_ms / 1000
     deadline_s = math.inf if limit_ms is None else time.monotonic() + limit_ms / 1000
     out = console(stderr=wants_json)
     summary: Summary = {"schedules": 0, "violation": None}
     runs_folder()  # Fail now if a result could not be stored.
+    print_lines(out, _describe_cases(search, chosen))
     try:
         failed = (_explore_live if world == "live" else _explore_simulated)(
             out, search, chosen, deadline_s, jobs, summary
@@ -98,11 +112,19 @@ def explore_command(
         if failed is not None:
             case = case_file.load(failed.case_file)
             summary["violation"] = {"seed": case.seed, "file": str(failed.folder / SMALLEST), **as_json(failed)}
-            shrink_and_print(out, failed, case, 0 if no_shrink else DEFAULT_LIMIT_S[world], jobs)
+            shrink_and_print(out, failed, case, shrink_s, jobs)
     finally:
         if wants_json:
             click.echo(json.dumps(summary))
     sys.exit((Verdict.INVALID if failed else Verdict.VALID if summary["schedules"] else Verdict.UNKNOWN).exit_status)
+
+
+def _describe_cases(search: SearchSpace, seeds: Sequence[int]) -> str:
+    """Describe the length and load of the cases, from a sample of the seeds."""
+    schedules = [search.case_of(seed).schedule for seed in seeds[:SAMPLE_SEEDS]]
+    lengths = " or ".join(f"{length_s:g}" for length_s in sorted({schedule.length_s for schedule in schedules}))
+    clients = counted(max(schedule.peak_clients for schedule in schedules), "client")
+    return f"cases last {lengths} s (--length) and have up to {clients} at once (--clients)"
 
 
 def _explore_simulated(

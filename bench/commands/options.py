@@ -88,6 +88,12 @@ flaw_option = click.option(
     callback=lambda _context, _option, name: None if name is None else require_known("flaw", name, BUGS),
     help="Seed this bug into the nodes; `bugs` lists the names.",
 )
+patience_option = click.option(
+    "--patience",
+    type=click.FloatRange(0.01, 100),
+    metavar="FACTOR",
+    help="Multiply every deadline for the cluster by this, for a slow system or machine.",
+)
 jobs_option = click.option(
     "--jobs", type=click.IntRange(1, 256), help="Parallel runs; by default one per core, or per two cores if live."
 )

@@ -15,6 +15,7 @@ from rich.console import Console
 from bench.commands.ci_output import as_json
 from bench.commands.options import (
     jobs_option,
+    patience_option,
     require_simulatable,
     runs_folder,
     runs_path,
@@ -38,6 +39,7 @@ from faults.errors import UserError
 @click.argument("source", metavar="CASE|RUN")
 @world_option("simulated")
 @system_option
+@patience_option
 @visibility_options
 @click.option("--tries", type=click.IntRange(1), default=1, help="Live only: run it N times and count failures.")
 @click.option("--rounds", type=click.IntRange(1, 100), default=1, help="Repeat the schedule N times in each run.")
@@ -47,6 +49,7 @@ def replay_command(
     source: str,
     world: str,
     system: str | None,
+    patience: float | None,
     visibility: Visibility | None,
     tries: int,
     rounds: int,
@@ -59,7 +62,7 @@ def replay_command(
     skips and lists the faults that it does not support.
     """
     case, name, stored_visibility = find_case(source)
-    case, visibility = repeated(case.on(system), rounds), visibility or stored_visibility
+    case, visibility = repeated(case.on(system).with_patience(patience), rounds), visibility or stored_visibility
     require_simulatable(world, case.system)
     out, runs = console(stderr=wants_json), runs_folder().absolute()
     if world == "live":

@@ -24,6 +24,7 @@ from bench.commands.keep import keeping_runner
 from bench.commands.options import (
     Milliseconds,
     flaw_option,
+    patience_option,
     profile_option,
     require_simulatable,
     runs_folder,
@@ -78,6 +79,7 @@ def list_command(names: tuple[str, ...], every: bool) -> None:
 @click.option("--nodes", type=click.IntRange(1, 9), help="Override the scenario's cluster size.")
 @profile_option("low-latency")
 @system_option
+@patience_option
 @flaw_option
 @click.option("--limit", type=Milliseconds(), help="Time limit per scenario, such as 90s; by default its own, or 5m.")
 @click.option("--keep", is_flag=True, help="Leave the cluster of a failed scenario running for inspection.")
@@ -90,6 +92,7 @@ def run_command(
     nodes: int | None,
     profile: str,
     system: str | None,
+    patience: float | None,
     flaw: str | None,
     limit: int | None,
     keep: bool,
@@ -118,7 +121,11 @@ def run_command(
             options = {"nodes": nodes, "profile": profile, "system": system or BUILT_IN, "flaw": flaw}
             limit_s = limit and limit / 1000
             runner = partial(
-                _runner_for(world, progress, keep, system or BUILT_IN), runs=folder, limit_s=limit_s, **options
+                _runner_for(world, progress, keep, system or BUILT_IN),
+                runs=folder,
+                limit_s=limit_s,
+                patience=patience,
+                **options,
             )
             try:
                 for number, scenario in enumerate(chosen, 1):

@@ -22,6 +22,7 @@ from bench.checkers import CONSISTENCY, SAFETY, no_bench_failure
 from bench.commands.options import (
     name_option,
     name_suffix,
+    patience_option,
     profile_option,
     runs_folder,
     state_folder,
@@ -29,7 +30,7 @@ from bench.commands.options import (
 )
 from bench.commands.output import cluster_table, console, print_lines, watch
 from bench.commands.prerequisites import fetch_programs
-from bench.core.case import Plan, plan
+from bench.core.case import Plan, Settings, plan
 from bench.core.operations import Outcome
 from bench.live import registry
 from bench.live.capabilities import why_no_prometheus
@@ -79,11 +80,13 @@ class UpOptions(NamedTuple):
 )
 @click.option("--detached", is_flag=True, hidden=True, help="Internal: the background process of --detach.")
 @system_option
+@patience_option
 @click.option("--command", help="Instead of --system: the command of one node, such as './mydb {node} {peer} {peers}'.")
 @name_option
 def up_command(
     nodes: int,
     system: str | None,
+    patience: float | None,
     command: str | None,
     profile: str,
     spare: int,
@@ -109,7 +112,8 @@ def up_command(
         prometheus = False
     if spare and (reason := find_system(system or BUILT_IN).why_unsupported("join")) is not None:
         raise click.UsageError(f"--spare is for nodes that may join: {reason}")
-    cluster_plan = plan(nodes, spare=spare, profile=profile, system=system or BUILT_IN)
+    settings = Settings().with_patience(patience or find_system(system or BUILT_IN).patience)
+    cluster_plan = plan(nodes, spare=spare, profile=profile, settings=settings, system=system or BUILT_IN)
     if detach:
         _detach(name, cluster_plan.system)
         return

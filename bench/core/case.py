@@ -24,6 +24,7 @@ VALID_VALUES = {
 }
 
 Seconds = Annotated[float, msgspec.Meta(gt=0, le=86_400)]
+Patience = Annotated[float, msgspec.Meta(ge=0.01, le=100)]
 Count = Annotated[int, msgspec.Meta(ge=1, le=2**31)]
 
 
@@ -76,6 +77,8 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
     """Number of log entries kept behind a snapshot."""
 
     client_timeout_s: Seconds = 8.0
+    patience: Patience = 1.0
+    """The factor on every deadline for the cluster: to start, elect a leader, converge and serve again."""
 
     # Simulation only: real processes start as fast as they can, and share one clock
     clock_spread: Annotated[float, msgspec.Meta(ge=0, le=0.5)] = 0.02
@@ -91,6 +94,9 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
             raise UserError(
                 "leader_lease_timeout_s must be more than a tenth of heartbeat_timeout_s, or every lease expires"
             )
+
+    def with_patience(self, patience: float | None) -> Settings:
+        return msgspec.structs.replace(self, patience=patience or self.patience)
 
     def with_profile(self, name: str) -> Settings:
         return msgspec.structs.replace(self, **PROFILES[name]._asdict())
@@ -172,6 +178,9 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     def on(self, system: str | None) -> Case:
         return self if system is None else msgspec.structs.replace(self, system=system)
+
+    def with_patience(self, patience: float | None) -> Case:
+        return msgspec.structs.replace(self, settings=self.settings.with_patience(patience))
 
     def without(self, needs: frozenset[str]) -> Case:
         """Return a copy without the faults that require any of these capabilities."""

@@ -277,7 +277,8 @@ class Nemesis:
 
     def _next_deadline_s(self) -> float:
         """Return the time by which the cluster must next make progress."""
-        return self.cluster.now_s + RECOVERY_TIMEOUTS * self.case.settings.election_timeout_s
+        settings = self.case.settings
+        return self.cluster.now_s + RECOVERY_TIMEOUTS * settings.election_timeout_s * settings.patience
 
     def _residual_delay_s(self) -> float:
         """Return how long delayed messages, fsyncs and restarts can outlast the faults that caused them."""

@@ -254,6 +254,29 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
             if set(fault.sources) & set(fault.targets):
                 raise UserError(f"{where} has a node on both sides")
 
+    @property
+    def peak_clients(self) -> int:
+        """The largest number of clients that run at once."""
+        return max((_clients_at(self.faults, fault.at_s) for fault in self.faults), default=0)
+
+    def limited_to(self, clients: int) -> Schedule:
+        """Return the schedule with at most this many clients at once. Later groups shrink or are dropped."""
+        faults: list[AnyFault] = []
+        for fault in self.faults:
+            if not isinstance(fault, Clients):
+                faults.append(fault)
+            elif number := min(fault.number, clients - _clients_at(faults, fault.at_s)):
+                faults.append(msgspec.structs.replace(fault, number=number))
+        return msgspec.structs.replace(self, faults=tuple(faults))
+
+    def stretched(self, factor: float) -> Schedule:
+        """Return the schedule with all start times and durations multiplied by `factor`."""
+        faults = tuple(
+            msgspec.structs.replace(fault, at_s=round(fault.at_s * factor, 7), for_s=round(fault.for_s * factor, 7))
+            for fault in self.faults
+        )
+        return msgspec.structs.replace(self, length_s=self.length_s * factor, faults=faults)
+
     def repeated(self, times: int) -> Schedule:
         """Return the schedule repeated `times` times in a row."""
         rounds = range(times)
@@ -277,3 +300,7 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
             return msgspec.json.decode(data, type=cls)
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
             raise UserError(str(error)) from error
+
+
+def _clients_at(faults: Collection[AnyFault], at_s: float) -> int:
+    return sum(fault.number for fault in faults if isinstance(fault, Clients) and 0 <= at_s - fault.at_s < fault.for_s)

@@ -296,7 +296,7 @@ class LiveCluster(Cluster):
             return condition()
 
         self.keep_on_failure.run_deferred()
-        return wait_until(poll, what, timeout_s, seen=self._describe_nodes)
+        return wait_until(poll, what, timeout_s * self.plan.settings.patience, seen=self._describe_nodes)
 
     def _describe_nodes(self) -> str:
         """Return one status line per node. Unresponsive nodes also dump their stacks into their folders."""

@@ -121,6 +121,7 @@ def repeat_commands(run: StoredRun) -> Iterator[str]:
             options += ["--profile", manifest.profile] if manifest.profile not in (None, DEFAULT_PROFILE) else []
             options += ["--limit", f"{manifest.limit_s:g}s"] if manifest.limit_s is not None else []
             options += ["--system", manifest.plan.system] if manifest.plan.system != BUILT_IN else []
+            options += ["--patience", f"{patience:g}"] if (patience := manifest.plan.settings.patience) != 1 else []
             options += ["--flaw", manifest.plan.flaw] if manifest.plan.flaw is not None else []
             yield shlex.join([*PROGRAM.split(), "run", name, *options])
         case RunKind.CASE:

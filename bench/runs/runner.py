@@ -101,13 +101,16 @@ def run_scenario(
     system: str = BUILT_IN,
     flaw: str | None = None,
     limit_s: float | None = None,
+    patience: float | None = None,
     on_failure: OnFailure | None = None,
 ) -> Run:
     """Run the scenario on a new cluster in the "live" or the "simulated" world, and store the run under `runs`.
 
     If the scenario fails, `on_failure` is called while the cluster is still up and its faults are still active.
     """
-    why_no_traces = find_system(system).why_unsupported("traces")
+    adapter = find_system(system)
+    scenario = replace(scenario, settings=scenario.settings.with_patience(patience or adapter.patience))
+    why_no_traces = adapter.why_unsupported("traces")
     visibility = Visibility.BLACK_BOX if why_no_traces else Visibility.WHITE_BOX
     checks = checking.checks_for_scenario(scenario.checks, visibility)
     manifest = Manifest(
@@ -124,7 +127,9 @@ def run_scenario(
     )
     dropped = (check for check in scenario.checks if check not in checks)
     skipped = [Finding(checking.name_of(check), Verdict.SKIPPED, str(why_no_traces)) for check in dropped]
-    scenario = replace(scenario, checks=checks, limit_s=limit_s or scenario.limit_s)
+    scenario = replace(
+        scenario, checks=checks, limit_s=limit_s or scenario.limit_s * max(1, scenario.settings.patience)
+    )
     with Recording(runs, manifest) as recording:
         return _run(scenario, _new_cluster(recording), recording, skipped, on_failure)
 
@@ -199,13 +204,14 @@ def _new_cluster(recording: Recording) -> Cluster:
 def _start_play_stop(scenario: Scenario, cluster: Cluster, on_failure: OnFailure | None) -> Finding:
     """Return the scenario's outcome. Each phase has a time limit, and no process is left running."""
     outcome: Finding | None = None
+    limit_s = START_STOP_LIMIT_S * max(1, cluster.plan.settings.patience)
     cluster.keep_on_failure.enabled = on_failure is not None
     try:
         with ExitStack() as stop_limit, ExitStack() as running:
-            with time_limit(START_STOP_LIMIT_S):
+            with time_limit(limit_s):
                 running.enter_context(cluster if scenario.starts_nodes else cluster.opened())
             # This callback starts the time limit just before the cluster stops; `stop_limit` cancels it afterwards.
-            running.callback(lambda: stop_limit.enter_context(time_limit(START_STOP_LIMIT_S)))
+            running.callback(lambda: stop_limit.enter_context(time_limit(limit_s)))
             outcome = play(scenario, cluster)
             cluster.note(SCENARIO_END)
             if on_failure and outcome.verdict in (Verdict.INVALID, Verdict.UNKNOWN):
@@ -214,7 +220,7 @@ def _start_play_stop(scenario: Scenario, cluster: Cluster, on_failure: OnFailure
     except ViolationError as error:
         return _violation(cluster, error)
     except TimeLimitError as error:
-        reason = f"the cluster did not {'start' if outcome is None else 'end'} within {START_STOP_LIMIT_S:g} s"
+        reason = f"the cluster did not {'start' if outcome is None else 'end'} within {limit_s:g} s"
         failure = _timed_out(cluster, error, reason)
     except BaseException as error:
         if _ends_all_runs(error):
@@ -287,7 +293,8 @@ def _as_scenario(case: Case, name: str, visibility: Visibility) -> Scenario:
         checks=checking.checks_for_case(visibility),
         needs=tuple(needs_of(case.workload, retries=case.retries)),
         starts_nodes=False,
-        limit_s=LIMIT_S + 3 * case.schedule.length_s,  # Real processes can fall behind the schedule.
+        # Real processes can fall behind the schedule.
+        limit_s=LIMIT_S * max(1, case.settings.patience) + 3 * case.schedule.length_s,
     )
 
 

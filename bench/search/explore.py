@@ -31,6 +31,8 @@ RATES_PER_S = (None, None, 2.0, 10.0)
 KILL_LOOP_EVERY = 2
 """For third-party systems, every Nth case is a series of rapid kills (`bench.search.kill_loops`)."""
 RETRY_PROBABILITY = 0.75
+MIN_CLIENT_TIMEOUT_S = 2.0
+"""For third-party systems, whose clients may need several round trips and an fsync to connect."""
 
 
 class SearchSpace(NamedTuple):
@@ -44,8 +46,19 @@ class SearchSpace(NamedTuple):
     without: frozenset[str] = frozenset()
     """Capabilities that cases must not require (`bench.core.cluster.NEEDS`)."""
     system: str = BUILT_IN
+    clients: int | None = None
+    """The most clients at once."""
+    patience: float = 1.0
+    """Also stretches schedules of the default length, so that faults outlast a slow system's failover."""
 
     def case_of(self, seed: int) -> Case:
+        case = self._draw(seed)
+        schedule = case.schedule if self.clients is None else case.schedule.limited_to(self.clients)
+        if self.patience != 1 and self.length_s is None:
+            schedule = schedule.stretched(self.patience)
+        return msgspec.structs.replace(case, schedule=schedule).with_patience(self.patience)
+
+    def _draw(self, seed: int) -> Case:
         if self.system != BUILT_IN and seed % KILL_LOOP_EVERY == 0 and "bulk" in workloads(self.without):
             return (
                 kill_loop_case(seed, self.nodes, self.length_s, workload="bulk").without(self.without).on(self.system)
@@ -63,7 +76,9 @@ def _adapt_to_third_party(case: Case, without: frozenset[str]) -> Case:
     if supported and workload not in supported:
         workload = random.Random(f"{case.seed}/possible").choice(supported)
     retries = case.retries and "deduplication" not in without
-    return msgspec.structs.replace(case, schedule=schedule, retries=retries, workload=workload)
+    timeout_s = max(case.settings.client_timeout_s, MIN_CLIENT_TIMEOUT_S)
+    settings = msgspec.structs.replace(case.settings, client_timeout_s=timeout_s)
+    return msgspec.structs.replace(case, schedule=schedule, settings=settings, retries=retries, workload=workload)
 
 
 @dataclass(frozen=True)

@@ -177,6 +177,7 @@ class SimulatedCluster(Cluster):
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
         world, engine = self.world, self.world.engine
+        timeout_s *= self.plan.settings.patience
         deadline_s = engine.now + timeout_s
         while True:
             world.changed = False

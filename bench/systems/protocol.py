@@ -147,6 +147,8 @@ class System(abc.ABC):
     """The name of the port that becomes `NodePlan.http`."""
     peer_ports: Sequence[str] = ("peer",)
     """The names of the ports on which links carry traffic between nodes. The first becomes `NodePlan.raft`."""
+    patience: float | None = None
+    """The default for --patience."""
     both_ways = True
     """Whether a node may also send on connections that its peer opened."""
 
