@@ -29,7 +29,7 @@ def require_known(kind: str, name: str, known: Collection[str]) -> str:
     """Return the name if it is known. Otherwise raise a UserError that suggests similar names."""
     if name not in known:
         similar = difflib.get_close_matches(name, known)
-        hint = f"did you mean {', '.join(similar)}?" if similar else f"there are {', '.join(known)}"
+        hint = f"did you mean {', '.join(similar)}?" if similar else f"there are {', '.join(known) or 'none'}"
         raise UserError(f"there is no {kind} {name!r}; {hint}")
     return name
 

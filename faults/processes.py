@@ -88,8 +88,12 @@ def launch_program(
     folder: Path | None = None,
 ) -> ManagedProcess:
     """Run a program in `folder` (default: the current one) and append its output to `output`."""
-    marked_env = {**env, lifeline.MARK: _MARK}
-    return launch(_execute, (list(argv), marked_env, output, folder or Path.cwd()), name=name, interceptor=interceptor)
+    return launch(_execute, (list(argv), marked(env), output, folder or Path.cwd()), name=name, interceptor=interceptor)
+
+
+def marked(env: Mapping[str, str]) -> dict[str, str]:
+    """Add the variable by which the reaper finds a process after the bench has died."""
+    return {**env, lifeline.MARK: _MARK}
 
 
 class ManagedProcess:

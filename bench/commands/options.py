@@ -15,7 +15,7 @@ from bench.core.case import PROFILES
 from bench.core.verdict import Visibility
 from bench.corpus import BUGS
 from bench.live import registry
-from bench.systems import BUILT_IN, CANNOT_SIMULATE, SYSTEMS, find_system
+from bench.systems import BUILT_IN, CANNOT_SIMULATE, SHIPPED, SYSTEMS, find_system
 from faults.errors import UserError, require_known
 from faults.links import Mode
 
@@ -80,8 +80,8 @@ def visibility_options(command: F) -> F:
 system_option = click.option(
     "--system",
     callback=lambda _context, _option, name: name and find_system(name).name,
-    help=f"The system under test: {', '.join(SYSTEMS)}, a release or binary (etcd@3.5.2, etcd@./etcd), or your own "
-    "file (mydb.toml, mydb.py).",
+    help=f"The system under test: {', '.join((*SYSTEMS, *SHIPPED))}, or your own (mydb.toml, mydb/, mydb.py). "
+    "A version or an option follows after @: etcd@3.5.2, nats@sync=always.",
 )
 flaw_option = click.option(
     "--flaw",

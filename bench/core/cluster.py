@@ -18,6 +18,7 @@ from __future__ import annotations
 import abc
 import contextlib
 import itertools
+import math
 import random
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -51,7 +52,7 @@ from bench.core.verdict import Finding, Verdict
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate, distinct_writes, make_generator, needs_of
 from faults.errors import UserError
 from faults.keep_on_failure import KeepOnFailure
-from faults.links import CLIENT, Link
+from faults.links import CLIENT, Address, Link
 from faults.network import NetworkFaults
 from faults.nodes import NodeFaults, NodeKind, NodeState
 
@@ -71,6 +72,7 @@ NEEDS = {
     "memory_limit": "a node runs out of memory",
     "clocks": "a node's clock runs fast or slow",
     "noise": "single messages are lost, duplicated or reordered",
+    "bootstrap_faults": "faults begin while a new cluster is still forming",
     "moves": "a node moves to another address",
     "snapshot_files": "a node's snapshots are counted, and damaged",
     "flaws": "a node has a seeded bug",
@@ -100,6 +102,7 @@ NEEDS_INTERCEPTOR = ("slow_disk", "failed_fsync", "torn_writes", "power_loss")
 UP_DEADLINE_S = 60.0
 """Databases can start slowly, especially on a busy machine."""
 MAX_REDIRECTS = 5
+READERS_PER_NODE = 4
 
 ENDED_BY_RESTART = (
     NodeKind.DOWN,
@@ -359,6 +362,8 @@ class Cluster(abc.ABC):
         self._wiped: set[str] = set()
         self._without_port: set[str] = set()
         """Nodes started while another program held one of their ports. Their exit is not a violation."""
+        self._removed: set[str] = set()
+        """Third-party nodes whose removal was requested. Many systems make such a node exit."""
         self._copied: set[str] = set()
         self._series = itertools.count()
         self._client_numbers = itertools.count()
@@ -390,8 +395,12 @@ class Cluster(abc.ABC):
         """Start every node and wait until each has the configuration."""
         for node in self.nodes:
             self.start(node)
+        self._form_cluster()
         what = "every node has the cluster configuration"
         self.wait_until(lambda: all(map(self._is_up, self.nodes)), what, UP_DEADLINE_S)
+
+    def _form_cluster(self) -> None:  # noqa: B027
+        """Wait until a system that needs initialisation is ready for faults. Raises WaitTimeoutError."""
 
     def start(self, node: str) -> None:
         """Start the node, unless it is already running or a fault keeps it down."""
@@ -413,7 +422,7 @@ class Cluster(abc.ABC):
     def check_all_running(self) -> None:
         """Raise ViolationError if a node has exited unexpectedly. Call this after all faults are healed."""
         for node in self.nodes:
-            if not self.is_running(node) and node not in self._without_port:
+            if not self.is_running(node) and node not in self._without_port | self._removed:
                 raise ViolationError("no_node_crashes", f"{node} exited unexpectedly", nodes=(node,))
 
     def _is_up(self, node: str) -> bool:
@@ -760,6 +769,10 @@ class Cluster(abc.ABC):
 
         return Client(send)
 
+    def client_address(self, node: str) -> Address:
+        """Return the host and port of the node's client link, for your own client. Its requests are not recorded."""
+        raise UnsupportedError("simulated nodes have no ports")
+
     def new_client(self) -> int:
         return next(self._client_numbers)
 
@@ -810,6 +823,23 @@ class Cluster(abc.ABC):
         numbers = [next(self._series) for _ in range(clients)]
         rngs = {number: random.Random(f"{self.plan.seed}/workload/{number}") for number in numbers}
         return [make_generator(workload, number, rng, retries=retries) for number, rng in rngs.items()]
+
+    def read_everywhere(self, keys: Sequence[str]) -> list[str]:
+        """Read the keys linearizably on every running node that serves such reads. Return those that none has read."""
+        unread = dict.fromkeys(keys)
+
+        def read_until_refused(share: Sequence[str]) -> OpGenerator:
+            for key in share:
+                if not (yield Get(key, Freshness.LINEARIZABLE)).ok:
+                    return
+                unread.pop(key, None)
+
+        nodes = [node for node in self.nodes if self.is_running(node) and node not in self._removed]
+        shares = [keys[first::READERS_PER_NODE] for first in range(READERS_PER_NODE)]
+        with self.working([read_until_refused(share) for share in shares for _ in nodes], nodes, Rate(0)) as readers:
+            # Every read has the client's timeout, so this ends.
+            self.wait_until(lambda: readers.idle, "the keys are read back", math.inf)
+        return list(unread)
 
     # Waiting
 

@@ -104,8 +104,10 @@ class Nemesis:
         with ExitStack() as active:
             for fault in schedule.faults:
                 self._at(fault.at_s, partial(self._inject, fault, active))
-            # Queued after the faults at time 0, which may keep a node down.
-            self._at(0.0, self._start_all)
+            if cluster.why_unsupported("bootstrap_faults") is None:
+                self._at(0.0, self._start_all)  # After the faults at time 0, which may keep a node down.
+            else:
+                self._start_all()
             self._at(STATUS_POLL_S, partial(self._poll_statuses, STATUS_POLL_S))
             self._pass_time(schedule.length_s)
         self._await_recovery()
@@ -316,13 +318,12 @@ class Nemesis:
     def _read_back(self, deadline_s: float) -> float:
         """Read all acknowledged keys from every member for the durability check, and return the next deadline.
 
-        If nodes do not report their applied index, falls back to one linearizable read of each key.
+        If nodes do not report their applied index, falls back to linearizable reads.
         """
         keys = acknowledged_keys(self.cluster.history)
         if self.cluster.why_unsupported("progress") is not None:
-            return self._wait_until_served(
-                [Get(key, Freshness.LINEARIZABLE) for key in keys], deadline_s, rate=FULL_SPEED
-            )
+            unread = [Get(key, Freshness.LINEARIZABLE) for key in self.cluster.read_everywhere(keys)]
+            return self._wait_until_served(unread, max(deadline_s, self._next_deadline_s()), rate=FULL_SPEED)
         status = self.cluster.leader()
         for node in status.members if status else ():
             for start in range(0, len(keys), READ_BATCH_SIZE):

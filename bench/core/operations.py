@@ -194,11 +194,16 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
 
     def __repr__(self) -> str:
         reason = f" ({self.reason})" if self.reason else ""
-        return f"<client {self.client} asked {self.node}: {self.request}: {self.outcome.value}{reason}>"
+        return f"<client {self.client} to {self.node}: {self.request}: {self.outcome.value}{reason}>"
 
     @property
     def outcome(self) -> Outcome:
         return self.response.outcome
+
+    @property
+    def ok(self) -> bool:
+        """Whether the request was acknowledged."""
+        return self.outcome is Outcome.OK
 
     @property
     def reason(self) -> str:

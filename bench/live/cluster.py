@@ -13,9 +13,17 @@ from pathlib import Path
 from typing import Any, Self, TypeVar
 
 from bench.core.case import Plan
-from bench.core.cluster import UP_DEADLINE_S, Cluster, DidNotStartError, NodeStatus, ViolationError, members_of
+from bench.core.cluster import (
+    UP_DEADLINE_S,
+    Cluster,
+    DidNotStartError,
+    NodeStatus,
+    ViolationError,
+    WaitTimeoutError,
+    members_of,
+)
 from bench.core.evidence import FAILURE, PORT_TAKEN, STATE_DIGEST
-from bench.core.operations import Operation, Request
+from bench.core.operations import Leave, Operation, Request
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
 from bench.live import rlimits
 from bench.live.bypasses import Bypasses
@@ -31,13 +39,14 @@ from bench.live.watchdog import Watchdog
 from bench.live.workers import LiveWorkers
 from bench.monitoring.prometheus import Prometheus, find_prometheus
 from bench.runs.store import Recording
+from bench.systems import BUILT_IN
 from bench.systems.protocol import Connection, NodePlan, RunningNode, System
 from faults import lifeline, sparse_files
 from faults.links import BYPASS, CLIENT, KEPT, RESTARTED, Address, Link, Route, peer_links
 from faults.network import FaultEvent, ToxiproxyNetwork
 from faults.nodes import HEALTHY, NodeKind, NodeState
 from faults.power_loss import DataLoss
-from faults.processes import allow_open_files
+from faults.processes import STOP_DEADLINE_S, allow_open_files
 from faults.toxiproxy import ToxiproxyServer
 
 T = TypeVar("T")
@@ -61,6 +70,7 @@ class LiveCluster(Cluster):
         super().__init__(plan, recording)
         self.recording = recording
         self.system = system
+        self._forming = system.form_cluster()
         self._toxiproxy_binary = server
         self._processes: dict[str, RunningNode] = {}
         self._connections = Connections(self._connect)
@@ -158,6 +168,9 @@ class LiveCluster(Cluster):
 
     def node_plan(self, node: str) -> NodePlan:
         return self._plans[node]
+
+    def client_address(self, node: str) -> Address:
+        return self._plans[self.resolve(node)].client
 
     def pid(self, node: str) -> int | None:
         incarnation = self._processes.get(node)
@@ -262,6 +275,8 @@ class LiveCluster(Cluster):
         self.keep_on_failure.run_deferred()
         self._connections.check_open()
         node = self.resolve(node)
+        if isinstance(request, Leave) and self.plan.system != BUILT_IN:
+            self._removed.add(request.node)
         number = self.history.invoked(client, node, request, self.now_s)
         response = self._connections.call(client, node, request)
         return self.history.completed(number, response, self.now_s)
@@ -440,7 +455,10 @@ class LiveCluster(Cluster):
             self.scan_bypasses()
             # The node needs its links until it has transferred leadership.
             incarnation = self._processes[node]
-            incarnation.process.stop()
+            grace_s = STOP_DEADLINE_S * self.plan.settings.patience
+            if self.system.stop(self._plans[node]):
+                incarnation.process.join(grace_s)
+            incarnation.process.stop(grace_s)
             self._on_exit(node, incarnation)
             self.network.sync_with_nodes()
             del self._processes[node]
@@ -462,7 +480,7 @@ class LiveCluster(Cluster):
         if dead:
             code = incarnation.process.exit_code
             self.note("died", node=node, exit_code=code, printed=last_lines(incarnation.printed()))
-            may_stop = may_stop or node in self._without_port
+            may_stop = may_stop or node in self._without_port | self._removed
             if not may_stop and not self._disks[node].incomplete and code != -signal.SIGKILL:
                 message = f"{node} exited unexpectedly with status {code}"
                 self.violation = self.violation or ViolationError(
@@ -531,6 +549,7 @@ class LiveCluster(Cluster):
         would use only the fastest node. Does not wait if links are cut, because an isolated node may not respond.
         """
         began_s = self.now_s
+        self._form_cluster()
         healthy = [node for node in self.nodes if self.node_faults.state(node) == HEALTHY]
         if not self.blockers().cut:
             self.wait_until(lambda: all(map(self._responds, healthy)), "every node responds", UP_DEADLINE_S)
@@ -538,6 +557,26 @@ class LiveCluster(Cluster):
             if len(healthy) == len(self.nodes):
                 self.wait_until(lambda: all(self.statuses().values()), "every node reports its status", UP_DEADLINE_S)
         return self.now_s - began_s
+
+    def _form_cluster(self) -> None:
+        if self.why_unsupported("bootstrap_faults") is None:
+            return
+        why = ""
+
+        def is_formed() -> bool:
+            nonlocal why
+            silent = [node for node in self.nodes if not self._responds(node)]
+            reasons = (f"{node} has not started: {self.system.why_not_ready(self._plans[node])}" for node in silent)
+            why = next(reasons if silent else self._forming, "")
+            return not why
+
+        try:
+            self.wait_until(is_formed, "the cluster is ready", UP_DEADLINE_S)
+        except DidNotStartError:
+            raise
+        except WaitTimeoutError:
+            problem = f"the cluster was not ready after {UP_DEADLINE_S * self.plan.settings.patience:g} s: {why}"
+            raise WaitTimeoutError(f"{problem}; see {self.recording.log}, or raise --patience") from None
 
     def _has_process(self, node: str) -> bool:
         return self.pid(node) is not None

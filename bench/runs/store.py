@@ -56,7 +56,8 @@ LOG, OUTPUT, KEPT_LOG = "cluster.log", "up.log", "kept.log"
 SMALLEST = "smallest.json"
 MIB = 1024 * 1024
 TAIL_BYTES = 64 * 1024
-UNSAFE_IN_NAME = re.compile(r"[^A-Za-z0-9_.,+=\[\]-]|^\.+")
+UNSAFE_IN_NAME = re.compile(r"[^A-Za-z0-9_.,+=-]|^\.+")
+"""Includes brackets, because Redis treats the path of its configuration as a pattern."""
 DECODE_ERRORS = (msgspec.MsgspecError, ValueError, RecursionError)
 
 
@@ -185,7 +186,7 @@ def _new_folder(runs: Path, manifest: Manifest) -> Path:
     """Create a folder whose name is unique among the runs of all scenarios, so that it can serve as the run's ID."""
     seed = f"-seed-{manifest.plan.seed}" if manifest.world != "live" or manifest.plan.seed else ""
     stamp = f"{manifest.began:%Y%m%dT%H%M%SZ}{seed}"
-    parent = runs / (UNSAFE_IN_NAME.sub("_", manifest.name)[:100] or "_")
+    parent = runs / (UNSAFE_IN_NAME.sub("_", manifest.name.removesuffix("]"))[:100] or "_")
     for attempt in itertools.count():
         name = f"{stamp}-{attempt}" if attempt else stamp
         parent.mkdir(parents=True, exist_ok=True)

@@ -8,7 +8,7 @@ from functools import partial
 
 from bench.checkers import CONSISTENCY, SAFETY
 from bench.core.cluster import Client, Cluster, Workers
-from bench.core.operations import Cas, Operation, Outcome, Put
+from bench.core.operations import Cas, Freshness, Get, Operation, Outcome, Put
 from bench.core.workload import OpGenerator, retrying
 from bench.scenarios.registry import scenario
 from bench.scenarios.snapshots import FREQUENT_SNAPSHOTS, snapshot_index
@@ -108,7 +108,7 @@ def _assert_monotonic_reads(cluster: Cluster, load: Workers, seen: dict[str, int
         )
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], fresh=True)
+@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], needs=["cas"], fresh=True)
 def compare_and_set(cluster: Cluster) -> None:
     """A compare-and-set takes effect if the expected version matches, and changes nothing otherwise."""
 
@@ -126,7 +126,7 @@ def compare_and_set(cluster: Cluster) -> None:
     assert read.value == "c"
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], fresh=True)
+@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], needs=["cas"], fresh=True)
 def cas_race(cluster: Cluster) -> None:
     """Only one of several concurrent compare-and-sets on a version succeeds, even across a leader change."""
     with cluster.working([_racing_cas("x") for _ in range(3)]) as load:
@@ -149,6 +149,8 @@ def _racing_cas(key: str) -> OpGenerator:
     seen = 0
     while True:
         operation = yield Cas(key, str(seen), seen)
+        if operation.decided and operation.modify_index is None:  # Not every system reports the current version.
+            operation = yield Get(key, Freshness.LINEARIZABLE)
         if operation.modify_index is not None:
             seen = operation.modify_index
 

@@ -88,11 +88,11 @@ def read_newest(cluster: Cluster, key: str, among: Sequence[str] | None = None) 
 def read_back(cluster: Cluster) -> None:
     """Read every acknowledged key from every member, for the checks to verify. Call this after convergence.
 
-    If the system does not report replication progress, do one linearizable read per key instead.
+    If the system does not report replication progress, the reads are linearizable.
     """
     keys = acknowledged_keys(cluster.history)
     if cluster.why_unsupported("progress") is not None:
-        for key in keys:
+        for key in cluster.read_everywhere(keys):
             read_newest(cluster, key)
         return
     for node in members(cluster):

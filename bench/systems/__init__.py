@@ -1,7 +1,6 @@
 """Adapters for the systems under test, and their lookup by name.
 
-Code that drives live clusters depends only on `protocol.System`. A built-in system needs a module here and an entry in
-`SYSTEMS`.
+Code that drives live clusters depends only on `protocol.System`.
 
 * `konsul`, `konsul_http`: the bundled node, the only one that can be simulated.
 * `konsul_go`: the original Konsul binary, which the bundled node imitates.
@@ -11,7 +10,7 @@ Code that drives live clusters depends only on `protocol.System`. A built-in sys
 * `program`, `module`, `forkserver`: node processes. `http_request`, `sessions`: shared HTTP code.
 
 A case stores only the system's name: ``etcd`` (on PATH), ``etcd@3.5.2`` (a release), ``etcd@/path/to/etcd`` (a binary),
-a file's absolute path, or the encoded `--command` options.
+``nats@2.15.3@sync=always`` (with an option), an absolute path, or the encoded `--command` options.
 """
 
 from __future__ import annotations
@@ -33,34 +32,53 @@ CANNOT_SIMULATE = "cannot simulate {}: only the bundled node can be simulated; a
 
 SYSTEMS = {BUILT_IN: "konsul:KonsulSystem", "konsul-go": "konsul_go:KonsulGoSystem", "etcd": "etcd:EtcdSystem"}
 """Adapters, which take the part of the name after "@"."""
-LOADERS = {".toml": "described.system:load_system", ".py": "user_class:load_system"}
+SHIPPED = {file.parent.name: file.parent for file in sorted(Path(__file__).parents[1].glob("databases/*/system.toml"))}
+"""The folders of the descriptions that come with the bench."""
 
 
 def is_path(name: str) -> bool:
-    """Return whether the system name is a file path. The file need not exist."""
-    return Path(name).suffix in LOADERS and name.partition("@")[0] not in (COMMAND, *SYSTEMS)
+    """Return whether the system name is the path of a file or folder, which need not exist."""
+    kind = name.partition("@")[0]
+    looks_like_one = "/" in kind or Path(kind).suffix in (".toml", ".py") or Path(kind, "system.toml").exists()
+    return looks_like_one and kind not in (COMMAND, *SYSTEMS, *SHIPPED)
 
 
 def find_system(name: str) -> System:
     """Return the system with this name. Raises UserError."""
-    if is_path(name):
-        return _create(LOADERS[Path(name).suffix], Path(name).absolute())
-    kind, _, variant = name.partition("@")
+    kind, variants = _parse(name)
     if kind == COMMAND:
-        system = _create("described.system:inline_system", variant)
+        system = _create("described.system:inline_system", "@".join(variants))
     elif kind in SYSTEMS:
-        variant = str(Path(variant).absolute()) if "/" in variant else variant
-        system = _create(SYSTEMS[kind], variant)
+        system = _create(SYSTEMS[kind], "@".join(variants))
+    elif kind.endswith(".py"):
+        system = _create("user_class:load_system", Path("@".join((kind, *variants))))
+    elif kind in SHIPPED or is_path(kind):
+        system = _create("described.system:load_system", SHIPPED.get(kind, Path(kind)), *variants)
     else:
-        files = " or ".join(f"*{suffix}" for suffix in LOADERS)
-        raise UserError(f"there is no system {kind!r}; use {', '.join(SYSTEMS)}, or a {files} file")
-    system.name = f"{kind}@{variant}" if variant else kind
+        known = ", ".join((*SYSTEMS, *SHIPPED))
+        raise UserError(f"there is no system {kind!r}; use {known}, a *.toml or *.py file, or a folder")
+    system.name = "@".join((kind, *variants))
     return system
 
 
-def _create(factory: str, argument: str | Path) -> System:
+def _parse(name: str) -> tuple[str, list[str]]:
+    """Split a name at "@", and make its paths absolute."""
+    kind, *variants = name.split("@")
+    if is_path(name):
+        # The path may itself contain "@", as Jenkins's workspaces do.
+        for count in range(len(variants), 0, -1):
+            if Path(longer := "@".join((kind, *variants[:count]))).exists():
+                kind, variants = longer, variants[count:]
+                break
+        kind = str(Path(kind).absolute())
+    if kind != COMMAND and variants and "/" in variants[0].partition("=")[0]:
+        variants[0] = str(Path(variants[0]).absolute())
+    return kind, [variant for variant in variants if variant or kind == COMMAND]
+
+
+def _create(factory: str, *arguments: str | Path) -> System:
     """Import and call a factory of this package. The late import lets the forkserver start early."""
-    system: System = resolve_name(f"{__name__}.{factory}")(argument)
+    system: System = resolve_name(f"{__name__}.{factory}")(*arguments)
     return system
 
 

@@ -41,7 +41,10 @@ class Line(NamedTuple):
 
 
 class ProgramProcess:
-    """A `bench.systems.protocol.RunningNode` that runs a program. `read` parses its log lines."""
+    """A `bench.systems.protocol.RunningNode` that runs a program.
+
+    `read` parses its log lines. The files in `synced` keep their present content at a power loss.
+    """
 
     def __init__(
         self,
@@ -52,6 +55,7 @@ class ProgramProcess:
         env: Mapping[str, str] | None = None,
         read: Callable[[str], Line] = Line,
         folder: Path | None = None,
+        synced: Sequence[Path] = (),
     ) -> None:
         self._output = node.folder / "stdout.log"
         self._output.touch(mode=0o600)
@@ -62,12 +66,16 @@ class ProgramProcess:
         self._sent = SentBytesCounter(self._listeners)
         self._trace, self._zero_s = node.trace, node.zero_s
         self._log(Line(f"runs as: {shlex.join(argv)}"))
+        interceptor = SyscallInterceptor(node.dial, node.data)
+        for path in synced:
+            with path.open("rb") as file:
+                interceptor.synced.record_sync(file.fileno())
         self.process: ManagedProcess = launch_program(
             argv,
             env=env or {},
             output=self._output,
             name=node.name,
-            interceptor=SyscallInterceptor(node.dial, node.data),
+            interceptor=interceptor,
             folder=folder,
         )
         self._record_launch()

@@ -70,7 +70,7 @@ from __future__ import annotations
 
 import abc
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from pathlib import Path
@@ -184,6 +184,17 @@ class System(abc.ABC):
         """Return why a running node is not ready, or "" if unknown."""
         return ""
 
+    def form_cluster(self) -> Iterator[str]:
+        """Initialise a new cluster whose nodes have all started. Yield the reason each time it is not ready yet.
+
+        This is called only if the system lacks "bootstrap_faults". No fault begins before the iterator ends.
+        """
+        return iter(())
+
+    def stop(self, node: NodePlan) -> bool:
+        """Request a graceful shutdown. Return False if SIGTERM is the way to request it."""
+        return False
+
     # Client requests
 
     @abc.abstractmethod
@@ -198,7 +209,12 @@ class System(abc.ABC):
 
     @abc.abstractmethod
     def status(self, node: NodePlan) -> NodeStatus | None:
-        """Return the node's status, or None if it does not respond in time."""
+        """Return the node's status, or None if it does not respond within about a second. Called from many threads.
+
+        Only `name` is required. The capability "leader" also needs `role`, `leader`, and all members in `addresses`,
+        each with its `NodePlan.raft`. "terms" needs `term`. "progress" needs the three indexes, and a connection that
+        serves `GetAll`.
+        """
 
     def digest(self, node: NodePlan, index: int) -> str | None:
         """Return a digest of the node's state at this index, for comparison between nodes, or None if unavailable."""

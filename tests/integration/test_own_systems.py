@@ -24,7 +24,7 @@ from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios import SCENARIOS
 from bench.scenarios.registry import Scenario
 from bench.systems import command_system_name
-from bench.systems.described.system import node_processes
+from bench.systems.described.node import node_processes
 from faults.errors import UserError
 from faults.links import Mode
 from tests.integration.live import unopened

@@ -16,7 +16,7 @@ from bench.live import rlimits
 from bench.live.bypasses import connections_of
 from bench.live.waiting import wait_until
 from bench.systems import command_system_name
-from bench.systems.described.system import node_processes
+from bench.systems.described.node import node_processes
 from faults.lifeline import tree
 from faults.links import Address
 from faults.nodes import HEALTHY, NodeState

@@ -1,4 +1,4 @@
-"""HTTP requests and response parsing for a system described in a TOML file. No I/O.
+"""HTTP requests and response parsing for a system described in a TOML file.
 
 An ambiguous response has the outcome UNKNOWN.
 """
@@ -10,12 +10,15 @@ from typing import Any
 from urllib.parse import quote
 
 import msgspec
+import requests
 
 from bench.core.cluster import UnsupportedError
 from bench.core.operations import Cas, Get, Outcome, Put, Request, Response
 from bench.systems.described.schema import CasRequest, Description, GetRequest, RequestSpec
 from bench.systems.described.templates import fill, fill_table
 from bench.systems.http_request import HttpRequest
+from bench.systems.sessions import HttpConnection
+from faults.links import Address
 
 MISMATCH = "cas mismatch"
 SUCCESSFUL, REDIRECTIONS = range(200, 300), range(300, 400)
@@ -86,3 +89,17 @@ def extract(content: bytes, json_path: str) -> Any:
         else:
             return None
     return element
+
+
+class TemplateConnection(HttpConnection):
+    """A client of a described system. Requests without a template raise UnsupportedError."""
+
+    def __init__(self, description: Description, client: Address, timeout_s: float) -> None:
+        super().__init__(client, timeout_s)
+        self._description = description
+
+    def _build(self, request: Request) -> HttpRequest:
+        return build_request(self._description, request)
+
+    def _parse(self, request: Request, response: requests.Response) -> Response:
+        return parse_response(self._description, request, response.status_code, response.content)

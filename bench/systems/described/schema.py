@@ -1,40 +1,31 @@
 """The schema of a system's TOML file.
 
-Only `command` is required. Without `[leader]` the leader is unknown, and without `[put]` and `[get]` there is no
-workload. JSON paths are dotted, as in ``kvs.0.value``.
+Only `command` is required. JSON paths are dotted, as in ``kvs.0.value``.
 """
 
 from __future__ import annotations
 
+import re
 import shlex
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
+from difflib import get_close_matches
 from pathlib import Path
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any, Literal, TypeVar
 
 import msgspec
 
-from bench.systems.described.templates import check
+from bench.core.case import Patience
+from bench.systems.described.templates import fields_in
 from faults.errors import UserError
 
 D = TypeVar("D", bound="Description")
 
 MAX_FILE_BYTES = 1024 * 1024
-ADDRESSES = {
-    "peer": "the listen address for peers",
-    "client": "the listen address for clients",
-    "public": "the address to advertise to clients: the client link, which forwards to {client}",
-}
-"""Address fields. Each also has `.host` and `.port`, and can refer to another node, as in {peer:n2}."""
-FIELDS = {
-    "node": "the node's name",
-    "n": "its number, from 1",
-    "data": "its data folder, which the bench creates and keeps across restarts",
-    "peers": "the other nodes, formatted by `each`",
-    "members": "all nodes, formatted by `each`",
-    **ADDRESSES,
-    **{f"{name}.{part}": part for name in ADDRESSES for part in ("host", "port")},
-}
-"""The template fields of the command and its environment."""
+FIELDS = ("node", "n", "data", "folder", "release", "python")
+"""A node's template fields, besides its addresses and the options. docs/your-database.md explains them."""
+LISTS = ("nodes", "peers", "members", "peers...", "members...")
+ACTIONS = ("init", "ready", "leader", "members", "join", "leave", "transfer", "stop")
+Word = Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z]\w*\Z")]
 Statuses = tuple[Annotated[int, msgspec.Meta(ge=100, le=599)], ...]
 
 
@@ -83,14 +74,22 @@ class GetRequest(RequestSpec, frozen=True, kw_only=True):
     """Statuses that mean the key does not exist."""
 
 
-class LeaderRequest(_Table, frozen=True, kw_only=True):
-    """The query for a node's leader: an HTTP request to {client}, or a command that prints the response."""
+class Action(_Table, frozen=True, kw_only=True):
+    """A query or order for one node: an HTTP request, a command, or a function of the client file."""
 
     path: str = ""
+    """A path at the client port, or a whole URL."""
     method: str = "GET"
     body: dict[str, Any] | None = None
     """Sent as JSON."""
     command: str = ""
+    client: str = ""
+    """The function's name."""
+
+
+class LeaderAction(Action, frozen=True, kw_only=True):
+    """The query for a node's leader."""
+
     name: str = ""
     """The JSON path of the leader's name, address or ID (see `me`)."""
     me: str = ""
@@ -102,55 +101,107 @@ class LeaderRequest(_Table, frozen=True, kw_only=True):
 class Description(_Table, frozen=True, kw_only=True):
     """The top-level table. Raises UserError if it is inconsistent."""
 
-    command: str
-    """Split by shell rules, but not run by a shell."""
+    command: str | Annotated[list[str], msgspec.Meta(min_length=1)]
+    """Split by shell rules, but not run by a shell. The programs of a list form one node."""
     env: dict[str, str] = {}
     """Added to the environment of the bench."""
-    ready: str = ""
-    """The readiness check: an address, a URL or log text. Default: {client} if it is used, else {peer}."""
-    each: str = "{peer}"
-    """The format of one node in {peers} and {members}, as in ``{node}=http://{peer}``."""
+    ports: dict[Word, Literal["clients", "peers", "clients and peers"]] = msgspec.field(
+        default_factory=lambda: {"client": "clients", "peer": "peers"}
+    )
+    files: dict[str, str] = {}
+    """Templates by their path in the node's folder. A file is written at a start if it is missing."""
+    options: dict[Word, str] = {}
+    """Further template fields and their defaults, which ``--system NAME@option=value`` overrides."""
+    each: str = ""
+    """The format of one node in {peers} and {members}, as in ``{node}=http://{peer}``. Default: its peer address."""
     separator: str = ","
+    patience: Patience | None = None
+    requires: str = ""
+    """Installation advice, shown if a program or library is missing."""
+    install: str = ""
+    """The command that installs {version} into the folder {release}."""
+
+    client: str = ""
+    """The Python file with the client's functions."""
     put: PutRequest | None = None
     get: GetRequest | None = None
     cas: CasRequest | None = None
-    leader: LeaderRequest | None = None
+
+    init: Action | None = None
+    ready: Action | str = ""
+    """Must succeed on every node before the first fault. A string is an address, a URL or log text."""
+    leader: LeaderAction | None = None
+    members: Action | None = None
+    join: Action | None = None
+    leave: Action | None = None
+    transfer: Action | None = None
+    stop: Action | None = None
+
+    @property
+    def commands(self) -> list[str]:
+        return [self.command] if isinstance(self.command, str) else self.command
+
+    @property
+    def actions(self) -> dict[str, Action]:
+        return {name: action for name in ACTIONS if isinstance(action := getattr(self, name), Action)}
+
+    def first_port_for(self, users: str) -> str:
+        """Return the name of the first port for "clients" or for "peers". Raises UserError."""
+        for name, use in self.ports.items():
+            if users in use:
+                return name
+        raise UserError(f'at ports: no port is for {users}; mark one as "{users}" or "clients and peers"')
 
     def __post_init__(self) -> None:
-        for location, template, known in self._templates():
+        self.first_port_for("clients")
+        self.first_port_for("peers")
+        for location, problem in (*self._template_problems(), *self._command_problems(), *self._other_problems()):
+            raise UserError(f"at {location}: {problem}")
+
+    def _template_problems(self) -> Iterator[tuple[str, str]]:
+        addresses = [f"{name}{part}" for name in (*self.ports, "public") for part in ("", ".host", ".port")]
+        own = [*FIELDS, *addresses, *self.options]
+        known = dict.fromkeys(("command", "env", "files", *ACTIONS), (*own, *LISTS)) | {
+            "each": own,
+            "install": ["version", "release", "python"],
+            "get": ["key"],
+            "put": ["key", "value"],
+            "cas": ["key", "value", "expected"],
+        }
+        for location, names in known.items():
+            for field in sorted(fields_in(msgspec.to_builtins(getattr(self, location)))):
+                if field.partition(":")[0] not in names:
+                    choices = ", ".join(f"{{{name}}}" for name in get_close_matches(field, names) or names)
+                    yield location, f"there is no field {{{field}}}; try {choices}, or double the braces"
+        for table in ("options", "ports"):
+            for name in getattr(self, table):
+                if [*own, *LISTS].count(name) > 1:
+                    yield f"{table}.{name}", f"there is already a field {name}; choose another name"
+
+    def _command_problems(self) -> Iterator[tuple[str, str]]:
+        optional = {f"{name}.command": action.command for name, action in self.actions.items()}
+        commands = [item for item in (*optional.items(), ("install", self.install)) if item[1]]
+        for location, command in (*(("command", command) for command in self.commands), *commands):
             try:
-                check(template, known)
-            except UserError as error:
-                raise UserError(f"at {location}: {error}") from None
-        try:
-            argv = shlex.split(self.command)
-        except ValueError as error:
-            raise UserError(f"at command: {error}") from None
-        if not argv:
-            raise UserError("at command: the command is empty")
+                if not shlex.split(command):
+                    yield location, "the command is empty"
+            except ValueError as error:
+                yield location, str(error)
+
+    def _other_problems(self) -> Iterator[tuple[str, str]]:
         for first, other in (("put", "get"), ("get", "put"), ("cas", "get")):
             if getattr(self, first) is not None and getattr(self, other) is None:
-                raise UserError(f"at {first}: there is no [{other}], which the checks need; add it")
+                yield first, f"there is no [{other}], which the checks need; add it"
         if self.cas is not None and self.get is not None and not self.get.index:
-            raise UserError("at get: a [cas] needs the index of a key; set index to its JSON path")
-        if self.leader is not None and bool(self.leader.path) == bool(self.leader.command):
-            raise UserError("at leader: set either path or command")
-
-    def _templates(self) -> Iterator[tuple[str, object, Sequence[str]]]:
-        node_fields = list(FIELDS)
-        yield "command", self.command, node_fields
-        yield "ready", self.ready, node_fields
-        yield "env", self.env, node_fields
-        yield "each", self.each, [name for name in node_fields if name not in ("peers", "members")]
-        if self.leader is not None:
-            yield "leader.command", self.leader.command, node_fields
-        request_fields = {"get": ["key"], "put": ["key", "value"], "cas": ["key", "value", "expected"]}
-        for name, known in request_fields.items():
-            request = getattr(self, name)
-            if request is not None:
-                yield f"{name}.path", request.path, known
-                yield f"{name}.body", request.body, known
-                yield f"{name}.headers", request.headers, known
+            yield "get", "a [cas] needs the index of a key; set index to its JSON path"
+        for name, action in self.actions.items():
+            if sum(map(bool, (action.path, action.command, action.client))) != 1:
+                yield name, "set one of path, command and client"
+            if action.client and not self.client:
+                yield name, 'there is no client file; add client = "client.py" at the top'
+        for path in map(Path, self.files):
+            if path.is_absolute() or ".." in path.parts:
+                yield "files", f"`{path}` is outside the node's folder; use a relative path"
 
 
 class InlineDescription(Description, frozen=True, kw_only=True):
@@ -174,7 +225,25 @@ def read(file: Path) -> Description:
     except OSError as error:
         raise UserError(f"{file} cannot be read: {error.strerror}") from error
     except UserError as error:
-        raise UserError(f"{file}: {error}") from error
+        raise UserError(f"{file if 'invalid TOML' in str(error) else locate(file, str(error))}: {error}") from error
+
+
+def locate(file: Path, problem: str) -> str:
+    """Return "file:line" for a problem such as ``at put.path: ... {kee}``, or only the file if no line matches.
+
+    TOML parsers keep no positions, so this searches for each key in turn, and then for the quoted name.
+    """
+    location, quoted = re.match(r"at ([\w.]+)", problem), re.search(r"\{[\w.:-]+\}|(?<=[`'])[^`' ]+(?=[`'])", problem)
+    keys = location[1].split(".") if location else []
+    patterns = [rf"(?m)(^[ \t]*\[*|[{{,] *){key} *[]=.]" for key in keys]
+    if quoted and "Expected" not in problem:
+        patterns.append(rf"(?m)^[^#\n]*(?<!\w){re.escape(quoted[0])}" + r" *[]=]" * ("unknown field" in problem))
+    with file.open(errors="replace") as stream:
+        text, position = stream.read(MAX_FILE_BYTES), None
+    for pattern in patterns:
+        if match := re.compile(pattern).search(text, position or 0):
+            position = match.start()
+    return str(file) if position is None else f"{file}:{len(text[: position + 1].splitlines())}"
 
 
 def decode_inline(text: str) -> InlineDescription:

@@ -1,50 +1,44 @@
 """The adapter for any program that a TOML file or `--command` describes.
 
-A node listens at {peer} and {client}. The syscall interceptor routes its peer connections through the links, and
-clients connect through the client link at {public}. Scenarios that need something the description omits are SKIPPED.
+The syscall interceptor routes connections between nodes, on any port of the description, through the links. Clients
+connect through the client link at {public}. Scenarios that need something the description omits are SKIPPED.
 """
 
 from __future__ import annotations
 
 import contextlib
 import logging
-import os
 import re
 import shlex
-import shutil
-import socket
-import subprocess
+import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cached_property, partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any
 
 import msgspec
-import psutil
-import requests
 
 from bench.core.case import Plan
-from bench.core.cluster import NodeStatus
+from bench.core.cluster import NodeStatus, UnsupportedError
 from bench.core.evidence import UNKNOWN_ROLE
-from bench.core.operations import Get, Put, Request, Response
-from bench.systems.described.http import build_request, extract, parse_response
-from bench.systems.described.schema import Description, LeaderRequest, decode_inline, read
-from bench.systems.described.templates import fill
-from bench.systems.http_request import HttpRequest, as_bytes
-from bench.systems.program import Line, ProgramProcess
-from bench.systems.protocol import NodePlan, System
-from bench.systems.sessions import HttpConnection, ThreadLocalSession
-from faults.errors import UserError
+from bench.core.operations import Freshness, Get, Join, Leave, Outcome, Put, Request, Response, Transfer
+from bench.systems.described import releases
+from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
+from bench.systems.described.http import TemplateConnection, build_request, extract
+from bench.systems.described.node import DescribedNode, Fields, find_program, node_fields, template_fields
+from bench.systems.described.schema import ACTIONS, Action, Description, decode_inline, locate, read
+from bench.systems.described.templates import fields_in, fill
+from bench.systems.http_request import as_bytes
+from bench.systems.protocol import Connection, NodePlan, System
+from faults.errors import UserError, require_known
 from faults.go_build import Progress
-from faults.lifeline import find_by_env, tree
 from faults.links import Address
 from faults.syscall_probe import why_unavailable
 
-QUERY_TIMEOUT_S = 1.0
-CLEANUP_TIMEOUT_S = 5.0
-ADDRESS = re.compile(r"[\w.-]+:\d+")
-NODE_MARK = "RAFT_BENCH_NODE"
-"""The environment variable that identifies a node's descendants."""
+ACTION_TIMEOUT_S = 20.0
+PROBE_TIMEOUT_S = 5.0
+PROBES = (Put("bench-ready", "yes"), Get("bench-ready", Freshness.LINEARIZABLE))
 
 UNSUPPORTED = {
     "traces": "it writes no trace, so only black-box checks apply",
@@ -56,95 +50,198 @@ UNSUPPORTED = {
     "snapshot": "the description does not cover taking snapshots",
     "snapshot_files": "the description does not cover snapshot files",
     "lost_files": "the description does not cover data files",
-    "join": "the description does not cover adding nodes",
-    "leave": "the description does not cover removing nodes",
-    "transfer": "the description does not cover leadership transfer",
     "redirects": "the description does not cover redirects to the leader",
     "candidates": "the description does not cover the candidate role",
     "snapshot_index": "the description does not cover the snapshot index",
     "prometheus": "the alerts need Konsul's metrics",
 }
 HINTS = {
-    "keys": "reads and writes; add [put] and [get]",
-    "cas": "compare-and-set; add [cas]",
-    "leader": "finding the leader; add [leader]",
+    "keys": "reads and writes; add [put] and [get] for HTTP, or a client file for other protocols",
+    "cas": "compare-and-set; add [cas] or a function cas",
+    "leader": "finding the leader; add [leader] or a function leader",
     "terms": "terms; add term to [leader]",
+    "join": "adding nodes; add [join], [members] and [leader], or such functions",
+    "leave": "removing nodes; add [leave], [members] and [leader], or such functions",
+    "transfer": "leadership transfer; add [transfer] and [leader], or such functions",
 }
 
 
 class DescribedSystem(System):
-    """A system defined by a `Description`, whose nodes run in `folder`."""
+    """The system that `source` describes. That is a TOML file, or the working folder of a `--command`.
+
+    Each of `variants` is a version, a folder with the programs, or ``option=value``. Raises UserError.
+    """
 
     traffic_unit = "byte"
 
-    def __init__(self, name: str, description: Description, folder: Path) -> None:
-        self.name = name
-        self._description = description
-        self._folder = folder
-        self._session = ThreadLocalSession()
-        self._nodes: dict[str, _Incarnation] = {}
+    def __init__(self, description: Description, source: Path, variants: Sequence[str] = ()) -> None:
+        self.client_port = description.first_port_for("clients")
+        self.peer_ports = list(dict.fromkeys((description.first_port_for("peers"), *description.ports)))
+        self.patience = description.patience
+        self._description, self._source = description, source
+        self._folder = source.parent if source.is_file() else source
+        self._options, self._release = dict(description.options), str(self._folder)
+        for variant in variants:
+            if option := re.fullmatch(r"(\w+)=(.*)", variant):
+                self._options[require_known("option", option[1], description.options)] = option[2]
+            else:
+                self._release = variant
+        self._nodes: dict[str, DescribedNode] = {}
         self._peers: Mapping[str, NodePlan] = {}
         self._names_by_id: dict[str, str] = {}
         """Node names by the ID that each node reports for itself."""
+        self._leader_since_s: dict[str, float] = {}
+
+    @cached_property
+    def _client(self) -> ClientFile | None:
+        """The client file. It is loaded on demand, so that reading a stored run executes no code."""
+        description = self._description
+        if not description.client:
+            return None
+        if not (self._folder / description.client).is_file():
+            raise UserError(self._at("client", f"there is no file {self._folder / description.client}"))
+        client = ClientFile(self._folder / description.client, description.requires)
+        named = (action.client for action in description.actions.values() if action.client)
+        for name in ("connect", *(() if description.put else ("put", "get")), *named):
+            if name not in client.functions:
+                raise UserError(self._at("client", f"{description.client} has no function {name}; define it"))
+        return client
+
+    @cached_property
+    def _actions(self) -> Mapping[str, Action]:
+        functions = self._client.functions if self._client else {}
+        return {name: Action(client=name) for name in ACTIONS if name in functions} | self._description.actions
+
+    def _at(self, key: str, problem: str) -> str:
+        """Prefix a problem with the position of the key in the description."""
+        return f"{locate(self._source, f'at {key}: {problem}')}: {problem}" if self._source.is_file() else problem
 
     def why_unsupported(self, need: str) -> str | None:
         description = self._description
-        configured = {
-            "keys": description.put,
-            "cas": description.cas,
-            "leader": description.leader,
+        if need == "bootstrap_faults" and (description.client or description.init or description.ready):
+            return "no fault begins before the cluster is ready"
+        if need not in HINTS:
+            return UNSUPPORTED.get(need)
+        actions = self._actions.keys()
+        covered = {
+            "keys": description.put or self._client,
+            "cas": description.cas if description.put else self._client and "cas" in self._client.functions,
+            "leader": "leader" in actions,
             "terms": description.leader and description.leader.term,
+            "join": {"join", "members", "leader"} <= actions,
+            "leave": {"leave", "members", "leader"} <= actions,
+            "transfer": {"transfer", "leader"} <= actions,
         }
-        if need in configured:
-            return None if configured[need] else f"the description does not cover {HINTS[need]} to a file for --system"
-        return UNSUPPORTED.get(need)
+        return None if covered[need] else f"the description does not cover {HINTS[need]}"
 
     # Processes
 
-    def fetch(self, progress: Progress) -> Path:
-        """Return the path of the command's executable. Raises UserError."""
+    def fetch(self, progress: Progress) -> None:
+        """Install the version, if one is named, and check that programs and libraries exist. Raises UserError."""
         if (reason := why_unavailable()) is not None:
             raise UserError(f"cannot intercept the command's system calls: {reason}")
-        program = shlex.split(self._description.command)[0]
-        executable = shutil.which(self._folder / program if "/" in program else program)
-        if executable is None and "/" not in program:
-            raise UserError(f"there is no program {program} on PATH")
-        if executable is None:
-            problem = "is not executable" if (self._folder / program).exists() else "is not there"
-            raise UserError(f"{self._folder / program} {problem}")
-        return Path(executable).absolute()
+        description, _ = self._description, self._client
+        if "/" not in self._release:
+            if not description.install:
+                raise UserError(f"cannot install {self.name}: its description has no `install`; name a folder after @")
+            self._release = str(releases.install(description.install, self._release, progress))
+        if not Path(self._release).is_dir():
+            raise UserError(f"{self._release} is not a folder; after @, name the folder that has the programs")
+        common = self._common_fields
+        for program, *_arguments in map(shlex.split, description.commands):
+            try:
+                if fields_in(program) <= common.keys():
+                    find_program(fill(program, common), self._folder, common)
+            except UserError as error:
+                raise UserError(self._at("command", f"{error}; {description.requires}".rstrip("; "))) from None
+
+    @property
+    def _common_fields(self) -> Fields:
+        return {**self._options, "release": self._release, "python": sys.executable}
+
+    def _fields(self, node: NodePlan) -> Fields:
+        return template_fields(node, self._peers, self._plan.members, self._description, self._common_fields)
 
     def start(
         self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], bootstrap: bool, stream: logging.Handler
-    ) -> ProgramProcess:
-        description, program = self._description, self.fetch(lambda _: None)
-        node.data.mkdir(parents=True, exist_ok=True)
+    ) -> DescribedNode:
+        self.fetch(lambda _: None)
+        self._peers, self._plan = peers, cluster
+        self._leader_since_s.pop(node.name, None)
         try:
-            fields = template_fields(node, peers, description)
-            argv = [str(program), *(fill(word, fields) for word in shlex.split(description.command)[1:])]
-            env = {name: fill(value, fields) for name, value in description.env.items()}
-            default_ready = "{client}" if "{client" in f"{description.command}{description.env}" else "{peer}"
-            ready = fill(description.ready or default_ready, fields)
+            started = DescribedNode(self._description, self._folder, self._client, node, self._fields(node), stream)
         except UserError as error:
-            raise UserError(f"{self.name}: {error}") from None
-        full_env = {**os.environ, **env, NODE_MARK: str(node.folder)}
-        incarnation = _Incarnation(argv, node, full_env, self._folder, stream, ready)
-        self._nodes[node.name] = incarnation
-        self._peers = peers
-        return incarnation
+            raise UserError(self._at("command", str(error))) from None
+        self._nodes[node.name] = started
+        return started
+
+    def stop(self, node: NodePlan) -> bool:
+        if "stop" not in self._actions:
+            return False
+        # Many servers close the connection instead of responding. SIGTERM follows if the node keeps running.
+        with contextlib.suppress(CallError):
+            self._nodes[node.name].perform(self._actions["stop"], ACTION_TIMEOUT_S * self._plan.settings.patience)
+        return True
 
     def is_ready(self, node: NodePlan) -> bool:
-        incarnation = self._nodes.get(node.name)
-        return incarnation is not None and incarnation.is_ready(self._session.requests)
+        return node.name in self._nodes and self._nodes[node.name].has_started()
 
     def why_not_ready(self, node: NodePlan) -> str:
-        incarnation = self._nodes.get(node.name)
-        return "" if incarnation is None else incarnation.why_not_ready()
+        return self._nodes[node.name].why_not_ready() if node.name in self._nodes else ""
+
+    def form_cluster(self) -> Iterator[str]:
+        members = self._plan.members
+        for name, nodes, timeout_s in (("init", members[:1], ACTION_TIMEOUT_S), ("ready", members, PROBE_TIMEOUT_S)):
+            for node in nodes if name in self._actions else ():
+                yield from iter(partial(self._why_fails, name, node, timeout_s), "")
+        if self._client and not self._description.put:
+            # Without this, a function that always fails would look like an outage of the database.
+            yield from iter(self._why_no_service, "")
+        for node in members:
+            while self.status(self._peers[node]) is None:
+                yield f"{node} reports no status: {self._nodes[node].last_error}"
+
+    def _why_fails(self, name: str, node: str, timeout_s: float) -> str:
+        action = self._actions[name]
+        try:
+            result = self._nodes[node].perform(action, timeout_s * self._plan.settings.patience)
+        except CallError as error:
+            return f"{error} (on {node})" if action.client else self._at(name, f"{error} (on {node})")
+        if name == "ready" and self._client and action.client and not result:
+            return f"{self._client.locate(action.client)}: {action.client} returned {result!r} (on {node})"
+        return ""
+
+    def _why_no_service(self) -> str:
+        """Return "" if some node serves a write and a read, or else the reasons."""
+        reasons = []
+        for node in self._plan.members:
+            with contextlib.closing(
+                self._nodes[node].connect(PROBE_TIMEOUT_S * self._plan.settings.patience)
+            ) as client:
+                reasons.append(next((response.reason for response in map(client.call, PROBES) if response.reason), ""))
+            if not reasons[-1]:
+                return ""
+        return "; ".join(dict.fromkeys(reasons))
 
     # Client requests
 
-    def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> TemplateConnection:
-        return TemplateConnection(self._description, node.client, timeout_s)
+    def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> Connection:
+        administer = partial(self._administer, node.name, timeout_s)
+        if self._client and not self._description.put:
+            return _WithAdmin(FunctionConnection(self._client, node.client, self._fields(node), timeout_s), administer)
+        return _WithAdmin(TemplateConnection(self._description, node.client, timeout_s), administer)
+
+    def _administer(self, node: str, timeout_s: float, request: Join | Leave | Transfer) -> Response:
+        if (reason := self.why_unsupported(request.NEED)) is not None:
+            raise UnsupportedError(reason)
+        any_other = next((other for other in self._plan.members if other != node), node)
+        target = (request.to or any_other) if isinstance(request, Transfer) else request.node
+        fields = node_fields(self._peers[require_known("node", target, self._peers)], self._peers)
+        try:
+            self._nodes[node].perform(self._actions[request.NEED], timeout_s, fields)
+        except CallError as error:
+            return error.response
+        return Response(Outcome.OK, result=target if isinstance(request, Transfer) else None)
 
     def examples(self, node: NodePlan) -> Sequence[str]:
         if self._description.put is None:
@@ -165,178 +262,83 @@ class DescribedSystem(System):
     # Node status
 
     def status(self, node: NodePlan) -> NodeStatus | None:
-        """Return the node's status. Membership is fixed at startup."""
         if not self.is_ready(node):
             return None
-        leader = self._leader(node) if self._description.leader is not None else Leader()
-        if leader is None:
+        running, actions = self._nodes[node.name], self._actions
+        leader, term, members = None, 0, list(self._plan.members)
+        try:
+            if "leader" in actions:
+                leader, term = self._parse_leader(node.name, running.perform(actions["leader"]))
+            if "members" in actions:
+                members = sorted(set(self._nodes_in(running.perform(actions["members"]))))
+        except UserError:
+            raise
+        except (CallError, msgspec.MsgspecError, ValueError) as error:
+            running.last_error = str(error)
+            self._leader_since_s.pop(node.name, None)
             return None
         return NodeStatus(
             name=node.name,
-            role=UNKNOWN_ROLE if leader.name is None else "Leader" if leader.name == node.name else "Follower",
-            term=leader.term,
-            leader=leader.name,
-            addresses={name: str(peer.raft) for name, peer in self._peers.items()},
+            role=UNKNOWN_ROLE if leader is None else "Leader" if leader == node.name else "Follower",
+            term=term,
+            leader=leader,
+            addresses={name: str(self._peers[name].raft) for name in members},
         )
 
-    def _leader(self, node: NodePlan) -> Leader | None:
-        """Query the node for its leader. Return None without a valid response."""
-        query = self._description.leader
-        assert query is not None
-        try:
-            content = self._query(node, query)
-            name, me, term = (extract(content, path) if path else None for path in (query.name, query.me, query.term))
-            name = content.decode().strip() if not query.name else name
+    def _parse_leader(self, node: str, result: Any) -> tuple[str | None, int]:
+        """Return the leader's name and the term. Raises ValueError or a decoding error."""
+        query, term = self._description.leader, None
+        if query is not None and query.name:
+            content = result if isinstance(result, bytes) else msgspec.json.encode(result, enc_hook=str)
+            result, me, term = (extract(content, path) if path else None for path in (query.name, query.me, query.term))
             if me is not None:
-                self._names_by_id[str(me)] = node.name
-            return Leader(self._resolve_name(str(name or "")), int(term or 0))
-        except (requests.RequestException, OSError, subprocess.SubprocessError, msgspec.MsgspecError, ValueError):
-            return None
+                self._names_by_id[str(me)] = node
+        leader = self._infer_leader(node, result) if isinstance(result, bool) else next(self._nodes_in(result), None)
+        return leader, int(term or 0)
 
-    def _query(self, node: NodePlan, query: LeaderRequest) -> bytes:
-        if not query.command:
-            url = f"http://{node.http}{query.path}"
-            response = self._session.requests.request(query.method, url, json=query.body, timeout=QUERY_TIMEOUT_S)
-            return response.content
-        fields = template_fields(node, self._peers, self._description)
-        argv = [fill(word, fields) for word in shlex.split(query.command)]
-        return subprocess.run(argv, cwd=self._folder, capture_output=True, timeout=QUERY_TIMEOUT_S, check=True).stdout
+    def _infer_leader(self, node: str, is_leader: bool) -> str | None:
+        """For nodes that report only their own role: assume that followers follow the newest running leader."""
+        if is_leader:
+            self._leader_since_s.setdefault(node, time.monotonic())
+            return node
+        self._leader_since_s.pop(node, None)
+        leaders = {name: at_s for name, at_s in self._leader_since_s.copy().items() if self._nodes[name].process.alive}
+        return max(leaders, key=leaders.__getitem__, default=None)
 
-    def _resolve_name(self, identifier: str) -> str | None:
-        """Resolve a name, ID or address to a node name."""
-        if identifier in self._peers:
-            return identifier
-        by_address = {
-            str(address): name for name, peer in self._peers.items() for address in node_addresses(peer).values()
-        }
-        return self._names_by_id.get(identifier) or next(
-            (by_address[each] for each in ADDRESS.findall(identifier) if each in by_address), None
-        )
+    def _nodes_in(self, result: object) -> Iterator[str]:
+        """Yield the nodes whose ID, name or port number occurs in the result of a query."""
+        text = result.decode(errors="replace") if isinstance(result, bytes) else str(result)
+        peers = self._peers.values()
+        known = {str(address.port): peer.name for peer in peers for address in (*peer.ports.values(), peer.client)}
+        known |= {name: name for name in self._peers} | self._names_by_id
+        return (known[word] for word in (text.strip(), *re.findall(r"[\w.-]+", text)) if word in known)
 
     def messages_sent(self, node: NodePlan) -> Mapping[Address, int] | None:
-        incarnation = self._nodes.get(node.name)
-        return None if incarnation is None else incarnation.sent()
+        return self._nodes[node.name].sent() if node.name in self._nodes else None
 
 
-class Leader(NamedTuple):
-    name: str | None = None
-    term: int = 0
+class _WithAdmin:
+    """A connection that passes admin requests to a function."""
+
+    def __init__(self, connection: Connection, administer: Callable[[Join | Leave | Transfer], Response]) -> None:
+        self._connection, self._administer = connection, administer
+
+    def call(self, request: Request) -> Response:
+        if isinstance(request, Join | Leave | Transfer):
+            return self._administer(request)
+        return self._connection.call(request)
+
+    def close(self) -> None:
+        self._connection.close()
 
 
-class _Incarnation(ProgramProcess):
-    """One incarnation of a node. `ready` is the address, URL or log text that signals readiness."""
-
-    def __init__(
-        self,
-        argv: Sequence[str],
-        node: NodePlan,
-        env: Mapping[str, str],
-        folder: Path,
-        stream: logging.Handler,
-        ready: str,
-    ) -> None:
-        self._ready, self._is_ready = ready, False
-        self._folder = node.folder
-        super().__init__(argv, node=node, stream=stream, env=env, read=self._parse_line, folder=folder)
-
-    def _parse_line(self, line: str) -> Line:
-        self._is_ready = self._is_ready or (self._ready in line and not self._is_polled)
-        return Line(line)
-
-    @property
-    def _is_polled(self) -> bool:
-        """Whether readiness is polled over the network instead of read from the log."""
-        return self._ready.startswith("http://") or ADDRESS.fullmatch(self._ready) is not None
-
-    def is_ready(self, session: requests.Session) -> bool:
-        if not self._is_ready and self._is_polled:
-            self._is_ready = self._poll(session)
-        return self._is_ready
-
-    def _poll(self, session: requests.Session) -> bool:
-        try:
-            if self._ready.startswith("http://"):
-                return session.get(self._ready, timeout=QUERY_TIMEOUT_S).ok
-            with socket.create_connection(Address.parse(self._ready), timeout=QUERY_TIMEOUT_S):
-                return True
-        except (OSError, requests.RequestException):
-            return False
-
-    def why_not_ready(self) -> str:
-        if not self._is_polled:
-            return f"it has not written {self._ready!r}"
-        listens = ", ".join(sorted(self._listen_addresses())) or "no address"
-        return f"nothing responds at {self._ready}; it listens at {listens}"
-
-    def _listen_addresses(self) -> set[str]:
-        addresses = set()
-        for process in tree(self.process.pid):
-            with contextlib.suppress(psutil.Error):
-                connections = process.net_connections("tcp")
-                addresses |= {str(Address(*tcp.laddr)) for tcp in connections if tcp.status == psutil.CONN_LISTEN}
-        return addresses
-
-    def drain_log(self) -> None:
-        """Kill the node's remaining descendants, in any process group, then drain its log."""
-        deadline_s = time.monotonic() + CLEANUP_TIMEOUT_S
-        while (survivors := node_processes(self._folder)) and time.monotonic() < deadline_s:
-            for process in survivors:
-                with contextlib.suppress(psutil.Error):
-                    process.kill()
-            time.sleep(0.01)
-        super().drain_log()
-
-
-def node_processes(folder: Path) -> list[psutil.Process]:
-    """Return the live processes started by the node that owns this folder."""
-    return find_by_env(NODE_MARK, str(folder))
-
-
-class TemplateConnection(HttpConnection):
-    """A client of a described system. Requests without a template raise UnsupportedError."""
-
-    def __init__(self, description: Description, client: Address, timeout_s: float) -> None:
-        super().__init__(client, timeout_s)
-        self._description = description
-
-    def _build(self, request: Request) -> HttpRequest:
-        return build_request(self._description, request)
-
-    def _parse(self, request: Request, response: requests.Response) -> Response:
-        return parse_response(self._description, request, response.status_code, response.content)
-
-
-# Template fields
-
-
-def node_addresses(node: NodePlan) -> dict[str, Address]:
-    return {"peer": node.raft, "client": node.http, "public": node.client}
-
-
-def template_fields(node: NodePlan, peers: Mapping[str, NodePlan], description: Description) -> dict[str, str]:
-    """Return the values of the template fields (`bench.systems.described.schema.FIELDS`) for this node."""
-    fields = _node_fields(node, peers)
-    for name, peer in peers.items():
-        fields |= {f"{field}:{name}": value for field, value in _node_fields(peer, peers).items()}
-    each = {name: fill(description.each, _node_fields(peer, peers)) for name, peer in peers.items()}
-    fields["members"] = description.separator.join(each.values())
-    fields["peers"] = description.separator.join(text for name, text in each.items() if name != node.name)
-    return fields
-
-
-def _node_fields(node: NodePlan, peers: Mapping[str, NodePlan]) -> dict[str, str]:
-    fields = {"node": node.name, "n": str(list(peers).index(node.name) + 1), "data": str(node.data)}
-    for name, address in node_addresses(node).items():
-        fields |= {name: str(address), f"{name}.host": address.host, f"{name}.port": str(address.port)}
-    return fields
-
-
-def load_system(file: Path) -> System:
-    """Return the system that a TOML file describes. Raises UserError."""
-    return DescribedSystem(str(file), read(file), file.parent)
+def load_system(path: Path, *variants: str) -> System:
+    """Return the system that a TOML file, or a folder with a system.toml, describes. Raises UserError."""
+    file = path if path.suffix == ".toml" else path / "system.toml"
+    return DescribedSystem(read(file), file, variants)
 
 
 def inline_system(options: str) -> System:
     """Return the system that the encoded `--command` options describe. Raises UserError."""
     description = decode_inline(options)
-    return DescribedSystem("command", description, Path(description.folder))
+    return DescribedSystem(description, Path(description.folder))

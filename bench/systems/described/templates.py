@@ -1,25 +1,29 @@
 """String templates such as ``--listen {peer}``.
 
-A field is a name in braces, with an optional argument, as in ``{peer:n2}``. Other braces are literal, so a template may
-be JSON.
+A field is a name in braces, with an optional argument, as in ``{peer:n2}``. ``{each:TEXT}`` repeats the text for
+every member. ``{{name}}`` gives ``{name}``. Other braces are literal, so a template may be JSON.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Mapping
+import shlex
+from collections.abc import Mapping
 from typing import Any
 
 from faults.errors import UserError
 
-FIELD = re.compile(r"\{(\w[\w.-]*(?::[\w.-]+)?)\}")
+NAME = r"\w[\w.-]*(?::[\w.-]+)?"
+FIELD = re.compile(rf"\{{({NAME}|\{{{NAME}\}})\}}")
+EACH = re.compile(r"\{each:((?:[^{}]|\{(?:[^{}]|\{[^{}]*\})*\})*)\}")
+ARGUMENT_LIST = re.compile(r"\{(\w+\.\.\.)\}")
 
 
 def fields_in(template: object) -> set[str]:
     """Return the fields used in a string, list or table."""
     match template:
         case str():
-            return set(FIELD.findall(template))
+            return {field for field in FIELD.findall(template) if not field.startswith("{")}
         case Mapping():
             return set().union(*map(fields_in, template.values()))
         case list():
@@ -28,16 +32,25 @@ def fields_in(template: object) -> set[str]:
             return set()
 
 
-def check(template: object, known: Collection[str]) -> None:
-    """Raise UserError if the template uses an unknown field name."""
-    for field in sorted(fields_in(template)):
-        if field.partition(":")[0] not in known:
-            raise UserError(f"there is no field {{{field}}}; there are {', '.join(f'{{{name}}}' for name in known)}")
-
-
 def fill(template: str, fields: Mapping[str, object]) -> str:
-    """Substitute the fields. Raises UserError if one has no value."""
-    return FIELD.sub(lambda field_match: str(_value(field_match[1], fields)), template)
+    """Substitute the fields; ``{each:TEXT}`` gives one line per member. Raises UserError if a field has no value."""
+    return FIELD.sub(lambda match: str(_value(match[1], fields)), _expand_each(template, fields))
+
+
+def fill_command(template: str, fields: Mapping[str, object]) -> list[str]:
+    """Return a command's arguments. Only ``{each:TEXT}`` and lists such as ``{peers...}`` give more than one."""
+    expanded = ARGUMENT_LIST.sub(lambda match: fill(match[0], fields), _expand_each(template, fields))
+    return [fill(word, fields) for word in shlex.split(expanded)]
+
+
+def _expand_each(template: str, fields: Mapping[str, object]) -> str:
+    """Turn ``{each:x={n}}`` into the lines ``x={n:n1}``, ``x={n:n2}`` and so on."""
+
+    def for_node(text: str, node: str) -> str:
+        return FIELD.sub(lambda match: f"{{{match[1]}:{node}}}" if f"{match[1]}:{node}" in fields else match[0], text)
+
+    nodes = str(fields.get("nodes", "")).split(",")
+    return EACH.sub(lambda match: "\n".join(for_node(match[1], node) for node in nodes), template)
 
 
 def fill_table(template: Any, fields: Mapping[str, object]) -> Any:
@@ -55,6 +68,8 @@ def fill_table(template: Any, fields: Mapping[str, object]) -> Any:
 
 
 def _value(field: str, fields: Mapping[str, object]) -> object:
+    if field.startswith("{"):
+        return field
     if field not in fields:
         raise UserError(f"the field {{{field}}} has no value")
     return fields[field]

@@ -13,9 +13,8 @@ from bench.core.cluster import UnsupportedError
 from bench.core.operations import Cas, Delete, Get, Outcome, Put, Request, Response
 from bench.runs.case_file import load
 from bench.systems import find_system
-from bench.systems.described.http import build_request, parse_response
+from bench.systems.described.http import TemplateConnection, build_request, parse_response
 from bench.systems.described.schema import Description, read
-from bench.systems.described.system import TemplateConnection
 from bench.systems.described.templates import fill, fill_table
 from bench.systems.http_request import as_bytes
 from faults.errors import UserError

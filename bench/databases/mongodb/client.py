@@ -1,0 +1,39 @@
+from pymongo import MongoClient
+from pymongo.read_concern import ReadConcern
+
+
+def connect(host: str, port: int, timeout_s: float, fields: dict[str, str]) -> MongoClient:
+    url = f"mongodb://{host}:{port}/?w={fields['w']}"
+    return MongoClient(url, directConnection=True, retryWrites=False, retryReads=False, serverSelectionTimeoutMS=500)
+
+
+def put(mongo: MongoClient, key: str, value: str) -> None:
+    mongo.bench.kv.replace_one({"_id": key}, {"value": value}, upsert=True)
+
+
+def get(mongo: MongoClient, key: str, linearizable: bool) -> object:
+    concern = ReadConcern("linearizable" if linearizable else "majority")
+    document = mongo.bench.get_collection("kv", read_concern=concern).find_one({"_id": key})
+    return document and document["value"]
+
+
+def init(mongo: MongoClient, fields: dict[str, str]) -> None:
+    members = [{"_id": number, "host": host} for number, host in enumerate(fields["members"].split(","))]
+    timeouts = {"electionTimeoutMillis": 1000, "heartbeatIntervalMillis": 300, "heartbeatTimeoutSecs": 1}
+    mongo.admin.command("replSetInitiate", {"_id": "bench", "members": members, "settings": timeouts})
+
+
+def ready(mongo: MongoClient) -> bool:
+    """Return whether the initial sync is over and has a checkpoint. A node that crashes earlier starts from scratch."""
+    status = mongo.admin.command("replSetGetStatus")
+    synced = all(member["stateStr"] in ("PRIMARY", "SECONDARY") for member in status["members"])
+    return synced and status["lastStableRecoveryTimestamp"].time > 0
+
+
+def leader(mongo: MongoClient) -> object:
+    return mongo.admin.command("hello").get("primary")
+
+
+def transfer(mongo: MongoClient, target: dict[str, str]) -> None:
+    with MongoClient(target["client"], directConnection=True, serverSelectionTimeoutMS=500) as successor:
+        successor.admin.command("replSetStepUp")

@@ -1,0 +1,35 @@
+"""A dictionary that PySyncObj replicates, served over HTTP."""
+
+import sys
+
+import waitress
+from flask import Flask, request
+from pysyncobj import SyncObj, SyncObjConf, SyncObjException
+from pysyncobj.batteries import ReplDict
+
+port, data, compact, address, *peers = sys.argv[1:]
+conf = SyncObjConf(journalFile=f"{data}/journal", fullDumpFile=f"{data}/dump", logCompactionMinEntries=int(compact))
+store = ReplDict()
+raft = SyncObj(address, peers, conf, consumers=[store])
+app = Flask(__name__)
+app.register_error_handler(SyncObjException, lambda error: (str(error.errorCode), 500))
+
+
+@app.put("/kv/<path:key>")
+def put(key: str) -> str:
+    store.set(key, request.get_data(as_text=True), sync=True, timeout=10)
+    return ""
+
+
+@app.get("/kv/<path:key>")
+def get(key: str) -> dict[str, object]:
+    """Read through the log, because a local read may be stale."""
+    return {"value": store.setdefault(key, None, sync=True, timeout=10)}
+
+
+@app.get("/status")
+def status() -> dict[str, object]:
+    return {"leader": str(raft.getStatus()["leader"])}
+
+
+waitress.serve(app, host="127.0.0.1", port=port, threads=128, connection_limit=500, asyncore_use_poll=True)

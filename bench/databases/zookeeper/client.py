@@ -1,0 +1,28 @@
+from kazoo.client import KazooClient
+from kazoo.exceptions import NodeExistsError, NoNodeError
+
+
+def connect(host: str, port: int, timeout_s: float) -> KazooClient:
+    zk = KazooClient(f"{host}:{port}", timeout=30, connection_retry={"max_tries": -1, "max_delay": 0.2})
+    zk.start(timeout_s)
+    return zk
+
+
+def put(zk: KazooClient, key: str, value: str) -> None:
+    try:
+        zk.create(key, value.encode())
+    except NodeExistsError:
+        zk.set(key, value.encode())
+
+
+def get(zk: KazooClient, key: str, linearizable: bool) -> bytes | None:
+    if linearizable:
+        zk.set("/", b"")  # `sync` is not enough: a deposed leader serves it without a quorum (ZOOKEEPER-1675).
+    try:
+        return bytes(zk.get(key)[0])
+    except NoNodeError:
+        return None
+
+
+def leader(zk: KazooClient) -> bool:
+    return "Mode: leader" in zk.command(b"srvr")

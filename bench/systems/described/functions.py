@@ -1,0 +1,176 @@
+"""Clients made of a user's plain functions: `connect`, `put`, `get` and others.
+
+The bench enforces the timeouts, because many client libraries have none. Each call runs in a thread. After an exception
+or a timeout, the connection is closed and the next call opens a new one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import logging
+import threading
+import traceback
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future, wait
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from bench.core.cluster import UnsupportedError
+from bench.core.operations import Cas, Freshness, Get, Outcome, Put, Request, Response
+from bench.core.workload import MISMATCH
+from faults.errors import UserCodeError, UserError
+from faults.links import Address
+
+PROGRAMMING_ERRORS = (NameError, TypeError, AttributeError, ImportError)
+"""If the client file itself raises these, it has a bug, and the database is not at fault."""
+MAX_REASON_CHARS = 160
+
+
+class CallError(Exception):
+    """A function, command or HTTP request of a description failed or timed out."""
+
+    def __init__(self, reason: str, outcome: Outcome = Outcome.UNKNOWN) -> None:
+        super().__init__(reason)
+        self.response = Response(outcome, reason)
+
+
+class ClientFile:
+    """The functions of a Python file. `requires` is the advice for a missing library. Raises UserError."""
+
+    def __init__(self, file: Path, requires: str = "") -> None:
+        from bench.scenarios.files import execute_file  # Slow to import.
+
+        self.file = file
+        try:
+            module = execute_file(file)
+        except UserCodeError as error:
+            cause = error.__cause__ or error
+            advice = f"; {requires or 'install it with pip'}" if isinstance(cause, ModuleNotFoundError) else ""
+            raise UserError(f"{file.parent}/{self.describe(cause)}{advice}") from None
+        self.functions = {
+            name: function
+            for name, function in inspect.getmembers(module, inspect.isfunction)
+            if function.__module__ == module.__name__
+        }
+        self.definitely_failed = getattr(module, "DEFINITELY_FAILED", ())
+        if not isinstance(self.definitely_failed, tuple | type):
+            raise UserError(f"{file}: DEFINITELY_FAILED is not a tuple; write it as (SomeError, OtherError)")
+        # Libraries log each broken connection, by default to the terminal. The history has the errors that matter.
+        logging.basicConfig(handlers=[logging.NullHandler()])
+
+    def locate(self, function: str) -> str:
+        return f"{self.file.name}:{self.functions[function].__code__.co_firstlineno}"
+
+    def describe(self, error: BaseException, function: str = "") -> str:
+        """Return an exception as one line, with its position in the file."""
+        lines = [
+            frame.lineno for frame in traceback.extract_tb(error.__traceback__) if frame.filename == str(self.file)
+        ]
+        where = f"{self.file.name}:{lines[-1]}" if lines else self.locate(function) if function else self.file.name
+        return " ".join(f"{where}: {type(error).__name__}: {error}".split()).rstrip(":")[:MAX_REASON_CHARS]
+
+    def is_bug(self, error: BaseException) -> bool:
+        raised_in = traceback.extract_tb(error.__traceback__)[-1].filename
+        return isinstance(error, PROGRAMMING_ERRORS) and raised_in in (str(self.file), __file__)
+
+
+class FunctionConnection:
+    """A `bench.systems.protocol.Connection` that calls the functions. `fields` are the node's template fields."""
+
+    def __init__(self, client: ClientFile, address: Address, fields: Mapping[str, str], timeout_s: float) -> None:
+        self._client, self._address, self._fields, self._timeout_s = client, address, fields, timeout_s
+        self._connected: Future[Any] | None = None
+
+    def call(self, request: Request) -> Response:
+        has_cas = "cas" in self._client.functions
+        try:
+            match request:
+                case Get(key=key, freshness=freshness):
+                    return self._read(key, freshness is not Freshness.STALE)
+                case Put(key=key, value=value):
+                    index = self.invoke("put", key, value)
+                    return Response(Outcome.OK, modify_index=self._require("put", index, int) if has_cas else None)
+                case Cas(key=key, value=value, expected_index=expected) if has_cas:
+                    index = self._require("cas", self.invoke("cas", key, value, expected), int)
+                    return Response(Outcome.OK, modify_index=index) if index else Response(Outcome.FAILED, MISMATCH)
+        except CallError as error:
+            return error.response
+        raise UnsupportedError(f"{self._client.file.name} has no function for {request}")
+
+    def _read(self, key: str, linearizable: bool) -> Response:
+        result = self.invoke("get", key, linearizable)
+        value, index = result if "cas" in self._client.functions and isinstance(result, tuple) else (result, None)
+        text = value.decode(errors="replace") if isinstance(value, bytes) else self._require("get", value, str)
+        return Response(Outcome.OK, result=text, modify_index=self._require("get", index, int))
+
+    def _require(self, function: str, result: Any, kind: type) -> Any:
+        if result is not None and (not isinstance(result, kind) or isinstance(result, bool)):
+            problem = f"{function} returned {result!r:.40}; return {kind.__name__} or None"
+            raise UserError(f"{self._client.locate(function)}: {problem}")
+        return result
+
+    def invoke(self, function: str, *arguments: object) -> Any:
+        """Connect if necessary, and call the function. Raises CallError, or UserError for a bug in the function."""
+        self._connected = self._connected or self._start("connect", *self._address, self._timeout_s)
+        connection = self._result("connect", self._connected, Outcome.FAILED)
+        return self._result(function, self._start(function, connection, *arguments), Outcome.UNKNOWN)
+
+    def _start(self, name: str, *arguments: object) -> Future[Any]:
+        function = self._client.functions[name]
+        extra = {"fields": self._fields} if "fields" in inspect.signature(function).parameters else {}
+        return _in_thread(lambda: _awaited(function(*arguments, **extra)))
+
+    def _result(self, function: str, call: Future[Any], outcome: Outcome) -> Any:
+        """Wait for the result. If there is none, raise a CallError with this outcome."""
+        client = self._client
+        if not wait([call], self._timeout_s).done:
+            self.close()
+            raise CallError(f"{client.locate(function)}: {function} timed out after {self._timeout_s:g} s", outcome)
+        if (error := call.exception()) is None:
+            return call.result()
+        reason = client.describe(error, function)
+        if isinstance(error, client.definitely_failed) and function != "connect":
+            raise CallError(reason, Outcome.FAILED)
+        self.close()
+        raise UserError(reason) if client.is_bug(error) else CallError(reason, outcome)
+
+    def close(self) -> None:
+        """Close in the background, as soon as `connect` has returned. A broken connection often fails to close."""
+        connected, self._connected = self._connected, None
+        if connected is not None:
+            _in_thread(lambda: self._close(connected.result()))
+
+    def _close(self, connection: object) -> None:
+        if "close" in self._client.functions:
+            self._start("close", connection)
+            return
+        for method in ("stop", "close"):
+            if hasattr(type(connection), method):
+                _awaited(getattr(connection, method)())
+
+
+def _in_thread(function: Callable[[], object]) -> Future[Any]:
+    """Run the function in a daemon thread. An executor's thread would block the exit of the bench if it hung."""
+    future: Future[Any] = Future()
+
+    def run() -> None:
+        try:
+            future.set_result(function())
+        except BaseException as error:  # noqa: BLE001
+            future.set_exception(error)
+
+    threading.Thread(target=run, name="client function", daemon=True).start()
+    return future
+
+
+def _awaited(result: object) -> object:
+    return asyncio.run_coroutine_threadsafe(result, _event_loop()).result() if inspect.iscoroutine(result) else result
+
+
+@cache
+def _event_loop() -> asyncio.AbstractEventLoop:
+    loop = asyncio.new_event_loop()
+    _in_thread(loop.run_forever)
+    return loop

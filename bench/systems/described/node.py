@@ -1,0 +1,229 @@
+"""One running node of a described system: its files, programs and actions."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+import queue
+import re
+import shutil
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import psutil
+import requests
+
+from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
+from bench.systems.described.schema import Action, Description, LeaderAction
+from bench.systems.described.templates import fill, fill_command, fill_table
+from bench.systems.program import Line, ProgramProcess
+from bench.systems.protocol import NodePlan
+from bench.systems.sessions import ThreadLocalSession
+from faults import supervisor
+from faults.errors import UserError
+from faults.lifeline import find_by_env, tree
+from faults.links import Address
+from faults.processes import marked
+
+QUERY_TIMEOUT_S = 1.0
+CLEANUP_TIMEOUT_S = 5.0
+ADDRESS = re.compile(r"[\w.-]+:\d+")
+NODE_MARK = "RAFT_BENCH_NODE"
+"""The environment variable that identifies a node's descendants."""
+
+Fields = Mapping[str, str]
+
+
+def node_fields(node: NodePlan, peers: Mapping[str, NodePlan]) -> dict[str, str]:
+    """Return the template fields that differ between nodes."""
+    number = list(peers).index(node.name) + 1
+    fields = {"node": node.name, "n": str(number), "data": str(node.data), "folder": str(node.folder)}
+    for name, address in {**node.ports, "public": node.client}.items():
+        fields |= {name: str(address), f"{name}.host": address.host, f"{name}.port": str(address.port)}
+    return fields
+
+
+def template_fields(
+    node: NodePlan, peers: Mapping[str, NodePlan], members: Sequence[str], description: Description, common: Fields
+) -> dict[str, str]:
+    """Return all template fields of a node, including the `common` ones."""
+    fields = {**common, **node_fields(node, peers), "nodes": ",".join(members)}
+    for name, peer in peers.items():
+        fields |= {f"{field}:{name}": value for field, value in node_fields(peer, peers).items()}
+    for field, names in {"members": members, "peers": [name for name in members if name != node.name]}.items():
+        listed = [peers[name] for name in names]
+        items = [fill(description.each or str(peer.raft), fields | node_fields(peer, peers)) for peer in listed]
+        fields |= {field: description.separator.join(items), f"{field}...": " ".join(items)}
+    return fields
+
+
+def search_path(fields: Fields) -> str:
+    """Return PATH for a node. It ends with the bench's virtual environment, which may not be activated."""
+    return os.pathsep.join((fields["release"], *os.get_exec_path(), str(Path(sys.executable).parent)))
+
+
+def find_program(program: str, folder: Path, fields: Fields) -> str:
+    """Return the absolute path of a program in `folder` or on PATH. Raises UserError."""
+    executable = shutil.which(folder / program if "/" in program else program, path=search_path(fields))
+    if executable is None and "/" not in program:
+        raise UserError(f"there is no program {program} on PATH")
+    if executable is None:
+        raise UserError(f"{folder / program} {'is not executable' if (folder / program).exists() else 'is not there'}")
+    return str(Path(executable).absolute())
+
+
+class DescribedNode(ProgramProcess):
+    """One incarnation of a node, whose programs run in `folder`. Raises UserError."""
+
+    def __init__(
+        self,
+        description: Description,
+        folder: Path,
+        client: ClientFile | None,
+        plan: NodePlan,
+        fields: Fields,
+        stream: logging.Handler,
+    ) -> None:
+        self._folder, self._client, self._plan, self._fields = folder, client, plan, fields
+        self._session = ThreadLocalSession()
+        self._idle: queue.SimpleQueue[FunctionConnection] = queue.SimpleQueue()
+        self._started_sign, self._has_started = fill(_started_sign(description), fields), False
+        self.last_error = ""
+        """The reason why the last status query failed."""
+        env = {name: fill(value, fields) for name, value in description.env.items()}
+        self._env = {**os.environ, "PATH": search_path(fields), **env, NODE_MARK: str(plan.folder)}
+        commands = [self._argv(command, fields) for command in description.commands]
+        argv = commands[0] if len(commands) == 1 else supervisor.command_for(commands)
+        plan.data.mkdir(parents=True, exist_ok=True)
+        files = {plan.folder / name: fill(text, fields) for name, text in description.files.items()}
+        # Existing files stay, because some programs store their role in their configuration.
+        missing = [file for file in files if not file.exists()]
+        for file in missing:
+            file.parent.mkdir(parents=True, exist_ok=True)
+            file.touch(mode=0o600)
+            file.write_text(files[file])
+        super().__init__(
+            argv, node=plan, stream=stream, env=self._env, read=self._parse_line, folder=folder, synced=missing
+        )
+
+    def _argv(self, command: str, fields: Fields) -> list[str]:
+        program, *arguments = fill_command(command, fields)
+        return [find_program(program, self._folder, fields), *arguments]
+
+    # Actions
+
+    def perform(self, action: Action, timeout_s: float | None = None, target: Fields | None = None) -> Any:
+        """Return the function's result, or the output as bytes. Bypasses the links. Raises CallError and UserError.
+
+        `target` has the fields of the node that joins, leaves or takes over. Omit `timeout_s` for a frequent query.
+        """
+        if action.client:
+            return self._invoke(action.client, [target] if target else [], timeout_s)
+        fields = {**self._fields, **{f"{name}:target": value for name, value in (target or {}).items()}}
+        return (self._run if action.command else self._request)(action, fields, timeout_s or QUERY_TIMEOUT_S)
+
+    def connect(self, timeout_s: float) -> FunctionConnection:
+        """Return a connection that bypasses the links."""
+        assert self._client is not None
+        return FunctionConnection(self._client, self._plan.http, self._fields, timeout_s)
+
+    def _invoke(self, function: str, arguments: Sequence[object], timeout_s: float | None) -> Any:
+        if timeout_s is not None:
+            with contextlib.closing(self.connect(timeout_s)) as connection:
+                return connection.invoke(function, *arguments)
+        try:
+            connection = self._idle.get_nowait()
+        except queue.Empty:
+            connection = self.connect(QUERY_TIMEOUT_S)
+        try:
+            return connection.invoke(function, *arguments)
+        finally:
+            self._idle.put(connection)
+
+    def _run(self, action: Action, fields: Fields, timeout_s: float) -> bytes:
+        argv, env = self._argv(action.command, fields), marked(self._env)
+        try:
+            done = subprocess.run(argv, cwd=self._folder, env=env, input=b"", capture_output=True, timeout=timeout_s)
+        except (OSError, subprocess.TimeoutExpired) as error:
+            raise CallError(str(error)) from error
+        if done.returncode:
+            last_line = (done.stderr or done.stdout).decode(errors="replace").strip().rpartition("\n")[2]
+            raise CallError(f"{Path(argv[0]).name} exited with status {done.returncode}: {last_line or 'no output'}")
+        return done.stdout
+
+    def _request(self, action: Action, fields: Fields, timeout_s: float) -> bytes:
+        path, body = fill(action.path, fields), fill_table(action.body, fields)
+        url = path if "://" in path else f"http://{self._plan.http}{path}"
+        try:
+            response = self._session.requests.request(action.method, url, json=body, timeout=timeout_s)
+        except requests.RequestException as error:
+            raise CallError(f"{url}: {type(error).__name__}") from error
+        # Many systems report "no leader" with an error status.
+        if not response.ok and not isinstance(action, LeaderAction):
+            raise CallError(f"{url}: status {response.status_code}")
+        return response.content
+
+    # Startup and exit
+
+    def _parse_line(self, line: str) -> Line:
+        if self._started_sign in line and not self._is_polled:
+            self._has_started = True
+        return Line(line)
+
+    @property
+    def _is_polled(self) -> bool:
+        """Whether the start is detected over the network instead of in the log."""
+        return self._started_sign.startswith("http://") or ADDRESS.fullmatch(self._started_sign) is not None
+
+    def has_started(self) -> bool:
+        if not self._has_started and self._is_polled:
+            with contextlib.suppress(OSError, CallError):
+                if self._started_sign.startswith("http://"):
+                    self.perform(Action(path=self._started_sign))
+                else:
+                    socket.create_connection(Address.parse(self._started_sign), timeout=QUERY_TIMEOUT_S).close()
+                self._has_started = True
+        return self._has_started
+
+    def why_not_ready(self) -> str:
+        if self._has_started:
+            return self.last_error
+        if not self._is_polled:
+            return f"it has not written {self._started_sign!r}"
+        pids = {process.pid for process in tree(self.process.pid)}
+        sockets = (tcp for tcp in psutil.net_connections("tcp") if tcp.pid in pids and tcp.status == psutil.CONN_LISTEN)
+        listens = ", ".join(sorted(str(Address(*tcp.laddr)) for tcp in sockets if tcp.laddr)) or "no address"
+        return f"nothing responds at {self._started_sign}; it listens at {listens}"
+
+    def drain_log(self) -> None:
+        """Kill the node's remaining descendants, in any process group, then drain its log."""
+        with contextlib.suppress(queue.Empty):
+            while True:
+                self._idle.get_nowait().close()
+        deadline_s = time.monotonic() + CLEANUP_TIMEOUT_S
+        while (survivors := node_processes(self._plan.folder)) and time.monotonic() < deadline_s:
+            for process in survivors:
+                with contextlib.suppress(psutil.Error):
+                    process.kill()
+            time.sleep(0.01)
+        super().drain_log()
+
+
+def _started_sign(description: Description) -> str:
+    """Return the address, URL or log text that shows that a node has started: by default, a port that it uses."""
+    if description.ready and isinstance(description.ready, str):
+        return description.ready
+    client, peer = map(description.first_port_for, ("clients", "peers"))
+    is_used = f"{{{client}" in f"{description.command}{description.env}{description.files}"
+    return f"{{{client if is_used else peer}}}"
+
+
+def node_processes(folder: Path) -> list[psutil.Process]:
+    """Return the live processes started by the node that owns this folder."""
+    return find_by_env(NODE_MARK, str(folder))
