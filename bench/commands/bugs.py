@@ -9,7 +9,7 @@ import msgspec
 from rich.table import Table
 
 from bench.commands.output import console, print_lines
-from bench.corpus import BUGS
+from bench.corpus import BUGS, THIRD_PARTY_BUGS
 from bench.report import terminal
 from bench.report.explain import explain_case
 from bench.runs import case_file
@@ -20,7 +20,7 @@ from faults.errors import require_known
 @click.command("bugs", epilog="Example: python -m bench bugs forget_vote")
 @click.argument("name", required=False)
 def bugs_command(name: str | None) -> None:
-    """List the seeded bugs, or run and explain one.
+    """List the known bugs, or run and explain a seeded one.
 
     With a NAME, the bug's case runs on nodes that have the bug, and then on correct nodes. The exit status is 1 unless
     the first run fails and the second passes.
@@ -30,7 +30,10 @@ def bugs_command(name: str | None) -> None:
     table = Table("bug", "topic", "seen in", box=None, pad_edge=False)
     for flaw, bug in BUGS.items():
         table.add_row(flaw, bug.topic, bug.source)
-    console().print(table)
+    found = Table("third-party bug, for `replay`", "system", "", box=None, pad_edge=False)
+    for title, entry in THIRD_PARTY_BUGS.items():
+        found.add_row(title, entry.affected, entry.summary)
+    console().print(table, "", found)
 
 
 def _reproduce(name: str) -> bool:

@@ -27,16 +27,18 @@ from bench.commands.output import console, print_lines
 from bench.commands.prerequisites import fetch_programs
 from bench.core.case import Case
 from bench.core.verdict import Verdict, Visibility, worst
+from bench.corpus import THIRD_PARTY_BUGS
 from bench.report import terminal
 from bench.report.run_view import view_of
 from bench.runs import case_file, store
-from bench.runs.runner import Run, run_case
+from bench.runs.runner import Run, run_case, run_scenario
+from bench.scenarios.files import select_scenarios
 from bench.search.live import live_pool, repeated
 from faults.errors import UserError
 
 
 @click.command("replay", epilog="Example: python -m bench replay case.json --world live --tries 10")
-@click.argument("source", metavar="CASE|RUN")
+@click.argument("source", metavar="CASE|RUN|BUG")
 @world_option("simulated")
 @system_option
 @patience_option
@@ -60,7 +62,11 @@ def replay_command(
 
     CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`. A simulated run is deterministic. A live run
     skips and lists the faults that it does not support.
+
+    BUG is a third-party bug from `bugs`. It runs live on the affected version, and then on the fixed one.
     """
+    if source in THIRD_PARTY_BUGS:
+        sys.exit(_replay_bug(source, system, patience, tries, wants_json).exit_status)
     case, name, stored_visibility = find_case(source)
     case, visibility = repeated(case.on(system).with_patience(patience), rounds), visibility or stored_visibility
     require_simulatable(world, case.system)
@@ -86,6 +92,27 @@ def replay_command(
     if not wants_json and shown and shown.folder.exists():
         print_run(out, shown.folder, case)
     sys.exit(worst(verdicts).exit_status)
+
+
+def _replay_bug(name: str, system: str | None, patience: float | None, tries: int, wants_json: bool) -> Verdict:
+    bug, out, runs = THIRD_PARTY_BUGS[name], console(stderr=wants_json), runs_folder().absolute()
+    done: list[tuple[str, Run]] = []
+    for version in ([system] if system else [bug.affected, bug.fixed] if bug.fixed else [bug.affected]) * tries:
+        fetch_programs(system=version)
+        with out.status(f"running on {version}"):
+            if bug.file.suffix == ".json":
+                case = case_file.load(bug.file).on(version).with_patience(patience)
+                run = run_case(case, runs=runs, world="live", name=name)
+            else:
+                (scenario,) = select_scenarios([str(bug.file)])
+                run = run_scenario(scenario, runs=runs, world="live", system=version, patience=patience)
+        if run.verdict is not Verdict.VALID:
+            print_run(out, run.folder, store.read(run.folder).case())
+        print_lines(out, f"{run.verdict:8}{run.seconds:5.1f} s  {name} on {version}")
+        done.append((version, run))
+    if wants_json:
+        click.echo(json.dumps([{**as_json(run), "system": version} for version, run in done], indent=2))
+    return worst(run.verdict for _, run in done)
 
 
 def find_case(source: str) -> tuple[Case, str, Visibility]:
@@ -117,8 +144,8 @@ def follow(out: Console, runs: Iterable[Run], done: list[Run], *, until_invalid:
             print_lines(out, f"{count} of {len(done)} {verdict}")
 
 
-def print_run(out: Console, folder: Path, case: Case) -> None:
-    """Print the findings of a case's run, its faults, the explanation of a violation, and where the evidence is."""
+def print_run(out: Console, folder: Path, case: Case | None) -> None:
+    """Print the findings of a run, its case's faults, the explanation of a violation, and where the evidence is."""
     run = store.read(folder)
     report = view_of(run)
     notable = [finding for finding in report.findings if finding.verdict in (run.manifest.verdict, Verdict.SKIPPED)]
@@ -128,7 +155,7 @@ def print_run(out: Console, folder: Path, case: Case) -> None:
             replace(report.explanation.finding, details=()),
             *(f for f in notable if f.verdict is Verdict.SKIPPED),
         ]
-    print_lines(out, "\n".join([*terminal.findings(notable), terminal.faults(case.schedule)]))
+    print_lines(out, "\n".join([*terminal.findings(notable), *([terminal.faults(case.schedule)] if case else [])]))
     if report.explanation is not None:
         print_lines(out, terminal.explanation(report.explanation))
     print_lines(out, f"evidence and report.html\n  {folder}")

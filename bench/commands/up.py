@@ -31,6 +31,7 @@ from bench.commands.options import (
 from bench.commands.output import cluster_table, console, print_lines, watch
 from bench.commands.prerequisites import fetch_programs
 from bench.core.case import Plan, Settings, plan
+from bench.core.cluster import WaitTimeoutError
 from bench.core.operations import Outcome
 from bench.live import registry
 from bench.live.capabilities import why_no_prometheus
@@ -46,12 +47,14 @@ from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import StoredRun
 from bench.systems import BUILT_IN, command_system_name, find_system
 from faults.errors import UserError
+from faults.links import BYPASS
 from faults.processes import redirect_output
 
 SIGNALS = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "SIGHUP"}
 """The signals that stop the cluster gracefully."""
 OUTPUT_CLOSED = "ended because its output was closed"
 FIRST_WRITE_KEY = "bench-first"
+REPLICATION_DEADLINE_S = 5.0
 REFRESH_S = 0.3
 DETACH_DEADLINE_S = 600
 MAX_AUTO_REPORT_BYTES = 64 * 1024 * 1024
@@ -176,6 +179,10 @@ def _serve(cluster: LiveCluster, options: UpOptions, shutdown: ShutdownQueue, ou
     with serving_control_api(cluster, shutdown) as control:
         leader = cluster.wait_until(lambda: _first_write(cluster), "a first write") or ""
         seconds = time.time() - psutil.Process().create_time() - fetch_s
+        with out.status("checking replication"):
+            problems = list(_setup_problems(cluster, leader))
+        for problem in problems:
+            click.echo(f"bench: warning: {problem}", err=True)
         if options.detached:
             # Until now, errors went to the parent process.
             redirect_output(cluster.recording.output)
@@ -222,6 +229,24 @@ def _first_write(cluster: LiveCluster) -> str | None:
     )
 
 
+def _setup_problems(cluster: LiveCluster, writer: str) -> Iterator[str]:
+    """Check that the first write reaches another node, and that no connection between nodes bypasses the links."""
+    others = [node for node in cluster.plan.members if node != writer]
+    if others and cluster.why_unsupported("keys") is None:
+        reader = cluster.client(others[0])
+        try:
+            cluster.wait_until(lambda: reader.get(FIRST_WRITE_KEY).value, "replication", REPLICATION_DEADLINE_S)
+        except WaitTimeoutError:
+            if not (read := reader.get(FIRST_WRITE_KEY)).ok:
+                yield f"replication was not verified: {read.node} serves no reads ({read.reason})"
+            elif not read.value:
+                problem = f"the cluster does not replicate: {read.node} lacks the write that {writer} acknowledged"
+                yield f"{problem}; check how nodes get their peers ({{peers}} is one argument, {{peers...}} several)"
+    cluster.scan_bypasses()
+    bypasses = {record["links"]: record["detail"] for record in cluster.timeline if record["event"] == BYPASS}
+    yield from (f"a connection bypasses the link {link}: {detail}" for link, detail in bypasses.items())
+
+
 def _print_instructions(cluster: LiveCluster, name: str, leader: str, seconds: float, out: Console) -> None:
     milestone = "first write acknowledged" if cluster.why_unsupported("keys") is None else "all of them ready"
     out.print(f"[bold]{len(cluster.nodes)} nodes, {milestone} after {seconds:.2f} s[/]")
@@ -254,13 +279,14 @@ def _detach(name: str, system: str) -> None:
             child.terminate()
             child.wait()
             raise
+        output.seek(0)
+        text = output.read().decode(errors="replace").strip()
         if folder is None:
-            output.seek(0)
             status = child.wait()
-            text = output.read().decode(errors="replace").strip()
             click.echo(text or f"bench: the background process ended with exit status {status}", err=True)
             sys.exit(2)
-
+    if text:
+        click.echo(text, err=True)
     out = console()
     out.print(cluster_table(send_command(name, "status")), soft_wrap=True)
     out.print(f"running in the background (pid {child.pid}); end it with: python -m bench down{name_suffix(name)}")

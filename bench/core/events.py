@@ -15,7 +15,17 @@ from typing import NamedTuple, cast
 import msgspec
 
 from bench.core import phrases
-from bench.core.evidence import ERROR, FAILURE, LAUNCHED, PORT_TAKEN, SCENARIO_END, STATE_DIGEST, STATUS, Record
+from bench.core.evidence import (
+    ERROR,
+    FAILURE,
+    LAUNCHED,
+    PORT_TAKEN,
+    SCENARIO_END,
+    STATE_DIGEST,
+    STATUS,
+    Evidence,
+    Record,
+)
 from bench.core.schedule import AnyFault, Clients, Fault, FullDisk, Move, SlowDisk
 from faults.links import BYPASS, CLIENT, KEPT, OVERLAP_ENDED, RESTARTED
 
@@ -156,6 +166,7 @@ CLAUSES: Mapping[str, str] = {
 }
 """Clauses appended to a phrase, keyed by the optional field that enables them."""
 LINK_FAULTS = ("cut", "delay", "limit", "noise")
+RESOURCE_FAULTS = ("power_off", "slow_disk", "full_disk", "failed_fsync", "no_memory")
 Link = tuple[str, str]
 """Source and target."""
 
@@ -296,6 +307,20 @@ def of_faults(timeline: Iterable[Record]) -> Iterator[Event]:
         for name, links in _update_links(active, records).items():
             for nodes, peers in _by_node(links):
                 yield event_of({"at_s": at_s, "event": name, "peers": peers})._replace(who=nodes)
+
+
+def of_black_box(evidence: Evidence) -> Iterator[Event]:
+    """Yield the events of nodes that write no trace: faults, restarts, reported leaders and diverged states."""
+    yield from of_faults(evidence.timeline)
+    yield from of_states({}, evidence.timeline)
+    yield from (event_of(record, node=node) for node, trace in evidence.traces.items() for record in trace[1:])
+    terms = set()
+    for record in evidence.timeline:
+        if record["event"] == STATUS and record["role"] == "Leader" and record["term"] not in terms:
+            terms.add(record["term"])
+            yield event_of(record, others=None)
+        elif record["event"] in RESOURCE_FAULTS or isinstance(fault_of(record.get("fault")), FullDisk | SlowDisk):
+            yield event_of(record)
 
 
 def _update_links(active: dict[Link, frozenset[str]], records: Iterable[Record]) -> dict[str, set[Link]]:

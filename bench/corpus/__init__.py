@@ -25,3 +25,17 @@ BUGS = {
     for topic, bugs in tomllib.loads((FOLDER / "catalogue.toml").read_text(encoding="utf-8")).items()
     for name, fields in bugs.items()
 }
+
+
+class ThirdPartyBug(NamedTuple):
+    file: Path
+    """A case or a scenario."""
+    summary: str
+    affected: str
+    fixed: str = ""
+
+
+THIRD_PARTY_BUGS = {
+    name: ThirdPartyBug(next(FOLDER.glob(f"third_party/{name}.*")), **fields)
+    for name, fields in tomllib.loads((FOLDER / "third_party/catalogue.toml").read_text(encoding="utf-8")).items()
+}

@@ -15,7 +15,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from bench.core.events import Event, Kind, of_faults
+from bench.core import phrases
+from bench.core.events import Event, Kind, of_black_box, of_faults
 from bench.core.evidence import LAUNCHED, Evidence, Record
 from bench.core.operations import Operation, Outcome
 from bench.core.phrases import counted, describe_request, times
@@ -23,6 +24,8 @@ from bench.core.timeline import DECIMALS, DOWN, intervals
 from bench.core.verdict import Finding
 
 WIDTH = 100
+LOOK_BACK_S = 5.0
+"""Without traces, faults that ended up to this long before a violation are shown as possible causes."""
 MAX_LINES_PER_EVENT = 4
 ELECTIONS = (Kind.CAMPAIGN, Kind.VOTE, Kind.ELECTED, Kind.STEPPED_DOWN)
 ALWAYS_SHOWN = (Kind.CONFIG_CHANGE, Kind.DIVERGED, Kind.REFUSED, Kind.SUMMARY)
@@ -78,6 +81,27 @@ def select_causes(finding: Finding, evidence: Evidence, events: Iterable[Event],
     before.sort(key=lambda event: (round(event.at_s, DECIMALS), ORDER.get(event.kind, 0)))
     selected = _with_faults(before, [*_relevant(finding, before), violation])
     return Explanation(finding, (*_merged(selected), violation))
+
+
+def black_box_causes(finding: Finding, evidence: Evidence, at_s: float) -> Explanation:
+    """Explain a violation without traces: by the operations that contradict each other, and the faults around them."""
+    cited = {(client, invoked_s) for client, invoked_s, _ in finding.operations}
+    events = [
+        Event(op.invoked_s, (f"client {op.client}",), phrases.operation(op), Kind.RESPONSE)
+        for op in evidence.history
+        if (op.client, op.invoked_s) in cited
+    ]
+    anchor_s = min((event.at_s for event in events), default=at_s)
+    begun = [(start.at_s, end_s) for start, end_s in intervals(evidence, anchor_s)]
+    # A liveness violation shows long after its cause, so count back from the last change.
+    last_s = max((min(end_s, anchor_s) for _, end_s in begun), default=anchor_s)
+    since_s = min((start_s for start_s, end_s in begun if end_s >= last_s - LOOK_BACK_S), default=anchor_s)
+    events += (event for event in of_black_box(evidence) if since_s <= event.at_s <= at_s)
+    if finding.since_s is not None:
+        events += _unserved_request([op for op in evidence.history if op.invoked_s <= at_s])
+    events.sort(key=lambda event: event.at_s)
+    violation = Event(at_s + 10**-DECIMALS, finding.nodes, finding.reason, Kind.VIOLATION)
+    return Explanation(finding, (*_merged(events), violation))
 
 
 def _relevant(finding: Finding, events: Sequence[Event]) -> Iterator[Event]:

@@ -11,11 +11,12 @@ from bench.core.events import of_states, of_traces
 from bench.core.evidence import Evidence, Record
 from bench.core.nemesis import RECOVERY_CHECKS
 from bench.core.verdict import Finding, Visibility
-from bench.report.causes import Explanation, select_causes
+from bench.report.causes import Explanation, black_box_causes, select_causes
 from bench.runs.manifest import Manifest
 from bench.search.trial import play
 from bench.simulated.causal_recorder import CausalRecorder, ObserverGroup, Sent
 from bench.simulated.cluster import SimulatedCluster, observer_for
+from bench.systems import BUILT_IN
 
 
 class Replay(NamedTuple):
@@ -54,4 +55,6 @@ def explain_stored_run(evidence: Evidence, manifest: Manifest, finding: Finding)
     if diverged:
         finding = replace(finding, indexes=tuple(diverged[0].entries))
     at_s = manifest.seconds or 0.0 if finding.at_s is None else finding.at_s
+    if manifest.plan.system != BUILT_IN:
+        return black_box_causes(finding, evidence, at_s)
     return select_causes(finding, evidence, [*of_traces(evidence.traces), *diverged], at_s)

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import contextlib
 import random
-import socket
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -14,11 +12,9 @@ import pytest
 from bench.core.cluster import NoSuchNodeError, UnsupportedError
 from bench.core.operations import Get, Operation, Outcome, Put, Request, Response
 from bench.core.workload import OpGenerator, Rate, distinct_writes
-from bench.corpus.third_party import nats
 from bench.live.connections import MAX_IDLE, Connections
 from bench.live.waiting import wait_until
 from bench.live.workers import LiveWorkers
-from faults.links import Address
 
 REQUEST = Put("k", "v")
 
@@ -77,22 +73,6 @@ def test_close_also_closes_busy_connections() -> None:
     assert all(connection.closed for connection in opened)
     with pytest.raises(UnsupportedError, match="has been stopped"):
         connections.check_open()
-
-
-def test_nats_client_times_out_when_the_server_only_pings() -> None:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-
-        def pings() -> None:
-            connection, _ = listener.accept()
-            with connection, contextlib.suppress(OSError):
-                connection.sendall(b"PONG\r\n")
-                while connection.recv(1024):
-                    connection.sendall(b"PING\r\n")
-
-        threading.Thread(target=pings, daemon=True).start()
-        client = nats.Client(Address(*listener.getsockname()), replicas=3, timeout_s=0.2)
-        response = client.call(Put("k", "v"))
-    assert (response.outcome, response.reason) == (Outcome.UNKNOWN, "TimeoutError")
 
 
 class FakeNodes:
