@@ -290,7 +290,7 @@ class ToxiproxyNetwork(LinkFaults):
         with self._lock:
             proxies = self._call_with_restart(self._server.proxies)
             actual = {route: parse_link_state(proxies[route.name]) for route in self._routes}
-            return self._wanted | {route.link: now for route, now in actual.items() if now != self._applied[route].up}
+            return self._wanted | {route.link: new for route, new in actual.items() if new != self._applied[route].up}
 
     def _streams(self) -> dict[Route, Streams]:
         """Return the desired state of both streams of each proxy."""
@@ -355,9 +355,9 @@ class ToxiproxyNetwork(LinkFaults):
             self._server.reset()
             self._applied = streams
         changes = {
-            route: ProxyChange(_proxy(route), self._applied[route], now)
-            for route, now in streams.items()
-            if now != self._applied[route]
+            route: ProxyChange(_proxy(route), self._applied[route], new)
+            for route, new in streams.items()
+            if new != self._applied[route]
         }
         if cuts_now := new_cuts(changes.values()):
             # Record the cuts first, so that they are healed even if this call is interrupted.
@@ -390,7 +390,7 @@ class ToxiproxyNetwork(LinkFaults):
 
     def _release_held(self, streams: Mapping[Route, Streams]) -> None:
         """Release held bytes on all links before any other change."""
-        held = [(route, toxic) for route, now in streams.items() for toxic in released_holds(self._applied[route], now)]
+        held = [(route, toxic) for route, new in streams.items() for toxic in released_holds(self._applied[route], new)]
         for route, toxic in held:
             self._server.call(partial(_proxy(route).destroy_toxic, toxic))
         if held:

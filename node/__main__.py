@@ -151,7 +151,9 @@ def _run_member(config: Config, raft: RaftConfig, stop_signals: set[signal.Signa
         trace=Trace(raft.trace_file, raft.trace_zero_s),
         raft_address=str(raft.advertise),
         http_address=str(http_address),
-        transport=partial(Transport, dial=raft.dial, settled_s=raft.timing.heartbeat_interval_s, limits=raft.transport),
+        transport=partial(
+            Transport, dial=raft.dial, stable_after_s=raft.timing.heartbeat_interval_s, limits=raft.transport
+        ),
         on_failure=lambda: os.kill(os.getpid(), signal.SIGTERM),
     )
     servers = [

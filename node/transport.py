@@ -68,7 +68,7 @@ class Transport:
 
     `envelope` wraps a batch, and `dial` maps advertised to dialled addresses. `hint(peer)` is called when a connection
     breaks or is restored, and `lost(peer)` when the peer appears dead; both may be called on any thread. A connection
-    is stable if it lasted `settled_s`, or if it got a response and the last hint is at least that old.
+    is stable if it lasted `stable_after_s`, or if it got a response and the last hint is at least that old.
     """
 
     def __init__(
@@ -78,14 +78,14 @@ class Transport:
         lost: Callable[[str], None],
         *,
         dial: Mapping[str, Address],
-        settled_s: float,
+        stable_after_s: float,
         limits: TransportLimits | None = None,
     ) -> None:
         self._envelope = envelope
         self._hint = hint
         self._lost = lost
         self._dial = dial
-        self._settled_s = settled_s
+        self._stable_after_s = stable_after_s
         self._limits = limits or TransportLimits()
         self._senders: dict[tuple[str, str], PeerSender] = {}
         self._sent: Counter[Address] = Counter()
@@ -104,7 +104,7 @@ class Transport:
                 hint=partial(self._hint, message.recipient),
                 lost=partial(self._lost, message.recipient),
                 count=self._count,
-                settled_s=self._settled_s,
+                stable_after_s=self._stable_after_s,
                 limits=self._limits,
             )
         self._senders[key].offer(message)
@@ -138,7 +138,7 @@ class PeerSender:
         hint: Callable[[], None],
         lost: Callable[[], None],
         count: Callable[[Address, int], None],
-        settled_s: float,
+        stable_after_s: float,
         limits: TransportLimits,
     ) -> None:
         """Start the sender thread for the peer that advertises `address`.
@@ -156,7 +156,7 @@ class PeerSender:
         self._target: Address | None = None
         """The address last dialled."""
         self._warned_no_route = False
-        self._settled_s = settled_s
+        self._stable_after_s = stable_after_s
         self._limits = limits
         self._last_was_stable = False
         self._lost_s = -math.inf
@@ -283,10 +283,10 @@ class PeerSender:
         elif age_s < IMMEDIATE_CLOSE_S:
             self._report_lost()
         now = time.monotonic()
-        may_hint = now - self._hinted_s >= self._settled_s
+        may_hint = now - self._hinted_s >= self._stable_after_s
         previous_was_stable, self._last_was_stable = (
             self._last_was_stable,
-            age_s >= self._settled_s or (answered and may_hint),
+            age_s >= self._stable_after_s or (answered and may_hint),
         )
         if previous_was_stable or self._last_was_stable:
             self._hinted_s = now

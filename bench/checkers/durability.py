@@ -86,7 +86,9 @@ def _summarize(acknowledged: Iterable[list[Effect]], unread: int) -> Finding:
         reason += "so end the scenario with read_back(cluster)"
         return Finding(CHECK, Verdict.UNKNOWN, reason)
     count = sum(effect.acknowledged for key_effects in per_key for effect in key_effects)
-    each = "each read back" if count == len(per_key) else f"of {len(per_key)} keys, the last of each read back"
+    each = (
+        "each read back" if count == len(per_key) else f"of {counted(len(per_key), 'key')}, the last of each read back"
+    )
     return Finding(CHECK, Verdict.VALID, f"{counted(count, 'acknowledged write')}, {each}")
 
 
@@ -94,7 +96,7 @@ def _by_key(evidence: Evidence) -> tuple[dict[str, list[Effect]], dict[str, list
     fresh, duplicated = _Freshness(evidence), duplicated_writes(evidence)
     effects: dict[str, list[Effect]] = defaultdict(list)
     reads: dict[str, list[FreshRead]] = defaultdict(list)
-    for part in evidence.parts:
+    for part in evidence.single_key_operations:
         match part.request:
             case Get(key=key, freshness=freshness) if part.outcome is Outcome.OK:
                 since_s = fresh.since(part, freshness)

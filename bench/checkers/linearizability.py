@@ -289,7 +289,7 @@ class _Check:
         if sum(sum(each.in_memory.values()) for each in self._undecided.values()) > budget.in_memory:
             del searches.in_memory[max(searches.in_memory, key=lambda search: searches.in_memory[search])]
             if not searches.in_memory:
-                raise _OverBudgetError(f"not decided with {budget.in_memory:,} configurations in memory")
+                raise _OverBudgetError(f"not decided with {budget.in_memory:,} search states in memory")
 
 
 def _counterexample(name: str, part: Part, stuck: Stuck, model: Model) -> Counterexample:
@@ -390,7 +390,7 @@ def stale_reads_were_written(evidence: Evidence) -> Finding:
     duplicated = duplicated_writes(evidence)
     written: dict[tuple[str, str], float] = {}
     reads: list[tuple[str, Operation]] = []
-    for part in evidence.parts:
+    for part in evidence.single_key_operations:
         match part.request:
             case Get(key=key, freshness=Freshness.STALE) if part.outcome is Outcome.OK:
                 reads.append((key, part))

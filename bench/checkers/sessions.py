@@ -106,16 +106,18 @@ def retried_writes_take_effect_once(evidence: Evidence) -> Finding:
     """
     check = "retried_writes_take_effect_once"
     writers = Counter(
-        (_key(part), _written_value(part)) for part in evidence.parts if not isinstance(part.request, Get)
+        (_key(part), _written_value(part))
+        for part in evidence.single_key_operations
+        if not isinstance(part.request, Get)
     )
     retried = {
         (_key(part), _written_value(part)): part
-        for part in evidence.parts
+        for part in evidence.single_key_operations
         if len(part.tries) > 1 and part.decided and writers[_key(part), _written_value(part)] == 1
     }
     fresh = fresh_reads(evidence)
-    overwritten = _AcknowledgedWrites(evidence.parts)
-    for read in evidence.parts:
+    overwritten = _AcknowledgedWrites(evidence.single_key_operations)
+    for read in evidence.single_key_operations:
         if not isinstance(read.request, Get) or read.outcome is not Outcome.OK or read.value is None:
             continue
         write = retried.get((read.request.key, read.value))
@@ -187,7 +189,7 @@ def _reads(evidence: Evidence) -> list[Read]:
     """Return the successful reads in history order."""
     duplicated = duplicated_writes(evidence)
     versions: dict[str, _Versions] = defaultdict(_Versions)
-    for part in evidence.parts:
+    for part in evidence.single_key_operations:
         if not isinstance(part.request, Get):
             for index in _indexes(part, duplicated(part)):
                 versions[_key(part)].add(_written_value(part), index)

@@ -84,7 +84,7 @@ def _key_histories(evidence: Evidence) -> Iterator[KeyHistory]:
     fresh = fresh_reads(evidence)
     duplicated = duplicated_writes(evidence)
     by_key: dict[str, list[Operation]] = defaultdict(list)
-    for part in evidence.parts:
+    for part in evidence.single_key_operations:
         assert isinstance(part.request, Put | Cas | Delete | Get)
         if _kind_of(part.request.key) in RULES:
             by_key[part.request.key].append(part)

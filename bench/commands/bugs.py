@@ -49,5 +49,5 @@ def _reproduce(name: str) -> bool:
         print_lines(out, terminal.explanation(explanation))
     passes = run_trial(msgspec.structs.replace(case, flaw=None)).violation is None
     print_lines(out, f"{'VALID' if passes else 'INVALID':8}the correct node, under the same case")
-    print_lines(out, f"with a report for the browser\n  {terminal.replay_command(bug.case_file, visibility)}")
+    print_lines(out, f"for an HTML report, run\n  {terminal.replay_command(bug.case_file, visibility)}")
     return passes

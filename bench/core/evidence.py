@@ -66,6 +66,6 @@ class Evidence:
     """Whether a leader steps down before another can be elected."""
 
     @cached_property
-    def parts(self) -> tuple[Operation, ...]:
+    def single_key_operations(self) -> tuple[Operation, ...]:
         """The history as single-key operations. Cached, because splitting costs as much as most checks."""
         return tuple(part for operation in self.history for part in split_by_key(operation))

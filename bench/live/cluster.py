@@ -435,7 +435,7 @@ class LiveCluster(Cluster):
         self._disks[node].wipe()
 
     def _copy_disk(self, node: str) -> None:
-        self._disks[node].copy()
+        self._disks[node].back_up()
 
     def _restore_disk(self, node: str) -> None:
         self._disks[node].restore()

@@ -37,7 +37,7 @@ class Disk:
         processes.wipe(self._data, self._root)
         self._synced, self.incomplete = SyncTracker(), False
 
-    def copy(self) -> None:
+    def back_up(self) -> None:
         """Back up the data, replacing any earlier copy."""
         processes.copy(self._data, self._copy, self._root)
 

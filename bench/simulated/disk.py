@@ -98,7 +98,7 @@ class SimulatedDisk:
         self._synced.apply(write)
         return write
 
-    def keep(self, snapshot: Snapshot) -> int:
+    def store_snapshot(self, snapshot: Snapshot) -> int:
         """Persist a snapshot and return its index; no older one is kept as a fallback. Raises DiskError."""
         if self.full:
             raise DiskError(NO_SPACE)

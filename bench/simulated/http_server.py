@@ -61,7 +61,7 @@ class SimulatedHttpServer:
         """Callbacks to run when the process resumes."""
 
     @property
-    def timed_out(self) -> ClientCall | None:
+    def first_unanswered(self) -> ClientCall | None:
         return next((request for request in self._waiting.values() if not request.answered), None)
 
     def receive(self, request: ClientCall) -> None:

@@ -123,9 +123,9 @@ class SimulatedNode:
         return self.process is not None and not self.process.paused
 
     @property
-    def timed_out(self) -> ClientCall | None:
+    def first_unanswered(self) -> ClientCall | None:
         """A request that is still waiting for its response, if any."""
-        return self._http.timed_out if self._http is not None else None
+        return self._http.first_unanswered if self._http is not None else None
 
     # Lifecycle and faults
 

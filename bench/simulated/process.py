@@ -319,7 +319,7 @@ class Process:
             return
         snapshot = Snapshot(draft.meta, draft.content.encode())
         try:
-            fallback_index = self._disk.keep(snapshot)
+            fallback_index = self._disk.store_snapshot(snapshot)
         except DiskError as error:
             self._end(str(error))
             return

@@ -48,11 +48,11 @@ class VirtualWorld(Environment):
         """Wait for the open requests, and report to the observer those that get no response."""
         engine = self.engine
         deadline_s = engine.now + RESPONSE_TIMEOUT_S
-        while engine.now < deadline_s and any(node.timed_out for node in self.nodes.values()):
+        while engine.now < deadline_s and any(node.first_unanswered for node in self.nodes.values()):
             engine.run(engine.now + POLL_S)
         for name, node in self.nodes.items():
-            if node.timed_out is not None:
-                self.observer.never_answered(name, node.timed_out)
+            if node.first_unanswered is not None:
+                self.observer.never_answered(name, node.first_unanswered)
 
     # Clients
 

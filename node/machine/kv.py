@@ -138,7 +138,7 @@ class KeyValueStore:
         """Take over the contents of `other`. Concurrent readers see either the old or the new values."""
         self._values, self._sessions = other._values, other._sessions
 
-    def values(self) -> ItemsView[str, Value]:
+    def items(self) -> ItemsView[str, Value]:
         return self._values.items()
 
     def sessions(self) -> ItemsView[str, Session]:

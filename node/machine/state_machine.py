@@ -49,7 +49,7 @@ class FrozenState:
 
     def lines(self) -> Iterator[bytes]:
         """Yield the snapshot's lines. Deterministic, and safe while the state machine keeps running."""
-        values, sessions = self.store.values(), self.store.sessions()
+        values, sessions = self.store.items(), self.store.sessions()
         yield msgspec.json.encode(SnapshotHeader(FORMAT, self.digest.hex(), len(values), len(sessions))) + b"\n"
         yield from _encode_rows(values)
         yield from _encode_rows(sessions)

@@ -59,13 +59,13 @@ class Raft(Following, Leading):
     @property
     def deadline(self) -> float:
         """The time at which `tick` and `take_effects` are next due."""
-        if self.last_applied < self.commit_index and self._serves:
+        if self.last_applied < self.commit_index and self._earlier_leases_expired:
             return self._now
         if self.role is LEADER:
             return min(
                 self._next_heartbeat_s,
                 self._step_down_at_s(),
-                NEVER if self._serves else self._serves_from_s,
+                NEVER if self._earlier_leases_expired else self._serves_from_s,
                 self._commit_unsent_since_s + self.timing.commit_timeout_s,
                 self._transfer.deadline_s if self._transfer else NEVER,
             )
@@ -294,7 +294,7 @@ class Raft(Following, Leading):
             ahead = len(pending.messages) - already_queued if sends_early else 0
         # A new leader must not apply entries or acknowledge writes until earlier leases expire. This holds even after
         # it is deposed.
-        last = self.commit_index if self._serves else self.last_applied
+        last = self.commit_index if self._earlier_leases_expired else self.last_applied
         if self.last_applied == last and pending.quiet:
             if not pending.messages:
                 return NOTHING

@@ -258,7 +258,7 @@ class Leading(Elections):
 
         The successor does not wait for earlier leases, so they must have expired first.
         """
-        if not self._serves:
+        if not self._earlier_leases_expired:
             return
         if self.id not in self._memberships.voters and self.commit_index >= self.configuration_index:
             self._complete_transfer(self._most_up_to_date_voter())

@@ -183,7 +183,7 @@ class Rules(State):
         two changes, a majority might contain no voter that has a record of them.
         """
         decided = self.commit_index >= max(self.configuration_index, self._first_index_of_term)
-        return decided and self._serves and self._transfer is None
+        return decided and self._earlier_leases_expired and self._transfer is None
 
     def _may_campaign(self) -> bool:
         """Campaign only as a voter, or while our own removal is uncommitted (thesis 4.2.2).

@@ -214,10 +214,10 @@ class State:
     @property
     def lease_until_s(self) -> float:
         """The time until which this node may report itself leader; -inf if it is not serving as leader."""
-        return self._lease_expiry_s if self.role is LEADER and self._serves else LONG_AGO
+        return self._lease_expiry_s if self.role is LEADER and self._earlier_leases_expired else LONG_AGO
 
     @property
-    def _serves(self) -> bool:
+    def _earlier_leases_expired(self) -> bool:
         """Whether all leases from before this server's last election have expired."""
         return self._now >= self._serves_from_s
 

@@ -10,7 +10,7 @@ from bench.core.cluster import ViolationError
 from bench.core.evidence import Record
 from bench.core.operations import Freshness, Get, GetAll
 from bench.simulated.clock import DriftingClock
-from bench.simulated.invariants import clients, commits, elections, liveness, logs, membership, operators
+from bench.simulated.invariants import admin_requests, clients, commits, elections, liveness, logs, membership
 from bench.simulated.invariants.ledger import (
     AppliedCommand,
     Ledger,
@@ -56,7 +56,7 @@ def check_step(ledger: Ledger, step: Step) -> None:
         commits.leader_completeness(ledger, step)
     if effects.messages and not ELECTION_MESSAGES.isdisjoint(map(type, effects.messages)):
         elections.leader_stickiness(ledger, step)
-        operators.transfer_target_is_up_to_date(ledger, step)
+        admin_requests.transfer_target_is_up_to_date(ledger, step)
         note_votes(ledger, step)
     if effects.entries:
         logs.log_matching(ledger, step)
@@ -200,7 +200,7 @@ class Invariants(Observer):
                 clients.linearizable_reads_use_no_lease(ledger, name, answer)
         elif position is not None:
             clients.acknowledged_is_committed(ledger, name, position.index, position.term, request.required_index)
-        if (invariant := operators.BY_REQUEST_TYPE.get(type(request.request))) is not None:
+        if (invariant := admin_requests.BY_REQUEST_TYPE.get(type(request.request))) is not None:
             invariant(ledger, name, request, answer.value)
 
     def timed_out(self, name: str, request: ClientCall, busy: bool, at_s: float) -> None:

@@ -73,7 +73,7 @@ def run_driver(folder: Path, *, alone: bool) -> Iterator[Driver]:
         trace=Trace(None),
         raft_address="127.0.0.1:1",
         http_address="127.0.0.1:8500",
-        transport=partial(Transport, dial={}, settled_s=0.1),
+        transport=partial(Transport, dial={}, stable_after_s=0.1),
         on_failure=lambda: None,
     )
     members = [("n1", "127.0.0.1:1")] + ([] if alone else [("n2", "127.0.0.1:2"), ("n3", "127.0.0.1:3")])

@@ -128,7 +128,7 @@ class Peer(Transport):
     """A fake transport to n2, which responds immediately and campaigns only on TimeoutNow."""
 
     def __init__(self, storage: FailingStorage) -> None:
-        super().__init__(from_n2, ignore, ignore, dial={}, settled_s=0.1)
+        super().__init__(from_n2, ignore, ignore, dial={}, stable_after_s=0.1)
         self.sent: list[Sent] = []
         self.heard_heartbeat = threading.Event()
         self.driver: Driver | None = None
@@ -381,6 +381,6 @@ def test_restart_restores_state_and_log(start: Callable[..., Node]) -> None:
     node.put("later")
     before = node.machine.freeze()
     again = start()
-    assert dict(again.machine.store.values()) == dict(before.store.values())
+    assert dict(again.machine.store.items()) == dict(before.store.items())
     assert again.driver.status.snapshot_index >= 50
     assert again.driver.status.last_index == node.driver.status.last_index + 1, "plus the new leader's no-op"

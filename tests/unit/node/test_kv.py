@@ -95,7 +95,7 @@ def test_batch_cas_conflict_changes_nothing_and_names_keys() -> None:
     store.apply(2, Command(SetKey("b", "1")))
     batch = Batch((SetKey("a", "2", cas=1), SetKey("b", "2", cas=1), DeleteKey("c", cas=5)))
     assert store.apply(3, Command(batch)) == Result(Decision.CONFLICT, 0, {"b": 2, "c": 0})
-    assert [value.value for _, value in store.values()] == ["1", "1"]
+    assert [value.value for _, value in store.items()] == ["1", "1"]
 
 
 def test_a_batch_takes_effect_at_one_index() -> None:
@@ -104,7 +104,7 @@ def test_a_batch_takes_effect_at_one_index() -> None:
     batch = Batch((SetKey("a", "2", flags=3, cas=1), DeleteKey("gone"), SetKey("b", "2", cas=0)))
     assert store.apply(2, Command(batch, "c", 1)) == Result(Decision.DONE, 2)
     assert store.apply(3, Command(batch, "c", 1)) == Result(Decision.DONE, 2)
-    assert dict(store.values()) == {"a": Value("2", 3, 1, 2), "b": Value("2", 0, 2, 2)}
+    assert dict(store.items()) == {"a": Value("2", 3, 1, 2), "b": Value("2", 0, 2, 2)}
 
 
 def test_batch_round_trips() -> None:

@@ -181,7 +181,7 @@ def test_environment_configures_driver(wiring: Wiring) -> None:
         f"10.0.0.1:{HTTP_PORT}",
     )
     limits = TransportLimits(unanswered_bytes=13)
-    assert (transport.func, transport.keywords) == (Transport, {"dial": DIAL, "settled_s": 0.04, "limits": limits})
+    assert (transport.func, transport.keywords) == (Transport, {"dial": DIAL, "stable_after_s": 0.04, "limits": limits})
     assert wiring.server["policy"] == SnapshotPolicy(retention=3)
     assert wiring.server["process"] == os.getpid()
     core = wiring.server["core"]

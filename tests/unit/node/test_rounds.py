@@ -247,7 +247,7 @@ class FakeTransport(Transport):
         hint: Callable[[str], None],
         lost: Callable[[str], None],
     ) -> None:
-        super().__init__(envelope, hint, lost, dial={}, settled_s=1.0)
+        super().__init__(envelope, hint, lost, dial={}, stable_after_s=1.0)
         self.envelope, self.hint = envelope, hint
         self.sent: list[tuple[AnyMessage, str]] = []
         self._record = record

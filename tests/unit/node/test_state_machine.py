@@ -30,7 +30,7 @@ def test_snapshot_round_trips() -> None:
     machine.apply(entry(9000, DeleteKey("k7")))
     copy = restored(machine)
     assert copy.digest == machine.digest
-    assert list(copy.store.values()) == list(machine.store.values())
+    assert list(copy.store.items()) == list(machine.store.items())
     assert copy.store.get("k9") == machine.store.get("k9")
 
 

@@ -52,13 +52,15 @@ def address() -> Iterator[Address]:
 class Peer:
     """A transport to n2 that records hints and losses."""
 
-    def __init__(self, address: Address, *, settled_s: float, limits: TransportLimits = DEFAULT_LIMITS) -> None:
+    def __init__(self, address: Address, *, stable_after_s: float, limits: TransportLimits = DEFAULT_LIMITS) -> None:
         self.hints: queue.Queue[str] = queue.Queue()
         self.losses: queue.Queue[str] = queue.Queue()
         self.address = str(address)
         self.on_hint: Callable[[], None] = lambda: None
         self._pause = threading.Event()
-        self.transport = Transport(envelope, self._hint, self.losses.put, dial={}, settled_s=settled_s, limits=limits)
+        self.transport = Transport(
+            envelope, self._hint, self.losses.put, dial={}, stable_after_s=stable_after_s, limits=limits
+        )
 
     def _hint(self, peer: str) -> None:
         self.hints.put(peer)
@@ -96,7 +98,9 @@ def read_request(connection: socket.socket, *, response: bytes = RESPONSE) -> No
 
 
 class MakePeer(Protocol):
-    def __call__(self, address: Address, *, settled_s: float, limits: TransportLimits = DEFAULT_LIMITS) -> Peer: ...
+    def __call__(
+        self, address: Address, *, stable_after_s: float, limits: TransportLimits = DEFAULT_LIMITS
+    ) -> Peer: ...
 
 
 @pytest.fixture
@@ -104,8 +108,8 @@ def make_peer() -> Iterator[MakePeer]:
     """A factory for `Peer`s. They are closed after the test, because the next test reuses the port."""
     peers = []
 
-    def begin(address: Address, *, settled_s: float, limits: TransportLimits = DEFAULT_LIMITS) -> Peer:
-        peers.append(Peer(address, settled_s=settled_s, limits=limits))
+    def begin(address: Address, *, stable_after_s: float, limits: TransportLimits = DEFAULT_LIMITS) -> Peer:
+        peers.append(Peer(address, stable_after_s=stable_after_s, limits=limits))
         return peers[-1]
 
     yield begin
@@ -155,7 +159,7 @@ def refused() -> Iterator[Spy]:
 
 
 def test_returning_peer_gives_hint_without_new_message(address: Address, refused: Spy, make_peer: MakePeer) -> None:
-    peer = make_peer(address, settled_s=0.0)
+    peer = make_peer(address, stable_after_s=0.0)
     peer.send()
     refused.wait()
     with listening(address) as listener:
@@ -167,7 +171,7 @@ def test_returning_peer_gives_hint_without_new_message(address: Address, refused
 
 
 def test_end_of_stable_connection_gives_hint(address: Address, make_peer: MakePeer) -> None:
-    peer = make_peer(address, settled_s=0.0)
+    peer = make_peer(address, stable_after_s=0.0)
     with listening(address) as listener:
         peer.send()
         connection, _ = listener.accept()
@@ -182,7 +186,7 @@ def test_end_of_stable_connection_gives_hint(address: Address, make_peer: MakePe
 
 def test_end_of_next_connection_gives_hint_too(address: Address, make_peer: MakePeer) -> None:
     """Healing may end that connection too, losing the message prompted by the first hint."""
-    peer = make_peer(address, settled_s=SETTLED_S)
+    peer = make_peer(address, stable_after_s=SETTLED_S)
     with listening(address) as listener:
         peer.send()
         with listener.accept()[0] as stable:
@@ -196,7 +200,7 @@ def test_end_of_next_connection_gives_hint_too(address: Address, make_peer: Make
 
 def test_message_prompted_by_hint_is_not_dropped(address: Address, make_peer: MakePeer) -> None:
     """Regression: a paced sender woke after the hint and dropped the new message along with the stale ones."""
-    peer, message = make_peer(address, settled_s=0.0), msgspec.structs.replace(MESSAGE, term=77)
+    peer, message = make_peer(address, stable_after_s=0.0), msgspec.structs.replace(MESSAGE, term=77)
     peer.on_hint = lambda: peer.transport.send(message, peer.address)
     with listening(address) as listener:
         peer.send()
@@ -217,7 +221,7 @@ def test_message_prompted_by_hint_is_not_dropped(address: Address, make_peer: Ma
 
 def test_immediate_close_reports_peer_lost(address: Address, make_peer: MakePeer) -> None:
     """A proxy accepts for a dead peer, and ends the connection at once."""
-    peer = make_peer(address, settled_s=WAIT_S)
+    peer = make_peer(address, stable_after_s=WAIT_S)
     with listening(address) as listener:
         peer.send()
         listener.accept()[0].close()
@@ -228,7 +232,7 @@ def test_lost_reports_are_rate_limited(address: Address, make_peer: MakePeer, mo
     """Regression: each report prompts a message, so a dead peer's proxy was dialled 190 times a second."""
     monkeypatch.setattr("node.transport.LOST_REPORT_INTERVAL_S", WAIT_S)
     monkeypatch.setattr("node.transport.IMMEDIATE_CLOSE_S", WAIT_S)
-    peer = make_peer(address, settled_s=WAIT_S)
+    peer = make_peer(address, stable_after_s=WAIT_S)
     with listening(address) as listener:
         listener.settimeout(0.05)
         responses = [b"", b"", b"", RESPONSE, b""]
@@ -241,21 +245,21 @@ def test_lost_reports_are_rate_limited(address: Address, make_peer: MakePeer, mo
 
 
 def test_refused_connection_reports_peer_lost(address: Address, make_peer: MakePeer) -> None:
-    peer = make_peer(address, settled_s=WAIT_S)
+    peer = make_peer(address, stable_after_s=WAIT_S)
     peer.send()
     assert peer.losses.get(timeout=WAIT_S) == "n2"
 
 
 def test_continued_refusal_repeats_lost_report(address: Address, make_peer: MakePeer) -> None:
     """The node may have become leader since the first report."""
-    peer = make_peer(address, settled_s=WAIT_S)
+    peer = make_peer(address, stable_after_s=WAIT_S)
     peer.send()
     assert [peer.losses.get(timeout=WAIT_S) for _ in range(2)] == ["n2", "n2"]
 
 
 def test_healed_blackhole_does_not_report_peer_lost(address: Address, make_peer: MakePeer) -> None:
     """Healing a blackhole closes its connections even though the peer may be alive."""
-    peer = make_peer(address, settled_s=0.0)
+    peer = make_peer(address, stable_after_s=0.0)
     with listening(address) as listener:
         peer.send()
         with listener.accept()[0] as swallowed:
@@ -267,7 +271,7 @@ def test_healed_blackhole_does_not_report_peer_lost(address: Address, make_peer:
 
 def test_dead_peers_proxy_causes_no_hint_or_dial_loop(address: Address, make_peer: MakePeer) -> None:
     """The proxy accepts and closes at once. Each message may open at most one connection."""
-    peer = make_peer(address, settled_s=WAIT_S)
+    peer = make_peer(address, stable_after_s=WAIT_S)
     with listening(address) as listener:
         listener.settimeout(0.05)
         closed = 0
@@ -284,7 +288,7 @@ def test_dead_peers_proxy_causes_no_hint_or_dial_loop(address: Address, make_pee
 
 def test_closing_ends_every_thread(address: Address) -> None:
     before = set(threading.enumerate())
-    peer = Peer(address, settled_s=0.0)
+    peer = Peer(address, stable_after_s=0.0)
     peer.send()
     started = set(threading.enumerate()) - before
     assert started
@@ -321,7 +325,7 @@ def read_body(connection: socket.socket, stream: BinaryIO) -> bytes:
 
 def test_entry_larger_than_in_flight_limit_is_sent(address: Address, make_peer: MakePeer) -> None:
     """Otherwise it could never be replicated, and would block every heartbeat that carries it."""
-    peer = make_peer(address, settled_s=0.0)
+    peer = make_peer(address, stable_after_s=0.0)
     with listening(address) as listener:
         peer.transport.send(entry_of(2 * DEFAULT_LIMITS.unanswered_bytes), peer.address)
         connection, _ = listener.accept()
@@ -330,7 +334,7 @@ def test_entry_larger_than_in_flight_limit_is_sent(address: Address, make_peer: 
 
 
 def test_backlog_is_split_into_bounded_batches(address: Address, make_peer: MakePeer) -> None:
-    peer = make_peer(address, settled_s=0.0)
+    peer = make_peer(address, stable_after_s=0.0)
     arrived: list[int] = []
     with listening(address) as listener:
         for _ in range(40):
@@ -345,7 +349,7 @@ def test_backlog_is_split_into_bounded_batches(address: Address, make_peer: Make
 
 def test_requests_to_silent_peer_slow_down(address: Address, make_peer: MakePeer) -> None:
     """All requests held by a partition arrive together when it heals."""
-    peer = make_peer(address, settled_s=0.0)
+    peer = make_peer(address, stable_after_s=0.0)
     with listening(address) as listener:
         peer.send()
         with listener.accept()[0] as connection:
@@ -359,7 +363,7 @@ def test_requests_to_silent_peer_slow_down(address: Address, make_peer: MakePeer
 def test_host_header_is_advertised_address(address: Address) -> None:
     """The peer accepts its own names, not those of a link or relay."""
     advertised = "n2.example:7002"
-    transport = Transport(envelope, ignore, ignore, dial={advertised: address}, settled_s=1)
+    transport = Transport(envelope, ignore, ignore, dial={advertised: address}, stable_after_s=1)
     with listening(address) as listener:
         transport.send(MESSAGE, advertised)
         with listener.accept()[0] as connection:
@@ -372,7 +376,7 @@ def to(peer: str) -> PreVote:
 
 
 def test_messages_are_counted_by_dialled_address(address: Address) -> None:
-    transport = Transport(envelope, ignore, ignore, dial={"127.0.0.1:7301": address}, settled_s=1)
+    transport = Transport(envelope, ignore, ignore, dial={"127.0.0.1:7301": address}, stable_after_s=1)
     with listening(address) as listener:
         for spelling in ("127.0.0.1:7301", "localhost:7301", "127.0.0.44:7301"):
             transport.send(MESSAGE, spelling)
@@ -384,7 +388,7 @@ def test_messages_are_counted_by_dialled_address(address: Address) -> None:
 
 def test_refused_messages_are_counted(address: Address, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.transport.RETRY_WINDOW_S", 60.0)
-    transport = Transport(envelope, ignore, ignore, dial={}, settled_s=1)
+    transport = Transport(envelope, ignore, ignore, dial={}, stable_after_s=1)
     try:
         transport.send(to("n2"), str(address))
         wait_until(lambda: transport.messages_sent() == {str(address): 1}, "the first")
@@ -396,7 +400,7 @@ def test_refused_messages_are_counted(address: Address, monkeypatch: pytest.Monk
 
 def test_every_message_in_batch_is_counted(address: Address, make_peer: MakePeer) -> None:
     """Only one request may be in flight, which forces batching."""
-    peer = make_peer(address, settled_s=0.0, limits=TransportLimits(unanswered_bytes=1))
+    peer = make_peer(address, stable_after_s=0.0, limits=TransportLimits(unanswered_bytes=1))
     with listening(address) as listener:
         for _ in range(20):
             peer.send()
@@ -412,7 +416,7 @@ def test_every_message_in_batch_is_counted(address: Address, make_peer: MakePeer
 
 def test_queued_message_is_not_counted(address: Address, make_peer: MakePeer) -> None:
     """The first message exceeds the in-flight limit, so the second must wait."""
-    peer = make_peer(address, settled_s=0.0, limits=TransportLimits(unanswered_bytes=1))
+    peer = make_peer(address, stable_after_s=0.0, limits=TransportLimits(unanswered_bytes=1))
     with listening(address) as listener:
         peer.send()
         with listener.accept()[0] as connection:
@@ -437,7 +441,7 @@ def test_peer_without_route_is_skipped_with_one_warning(
         return len(looked_up) >= 3
 
     monkeypatch.setattr("node.transport.resolve_host", recording_resolve)
-    transport = Transport(envelope, ignore, ignore, dial={"127.0.0.1:7301": address}, settled_s=1)
+    transport = Transport(envelope, ignore, ignore, dial={"127.0.0.1:7301": address}, stable_after_s=1)
     with listening(other_address) as past, listening(address) as listener:
         wait_until(looked_up_thrice, "the lookup is repeated")
         transport.send(to("n2"), "127.0.0.1:7301")
@@ -466,7 +470,7 @@ def is_silent(connection: socket.socket) -> bool:
 def test_moved_peer_is_reached_only_at_new_address(
     address: Address, other_address: Address, make_peer: MakePeer
 ) -> None:
-    peer, n3 = make_peer(address, settled_s=0.0), msgspec.structs.replace(MESSAGE, recipient="n3")
+    peer, n3 = make_peer(address, stable_after_s=0.0), msgspec.structs.replace(MESSAGE, recipient="n3")
     with listening(address) as before, listening(other_address) as now:
         peer.send()
         connection, _ = before.accept()
@@ -485,7 +489,7 @@ def test_moved_peer_is_reached_only_at_new_address(
 
 def test_local_close_gives_no_hint(address: Address) -> None:
     before = set(threading.enumerate())
-    peer = Peer(address, settled_s=0.0)
+    peer = Peer(address, stable_after_s=0.0)
     with listening(address) as listener:
         peer.send()
         with listener.accept()[0] as connection:
@@ -500,7 +504,7 @@ def test_local_close_gives_no_hint(address: Address) -> None:
 def test_close_during_pacing_does_not_reconnect(address: Address) -> None:
     """Regression: the sender mistook the close for a broken connection, reconnected and sent its held message."""
     before = set(threading.enumerate())
-    peer = Peer(address, settled_s=0.0)
+    peer = Peer(address, stable_after_s=0.0)
     with listening(address) as listener:
         peer.send()
         with listener.accept()[0]:
@@ -517,7 +521,7 @@ def test_close_during_pacing_does_not_reconnect(address: Address) -> None:
 def test_full_queue_drops_messages(
     address: Address, refused: Spy, make_peer: MakePeer, limits: TransportLimits
 ) -> None:
-    peer = make_peer(address, settled_s=0.0, limits=limits)
+    peer = make_peer(address, stable_after_s=0.0, limits=limits)
     peer.send()
     refused.wait()
     with spy_on_log("queue to n2 is full") as full:
@@ -535,7 +539,7 @@ def terms_in(connection: socket.socket) -> set[int]:
 
 
 def test_stale_messages_are_dropped_when_peer_returns(address: Address, refused: Spy, make_peer: MakePeer) -> None:
-    peer = make_peer(address, settled_s=0.0)
+    peer = make_peer(address, stable_after_s=0.0)
     peer.send()
     refused.wait()
     peer.transport.send(OLD, peer.address)
@@ -572,7 +576,7 @@ def dialler(monkeypatch: pytest.MonkeyPatch) -> FailingDialler:
 def test_messages_queued_during_failed_dial_are_dropped(
     address: Address, make_peer: MakePeer, dialler: FailingDialler
 ) -> None:
-    peer = make_peer(address, settled_s=0.0)
+    peer = make_peer(address, stable_after_s=0.0)
     peer.send()
     assert dialler.dialled.wait(WAIT_S)
     peer.transport.send(OLD, peer.address)
@@ -587,7 +591,7 @@ def test_messages_queued_during_failed_dial_are_dropped(
 
 def test_close_during_dial_ends_sender(address: Address, dialler: FailingDialler) -> None:
     before = set(threading.enumerate())
-    peer = Peer(address, settled_s=0.0)
+    peer = Peer(address, stable_after_s=0.0)
     peer.send()
     (sender,) = set(threading.enumerate()) - before
     assert dialler.dialled.wait(WAIT_S)
@@ -603,7 +607,7 @@ def test_content_length_counts_bytes(address: Address) -> None:
     def non_ascii_envelope(messages: Sequence[AnyMessage]) -> wire.Envelope:
         return msgspec.structs.replace(envelope(messages), cluster_id="Zürich, Köln")
 
-    transport = Transport(non_ascii_envelope, ignore, ignore, dial={}, settled_s=1)
+    transport = Transport(non_ascii_envelope, ignore, ignore, dial={}, stable_after_s=1)
     with listening(address) as listener:
         transport.send(MESSAGE, str(address))
         with listener.accept()[0] as connection, connection.makefile("rb") as stream:
@@ -615,7 +619,7 @@ def test_content_length_counts_bytes(address: Address) -> None:
 
 @pytest.mark.parametrize("limits", [DEFAULT_LIMITS, TransportLimits(unanswered_bytes=2 * BATCH_BYTES)])
 def test_in_flight_bytes_are_bounded(address: Address, make_peer: MakePeer, limits: TransportLimits) -> None:
-    peer = make_peer(address, settled_s=0.0, limits=limits)
+    peer = make_peer(address, stable_after_s=0.0, limits=limits)
     with listening(address) as listener:
         for _ in range(2):
             peer.transport.send(entry_of(limits.unanswered_bytes // 2), peer.address)
@@ -634,7 +638,7 @@ def test_in_flight_bytes_are_bounded(address: Address, make_peer: MakePeer, limi
 
 def test_stalled_connection_is_replaced(address: Address, make_peer: MakePeer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.transport.RESPONSE_TIMEOUT_S", 0.0)
-    peer = make_peer(address, settled_s=WAIT_S)
+    peer = make_peer(address, stable_after_s=WAIT_S)
     with listening(address) as listener:
         peer.send()
         with listener.accept()[0] as stuck:
@@ -651,7 +655,7 @@ def test_retries_stop_without_traffic(
     address: Address, refused: Spy, make_peer: MakePeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.transport.RETRY_WINDOW_S", 0.0)
-    peer = make_peer(address, settled_s=0.0)
+    peer = make_peer(address, stable_after_s=0.0)
     peer.send()
     refused.wait()
     with listening(address) as listener:
@@ -663,7 +667,7 @@ def test_retries_stop_without_traffic(
 
 
 def test_rejection_is_logged_and_connection_reused(address: Address, make_peer: MakePeer) -> None:
-    peer, why = make_peer(address, settled_s=0.0), b'{"error": "not a member"}'
+    peer, why = make_peer(address, stable_after_s=0.0), b'{"error": "not a member"}'
     with listening(address) as listener, spy_on_log("n2 refused a message: " + why.decode()) as spy:
         peer.send()
         with listener.accept()[0] as connection:

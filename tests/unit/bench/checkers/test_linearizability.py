@@ -237,7 +237,7 @@ def test_exhausted_budget_is_unknown() -> None:
     )
     assert result.steps < 21_000
     result = check(*calls, budget=Budget(in_memory=2_000))
-    assert "not decided with 2,000 configurations in memory" in result.reason
+    assert "not decided with 2,000 search states in memory" in result.reason
     ticks = itertools.count()
     result = check(*calls, budget=Budget(seconds=3, clock=lambda: next(ticks)))
     assert "not decided within 3 s" in result.reason

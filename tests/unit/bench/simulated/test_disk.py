@@ -92,7 +92,7 @@ def test_full_disk_rejects_writes_and_keeps_its_content() -> None:
     with pytest.raises(DiskError):
         disk.begin(Save(HardState(2, "b"), ()))
     with pytest.raises(DiskError):
-        disk.keep(snapshot(2))
+        disk.store_snapshot(snapshot(2))
     assert (disk.load().hard_state, disk.load().snapshot) == (HardState(1, "a"), None)
 
 
@@ -105,7 +105,7 @@ def test_slow_disk_adds_its_latency() -> None:
 def test_compaction_keeps_trailing_entries() -> None:
     disk = SimulatedDisk(random.Random(1))
     persist(disk, Save(HardState(1, "a"), entries(1, 9)))
-    assert disk.keep(snapshot(7)) == 7
+    assert disk.store_snapshot(snapshot(7)) == 7
     disk.compact(5)
     content = disk.load()
     assert (content.base_index, content.base_term, [entry.index for entry in content.entries]) == (

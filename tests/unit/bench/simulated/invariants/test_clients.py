@@ -82,7 +82,7 @@ def test_detects_different_results_for_one_command() -> None:
     servers.perform(2, write(1))
     servers.store = KeyValueStore()
     servers.perform(1, write(1), name="b")
-    restored = servers.store = KeyValueStore(servers.store.values())
+    restored = servers.store = KeyValueStore(servers.store.items())
     assert not restored.sessions()
     with pytest.raises(ViolationError, match="b applied entry 2: done, 2; others: done, 1"):
         servers.perform(2, write(1), name="b")

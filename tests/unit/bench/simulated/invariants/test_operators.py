@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from bench.core.operations import Join, Leave, Request, TakeSnapshot
-from bench.simulated.invariants import Ledger, operators
+from bench.simulated.invariants import Ledger, admin_requests
 from bench.simulated.invariants.ledger import Disk, Step
 from bench.simulated.requests import ClientCall
 from node.raft import Configuration, EntryKind, TimeoutNow
@@ -36,38 +36,42 @@ def transfer_to(recipient: str, **changed: Any) -> Step:
 
 def test_detects_transfer_to_a_lagging_server() -> None:
     ledger, log = Ledger(disks=disks(b=(1, 1), c=(1,))), entries(1, 1)
-    operators.transfer_target_is_up_to_date(ledger, transfer_to("b", log=log))
-    operators.transfer_target_is_up_to_date(ledger, transfer_to("c", log=log, voters=("b", "c")))
+    admin_requests.transfer_target_is_up_to_date(ledger, transfer_to("b", log=log))
+    admin_requests.transfer_target_is_up_to_date(ledger, transfer_to("c", log=log, voters=("b", "c")))
     match = "a sends TimeoutNow to c, whose log ends at 1; its own ends at 2"
-    assert_violated(operators.transfer_target_is_up_to_date, ledger, transfer_to("c", log=log), match=match)
+    assert_violated(admin_requests.transfer_target_is_up_to_date, ledger, transfer_to("c", log=log), match=match)
     ledger.wiped.add("c")
-    operators.transfer_target_is_up_to_date(ledger, transfer_to("c", log=log))
+    admin_requests.transfer_target_is_up_to_date(ledger, transfer_to("c", log=log))
 
 
 @pytest.mark.parametrize(("server", "address"), [("d", "d:1"), ("c", "c:2")])
 def test_detects_uncommitted_join(server: str, address: str) -> None:
     ledger = committed(FIRST)
-    operators.join_is_committed(ledger, "a", client_call(Join("c", "c:1")), None)
+    admin_requests.join_is_committed(ledger, "a", client_call(Join("c", "c:1")), None)
     assert_violated(
-        operators.join_is_committed, ledger, "a", client_call(Join(server, address)), None, match="never commit"
+        admin_requests.join_is_committed, ledger, "a", client_call(Join(server, address)), None, match="never commit"
     )
 
 
 def test_detects_uncommitted_leave() -> None:
     left = client_call(Leave("c"), required_index=1)
-    operators.leave_is_committed(committed(FIRST, FIRST.without_server("c")), "a", left, None)
-    assert_violated(operators.leave_is_committed, committed(FIRST), "a", left, None, match="c left, but the change")
+    admin_requests.leave_is_committed(committed(FIRST, FIRST.without_server("c")), "a", left, None)
+    assert_violated(
+        admin_requests.leave_is_committed, committed(FIRST), "a", left, None, match="c left, but the change"
+    )
 
 
 def test_earlier_removal_does_not_satisfy_a_leave() -> None:
     ledger = committed(FIRST.without_server("c"), FIRST)
     left = client_call(Leave("c"), required_index=2)
-    assert_violated(operators.leave_is_committed, ledger, "a", left, None, match="c left, but the change")
+    assert_violated(admin_requests.leave_is_committed, ledger, "a", left, None, match="c left, but the change")
 
 
 @pytest.mark.parametrize("index", [4, 8])
 def test_detects_unpersisted_or_outdated_snapshot(index: int) -> None:
     ledger, request = Ledger(disks={"a": Disk(snapshot_index=7)}), client_call(TakeSnapshot())
     request.applied_index = 5
-    operators.snapshot_is_durable(ledger, "a", request, 7)
-    assert_violated(operators.snapshot_is_durable, ledger, "a", request, index, match=f"a snapshot at index {index}")
+    admin_requests.snapshot_is_durable(ledger, "a", request, 7)
+    assert_violated(
+        admin_requests.snapshot_is_durable, ledger, "a", request, index, match=f"a snapshot at index {index}"
+    )
