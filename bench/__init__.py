@@ -6,12 +6,12 @@ support is SKIPPED, with exit status 0.
 
 * `core`: the cluster interface, operations, cases, evidence and verdicts. Start reading here.
 * `live`, `simulated`: clusters of real processes, and clusters in virtual time.
-* `systems`: adapters for the systems under test.
+* `systems`: adapters for the systems under test. `databases` has the shipped descriptions.
 * `scenarios`: the built-in scenarios.
 * `checkers`: pure functions from evidence to findings.
 * `runs`: executes, checks and stores a run.
 * `search`: generates random cases and shrinks the failing ones.
-* `corpus`: seeded bugs that the checkers must detect.
+* `corpus`: seeded and third-party bugs that the checkers must detect.
 * `measure`: benchmarks of a live cluster.
 * `report`, `dashboard`, `monitoring`: HTML reports, the live page, and Prometheus rules.
 * `cli`, `commands`: the command line.

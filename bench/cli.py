@@ -54,7 +54,7 @@ GROUPS = {
         "explore": ("explore", "Run random fault schedules until one fails."),
         "shrink": ("shrink", "Reduce a failing case."),
         "replay": ("replay", "Run a case again and explain it."),
-        "bugs": ("bugs", "List or run the seeded bugs."),
+        "bugs": ("bugs", "List the known bugs, or run a seeded one."),
     },
     "Runs": {
         "runs": ("runs", "List or prune stored runs."),

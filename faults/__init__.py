@@ -1,7 +1,7 @@
 """Fault injection for a cluster of processes on one machine, independent of their protocol.
 
-Each directed link is one Toxiproxy proxy: to reach B, A dials the listener of A->B. A fault therefore affects one
-direction, and its state can be read back from the server.
+Each directed link is a Toxiproxy proxy per port: to reach B, A dials the listener of A->B. A fault therefore affects
+one direction, and its state can be read back from the server.
 
 Effects on TCP
 --------------
@@ -25,7 +25,7 @@ Modules
 -------
 * Model: `links`, `cuts`, `nodes`, `active`, `keep_on_failure`.
 * Network: `network`, `toxics`, `toxiproxy`, `batched_http`, `listening`, `sockets`.
-* Processes: `processes`, `lifeline`, `signals`.
+* Processes: `processes`, `supervisor`, `lifeline`, `signals`.
 * Syscalls and disks: `syscalls`, `syscall_probe`, `seccomp`, `syscall_files`, `power_loss`, `sparse_files`.
 * Support: `install`, `go_build`, `errors`, `private_api`.
 """

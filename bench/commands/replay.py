@@ -34,6 +34,7 @@ from bench.runs import case_file, store
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios.files import select_scenarios
 from bench.search.live import live_pool, repeated
+from bench.systems import BUILT_IN
 from faults.errors import UserError
 
 
@@ -151,8 +152,9 @@ def print_run(out: Console, folder: Path, case: Case | None) -> None:
     notable = [finding for finding in report.findings if finding.verdict in (run.manifest.verdict, Verdict.SKIPPED)]
     if report.explanation is not None:
         # The explanation replaces the details, and later violations are usually consequences of the first.
+        first = report.explanation.finding
         notable = [
-            replace(report.explanation.finding, details=()),
+            replace(first, details=()) if first.operations or run.manifest.plan.system == BUILT_IN else first,
             *(f for f in notable if f.verdict is Verdict.SKIPPED),
         ]
     print_lines(out, "\n".join([*terminal.findings(notable), *([terminal.faults(case.schedule)] if case else [])]))

@@ -2,7 +2,7 @@
 
 `bench.live` and `bench.measure` start and query nodes only through this interface.
 
-Most databases need only a short file like ``mydb.toml`` (`bench.systems.described.system`). For more control, subclass
+Most databases need only a short file like ``mydb.toml`` (docs/your-database.md). For more control, subclass
 `System`. This complete example adapts a database that runs as ``mydb.py``. Save it as `my_system.py` and
 run ``python -m bench up 3 --system my_system.py``::
 

@@ -21,6 +21,7 @@ from click.testing import CliRunner
 
 from bench.cli import cli
 from bench.core.operations import Outcome, Put
+from bench.live.ports import Ports
 from bench.live.waiting import wait_until
 from bench.runs.store import RunState, StoredRun, read
 
@@ -544,3 +545,28 @@ def test_missing_packages_error_points_to_the_venv() -> None:
     assert done.returncode == 2
     assert done.stderr.splitlines()[-1].endswith(".venv/bin/python -m bench")
     assert "Traceback" not in done.stderr
+
+
+SECRET_PORT = """
+import contextlib, pathlib, socket, sys
+from http.server import HTTPServer, SimpleHTTPRequestHandler
+node, client, secret = sys.argv[1], int(sys.argv[2]), ("127.0.0.1", int(sys.argv[3]))
+held = None
+while held is None:
+    with contextlib.suppress(OSError):
+        held = socket.create_server(secret) if node == "n1" else socket.create_connection(secret)
+HTTPServer(("127.0.0.1", client), SimpleHTTPRequestHandler).serve_forever()
+"""
+
+
+def test_up_reports_missing_replication_and_undeclared_ports(terminal: Terminal, ports: Ports) -> None:
+    port = ports.first_free(24000).port
+    (terminal.folder / "db.py").write_text(SECRET_PORT)
+    (terminal.folder / "system.toml").write_text(
+        f'command = "{{python}} db.py {{node}} {{client.port}} {port}"\n'
+        'put = { method = "GET", path = "/" }\nget = { path = "/{key}" }'
+    )
+    warnings = terminal.run("up", "2", "--detach", "--patience", "0.3", "--system", str(terminal.folder)).stderr
+    assert "the cluster does not replicate: n2 lacks the write that n1 acknowledged" in warnings
+    assert "bypasses the link n2->n1" in warnings
+    assert f"to [ports], and use {{NAME.port}} in place of {port}" in warnings

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import textwrap
 from collections.abc import Callable
@@ -9,19 +10,20 @@ from pathlib import Path
 
 import psutil
 import pytest
+import requests
 
 import bench.systems.protocol
-from bench import corpus
 from bench.core import cluster
-from bench.core.case import Case, plan
+from bench.core.case import Case, Settings, plan
 from bench.core.cluster import Cluster, DidNotStartError, WaitTimeoutError
 from bench.core.operations import Operation, Outcome
 from bench.core.schedule import Clients, Schedule
 from bench.core.verdict import Verdict, Visibility, first_violation
 from bench.live.cluster import LiveCluster
-from bench.runs import case_file
+from bench.report.run_view import view_of
+from bench.runs import case_file, store
 from bench.runs.runner import Run, run_case, run_scenario
-from bench.scenarios import SCENARIOS
+from bench.scenarios import SCENARIOS, members
 from bench.scenarios.registry import Scenario
 from bench.systems import command_system_name
 from bench.systems.described.node import node_processes
@@ -30,7 +32,6 @@ from faults.links import Mode
 from tests.integration.live import unopened
 
 TOYS = Path(__file__).parent / "toys"
-NATS = Path(corpus.__file__).parent / "third_party" / "nats.py"
 
 
 def _cut_off(found: Cluster) -> None:
@@ -57,6 +58,9 @@ def test_a_database_that_loses_writes_is_invalid(tmp_path: Path, toxiproxy: Path
     found = first_violation(done.findings)
     assert found is not None, done.explain()
     assert (found.check, found.detected_by) == ("linearizable", Visibility.BLACK_BOX)
+    explanation = view_of(store.read(done.folder)).explanation
+    assert explanation is not None
+    assert re.search("(?s)n1 lost the links.*to n1: put.*new.*to n2: get.*old", "".join(map(str, explanation.events)))
 
 
 def test_a_correct_database_is_valid(tmp_path: Path, toxiproxy: Path) -> None:
@@ -106,31 +110,75 @@ def test_etcd_described_in_toml_passes_kill_leader(tmp_path: Path, toxiproxy: Pa
         assert client.get("k").value == "b"
 
 
-@pytest.fixture
-def nats_server(interceptor: None) -> None:
-    if shutil.which("nats-server") is None:
-        pytest.skip(f"there is no nats-server on PATH; {NATS.name} says how to build one")
+# Ports, files and actions
+
+WEB_SERVERS = """
+command = [
+    "{python} -m http.server {client.port} -b 127.0.0.1 -d {data}",
+    "{python} -m http.server {gossip.port} -b 127.0.0.1 -d {data}",
+]
+client = "client.py"
+ports = { client = "clients", raft = "peers", gossip = "peers" }
+files = { "data/members" = "{each:{node}}", "data/leader" = "{gossip:n2}" }
+leader = { path = "/leader" }
+members = { path = "http://{gossip}/members" }
+leave = { command = "sed -i /{node:target}/d {data}/members" }
+stop = { command = "touch {data}/stopped" }
+"""
+FILE_CLIENT = """from pathlib import Path
+def connect(host, port, timeout_s, fields): return Path(fields["data"])
+def put(db, key, value): (db / key).write_text(value)
+def get(db, key, linearizable): return (db / key).read_text() if (db / key).exists() else None
+def init(db): (db / "initialised").mkdir()
+def join(db, target): put(db, "members", get(db, "members", True) + " " + target["raft"])
+"""
 
 
-@pytest.mark.usefixtures("nats_server")
-@pytest.mark.long
-def test_nats_survives_kills_but_not_power_loss(tmp_path: Path, toxiproxy: Path) -> None:
-    killed, dark = (
-        run_scenario(SCENARIOS[name], runs=tmp_path, world="live", system=str(NATS))
-        for name in ("simultaneous_restart[all_nodes]", "power_loss")
-    )
-    assert killed.verdict is Verdict.VALID, killed.explain()
-    found = first_violation(dark.findings)
-    assert found is not None, dark.explain()
-    assert (found.check, found.detected_by) == ("acknowledged_writes_survive", Visibility.BLACK_BOX)
+def web_servers(folder: Path, line_7: str = "") -> str:
+    (folder / "system.toml").write_text(WEB_SERVERS)
+    (folder / "client.py").write_text(FILE_CLIENT + line_7)
+    return str(folder)
 
 
-@pytest.mark.usefixtures("nats_server")
-@pytest.mark.long
-def test_nats_with_sync_always_survives_power_loss(tmp_path: Path, toxiproxy: Path) -> None:
-    system, world = str(NATS.with_name("nats_always.py")), "live"
-    done = run_scenario(SCENARIOS["power_loss"], runs=tmp_path, world=world, system=system)
-    assert done.verdict is Verdict.VALID, done.explain()
+def test_files_and_actions_of_a_description(tmp_path: Path, toxiproxy: Path) -> None:
+    planned = plan(2, system=web_servers(tmp_path), settings=Settings(patience=0.4))
+    with unopened(planned, tmp_path / "runs", toxiproxy) as found, found:
+        n1, n2 = (found.node_plan(node).data for node in found.nodes)
+        assert [(data / "initialised").exists() for data in (n1, n2)] == [True, False]
+        found.power_off(["n2"])
+        found.restart("n2")
+        assert found.wait_for_leader() == "n2"
+        assert requests.get(f"http://{found.client_address('n2')}/members", timeout=10).text == "n1\nn2"
+        assert found.client("n2").leave("n1").ok
+        assert members(found) == ("n2",)
+        assert found.client("n2").join("n1").ok
+        assert members(found) == ("n1", "n2")
+        found.shut_down("n1")
+        assert (n1 / "stopped").exists()
+    assert left_behind(found) == []
+
+
+def test_a_cut_covers_every_port(tmp_path: Path, toxiproxy: Path) -> None:
+    with unopened(plan(2, system=web_servers(tmp_path)), tmp_path / "runs", toxiproxy) as found, found:
+        n1, n2 = map(found.node_plan, found.nodes)
+        urls = [f"http://{n1.dial[address]}" for address in (n2.ports["gossip"], n2.http, n2.client)]
+        assert all(requests.get(url, timeout=10).ok for url in urls)
+        with found.network.isolated("n1", Mode.REFUSE):
+            for url in urls:
+                with pytest.raises(requests.ConnectionError):
+                    requests.get(url, timeout=10)
+
+
+@pytest.mark.usefixtures("toxiproxy")
+@pytest.mark.parametrize(
+    ("function", "reason"),
+    [("def ready(db): return False", "ready returned False"), ("def put(*_): raise OSError", "OSError")],
+)
+def test_a_system_that_is_never_ready_is_unknown(tmp_path: Path, function: str, reason: str) -> None:
+    system = web_servers(tmp_path, function)
+    run = run_scenario(SCENARIOS["three_nodes"], runs=tmp_path, world="live", nodes=2, system=system, patience=0.1)
+    assert run.verdict is Verdict.UNKNOWN
+    assert f"not ready after 6 s: client.py:7: {reason}" in run.decisive.reason
 
 
 # Failed starts

@@ -13,12 +13,12 @@ import pytest
 
 from bench.core.case import plan
 from bench.live import rlimits
-from bench.live.bypasses import connections_of
+from bench.live.bypasses import Bypasses
 from bench.live.waiting import wait_until
 from bench.systems import command_system_name
 from bench.systems.described.node import node_processes
 from faults.lifeline import tree
-from faults.links import Address
+from faults.links import Address, Link, Route
 from faults.nodes import HEALTHY, NodeState
 from faults.processes import ManagedProcess, launch_program
 from tests.integration.live import unopened
@@ -98,8 +98,9 @@ def test_full_disk_applies_to_all_processes(node: ManagedProcess, workdir: Path)
     wait_for_writes(workdir)
 
 
-def test_connections_of_all_processes_are_listed(node: ManagedProcess, peer: socket.socket) -> None:
-    assert Address(*peer.getsockname()) in [far for _, far in connections_of(node.pid)]
+def test_connections_of_all_processes_are_scanned_for_bypasses(node: ManagedProcess, peer: socket.socket) -> None:
+    route = Route(Link("a", "b"), Address("127.0.0.1", 1), Address(*peer.getsockname()))
+    assert Bypasses([route]).scan({"a": node.pid})
 
 
 @pytest.mark.usefixtures("interceptor")

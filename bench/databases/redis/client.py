@@ -15,19 +15,21 @@ def get(db: Redis, key: str, linearizable: bool) -> object:
     return db.getex(key) if linearizable else db.get(key)  # Replicas refuse GETEX.
 
 
-def init(db: Redis) -> None:
+def init(db: Redis, fields: dict[str, str]) -> None:
+    sentinels = [Redis.from_url(url) for url in fields["members"].split(",")]
     db.replicaof("NO", "ONE")
     db.config_rewrite()
+    db.wait(len(sentinels) - 1, 0)  # Sentinel looks for replicas at once, and then only every 10 s.
+    for sentinel in sentinels:
+        sentinel.sentinel_monitor("bench", fields["client.host"], fields["client.port"], len(sentinels) // 2 + 1)
+        sentinel.sentinel_set("bench", "down-after-milliseconds", 1000)
+        sentinel.sentinel_set("bench", "failover-timeout", 3000)
 
 
-def ready(db: Redis, fields: dict[str, str]) -> bool:
-    """Return whether the node has the data, and its Sentinel has discovered all other nodes."""
-    peers = fields["nodes"].count(",")
-    with Redis(fields["sentinel.host"], int(fields["sentinel.port"])) as sentinel:
-        known = sentinel.sentinel_master("bench")
-        if known["runid"] and known["num-slaves"] < peers:
-            sentinel.sentinel_reset("bench")  # Otherwise it looks for replicas only every 10 s.
-    return min(known["num-slaves"], known["num-other-sentinels"]) >= peers and leader(db) is not None
+def ready(db: Redis, fields: dict[str, str]) -> object:
+    """Return whether the node's Sentinel has discovered all other nodes."""
+    known = Redis.from_url(f"redis://{fields['sentinel']}").sentinel_master("bench")
+    return known["num-slaves"] == known["num-other-sentinels"] == len(fields["peers..."].split())
 
 
 def leader(db: Redis) -> object:

@@ -38,7 +38,7 @@ from faults.syscall_probe import why_unavailable
 
 ACTION_TIMEOUT_S = 20.0
 PROBE_TIMEOUT_S = 5.0
-PROBES = (Put("bench-ready", "yes"), Get("bench-ready", Freshness.LINEARIZABLE))
+PROBES: Sequence[Request] = (Put("bench-ready", "yes"), Get("bench-ready", Freshness.LINEARIZABLE))
 
 UNSUPPORTED = {
     "traces": "it writes no trace, so only black-box checks apply",

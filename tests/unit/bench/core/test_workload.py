@@ -75,7 +75,7 @@ def test_batch_write_splits_into_single_key_operations() -> None:
     stub.client.set_all({"a": "1", "b": "2"})
     stub.client.set_all({"a": "3", "b": "4"}, {"a": 0, "b": 7})
     stub.client.delete_all(["a", "b"])
-    assert [part.request for part in stub.single_key_operations] == [
+    assert [part.request for part in stub.parts] == [
         Put("a", "1"),
         Put("b", "2"),
         Cas("a", "3", 0),
@@ -83,15 +83,13 @@ def test_batch_write_splits_into_single_key_operations() -> None:
         Delete("a"),
         Delete("b"),
     ]
-    assert {(part.response, part.invoked_s, part.completed_s) for part in stub.single_key_operations} == {
-        (LOST, 1.0, 2.0)
-    }
+    assert {(part.response, part.invoked_s, part.completed_s) for part in stub.parts} == {(LOST, 1.0, 2.0)}
 
 
 def test_batch_read_splits_into_single_key_reads() -> None:
     stub = StubClient(Response(Outcome.OK, result={"a": "1"}))
     assert stub.client.get_all(["a", "b"]).values == {"a": "1"}
-    assert [(read.request, read.value) for read in stub.single_key_operations] == [(Get("a"), "1"), (Get("b"), None)]
+    assert [(read.request, read.value) for read in stub.parts] == [(Get("a"), "1"), (Get("b"), None)]
 
 
 def test_admin_requests_are_recorded_and_have_no_keys() -> None:
@@ -102,7 +100,7 @@ def test_admin_requests_are_recorded_and_have_no_keys() -> None:
     stub.client.snapshot()
     requests = [operation.request for operation in stub.history]
     assert requests == [Join("n4"), Leave("n4"), Transfer("n2"), TakeSnapshot()]
-    assert not stub.single_key_operations
+    assert not stub.parts
 
 
 def merged_write(*responses: Response, request: Request = SECOND_WRITE) -> Operation:

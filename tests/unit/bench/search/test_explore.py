@@ -510,3 +510,11 @@ def test_as_live_detects_lost_vote_at_restart() -> None:
     violation = explore_serially(range(40), SearchSpace(flaw="forget_vote", visibility=Visibility.TRACES)).violation
     assert violation is not None
     assert violation.fingerprint == Fingerprint("traces_follow_raft", "vote_is_persistent")
+
+
+def test_clients_are_limited_and_patience_stretches_the_schedule() -> None:
+    usual, adapted = SearchSpace(3), SearchSpace(3, clients=5, patience=3)
+    assert max(usual.case_of(seed).schedule.peak_clients for seed in range(30)) > 5
+    assert max(adapted.case_of(seed).schedule.peak_clients for seed in range(30)) == 5
+    assert adapted.case_of(1).schedule.length_s == 3 * usual.case_of(1).schedule.length_s
+    assert adapted.case_of(1).settings.patience == 3

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import socket
 import threading
 from contextlib import closing
@@ -12,10 +13,11 @@ import pytest
 from bench.core.cluster import UnsupportedError
 from bench.core.operations import Cas, Delete, Get, Outcome, Put, Request, Response
 from bench.runs.case_file import load
-from bench.systems import find_system
+from bench.systems import SHIPPED, find_system
+from bench.systems.described import releases
 from bench.systems.described.http import TemplateConnection, build_request, parse_response
 from bench.systems.described.schema import Description, read
-from bench.systems.described.templates import fill, fill_table
+from bench.systems.described.templates import fill, fill_command, fill_table
 from bench.systems.http_request import as_bytes
 from faults.errors import UserError
 from faults.links import Address
@@ -56,21 +58,80 @@ def load_description(tmp_path: Path, text: str = CONSUL_LIKE) -> Description:
     [
         ("", "Object missing required field `command`"),
         ("command = ", "invalid TOML"),
-        ("command = 7", "at command: Expected `str`, got `int`"),
+        ("command = 7", "at command: Expected `str . array`, got `int`"),
         ("command = ''", "at command: the command is empty"),
         ("command = 'mydb \"'", "at command: No closing quotation"),
-        ("command = 'mydb {dta}'", r"at command: there is no field \{dta\}; there are \{node\}, .*\{data\}"),
+        ("command = 'mydb {dta}'", r"at command: there is no field \{dta\}; try \{data\}"),
         ("command = 'mydb'\nport = 1", "unknown field `port`"),
-        ("command = 'mydb'\n[put]\npath = '/{kee}'", r"at put.path: there is no field \{kee\}; there are \{key\}"),
+        ("command = 'mydb'\n[put]\npath = '/{kee}'", r"at put: there is no field \{kee\}; try \{key\}"),
         ("command = 'mydb'\n[put]\npath = '/{key}'", r"at put: there is no \[get\]"),
         ("command = 'mydb'\n[get]\npath = '/'\nabsent = [4]", "at get.absent.*Expected `int` >= 100"),
-        ("command = 'mydb'\n[leader]\nname = 'x'", "at leader: set either path or command"),
-        ("command = 'mydb'\n[leader]\npath = '/'\ncommand = 'x'", "at leader: set either path or command"),
+        ("command = 'mydb'\n[leader]\nname = 'x'", "at leader: set one of path, command"),
+        ("command = 'mydb'\n[leader]\npath = '/'\ncommand = 'x'", "at leader: set one of path, command"),
     ],
 )
 def test_invalid_description_reports_location(tmp_path: Path, text: str, reason: str) -> None:
-    with pytest.raises(UserError, match=rf"mydb\.toml: .*{reason}"):
+    with pytest.raises(UserError, match=rf"mydb\.toml(:\d+)?: .*{reason}"):
         load_description(tmp_path, text)
+
+
+@pytest.mark.parametrize(
+    ("lines", "error"),
+    [
+        ("# a port\nport = 1", ":3: Object contains unknown field `port`"),
+        ("[leader]\npath = '/'\nnmae = 'x'", ":4: at leader: Object contains unknown field `nmae`"),
+        ("[files]\na = '''\n{data}\n{each:{gossip}}'''", ":5: at files: there is no field {gossip}"),
+        ("[files]\n'../a' = ''", ":3: at files: `../a` is outside"),
+        ("[ports]\na = 'clients'\nb = 'friends'", ":4: at ports"),
+        ("[ports]\na = 'clients'", ":2: at ports: no port is for peers"),
+        ("[ports]\ndata = 'clients and peers'", ":3: at ports.data: there is already a field data"),
+        ("[init]\nclient = 'init'", ":2: at init: there is no client file"),
+    ],
+)
+def test_an_error_names_its_line(tmp_path: Path, lines: str, error: str) -> None:
+    with pytest.raises(UserError, match=re.escape(f"mydb.toml{error}")):
+        load_description(tmp_path, f"command = 'mydb'\n{lines}")
+
+
+def test_lists_become_several_arguments_or_lines() -> None:
+    fields = {"nodes": "n1,n2", "n": "1", "n:n1": "1", "n:n2": "2", "peers...": "a b", "data": "my data"}
+    assert fill_command("db {data} {peers...} {each:-n {n}}", fields) == [
+        "db",
+        "my data",
+        "a",
+        "b",
+        "-n",
+        "1",
+        "-n",
+        "2",
+    ]
+    assert fill("{each:server.{n}={data}}\n${{HOME}}", fields) == "server.1=my data\nserver.2=my data\n${HOME}"
+
+
+@pytest.mark.parametrize("name", SHIPPED)
+def test_a_shipped_description_has_at_most_fifty_lines(name: str) -> None:
+    assert find_system(name).name == name
+    assert sum(bool(line) for file in SHIPPED[name].glob("*.*") for line in file.read_text().splitlines()) <= 50
+
+
+def test_a_name_keeps_its_options_and_makes_paths_absolute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    folder = tmp_path / "job@2" / "mydb"
+    folder.mkdir(parents=True)
+    (folder / "system.toml").write_text("command = 'db {sync}'\noptions = { sync = 'no' }")
+    monkeypatch.chdir(folder.parent)
+    name = find_system("mydb@./v2@sync=yes").name
+    assert name == find_system(name).name == f"{folder}@{folder.parent}/v2@sync=yes"
+    with pytest.raises(UserError, match="there is no option 'snyc'; did you mean sync"):
+        find_system("mydb@snyc=yes")
+
+
+def test_a_version_is_installed_once_and_only_if_complete(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    command = f"mv {tmp_path}/db-{{version}} {{release}}/db"
+    with pytest.raises(UserError, match="version 2 could not be installed: mv failed"):
+        releases.install(command, "2", print)
+    (tmp_path / "db-2").touch()
+    assert [(releases.install(command, "2", print) / "db").exists() for _ in range(2)] == [True, True]
 
 
 def test_binary_file_is_rejected(tmp_path: Path) -> None:

@@ -1,0 +1,49 @@
+"""The shipped descriptions and the third-party bugs. A test is skipped if its database is not installed."""
+
+from __future__ import annotations
+
+import json
+import os
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from bench.cli import cli
+from bench.core.verdict import Verdict
+from bench.corpus import THIRD_PARTY_BUGS
+from bench.runs.runner import run_scenario
+from bench.scenarios import SCENARIOS
+from bench.systems import SHIPPED, find_system
+from faults.errors import UserError
+
+pytestmark = pytest.mark.usefixtures("toxiproxy")
+
+
+def require(system: str) -> None:
+    try:
+        find_system(system).fetch(print)
+    except UserError as error:
+        pytest.skip(str(error))
+    if system.startswith("zookeeper") and not Path("/usr/share/java/zookeeper.jar").exists():
+        pytest.skip("libzookeeper-java is not installed")
+    if system.startswith("patroni") and os.geteuid() == 0:
+        pytest.skip("PostgreSQL does not run as root")
+
+
+@pytest.mark.parametrize("system", SHIPPED)
+def test_a_shipped_system_elects_a_leader_and_serves_clients(system: str, tmp_path: Path) -> None:
+    require(system)
+    run = run_scenario(SCENARIOS["three_nodes"], runs=tmp_path, world="live", system=system)
+    assert run.verdict is Verdict.VALID, run.explain()
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("name", sorted(THIRD_PARTY_BUGS.keys() - {"etcd_13766"}))  # That one needs several tries.
+def test_a_bug_shows_on_the_affected_version_only(name: str, tmp_path: Path) -> None:
+    bug = THIRD_PARTY_BUGS[name]
+    require(bug.affected)
+    result = CliRunner().invoke(cli, ["replay", name, "--json"], env={"BENCH_RUNS": str(tmp_path)})
+    verdicts = {run["system"]: run["verdict"] for run in json.loads(result.stdout)}
+    assert verdicts == {bug.affected: "INVALID", **({bug.fixed: "VALID"} if bug.fixed else {})}, result.stderr

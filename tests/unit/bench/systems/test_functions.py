@@ -1,0 +1,80 @@
+"""Clients made of plain functions."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from bench.core.operations import Cas, Get, Outcome, Put, Response
+from bench.live.waiting import wait_until
+from bench.systems.described.functions import ClientFile, FunctionConnection
+from faults.errors import UserError
+from faults.links import Address
+
+DEFAULTS = """import pathlib, threading
+DEFINITELY_FAILED = (PermissionError,)
+def connect(host, port, timeout_s): return {}
+def put(db, key, value): db[key] = value
+def get(db, key, linearizable): return db.get(key)
+"""
+
+
+def connect(folder: Path, line_6: str, timeout_s: float = 30) -> FunctionConnection:
+    (folder / "client.py").write_text(DEFAULTS + line_6)
+    client = ClientFile(folder / "client.py", "run: pip install mydb")
+    return FunctionConnection(client, Address("127.0.0.1", 1), {"folder": str(folder)}, timeout_s)
+
+
+@pytest.mark.parametrize(
+    ("source", "expected"),
+    [
+        ("def put(*_): return 1", Response(Outcome.OK)),
+        ("def put(*_): raise OSError('reset')", Response(Outcome.UNKNOWN, "client.py:6: OSError: reset")),
+        ("async def put(*_): raise OSError", Response(Outcome.UNKNOWN, "client.py:6: OSError")),
+        ("def put(*_): raise PermissionError", Response(Outcome.FAILED, "client.py:6: PermissionError")),
+        ("def connect(*_): raise OSError", Response(Outcome.FAILED, "client.py:6: OSError")),
+    ],
+)
+def test_the_outcome_of_a_write(tmp_path: Path, source: str, expected: Response) -> None:
+    assert connect(tmp_path, source).call(Put("k", "v")) == expected
+
+
+def test_a_connection_is_reused_until_a_call_is_unknown(tmp_path: Path) -> None:
+    connection = connect(tmp_path, "def put(db, key, value): db[key] = str(int(value)).encode()")
+    connection.call(Put("k", "1"))
+    assert connection.call(Get("k")).result == "1"
+    connection.call(Put("k", "no number"))
+    assert connection.call(Get("k")) == Response(Outcome.OK)
+
+
+def test_a_hanging_function_times_out_and_its_connection_is_closed(tmp_path: Path) -> None:
+    source = """def put(db, *_): db.wait()
+def connect(*_): return threading.Event()
+def close(db, fields): pathlib.Path(fields["folder"], "closed").touch(); db.set()"""
+    response = connect(tmp_path, source, timeout_s=1).call(Put("k", "v"))
+    assert response == Response(Outcome.UNKNOWN, "client.py:6: put timed out after 1 s")
+    wait_until((tmp_path / "closed").exists, "the connection is closed")
+
+
+def test_cas_and_get_report_versions(tmp_path: Path) -> None:
+    source = "def cas(db, key, value, expected): return 8 if expected == 7 else None\ndef get(*_): return 'v', 7"
+    connection = connect(tmp_path, source)
+    assert connection.call(Get("k")) == Response(Outcome.OK, result="v", modify_index=7)
+    assert connection.call(Cas("k", "w", 7)) == Response(Outcome.OK, modify_index=8)
+    assert connection.call(Cas("k", "w", 6)) == Response(Outcome.FAILED, "cas mismatch")
+
+
+@pytest.mark.parametrize(
+    ("source", "error"),
+    [
+        ("def get(*_): return vaule", "client.py:6: NameError"),
+        ("def get(db, key): pass", "client.py:6: TypeError: get.. takes 2"),
+        ("def get(*_): return ['v']", "client.py:6: get returned .'v'.; return str or None"),
+        ("import no_mydb", "client.py:6: .*No module named 'no_mydb'; run: pip install mydb"),
+        ("def get(", "client.py: SyntaxError: .*line 6"),
+    ],
+)
+def test_a_bug_in_the_file_is_not_blamed_on_the_database(tmp_path: Path, source: str, error: str) -> None:
+    with pytest.raises(UserError, match=error):
+        connect(tmp_path, source).call(Get("k"))
