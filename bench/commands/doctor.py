@@ -14,7 +14,7 @@ from bench.commands.options import runs_folder, state_folder
 from bench.commands.output import console
 from bench.monitoring.prometheus import find_prometheus
 from bench.runs.manifest import code_digest
-from bench.systems import SYSTEMS, find_system
+from bench.systems import SHIPPED, SYSTEMS, find_system
 from faults import lifeline, syscall_probe
 from faults.errors import UserError
 from faults.install import VARIABLE, configured_server, describe_sources
@@ -42,13 +42,13 @@ def doctor_command() -> None:
 
 
 def _systems() -> Iterator[tuple[str, bool, str]]:
-    for name in SYSTEMS:
+    for name in (*SYSTEMS, *SHIPPED):
         try:
             path = find_system(name).fetch(lambda _: None)
         except UserError as error:
             yield f"system {name}", False, str(error)
         else:
-            yield f"system {name}", True, str(path or "built in")
+            yield f"system {name}", True, str(path or ("found" if name in SHIPPED else "built in"))
 
 
 def _prometheus() -> tuple[str, bool, str]:

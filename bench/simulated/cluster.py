@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import inspect
 import itertools
+import math
 import traceback
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
@@ -158,9 +159,8 @@ class SimulatedCluster(Cluster):
         completed: list[Operation] = []
         self.world.call(client, node, request, completed.append)
         # This wait always succeeds, because a client timeout also completes the operation.
-        timeout_s = self.plan.settings.client_timeout_s + POLL_S
         return self.wait_until(
-            lambda: completed[0] if completed else None, f"a response to {describe_request(request)}", timeout_s
+            lambda: completed[0] if completed else None, f"a response to {describe_request(request)}", math.inf
         )
 
     def workers(
