@@ -16,3 +16,8 @@ support is SKIPPED, with exit status 0.
 * `report`, `dashboard`, `monitoring`: HTML reports, the live page, and Prometheus rules.
 * `cli`, `commands`: the command line.
 """
+
+import sys
+
+PROGRAM = "raft-bench" if sys.argv and sys.argv[0].endswith("raft-bench") else "python -m bench"
+"""The way the user started the bench, for suggested commands."""

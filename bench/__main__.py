@@ -1,9 +1,10 @@
-"""python -m bench"""
+"""The entry point of `python -m bench` and `raft-bench`."""
 
 import sys
 from importlib.util import find_spec
 
-if __name__ == "__main__":
+
+def main() -> None:
     if find_spec("msgspec") is None:
         # A command pasted into a new terminal often runs outside the virtual environment.
         print(f"bench: {sys.executable} lacks the packages of requirements.txt", file=sys.stderr)
@@ -16,6 +17,10 @@ if __name__ == "__main__":
             file=sys.stderr,
         )
         sys.exit(2)
-    from bench.cli import main
+    from bench import cli
 
+    cli.main()
+
+
+if __name__ == "__main__":
     main()

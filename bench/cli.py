@@ -13,6 +13,7 @@ from typing import Any
 
 import click
 
+from bench import PROGRAM
 from bench.commands.errors import reporting_errors
 
 GROUPS = {
@@ -92,7 +93,7 @@ class _LazyGroup(click.Group):
     cls=_LazyGroup,
     context_settings={"help_option_names": HELP},
     epilog="Exit status: 0 done, VALID or SKIPPED; 1 INVALID; 2 UNKNOWN or an error; 130 Ctrl-C; 143 SIGTERM.\n\n"
-    "Example: python -m bench up 3",
+    f"Example: {PROGRAM} up 3",
 )
 def cli() -> None:
     """Run a replicated system on this machine, inject faults, and check its guarantees."""
@@ -115,4 +116,4 @@ def main() -> None:
 
         with reporting_errors():
             preload()  # The forkserver imports the node on another core while this process imports the bench.
-    cli(prog_name="python -m bench")
+    cli(prog_name=PROGRAM)

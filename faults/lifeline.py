@@ -53,8 +53,8 @@ class ParentDeathSignal:
 
 
 def release_forkserver() -> None:
-    """In a child of the forkserver, close the pipe end that keeps the forkserver alive. For Python 3.11 to 3.13."""
-    with written_for("the forkserver of Python 3.11 to 3.13"):
+    """In a child of the forkserver, close the pipe end that keeps the forkserver alive. For Python 3.11 to 3.14."""
+    with written_for("the forkserver of Python 3.11 to 3.14"):
         inherited: Any = forkserver._forkserver
         alive_fd: int | None = inherited._forkserver_alive_fd
     if alive_fd is not None:

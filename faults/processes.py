@@ -19,6 +19,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from functools import cache
 from multiprocessing import forkserver, resource_tracker
 from multiprocessing.connection import Connection, wait
 from multiprocessing.util import Finalize
@@ -60,7 +61,7 @@ def preload(modules: Sequence[str]) -> None:
     # Children inherit the forkserver's limit.
     allow_open_files(DEFAULT_OPEN_FILES)
     CONTEXT.set_forkserver_preload(["faults.processes", "faults.syscall_probe", *modules])
-    _start_forkserver()
+    _start_forkserver_beside_packages()
 
 
 def launch(
@@ -268,3 +269,10 @@ def _start_forkserver() -> None:
         forkserver.ensure_running()
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, previous)
+
+
+@cache
+def _start_forkserver_beside_packages() -> None:
+    """The forkserver imports from its working folder first, and the user's folder may have a node.py."""
+    with contextlib.chdir(Path(__file__).parents[1]):
+        _start_forkserver()

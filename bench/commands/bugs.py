@@ -8,6 +8,7 @@ import click
 import msgspec
 from rich.table import Table
 
+from bench import PROGRAM
 from bench.commands.output import console, print_lines
 from bench.corpus import BUGS, THIRD_PARTY_BUGS
 from bench.report import terminal
@@ -17,7 +18,7 @@ from bench.search.trial import detect, run_trial
 from faults.errors import require_known
 
 
-@click.command("bugs", epilog="Example: python -m bench bugs forget_vote")
+@click.command("bugs", epilog=f"Example: {PROGRAM} bugs forget_vote")
 @click.argument("name", required=False)
 def bugs_command(name: str | None) -> None:
     """List the known bugs, or run and explain a seeded one.

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import click
 
+from bench import PROGRAM
 from bench.checkers import Budget, check_linearizable, history_formats
 from bench.checkers.calls import calls_of
 from bench.checkers.linearizability import LinearizabilityResult
@@ -30,7 +31,7 @@ MAX_CONFIGURATIONS = 2_000_000
 """The number of search states that the linearizability check may cache: about half a GiB."""
 
 
-@click.command("check", epilog="Example: python -m bench check history.edn --model register")
+@click.command("check", epilog=f"Example: {PROGRAM} check history.edn --model register")
 @click.argument("run", metavar="RUN|FILE")
 @click.option("--scenarios", type=click.Path(path_type=Path), metavar="FILE", help="The file with your own checks.")
 @click.option("--model", help=f"The model for a FILE: {', '.join(MODELS)} or FILE.py::NAME. The default is kv.")
@@ -77,7 +78,7 @@ def _check_run(run: StoredRun, scenarios: Path | None) -> Verdict:
 def _checks_of(file: Path, name: str) -> tuple[Check, ...]:
     scenarios = load(file.absolute())
     if name not in scenarios:
-        raise UserError(f"{file} has no scenario {name!r}; see: python -m bench list {file}")
+        raise UserError(f"{file} has no scenario {name!r}; see: {PROGRAM} list {file}")
     return scenarios[name].checks
 
 

@@ -17,6 +17,7 @@ from typing import Any, TextIO
 import click
 import psutil
 
+from bench import PROGRAM
 from bench.core.phrases import xml_safe
 from bench.core.timeouts import last_resort
 from bench.core.verdict import Verdict, worst
@@ -125,7 +126,7 @@ class Report:
         return result.seed if self.world == "simulated" else None
 
     def as_junit(self) -> bytes:
-        suites = ET.Element("testsuites", name="python -m bench run")
+        suites = ET.Element("testsuites", name=f"{PROGRAM} run")
         suite = ET.SubElement(suites, "testsuite", name=self.world)
         properties = ET.SubElement(suite, "properties")
         for name, value in {"profile": self.profile, "flaw": self.flaw, "evidence": str(self.evidence)}.items():

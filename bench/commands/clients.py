@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from bench import PROGRAM
 from bench.commands.options import name_option
 from bench.core.operations import Freshness, Put, check, check_key
 from bench.core.phrases import counted, short
@@ -20,7 +21,7 @@ node_option = click.option(
 )
 
 
-@click.command("get", epilog="Example: python -m bench get greeting --node follower --consistency consistent")
+@click.command("get", epilog=f"Example: {PROGRAM} get greeting --node follower --consistency consistent")
 @click.argument("key")
 @node_option
 @click.option(
@@ -41,7 +42,7 @@ def get_command(key: str, node: str | None, consistency: str, name: str) -> None
 
 # Unknown options are ignored, so that -5 is a value.
 @click.command(
-    "put", context_settings={"ignore_unknown_options": True}, epilog="Example: python -m bench put greeting hello"
+    "put", context_settings={"ignore_unknown_options": True}, epilog=f"Example: {PROGRAM} put greeting hello"
 )
 @click.argument("key")
 @click.argument("value")
@@ -58,7 +59,7 @@ def put_command(key: str, value: str, node: str | None, name: str) -> None:
     click.echo(f"{key} = {shown}, {_acknowledged(written)}")
 
 
-@click.command("delete", epilog="Example: python -m bench delete greeting")
+@click.command("delete", epilog=f"Example: {PROGRAM} delete greeting")
 @click.argument("key")
 @node_option
 @name_option
@@ -70,7 +71,7 @@ def delete_command(key: str, node: str | None, name: str) -> None:
     click.echo(f"{key} is deleted, {_acknowledged(send_command(name, 'delete', key=check_key(key), node=node))}")
 
 
-@click.command("workload", epilog="Example: python -m bench workload register --clients 5")
+@click.command("workload", epilog=f"Example: {PROGRAM} workload register --clients 5")
 @click.argument("workload", type=click.Choice([*WORKLOADS, "stop"]), metavar="WORKLOAD|stop")
 @click.option("--clients", type=click.IntRange(1, 64), default=3, show_default=True, help="The number of clients.")
 @click.option("--rate", type=float, default=10, show_default=True, help="Requests per second of each client.")
@@ -89,7 +90,7 @@ MEMBER_RESULTS = {
 }
 
 
-@click.command("member", epilog="Example: python -m bench member transfer n2")
+@click.command("member", epilog=f"Example: {PROGRAM} member transfer n2")
 @click.argument("action", type=click.Choice(list(MEMBER_RESULTS)))
 @click.argument("node")
 @name_option

@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 from click.core import ParameterSource
 
+from bench import PROGRAM
 from bench.commands.options import name_option, name_suffix
 from bench.live import registry
 from bench.live.control_client import send_command
@@ -21,14 +22,14 @@ from faults.errors import UserError
 DOWN_DEADLINE_S = 30
 
 
-@click.command("clusters", epilog="Example: python -m bench clusters")
+@click.command("clusters", epilog=f"Example: {PROGRAM} clusters")
 def clusters_command() -> None:
     """List the running clusters, each with its process ID and the folder of its run."""
     lines = [f"{name}  {entry.pid}  {entry.folder}" for name, entry in registry.running_entries()]
-    click.echo("\n".join(lines) or "no cluster is running; start one with: python -m bench up 3")
+    click.echo("\n".join(lines) or f"no cluster is running; start one with: {PROGRAM} up 3")
 
 
-@click.command("down", epilog="Example: python -m bench down --name other")
+@click.command("down", epilog=f"Example: {PROGRAM} down --name other")
 @click.option("--all", "stop_all", is_flag=True, help="Stop all running clusters, if there are any.")
 @name_option
 @click.pass_context
@@ -53,7 +54,7 @@ def down_command(ctx: click.Context, stop_all: bool, name: str) -> None:
 def _stop(name: str, options: str) -> None:
     """Stop the cluster and wait until it is gone. Raises UserError and WaitTimeoutError."""
     entry = registry.look_up(name)
-    response = send_command(name, "down", by=f"python -m bench down{options} (pid {os.getpid()})")
+    response = send_command(name, "down", by=f"{PROGRAM} down{options} (pid {os.getpid()})")
     run = store.read(Path(response["folder"]))
 
     def has_stopped() -> bool:

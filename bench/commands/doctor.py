@@ -10,6 +10,7 @@ import click
 from rich.markup import escape
 from rich.table import Table
 
+from bench import PROGRAM
 from bench.commands.options import runs_folder, state_folder
 from bench.commands.output import console
 from bench.monitoring.prometheus import find_prometheus
@@ -20,7 +21,7 @@ from faults.errors import UserError
 from faults.install import VARIABLE, configured_server, describe_sources
 
 
-@click.command("doctor", epilog="Example: python -m bench doctor")
+@click.command("doctor", epilog=f"Example: {PROGRAM} doctor")
 def doctor_command() -> None:
     """Check the prerequisites and show how to get missing ones.
 

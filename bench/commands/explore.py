@@ -13,6 +13,7 @@ from itertools import takewhile
 import click
 from rich.console import Console
 
+from bench import PROGRAM
 from bench.commands.ci_output import as_json
 from bench.commands.options import (
     Milliseconds,
@@ -48,7 +49,7 @@ Summary = dict[str, object]
 """The JSON document. It is filled in along the way, so that an interrupted search still reports its progress."""
 
 
-@click.command("explore", epilog="Example: python -m bench explore --nodes 3 --flaw no_prev_check")
+@click.command("explore", epilog=f"Example: {PROGRAM} explore --nodes 3 --flaw no_prev_check")
 @world_option("simulated")
 @click.option("--nodes", type=click.IntRange(2, 9), help="The cluster size; by default 5, or 3 for other systems.")
 @click.option("--seeds", default="1000", show_default=True, help="How many seeds (1000), or which (0-999 or 0,5,7-9).")

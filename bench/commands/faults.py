@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from bench import PROGRAM
 from bench.commands.options import Milliseconds, mode_option, name_option
 from bench.core.phrases import counted
 from bench.live.control_client import send_command
@@ -12,7 +13,7 @@ from faults.links import Kind
 HEALABLE_KINDS = [Kind.CUT.value, Kind.DELAY.value, Kind.LIMIT.value]
 
 
-@click.command("kill", epilog="Example: python -m bench kill leader --during-fsync")
+@click.command("kill", epilog=f"Example: {PROGRAM} kill leader --during-fsync")
 @click.argument("node")
 @click.option("--during-fsync", is_flag=True, help="Kill the node during its next fsync.")
 @name_option
@@ -22,7 +23,7 @@ def kill_command(node: str, during_fsync: bool, name: str) -> None:
     click.echo(f"{target} will be killed during its next fsync" if during_fsync else f"{target} is dead")
 
 
-@click.command("power-off", epilog="Example: python -m bench power-off n1 n2 n3")
+@click.command("power-off", epilog=f"Example: {PROGRAM} power-off n1 n2 n3")
 @click.argument("nodes", nargs=-1, required=True)
 @name_option
 def power_off_command(nodes: tuple[str, ...], name: str) -> None:
@@ -40,7 +41,7 @@ def power_off_command(nodes: tuple[str, ...], name: str) -> None:
             click.echo(f"  {path}: unchanged (written in place or with O_SYNC)")
 
 
-@click.command("pause", epilog="Example: python -m bench pause leader")
+@click.command("pause", epilog=f"Example: {PROGRAM} pause leader")
 @click.argument("node")
 @name_option
 def pause_command(node: str, name: str) -> None:
@@ -48,7 +49,7 @@ def pause_command(node: str, name: str) -> None:
     click.echo(f"{send_command(name, 'pause', node=node)['node']} is paused")
 
 
-@click.command("resume", epilog="Example: python -m bench resume")
+@click.command("resume", epilog=f"Example: {PROGRAM} resume")
 @click.argument("node", required=False)
 @name_option
 def resume_command(node: str | None, name: str) -> None:
@@ -57,7 +58,7 @@ def resume_command(node: str | None, name: str) -> None:
         click.echo(f"{resumed} is resumed")
 
 
-@click.command("restart", epilog="Example: python -m bench restart n1 --wipe")
+@click.command("restart", epilog=f"Example: {PROGRAM} restart n1 --wipe")
 @click.argument("node")
 @click.option("--wipe", is_flag=True, help="Start on an empty data folder, as after the loss of the disk.")
 @click.option("--older", is_flag=True, help="Start on the data of the last `disk copy`, as from a backup.")
@@ -76,7 +77,7 @@ def restart_command(node: str, wipe: bool, older: bool, without: str, name: str)
     click.echo(f"{response['node']} is restarted")
 
 
-@click.command("disk", epilog="Example: python -m bench disk leader slow 100ms")
+@click.command("disk", epilog=f"Example: {PROGRAM} disk leader slow 100ms")
 @click.argument("node")
 @click.argument("action", type=click.Choice(["slow", "fail", "full", "copy"]))
 @click.argument("latency", type=Milliseconds(), required=False)
@@ -102,7 +103,7 @@ def disk_command(node: str, action: str, latency: int | None, name: str) -> None
     click.echo(messages[action])
 
 
-@click.command("isolate", epilog="Example: python -m bench isolate leader --mode hold")
+@click.command("isolate", epilog=f"Example: {PROGRAM} isolate leader --mode hold")
 @click.argument("node")
 @mode_option
 @name_option
@@ -111,7 +112,7 @@ def isolate_command(node: str, mode: str, name: str) -> None:
     _print_cut(send_command(name, "isolate", node=node, mode=mode), mode)
 
 
-@click.command("split", epilog="Example: python -m bench split n1,n2 n3")
+@click.command("split", epilog=f"Example: {PROGRAM} split n1,n2 n3")
 @click.argument("groups", nargs=-1, required=True)
 @mode_option
 @name_option
@@ -126,7 +127,7 @@ def split_command(groups: tuple[str, ...], mode: str, name: str) -> None:
     _print_cut(send_command(name, "split", groups=named, mode=mode), mode)
 
 
-@click.command("cut", epilog="Example: python -m bench cut n1 n2 --one-way --mode refuse")
+@click.command("cut", epilog=f"Example: {PROGRAM} cut n1 n2 --one-way --mode refuse")
 @click.argument("a")
 @click.argument("b")
 @click.option("--one-way", is_flag=True, help="Cut only the link from A to B.")
@@ -145,7 +146,7 @@ def cut_command(a: str, b: str, one_way: bool, mode: str, name: str) -> None:
 @click.command(
     "delay",
     context_settings={"ignore_unknown_options": True},
-    epilog="Example: python -m bench delay n1 n2 200ms --jitter 20ms",
+    epilog=f"Example: {PROGRAM} delay n1 n2 200ms --jitter 20ms",
 )
 @click.argument("a")
 @click.argument("b")
@@ -163,7 +164,7 @@ def delay_command(a: str, b: str, latency: int, jitter: int, name: str) -> None:
     click.echo(f"delayed by {latency} ms{f' ± {jitter} ms' if jitter else ''}: {', '.join(links)}")
 
 
-@click.command("limit", epilog="Example: python -m bench limit n1 n2 16")
+@click.command("limit", epilog=f"Example: {PROGRAM} limit n1 n2 16")
 @click.argument("a")
 @click.argument("b")
 @click.argument("rate", type=click.IntRange(1, 1_048_576), metavar="KIB_PER_SECOND")
@@ -180,7 +181,7 @@ def limit_command(a: str, b: str, rate: int, name: str) -> None:
 NOTHING_TO_HEAL = "nothing to heal there; to heal a node, use restart, resume or disk NODE slow 0s"
 
 
-@click.command("heal", epilog="Example: python -m bench heal n1 n2 --only delay")
+@click.command("heal", epilog=f"Example: {PROGRAM} heal n1 n2 --only delay")
 @click.argument("a", required=False)
 @click.argument("b", required=False)
 @click.option("--only", type=click.Choice(HEALABLE_KINDS), help="Heal only this kind of fault.")

@@ -13,6 +13,7 @@ from typing import Any
 
 from rich.status import Status
 
+from bench import PROGRAM
 from bench.commands.errors import SIGNAL_EXIT_BASE
 from bench.commands.options import state_folder
 from bench.commands.output import cluster_table, console, print_lines
@@ -103,7 +104,7 @@ def _print_instructions(name: str, control: Control, finding: Finding, cluster: 
     out.print(cluster_table(control.commands.status()), soft_wrap=not out.is_terminal)
     print_lines(out, "from another terminal:")
     for command in SUGGESTED_COMMANDS:
-        print_lines(out, f"  python -m bench {command} --name {name}")
+        print_lines(out, f"  {PROGRAM} {command} --name {name}")
     print_lines(out, "logs and data:")
     print_lines(out, f"  {cluster.recording.folder}")
     print_lines(out, "stop it with Ctrl-C or down; the run records nothing from here on")

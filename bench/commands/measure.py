@@ -12,6 +12,7 @@ import msgspec
 from rich.markup import escape
 from rich.table import Column, Table
 
+from bench import PROGRAM
 from bench.commands.options import profile_option, runs_folder
 from bench.commands.output import console
 from bench.commands.prerequisites import fetch_programs
@@ -22,7 +23,7 @@ from bench.runs.manifest import this_machine
 from bench.systems import BUILT_IN, find_system
 
 
-@click.command("measure", epilog="Example: python -m bench measure failover --system konsul --system etcd")
+@click.command("measure", epilog=f"Example: {PROGRAM} measure failover --system konsul --system etcd")
 @click.argument("names", nargs=-1, type=click.Choice(list(MEASUREMENTS)))
 @click.option(
     "--system", "systems", multiple=True, default=[BUILT_IN], help="The system to measure; repeat it to compare."

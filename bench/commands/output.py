@@ -12,6 +12,7 @@ from rich.markup import escape
 from rich.table import Table
 from rich.text import Text
 
+from bench import PROGRAM
 from bench.core.verdict import Verdict
 from bench.report.link_matrix import summarize_links
 from faults.links import Link
@@ -27,7 +28,7 @@ ALERT = "bold red"
 EVENTS_SHOWN = 8
 PIPE_WIDTH = 200
 DEFAULT_WIDTH = 80
-UNWRAPPED = ("/", "python -m bench")
+UNWRAPPED = ("/", PROGRAM)
 """Prefixes of lines that users copy, which are never wrapped."""
 
 

@@ -12,6 +12,7 @@ from pathlib import Path
 import click
 from rich.console import Console
 
+from bench import PROGRAM
 from bench.commands.ci_output import as_json
 from bench.commands.options import (
     jobs_option,
@@ -38,7 +39,7 @@ from bench.systems import BUILT_IN
 from faults.errors import UserError
 
 
-@click.command("replay", epilog="Example: python -m bench replay case.json --world live --tries 10")
+@click.command("replay", epilog=f"Example: {PROGRAM} replay case.json --world live --tries 10")
 @click.argument("source", metavar="CASE|RUN|BUG")
 @world_option("simulated")
 @system_option

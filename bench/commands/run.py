@@ -19,6 +19,7 @@ from rich.markup import escape
 from rich.status import Status
 from rich.table import Table
 
+from bench import PROGRAM
 from bench.commands.ci_output import Report, reasons, stdout_for_json, writing_report
 from bench.commands.keep import keeping_runner
 from bench.commands.options import (
@@ -47,7 +48,7 @@ FAILURE_LABELS = {Verdict.INVALID: "failed", Verdict.UNKNOWN: "were UNKNOWN"}
 
 @click.command(
     "list",
-    epilog="Example: python -m bench list",
+    epilog=f"Example: {PROGRAM} list",
 )
 @click.argument("names", nargs=-1)
 @click.option("--all", "every", is_flag=True, help="List each variant of a parametrized scenario (a family).")
@@ -71,7 +72,7 @@ def list_command(names: tuple[str, ...], every: bool) -> None:
 
 @click.command(
     "run",
-    epilog="Example: python -m bench run kill_leader 'split_*' --world simulated --seeds 0-99",
+    epilog=f"Example: {PROGRAM} run kill_leader 'split_*' --world simulated --seeds 0-99",
 )
 @click.argument("scenarios", nargs=-1, required=True)
 @world_option("live")

@@ -13,6 +13,7 @@ from rich.filesize import decimal
 from rich.markup import escape
 from rich.table import Table
 
+from bench import PROGRAM
 from bench.commands.options import runs_path
 from bench.commands.output import VERDICT_COLOURS, console, print_lines
 from bench.report import drawing, page, terminal, writer
@@ -22,7 +23,7 @@ from bench.runs.store import RunState, StoredRun
 UNIT_SECONDS = {"d": 86_400, "h": 3_600, "min": 60, "s": 1}
 
 
-@click.command("runs", epilog="Example: python -m bench runs --prune 20")
+@click.command("runs", epilog=f"Example: {PROGRAM} runs --prune 20")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON, for programs.")
 @click.option("--prune", "keep", type=click.IntRange(0), metavar="KEEP", help="Remove all but the KEEP newest runs.")
 def runs_command(as_json: bool, keep: int | None) -> None:
@@ -51,7 +52,7 @@ def runs_command(as_json: bool, keep: int | None) -> None:
         click.echo(f"bench: not listed: {error}", err=True)
 
 
-@click.command("show", epilog="Example: python -m bench show last --open")
+@click.command("show", epilog=f"Example: {PROGRAM} show last --open")
 @click.argument("name", metavar="RUN")
 @click.option("--open", "in_browser", is_flag=True, help="Open the run's report in a browser.")
 @click.option("--svg", type=click.Path(path_type=Path, dir_okay=False), help="Write the report's picture to this file.")

@@ -10,6 +10,7 @@ from contextlib import closing, suppress
 import click
 from rich.console import Console
 
+from bench import PROGRAM
 from bench.commands.options import (
     Milliseconds,
     jobs_option,
@@ -40,7 +41,7 @@ DEFAULT_LIMIT_S = {"simulated": 60.0, "live": 300.0}
 LIVE_REPRODUCTION_TRIES = 10
 
 
-@click.command("shrink", epilog="Example: python -m bench shrink last --for 5m")
+@click.command("shrink", epilog=f"Example: {PROGRAM} shrink last --for 5m")
 @click.argument("source", metavar="CASE|RUN")
 @world_option("simulated")
 @system_option
@@ -77,7 +78,7 @@ def shrink_and_print(out: Console, run: Run, case: Case, limit_s: float, jobs: i
     """Shrink the case of a failed run for about `limit_s`, save the smallest in the run's folder, and print it."""
     finding = first_violation(run.findings)
     if finding is None:
-        raise UserError(f"nothing to shrink: the case is {run.verdict}; see: python -m bench replay")
+        raise UserError(f"nothing to shrink: the case is {run.verdict}; see: {PROGRAM} replay")
     manifest, file = store.read(run.folder).manifest, run.folder / store.SMALLEST
     best = ShrinkProgress(Violation(case, finding, run_folder=run.folder))
     store.write_atomically(file, case.to_json())

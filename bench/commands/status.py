@@ -11,6 +11,7 @@ from typing import Any
 
 import click
 
+from bench import PROGRAM
 from bench.commands.options import name_option
 from bench.commands.output import cluster_table, console, watch
 from bench.live import registry
@@ -20,7 +21,7 @@ from faults.errors import UserError
 POLL_S = 0.2
 
 
-@click.command("status", epilog="Example: python -m bench status --watch")
+@click.command("status", epilog=f"Example: {PROGRAM} status --watch")
 @click.option("--watch", "view", flag_value="watch", help="Keep the table up to date. In a pipe, print each event.")
 @click.option("--open", "view", flag_value="page", help="Print the address of the dashboard, and open it in a browser.")
 @click.option("--leader", "view", flag_value="leader", help="Print only the leader's name.")
@@ -55,7 +56,7 @@ def _statuses(name: str, entry: registry.RegistryEntry) -> Iterator[dict[str, An
         time.sleep(POLL_S)
 
 
-@click.command("logs", epilog="Example: python -m bench logs -f leader")
+@click.command("logs", epilog=f"Example: {PROGRAM} logs -f leader")
 @click.option("-f", "--follow", is_flag=True, help="Keep printing new lines.")
 @click.argument("node", required=False)
 @name_option

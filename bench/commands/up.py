@@ -18,6 +18,7 @@ import click
 import psutil
 from rich.console import Console
 
+from bench import PROGRAM
 from bench.checkers import CONSISTENCY, SAFETY, no_bench_failure
 from bench.commands.options import (
     name_option,
@@ -40,7 +41,7 @@ from bench.live.control import Control
 from bench.live.control_client import send_command
 from bench.live.serving import ShutdownQueue, registered, serving_control_api, wait_for_shutdown
 from bench.monitoring.files import MAX_SPEEDUP
-from bench.report.terminal import PROGRAM, storage_summary
+from bench.report.terminal import storage_summary
 from bench.runs import store
 from bench.runs.checking import name_of
 from bench.runs.manifest import Manifest, RunKind
@@ -70,7 +71,7 @@ class UpOptions(NamedTuple):
     """The divisor for the delays of Prometheus alerts, or None to run without Prometheus."""
 
 
-@click.command("up", epilog="Example: python -m bench up 3 --profile low-latency")
+@click.command("up", epilog=f"Example: {PROGRAM} up 3 --profile low-latency")
 @click.argument("nodes", type=click.IntRange(1, 9))
 @profile_option("default")
 @click.option("--spare", type=click.IntRange(0, 6), default=0, help="Extra nodes that can join later.")
@@ -79,7 +80,7 @@ class UpOptions(NamedTuple):
     "--alerts-faster", type=click.IntRange(1, MAX_SPEEDUP), default=1, help="Divide the alerts' delays by this."
 )
 @click.option(
-    "--detach", is_flag=True, help="Return once the first write is acknowledged; end it with: python -m bench down."
+    "--detach", is_flag=True, help=f"Return once the first write is acknowledged; end it with: {PROGRAM} down."
 )
 @click.option("--detached", is_flag=True, hidden=True, help="Internal: the background process of --detach.")
 @system_option
@@ -254,7 +255,7 @@ def _print_instructions(cluster: LiveCluster, name: str, leader: str, seconds: f
         out.print(f"  {example}", soft_wrap=True)
     target = "leader" if cluster.why_unsupported("leader") is None else leader
     print_lines(out, "from another terminal (also: split, cut, delay, limit, heal, member, status --open, down)")
-    print_lines(out, f"  python -m bench kill {target}{name_suffix(name)}")
+    print_lines(out, f"  {PROGRAM} kill {target}{name_suffix(name)}")
     out.print(f"logs and data: {cluster.recording.folder}", soft_wrap=True)
 
 
@@ -268,7 +269,7 @@ def _detach(name: str, system: str) -> None:
     """Run this command again in a new session, and return once its cluster is registered, after the first write."""
     # Fetch in the foreground, where the user sees the progress.
     fetch_programs(system=system)
-    argv = [sys.executable, "-m", "bench", *("--detached" if word == "--detach" else word for word in sys.argv[1:])]
+    argv = [sys.executable, *("--detached" if word == "--detach" else word for word in sys.orig_argv[1:])]
     # An unlinked file needs no cleanup, however the processes end.
     with tempfile.TemporaryFile() as output:
         child = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True)
@@ -289,7 +290,7 @@ def _detach(name: str, system: str) -> None:
         click.echo(text, err=True)
     out = console()
     out.print(cluster_table(send_command(name, "status")), soft_wrap=True)
-    out.print(f"running in the background (pid {child.pid}); end it with: python -m bench down{name_suffix(name)}")
+    out.print(f"running in the background (pid {child.pid}); end it with: {PROGRAM} down{name_suffix(name)}")
     out.print(f"its output goes to {folder / store.OUTPUT}", soft_wrap=True)
 
 

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
+from bench import PROGRAM
 from bench.core.cluster import Cluster, Workers, members_of
 from bench.core.evidence import Evidence
 from bench.core.operations import Outcome, ReadRequest
@@ -85,7 +86,7 @@ class BackgroundScenario:
         """Start the scenario in the background. Raises ValueError if the cluster is unsuitable, busy or unhealthy."""
         scenario = self.scenarios().get(name)
         if scenario is None:
-            raise ValueError(f"{name} cannot run on this cluster; try: python -m bench run {name}")
+            raise ValueError(f"{name} cannot run on this cluster; try: {PROGRAM} run {name}")
         with self._lock:
             if self._state["scenario"] is not None and self._state["verdict"] is None:
                 raise ValueError(f"{self._state['scenario']} is still running")

@@ -21,6 +21,7 @@ from flask import Blueprint, Flask, Response, request
 from waitress import wasyncore
 from werkzeug.exceptions import Forbidden, HTTPException, NotFound, RequestEntityTooLarge, Unauthorized
 
+from bench import PROGRAM
 from bench.dashboard.cache import Cache
 from bench.dashboard.pages import MAX_STREAMS, PAGE, cluster_blueprint, page_blueprint
 from bench.dashboard.recent import RecentActivity
@@ -110,7 +111,7 @@ def control_app(token: str, commands: Mapping[str, Command], *blueprints: Bluepr
             raise Unauthorized("the token is wrong")
         origin = request.headers.get("Origin")
         if origin not in (None, f"http://{request.host}"):
-            raise Forbidden(f"requests from origin {origin} are not allowed; see: python -m bench status --open")
+            raise Forbidden(f"requests from origin {origin} are not allowed; see: {PROGRAM} status --open")
 
     @app.post("/key")
     def new_key() -> Response:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from typing import Any
 
+from bench import PROGRAM
 from bench.live import registry
 from bench.live.registry import RegistryEntry
 from faults.errors import UserError
@@ -17,7 +18,7 @@ def find(cluster: str) -> RegistryEntry:
     entry = registry.look_up(cluster)
     if entry is None:
         others = ", ".join(registry.running())
-        hint = f"running: {others}; choose with --name" if others else "start one with: python -m bench up 3"
+        hint = f"running: {others}; choose with --name" if others else f"start one with: {PROGRAM} up 3"
         raise UserError(f"no cluster named {cluster} is running ({hint})")
     return entry
 

@@ -17,6 +17,7 @@ from collections.abc import Iterator
 
 import psutil
 
+from bench import PROGRAM
 from faults.errors import UserError
 from faults.links import Address
 
@@ -45,7 +46,7 @@ class Ports:
             else:
                 return Address(HOST, port)
         raise UserError(
-            f"no port from {base} to {base + SPAN - 1} is free: {reason}; stop other clusters (python -m bench down)"
+            f"no port from {base} to {base + SPAN - 1} is free: {reason}; stop other clusters ({PROGRAM} down)"
         )
 
     def close(self) -> None:

@@ -19,6 +19,7 @@ import filelock
 import msgspec
 import platformdirs
 
+from bench import PROGRAM
 from faults.errors import UserError
 from faults.go_build import user_folder
 
@@ -74,9 +75,7 @@ def register(name: str, entry: RegistryEntry) -> None:
 def check_free(name: str) -> None:
     """Raise UserError if the name is invalid or belongs to a running cluster."""
     if look_up(name) is not None:
-        raise UserError(
-            f"a cluster named {name} is running; choose another --name, or: python -m bench down --name {name}"
-        )
+        raise UserError(f"a cluster named {name} is running; choose another --name, or: {PROGRAM} down --name {name}")
 
 
 def unregister(name: str) -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from rich.filesize import decimal
 
+from bench import PROGRAM
 from bench.core import timeline
 from bench.core.evidence import Evidence
 from bench.core.phrases import counted, describe_scheduled_fault, listed
@@ -18,7 +19,6 @@ from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import CASE, RunState, StoredRun
 from bench.systems import BUILT_IN
 
-PROGRAM = "python -m bench"
 DEFAULT_PROFILE = "low-latency"
 """The default profile of `run`; suggested commands omit it."""
 VISIBILITY_OPTIONS = {

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from bench import PROGRAM
 from bench.report.page import page
 from bench.report.run_view import RunView, view_of
 from bench.runs import store
@@ -23,5 +24,5 @@ def try_write_report(folder: Path) -> str:
         write(store.read(folder))
     except Exception as error:  # noqa: BLE001  A bug in the report must not lose the verdict.
         reason = f"{type(error).__name__}: {error}"
-        return f"the run has no report ({reason}); for the traceback: python -m bench show {folder.name} --open"
+        return f"the run has no report ({reason}); for the traceback: {PROGRAM} show {folder.name} --open"
     return ""

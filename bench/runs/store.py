@@ -39,6 +39,7 @@ from typing import Any, BinaryIO, NamedTuple, TypeVar
 
 import msgspec
 
+from bench import PROGRAM
 from bench.core import history
 from bench.core.case import Case
 from bench.core.evidence import Evidence, Record
@@ -359,7 +360,7 @@ def find(folder: Path, name: str) -> StoredRun:
         case [] if os.path.isdir(name):  # noqa: PTH112  Path.is_dir raises for a name that is too long.
             return read(Path(name))
         case []:
-            raise UserError(f"there is no run {name!r} in {folder.absolute()}; see: python -m bench runs")
+            raise UserError(f"there is no run {name!r} in {folder.absolute()}; see: {PROGRAM} runs")
         case several:
             raise UserError(f"{name} is ambiguous: {' or '.join(str(run.folder) for run in several)}; name one of them")
 

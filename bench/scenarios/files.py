@@ -12,6 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 from types import ModuleType
 
+from bench import PROGRAM
 from bench.core.timeouts import TimeLimitError, time_limit
 from bench.runs.tracebacks import user_traceback
 from bench.scenarios import SCENARIOS
@@ -38,7 +39,7 @@ def select_scenarios(arguments: Iterable[str]) -> list[Scenario]:
         file = Path(path).resolve()
         if file not in files:
             files[file] = load(Path(path).absolute())
-        scenarios += find(name, files[file], f"python -m bench list {path}") if separator else files[file].values()
+        scenarios += find(name, files[file], f"{PROGRAM} list {path}") if separator else files[file].values()
     return list({(scenario.file, scenario.name): scenario for scenario in scenarios}.values())
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, TypeVar
 
+from bench import PROGRAM
 from bench.core import case
 from bench.core.case import Plan, Settings
 from bench.core.cluster import NEEDS
@@ -164,7 +165,7 @@ def by_name(scenarios: Iterable[Scenario]) -> dict[str, Scenario]:
     return named
 
 
-def find(name: str, among: Mapping[str, Scenario], listing: str = "python -m bench list") -> list[Scenario]:
+def find(name: str, among: Mapping[str, Scenario], listing: str = f"{PROGRAM} list") -> list[Scenario]:
     """Return the scenarios selected by a scenario name, a family name, `all` or a glob, tried in that order.
 
     If none matches, raises a UserError that suggests the command `listing`.

@@ -93,7 +93,7 @@ class NodeProcess:
 
 def close_write_end(queue: Any) -> None:
     """Close this process's write end, so that the queue reaches EOF when the node exits."""
-    with written_for("the multiprocessing.Queue of Python 3.11 to 3.13"):
+    with written_for("the multiprocessing.Queue of Python 3.11 to 3.14"):
         writer = queue._writer
     writer.close()
 
