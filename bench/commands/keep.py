@@ -8,7 +8,6 @@ import queue
 import signal
 import sys
 from collections.abc import Callable, Iterator
-from functools import partial
 from typing import Any
 
 from rich.status import Status
@@ -41,7 +40,12 @@ def keeping_runner(progress: Status) -> Callable[..., Run]:
 
     def run_and_keep(scenario: Scenario, **options: Any) -> Run:
         exit_signals: list[int] = []
-        run = run_scenario(scenario, world="live", on_failure=partial(_keep_cluster, progress, exit_signals), **options)
+
+        def keep(cluster: Cluster, finding: Finding) -> None:
+            with _paused(progress):
+                exit_signals.extend(keep_cluster(cluster, finding))
+
+        run = run_scenario(scenario, world="live", on_failure=keep, **options)
         if exit_signals:
             # Exit only now that the run is stored.
             _print(f"{run.verdict}; evidence in\n  {run.folder}")
@@ -51,13 +55,14 @@ def keeping_runner(progress: Status) -> Callable[..., Run]:
     return run_and_keep
 
 
-def _keep_cluster(progress: Status, exit_signals: list[int], cluster: Cluster, finding: Finding) -> None:
+def keep_cluster(cluster: Cluster, finding: Finding) -> list[int]:
+    """Serve the cluster until the user stops it. Return the signals that should also end the program."""
+    exit_signals: list[int] = []
     assert isinstance(cluster, LiveCluster)
     cluster.keep_faults()
     name = f"kept-{os.getpid()}"
     shutdown: ShutdownQueue = queue.SimpleQueue()
     with (
-        _paused(progress),
         _shutdown_on_signal(shutdown, exit_signals),
         serving_control_api(cluster, shutdown) as control,
     ):
@@ -65,6 +70,7 @@ def _keep_cluster(progress: Status, exit_signals: list[int], cluster: Cluster, f
             _print_instructions(name, control, finding, cluster)
             reason = wait_for_shutdown(shutdown)
         _print(f"{reason}; checking the run")
+    return exit_signals
 
 
 def _print(text: str) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from pathlib import Path
 
 from rich.markup import escape
@@ -12,7 +13,7 @@ from faults import lifeline
 from faults.install import Stage, Step, find_server
 
 
-def fetch_programs(system: str) -> Path:
+def fetch_programs(system: str, *, spinner: bool = True) -> Path:
     """Fetch the system's program and toxiproxy-server if needed. Return toxiproxy-server's path. Raises UserError."""
     lifeline.selected_mechanism()  # Refuse an invalid BENCH_LIFELINE before anything starts.
     out = console(stderr=True)
@@ -22,6 +23,7 @@ def fetch_programs(system: str) -> Path:
         if step.stage in (Stage.STARTED, Stage.DONE, Stage.FAILED):
             print_lines(out, str(step))
 
-    with out.status("looking for toxiproxy-server") as progress:
+    progress = out.status("looking for toxiproxy-server")
+    with progress if spinner else nullcontext():
         find_system(system).fetch(show)
         return find_server(show)

@@ -54,7 +54,7 @@ from faults.errors import UserError
 from faults.keep_on_failure import KeepOnFailure
 from faults.links import CLIENT, Address, Link
 from faults.network import NetworkFaults
-from faults.nodes import NodeFaults, NodeKind, NodeState
+from faults.nodes import HEALTHY, NodeFaults, NodeKind, NodeState
 
 T = TypeVar("T")
 
@@ -365,6 +365,7 @@ class Cluster(abc.ABC):
         self._removed: set[str] = set()
         """Third-party nodes whose removal was requested. Many systems make such a node exit."""
         self._copied: set[str] = set()
+        self._all_workers: list[Workers] = []
         self._series = itertools.count()
         self._client_numbers = itertools.count()
 
@@ -665,6 +666,20 @@ class Cluster(abc.ABC):
     def monitor(self, speedup: int = 1) -> Monitor:
         """Run Prometheus until the cluster stops, with the durations in its rules divided by `speedup`."""
         raise UnsupportedError(self.why_unsupported("prometheus"))
+
+    def heal_all(self) -> None:
+        """End all faults, restart the nodes that they stopped, and stop background clients."""
+        for workers in self._all_workers:
+            workers.stop()
+        self.network.heal()
+        for node in self.nodes:
+            if self.node_faults.state(node).disk_latency_ms:
+                self.slow_disk(node, 0)
+            self.node_faults.heal(node, {*NodeKind} - {*ENDED_BY_RESTART} | {NodeKind.PAUSE})
+        for node in self.nodes:
+            if self.node_faults.state(node) != HEALTHY and node not in self._removed:
+                self.restart(node)
+        self.wait_until(lambda: all(workers.idle for workers in self._all_workers), "all clients have stopped")
 
     def _inject_fatal_fault(self, node: str, kind: NodeKind, state: NodeState, reason: str) -> str:
         node = self._resolve_alive(node)

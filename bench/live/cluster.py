@@ -74,7 +74,6 @@ class LiveCluster(Cluster):
         self._toxiproxy_binary = server
         self._processes: dict[str, RunningNode] = {}
         self._connections = Connections(self._connect)
-        self._workers: list[LiveWorkers] = []
         self._last_scan: Future[frozenset[Link]] | None = None
         self.warnings: list[str] = []
         """Problems of the bench itself to show to the user, such as a Toxiproxy restart."""
@@ -283,9 +282,9 @@ class LiveCluster(Cluster):
 
     def workers(self, generators: Sequence[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED) -> LiveWorkers:
         clients = [(self.new_client(), generator) for generator in generators]
-        rng = random.Random(f"{self.plan.seed}/workers/{len(self._workers)}")
+        rng = random.Random(f"{self.plan.seed}/workers/{len(self._all_workers)}")
         workers = LiveWorkers(clients, nodes, self.call, rate=rate, rng=rng)
-        self._workers.append(workers)
+        self._all_workers.append(workers)
         return workers
 
     def _connect(self, node: str) -> Connection:
@@ -293,10 +292,11 @@ class LiveCluster(Cluster):
 
     def _stop_clients(self) -> None:
         """Stop clients that a scenario left running. The nodes are down by now, so pending requests fail quickly."""
-        for workers in self._workers:
+        for workers in self._all_workers:
             workers.stop()
         until_s = time.monotonic() + CLIENT_SHUTDOWN_S
-        for workers in self._workers:
+        for workers in self._all_workers:
+            assert isinstance(workers, LiveWorkers)
             workers.join(until_s - time.monotonic())
 
     # Time

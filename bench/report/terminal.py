@@ -112,6 +112,8 @@ def repeat_commands(run: StoredRun) -> Iterator[str]:
     manifest = run.manifest
     world = [] if manifest.world == "live" else ["--world", manifest.world]
     match manifest.kind:
+        case _ if manifest.command:
+            yield manifest.command
         case RunKind.SCENARIO:
             name = (
                 f"{relative_path(Path(manifest.file))}::{manifest.name}" if manifest.file is not None else manifest.name

@@ -61,6 +61,8 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     """The name of the scenario, the case or the cluster."""
     file: str | None = None
     """The user's file that defines the scenario or the case."""
+    command: str | None = None
+    """The command that repeats a run of the pytest plugin."""
     world: str
     plan: Plan
     profile: str | None = None

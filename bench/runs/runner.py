@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 
 from bench.checkers import interference
 from bench.core import phrases, timeline
@@ -91,9 +92,21 @@ class Run:
 
 
 def run_scenario(
+    scenario: Scenario, *, runs: Path, world: str, on_failure: OnFailure | None = None, **options: Any
+) -> Run:
+    """Run the scenario on a new cluster in the "live" or the "simulated" world, and store the run under `runs`.
+
+    If the scenario fails, `on_failure` is called while the cluster is still up and its faults are still active.
+    `options` are those of `prepare`.
+    """
+    scenario, manifest, skipped = prepare(scenario, world=world, **options)
+    with Recording(runs, manifest) as recording:
+        return _run(scenario, new_cluster(recording), recording, skipped, on_failure)
+
+
+def prepare(
     scenario: Scenario,
     *,
-    runs: Path,
     world: str,
     nodes: int | None = None,
     profile: str = "low-latency",
@@ -102,12 +115,8 @@ def run_scenario(
     flaw: str | None = None,
     limit_s: float | None = None,
     patience: float | None = None,
-    on_failure: OnFailure | None = None,
-) -> Run:
-    """Run the scenario on a new cluster in the "live" or the "simulated" world, and store the run under `runs`.
-
-    If the scenario fails, `on_failure` is called while the cluster is still up and its faults are still active.
-    """
+) -> tuple[Scenario, Manifest, list[Finding]]:
+    """Adapt the scenario to the system. Return it with its manifest, and a finding for each check that is skipped."""
     adapter = find_system(system)
     scenario = replace(scenario, settings=scenario.settings.with_patience(patience or adapter.patience))
     why_no_traces = adapter.why_unsupported("traces")
@@ -130,8 +139,7 @@ def run_scenario(
     scenario = replace(
         scenario, checks=checks, limit_s=limit_s or scenario.limit_s * max(1, scenario.settings.patience)
     )
-    with Recording(runs, manifest) as recording:
-        return _run(scenario, _new_cluster(recording), recording, skipped, on_failure)
+    return scenario, manifest, skipped
 
 
 def run_case(
@@ -154,8 +162,8 @@ def run_case(
         visibility=visibility,
     )
     with Recording(runs, manifest) as recording:
-        cluster = _new_cluster(recording)
-        unmet = _unmet_needs(cluster, case.needs)
+        cluster = new_cluster(recording)
+        unmet = unmet_needs(cluster, case.needs)
         skipped = [_skipped_faults(case, need, reason) for need, reason in unmet.items()]
         case = case.without(frozenset(unmet))
         recording.store_case(case)
@@ -170,7 +178,7 @@ def _run(
     on_failure: OnFailure | None = None,
 ) -> Run:
     """Run the pipeline. `skipped` lists the checks and faults that this run omits."""
-    if unmet := _unmet_needs(cluster, [*scenario.needs, *(["flaws"] if cluster.plan.flaw else [])]):
+    if unmet := unmet_needs(cluster, [*scenario.needs, *(["flaws"] if cluster.plan.flaw else [])]):
         reasons = tuple(Finding(need, Verdict.SKIPPED, reason) for need, reason in unmet.items())
         return _store(recording, Findings(online=reasons))
 
@@ -181,6 +189,16 @@ def _run(
     except KeyboardInterrupt as error:
         outcome, interruption = Finding(OUTCOME, Verdict.UNKNOWN, "interrupted"), error
 
+    run = conclude(scenario, cluster, recording, skipped, outcome)
+    if interruption is not None:
+        raise interruption
+    return replace(run, report_error=try_write_report(run.folder))
+
+
+def conclude(
+    scenario: Scenario, cluster: Cluster, recording: Recording, skipped: Sequence[Finding], outcome: Finding
+) -> Run:
+    """Collect the evidence of a stopped cluster, check it, and store the findings."""
     digest = _collect(cluster, recording)
     evidence = recording.evidence()
 
@@ -188,13 +206,10 @@ def _run(
     checked = tuple(checking.run_check(check, evidence) for check in checks)
     findings = Findings(online=(*skipped, checking.excused(outcome, evidence)), offline=checked)
 
-    run = _store(recording, findings, digest)
-    if interruption is not None:
-        raise interruption
-    return replace(run, report_error=try_write_report(run.folder))
+    return _store(recording, findings, digest)
 
 
-def _new_cluster(recording: Recording) -> Cluster:
+def new_cluster(recording: Recording) -> Cluster:
     plan = recording.manifest.plan
     if recording.manifest.world == "live":
         return LiveCluster(plan, recording, system=find_system(plan.system), server=find_server(lambda _: None))
@@ -298,7 +313,7 @@ def _as_scenario(case: Case, name: str, visibility: Visibility) -> Scenario:
     )
 
 
-def _unmet_needs(cluster: Cluster, needs: Iterable[str]) -> dict[str, str]:
+def unmet_needs(cluster: Cluster, needs: Iterable[str]) -> dict[str, str]:
     return {need: reason for need in needs if (reason := cluster.why_unsupported(need)) is not None}
 
 

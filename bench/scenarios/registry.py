@@ -124,7 +124,7 @@ def scenario(
                 starts_nodes=starts_nodes,
                 fresh=fresh,
             )
-            _validate(variant)
+            validate(variant)
             variants.append(variant)
         vars(function)[SCENARIOS_ATTRIBUTE] = tuple(by_name(variants).values())
         return function
@@ -136,7 +136,7 @@ def scenarios_of(function: object) -> tuple[Scenario, ...]:
     return getattr(function, SCENARIOS_ATTRIBUTE, ())
 
 
-def _validate(scenario: Scenario) -> None:
+def validate(scenario: Scenario) -> None:
     if not 1 <= scenario.minimum <= scenario.nodes <= MAX_NODES:
         raise UserError(f"{scenario.name}: 1 <= minimum <= nodes <= {MAX_NODES} must hold")
     if scenario.spare < 0:

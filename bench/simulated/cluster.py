@@ -167,7 +167,9 @@ class SimulatedCluster(Cluster):
         self, generators: Sequence[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED
     ) -> SimulatedWorkers:
         numbered = [(self.new_client(), generator) for generator in generators]
-        return SimulatedWorkers(self.world, numbered, nodes, rate=rate, resolve=self.resolve)
+        workers = SimulatedWorkers(self.world, numbered, nodes, rate=rate, resolve=self.resolve)
+        self._all_workers.append(workers)
+        return workers
 
     # Time
 

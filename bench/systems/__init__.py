@@ -57,8 +57,14 @@ def find_system(name: str) -> System:
     else:
         known = ", ".join((*SYSTEMS, *SHIPPED))
         raise UserError(f"there is no system {kind!r}; use {known}, a *.toml or *.py file, or a folder")
-    system.name = "@".join((kind, *variants))
+    system.name = absolute_name(name)
     return system
+
+
+def absolute_name(name: str) -> str:
+    """Return the name with its paths made absolute."""
+    kind, variants = _parse(name)
+    return "@".join((kind, *variants))
 
 
 def _parse(name: str) -> tuple[str, list[str]]:

@@ -1,0 +1,75 @@
+"""The plugin's options. Each `--cluster-NAME` is also `cluster_NAME` in the ini file."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from contextlib import chdir
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from bench.core.seeds import parse_seeds
+from bench.systems import BUILT_IN, absolute_name
+from faults.errors import UserError, require_known
+
+HELP = {
+    "system": "the system under test, such as etcd or mydb.toml (default: the bundled node)",
+    "world": "live (the default), or simulated for the bundled node in virtual time",
+    "seeds": "run each test once per seed, such as 0-99 or 0,5,7-9",
+    "patience": "multiply every deadline for the cluster by this",
+    "runs": "store all runs in this folder (default: ./runs, and only those that are not VALID)",
+}
+KEEP_HELP = "leave the cluster of a failed test running for inspection, until Ctrl-C"
+
+
+class Options(NamedTuple):
+    system: str
+    world: str | None
+    seeds: Sequence[int]
+    patience: float | None
+    runs: Path
+    stores_valid_runs: bool
+    keep: bool
+
+
+OPTIONS = pytest.StashKey[Options]()
+
+
+def add_to(parser: pytest.Parser) -> None:
+    group = parser.getgroup("raft-bench", "clusters with faults")
+    for name, text in HELP.items():
+        group.addoption(f"--cluster-{name}", metavar=name.upper(), help=text)
+        parser.addini(f"cluster_{name}", text)
+    group.addoption("--cluster-keep", action="store_true", help=KEEP_HELP)
+    parser.addini("cluster_keep", KEEP_HELP, type="bool", default=False)
+
+
+def read(config: pytest.Config) -> Options:
+    """Return the options, with absolute paths. Raises pytest.UsageError."""
+
+    def folder_of(name: str) -> Path:
+        """Return the folder to which the option's paths are relative."""
+        return config.invocation_params.dir if config.getoption(f"cluster_{name}") else config.rootpath
+
+    values = (config.getoption(f"cluster_{name}") or config.getini(f"cluster_{name}") for name in (*HELP, "keep"))
+    system, world, seeds, patience, runs, keep = values
+    try:
+        if keep and (world == "simulated" or config.getoption("numprocesses", None)):
+            raise UserError("--cluster-keep needs real processes and a terminal; use --cluster-world live and -n0")
+        if patience and not 0.01 <= float(patience) <= 100:
+            raise UserError(f"--cluster-patience {patience} is out of range; use 0.01 to 100")
+        with chdir(folder_of("system")):
+            system = absolute_name(system or BUILT_IN)
+        return Options(
+            system=system,
+            world=require_known("world", world, ("live", "simulated")) if world else None,
+            seeds=parse_seeds(seeds) if seeds else (),
+            patience=float(patience) if patience else None,
+            runs=folder_of("runs") / runs if runs else Path(os.environ.get("BENCH_RUNS") or "runs").absolute(),
+            stores_valid_runs=bool(runs),
+            keep=keep,
+        )
+    except ValueError as error:
+        raise pytest.UsageError(f"raft-bench: {error}") from None

@@ -1,0 +1,72 @@
+"""The report section of a failed test, and the table for GitHub's step summary."""
+
+from __future__ import annotations
+
+import html
+import os
+import shlex
+from collections import deque
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+
+import pytest
+
+from bench.core.verdict import Finding, Verdict
+from bench.pytest_plugin.options import OPTIONS
+from bench.report import terminal
+from bench.report.run_view import view_of
+from bench.runs import store
+
+LOG_LINES = 5
+MAX_LOG_CHARS = 200
+MAX_ROWS = 200
+
+
+def replay_command(owner: pytest.Item | pytest.Module, seed: int) -> str:
+    """Return the pytest command that repeats the test with this seed."""
+    _, separator, name = owner.nodeid.partition("::")
+    values = {option: owner.config.getoption(f"cluster_{option}") for option in ("system", "world", "patience")}
+    values["seeds"] = str(seed) if owner.config.stash[OPTIONS].seeds else None
+    arguments = (f"--cluster-{option}={value}" for option, value in values.items() if value)
+    file = os.path.relpath(owner.path, owner.config.invocation_params.dir)
+    return shlex.join(["pytest", f"{file}{separator}{name}", *arguments])
+
+
+def attach(item: pytest.Item, folder: Path, finding: Finding) -> None:
+    """Add the verdict to the test's properties and, unless the run passed, the evidence to its report."""
+    if not Verdict(str(dict(item.user_properties).get("cluster_verdict", Verdict.VALID))).exit_status:
+        reason = "" if finding.verdict is Verdict.VALID else finding.reason
+        item.user_properties += [("cluster_verdict", finding.verdict.value), ("cluster_reason", reason)]
+    if finding.verdict.exit_status:
+        item.add_report_section("call", "cluster", "\n".join(_section(store.read(folder), finding)))
+
+
+def _section(run: store.StoredRun, finding: Finding) -> Iterator[str]:
+    view = view_of(run)
+    violations = [other for other in view.findings if other.verdict is Verdict.INVALID and other != finding]
+    yield from terminal.finding(finding, view.evidence)
+    yield from (next(terminal.finding(other)) for other in violations)
+    if view.explanation is not None:
+        yield terminal.explanation(view.explanation)
+    for node in run.manifest.plan.nodes if (run.folder / store.LOG).exists() else ():
+        with (run.folder / store.LOG).open(errors="replace") as log:
+            lines = deque((line for line in log if node in line.split(maxsplit=2)[:2]), LOG_LINES)
+        yield f"the end of {node}'s log"
+        yield from (f"  {line.rstrip()[:MAX_LOG_CHARS]}" for line in lines)
+    yield f"evidence: {run.folder}"
+    yield f"report:   {run.report}"
+    yield from (f"replay:   {command}" for command in terminal.repeat_commands(run))
+
+
+def summary_table(reports: Iterable[pytest.TestReport]) -> str:
+    """Return a Markdown table of the tests' verdicts, worst first."""
+    results = {report.nodeid: dict(report.user_properties) for report in reports}
+    rows = [(test, str(found["cluster_verdict"]), str(found["cluster_reason"])) for test, found in results.items()]
+    rows.sort(key=lambda row: (list(Verdict).index(Verdict(row[1])), row))
+    lines = [f"| {' | '.join(map(_cell, row))} |" for row in rows[:MAX_ROWS]]
+    more = f"\nand {len(rows) - MAX_ROWS} more\n" if len(rows) > MAX_ROWS else ""
+    return "\n".join(["", "| test | verdict | reason |", "|---|---|---|", *lines, more])
+
+
+def _cell(text: str) -> str:
+    return html.escape(" ".join(text.split()), quote=False).replace("|", "\\|")

@@ -1,0 +1,252 @@
+"""The pipeline of `bench.runs.runner`, with a pytest test in the place of the scenario."""
+
+from __future__ import annotations
+
+import contextlib
+import warnings
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Self
+
+import msgspec
+import pytest
+
+from bench.checkers import CLIENTS, SAFETY, acknowledged_writes_survive
+from bench.commands.keep import keep_cluster
+from bench.commands.prerequisites import fetch_programs
+from bench.core.case import PROFILES, Settings
+from bench.core.cluster import NEEDS, Cluster, UnsupportedError
+from bench.core.evidence import SCENARIO_END
+from bench.core.operations import acknowledged_keys
+from bench.core.verdict import Check, Finding, Verdict, first_violation
+from bench.pytest_plugin import reporting
+from bench.pytest_plugin.options import OPTIONS
+from bench.report.writer import try_write_report
+from bench.runs import case_file, checking, runner, store
+from bench.runs.runner import Run
+from bench.scenarios import Scenario, read_back
+from bench.scenarios.registry import validate
+from bench.simulated.cluster import SimulatedCluster
+from bench.systems import BUILT_IN, absolute_name, forkserver, is_path
+from faults.errors import UserError, require_known
+from faults.syscall_probe import why_unavailable
+
+
+@contextlib.contextmanager
+def as_test_outcome() -> Iterator[None]:
+    """Turn a missing capability into a skip, and another user error into a failure without a traceback."""
+    try:
+        yield
+    except UnsupportedError as error:
+        raise pytest.skip.Exception(str(error), _use_item_location=True) from None
+    except UserError as error:
+        raise pytest.fail.Exception(str(error), pytrace=False) from None
+
+
+class ClusterRun:
+    """The run of one test, or of a module that shares a cluster. The arguments are the marker's. Raises UserError."""
+
+    def __init__(
+        self,
+        owner: pytest.Item | pytest.Module,
+        *,
+        system: str | Path,
+        seed: int,
+        nodes: int = 3,
+        spare: int = 0,
+        checks: Sequence[Check] = (*SAFETY, *CLIENTS),
+        needs: Sequence[str] = (),
+        settings: Settings | None = None,
+        profile: str = "low-latency",
+        flaw: str | None = None,
+    ) -> None:
+        self._config, self._options = owner.config, owner.config.stash[OPTIONS]
+        self._is_shared = isinstance(owner, pytest.Module)
+        self._error: BaseException | None = None
+        self._result: Run | None = None
+        self._outcome = Finding(checking.OUTCOME, Verdict.UNKNOWN, "the test did not end")
+        scenario = Scenario(
+            name=owner.name,
+            family=owner.name,
+            description="the test passed",
+            play=self._finish_test,
+            nodes=nodes,
+            spare=spare,
+            checks=tuple(checks),
+            needs=(*needs, *(["flaws"] if flaw else [])),
+            settings=settings or Settings(),
+        )
+        validate(scenario)
+        world = self._options.world or "live"
+        self._scenario, manifest, self._skipped = runner.prepare(
+            scenario,
+            world=world,
+            system=_fetch(owner.config, system, world),
+            seed=seed,
+            profile=require_known("profile", profile, PROFILES),
+            flaw=flaw,
+            patience=self._options.patience,
+        )
+        self._manifest = msgspec.structs.replace(manifest, command=reporting.replay_command(owner, seed))
+
+    @contextlib.contextmanager
+    def started(self) -> Iterator[Self]:
+        """Start the cluster, and stop it when the block ends at the latest. Raises UserError."""
+        with store.Recording(self._options.runs, self._manifest) as self._recording:
+            self.cluster = runner.new_cluster(self._recording)
+            self.cluster.keep_on_failure.enabled = self._options.keep
+            try:
+                self._require(self._scenario.needs)
+            except UnsupportedError as error:
+                self._outcome = Finding(checking.OUTCOME, Verdict.SKIPPED, str(error))
+                _discard_if_passed(self._config, self._conclude())
+                raise
+            with self.cluster:
+                yield self
+                if self._result is None:
+                    run = self._conclude()
+                    _warn_if_unknown(run)
+                    _discard_if_passed(self._config, run)
+                    # Each test was checked when it ended, so this violation arose in a fixture's teardown.
+                    if (violation := first_violation(run.findings)) and self._outcome.verdict is Verdict.VALID:
+                        pytest.fail(f"{violation.check}: {violation.reason}; see {run.folder}", pytrace=False)
+
+    def _require(self, needs: Sequence[str]) -> None:
+        known = [require_known("capability", need, NEEDS) for need in needs]
+        if unmet := runner.unmet_needs(self.cluster, known):
+            raise UnsupportedError("; ".join(unmet.values()))
+
+    def before_test(self, item: pytest.Item) -> None:
+        """Skip a test that cannot use the shared cluster."""
+        with as_test_outcome():
+            if self._result is not None:
+                raise UnsupportedError(f"the shared cluster failed in an earlier test: {self._result.decisive.reason}")
+            self._require([need for marker in item.iter_markers("cluster") for need in marker.kwargs.get("needs", ())])
+        if self._is_shared and (instance := getattr(item, "instance", None)) is not None:
+            instance.shared_cluster = self.cluster
+
+    def after_test(self, item: pytest.Item, error: BaseException | None) -> None:
+        """Check the cluster. Raises pytest's skip or failure if that changes the test's result."""
+        if self._result is None:
+            outcome = self._play(error)
+            if not self._is_shared or not self._can_continue(outcome):
+                self._end(item, outcome, error)
+            else:
+                # Keep the first failure for the module's run. A skipped test does not skip that run.
+                if self._outcome.at_s is None:
+                    self._outcome = replace(outcome, verdict=Verdict.VALID) if outcome.at_s is None else outcome
+                reporting.attach(item, self._recording.folder, outcome)
+        if isinstance(error, UnsupportedError):
+            with as_test_outcome():
+                raise error
+
+    def _play(self, error: BaseException | None) -> Finding:
+        """Return the outcome of a test that ended with this error or None."""
+        if isinstance(error, pytest.skip.Exception):
+            error = UnsupportedError(str(error))
+        self._error, traceback = error, error.__traceback__ if error else None
+        outcome = runner.play(self._scenario, self.cluster)
+        if error is not None:
+            error.__traceback__ = traceback
+        return outcome
+
+    def _finish_test(self, cluster: Cluster) -> None:
+        """Repeat the test's error, so that the runner classifies it. After a success, heal and read back."""
+        if self._error is not None:
+            raise self._error
+        cluster.network.heal()
+        reads_back = acknowledged_writes_survive in self._scenario.checks
+        if reads_back or self._is_shared:
+            cluster.heal_all()
+            cluster.check_all_running()
+            cluster.wait_until_converged()
+        if reads_back and cluster.why_unsupported("keys") is None:
+            if not acknowledged_keys(cluster.history):  # The check needs at least one write.
+                clients = [cluster.client(node) for node in cluster.nodes]
+                cluster.wait_until(lambda: any(client.put("end", "1").ok for client in clients), "a write succeeds")
+                cluster.wait_until_converged()
+            read_back(cluster)
+
+    def _can_continue(self, outcome: Finding) -> bool:
+        """Return whether the shared cluster has recovered without a violation. A failed assertion does not end it."""
+        if self._error is not None and (not self._options.keep or outcome.verdict is Verdict.SKIPPED):
+            outcome = self._play(None)
+        return outcome.verdict is Verdict.VALID and self._violation_so_far() is None
+
+    def _violation_so_far(self) -> Finding | None:
+        evidence = (self.cluster if isinstance(self.cluster, SimulatedCluster) else self._recording).evidence()
+        return first_violation(checking.run_check(check, evidence) for check in self._scenario.checks)
+
+    def _end(self, item: pytest.Item, outcome: Finding, error: BaseException | None) -> None:
+        self._outcome, signals = outcome, []
+        if self._options.keep and (failure := outcome if outcome.verdict.exit_status else self._violation_so_far()):
+            with _uncaptured(self._config):
+                signals = keep_cluster(self.cluster, failure)
+        run = self._conclude()
+        if signals:
+            pytest.exit(f"terminated; evidence in {run.folder}")
+        _report(item, run, may_fail=error is None)
+
+    def _conclude(self) -> Run:
+        self.cluster.note(SCENARIO_END)
+        self.cluster.stop()
+        self._result = runner.conclude(self._scenario, self.cluster, self._recording, self._skipped, self._outcome)
+        if self._options.stores_valid_runs or self._result.verdict.exit_status:
+            self._result = replace(self._result, report_error=try_write_report(self._result.folder))
+        return self._result
+
+
+def replay_case(item: pytest.Item, system: str | Path) -> None:
+    """Run the item's case file. `system` replaces a path in the case, which is that of the machine that found it."""
+    options = item.config.stash[OPTIONS]
+    with as_test_outcome():
+        case = case_file.load(item.path).with_patience(options.patience)
+        system = system if is_path(case.system) and system != BUILT_IN else case.system
+        world = options.world or ("simulated" if system == BUILT_IN else "live")
+        case = case.on(_fetch(item.config, system, world))
+        run = runner.run_case(case, runs=options.runs, world=world, name=item.path.name.removesuffix(".case.json"))
+        _report(item, run, may_fail=True)
+        if run.verdict is Verdict.SKIPPED:
+            raise UnsupportedError(run.decisive.reason)
+
+
+def _fetch(config: pytest.Config, system: str | Path, world: str) -> str:
+    """Install what the system needs, and return its name with absolute paths. Raises UserError."""
+    with contextlib.chdir(config.rootpath):
+        name = absolute_name(str(system))
+    if world == "simulated" and name != BUILT_IN:
+        raise UnsupportedError(f"only the bundled node can be simulated, not {name}")
+    if world == "live":
+        forkserver.preload()
+        if name != BUILT_IN and (reason := why_unavailable()):
+            raise UnsupportedError(f"third-party systems need the syscall interceptor: {reason}")
+        with _uncaptured(config):  # A first build takes a minute.
+            fetch_programs(name, spinner=False)
+    return name
+
+
+def _report(item: pytest.Item, run: Run, *, may_fail: bool) -> None:
+    """Fail the test on a violation, or if its outcome is unknown. A check that cannot decide only warns."""
+    reporting.attach(item, run.folder, run.decisive)
+    _discard_if_passed(item.config, run)
+    unfinished = any(found.check == checking.OUTCOME and found.verdict is Verdict.UNKNOWN for found in run.findings)
+    if may_fail and (run.verdict is Verdict.INVALID or unfinished):
+        pytest.fail(f"{run.verdict} {run.decisive.check}: {run.decisive.reason}", pytrace=False)
+    if may_fail:
+        _warn_if_unknown(run)
+
+
+def _warn_if_unknown(run: Run) -> None:
+    if run.verdict is Verdict.UNKNOWN:
+        warnings.warn(f"UNKNOWN {run.decisive.check}: {run.decisive.reason}; see {run.folder}", stacklevel=1)
+
+
+def _discard_if_passed(config: pytest.Config, run: Run) -> None:
+    if not run.verdict.exit_status and not config.stash[OPTIONS].stores_valid_runs:
+        store.remove(run.folder)
+
+
+def _uncaptured(config: pytest.Config) -> contextlib.AbstractContextManager[None]:
+    capture = config.pluginmanager.getplugin("capturemanager")
+    return capture.global_and_fixture_disabled() if capture else contextlib.nullcontext()

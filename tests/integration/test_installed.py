@@ -1,0 +1,52 @@
+"""The bench as users install it, and its pytest plugin on real processes."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from bench.live.waiting import wait_until
+from faults.lifeline import find_by_env
+from tests.docs import ROOT, write_files
+
+KILLS_PYTEST = """
+import os, signal
+def test_it(cluster):
+    cluster.pause("n1")
+    os.kill(os.getpid(), signal.SIGKILL)
+"""
+
+
+def run(folder: Path, packages: Path, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
+    env = {**os.environ, "PYTHONPATH": str(packages), "BENCH_RUNS": str(folder / "runs"), "GITHUB_STEP_SUMMARY": ""}
+    return subprocess.run([sys.executable, *arguments], cwd=folder, env=env, capture_output=True, text=True)
+
+
+@pytest.mark.usefixtures("toxiproxy")
+def test_no_process_outlives_a_killed_pytest(tmp_path: Path) -> None:
+    write_files("README.md", tmp_path)
+    (tmp_path / "test_kill.py").write_text(KILLS_PYTEST)
+    done = run(tmp_path, ROOT, "-m", "pytest", "-v", "-p", "bench.pytest_plugin")
+    assert (done.returncode, "takes_over PASSED" in done.stdout) == (-9, True), done.stdout
+    wait_until(lambda: not find_by_env("BENCH_RUNS", str(tmp_path / "runs")), "all processes are gone")
+
+
+@pytest.mark.long  # Downloads the build backend.
+@pytest.mark.usefixtures("toxiproxy")
+def test_an_installed_copy_is_complete_and_works_in_any_folder(tmp_path: Path) -> None:
+    def files(root: Path) -> set[Path]:
+        found = (file for package in ("bench", "faults", "node") for file in (root / package).rglob("*.*"))
+        return {file.relative_to(root) for file in found if file.suffix != ".pyc"}
+
+    site = tmp_path / "site"
+    run(tmp_path, site, "-m", "pip", "install", "--no-deps", "--target", site, ROOT).check_returncode()
+    assert files(site) == files(ROOT)
+    assert not (site / "tests").exists()
+    write_files("README.md", tmp_path)
+    assert "1 passed" in run(tmp_path, site, "-m", "pytest", "test_failover.py").stdout
+    (tmp_path / "node.py").write_text("raise SystemExit('the user has a module of this name')")
+    assert "1 of 1 VALID" in run(tmp_path, site, site / "bin/raft-bench", "run", "three_nodes").stdout
