@@ -1,14 +1,16 @@
-"""Kernel counters of bytes sent over TCP (Linux, sock_diag(7)).
+"""The TCP sockets of processes, and the kernel's counters of bytes sent (Linux, sock_diag(7)).
 
-They show that a fault affected traffic even if the program exposes no metrics.
+The counters show that a fault affected traffic even if the program exposes no metrics.
 """
 
 from __future__ import annotations
 
+import contextlib
 import socket
 import struct
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from pathlib import Path
 
 from faults.links import Address
 
@@ -22,6 +24,23 @@ TCP_INFO, ATTRIBUTES_OFFSET = 2, 72
 BYTES_SENT_OFFSET = 200
 """The offset of `tcpi_bytes_sent` (Linux 4.19 or newer)."""
 RECV_BYTES = 1 << 16
+
+
+def tcp_ports(pids: Iterable[int]) -> Iterator[tuple[int, int, int]]:
+    """Yield (pid, local port, remote port) for each TCP socket of these processes. A listener's remote port is 0.
+
+    psutil parses the machine's whole table once per process, which delays each kill of a multi-process node.
+    """
+    owners = {}
+    for pid in pids:
+        with contextlib.suppress(OSError):  # Processes exit, and files close, meanwhile.
+            for file in Path(f"/proc/{pid}/fd").iterdir():
+                with contextlib.suppress(OSError):
+                    owners[str(file.readlink())] = pid
+    for table in Path("/proc/net").glob("tcp*") if owners else ():
+        for row in map(str.split, table.read_text().splitlines()):
+            if owner := owners.get(f"socket:[{row[9]}]"):
+                yield owner, int(row[1][-4:], 16), int(row[2][-4:], 16)
 
 
 class SentBytesCounter:

@@ -182,7 +182,7 @@ class NodeStatus:
             return "responding, role unknown"
         led_by = "" if self.role == "Leader" else f", led by {self.leader or 'nobody'}"
         indices = f"committed {self.commit_index} and applied {self.applied_index} of {self.last_index}"
-        return f"{self.role}{in_term(self.term)}{led_by}, has {indices}"
+        return f"{self.role}{in_term(self.term)}{led_by}{f', has {indices}' if self.last_index else ''}"
 
 
 def to_reported_status(status: NodeStatus, *, always_has_term: bool) -> ReportedStatus:

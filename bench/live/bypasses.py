@@ -6,10 +6,10 @@ import threading
 from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
-import psutil
-
+from bench.live.ports import HOST
 from faults.lifeline import tree
 from faults.links import CLIENT, Address, Link, Route
+from faults.sockets import tcp_ports
 
 
 class Bypass(NamedTuple):
@@ -58,17 +58,16 @@ class Bypasses:
 
     def scan(self, pids: Mapping[str, int]) -> list[Bypass]:
         """Return the bypasses between these nodes that no earlier scan found."""
-        owners: dict[int | None, str] = {process.pid: node for node, pid in pids.items() for process in tree(pid)}
-        sockets = [(owners[tcp.pid], tcp) for tcp in psutil.net_connections("tcp") if tcp.pid in owners]
+        owners = {process.pid: node for node, pid in pids.items() for process in tree(pid)}
+        sockets = [(owners[pid], local, remote) for pid, local, remote in tcp_ports(owners)]
         assigned = {route.upstream.port for route in self._routes}
-        listeners = {tcp.laddr.port: node for node, tcp in sockets if tcp.laddr and tcp.status == psutil.CONN_LISTEN}
+        undeclared = {local: node for node, local, remote in sockets if not remote and local not in assigned}
         current = []
-        for node, tcp in sockets:
-            if tcp.laddr and tcp.raddr:
-                local, remote = Address(*tcp.laddr), Address(*tcp.raddr)
-                current += bypasses(node, [(local, remote)], self._routes)
-                if remote.port not in assigned and (peer := listeners.get(remote.port, node)) != node:
-                    current.append(Bypass(Link(node, peer), local, remote, undeclared=True))
+        for node, local, remote in sockets:
+            endpoints = Address(HOST, local), Address(HOST, remote)
+            current += bypasses(node, [endpoints], self._routes)
+            if undeclared.get(remote, node) != node:
+                current.append(Bypass(Link(node, undeclared[remote]), *endpoints, undeclared=True))
         with self._lock:
             new = [bypass for bypass in current if bypass not in self._seen]
             self._seen.update(new)

@@ -70,7 +70,7 @@ class LiveCluster(Cluster):
         super().__init__(plan, recording)
         self.recording = recording
         self.system = system
-        self._forming = system.form_cluster()
+        self._is_formed = False
         self._toxiproxy_binary = server
         self._processes: dict[str, RunningNode] = {}
         self._connections = Connections(self._connect)
@@ -483,11 +483,21 @@ class LiveCluster(Cluster):
             may_stop = may_stop or node in self._without_port | self._removed
             if not may_stop and not self._disks[node].incomplete and code != -signal.SIGKILL:
                 message = f"{node} exited unexpectedly with status {code}"
+                details = tuple(map(str.strip, last_lines(incarnation.printed()).splitlines()))
                 self.violation = self.violation or ViolationError(
-                    "no_node_crashes", message, at_s=self.now_s, nodes=(node,)
+                    "no_node_crashes", message, at_s=self.now_s, nodes=(node,), details=details
                 )
         else:
             self.note("kill", node=node)
+
+    def check_all_running(self) -> None:
+        """Reap crashed nodes first, so that the violation has their exit status and last output."""
+        self._restart_late_exits()
+        with self.node_faults.lock:
+            for node, incarnation in list(self._processes.items()):
+                if not incarnation.process.alive:
+                    self._kill_or_reap(node, incarnation)
+        super().check_all_running()
 
     def _kill_all(self) -> None:
         with self.node_faults.lock:
@@ -559,22 +569,22 @@ class LiveCluster(Cluster):
         return self.now_s - began_s
 
     def _form_cluster(self) -> None:
-        if self.why_unsupported("bootstrap_faults") is None:
+        if self.why_unsupported("bootstrap_faults") is None or self._is_formed:
             return
-        why = ""
+        why, reasons = "", self.system.form_cluster()
 
         def is_formed() -> bool:
             nonlocal why
-            silent = [node for node in self.nodes if not self._responds(node)]
-            reasons = (f"{node} has not started: {self.system.why_not_ready(self._plans[node])}" for node in silent)
-            why = next(reasons if silent else self._forming, "")
-            return not why
+            responding = [self._responds(node) for node in self.nodes]
+            return all(responding) and not (why := next(reasons, ""))
 
         try:
-            self.wait_until(is_formed, "the cluster is ready", UP_DEADLINE_S)
+            self._is_formed = self.wait_until(is_formed, "the cluster is ready", UP_DEADLINE_S)
         except DidNotStartError:
             raise
         except WaitTimeoutError:
+            if silent := next((node for node in self.nodes if not self._responds(node)), None):
+                why = f"{silent} has not started: {self.system.why_not_ready(self._plans[silent])}"
             problem = f"the cluster was not ready after {UP_DEADLINE_S * self.plan.settings.patience:g} s: {why}"
             raise WaitTimeoutError(f"{problem}; see {self.recording.log}, or raise --patience") from None
 

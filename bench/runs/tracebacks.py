@@ -30,7 +30,7 @@ def headline(error: BaseException) -> str:
     """Return the error's location and the first line of its message. Without a message, use the source line."""
     code = [line.strip() for line in _source_lines(error)]
     lines = _message_lines(error) or code or [type(error).__name__]
-    return f"{line_of(error)} {lines[0]}".strip()
+    return f"{line_of(error)} {lines[0]}".strip().removesuffix(". Last status:")
 
 
 def error_details(error: BaseException) -> tuple[str, ...]:

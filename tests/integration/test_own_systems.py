@@ -60,7 +60,7 @@ def test_a_database_that_loses_writes_is_invalid(tmp_path: Path, toxiproxy: Path
     assert (found.check, found.detected_by) == ("linearizable", Visibility.BLACK_BOX)
     explanation = view_of(store.read(done.folder)).explanation
     assert explanation is not None
-    assert re.search("(?s)n1 lost the links.*to n1: put.*new.*to n2: get.*old", "".join(map(str, explanation.events)))
+    assert re.search("(?s)n1 lost the links.*to n1: put.*new.*to n2: .*get.*old", "".join(map(str, explanation.events)))
 
 
 def test_a_correct_database_is_valid(tmp_path: Path, toxiproxy: Path) -> None:

@@ -1,3 +1,4 @@
+import requests
 from psycopg import Connection, errors
 
 DEFINITELY_FAILED = (errors.ReadOnlySqlTransaction,)
@@ -17,10 +18,12 @@ def get(db: Connection, key: str, linearizable: bool) -> object:
     return db.execute(rewrite if linearizable else "SELECT max(v) FROM kv WHERE k = %s", (key,)).fetchone()[0]
 
 
-def ready(db: Connection) -> object:
+def ready(db: Connection, fields: dict[str, str]) -> bool:
     if leader(db):
         db.execute("CREATE TABLE IF NOT EXISTS kv (k text PRIMARY KEY, v text)")
-    return leader(db) or db.execute("SELECT 1 FROM pg_stat_wal_receiver WHERE status = 'streaming'").fetchone()
+    members = requests.get(f"http://{fields['rest']}/cluster", timeout=1).text
+    can_fail_over = fields["synchronous"] == "false" or "_standby" in members
+    return can_fail_over and members.count("streaming") == len(fields["peers..."].split())
 
 
 def leader(db: Connection) -> bool:

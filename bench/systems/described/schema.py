@@ -84,7 +84,11 @@ class Action(_Table, frozen=True, kw_only=True):
     """Sent as JSON."""
     command: str = ""
     client: str = ""
-    """The function's name."""
+    """The function's name. Default: the table's name."""
+
+    @property
+    def sources(self) -> int:
+        return sum(map(bool, (self.path, self.command, self.client)))
 
 
 class LeaderAction(Action, frozen=True, kw_only=True):
@@ -195,7 +199,7 @@ class Description(_Table, frozen=True, kw_only=True):
         if self.cas is not None and self.get is not None and not self.get.index:
             yield "get", "a [cas] needs the index of a key; set index to its JSON path"
         for name, action in self.actions.items():
-            if sum(map(bool, (action.path, action.command, action.client))) != 1:
+            if action.sources > 1 or not (action.sources or self.client):
                 yield name, "set one of path, command and client"
             if action.client and not self.client:
                 yield name, 'there is no client file; add client = "client.py" at the top'

@@ -20,7 +20,7 @@ from typing import Any
 import msgspec
 
 from bench.core.case import Plan
-from bench.core.cluster import NodeStatus, UnsupportedError
+from bench.core.cluster import UP_DEADLINE_S, NodeStatus, UnsupportedError
 from bench.core.evidence import UNKNOWN_ROLE
 from bench.core.operations import Freshness, Get, Join, Leave, Outcome, Put, Request, Response, Transfer
 from bench.systems.described import releases
@@ -101,7 +101,9 @@ class DescribedSystem(System):
         if not (self._folder / description.client).is_file():
             raise UserError(self._at("client", f"there is no file {self._folder / description.client}"))
         client = ClientFile(self._folder / description.client, description.requires)
-        named = (action.client for action in description.actions.values() if action.client)
+        named = (
+            action.client or name for name, action in description.actions.items() if not action.path + action.command
+        )
         for name in ("connect", *(() if description.put else ("put", "get")), *named):
             if name not in client.functions:
                 raise UserError(self._at("client", f"{description.client} has no function {name}; define it"))
@@ -110,7 +112,8 @@ class DescribedSystem(System):
     @cached_property
     def _actions(self) -> Mapping[str, Action]:
         functions = self._client.functions if self._client else {}
-        return {name: Action(client=name) for name in ACTIONS if name in functions} | self._description.actions
+        tables = {name: action for name, action in self._description.actions.items() if action.sources}
+        return {name: Action(client=name) for name in ACTIONS if name in functions} | tables
 
     def _at(self, key: str, problem: str) -> str:
         """Prefix a problem with the position of the key in the description."""
@@ -191,7 +194,7 @@ class DescribedSystem(System):
 
     def form_cluster(self) -> Iterator[str]:
         members = self._plan.members
-        for name, nodes, timeout_s in (("init", members[:1], ACTION_TIMEOUT_S), ("ready", members, PROBE_TIMEOUT_S)):
+        for name, nodes, timeout_s in (("init", members[:1], UP_DEADLINE_S), ("ready", members, PROBE_TIMEOUT_S)):
             for node in nodes if name in self._actions else ():
                 yield from iter(partial(self._why_fails, name, node, timeout_s), "")
         if self._client and not self._description.put:
