@@ -76,15 +76,15 @@ class SyncTracker:
         """Record that the file may receive synchronous writes. Raises OSError."""
         self.written_durably.add(_file_id(file))
 
-    def record_sync(self, file: int | None) -> None:
-        """Record a sync of this descriptor, or of an unidentified file if None. Raises OSError."""
+    def record_sync(self, file: int | None, length: int | None = None) -> None:
+        """Record a sync of a descriptor's first `length` bytes, or of an unidentified file if None. Raises OSError."""
         if file is None:
             self.unknown_file_synced = True
             return
         info = os.fstat(file)
         if not stat.S_ISREG(info.st_mode):
             return
-        key, length = _file_id(file), info.st_size
+        key, length = _file_id(file), info.st_size if length is None else min(length, info.st_size)
         previous = self.files.get(key, SyncedState(0, 0))
         if length < previous.length:
             previous = SyncedState(0, 0)

@@ -226,19 +226,19 @@ class SyscallInterceptor:
     def _allow_fsync(self, listener: int, call: Call) -> None:
         """Let the fsync proceed, then record it without blocking the caller.
 
-        Data appended in between counts as synced. That is safe, since a real power loss could preserve it too.
+        The lengths are taken first. On a busy machine, the caller's next append would otherwise count as synced.
         """
         with contextlib.ExitStack() as exits:
-            files = []
+            lengths = {}
             with self._assume_synced_on_error():
                 for file in syscall_files.open_synced_files(call):
                     exits.callback(os.close, file)
-                    files.append(file)
+                    lengths[file] = os.fstat(file).st_size
             # If the response succeeds, the caller is alive, so the files did not come from a reused thread ID.
             if seccomp.respond(listener, call):
                 with self._assume_synced_on_error():
-                    for file in files:
-                        self.synced.record_sync(file)
+                    for file, length in lengths.items():
+                        self.synced.record_sync(file, length)
 
     # Files that are durable without an fsync
 
