@@ -8,7 +8,7 @@ results.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 RUNS = pytest.StashKey[list["ClusterRun"]]()
 """The runs of a test, or the shared run of a module."""
+IS_RUNNING = pytest.StashKey[bool]()
 MARKER = "cluster(nodes=3, system=, checks=, needs=, spare=, settings=, profile=, flaw=): configure the test's cluster"
 
 
@@ -103,7 +104,9 @@ def _start(
 
 
 def _runs_of(item: pytest.Item) -> list[ClusterRun]:
-    owners = item.listchain() if "shared_cluster" in getattr(item, "fixturenames", ()) else [item]
+    # Unlike the item, its request also lists the fixtures from `getfixturevalue`.
+    fixtures = getattr(getattr(item, "_request", item), "fixturenames", ())
+    owners = item.listchain() if "shared_cluster" in fixtures else [item]
     return [run for owner in owners for run in owner.stash.get(RUNS, [])]
 
 
@@ -113,11 +116,22 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         run.before_test(item)
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+    item.stash[IS_RUNNING] = True
+    try:
+        yield
+    finally:
+        del item.stash[IS_RUNNING]
+
+
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> None:
     """Check the test's clusters, and make a violation the result of its call.
 
     At teardown it would show as "1 passed, 1 error". Before this hook, the result of a unittest method is not known.
     """
+    if IS_RUNNING in item.stash:  # The report is a subtest's.
+        return
     error = call.excinfo.value if call.excinfo else None
     for run in _runs_of(item) if call.when == "call" or (call.when == "setup" and error) else ():
         check = partial(run.after_test, item, error)

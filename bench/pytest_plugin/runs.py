@@ -20,6 +20,7 @@ from bench.core.cluster import NEEDS, Cluster, UnsupportedError
 from bench.core.evidence import SCENARIO_END
 from bench.core.operations import acknowledged_keys
 from bench.core.verdict import Check, Finding, Verdict, first_violation
+from bench.corpus import BUGS
 from bench.pytest_plugin import reporting
 from bench.pytest_plugin.options import OPTIONS
 from bench.report.writer import try_write_report
@@ -28,7 +29,7 @@ from bench.runs.runner import Run
 from bench.scenarios import Scenario, read_back
 from bench.scenarios.registry import validate
 from bench.simulated.cluster import SimulatedCluster
-from bench.systems import BUILT_IN, absolute_name, forkserver, is_path
+from bench.systems import BUILT_IN, find_system, forkserver, is_path
 from faults.errors import UserError, require_known
 from faults.syscall_probe import why_unavailable
 
@@ -60,7 +61,10 @@ class ClusterRun:
         settings: Settings | None = None,
         profile: str = "low-latency",
         flaw: str | None = None,
+        **unknown: object,
     ) -> None:
+        if unknown:
+            raise UserError(f"the cluster marker has no argument {', '.join(unknown)}; see: pytest --markers")
         self._config, self._options = owner.config, owner.config.stash[OPTIONS]
         self._is_shared = isinstance(owner, pytest.Module)
         self._error: BaseException | None = None
@@ -74,7 +78,7 @@ class ClusterRun:
             nodes=nodes,
             spare=spare,
             checks=tuple(checks),
-            needs=(*needs, *(["flaws"] if flaw else [])),
+            needs=(*_as_list(needs), *(["flaws"] if flaw else [])),
             settings=settings or Settings(),
         )
         validate(scenario)
@@ -85,7 +89,7 @@ class ClusterRun:
             system=_fetch(owner.config, system, world),
             seed=seed,
             profile=require_known("profile", profile, PROFILES),
-            flaw=flaw,
+            flaw=flaw and require_known("flaw", flaw, BUGS),
             patience=self._options.patience,
         )
         self._manifest = msgspec.structs.replace(manifest, command=reporting.replay_command(owner, seed))
@@ -122,7 +126,9 @@ class ClusterRun:
         with as_test_outcome():
             if self._result is not None:
                 raise UnsupportedError(f"the shared cluster failed in an earlier test: {self._result.decisive.reason}")
-            self._require([need for marker in item.iter_markers("cluster") for need in marker.kwargs.get("needs", ())])
+            self._require(
+                [need for marker in item.iter_markers("cluster") for need in _as_list(marker.kwargs.get("needs", ()))]
+            )
         if self._is_shared and (instance := getattr(item, "instance", None)) is not None:
             instance.shared_cluster = self.cluster
 
@@ -130,12 +136,12 @@ class ClusterRun:
         """Check the cluster. Raises pytest's skip or failure if that changes the test's result."""
         if self._result is None:
             outcome = self._play(error)
-            if not self._is_shared or not self._can_continue(outcome):
-                self._end(item, outcome, error)
+            may_fail = error is None or outcome.verdict is Verdict.SKIPPED
+            if final := self._why_unusable(outcome) if self._is_shared else outcome:
+                _report(item, self._end(final), may_fail=may_fail)
             else:
-                # Keep the first failure for the module's run. A skipped test does not skip that run.
-                if self._outcome.at_s is None:
-                    self._outcome = replace(outcome, verdict=Verdict.VALID) if outcome.at_s is None else outcome
+                if self._outcome.at_s is None:  # The module's run keeps its first failure.
+                    self._outcome = replace(outcome, verdict=Verdict.VALID) if may_fail else outcome
                 reporting.attach(item, self._recording.folder, outcome)
         if isinstance(error, UnsupportedError):
             with as_test_outcome():
@@ -168,17 +174,17 @@ class ClusterRun:
                 cluster.wait_until_converged()
             read_back(cluster)
 
-    def _can_continue(self, outcome: Finding) -> bool:
-        """Return whether the shared cluster has recovered without a violation. A failed assertion does not end it."""
+    def _why_unusable(self, outcome: Finding) -> Finding | None:
+        """Heal the shared cluster. Return the outcome that ends it, or None; a failed assertion alone does not."""
         if self._error is not None and (not self._options.keep or outcome.verdict is Verdict.SKIPPED):
             outcome = self._play(None)
-        return outcome.verdict is Verdict.VALID and self._violation_so_far() is None
+        return None if outcome.verdict is Verdict.VALID and self._violation_so_far() is None else outcome
 
     def _violation_so_far(self) -> Finding | None:
         evidence = (self.cluster if isinstance(self.cluster, SimulatedCluster) else self._recording).evidence()
         return first_violation(checking.run_check(check, evidence) for check in self._scenario.checks)
 
-    def _end(self, item: pytest.Item, outcome: Finding, error: BaseException | None) -> None:
+    def _end(self, outcome: Finding) -> Run:
         self._outcome, signals = outcome, []
         if self._options.keep and (failure := outcome if outcome.verdict.exit_status else self._violation_so_far()):
             with _uncaptured(self._config):
@@ -186,7 +192,7 @@ class ClusterRun:
         run = self._conclude()
         if signals:
             pytest.exit(f"terminated; evidence in {run.folder}")
-        _report(item, run, may_fail=error is None)
+        return run
 
     def _conclude(self) -> Run:
         self.cluster.note(SCENARIO_END)
@@ -198,23 +204,29 @@ class ClusterRun:
 
 
 def replay_case(item: pytest.Item, system: str | Path) -> None:
-    """Run the item's case file. `system` replaces a path in the case, which is that of the machine that found it."""
+    """Run the item's case file. `system` replaces another version, or a path of the machine that found the case."""
     options = item.config.stash[OPTIONS]
     with as_test_outcome():
         case = case_file.load(item.path).with_patience(options.patience)
-        system = system if is_path(case.system) and system != BUILT_IN else case.system
+        is_other_version = str(system).partition("@")[0] == case.system.partition("@")[0]
+        system = system if is_other_version or (is_path(case.system) and system != BUILT_IN) else case.system
         world = options.world or ("simulated" if system == BUILT_IN else "live")
         case = case.on(_fetch(item.config, system, world))
         run = runner.run_case(case, runs=options.runs, world=world, name=item.path.name.removesuffix(".case.json"))
         _report(item, run, may_fail=True)
-        if run.verdict is Verdict.SKIPPED:
-            raise UnsupportedError(run.decisive.reason)
+        for finding in run.findings:
+            if finding.verdict is Verdict.SKIPPED:  # Passing without one of its faults proves nothing.
+                raise UnsupportedError(finding.reason)
+
+
+def _as_list(needs: Sequence[str]) -> Sequence[str]:
+    return [needs] if isinstance(needs, str) else needs
 
 
 def _fetch(config: pytest.Config, system: str | Path, world: str) -> str:
     """Install what the system needs, and return its name with absolute paths. Raises UserError."""
     with contextlib.chdir(config.rootpath):
-        name = absolute_name(str(system))
+        name = find_system(str(system)).name
     if world == "simulated" and name != BUILT_IN:
         raise UnsupportedError(f"only the bundled node can be simulated, not {name}")
     if world == "live":
@@ -227,10 +239,11 @@ def _fetch(config: pytest.Config, system: str | Path, world: str) -> str:
 
 
 def _report(item: pytest.Item, run: Run, *, may_fail: bool) -> None:
-    """Fail the test on a violation, or if its outcome is unknown. A check that cannot decide only warns."""
+    """Fail the test on a violation, or if a part of the run crashed. A check that cannot decide only warns."""
     reporting.attach(item, run.folder, run.decisive)
     _discard_if_passed(item.config, run)
-    unfinished = any(found.check == checking.OUTCOME and found.verdict is Verdict.UNKNOWN for found in run.findings)
+    unknown = (found for found in run.findings if found.verdict is Verdict.UNKNOWN)
+    unfinished = any(found.check == checking.OUTCOME or found.rule == checking.CRASHED for found in unknown)
     if may_fail and (run.verdict is Verdict.INVALID or unfinished):
         pytest.fail(f"{run.verdict} {run.decisive.check}: {run.decisive.reason}", pytrace=False)
     if may_fail:

@@ -60,6 +60,8 @@ LIMIT_S = 120.0
 USER_PREFIX = "own:"
 OUTCOME = "outcome"
 """The name of the finding for the scenario's own result."""
+CRASHED = "crashed"
+"""The `rule` of the finding for a check that has a bug."""
 DID_NOT_END = Finding(OUTCOME, Verdict.UNKNOWN, "the run did not end")
 
 
@@ -133,9 +135,9 @@ def run_check(check: Check, evidence: Evidence) -> Finding:
         raise
     except BaseException as error:  # noqa: BLE001
         *traceback, last = user_traceback(error).splitlines()
-        return Finding(name, Verdict.UNKNOWN, f"the check failed: {last}", details=tuple(traceback))
+        return Finding(name, Verdict.UNKNOWN, f"the check failed: {last}", details=tuple(traceback), rule=CRASHED)
     if not isinstance(finding, Finding):
-        return Finding(name, Verdict.UNKNOWN, f"the check returned {finding!r}, which is not a Finding")
+        return Finding(name, Verdict.UNKNOWN, f"the check returned {finding!r}, which is not a Finding", rule=CRASHED)
     if name_of(check).startswith(USER_PREFIX):
         # A user check's assumptions are unknown, so any interference by the bench may have caused its violation.
         finding = interference.excused(finding, evidence)

@@ -143,6 +143,8 @@ def validate(scenario: Scenario) -> None:
         raise UserError(f"{scenario.name}: spare must be at least 0, not {scenario.spare}")
     if not scenario.limit_s > 0:
         raise UserError(f"{scenario.name}: limit_s must be more than 0, not {scenario.limit_s:g}")
+    if not all(map(callable, scenario.checks)):
+        raise UserError(f"{scenario.name}: each check must be a function; combine groups as in [*SAFETY, *CLIENTS]")
     unknown = [need for need in scenario.needs if need not in NEEDS]
     if unknown:
         raise UserError(f"{scenario.name}: unknown capability {', '.join(unknown)}; choose from {', '.join(NEEDS)}")

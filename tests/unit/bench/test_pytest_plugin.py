@@ -62,6 +62,10 @@ def test_a_violation_fails_the_test_with_evidence_and_a_command_that_repeats_it(
         ("cluster()", "cluster.exhaust_memory('n1')", "skipped", "share the memory"),
         ("cluster(system='etcd')", "pass", "skipped", "only the bundled node"),
         ("cluster(needs=['magic'])", "pass", "errors", "unknown capability magic"),
+        ("cluster(checks=[SAFETY])", "pass", "errors", "each check must be a function"),
+        ("cluster(checks=[lambda _: 1 / 0])", "pass", "failed", "ZeroDivisionError"),
+        ("cluster(system='konsull')", "pass", "errors", "there is no system"),
+        ("cluster(node=5)", "pass", "errors", "has no argument node"),
         ("xfail(strict=True)", "put(cluster, 'bad', '1')", "xfailed", ""),
         ("cluster()", "put(cluster_factory(nodes=1), 'bad', '1')", "failed", "no_bad_key"),
         ("cluster()", "cluster.network.cut([Link('n1', 'n2')])", "passed", "UNKNOWN faults_touched_traffic"),
@@ -76,8 +80,12 @@ def test_outcomes(pytester: pytest.Pytester, marker: str, body: str, outcome: st
 def test_a_violation_fails_a_unittest_method(pytester: pytest.Pytester) -> None:
     tests = """@pytest.mark.usefixtures("cluster")
 class TestIt(unittest.TestCase):
-    def test_it(self): put(self.cluster, "bad", "1")"""
-    run(pytester, tests).assert_outcomes(failed=1)
+    def test_it(self):
+        for key in ("good", "bad"):
+            with self.subTest(): put(self.cluster, key, "1")"""
+    result = run(pytester, tests)
+    result.assert_outcomes(failed=1)
+    result.stdout.fnmatch_lines(["INVALID no_bad_key*"])
 
 
 def test_a_shared_cluster_recovers_from_each_test_until_a_violation(pytester: pytest.Pytester) -> None:
@@ -92,7 +100,9 @@ def test_finds_it_healed_and_idle(shared_cluster):
     shared_cluster.pass_time(shared_cluster.now_s + 1)
     assert len(list(shared_cluster.history)) == before
     assert [shared_cluster.client(node).get("x").value for node in shared_cluster.nodes] == ["1"] * 3
-def test_violates(shared_cluster): put(shared_cluster, "bad", "1")
+def test_violates(request):
+    put(request.getfixturevalue("shared_cluster"), "bad", "1")
+    pytest.skip("a skip does not hide it")
 def test_comes_too_late(shared_cluster): pass
 """
     result = run(pytester, tests, "-v")
