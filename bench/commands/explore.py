@@ -105,7 +105,7 @@ def explore_command(
     out = console(stderr=wants_json)
     summary: Summary = {"schedules": 0, "violation": None}
     runs_folder()  # Fail now if a result could not be stored.
-    print_lines(out, _describe_cases(search, chosen))
+    print_lines(console(stderr=True), _describe_cases(search, chosen))
     try:
         failed = (_explore_live if world == "live" else _explore_simulated)(
             out, search, chosen, deadline_s, jobs, summary

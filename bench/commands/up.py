@@ -111,8 +111,8 @@ def up_command(
     if alerts_faster != 1 and not prometheus:
         raise click.UsageError("--alerts-faster needs Prometheus; add --prometheus")
     if prometheus and (missing := why_no_prometheus()) is not None:
-        # Warn before detaching, while the user still sees stderr.
-        print_lines(console(stderr=True), f"bench: running without Prometheus: {missing}")
+        if not detach:  # The background process warns, and its output is shown.
+            print_lines(console(stderr=True), f"bench: running without Prometheus: {missing}")
         prometheus = False
     if spare and (reason := find_system(system or BUILT_IN).why_unsupported("join")) is not None:
         raise click.UsageError(f"--spare is for nodes that may join: {reason}")

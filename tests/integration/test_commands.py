@@ -20,7 +20,7 @@ import requests
 from click.testing import CliRunner
 
 from bench.cli import cli
-from bench.core.operations import Outcome, Put
+from bench.core.operations import Get, Outcome, Put
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until
 from bench.runs.store import RunState, StoredRun, read
@@ -175,7 +175,9 @@ def test_client_commands_use_client_links_and_are_recorded(up: Terminal) -> None
     assert (Put("k", "-1"), other, Outcome.FAILED) in history, "the follower redirected the client"
     assert (Put("k", "-1"), leader, Outcome.OK) in history
     assert (Put("k", "v"), leader, Outcome.UNKNOWN) in history
-    assert len(history) == 11, "the first write, 3 that were redirected, and 4 that were not"
+    assert sum(request != Get(FIRST_WRITE.key) for request, _, _ in history) == 11, (
+        "the first write, 3 that were redirected, and 4 that were not"
+    )
 
 
 def test_full_disk_stops_node_until_restart(up: Terminal) -> None:
@@ -333,7 +335,7 @@ def test_sigkill_of_bench_leaves_no_processes(terminal: Terminal, lifeline: str)
     wait_until(lambda: not survivors(processes), f"{survivors(processes)} are gone")
     stored = terminal.stored_run()
     assert stored.state is RunState.ABORTED
-    assert [(done.request, done.outcome) for done in stored.evidence().history] == [(FIRST_WRITE, Outcome.OK)]
+    assert [(done.request, done.outcome) for done in stored.evidence().history[:1]] == [(FIRST_WRITE, Outcome.OK)]
 
 
 SCRIPT = """
@@ -547,6 +549,12 @@ def test_missing_packages_error_points_to_the_venv() -> None:
     assert "Traceback" not in done.stderr
 
 
+UNREPLICATED = """
+nodes = {}
+def connect(host, port, timeout_s): return nodes.setdefault(port, {})
+def put(db, key, value): db[key] = value
+def get(db, key, linearizable): return db.get(key)
+"""
 SECRET_PORT = """
 import contextlib, pathlib, socket, sys
 from http.server import HTTPServer, SimpleHTTPRequestHandler
@@ -563,9 +571,9 @@ def test_up_reports_missing_replication_and_undeclared_ports(terminal: Terminal,
     port = ports.first_free(24000).port
     (terminal.folder / "db.py").write_text(SECRET_PORT)
     (terminal.folder / "system.toml").write_text(
-        f'command = "{{python}} db.py {{node}} {{client.port}} {port}"\n'
-        'put = { method = "GET", path = "/" }\nget = { path = "/{key}" }'
+        f'command = "{{python}} db.py {{node}} {{client.port}} {port}"\nclient = "client.py"'
     )
+    (terminal.folder / "client.py").write_text(UNREPLICATED)
     warnings = terminal.run("up", "2", "--detach", "--patience", "0.3", "--system", str(terminal.folder)).stderr
     assert "the cluster does not replicate: n2 lacks the write that n1 acknowledged" in warnings
     assert "bypasses the link n2->n1" in warnings

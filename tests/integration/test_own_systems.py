@@ -172,7 +172,7 @@ def test_a_cut_covers_every_port(tmp_path: Path, toxiproxy: Path) -> None:
 @pytest.mark.usefixtures("toxiproxy")
 @pytest.mark.parametrize(
     ("function", "reason"),
-    [("def ready(db): return False", "ready returned False"), ("def put(*_): raise OSError", "OSError")],
+    [("def ready(db): return False", "ready returned False"), ("def get(*_): pass", "get returned None after a put")],
 )
 def test_a_system_that_is_never_ready_is_unknown(tmp_path: Path, function: str, reason: str) -> None:
     system = web_servers(tmp_path, function)
@@ -292,11 +292,11 @@ def test_a_node_with_huge_output_does_not_block_the_start(here: Path, toxiproxy:
 
 @pytest.mark.usefixtures("toxiproxy")
 def test_a_case_is_unknown_if_a_node_never_reports_its_status(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bench.live.cluster.UP_DEADLINE_S", 3.0)
+    monkeypatch.setattr("bench.live.cluster.UP_DEADLINE_S", 6.0)
     shutil.copy(TOYS / "register.py", tmp_path)
     system = tmp_path / "wrong.toml"
     system.write_text((TOYS / "register.toml").read_text() + '[leader]\ncommand = "false"\nname = "leader"\n')
-    schedule = Schedule(nodes=("n1",), members=("n1",), length_s=1, faults=())
+    schedule = Schedule(nodes=("n1", "n2"), members=("n1", "n2"), length_s=1, faults=())
     case = Case(schedule=schedule, workload="keys", retries=False, system=str(system))
     run = run_case(case, runs=tmp_path, world="live")
-    assert (run.verdict, "every node" in run.decisive.reason) == (Verdict.UNKNOWN, True), run.explain()
+    assert (run.verdict, "false exited" in run.decisive.reason) == (Verdict.UNKNOWN, True), run.explain()

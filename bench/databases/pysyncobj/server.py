@@ -4,12 +4,15 @@ import sys
 
 import waitress
 from flask import Flask, request
-from pysyncobj import SyncObj, SyncObjConf, SyncObjException
-from pysyncobj.batteries import ReplDict
+
+try:
+    from pysyncobj import SyncObj, SyncObjConf, SyncObjException, batteries
+except ImportError as error:
+    sys.exit(f"{error}; run: pip install pysyncobj")
 
 port, data, compact, address, *peers = sys.argv[1:]
 conf = SyncObjConf(journalFile=f"{data}/journal", fullDumpFile=f"{data}/dump", logCompactionMinEntries=int(compact))
-store = ReplDict()
+store = batteries.ReplDict()
 raft = SyncObj(address, peers, conf, consumers=[store])
 app = Flask(__name__)
 app.register_error_handler(SyncObjException, lambda error: (str(error.errorCode), 500))

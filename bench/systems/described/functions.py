@@ -55,8 +55,9 @@ class ClientFile:
             if function.__module__ == module.__name__
         }
         self.definitely_failed = getattr(module, "DEFINITELY_FAILED", ())
-        if not isinstance(self.definitely_failed, tuple | type):
-            raise UserError(f"{file}: DEFINITELY_FAILED is not a tuple; write it as (SomeError, OtherError)")
+        kinds = self.definitely_failed if isinstance(self.definitely_failed, tuple) else [self.definitely_failed]
+        if not all(map(inspect.isclass, kinds)):
+            raise UserError(f"{file}: DEFINITELY_FAILED is not a tuple of classes; write it as (SomeError, OtherError)")
         # Libraries log each broken connection, by default to the terminal. The history has the errors that matter.
         logging.basicConfig(handlers=[logging.NullHandler()])
 
@@ -72,6 +73,8 @@ class ClientFile:
         return " ".join(f"{where}: {type(error).__name__}: {error}".split()).rstrip(":")[:MAX_REASON_CHARS]
 
     def is_bug(self, error: BaseException) -> bool:
+        if "NoneType" in str(error):  # A node in a transient state may return no row or document.
+            return False
         raised_in = traceback.extract_tb(error.__traceback__)[-1].filename
         return isinstance(error, PROGRAMMING_ERRORS) and raised_in in (str(self.file), __file__)
 

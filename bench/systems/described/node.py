@@ -94,8 +94,8 @@ class DescribedNode(ProgramProcess):
         self._session = ThreadLocalSession()
         self._idle: queue.SimpleQueue[FunctionConnection] = queue.SimpleQueue()
         self._started_sign, self._has_started = fill(_started_sign(description), fields), False
-        self.last_error = ""
-        """The reason why the last status query failed."""
+        self.last_query = ""
+        """The result or error of the last status query, for error messages."""
         env = {name: fill(value, fields) for name, value in description.env.items()}
         self._env = {**os.environ, "PATH": search_path(fields), **env, NODE_MARK: str(plan.folder)}
         commands = [self._argv(command, fields) for command in description.commands]
@@ -128,19 +128,19 @@ class DescribedNode(ProgramProcess):
         fields = {**self._fields, **{f"{name}:target": value for name, value in (target or {}).items()}}
         return (self._run if action.command else self._request)(action, fields, timeout_s or QUERY_TIMEOUT_S)
 
-    def connect(self, timeout_s: float) -> FunctionConnection:
+    def _connect(self, timeout_s: float) -> FunctionConnection:
         """Return a connection that bypasses the links."""
         assert self._client is not None
         return FunctionConnection(self._client, self._plan.http, self._fields, timeout_s)
 
     def _invoke(self, function: str, arguments: Sequence[object], timeout_s: float | None) -> Any:
         if timeout_s is not None:
-            with contextlib.closing(self.connect(timeout_s)) as connection:
+            with contextlib.closing(self._connect(timeout_s)) as connection:
                 return connection.invoke(function, *arguments)
         try:
             connection = self._idle.get_nowait()
         except queue.Empty:
-            connection = self.connect(QUERY_TIMEOUT_S)
+            connection = self._connect(QUERY_TIMEOUT_S)
         try:
             return connection.invoke(function, *arguments)
         finally:
@@ -193,7 +193,7 @@ class DescribedNode(ProgramProcess):
 
     def why_not_ready(self) -> str:
         if self._has_started:
-            return self.last_error
+            return self.last_query
         if not self._is_polled:
             return f"it has not written {self._started_sign!r}"
         pids = {process.pid for process in tree(self.process.pid)}

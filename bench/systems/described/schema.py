@@ -239,7 +239,7 @@ def locate(file: Path, problem: str) -> str:
     """
     location, quoted = re.match(r"at ([\w.]+)", problem), re.search(r"\{[\w.:-]+\}|(?<=[`'])[^`' ]+(?=[`'])", problem)
     keys = location[1].split(".") if location else []
-    patterns = [rf"(?m)(^[ \t]*\[*|[{{,] *){key} *[]=.]" for key in keys]
+    patterns = [rf"(?m)^[ \t]*\[*{key} *[]=.]|[{{,] *{key} *=" for key in keys]
     if quoted and "Expected" not in problem:
         patterns.append(rf"(?m)^[^#\n]*(?<!\w){re.escape(quoted[0])}" + r" *[]=]" * ("unknown field" in problem))
     with file.open(errors="replace") as stream:

@@ -20,7 +20,7 @@ from typing import Any
 import msgspec
 
 from bench.core.case import Plan
-from bench.core.cluster import UP_DEADLINE_S, NodeStatus, UnsupportedError
+from bench.core.cluster import UP_DEADLINE_S, NodeStatus, UnsupportedError, leader_among
 from bench.core.evidence import UNKNOWN_ROLE
 from bench.core.operations import Freshness, Get, Join, Leave, Outcome, Put, Request, Response, Transfer
 from bench.systems.described import releases
@@ -38,7 +38,7 @@ from faults.syscall_probe import why_unavailable
 
 ACTION_TIMEOUT_S = 20.0
 PROBE_TIMEOUT_S = 5.0
-PROBES: Sequence[Request] = (Put("bench-ready", "yes"), Get("bench-ready", Freshness.LINEARIZABLE))
+PROBE = Put("bench-ready", "yes")
 
 UNSUPPORTED = {
     "traces": "it writes no trace, so only black-box checks apply",
@@ -106,7 +106,9 @@ class DescribedSystem(System):
         )
         for name in ("connect", *(() if description.put else ("put", "get")), *named):
             if name not in client.functions:
-                raise UserError(self._at("client", f"{description.client} has no function {name}; define it"))
+                raise UserError(
+                    self._at("client", f"{description.client} has no function {name}; define it in that file")
+                )
         return client
 
     @cached_property
@@ -121,7 +123,9 @@ class DescribedSystem(System):
 
     def why_unsupported(self, need: str) -> str | None:
         description = self._description
-        if need == "bootstrap_faults" and (description.client or description.init or description.ready):
+        if need == "bootstrap_faults" and (
+            description.client or description.put or description.actions or description.ready
+        ):
             return "no fault begins before the cluster is ready"
         if need not in HINTS:
             return UNSUPPORTED.get(need)
@@ -197,34 +201,49 @@ class DescribedSystem(System):
         for name, nodes, timeout_s in (("init", members[:1], UP_DEADLINE_S), ("ready", members, PROBE_TIMEOUT_S)):
             for node in nodes if name in self._actions else ():
                 yield from iter(partial(self._why_fails, name, node, timeout_s), "")
-        if self._client and not self._description.put:
-            # Without this, a function that always fails would look like an outage of the database.
+        # Without these probes, a mistake in the description would look like an outage or a loss of data.
+        if self.why_unsupported("keys") is None:
             yield from iter(self._why_no_service, "")
-        for node in members:
-            while self.status(self._peers[node]) is None:
-                yield f"{node} reports no status: {self._nodes[node].last_error}"
+        if "leader" in self._actions:
+            yield from iter(self._why_no_leader, "")
 
     def _why_fails(self, name: str, node: str, timeout_s: float) -> str:
         action = self._actions[name]
         try:
             result = self._nodes[node].perform(action, timeout_s * self._plan.settings.patience)
         except CallError as error:
-            return f"{error} (on {node})" if action.client else self._at(name, f"{error} (on {node})")
+            return self._at_action(name, f"{error} (on {node})")
         if name == "ready" and self._client and action.client and not result:
             return f"{self._client.locate(action.client)}: {action.client} returned {result!r} (on {node})"
         return ""
 
     def _why_no_service(self) -> str:
-        """Return "" if some node serves a write and a read, or else the reasons."""
-        reasons = []
-        for node in self._plan.members:
-            with contextlib.closing(
-                self._nodes[node].connect(PROBE_TIMEOUT_S * self._plan.settings.patience)
-            ) as client:
-                reasons.append(next((response.reason for response in map(client.call, PROBES) if response.reason), ""))
-            if not reasons[-1]:
+        """Return "" if some node serves a write and reads it back, or else the reasons."""
+        reasons, timeout_s = [], PROBE_TIMEOUT_S * self._plan.settings.patience
+        for node in (self._peers[name] for name in self._plan.members):
+            with contextlib.closing(self.connect(node, self._peers, timeout_s)) as client:
+                name, response = "put", client.call(PROBE)
+                if response.outcome is Outcome.OK:
+                    name, response = "get", client.call(Get(PROBE.key, Freshness.LINEARIZABLE))
+            if response.result == PROBE.value:
                 return ""
+            wrong_value = f"get returned {response.result!r:.80} after a put of {PROBE.value!r}"
+            reasons.append(self._at_action(name, response.reason or wrong_value))
         return "; ".join(dict.fromkeys(reasons))
+
+    def _why_no_leader(self) -> str:
+        statuses = {node: self.status(self._peers[node]) for node in self._plan.members}
+        if all(statuses.values()) and leader_among(statuses.values()):
+            return ""
+        node = min(statuses, key=lambda node: statuses[node] is not None)
+        return self._at_action("leader", f"{self._nodes[node].last_query} (on {node})")
+
+    def _at_action(self, name: str, problem: str) -> str:
+        """Prefix a problem with the position of the table or function, unless it has one."""
+        if self._client and problem.startswith(self._client.file.name):
+            return problem
+        is_function = not getattr(self._description, name)
+        return f"{self._client.locate(name)}: {problem}" if self._client and is_function else self._at(name, problem)
 
     # Client requests
 
@@ -271,13 +290,15 @@ class DescribedSystem(System):
         leader, term, members = None, 0, list(self._plan.members)
         try:
             if "leader" in actions:
-                leader, term = self._parse_leader(node.name, running.perform(actions["leader"]))
+                result = running.perform(actions["leader"])
+                running.last_query = f"the query for the leader returned {result!r:.100}"
+                leader, term = self._parse_leader(node.name, result)
             if "members" in actions:
                 members = sorted(set(self._nodes_in(running.perform(actions["members"]))))
         except UserError:
             raise
         except (CallError, msgspec.MsgspecError, ValueError) as error:
-            running.last_error = str(error)
+            running.last_query = str(error)
             self._leader_since_s.pop(node.name, None)
             return None
         return NodeStatus(

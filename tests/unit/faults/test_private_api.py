@@ -24,7 +24,7 @@ def test_forkserver_has_alive_pipe_attribute() -> None:
 
 def test_missing_forkserver_attribute_names_supported_version(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("faults.lifeline.forkserver", SimpleNamespace())
-    with pytest.raises(ImportError, match=r"written for the forkserver of Python 3\.11 to 3\.13; install that"):
+    with pytest.raises(ImportError, match=r"written for the forkserver of Python 3\.11 to 3\.14; install that"):
         release_forkserver()
 
 

@@ -157,4 +157,4 @@ def test_interrupted_explore_reports_progress(tmp_path: Path, monkeypatch: pytes
 
 def test_piped_explore_starts_with_verdict() -> None:
     result = CliRunner().invoke(cli, ["explore", "--seeds", "1", "--jobs", "1", "--nodes", "3"])
-    assert result.output.startswith("VALID   1 schedule of 3 nodes")
+    assert result.stdout.startswith("VALID   1 schedule of 3 nodes")

@@ -120,7 +120,7 @@ SHOWN = {
     ),
     "an operation in a line": (
         "write = cluster.client('n1').get('k'); assert write.outcome is Outcome.FAILED",
-        ["= <client 0 asked n1: Get(key='k'): ok>.outcome"],
+        ["= <client 0 to n1: Get(key='k'): ok>.outcome"],
     ),
     "all lines of an assertion": (
         "assert (\n        cluster.nodes\n        == ()\n    )",
@@ -129,7 +129,7 @@ SHOWN = {
     "what was waited for and what each node said": (
         "cluster.pause('n3'); cluster.wait_until(lambda: cluster.leads('n3'), 'n3 leads', 2)",
         [
-            "timed out after 2 s waiting until: n3 leads. Last status:",
+            "timed out after 2 s waiting until: n3 leads",
             ">   cluster.pause('n3'); cluster.wait_until(",
             "  n3: paused, no response",
             "n3 is paused",

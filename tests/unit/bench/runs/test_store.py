@@ -307,8 +307,8 @@ def test_any_name_is_stored_two_levels_deep(name: str, tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == [runs]
 
 
-def test_brackets_are_kept_in_folder_names(tmp_path: Path) -> None:
-    assert new(tmp_path, "split_brain[leader_alone-hold]").folder.parent.name == "split_brain[leader_alone-hold]"
+def test_brackets_are_replaced_in_folder_names(tmp_path: Path) -> None:
+    assert new(tmp_path, "split_brain[leader_alone-hold]").folder.parent.name == "split_brain_leader_alone-hold"
 
 
 @pytest.mark.parametrize("name", ["../n1", "", "n1/n2", ".", "n" * 33, "n1\n"])

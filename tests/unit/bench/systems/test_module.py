@@ -25,7 +25,7 @@ def test_log_queues_use_forkserver_context() -> None:
 
 
 def test_missing_queue_writer_names_supported_version() -> None:
-    with pytest.raises(ImportError, match=r"multiprocessing\.Queue of Python 3\.11 to 3\.13"):
+    with pytest.raises(ImportError, match=r"multiprocessing\.Queue of Python 3\.11 to 3\.14"):
         close_write_end(SimpleNamespace())
 
 

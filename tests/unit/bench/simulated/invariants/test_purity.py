@@ -63,7 +63,7 @@ def test_invariants_mutate_nothing(file: Path) -> None:
 
 
 def test_all_invariant_modules_are_checked() -> None:
-    subjects = {"elections", "logs", "commits", "membership", "clients", "operators", "status", "liveness"}
+    subjects = {"elections", "logs", "commits", "membership", "clients", "admin_requests", "status", "liveness"}
     assert {file.stem for file in INVARIANT_FILES} == subjects
 
 
