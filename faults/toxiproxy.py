@@ -125,6 +125,8 @@ class ToxiproxyServer:
 
     def call(self, request: Callable[[], T]) -> T:
         """Make one of the library's calls to this server. Raises ToxiproxyError."""
+        if self._stopped:  # Its port may already belong to another cluster's Toxiproxy.
+            raise ToxiproxyError(f"Toxiproxy at {self._api} was stopped")
         if self.has_crashed:
             assert self._process is not None
             raise ToxiproxyError(f"Toxiproxy at {self._api} has ended with exit status {self._process.exit_code}")
