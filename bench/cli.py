@@ -32,6 +32,7 @@ GROUPS = {
         "pause": ("faults", "Freeze a node."),
         "resume": ("faults", "Unfreeze a node."),
         "disk": ("faults", "Make a node's disk slow, failing or full, or copy it."),
+        "clock": ("faults", "Move a node's wall clock."),
         "isolate": ("faults", "Cut a node off from all others."),
         "split": ("faults", "Partition the cluster into groups."),
         "cut": ("faults", "Cut the link between two nodes."),

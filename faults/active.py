@@ -12,6 +12,7 @@ from typing import Generic, Protocol, TypeVar
 
 # Phrases that follow a node's name, as in "n1 fails its next fsync".
 SLOW_DISK = "fsyncs {:g} ms slower"
+CLOCK_OFFSET = "has a wall clock off by {:+d} s"
 FULL_DISK = "has a full disk"
 NO_MEMORY = "cannot allocate memory"
 FAILED_FSYNC = "fails its next fsync"

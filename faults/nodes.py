@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from faults.active import (
+    CLOCK_OFFSET,
     FAILED_FSYNC,
     FULL_DISK,
     NO_MEMORY,
@@ -26,6 +27,8 @@ from faults.active import (
 )
 from faults.keep_on_failure import KeepOnFailure
 
+MAX_CLOCK_OFFSET_S = 10**9
+
 
 class NodeKind(StrEnum):
     DOWN = "down"
@@ -35,6 +38,7 @@ class NodeKind(StrEnum):
     SLOW_DISK = "slow disk"
     NO_MEMORY = "no memory"
     CLOCK = "clock"
+    CLOCK_OFFSET = "clock offset"
     FSYNC_KILL = "fsync kill"
 
 
@@ -52,17 +56,21 @@ class NodeState:
     memory_full: bool = False
     clock_rate: float | None = None
     """None means the clock's own rate."""
+    clock_offset_s: int = 0
+    """Added to the wall clock."""
     fsync_callbacks: tuple[Callable[[], None], ...] = ()
     """Callbacks to run during the next fsync."""
 
     def __post_init__(self) -> None:
         if self.disk_latency_ms < 0:
             raise ValueError("disk latency cannot be negative")
+        if abs(self.clock_offset_s) > MAX_CLOCK_OFFSET_S:
+            raise ValueError(f"a clock offset of {self.clock_offset_s} s is too large; use at most 30 years")
         if self.clock_rate is not None and self.clock_rate < 0:
             raise ValueError(f"clock rate {self.clock_rate} is negative; 1 is normal speed")
 
     def __add__(self, other: NodeState) -> NodeState:
-        """Combine two states: latencies add, flags are ORed, and the newer clock rate wins."""
+        """Combine two states: latencies and offsets add, flags are ORed, and the newer clock rate wins."""
         return NodeState(
             down=self.down or other.down,
             paused=self.paused or other.paused,
@@ -71,6 +79,7 @@ class NodeState:
             disk_latency_ms=self.disk_latency_ms + other.disk_latency_ms,
             memory_full=self.memory_full or other.memory_full,
             clock_rate=self.clock_rate if other.clock_rate is None else other.clock_rate,
+            clock_offset_s=self.clock_offset_s + other.clock_offset_s,
             fsync_callbacks=self.fsync_callbacks + other.fsync_callbacks,
         )
 
@@ -85,11 +94,12 @@ class NodeState:
 
     @property
     def resource_faults(self) -> list[str]:
-        """Descriptions of the disk and memory faults, as phrases without a subject."""
+        """Descriptions of the disk, memory and clock faults, as phrases without a subject."""
         descriptions = {
             SLOW_DISK.format(self.disk_latency_ms): self.disk_latency_ms > 0,
             FULL_DISK: self.disk_full,
             NO_MEMORY: self.memory_full,
+            CLOCK_OFFSET.format(self.clock_offset_s): self.clock_offset_s != 0,
         }
         return [text for text, active in descriptions.items() if active]
 

@@ -16,7 +16,7 @@ from bench.commands.output import console
 from bench.monitoring.prometheus import find_prometheus
 from bench.runs.manifest import code_digest
 from bench.systems import SHIPPED, SYSTEMS, find_system
-from faults import lifeline, syscall_probe
+from faults import lifeline, syscall_probe, wall_clock
 from faults.errors import UserError
 from faults.install import VARIABLE, configured_server, describe_sources
 
@@ -32,7 +32,10 @@ def doctor_command() -> None:
         table.add_column(heading, overflow="fold")
     rows = _environment()
     sources = [(f"toxiproxy-server: {name}", found, detail) for name, found, detail in describe_sources()]
-    for group, missing_colour in ((rows, "red"), ([*sources, *_systems(), _prometheus(), _interceptor()], "dim")):
+    for group, missing_colour in (
+        (rows, "red"),
+        ([*sources, *_systems(), _prometheus(), _interceptor(), _clock()], "dim"),
+    ):
         for item, ok, detail in group:
             table.add_row(item, f"[{'green' if ok else missing_colour}]{'ok' if ok else 'no'}[/]", escape(detail))
     out = console()
@@ -65,6 +68,11 @@ def _interceptor() -> tuple[str, bool, str]:
     """Probe the syscall interceptor. Disk faults need it, as do programs whose peer addresses are not configurable."""
     reason = syscall_probe.why_unavailable()
     return "syscall interceptor (seccomp)", reason is None, reason or "disk and link faults work for any program"
+
+
+def _clock() -> tuple[str, bool, str]:
+    reason = wall_clock.why_unavailable()
+    return "clock jumps", reason is None, reason or "the wall clock of any program can be moved"
 
 
 def _environment() -> list[tuple[str, bool, str]]:

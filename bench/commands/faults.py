@@ -103,6 +103,22 @@ def disk_command(node: str, action: str, latency: int | None, name: str) -> None
     click.echo(messages[action])
 
 
+@click.command("clock", context_settings={"ignore_unknown_options": True}, epilog=f"Example: {PROGRAM} clock n2 +1h")
+@click.argument("node")
+@click.argument("offset", type=Milliseconds(signed=True))
+@name_option
+def clock_command(node: str, offset: int, name: str) -> None:
+    """Move the wall clock of NODE by OFFSET, such as +1h or -30s.
+
+    The offset is from the true time, and lasts across restarts; 0s heals it. The monotonic clock does not change.
+    """
+    offset_s, milliseconds = divmod(offset, 1000)
+    if milliseconds:
+        raise click.UsageError("a clock moves by whole seconds")
+    node = send_command(name, "clock", node=node, offset_s=offset_s)["node"]
+    click.echo(f"the wall clock of {node} is {f'off by {offset_s:+d} s' if offset_s else 'right again'}")
+
+
 @click.command("isolate", epilog=f"Example: {PROGRAM} isolate leader --mode hold")
 @click.argument("node")
 @mode_option

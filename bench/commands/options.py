@@ -110,6 +110,9 @@ class Milliseconds(click.ParamType[int]):
 
     name = "duration"
 
+    def __init__(self, *, signed: bool = False) -> None:
+        self._signed = signed
+
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         if isinstance(value, int):
             return value
@@ -117,7 +120,7 @@ class Milliseconds(click.ParamType[int]):
             milliseconds = round(durationpy.from_str(str(value)).total_seconds() * 1000)
         except (durationpy.DurationError, ValueError, OverflowError):
             self.fail(f"{value!r} is not a duration; write it as 200ms or 1.5s", param, ctx)
-        if milliseconds < 0:
+        if milliseconds < 0 and not self._signed:
             self.fail(f"{value!r} is negative", param, ctx)
         return milliseconds
 

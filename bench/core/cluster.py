@@ -24,6 +24,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
+from datetime import timedelta
 from typing import Any, Protocol, Self, TypeVar
 
 from bench.core.case import Plan
@@ -71,6 +72,7 @@ NEEDS = {
     "power_loss": "a node loses power and its unsynced writes",
     "memory_limit": "a node runs out of memory",
     "clocks": "a node's clock runs fast or slow",
+    "clock_jumps": "a node's wall clock jumps",
     "noise": "single messages are lost, duplicated or reordered",
     "bootstrap_faults": "faults begin while a new cluster is still forming",
     "moves": "a node moves to another address",
@@ -629,6 +631,15 @@ class Cluster(abc.ABC):
         node = self.resolve(node)
         self.node_faults.command(node, NodeKind.CLOCK, NodeState(clock_rate=rate))
         return node
+
+    def clock_offset(self, node: str, **offset: float) -> AbstractContextManager[None]:
+        """Move the node's wall clock until the block ends, even across restarts.
+
+        `offset` has the arguments of `timedelta`, such as ``hours=-1``, and is rounded to seconds.
+        """
+        self._require("clock_jumps")
+        state = NodeState(clock_offset_s=round(timedelta(**offset).total_seconds()))
+        return self.node_faults.injected(self.resolve(node), NodeKind.CLOCK_OFFSET, state)
 
     def noise(
         self, *, loss: float = 0.0, duplication: float = 0.0, reordering: float = 0.0

@@ -38,6 +38,7 @@ from bench.core.schedule import (
     AnyFault,
     Ask,
     Clients,
+    ClockJump,
     Crash,
     Cut,
     Delay,
@@ -172,7 +173,7 @@ class Nemesis:
             return self.cluster.killed_during_fsync(node)
         return self.cluster.node_faults.injected(node, NodeKind.DOWN, NodeState(down=True))
 
-    def on_node(self, fault: Pause | SlowDisk | FullDisk | Drift) -> AbstractContextManager[None]:
+    def on_node(self, fault: Pause | SlowDisk | FullDisk | Drift | ClockJump) -> AbstractContextManager[None]:
         kind, state_of = NODE_FAULTS[type(fault)]
         return self.cluster.node_faults.injected(self._resolve(fault.node), kind, state_of(fault))
 
@@ -384,6 +385,7 @@ Injector = Callable[[Nemesis, Any], AbstractContextManager[None]]
 INJECTORS: dict[type[Fault], Injector] = {
     Crash: Nemesis.crash,
     Pause: Nemesis.on_node,
+    ClockJump: Nemesis.on_node,
     Drift: Nemesis.on_node,
     SlowDisk: Nemesis.on_node,
     FullDisk: Nemesis.on_node,
@@ -399,6 +401,7 @@ INJECTORS: dict[type[Fault], Injector] = {
 
 NODE_FAULTS: dict[type[Fault], tuple[NodeKind, Callable[[Any], NodeState]]] = {
     Pause: (NodeKind.PAUSE, lambda _: NodeState(paused=True)),
+    ClockJump: (NodeKind.CLOCK_OFFSET, lambda fault: NodeState(clock_offset_s=fault.offset_s)),
     Drift: (NodeKind.CLOCK, lambda fault: NodeState(clock_rate=fault.rate)),
     SlowDisk: (NodeKind.SLOW_DISK, lambda fault: NodeState(disk_latency_ms=fault.latency_ms)),
     FullDisk: (NodeKind.FULL_DISK, lambda _: NodeState(disk_full=True)),

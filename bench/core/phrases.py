@@ -31,6 +31,7 @@ from bench.core.schedule import (
     AnyFault,
     Ask,
     Clients,
+    ClockJump,
     Crash,
     Cut,
     Delay,
@@ -204,6 +205,8 @@ def _fault(scheduled: AnyFault) -> str:
             return f"the disk of {describe_target(node)} is full"
         case Drift(node=node, rate=rate):
             return f"the clock of {describe_target(node)} runs at {rate:g}x speed"
+        case ClockJump(node=node, offset_s=offset_s):
+            return f"the wall clock of {describe_target(node)} is off by {offset_s:+d} s"
         case Cut(mode=mode):
             return f"links {_links(scheduled)} are cut ({mode.value})"
         case Delay(latency_ms=latency_ms, jitter_ms=jitter_ms):

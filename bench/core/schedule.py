@@ -104,6 +104,15 @@ class Drift(Fault, frozen=True, kw_only=True):
     NEEDS: ClassVar[tuple[str, ...]] = ("clocks",)
 
 
+class ClockJump(Fault, frozen=True, kw_only=True):
+    """A jump of the wall clock, and a jump back when the fault ends."""
+
+    node: Name
+    offset_s: Annotated[int, msgspec.Meta(ge=-(10**8), le=10**8)]
+
+    NEEDS: ClassVar[tuple[str, ...]] = ("clock_jumps",)
+
+
 class _OnLinks(Fault, frozen=True, kw_only=True):
     """A fault on the links from `sources` to `targets`, and back if `both_ways`.
 
@@ -205,6 +214,7 @@ AnyFault = (
     | SlowDisk
     | FullDisk
     | Drift
+    | ClockJump
     | Cut
     | Delay
     | Limit

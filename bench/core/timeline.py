@@ -13,7 +13,7 @@ from bench.core.events import Event, actions, event_of, fault_of
 from bench.core.evidence import ERROR, SCENARIO_END, STARTS, Evidence, Record
 from bench.core.operations import Operation
 from bench.core.schedule import FullDisk, JoinAtWrongAddress, Move, SlowDisk
-from faults.active import FAILED_FSYNC, FULL_DISK, NO_MEMORY, SLOW_DISK
+from faults.active import CLOCK_OFFSET, FAILED_FSYNC, FULL_DISK, NO_MEMORY, SLOW_DISK
 from faults.links import Kind, LinkState
 
 MAX_LISTED = 4
@@ -177,6 +177,8 @@ def _node_changes(record: Record, evidence: Evidence) -> Iterator[Change]:
         case "slow_disk":
             latency_ms = record["latency_ms"]
             yield Change(at_s, node, event, SLOW_DISK.format(latency_ms) if latency_ms else "", latency_ms / 1000)
+        case "clock_offset":
+            yield Change(at_s, node, "clock", CLOCK_OFFSET.format(record["offset_s"]) if record["offset_s"] else "")
         case "clock_rate":
             drift = record["rate"] - 1
             tolerated = abs(drift) <= evidence.settings.clock_spread

@@ -6,11 +6,11 @@ from bench.core.cluster import NEEDS, NEEDS_INTERCEPTOR
 from bench.live import rlimits
 from bench.monitoring.prometheus import find_prometheus
 from bench.systems import find_system
-from faults import syscall_probe
+from faults import syscall_probe, wall_clock
 from faults.errors import UserError
 
 UNSUPPORTED = {
-    "clocks": "all processes of a machine have one clock",
+    "clocks": "all processes of a machine have one monotonic clock",
     "noise": "Toxiproxy forwards bytes and cannot see message boundaries",
     "moves": "all ports are assigned before the first node starts",
 }
@@ -23,6 +23,8 @@ if not rlimits.AVAILABLE:
 
 def why_unsupported_here(need: str) -> str | None:
     """Return why this machine lacks `need` (see `bench.core.cluster.NEEDS`), or None if it is supported."""
+    if need == "clock_jumps":
+        return wall_clock.why_unavailable()
     return UNSUPPORTED.get(need) or why_no_interceptor(need) or (why_no_prometheus() if need == "prometheus" else None)
 
 
@@ -33,8 +35,10 @@ def unsupported_live(system: str) -> frozenset[str]:
 
 
 def unsupported_here(system: str) -> frozenset[str]:
-    """Return `unsupported_live`, plus the capabilities that need a syscall interceptor if this machine has none."""
-    return unsupported_live(system) | {need for need in NEEDS_INTERCEPTOR if why_no_interceptor(need) is not None}
+    """Return `unsupported_live`, plus the faults that this machine cannot inject."""
+    return unsupported_live(system) | {
+        need for need in (*NEEDS_INTERCEPTOR, "clock_jumps") if why_unsupported_here(need)
+    }
 
 
 def why_no_interceptor(need: str) -> str | None:

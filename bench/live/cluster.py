@@ -12,6 +12,8 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
+import psutil
+
 from bench.core.case import Plan
 from bench.core.cluster import (
     UP_DEADLINE_S,
@@ -41,7 +43,7 @@ from bench.monitoring.prometheus import Prometheus, find_prometheus
 from bench.runs.store import Recording
 from bench.systems import BUILT_IN
 from bench.systems.protocol import Connection, NodePlan, RunningNode, System
-from faults import lifeline, sparse_files
+from faults import lifeline, sparse_files, wall_clock
 from faults.links import BYPASS, CLIENT, KEPT, RESTARTED, Address, Link, Route, peer_links
 from faults.network import FaultEvent, ToxiproxyNetwork
 from faults.nodes import HEALTHY, NodeKind, NodeState
@@ -117,9 +119,7 @@ class LiveCluster(Cluster):
             proxies.start()
             self.network.sync_with_nodes()
             exits.enter_context(
-                contextlib.closing(
-                    Watchdog(lambda: self._check_proxies(proxies), self._note_failure, self.recording.folder)
-                )
+                contextlib.closing(Watchdog(lambda: self._maintain(proxies), self._note_failure, self.recording.folder))
             )
             self._monitoring = exits.enter_context(contextlib.ExitStack())
             yield self
@@ -345,6 +345,9 @@ class LiveCluster(Cluster):
         incarnation = self._processes.get(node)
         if incarnation is not None:
             apply_fsync_faults(incarnation.process.interceptor, previous, state)
+        if state.clock_offset_s != previous.clock_offset_s:
+            self._set_clock(node)
+            self.note("clock_offset", node=node, offset_s=state.clock_offset_s)
         fsync_kill_healed = node in self._killed_during_fsync and (state.down or not state.fsync_callbacks)
         if incarnation is not None and (state.down or fsync_kill_healed or not incarnation.process.alive):
             self._kill_or_reap(node, incarnation, may_stop=previous.may_stop_node)
@@ -358,6 +361,19 @@ class LiveCluster(Cluster):
             self._killed_during_fsync.discard(node)
         if state.may_start and (fsync_kill_healed or not previous.may_start):
             self.start(node)
+
+    def _set_clock(self, node: str) -> None:
+        with self.node_faults.lock:
+            for process in lifeline.tree(pid) if (pid := self.pid(node)) else ():
+                # The process may just have exited or called exec. `_keep_clock_offsets` tries again.
+                with contextlib.suppress(OSError, psutil.Error):
+                    wall_clock.set_offset(process, self.node_faults.state(node).clock_offset_s)
+
+    def _keep_clock_offsets(self) -> None:
+        """Move the clocks of processes that have started since their node's clock jumped."""
+        for node in self.nodes:
+            if self.node_faults.state(node).clock_offset_s:
+                self._set_clock(node)
 
     def _restart_late_exits(self) -> None:
         """Restart nodes that exited because of a disk or memory fault that has since healed."""
@@ -511,8 +527,9 @@ class LiveCluster(Cluster):
         for plan in self._plans.values():
             sparse_files.punch_holes(plan.data)
 
-    def _check_proxies(self, proxies: ToxiproxyServer) -> Iterator[str]:
-        """Open or close links to match the running nodes, and yield Toxiproxy failures."""
+    def _maintain(self, proxies: ToxiproxyServer) -> Iterator[str]:
+        """Adjust links and clocks to the running nodes, and yield Toxiproxy failures."""
+        self._keep_clock_offsets()
         self.network.sync_with_nodes()
         if proxies.is_suspended():
             yield "links forwarded nothing: a signal suspended Toxiproxy; run this again"
@@ -622,6 +639,7 @@ class LiveCluster(Cluster):
         if not self.is_running(node) or not self.system.is_ready(self._plans[node]):
             return False
         self._open_links(node)
+        self._keep_clock_offsets()
         return True
 
     def _messages_sent(self, node: str) -> Mapping[Address, int] | None:

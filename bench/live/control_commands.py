@@ -40,7 +40,7 @@ HARMLESS = ("status", "resolve", "get", "workload", "scenario", "scenarios")
 """Commands that cannot make a running scenario fail. `put` and `delete` can: they may change a key that it reads."""
 NAMES = (
     *HARMLESS,
-    *("kill", "power-off", "restart", "pause", "resume", "disk"),
+    *("kill", "power-off", "restart", "pause", "resume", "disk", "clock"),
     *("isolate", "split", "cut", "delay", "limit", "heal"),
     *("put", "delete", "member", "down"),
 )
@@ -233,6 +233,12 @@ class Commands:
             self._require(need)
             cluster.node_faults.command(node, kind, state)
             cluster.note(need, node=node)
+        return {"node": node}
+
+    def clock(self, node: str, offset_s: int) -> dict[str, Any]:
+        self._require("clock_jumps")
+        node = self._cluster.resolve(node)
+        self._cluster.node_faults.command(node, NodeKind.CLOCK_OFFSET, NodeState(clock_offset_s=offset_s))
         return {"node": node}
 
     def _require(self, need: str) -> None:

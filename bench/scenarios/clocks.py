@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from bench.checkers import CLIENTS, SAFETY, traces_follow_raft
-from bench.core.cluster import Cluster
+from bench.core.cluster import Cluster, WaitTimeoutError
 from bench.core.operations import Outcome
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import followers, put, read_back, read_newest, verified_writes, write, write_more
@@ -52,3 +54,15 @@ def frozen_clock(cluster: Cluster) -> None:
     cluster.wait_until_converged()
     assert read_newest(cluster, "x") == "new"
     read_back(cluster)
+
+
+@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["clock_jumps"])
+def clock_jumps(cluster: Cluster) -> None:
+    """No acknowledged write is lost when the leader's wall clock jumps an hour ahead or back, and returns."""
+    with verified_writes(cluster) as load:
+        for hours in (1, -1):
+            write_more(cluster, load)
+            # Progress is not required meanwhile, because the kernel's timers do not jump (`faults.wall_clock`).
+            with cluster.clock_offset(cluster.wait_for_leader(), hours=hours), suppress(WaitTimeoutError):
+                write_more(cluster, load, 100)
+        write_more(cluster, load)

@@ -45,6 +45,7 @@ UNSUPPORTED = {
     "memory_limit": "simulated nodes share the memory of one process",
     "lost_files": "a simulated disk has no files",
     "snapshot_files": "a simulated disk has no snapshot files to corrupt",
+    "clock_jumps": "simulated nodes have no wall clock",
     "prometheus": "Prometheus needs wall-clock time",
 }
 

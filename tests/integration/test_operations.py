@@ -1,0 +1,65 @@
+"""Clock jumps, graceful restarts, versions and errors in logs, on a toy server."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+from typing import Any
+
+import pytest
+import requests
+
+from bench.core.case import plan
+from bench.core.cluster import Cluster
+from faults import wall_clock
+from tests.integration.live import unopened
+
+pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
+
+SERVER = """
+import ctypes, json, sys, time, urllib.parse
+from http.server import BaseHTTPRequestHandler, HTTPServer
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        print(urllib.parse.unquote(self.path[1:]), flush=True)
+        libc, now = ctypes.CDLL(None), (ctypes.c_long * 2)()
+        libc.gettimeofday(now, None)
+        wall = [time.time(), time.clock_gettime(5), libc.time(None), now[0]]
+        self.send_response_only(200)
+        self.end_headers()
+        self.wfile.write(json.dumps({"wall": wall, "monotonic": time.monotonic(), "version": sys.argv[2]}).encode())
+HTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
+"""
+
+
+@pytest.fixture
+def system(tmp_path: Path) -> str:
+    (tmp_path / "server.py").write_text(SERVER)
+    (tmp_path / "system.toml").write_text('command = "{python} server.py {client.port} {v}"\noptions = { v = "1" }\n')
+    return str(tmp_path)
+
+
+def query(cluster: Cluster, node: str, log_line: str = "") -> Any:
+    return requests.get(f"http://{cluster.client_address(node)}/{log_line}", timeout=30).json()
+
+
+def hours_off(cluster: Cluster, node: str) -> set[int]:
+    clocks = query(cluster, node)
+    assert round((clocks["monotonic"] - time.monotonic()) / 3600) == 0
+    return {round((wall_s - time.time()) / 3600) for wall_s in clocks["wall"]}
+
+
+def test_clock_offsets_add_up_survive_restarts_and_end(system: str, tmp_path: Path, toxiproxy: Path) -> None:
+    if reason := wall_clock.why_unavailable():
+        assert "no effect" not in reason
+        pytest.skip(reason)
+    with unopened(plan(2, system=system), tmp_path / "runs", toxiproxy) as cluster, cluster:
+        cluster.pause("n1")
+        with cluster.clock_offset("n1", hours=2):
+            assert cluster.state("n1") == "paused"
+            cluster.resume("n1")
+            assert (hours_off(cluster, "n1"), hours_off(cluster, "n2")) == ({2}, {0})
+            with cluster.clock_offset("n1", days=-1):
+                cluster.restart("n1")
+                assert hours_off(cluster, "n1") == {-22}
+        assert hours_off(cluster, "n1") == {0}
