@@ -27,6 +27,7 @@ GROUPS = {
     },
     "Faults": {
         "kill": ("faults", "Kill a node."),
+        "stop": ("faults", "Shut a node down gracefully."),
         "power-off": ("faults", "Kill nodes and discard their unsynced data."),
         "restart": ("faults", "Start a node again."),
         "pause": ("faults", "Freeze a node."),

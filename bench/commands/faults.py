@@ -8,6 +8,7 @@ from bench import PROGRAM
 from bench.commands.options import Milliseconds, mode_option, name_option
 from bench.core.phrases import counted
 from bench.live.control_client import send_command
+from bench.systems import absolute_name
 from faults.links import Kind
 
 HEALABLE_KINDS = [Kind.CUT.value, Kind.DELAY.value, Kind.LIMIT.value]
@@ -21,6 +22,17 @@ def kill_command(node: str, during_fsync: bool, name: str) -> None:
     """Kill NODE (a name, leader or follower) with SIGKILL."""
     target = send_command(name, "kill", node=node, during_fsync=during_fsync)["node"]
     click.echo(f"{target} will be killed during its next fsync" if during_fsync else f"{target} is dead")
+
+
+@click.command("stop", epilog=f"Example: {PROGRAM} stop leader")
+@click.argument("node")
+@name_option
+def stop_command(node: str, name: str) -> None:
+    """Shut NODE down gracefully.
+
+    It gets SIGTERM or its description's `stop`, and is killed if it has not exited after 5 s, times --patience.
+    """
+    click.echo(f"{send_command(name, 'stop', node=node)['node']} is stopped")
 
 
 @click.command("power-off", epilog=f"Example: {PROGRAM} power-off n1 n2 n3")
@@ -63,8 +75,9 @@ def resume_command(node: str | None, name: str) -> None:
 @click.option("--wipe", is_flag=True, help="Start on an empty data folder, as after the loss of the disk.")
 @click.option("--older", is_flag=True, help="Start on the data of the last `disk copy`, as from a backup.")
 @click.option("--without", metavar="KIND", default="", help="Start without these files: log, or snapshots.")
+@click.option("--system", help="Stop gracefully, and start this version, such as etcd@3.6.14.")
 @name_option
-def restart_command(node: str, wipe: bool, older: bool, without: str, name: str) -> None:
+def restart_command(node: str, wipe: bool, older: bool, without: str, system: str | None, name: str) -> None:
     """Restart NODE with its existing data.
 
     A running node is killed first.
@@ -73,7 +86,11 @@ def restart_command(node: str, wipe: bool, older: bool, without: str, name: str)
     its term, or a leader that lacks an acknowledged write. After a disk loss, the safe procedure is to remove the node
     (`member leave`) and add it again under a new ID.
     """
-    response = send_command(name, "restart", node=node, wipe=wipe, older=older, without=without)
+    if system is not None:
+        from bench.commands.prerequisites import fetch_programs  # Slow to import.
+
+        fetch_programs(system := absolute_name(system))
+    response = send_command(name, "restart", system=system, node=node, wipe=wipe, older=older, without=without)
     click.echo(f"{response['node']} is restarted")
 
 

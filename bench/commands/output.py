@@ -93,7 +93,8 @@ def cluster_table(status: Mapping[str, Any], *, with_events: bool = False) -> Re
     prometheus = [f"Prometheus: {status['prometheus']}"] if status.get("prometheus") else []
     events = [_event_line(*item) for item in status["events"][-EVENTS_SHOWN:]] if with_events else []
     resource_faults = [f"{row['node']} {fault}" for row in status["nodes"] for fault in row.get("resource_faults", ())]
-    return Group(table, *resource_faults, _Links(status), *prometheus, *alerts, *events)
+    versions = [f"{row['node']} runs {row['version']}" for row in status["nodes"] if row.get("version")]
+    return Group(table, *map(Text, versions), *resource_faults, _Links(status), *prometheus, *alerts, *events)
 
 
 def watch(out: Console, statuses: Iterable[Mapping[str, Any]]) -> None:

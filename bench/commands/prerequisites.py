@@ -8,7 +8,7 @@ from pathlib import Path
 from rich.markup import escape
 
 from bench.commands.output import console, print_lines
-from bench.systems import find_system
+from bench.systems import find_system, versions_of
 from faults import lifeline
 from faults.install import Stage, Step, find_server
 
@@ -25,5 +25,6 @@ def fetch_programs(system: str, *, spinner: bool = True) -> Path:
 
     progress = out.status("looking for toxiproxy-server")
     with progress if spinner else nullcontext():
-        find_system(system).fetch(show)
+        for version in versions_of(system):
+            find_system(version).fetch(show)
         return find_server(show)

@@ -78,6 +78,7 @@ NEEDS = {
     "moves": "a node moves to another address",
     "snapshot_files": "a node's snapshots are counted, and damaged",
     "flaws": "a node has a seeded bug",
+    "upgrades": "a node restarts with another version",
     "join": "a node joins",
     "leave": "a node leaves",
     "transfer": "the leader transfers leadership",
@@ -550,6 +551,10 @@ class Cluster(abc.ABC):
             self.wait_until(lambda: self._responds(node), f"{node} responds after it was started", UP_DEADLINE_S)
         return node
 
+    def set_version(self, node: str, system: str | None = None) -> None:
+        """Make the node run this version from its next start on; by default, the last one that --system names."""
+        raise UnsupportedError(self.why_unsupported("upgrades"))
+
     def copy_disk(self, node: str) -> str:
         """Copy the data of a node that is down, for ``restart(older=True)``. Replaces any earlier copy."""
         self._require("older_disk")
@@ -593,6 +598,15 @@ class Cluster(abc.ABC):
         node = self._resolve_alive(node)
         self._stop_gracefully(node)
         return self.kill(node)
+
+    @contextlib.contextmanager
+    def stopped(self, node: str) -> Iterator[None]:
+        """Shut the node down gracefully, and start it when the block ends. A paused node is killed instead."""
+        node = self.resolve(node)
+        if self.is_running(node):
+            self._stop_gracefully(node)
+        with self.node_faults.injected(node, NodeKind.DOWN, NodeState(down=True)):
+            yield
 
     def pause(self, node: str) -> str:
         node = self._resolve_alive(node)

@@ -115,6 +115,7 @@ EVENTS: Mapping[str, Row] = {
     "slow_disk": Row("had its fsync delay set to {latency_ms:g} ms"),
     "clock_rate": Row("had its clock rate set to {rate:g}", Kind.FAULT),
     "clock_offset": Row("had its wall clock set to {offset_s:+d} s", Kind.FAULT),
+    "version": Row("was set to run {system}", Kind.FAULT),
     "damage_snapshot": Row("had its newest snapshot damaged"),
     "move": Row("moved to {address}"),
     PORT_TAKEN: Row("lost its port {address} to {detail}"),

@@ -50,6 +50,7 @@ from bench.core.schedule import (
     Move,
     Noise,
     Pause,
+    Shutdown,
     SlowDisk,
 )
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate, make_generator, until_done
@@ -172,6 +173,12 @@ class Nemesis:
         if fault.torn:
             return self.cluster.killed_during_fsync(node)
         return self.cluster.node_faults.injected(node, NodeKind.DOWN, NodeState(down=True))
+
+    def shut_down(self, fault: Shutdown) -> AbstractContextManager[None]:
+        node = self._resolve(fault.node)
+        if fault.upgrade:
+            self.cluster.set_version(node)
+        return self.cluster.stopped(node)
 
     def on_node(self, fault: Pause | SlowDisk | FullDisk | Drift | ClockJump) -> AbstractContextManager[None]:
         kind, state_of = NODE_FAULTS[type(fault)]
@@ -384,6 +391,7 @@ Injector = Callable[[Nemesis, Any], AbstractContextManager[None]]
 
 INJECTORS: dict[type[Fault], Injector] = {
     Crash: Nemesis.crash,
+    Shutdown: Nemesis.shut_down,
     Pause: Nemesis.on_node,
     ClockJump: Nemesis.on_node,
     Drift: Nemesis.on_node,

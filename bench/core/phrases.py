@@ -42,6 +42,7 @@ from bench.core.schedule import (
     Move,
     Noise,
     Pause,
+    Shutdown,
     SlowDisk,
 )
 from faults.links import Link
@@ -197,6 +198,8 @@ def _fault(scheduled: AnyFault) -> str:
     match scheduled:
         case Crash(node=node, torn=torn):
             return f"{describe_target(node)} is killed{' during its next fsync (torn write)' if torn else ''}"
+        case Shutdown(node=node, upgrade=upgrade):
+            return f"{describe_target(node)} is {'upgraded and ' if upgrade else ''}shut down"
         case Pause(node=node):
             return f"{describe_target(node)} is paused"
         case SlowDisk(node=node, latency_ms=latency_ms):

@@ -74,6 +74,18 @@ class Crash(Fault, frozen=True, kw_only=True):
         return ("torn_writes",) if self.torn else ()
 
 
+class Shutdown(Fault, frozen=True, kw_only=True):
+    """A graceful stop, followed by a restart."""
+
+    node: Name
+    upgrade: bool = False
+    """Whether the node restarts with the last version that the system's name lists."""
+
+    @property
+    def needs(self) -> tuple[str, ...]:
+        return ("upgrades",) if self.upgrade else ()
+
+
 class Pause(Fault, frozen=True, kw_only=True):
     node: Name
 
@@ -210,6 +222,7 @@ class Move(Fault, frozen=True, kw_only=True):
 
 AnyFault = (
     Crash
+    | Shutdown
     | Pause
     | SlowDisk
     | FullDisk

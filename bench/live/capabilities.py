@@ -5,7 +5,7 @@ from __future__ import annotations
 from bench.core.cluster import NEEDS, NEEDS_INTERCEPTOR
 from bench.live import rlimits
 from bench.monitoring.prometheus import find_prometheus
-from bench.systems import find_system
+from bench.systems import find_system, versions_of
 from faults import syscall_probe, wall_clock
 from faults.errors import UserError
 
@@ -21,8 +21,11 @@ if not rlimits.AVAILABLE:
     )
 
 
-def why_unsupported_here(need: str) -> str | None:
-    """Return why this machine lacks `need` (see `bench.core.cluster.NEEDS`), or None if it is supported."""
+def why_unsupported_here(need: str, system: str) -> str | None:
+    """Return why this machine or the system's name rules out `need` (see `bench.core.cluster.NEEDS`), or None if it is
+    supported."""
+    if need == "upgrades" and len(set(versions_of(system))) < 2:
+        return "there is only one version; name two, as in --system etcd@3.5.17,etcd@3.6.14"
     if need == "clock_jumps":
         return wall_clock.why_unavailable()
     return UNSUPPORTED.get(need) or why_no_interceptor(need) or (why_no_prometheus() if need == "prometheus" else None)
@@ -37,7 +40,7 @@ def unsupported_live(system: str) -> frozenset[str]:
 def unsupported_here(system: str) -> frozenset[str]:
     """Return `unsupported_live`, plus the faults that this machine cannot inject."""
     return unsupported_live(system) | {
-        need for need in (*NEEDS_INTERCEPTOR, "clock_jumps") if why_unsupported_here(need)
+        need for need in (*NEEDS_INTERCEPTOR, "clock_jumps", "upgrades") if why_unsupported_here(need, system)
     }
 
 

@@ -9,6 +9,7 @@ import signal
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
@@ -41,9 +42,10 @@ from bench.live.watchdog import Watchdog
 from bench.live.workers import LiveWorkers
 from bench.monitoring.prometheus import Prometheus, find_prometheus
 from bench.runs.store import Recording
-from bench.systems import BUILT_IN
+from bench.systems import BUILT_IN, find_system, is_same_system, versions_of
 from bench.systems.protocol import Connection, NodePlan, RunningNode, System
 from faults import lifeline, sparse_files, wall_clock
+from faults.errors import UserError
 from faults.links import BYPASS, CLIENT, KEPT, RESTARTED, Address, Link, Route, peer_links
 from faults.network import FaultEvent, ToxiproxyNetwork
 from faults.nodes import HEALTHY, NodeKind, NodeState
@@ -152,6 +154,11 @@ class LiveCluster(Cluster):
             )
             for node in nodes
         }
+        if len(versions := versions_of(self.plan.system)) > 1:
+            for node, version in zip(
+                nodes, versions if len(versions) == len(nodes) else versions[:1] * len(nodes), strict=True
+            ):
+                self.set_version(node, version)
         self._disks = {node: Disk(plan.data, self.recording.folder) for node, plan in self._plans.items()}
         return routes
 
@@ -162,7 +169,7 @@ class LiveCluster(Cluster):
         return time.monotonic() - self.recording.zero_s
 
     def why_unsupported(self, need: str) -> str | None:
-        reason = why_unsupported_here(need)
+        reason = why_unsupported_here(need, self.plan.system)
         return reason or self.system.why_unsupported(need)
 
     def node_plan(self, node: str) -> NodePlan:
@@ -329,6 +336,16 @@ class LiveCluster(Cluster):
         return f"{state}, no response{why and f': {why}'}{output}"
 
     # Faults
+
+    def set_version(self, node: str, system: str | None = None) -> None:
+        if system is None:
+            self._require("upgrades")
+        node, version = self.resolve(node), find_system(system or versions_of(self.plan.system)[-1])
+        if is_same_system(version.name, BUILT_IN) or not is_same_system(version.name, self.plan.system):
+            raise UserError(f"cannot switch to {version.name}: it is not another version of {self.plan.system}")
+        version.fetch(lambda _: None)
+        self._plans[node] = replace(self._plans[node], version=version)
+        self.note("version", node=node, system=version.name)
 
     def damage_snapshot(self, node: str) -> str:
         self._require("snapshot_files")

@@ -33,14 +33,14 @@ from faults.errors import require_known
 from faults.links import CLIENT, UP, Kind, Link, Mode
 from faults.nodes import NodeKind, NodeState
 
-VALID_STATES = {"kill": ("running", "paused"), "pause": ("running",), "resume": ("paused",)}
+VALID_STATES = {"kill": ("running", "paused"), "stop": ("running",), "pause": ("running",), "resume": ("paused",)}
 """The node states in which each command has an effect. It is rejected in any other state."""
 
 HARMLESS = ("status", "resolve", "get", "workload", "scenario", "scenarios")
 """Commands that cannot make a running scenario fail. `put` and `delete` can: they may change a key that it reads."""
 NAMES = (
     *HARMLESS,
-    *("kill", "power-off", "restart", "pause", "resume", "disk", "clock"),
+    *("kill", "stop", "power-off", "restart", "pause", "resume", "disk", "clock"),
     *("isolate", "split", "cut", "delay", "limit", "heal"),
     *("put", "delete", "member", "down"),
 )
@@ -105,6 +105,7 @@ class Commands:
                     # A node that is down makes no fsync, and a restart clears its pending faults.
                     "resource_faults": fault.resource_faults
                     + (fault.pending_fsync_faults if process_state != "down" else []),
+                    "version": version.name if (version := cluster.node_plan(node).version) else None,
                     "member": members.get(node),
                     "role": status.role if status else None,
                     "term": (status.term or None) if status and cluster.why_unsupported("terms") is None else None,
@@ -169,6 +170,9 @@ class Commands:
         perform = self._cluster.kill_during_next_fsync if during_fsync else self._cluster.kill
         return {"node": self._apply_to_node("kill", perform, node)}
 
+    def stop(self, node: str) -> dict[str, Any]:
+        return {"node": self._apply_to_node("stop", self._cluster.shut_down, node)}
+
     def power_off(self, nodes: list[str]) -> dict[str, Any]:
         """Cut the nodes' power. Returns, per node, the bytes lost from each file and the files left unchanged."""
         self._require("power_loss")
@@ -191,7 +195,14 @@ class Commands:
         named = paused if node is None else [node]
         return {"nodes": [self._apply_to_node("resume", cluster.resume, node) for node in named]}
 
-    def restart(self, node: str, wipe: bool = False, older: bool = False, without: str = "") -> dict[str, Any]:
+    def restart(
+        self, node: str, wipe: bool = False, older: bool = False, without: str = "", system: str | None = None
+    ) -> dict[str, Any]:
+        if system is not None:
+            node = self._cluster.resolve(node)
+            self._cluster.set_version(node, system)
+            if self._cluster.is_running(node):
+                self._cluster.shut_down(node)
         return {"node": self._cluster.restart(node, wipe=wipe, older=older, without=without)}
 
     def isolate(self, node: str, mode: Mode = Mode.BLACKHOLE) -> dict[str, Any]:

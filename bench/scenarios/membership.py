@@ -111,7 +111,7 @@ def leadership_transfer(cluster: Cluster) -> None:
             write_more(cluster, load)
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS, leadership_transfer_is_prompt], needs=["transfer"])
+@scenario(nodes=3, checks=[*SAFETY, *CLIENTS, leadership_transfer_is_prompt])
 def graceful_rolling_restart(cluster: Cluster) -> None:
     """In a graceful rolling restart, the leader hands over before it exits, avoiding an election timeout."""
     with verified_writes(cluster) as load:
@@ -119,3 +119,26 @@ def graceful_rolling_restart(cluster: Cluster) -> None:
             write_more(cluster, load)
             cluster.shut_down(node)
             write_then_restart(cluster, load, node)
+
+
+@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["upgrades"], fresh=True)
+def rolling_upgrade(cluster: Cluster) -> None:
+    """Upgrading each node in turn under load, with a kill of the leader after each, loses no acknowledged write."""
+    with verified_writes(cluster) as load:
+        for node in cluster.nodes:
+            write_more(cluster, load)
+            cluster.set_version(cluster.shut_down(node))
+            write_then_restart(cluster, load, node)
+            write_then_restart(cluster, load, cluster.kill(cluster.wait_for_leader()))
+
+
+@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["leave"], fresh=True)
+def leave_during_partition(cluster: Cluster) -> None:
+    """Removing a follower while it is cut off loses no acknowledged write."""
+    with verified_writes(cluster) as load:
+        write_more(cluster, load)
+        removed = followers(cluster, cluster.wait_for_leader())[0]
+        with cluster.network.isolated(removed):
+            remove_member(cluster, removed)
+            write_more(cluster, load)
+        write_more(cluster, load)

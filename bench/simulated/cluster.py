@@ -46,6 +46,7 @@ UNSUPPORTED = {
     "lost_files": "a simulated disk has no files",
     "snapshot_files": "a simulated disk has no snapshot files to corrupt",
     "clock_jumps": "simulated nodes have no wall clock",
+    "upgrades": "the simulator has one version of the node",
     "prometheus": "Prometheus needs wall-clock time",
 }
 

@@ -16,6 +16,7 @@ A case stores only the system's name: ``etcd`` (on PATH), ``etcd@3.5.2`` (a rele
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 from pkgutil import resolve_name
 from typing import TYPE_CHECKING
@@ -38,14 +39,14 @@ SHIPPED = {file.parent.name: file.parent for file in sorted(Path(__file__).paren
 
 def is_path(name: str) -> bool:
     """Return whether the system name is the path of a file or folder, which need not exist."""
-    kind = name.partition("@")[0]
+    kind = versions_of(name)[0].partition("@")[0]
     looks_like_one = "/" in kind or Path(kind).suffix in (".toml", ".py") or Path(kind, "system.toml").exists()
     return looks_like_one and kind not in (COMMAND, *SYSTEMS, *SHIPPED)
 
 
 def find_system(name: str) -> System:
-    """Return the system with this name. Raises UserError."""
-    kind, variants = _parse(name)
+    """Return the system with this name; of several versions, the first. Raises UserError."""
+    kind, variants = _parse(versions_of(name)[0])
     if kind == COMMAND:
         system = _create("described.system:inline_system", "@".join(variants))
     elif kind in SYSTEMS:
@@ -63,8 +64,17 @@ def find_system(name: str) -> System:
 
 def absolute_name(name: str) -> str:
     """Return the name with its paths made absolute."""
-    kind, variants = _parse(name)
-    return "@".join((kind, *variants))
+    return ",".join("@".join((kind, *variants)) for kind, variants in map(_parse, versions_of(name)))
+
+
+def versions_of(name: str) -> list[str]:
+    """Split ``etcd@3.5.17,etcd@3.6.14``. A comma separates versions only before a repetition of the system's name."""
+    return re.split(f",(?={re.escape(re.split('[@,]', name)[0])}(?:[@,]|$))", name)
+
+
+def is_same_system(name: str, other: str) -> bool:
+    """Return whether two names differ at most in their versions and options."""
+    return _parse(versions_of(name)[0])[0] == _parse(versions_of(other)[0])[0]
 
 
 def _parse(name: str) -> tuple[str, list[str]]:

@@ -69,8 +69,7 @@ UNSUPPORTED = {
     "snapshot_index": "etcd does not report its snapshot index",
     "older_disk": "etcd exits if it has lost acknowledged entries",
     "snapshot_files": "the bench cannot identify etcd's snapshot files",
-    "join": "an etcd node cannot run before it is a member",
-    "leave": "an etcd node exits when it is removed",
+    "join": "an etcd node cannot run before it is a member; `restart --wipe` adds a removed one again",
     "prometheus": "the alerts need Konsul's metrics",
 }
 
@@ -119,7 +118,7 @@ class EtcdSystem(System):
             members = self._api.admit(node, [peer for peer in peers.values() if peer is not node]) or initial_members
         options = build_options(node, members, cluster.settings, is_new=members is initial_members)
         self._serving.discard(node.folder)
-        binary = self.fetch(lambda _: None)
+        binary = (node.version or self).fetch(lambda _: None)
         running = ProgramProcess([str(binary), *options], node=node, stream=stream, read=parse_log_line)
         self._running[node.folder] = running
         return running

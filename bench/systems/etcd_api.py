@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from bench.core.operations import Freshness, Get, Outcome, ReadRequest, Request, Response, Transfer, WriteRequest
+from bench.core.operations import Freshness, Get, Leave, Outcome, ReadRequest, Request, Response, Transfer, WriteRequest
 from bench.systems.etcd_http import (
     HASH,
     MEMBER_LIST,
@@ -105,8 +105,8 @@ class EtcdConnection:
 
     def call(self, request: Request) -> Response:
         try:
-            if isinstance(request, Transfer):
-                return self._transfer(request.to)
+            if isinstance(request, Transfer | Leave):
+                return self._administer(request)
             assert isinstance(request, WriteRequest | ReadRequest), "etcd supports no other request"
             http = build_request(request)
             return parse_response(request, *self._post(http.path, http.body))
@@ -119,8 +119,8 @@ class EtcdConnection:
     def close(self) -> None:
         self._connection.close()
 
-    def _transfer(self, to: str) -> Response:
-        """Transfer leadership to `to`, or to any other member if it is empty."""
+    def _administer(self, request: Transfer | Leave) -> Response:
+        to = request.to if isinstance(request, Transfer) else request.node
         status, content = self._post("/v3/cluster/member/list", {})
         try:
             if status != HTTPStatus.OK:
@@ -129,6 +129,9 @@ class EtcdConnection:
             to = to or next((name for name in names if name != self._node.name), "")
             if to not in names:
                 return Response(Outcome.FAILED, f"there is no member {to}")
+            if isinstance(request, Leave):
+                status, content = self._post("/v3/cluster/member/remove", {"ID": str(names[to])})
+                return Response(Outcome.OK) if status == HTTPStatus.OK else parse_error(content)
             status, content = self._post("/v3/maintenance/transfer-leadership", {"targetID": str(names[to])})
             return Response(Outcome.OK, result=to) if status == HTTPStatus.OK else parse_error(content)
         except UNREADABLE as error:

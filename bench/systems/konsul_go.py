@@ -106,7 +106,10 @@ class KonsulGoSystem(KonsulApiSystem):
     def start(
         self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], bootstrap: bool, stream: logging.Handler
     ) -> ProgramProcess:
-        binary, others = self.fetch(lambda _: None), [peer for peer in peers.values() if peer is not node]
+        binary, others = (
+            (node.version or self).fetch(lambda _: None),
+            [peer for peer in peers.values() if peer is not node],
+        )
         is_first = bootstrap and node.name == cluster.members[0]
         joins = not node.data.exists() and not is_first and (bootstrap or self._remove_if_member(node, others))
         env = {**environment(node, cluster, [node] if is_first else []), **EXTRA_ENV}

@@ -104,6 +104,8 @@ class NodePlan:
     """For each peer's address, the listener of this node's link to it."""
     ports: Mapping[str, Address] = field(default_factory=dict)
     """The address of each port that the system names."""
+    version: System | None = None
+    """In a cluster of mixed versions, the adapter whose program the node runs."""
 
     @property
     def data(self) -> Path:

@@ -12,6 +12,7 @@ import requests
 from bench.core.case import plan
 from bench.core.cluster import Cluster
 from faults import wall_clock
+from faults.errors import UserError
 from tests.integration.live import unopened
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
@@ -63,3 +64,18 @@ def test_clock_offsets_add_up_survive_restarts_and_end(system: str, tmp_path: Pa
                 cluster.restart("n1")
                 assert hours_off(cluster, "n1") == {-22}
         assert hours_off(cluster, "n1") == {0}
+
+
+@pytest.mark.parametrize(("listed", "initial"), [("12", ["1", "2"]), ("132", ["1", "1"])])
+def test_nodes_run_their_versions(
+    system: str, tmp_path: Path, toxiproxy: Path, listed: str, initial: list[str]
+) -> None:
+    planned = plan(2, system=",".join(f"{system}@v={version}" for version in listed))
+    with unopened(planned, tmp_path / "runs", toxiproxy) as cluster, cluster:
+        assert [query(cluster, node)["version"] for node in cluster.nodes] == initial
+        with cluster.stopped("n1"):
+            cluster.set_version("n1")
+        cluster.wait_until_converged()
+        assert query(cluster, "n1")["version"] == "2"
+        with pytest.raises(UserError, match="etcd: it is not another version"):
+            cluster.set_version("n1", "etcd")

@@ -1,5 +1,7 @@
 """As in NATS's own key-value store, a key is a subject, and one stream keeps the last message of each."""
 
+import json
+
 from nats import NATS
 from nats.js.errors import NotFoundError
 
@@ -36,3 +38,12 @@ async def get(nats: NATS, key: str, linearizable: bool) -> object:
 
 async def leader(nats: NATS) -> object:
     return (await nats.jetstream().stream_info("KV")).cluster.leader
+
+
+async def members(nats: NATS) -> object:
+    return (await nats.jetstream().stream_info("KV")).cluster
+
+
+async def leave(nats: NATS, target: dict[str, str]) -> None:
+    reply = await nats.request("$JS.API.STREAM.PEER.REMOVE.KV", json.dumps({"peer": target["node"]}).encode(), 5)
+    assert json.loads(reply.data).get("success"), reply.data

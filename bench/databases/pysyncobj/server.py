@@ -12,6 +12,7 @@ except ImportError as error:
 
 port, data, compact, address, *peers = sys.argv[1:]
 conf = SyncObjConf(journalFile=f"{data}/journal", fullDumpFile=f"{data}/dump", logCompactionMinEntries=int(compact))
+conf.dynamicMembershipChange = True
 store = batteries.ReplDict()
 raft = SyncObj(address, peers, conf, consumers=[store])
 app = Flask(__name__)
@@ -32,7 +33,7 @@ def get(key: str) -> dict[str, object]:
 
 @app.get("/status")
 def status() -> dict[str, object]:
-    return {"leader": str(raft.getStatus()["leader"])}
+    return {"leader": str(raft.getStatus()["leader"]), "members": [address, *map(str, raft.otherNodes)]}
 
 
 waitress.serve(app, host="127.0.0.1", port=port, threads=128, connection_limit=500, asyncore_use_poll=True)

@@ -154,7 +154,7 @@ class DescribedSystem(System):
             self._release = str(releases.install(description.install, self._release, progress))
         if not Path(self._release).is_dir():
             raise UserError(f"{self._release} is not a folder; after @, name the folder that has the programs")
-        common = self._common_fields
+        common = self.common_fields
         for program, *_arguments in map(shlex.split, description.commands):
             try:
                 if fields_in(program) <= common.keys():
@@ -163,16 +163,18 @@ class DescribedSystem(System):
                 raise UserError(self._at("command", f"{error}; {description.requires}".rstrip("; "))) from None
 
     @property
-    def _common_fields(self) -> Fields:
+    def common_fields(self) -> Fields:
+        """The template fields that depend only on the version."""
         return {**self._options, "release": self._release, "python": sys.executable}
 
     def _fields(self, node: NodePlan) -> Fields:
-        return template_fields(node, self._peers, self._plan.members, self._description, self._common_fields)
+        version = node.version if isinstance(node.version, DescribedSystem) else self
+        return template_fields(node, self._peers, self._plan.members, self._description, version.common_fields)
 
     def start(
         self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], bootstrap: bool, stream: logging.Handler
     ) -> DescribedNode:
-        self.fetch(lambda _: None)
+        (node.version or self).fetch(lambda _: None)
         self._peers, self._plan = peers, cluster
         self._leader_since_s.pop(node.name, None)
         try:
