@@ -12,6 +12,7 @@ VALID covers only what was examined. INVALID cites the records that contradict e
 * `totals`: lists, counters and sets reflect the writes made to them.
 * `liveness`, `majorities`: a healthy majority elects a leader and serves clients.
 * `availability`: the longest write outage. A measurement that never fails.
+* `logs`: no node logged a panic, a failed assertion or corruption.
 * `fault_coverage`: link faults affected some traffic.
 * `clocks`, `stable_storage`, `hung_clients`, `interference`: assumptions that the other checks depend on.
 * `history_formats`, `values`: the history files of Jepsen and Porcupine.

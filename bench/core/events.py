@@ -19,6 +19,7 @@ from bench.core.evidence import (
     ERROR,
     FAILURE,
     LAUNCHED,
+    LOG_ERROR,
     PORT_TAKEN,
     SCENARIO_END,
     STATE_DIGEST,
@@ -119,6 +120,7 @@ EVENTS: Mapping[str, Row] = {
     "damage_snapshot": Row("had its newest snapshot damaged"),
     "move": Row("moved to {address}"),
     PORT_TAKEN: Row("lost its port {address} to {detail}"),
+    LOG_ERROR: Row("logged: {line}", Kind.SUMMARY),
     STATUS: Row("reported the role {role}"),
     STATE_DIGEST: Row("reported the digest {digest} at index {index}"),
     # Timeline: links and the bench itself

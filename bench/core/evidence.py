@@ -28,6 +28,9 @@ STATE_DIGEST = "state_digest"
 PORT_TAKEN = "port_taken"
 """Timeline event: a `node` was started while another program (`detail`) listened on its port."""
 
+LOG_ERROR = "log_error"
+"""Timeline event: a `node` logged a `line` that means `verdict`. Only its first line of each verdict is recorded."""
+
 LAUNCHED = "launched"
 """Trace event that the bench writes when it starts a node that does not trace."""
 STARTS = ("start", LAUNCHED)

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import logging
 import random
 import signal
+import textwrap
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -25,8 +27,9 @@ from bench.core.cluster import (
     WaitTimeoutError,
     members_of,
 )
-from bench.core.evidence import FAILURE, PORT_TAKEN, STATE_DIGEST
+from bench.core.evidence import FAILURE, LOG_ERROR, PORT_TAKEN, STATE_DIGEST
 from bench.core.operations import Leave, Operation, Request
+from bench.core.verdict import Verdict
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
 from bench.live import rlimits
 from bench.live.bypasses import Bypasses
@@ -75,6 +78,7 @@ class LiveCluster(Cluster):
         self.recording = recording
         self.system = system
         self._is_formed = False
+        self._logged_errors: set[tuple[str, Verdict]] = set()
         self._toxiproxy_binary = server
         self._processes: dict[str, RunningNode] = {}
         self._connections = Connections(self._connect)
@@ -96,6 +100,7 @@ class LiveCluster(Cluster):
             self._stream = exits.enter_context(
                 contextlib.closing(merged_log_handler(self.recording.log, self.recording.zero_s))
             )
+            self._stream.addFilter(self._scan_log)
             self._scanner = exits.enter_context(ThreadPoolExecutor(1, "bypasses"))
             exits.callback(self._wait_for_scan)
             ports = exits.enter_context(contextlib.closing(Ports()))
@@ -552,6 +557,15 @@ class LiveCluster(Cluster):
             yield "links forwarded nothing: a signal suspended Toxiproxy; run this again"
         if proxies.ran_out_of_files():
             yield "Toxiproxy ran out of file descriptors, and links are dead; raise the limit with ulimit -n"
+
+    def _scan_log(self, record: logging.LogRecord) -> bool:
+        """Record errors in the nodes' log lines. As a logging filter, this lets every line pass."""
+        node, line = getattr(record, "node", ""), record.getMessage()
+        verdict = self.system.log_patterns.verdict_of(line)
+        if verdict is not Verdict.VALID and node in self.nodes and (node, verdict) not in self._logged_errors:
+            self._logged_errors.add((node, verdict))
+            self.note(LOG_ERROR, node=node, line=textwrap.shorten(line, 300), verdict=verdict)
+        return True
 
     def _note_failure(self, failure: str) -> None:
         self.warnings.append(failure)

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.checkers import interference
+from bench.checkers.logs import errors_in_logs
 from bench.core import phrases, timeline
 from bench.core.case import Case
 from bench.core.cluster import Cluster, UnsupportedError, ViolationError, WaitTimeoutError
@@ -204,7 +205,9 @@ def conclude(
 
     checks = () if outcome.verdict is Verdict.SKIPPED else scenario.checks
     checked = tuple(checking.run_check(check, evidence) for check in checks)
-    findings = Findings(online=(*skipped, checking.excused(outcome, evidence)), offline=checked)
+    findings = Findings(
+        online=(*skipped, checking.excused(outcome, evidence), *errors_in_logs(evidence)), offline=checked
+    )
 
     return _store(recording, findings, digest)
 

@@ -76,6 +76,7 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Protocol
 
+from bench.checkers.logs import LogPatterns
 from bench.core.case import Plan
 from bench.core.cluster import NodeStatus, UnsupportedError
 from bench.core.operations import Request, Response
@@ -151,6 +152,7 @@ class System(abc.ABC):
     """The names of the ports on which links carry traffic between nodes. The first becomes `NodePlan.raft`."""
     patience: float | None = None
     """The default for --patience."""
+    log_patterns = LogPatterns()
     both_ways = True
     """Whether a node may also send on connections that its peer opened."""
 

@@ -11,6 +11,8 @@ import requests
 
 from bench.core.case import plan
 from bench.core.cluster import Cluster
+from bench.runs.runner import run_scenario
+from bench.scenarios import Scenario
 from faults import wall_clock
 from faults.errors import UserError
 from tests.integration.live import unopened
@@ -79,3 +81,12 @@ def test_nodes_run_their_versions(
         assert query(cluster, "n1")["version"] == "2"
         with pytest.raises(UserError, match="etcd: it is not another version"):
             cluster.set_version("n1", "etcd")
+
+
+def test_a_panic_in_a_log_is_a_violation(system: str, tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        query(cluster, "n1", "panic: oh")
+
+    scenario = Scenario(name="panic", family="panic", description="nothing happens", play=play, nodes=1)
+    run = run_scenario(scenario, runs=tmp_path / "runs", world="live", system=system)
+    assert (run.verdict, run.decisive.reason) == ("INVALID", "n1 logged: panic: oh")

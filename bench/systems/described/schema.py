@@ -14,7 +14,9 @@ from typing import Annotated, Any, Literal, TypeVar
 
 import msgspec
 
+from bench.checkers.logs import LogPatterns
 from bench.core.case import Patience
+from bench.core.cluster import NEEDS
 from bench.systems.described.templates import fields_in
 from faults.errors import UserError
 
@@ -120,6 +122,9 @@ class Description(_Table, frozen=True, kw_only=True):
     """The format of one node in {peers} and {members}, as in ``{node}=http://{peer}``. Default: its peer address."""
     separator: str = ","
     patience: Patience | None = None
+    log: LogPatterns = LogPatterns()
+    unsupported: tuple[str, ...] = ()
+    """Capabilities whose faults and scenarios are left out."""
     requires: str = ""
     """Installation advice, shown if a program or library is missing."""
     install: str = ""
@@ -203,6 +208,8 @@ class Description(_Table, frozen=True, kw_only=True):
                 yield name, "set one of path, command and client"
             if action.client and not self.client:
                 yield name, 'there is no client file; add client = "client.py" at the top'
+        for need in set(self.unsupported) - NEEDS.keys():
+            yield "unsupported", f"there is no capability {need!r}; there are {', '.join(NEEDS)}"
         for path in map(Path, self.files):
             if path.is_absolute() or ".." in path.parts:
                 yield "files", f"`{path}` is outside the node's folder; use a relative path"

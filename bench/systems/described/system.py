@@ -77,7 +77,7 @@ class DescribedSystem(System):
     def __init__(self, description: Description, source: Path, variants: Sequence[str] = ()) -> None:
         self.client_port = description.first_port_for("clients")
         self.peer_ports = list(dict.fromkeys((description.first_port_for("peers"), *description.ports)))
-        self.patience = description.patience
+        self.patience, self.log_patterns = description.patience, description.log
         self._description, self._source = description, source
         self._folder = source.parent if source.is_file() else source
         self._options, self._release = dict(description.options), str(self._folder)
@@ -123,6 +123,8 @@ class DescribedSystem(System):
 
     def why_unsupported(self, need: str) -> str | None:
         description = self._description
+        if need in description.unsupported:
+            return f"the description lists {need} as unsupported"
         if need == "bootstrap_faults" and (
             description.client or description.put or description.actions or description.ready
         ):

@@ -1,0 +1,79 @@
+"""Errors in the nodes' logs, such as panics, as evidence."""
+
+from __future__ import annotations
+
+import re
+
+import msgspec
+
+from bench.checkers import interference, stable_storage
+from bench.core.events import fault_of
+from bench.core.evidence import LOG_ERROR, Evidence, Record
+from bench.core.operations import Leave
+from bench.core.schedule import FullDisk
+from bench.core.verdict import Finding, Verdict
+from faults.errors import UserError
+
+CHECK = "no_errors_in_logs"
+INVALID = (
+    r"^(panic|fatal error): ",  # Go
+    r"panicked at ",  # Rust
+    r"WARNING: DATA RACE|(Thread|Address)Sanitizer: ",
+    r"Assertion .* failed|ASSERTION FAILED|AssertionError",
+)
+UNKNOWN = (r"(?<![\w/-])(?<!no )(?i:corrupt(ed|ion)?)(?![\w/-]| check)",)
+"""A node may report corruption and then repair it. Options such as --corrupt-check do not match."""
+DAMAGE = ("full_disk", "failed_fsync", "no_memory", "damage_snapshot", "power_off")
+"""Events after which a correct node may panic or report corruption."""
+
+
+class LogPatterns(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A system's own regular expressions, which take precedence over the built-in ones. Raises UserError."""
+
+    ignore: tuple[str, ...] = ()
+    invalid: tuple[str, ...] = ()
+    unknown: tuple[str, ...] = ()
+
+    def __post_init__(self) -> None:
+        for pattern in (*self.ignore, *self.invalid, *self.unknown):
+            try:
+                re.compile(pattern)
+            except re.error as error:
+                raise UserError(f"`{pattern}` is not a regular expression: {error}") from None
+
+    def verdict_of(self, line: str) -> Verdict:
+        for patterns, verdict in (
+            (self.ignore, Verdict.VALID),
+            (self.invalid, Verdict.INVALID),
+            (self.unknown, Verdict.UNKNOWN),
+            (INVALID, Verdict.INVALID),
+            (UNKNOWN, Verdict.UNKNOWN),
+        ):
+            if any(re.search(pattern, line) for pattern in patterns):
+                return verdict
+        return Verdict.VALID
+
+
+def errors_in_logs(evidence: Evidence) -> list[Finding]:
+    """Return a finding for each recorded error line, unless its node was damaged or removed before."""
+    findings = []
+    for record in evidence.timeline:
+        if record["event"] == LOG_ERROR and not _is_expected(record["node"], record["at_s"], evidence):
+            reason = f"{record['node']} logged: {record['line']}"
+            finding = Finding(CHECK, Verdict(record["verdict"]), reason, record["at_s"], nodes=(record["node"],))
+            findings.append(interference.excused(finding, evidence))
+    return findings
+
+
+def _is_expected(node: str, at_s: float, evidence: Evidence) -> bool:
+    return (
+        any(record["at_s"] <= at_s and _damages(record, node) for record in evidence.timeline)
+        or any(loss.down_s <= at_s for loss in stable_storage.losses(evidence))
+        or any(op.request == Leave(node) and op.invoked_s <= at_s for op in evidence.history)
+    )
+
+
+def _damages(record: Record, node: str) -> bool:
+    if "fault" in record and isinstance(fault := fault_of(record["fault"]), FullDisk):
+        return fault.node in (node, "leader", "follower")
+    return record["event"] in DAMAGE and record["node"] == node
