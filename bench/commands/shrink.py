@@ -83,6 +83,7 @@ def shrink_and_print(out: Console, run: Run, case: Case, limit_s: float, jobs: i
     best = ShrinkProgress(Violation(case, finding, run_folder=run.folder))
     store.write_atomically(file, case.to_json())
     if limit_s:
+        print_lines(out, f"{next(terminal.finding(finding))}\nthe case as found\n  {run.repeat_command}")
         deadline_s = time.monotonic() + limit_s
         print_lines(
             out, f"shrinking {_describe_size(case)} for up to {limit_s:g} s; Ctrl-C keeps the smallest case so far"

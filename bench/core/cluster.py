@@ -769,6 +769,14 @@ class Cluster(abc.ABC):
         """Return the leader's status, or None; see `leader_among`."""
         return leader_among(self.statuses().values())
 
+    def compacts_after(self) -> int | None:
+        """Return the number of writes between two compactions of the log, if it is known."""
+        return self.plan.settings.snapshot_threshold
+
+    def data_bytes(self, node: str) -> int:
+        """Return the size of the node's data folder."""
+        raise UnsupportedError("simulated nodes have no data folder")
+
     def leads(self, node: str) -> bool:
         """Return whether the node currently reports itself leader."""
         return self.role(node) == "Leader"

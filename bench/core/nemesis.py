@@ -17,6 +17,7 @@ from typing import Any
 
 from bench.core.case import Case
 from bench.core.cluster import Cluster, ViolationError, Workers, divergence, leader_among
+from bench.core.compaction import fill_log
 from bench.core.operations import (
     Freshness,
     Get,
@@ -44,14 +45,17 @@ from bench.core.schedule import (
     Delay,
     Drift,
     Fault,
+    FillLog,
     FullDisk,
     JoinAtWrongAddress,
     Limit,
     Move,
     Noise,
     Pause,
+    Read,
     Shutdown,
     SlowDisk,
+    Write,
 )
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate, make_generator, until_done
 from faults.nodes import NodeKind, NodeState
@@ -78,6 +82,7 @@ FINAL_PROBES = (
 )
 """Requests that must succeed once all faults are healed."""
 RETRY_RATE = Rate(RETRY_S)
+STEP_KEY, STEP_RATE = "step", Rate(0.05)
 MAX_READERS = 8
 """Maximum number of concurrent clients that read back keys."""
 
@@ -226,6 +231,35 @@ class Nemesis:
             yield
         finally:
             workers.stop()
+
+    @contextmanager
+    def step(self, step: Write | Read | FillLog) -> Iterator[None]:
+        began_s = self.cluster.now_s
+        match step:
+            case Write():
+                self._write_once()
+            case Read():
+                self.cluster.read_everywhere([STEP_KEY])
+            case FillLog(margin=margin):
+                fill_log(self.cluster, margin, self._random("fill"))
+        self._began_s += self.cluster.now_s - began_s
+        yield
+
+    def _write_once(self) -> None:
+        cluster, deadline_s = self.cluster, self._next_deadline_s()
+
+        def write(client: int) -> OpGenerator:
+            for attempt in itertools.count():
+                if (yield Put(STEP_KEY, f"{client}.{attempt}")).ok:
+                    return
+
+        writers = [self._workers([write(next(self._client_numbers))], [node], STEP_RATE) for node in cluster.nodes]
+        for writer in writers:
+            writer.start(at_once=True)
+        while cluster.now_s < deadline_s and not any(writer.acknowledged() for writer in writers):
+            self._poll_and_wait()
+        for writer in writers:
+            writer.stop()
 
     def call(self, fault: Ask) -> AbstractContextManager[None]:
         # Leave "leader" unresolved, because the leader may change between retries.
@@ -402,6 +436,9 @@ INJECTORS: dict[type[Fault], Injector] = {
     Limit: Nemesis.on_links,
     Noise: Nemesis.noise,
     Clients: Nemesis.clients,
+    Write: Nemesis.step,
+    Read: Nemesis.step,
+    FillLog: Nemesis.step,
     Ask: Nemesis.call,
     JoinAtWrongAddress: Nemesis.join_at_wrong_address,
     Move: Nemesis.move,

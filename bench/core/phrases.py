@@ -36,14 +36,17 @@ from bench.core.schedule import (
     Cut,
     Delay,
     Drift,
+    FillLog,
     FullDisk,
     JoinAtWrongAddress,
     Limit,
     Move,
     Noise,
     Pause,
+    Read,
     Shutdown,
     SlowDisk,
+    Write,
 )
 from faults.links import Link
 
@@ -224,6 +227,12 @@ def _fault(scheduled: AnyFault) -> str:
             )
         case Clients(number=number):
             return f"{number} client{'s write and read' if number > 1 else ' writes and reads'}"
+        case Write():
+            return "the schedule waits for one write"
+        case Read():
+            return "the schedule waits for a read on every node"
+        case FillLog(margin=margin):
+            return f"the log is filled until {counted(margin, 'write')} before a compaction"
         case Ask(node=node, what=what):
             return f"{describe_target(node)} gets the request: {describe_request(what)}"
         case JoinAtWrongAddress(node=node):

@@ -182,6 +182,26 @@ class Clients(Fault, frozen=True, kw_only=True):
     NAMES: ClassVar[tuple[str, ...]] = ()
 
 
+class Step(Fault, frozen=True, kw_only=True):
+    """Client requests for which the schedule waits, so that a sequence works with any election timeout."""
+
+    NAMES: ClassVar[tuple[str, ...]] = ()
+
+
+class Write(Step, frozen=True, kw_only=True):
+    """A write of one fixed key, tried on every node until one acknowledges it or the recovery deadline passes."""
+
+
+class Read(Step, frozen=True, kw_only=True):
+    """Linearizable reads of the key of `Write`, on every running node."""
+
+
+class FillLog(Step, frozen=True, kw_only=True):
+    """Bulk writes that stop `margin` writes before the system compacts its log."""
+
+    margin: Annotated[int, msgspec.Meta(ge=0, le=10_000)]
+
+
 class Ask(Fault, frozen=True, kw_only=True):
     """An admin request to `node`, retried until it succeeds or `for_s` has passed."""
 
@@ -233,6 +253,9 @@ AnyFault = (
     | Limit
     | Noise
     | Clients
+    | Write
+    | Read
+    | FillLog
     | Ask
     | JoinAtWrongAddress
     | Move

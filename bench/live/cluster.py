@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 import logging
+import os
 import random
 import signal
 import textwrap
@@ -182,6 +183,17 @@ class LiveCluster(Cluster):
 
     def client_address(self, node: str) -> Address:
         return self._plans[self.resolve(node)].client
+
+    def compacts_after(self) -> int | None:
+        return self.system.compacts_after(self.plan)
+
+    def data_bytes(self, node: str) -> int:
+        total = 0
+        for folder, _, names in os.walk(self._plans[node].data):
+            for name in names:
+                with contextlib.suppress(FileNotFoundError):
+                    total += Path(folder, name).stat().st_size
+        return total
 
     def pid(self, node: str) -> int | None:
         incarnation = self._processes.get(node)

@@ -32,6 +32,7 @@ def stale_and_linearizable_reads(cluster: Cluster) -> None:
     """A partitioned leader may return a stale value for a plain read, but never for a linearizable read."""
     old = put(cluster, "x", "old")
     others = followers(cluster, old)
+    cluster.client(old).get("x", consistent=True)
     with cluster.network.partitioned([old], others):
         put(cluster, "x", "new", among=others)
         # The old leader may reject this read. If it returns a value, the checks verify it.
@@ -54,10 +55,12 @@ def paused_leader_reads(cluster: Cluster) -> None:
     """A leader that was replaced while paused serves no stale linearizable read when it resumes (thesis 6.4)."""
     old = put(cluster, "x", "old")
     others = followers(cluster, old)
+    reader = cluster.client(old)
+    reader.get("x", consistent=True)  # A leader must confirm its leadership again, even at the same commit index.
     cluster.pause(old)
     put(cluster, "x", "new", among=others)
     cluster.resume(old)
-    _assert_not_stale(cluster.client(old).get("x", consistent=True))
+    _assert_not_stale(reader.get("x", consistent=True))
     cluster.wait_until_converged()
     assert read_newest(cluster, "x") == "new"
 

@@ -11,12 +11,13 @@ from typing import NamedTuple
 import msgspec
 
 from bench.core.case import PROFILES, Case, Settings
-from bench.core.random_schedules import generate
-from bench.core.schedule import Schedule
+from bench.core.random_schedules import DEFAULT_LENGTH_S, generate
+from bench.core.schedule import AnyFault, Schedule
 from bench.core.verdict import Visibility
 from bench.core.workload import workloads
 from bench.search.kill_loops import kill_loop_case
 from bench.search.pool import freeze, processes
+from bench.search.sequences import SEQUENCES, extra_faults
 from bench.search.trial import Violation, run_trial
 from bench.systems import BUILT_IN
 
@@ -28,7 +29,7 @@ WORKLOADS = (("mixed", 6), ("register", 3), ("batches", 2), ("append", 2), ("cou
 """Workloads and their weights."""
 RATES_PER_S = (None, None, 2.0, 10.0)
 """Choices for `Case.rate_per_s`."""
-KILL_LOOP_EVERY = 2
+KILL_LOOP_EVERY = 4
 """For third-party systems, every Nth case is a series of rapid kills (`bench.search.kill_loops`)."""
 RETRY_PROBABILITY = 0.75
 MIN_CLIENT_TIMEOUT_S = 2.0
@@ -59,12 +60,27 @@ class SearchSpace(NamedTuple):
         return msgspec.structs.replace(case, schedule=schedule).with_patience(self.patience)
 
     def _draw(self, seed: int) -> Case:
-        if self.system != BUILT_IN and seed % KILL_LOOP_EVERY == 0 and "bulk" in workloads(self.without):
-            return (
-                kill_loop_case(seed, self.nodes, self.length_s, workload="bulk").without(self.without).on(self.system)
-            )
-        case = case_of(seed, self.nodes, self.flaw, self.length_s).without(self.without)
-        return case if self.system == BUILT_IN else _adapt_to_third_party(case, self.without).on(self.system)
+        case = case_of(seed, self.nodes, self.flaw, self.length_s)
+        if self.system == BUILT_IN:
+            return case.without(self.without)
+        rng, nodes = random.Random(f"{seed}/third-party"), case.schedule.nodes
+        if seed % KILL_LOOP_EVERY == 0 and "bulk" in workloads(self.without):
+            case = kill_loop_case(seed, self.nodes, self.length_s, workload="bulk")
+        elif seed % 2 and self.length_s is None:
+            faults = _in_order(SEQUENCES[seed // 2 % len(SEQUENCES)](rng, nodes))
+            length_s = max(DEFAULT_LENGTH_S, *(fault.at_s + fault.for_s for fault in faults))
+            schedule = Schedule(nodes=nodes, members=nodes, length_s=length_s, faults=faults)
+            # Pending writes outlast the partition, and each key is written once, so that every loss shows.
+            settings = msgspec.structs.replace(case.settings, client_timeout_s=8.0)
+            case = Case(schedule=schedule, settings=settings, seed=seed, workload="keys", rate_per_s=10.0)
+        else:
+            faults = _in_order((*case.schedule.faults, *extra_faults(rng, case.schedule.length_s)))
+            case = msgspec.structs.replace(case, schedule=msgspec.structs.replace(case.schedule, faults=faults))
+        return _adapt_to_third_party(case.without(self.without), self.without).on(self.system)
+
+
+def _in_order(faults: Iterable[AnyFault]) -> tuple[AnyFault, ...]:
+    return tuple(sorted(faults, key=lambda fault: fault.at_s))
 
 
 def _adapt_to_third_party(case: Case, without: frozenset[str]) -> Case:

@@ -233,6 +233,10 @@ class System(abc.ABC):
 
     # Data files
 
+    def compacts_after(self, cluster: Plan) -> int | None:
+        """Return the number of writes between two compactions of the log, or None to have it measured."""
+        return cluster.settings.snapshot_threshold
+
     def snapshot_files(self, node: NodePlan) -> list[Path]:
         """Return the snapshot files, oldest first, except those that the node has marked as corrupt."""
         return []

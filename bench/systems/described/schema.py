@@ -15,7 +15,7 @@ from typing import Annotated, Any, Literal, TypeVar
 import msgspec
 
 from bench.checkers.logs import LogPatterns
-from bench.core.case import Patience
+from bench.core.case import Count, Patience
 from bench.core.cluster import NEEDS
 from bench.systems.described.templates import fields_in
 from faults.errors import UserError
@@ -122,6 +122,7 @@ class Description(_Table, frozen=True, kw_only=True):
     """The format of one node in {peers} and {members}, as in ``{node}=http://{peer}``. Default: its peer address."""
     separator: str = ","
     patience: Patience | None = None
+    compacts_after: Count | None = None
     log: LogPatterns = LogPatterns()
     unsupported: tuple[str, ...] = ()
     """Capabilities whose faults and scenarios are left out."""

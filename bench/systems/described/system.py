@@ -341,6 +341,9 @@ class DescribedSystem(System):
         known |= {name: name for name in self._peers} | self._names_by_id
         return (known[word] for word in (text.strip(), *re.findall(r"[\w.-]+", text)) if word in known)
 
+    def compacts_after(self, cluster: Plan) -> int | None:
+        return self._description.compacts_after
+
     def messages_sent(self, node: NodePlan) -> Mapping[Address, int] | None:
         return self._nodes[node.name].sent() if node.name in self._nodes else None
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from types import FunctionType
 from typing import Any
 
+import msgspec
 import pytest
 from click import testing
 
@@ -38,6 +39,7 @@ from bench.core.workload import WORKLOADS
 from bench.live.capabilities import UNSUPPORTED
 from bench.runs import case_file
 from bench.search.explore import Exploration, SearchSpace, case_of, combine, explore, explore_serially
+from bench.search.sequences import SEQUENCES
 from bench.search.trial import run_trial
 from bench.simulated import http_server
 from bench.simulated.cluster import SimulatedCluster
@@ -518,3 +520,12 @@ def test_clients_are_limited_and_patience_stretches_the_schedule() -> None:
     assert max(adapted.case_of(seed).schedule.peak_clients for seed in range(30)) == 5
     assert adapted.case_of(1).schedule.length_s == 3 * usual.case_of(1).schedule.length_s
     assert adapted.case_of(1).settings.patience == 3
+
+
+@pytest.mark.parametrize(
+    ("number", "flaw"),
+    [*((number, None) for number in range(len(SEQUENCES))), (2, "vote_by_length")],
+)
+def test_a_sequence_passes_on_the_correct_node_and_finds_its_kind_of_bug(number: int, flaw: str | None) -> None:
+    case = SearchSpace(3, system="etcd", without=frozenset({"upgrades"})).case_of(2 * number + 1).on("konsul")
+    assert (run_trial(msgspec.structs.replace(case, flaw=flaw)).violation is None) == (flaw is None)

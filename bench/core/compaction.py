@@ -1,0 +1,58 @@
+"""Bulk writes that bring a system to the brink of a log compaction, which a short case would never reach."""
+
+from __future__ import annotations
+
+import contextlib
+import random
+from collections.abc import Callable
+
+from bench.core.cluster import Cluster, WaitTimeoutError
+from bench.core.operations import Put
+from bench.core.workload import OpGenerator
+
+LARGE_KEYS, LARGE_BYTES = 64, 2000
+"""The first writes are large and random, so that a snapshot needs several messages."""
+CLIENTS = 4
+SEARCH_S, FILL_S = 10.0, 60.0
+MAX_SEARCH_WRITES = 10_000
+
+
+def fill_log(cluster: Cluster, margin: int, rng: random.Random) -> None:
+    """Write until `margin` more writes would cause a compaction.
+
+    If the system does not state its interval, this measures it: a data folder shrinks at a compaction.
+    """
+    written, largest = 0, dict.fromkeys(cluster.nodes, 0)
+    interval = cluster.compacts_after()
+
+    def write_until(total: int, has_compacted: Callable[[], bool], timeout_s: float) -> None:
+        nonlocal written
+        numbers = iter(range(written, total))
+
+        def writes() -> OpGenerator:
+            for number in numbers:
+                key, size = (f"large-{number}", LARGE_BYTES) if number < LARGE_KEYS else (f"small-{number % 16}", 8)
+                while not (yield Put(key, rng.randbytes(size).hex())).ok:
+                    pass
+
+        # The checks decide whether a cluster that is too slow for this has violated liveness.
+        with cluster.working([writes() for _ in range(CLIENTS)]) as load, contextlib.suppress(WaitTimeoutError):
+            cluster.wait_until(lambda: load.idle or has_compacted(), "the log is filled", timeout_s)
+        written += load.acknowledged()
+
+    def has_shrunk() -> bool:
+        for node in cluster.nodes:
+            size = cluster.data_bytes(node)
+            largest[node] = max(largest[node], size)
+            if size < 0.9 * largest[node]:
+                return True
+        return False
+
+    if interval is None:
+        write_until(MAX_SEARCH_WRITES, has_shrunk, SEARCH_S)
+        interval = written if has_shrunk() else None
+    if interval:
+        least = max(written, LARGE_KEYS) + margin
+        write_until(least + -least % interval - margin, lambda: False, FILL_S)
+    outcome = f"it compacts every {interval}" if interval else "no data folder shrank; set compacts_after"
+    cluster.remark(f"filled the log with {written} writes; {outcome}")

@@ -1,0 +1,112 @@
+"""Fault sequences for third-party systems.
+
+The simulator tries thousands of random schedules, but real processes allow only about two a minute. These sequences
+lead straight to states that random faults rarely reach. Times are seconds; `Write`, `Read` and `FillLog` take none.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Iterator, Sequence
+
+from bench.core.operations import Leave
+from bench.core.schedule import (
+    ROLES,
+    AnyFault,
+    Ask,
+    Clients,
+    ClockJump,
+    Crash,
+    Cut,
+    FillLog,
+    Pause,
+    Read,
+    Shutdown,
+    Write,
+)
+
+Faults = Iterator[AnyFault]
+OFFSETS_S = (2, 30, 3600, 400 * 86_400)
+
+
+def repeated_reads(rng: random.Random, nodes: Sequence[str]) -> Faults:
+    """Read before and after a leader is replaced. Its commit index is the same both times."""
+    for at_s in (0, 2, 4, 6):
+        yield Write(at_s=at_s)
+        yield Read(at_s=at_s + 0.25)
+        if rng.random() < 0.5:
+            yield Cut(at_s=at_s + 0.5, for_s=0.5, sources=("leader",))
+        else:
+            yield Pause(at_s=at_s + 0.5, for_s=0.249, node="leader")
+        yield Write(at_s=at_s + 0.748)
+        yield Read(at_s=at_s + 0.75)
+
+
+def old_leader_returns(rng: random.Random, nodes: Sequence[str]) -> Faults:
+    """Cut off a leader with pending writes, and reconnect it as its successor fails, one write later (Raft §5.4.1)."""
+    yield Write(at_s=0)
+    yield Cut(at_s=0.5, for_s=1.1, sources=("leader",))
+    yield Clients(at_s=0.5, for_s=0.3, number=rng.choice((12, 24)))
+    yield Write(at_s=1)
+    yield Crash(at_s=1.5, for_s=1.5, node="leader")
+    yield Write(at_s=2)
+
+
+def compaction_during_partition(rng: random.Random, nodes: Sequence[str]) -> Faults:
+    """Compact on both sides of a partition. Then stop all nodes, and restart first those that may lag."""
+    stop = rng.choice((Crash, Shutdown))
+    lagging, last, *others = rng.sample(nodes, len(nodes))
+    yield FillLog(at_s=0, margin=rng.randint(2, 8))
+    yield Cut(at_s=0.25, for_s=2, sources=(rng.choice(("leader", *ROLES)),))
+    yield Clients(at_s=0.25, for_s=0.5, number=18)
+    yield Write(at_s=0.75)
+    yield Clients(at_s=0.75, for_s=5.25, number=6)
+    yield stop(at_s=4, for_s=2.5, node=lagging)
+    yield Write(at_s=4.5)
+    yield stop(at_s=6, for_s=2, node=last)
+    yield from (stop(at_s=6, for_s=0.5, node=node) for node in others)
+    yield Write(at_s=7)
+
+
+def restarts_during_compaction(rng: random.Random, nodes: Sequence[str]) -> Faults:
+    """Restart all nodes under load, several times, beginning around a compaction."""
+    yield FillLog(at_s=0, margin=rng.randint(0, 20))
+    for at_s in (0, 2, 4, 6):
+        stop, stop_s = rng.choice((Crash, Shutdown)), round(at_s + rng.uniform(0.2, 1), 3)
+        yield Clients(at_s=at_s, for_s=1.25, number=12)
+        yield from (stop(at_s=stop_s, for_s=0.25, node=node) for node in nodes)
+        yield Write(at_s=at_s + 1.5)
+
+
+def maintenance(rng: random.Random, nodes: Sequence[str]) -> Faults:
+    """Upgrade or restart every node in turn under load, and then remove one during a partition."""
+    yield Clients(at_s=0, for_s=1.5 * len(nodes) + 4, number=4)
+    for turn, node in enumerate(rng.sample(nodes, len(nodes))):
+        yield Write(at_s=1.5 * turn)
+        # A system with one version drops the upgrade and keeps the restart.
+        yield from (Shutdown(at_s=1.5 * turn + 0.5, for_s=0.5, node=node, upgrade=upgrade) for upgrade in (True, False))
+    at_s, removed = 1.5 * len(nodes), rng.choice(nodes)
+    yield Write(at_s=at_s)
+    yield Cut(at_s=at_s + 0.5, for_s=3, sources=(removed,))
+    yield Write(at_s=at_s + 1)
+    yield Ask(at_s=at_s + 1, for_s=3, node="leader", what=Leave(removed))
+
+
+SEQUENCES: Sequence[Callable[[random.Random, Sequence[str]], Faults]] = (
+    compaction_during_partition,
+    repeated_reads,
+    old_leader_returns,
+    restarts_during_compaction,
+    maintenance,
+)
+
+
+def extra_faults(rng: random.Random, length_s: float) -> Faults:
+    """Yield clock jumps, graceful restarts and upgrades to add to a random schedule."""
+    for _ in range(rng.randint(1, 4)):
+        at_s, for_s = (round(rng.uniform(0.05, share) * length_s, 3) for share in (0.6, 0.35))
+        node = rng.choice(("leader", *ROLES))
+        if rng.random() < 0.5:
+            yield ClockJump(at_s=at_s, for_s=for_s, node=node, offset_s=rng.choice((1, -1)) * rng.choice(OFFSETS_S))
+        else:
+            yield Shutdown(at_s=at_s, for_s=for_s, node=node, upgrade=rng.random() < 0.5)
