@@ -8,7 +8,7 @@ Effects on TCP
 * *Blackhole* (`timeout` toxic) drops bytes while the connection looks healthy. A close still gets through. Healing
   closes the connections, because a stream with a gap is unusable.
 * *Refuse* (proxy disabled) closes connections and refuses new ones.
-* *Hold* (`bandwidth` toxic, rate 0) delivers bytes after healing, unless the program has abandoned the connection by
+* *Hold* (a `latency` of a year) delivers bytes after healing, unless the program has abandoned the connection by
   then, as etcd does after five seconds.
 * *Delay* adds latency without reordering. *Limit* caps the bandwidth.
 * A TCP proxy cannot lose, duplicate or reorder single messages. `toxicity` looks like loss, but is drawn once per

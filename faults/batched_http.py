@@ -21,7 +21,7 @@ from faults.links import Address
 
 CONNECT_TIMEOUT_S = 2.5
 RESPONSE_TIMEOUT_S = 11.0
-"""Removing a toxic from a broken connection blocks even a healthy Toxiproxy, for 5 s per buffered chunk."""
+"""Removing a toxic from a broken connection blocks even a healthy Toxiproxy, for up to twice 5 s."""
 
 NO_RESPONSE = (OSError, HTTPException, HttpParserError)
 """Exceptions for a missing or malformed response."""

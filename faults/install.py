@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import os
 import platform
+import re
 import shutil
 import tempfile
 from collections.abc import Callable
@@ -36,14 +37,14 @@ from faults.go_build import (
 
 __all__ = ["Progress", "Stage", "Step", "configured_server", "describe_sources", "find_server"]
 
-VERSION = "2.12.0"
+VERSION = "2.13.0"
 RECIPE = Recipe([["install", "-v", f"github.com/Shopify/toxiproxy/v2/cmd/server@v{VERSION}"]], binary="server")
 RELEASE = f"https://github.com/Shopify/toxiproxy/releases/download/v{VERSION}"
 VARIABLE = "TOXIPROXY_SERVER"
 NAME = "toxiproxy-server"
 DOWNLOAD_TIMEOUT_S = 30
-MIN_VERSION = "2.3"
-"""The first release that prints its version. Earlier ones lack part of the API."""
+MIN_VERSION = "2.13"
+"""Earlier releases can hang when a toxic is removed (toxiproxy#760)."""
 VERSION_TIMEOUT_S = 10.0
 
 CHUNK_BYTES = 64 * 1024
@@ -136,11 +137,17 @@ def _verify(path: Path) -> Path:
         run([str(path), "-version"], os.environ, path.parent, output.append, timeout_s=VERSION_TIMEOUT_S)
     except UnavailableError as error:
         reason = str(error)
-    if not output or not output[0].startswith(f"{NAME} version"):
+    # A build by `go install` has the version "git".
+    version = re.match(rf"{NAME} version v?([\d.]*)", "".join(output))
+    if version is None or _numbers(version[1] or MIN_VERSION) < _numbers(MIN_VERSION):
         raise UnavailableError(
             f"{path} is not {NAME} {MIN_VERSION} or later ({output[0].strip() if output else reason})"
         )
     return path
+
+
+def _numbers(version: str) -> list[int]:
+    return [int(part) for part in version.split(".") if part]
 
 
 def _from_cache(locations: Locations) -> Path:

@@ -371,7 +371,7 @@ class ToxiproxyNetwork(LinkFaults):
     def _renew(self, wanted: Mapping[Route, Streams]) -> None:
         """Recreate proxies that need a new upstream or that buffer bytes of dead connections.
 
-        Removing a toxic with such bytes would block Toxiproxy 2.12.0 for five seconds per chunk.
+        Removing a toxic with such bytes can block Toxiproxy for five seconds.
         """
         discarded = frozenset(route for route in self._closed if wanted[route] != REFUSED)
         stale = [

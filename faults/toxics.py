@@ -1,4 +1,4 @@
-"""Translation of link states into Toxiproxy toxics. Written for Toxiproxy 2.12.0."""
+"""Translation of link states into Toxiproxy toxics. Written for Toxiproxy 2.13.0."""
 
 from __future__ import annotations
 
@@ -43,8 +43,8 @@ def is_silent(streams: Streams) -> bool:
 def released_holds(previous: Streams, wanted: Streams) -> list[str]:
     """Return the names of the hold toxics to remove. Let their bytes drain before calling `remaining_calls`.
 
-    A program may have closed the held connection. Toxiproxy detects that only when it forwards the second held
-    chunk, and deadlocks on the third chunk if the next toxic in the chain is being removed at that moment.
+    A program may have closed the held connection. Toxiproxy can clean it up only between two calls, and
+    deadlocks if it removes the next toxic in the chain before that.
     """
     if wanted.up.cut is Mode.REFUSE:
         return []
@@ -112,10 +112,14 @@ def _add_call(proxy: Any, name: str, toxic: Mapping[str, Any]) -> Call:
     return partial(proxy.add_toxic, name=name, toxicity=1.0, **toxic)
 
 
+YEAR_MS = 365 * 86_400_000
 CUTS: dict[Mode | None, tuple[tuple[str, str, dict[str, int]], ...]] = {
     Mode.BLACKHOLE: (("timeout", "blackhole", {"timeout": 0}),),
     # Adding or removing a toxic flushes a chunk from the preceding toxic, so a no-op guard follows the hold.
-    Mode.HOLD: (("bandwidth", "hold", {"rate": 0}), ("latency", "hold_guard", {"latency": 0, "jitter": 0})),
+    Mode.HOLD: (
+        ("latency", "hold", {"latency": YEAR_MS, "jitter": 0}),
+        ("latency", "hold_guard", {"latency": 0, "jitter": 0}),
+    ),
 }
 """The toxics of a cut, on each stream."""
 STREAMS = ("upstream", "downstream")

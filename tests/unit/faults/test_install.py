@@ -26,7 +26,7 @@ def silent(_: Step) -> None:
     pass
 
 
-SERVER = "#!/bin/sh\necho toxiproxy-server version 2.12.0\n"
+SERVER = "#!/bin/sh\necho toxiproxy-server version 2.13.0\n"
 UNUSABLE = {
     "too old": (
         "#!/bin/sh\necho flag provided but not defined: -version >&2\nexit 2\n",

@@ -33,8 +33,8 @@ def test_piped_progress_shows_only_start_and_end(go: Path, capsys: pytest.Captur
     assert fetch_programs("konsul").read_text() == "built\n"
     out, err = capsys.readouterr()
     began, ended = err.splitlines()
-    assert (out, began) == ("", "go install: getting toxiproxy-server 2.12.0")
-    assert ended.startswith("go install: toxiproxy-server 2.12.0 is in the cache after ")
+    assert (out, began) == ("", "go install: getting toxiproxy-server 2.13.0")
+    assert ended.startswith("go install: toxiproxy-server 2.13.0 is in the cache after ")
 
 
 def test_cached_program_prints_nothing(go: Path, capsys: pytest.CaptureFixture[str]) -> None:
