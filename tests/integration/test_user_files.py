@@ -48,7 +48,6 @@ def leaves_clients(cluster):
     load.start()
     write_more(cluster, load)
     cluster.client("n1").put("k", "v")
-    cluster.wait_until_converged()
 
 @scenario(nodes=3, checks=SAFETY)
 def leaves_a_thread(cluster):
