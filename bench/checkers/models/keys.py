@@ -267,6 +267,17 @@ def _enabling_kinds(log: StoreState, call: Call) -> Iterator[Hashable]:
         yield function, key, write.low if write else 0, value
 
 
+def _without_unread_puts(calls: Sequence[Call]) -> Sequence[Call]:
+    """Drop the puts of unknown outcome whose value no read returned, if there are only puts and gets.
+
+    Such a put never makes a history legal. Clients of a dead node leave hundreds, which would exhaust the search.
+    """
+    if any(call.function not in ("put", "get") for call in calls):
+        return calls
+    read = {call.response for call in calls if call.function == "get"}
+    return [call for call in calls if call.known or call.value in read]
+
+
 def _resolve_from_reads(calls: Sequence[Call]) -> Sequence[Call]:
     """Mark a write of unknown outcome as known if a read proves that it took effect.
 
@@ -360,6 +371,6 @@ kv = model_from_rules(
     seen=_indexes_seen,
     write_labels=_kinds,
     needed_labels=_enabling_kinds,
-    resolve_unknown=_resolve_from_reads,
+    resolve_unknown=lambda calls: _resolve_from_reads(_without_unread_puts(calls)),
 )
 """An initially empty key-value store. A write returns its log index or `Refused`."""
