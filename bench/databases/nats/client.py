@@ -44,6 +44,7 @@ async def members(nats: NATS) -> object:
     return (await nats.jetstream().stream_info("KV")).cluster
 
 
-async def leave(nats: NATS, target: dict[str, str]) -> None:
-    reply = await nats.request("$JS.API.STREAM.PEER.REMOVE.KV", json.dumps({"peer": target["node"]}).encode(), 5)
+async def leave(nats: NATS, target: dict[str, str], fields: dict[str, str]) -> None:
+    async with await connect("admin:admin@127.0.0.1", int(fields["client.port"]), 1) as admin:
+        reply = await admin.request("$JS.API.SERVER.REMOVE", json.dumps({"peer": target["node"]}).encode(), 2)
     assert json.loads(reply.data).get("success"), reply.data
