@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import html
 import os
+import re
 import shlex
 from collections import deque
 from collections.abc import Iterable, Iterator
@@ -11,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from bench.checkers.majorities import end_of
 from bench.core.verdict import Finding, Verdict
 from bench.pytest_plugin.options import OPTIONS
 from bench.report import terminal
@@ -48,14 +50,21 @@ def _section(run: store.StoredRun, finding: Finding) -> Iterator[str]:
     yield from (next(terminal.finding(other)) for other in violations)
     if view.explanation is not None:
         yield terminal.explanation(view.explanation)
+    end_s = end_of(view.evidence)  # Later lines are about the shutdown.
     for node in run.manifest.plan.nodes if (run.folder / store.LOG).exists() else ():
         with (run.folder / store.LOG).open(errors="replace") as log:
-            lines = deque((line for line in log if node in line.split(maxsplit=2)[:2]), LOG_LINES)
+            lines = deque((line for line in log if _is_logged_by(line, node, end_s)), LOG_LINES)
         yield f"the end of {node}'s log"
         yield from (f"  {line.rstrip()[:MAX_LOG_CHARS]}" for line in lines)
     yield f"evidence: {run.folder}"
     yield f"report:   {run.report}"
     yield from (f"replay:   {command}" for command in terminal.repeat_commands(run))
+
+
+def _is_logged_by(line: str, node: str, until_s: float) -> bool:
+    """A line begins with its node and time; live and simulated logs differ in their order."""
+    start = re.match(rf" *(?:{node} +([\d.]+)|([\d.]+) +{node}) ", line)
+    return start is not None and float(start[1] or start[2]) <= until_s
 
 
 def summary_table(reports: Iterable[pytest.TestReport]) -> str:

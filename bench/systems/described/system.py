@@ -57,7 +57,7 @@ UNSUPPORTED = {
 }
 HINTS = {
     "keys": "reads and writes; add [put] and [get] for HTTP, or a client file for other protocols",
-    "cas": "compare-and-set; add [cas] or a function cas",
+    "cas": "compare-and-set; add [cas] or a function cas, or use the workload plain",
     "leader": "finding the leader; add [leader] or a function leader",
     "terms": "terms; add term to [leader]",
     "join": "adding nodes; add [join], [members] and [leader], or such functions",
