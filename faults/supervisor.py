@@ -18,12 +18,13 @@ def command_for(commands: Sequence[Sequence[str]]) -> list[str]:
 def main() -> None:
     terminating: list[int] = []
     signal.signal(signal.SIGTERM, lambda number, _: terminating.append(number))
-    running = {os.posix_spawn(argv[0], argv, os.environ) for argv in map(shlex.split, sys.argv[1:])}
+    running = {os.posix_spawn(argv[0], argv, os.environ): argv[0] for argv in map(shlex.split, sys.argv[1:])}
     pid, status = os.wait()
     if terminating:
-        for other in running - {pid}:
+        for other in running.keys() - {pid}:
             os.waitpid(other, 0)
     code = os.waitstatus_to_exitcode(status)
+    print(f"{running[pid]} exited with status {code}", flush=True)
     if code == -signal.SIGKILL:  # The bench distinguishes a kill from a crash.
         os.kill(os.getpid(), signal.SIGKILL)
     sys.exit(code if code >= 0 else 128 - code)

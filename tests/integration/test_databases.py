@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 from pathlib import Path
 
 import pytest
@@ -27,8 +28,8 @@ def require(system: str) -> None:
         pytest.skip(str(error))
     if system.startswith("zookeeper") and not Path("/usr/share/java/zookeeper.jar").exists():
         pytest.skip("libzookeeper-java is not installed")
-    if system.startswith("patroni") and os.geteuid() == 0:
-        pytest.skip("PostgreSQL does not run as root")
+    if system.startswith("patroni") and not (os.geteuid() and shutil.which("patroni") and shutil.which("initdb")):
+        pytest.skip("this needs patroni and initdb on PATH, and a user other than root")
 
 
 @pytest.mark.parametrize("system", SHIPPED)
