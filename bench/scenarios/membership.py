@@ -139,6 +139,7 @@ def leave_during_partition(cluster: Cluster) -> None:
         write_more(cluster, load)
         removed = followers(cluster, cluster.wait_for_leader())[0]
         with cluster.network.isolated(removed):
+            cluster.wait_until_faults_hit()
             remove_member(cluster, removed)
             write_more(cluster, load)
         write_more(cluster, load)
