@@ -9,19 +9,20 @@ import msgspec
 from bench.checkers import interference, stable_storage
 from bench.core.events import fault_of
 from bench.core.evidence import LOG_ERROR, Evidence, Record
-from bench.core.operations import Leave
+from bench.core.operations import Leave, Outcome
 from bench.core.schedule import FullDisk
 from bench.core.verdict import Finding, Verdict
 from faults.errors import UserError
 
 CHECK = "no_errors_in_logs"
+MEMORY_BUGS = r"WARNING: DATA RACE|(Thread|Address)Sanitizer: "
+"""No fault excuses these."""
 INVALID = (
-    r"^(panic|fatal error): ",  # Go
-    r"panicked at ",  # Rust
-    r"WARNING: DATA RACE|(Thread|Address)Sanitizer: ",
-    r"Assertion .* failed|ASSERTION FAILED|AssertionError",
+    r"(^|\s)(panic|PANIC): |^fatal error: |panic serving |panicked at ",  # Go, PostgreSQL, Rust
+    r"Assertion (.* )?failed|ASSERTION FAILED|AssertionError|Fatal assertion|Invariant failure|\] Check failed: ",
+    MEMORY_BUGS,
 )
-UNKNOWN = (r"(?<![\w/-])(?<!no )(?i:corrupt(ed|ion)?)(?![\w/-]| check)",)
+UNKNOWN = (r"(?<![\w/-])(?<!no )(?i:corrupt(ed|ion)?)(?![\w/=-]| check)",)
 """A node may report corruption and then repair it. Options such as --corrupt-check do not match."""
 DAMAGE = ("full_disk", "failed_fsync", "no_memory", "damage_snapshot", "power_off")
 """Events after which a correct node may panic or report corruption."""
@@ -58,22 +59,26 @@ def errors_in_logs(evidence: Evidence) -> list[Finding]:
     """Return a finding for each recorded error line, unless its node was damaged or removed before."""
     findings = []
     for record in evidence.timeline:
-        if record["event"] == LOG_ERROR and not _is_expected(record["node"], record["at_s"], evidence):
+        if record["event"] == LOG_ERROR and not _is_expected(record, evidence):
             reason = f"{record['node']} logged: {record['line']}"
             finding = Finding(CHECK, Verdict(record["verdict"]), reason, record["at_s"], nodes=(record["node"],))
             findings.append(interference.excused(finding, evidence))
     return findings
 
 
-def _is_expected(node: str, at_s: float, evidence: Evidence) -> bool:
-    return (
+def _is_expected(error: Record, evidence: Evidence) -> bool:
+    node, at_s = error["node"], error["at_s"]
+    return not re.search(MEMORY_BUGS, error["line"]) and (
         any(record["at_s"] <= at_s and _damages(record, node) for record in evidence.timeline)
         or any(loss.down_s <= at_s for loss in stable_storage.losses(evidence))
-        or any(op.request == Leave(node) and op.invoked_s <= at_s for op in evidence.history)
+        or any(
+            op.request == Leave(node) and op.outcome is not Outcome.FAILED and op.invoked_s <= at_s
+            for op in evidence.history
+        )
     )
 
 
 def _damages(record: Record, node: str) -> bool:
     if "fault" in record and isinstance(fault := fault_of(record["fault"]), FullDisk):
         return fault.node in (node, "leader", "follower")
-    return record["event"] in DAMAGE and record["node"] == node
+    return record["event"] in DAMAGE and record["node"] == node and record.get("lost_bytes") != 0

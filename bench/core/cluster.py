@@ -527,6 +527,9 @@ class Cluster(abc.ABC):
         self.node_faults.command(node, NodeKind.DOWN, NodeState(down=True))
         return node
 
+    def halt(self, nodes: Collection[str]) -> None:  # noqa: B027
+        """Freeze nodes that are about to be killed, so that they die at one instant although each kill takes time."""
+
     def power_off(self, nodes: Iterable[str]) -> None:
         """Cut the power to all these nodes at once, discarding unsynced writes. Every simulated kill does this."""
         self._require("power_loss")

@@ -153,6 +153,7 @@ EVENTS: Mapping[str, Row] = {
 }
 CLAUSES: Mapping[str, str] = {
     "torn": " during an fsync",
+    "forced": " by SIGKILL, because it did not exit in time",
     "wipe": " on an empty data folder",
     "older": " with an older copy of its data",
     "without": " without its {without}",

@@ -55,6 +55,7 @@ from bench.core.schedule import (
     Read,
     Shutdown,
     SlowDisk,
+    Step,
     Write,
 )
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate, make_generator, until_done
@@ -111,7 +112,8 @@ class Nemesis:
         with ExitStack() as active:
             for fault in schedule.faults:
                 self._at(fault.at_s, partial(self._inject, fault, active))
-            if cluster.why_unsupported("bootstrap_faults") is None:
+            has_steps = any(isinstance(fault, Step) for fault in schedule.faults)
+            if cluster.why_unsupported("bootstrap_faults") is None and not has_steps:
                 self._at(0.0, self._start_all)  # After the faults at time 0, which may keep a node down.
             else:
                 self._start_all()
@@ -151,7 +153,10 @@ class Nemesis:
     def _inject(self, fault: AnyFault, active: ExitStack) -> None:
         self.cluster.note_fault(fault)
         block = active.enter_context(ExitStack())
+        began_s = self.cluster.now_s
         block.enter_context(INJECTORS[type(fault)](self, fault))
+        if isinstance(fault, Step | Shutdown):  # These take seconds, which would be missing from the next faults.
+            self._began_s += self.cluster.now_s - began_s
 
         def end() -> None:
             self.cluster.note_fault(fault, over=True)
@@ -177,6 +182,10 @@ class Nemesis:
         node = self._resolve(fault.node)
         if fault.torn:
             return self.cluster.killed_during_fsync(node)
+        crashes = [other for other in self.case.schedule.faults if isinstance(other, Crash) and not other.torn]
+        together = [other for other in crashes if other.at_s == fault.at_s and other.node not in ROLES]
+        if together[1:] and fault is together[0]:
+            self.cluster.halt([other.node for other in together])
         return self.cluster.node_faults.injected(node, NodeKind.DOWN, NodeState(down=True))
 
     def shut_down(self, fault: Shutdown) -> AbstractContextManager[None]:
@@ -234,7 +243,6 @@ class Nemesis:
 
     @contextmanager
     def step(self, step: Write | Read | FillLog) -> Iterator[None]:
-        began_s = self.cluster.now_s
         match step:
             case Write():
                 self._write_once()
@@ -242,7 +250,6 @@ class Nemesis:
                 self.cluster.read_everywhere([STEP_KEY])
             case FillLog(margin=margin):
                 fill_log(self.cluster, margin, self._random("fill"))
-        self._began_s += self.cluster.now_s - began_s
         yield
 
     def _write_once(self) -> None:

@@ -8,7 +8,6 @@ import logging
 import os
 import random
 import signal
-import textwrap
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -29,7 +28,7 @@ from bench.core.cluster import (
     members_of,
 )
 from bench.core.evidence import FAILURE, LOG_ERROR, PORT_TAKEN, STATE_DIGEST
-from bench.core.operations import Leave, Operation, Request
+from bench.core.operations import Leave, Operation, Outcome, Request
 from bench.core.verdict import Verdict
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
 from bench.live import rlimits
@@ -65,6 +64,7 @@ MESSAGE_COUNT_ATTEMPTS = 5
 MAX_OPEN_FILES = 1 << 16
 """High because each client has a connection to each node."""
 DAEMON_HINT = ": it exited with status 0, as a daemon does; run it in the foreground"
+CRASH_STATUSES = (-signal.SIGSEGV, -signal.SIGABRT, -signal.SIGBUS)
 CLIENT_SHUTDOWN_S = 5.0
 """Time to wait at shutdown for clients that a scenario left running."""
 
@@ -298,10 +298,14 @@ class LiveCluster(Cluster):
         self.keep_on_failure.run_deferred()
         self._connections.check_open()
         node = self.resolve(node)
-        if isinstance(request, Leave) and self.plan.system != BUILT_IN:
-            self._removed.add(request.node)
+        removed = (
+            {request.node} - self._removed if isinstance(request, Leave) and self.plan.system != BUILT_IN else set()
+        )
+        self._removed |= removed
         number = self.history.invoked(client, node, request, self.now_s)
         response = self._connections.call(client, node, request)
+        if response.outcome is Outcome.FAILED:
+            self._removed -= removed
         return self.history.completed(number, response, self.now_s)
 
     def workers(self, generators: Sequence[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED) -> LiveWorkers:
@@ -440,6 +444,13 @@ class LiveCluster(Cluster):
 
         return NodeState(fsync_callbacks=(kill,))
 
+    def halt(self, nodes: Collection[str]) -> None:
+        for node in nodes:
+            self._traffic.read(node)
+        for pid in filter(None, map(self.pid, nodes)):
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(pid, signal.SIGSTOP)
+
     def power_off(self, nodes: Iterable[str]) -> None:
         self.cut_power(nodes)
 
@@ -509,10 +520,14 @@ class LiveCluster(Cluster):
             if self.system.stop(self._plans[node]):
                 incarnation.process.join(grace_s)
             incarnation.process.stop(grace_s)
+            code = incarnation.process.exit_code
+            if code in CRASH_STATUSES:
+                self._kill_or_reap(node, incarnation, may_stop=self.node_faults.state(node).may_stop_node)
+                return
             self._on_exit(node, incarnation)
             self.network.sync_with_nodes()
             del self._processes[node]
-            self.note("shut_down", node=node)
+            self.note("shut_down", node=node, forced=code == -signal.SIGKILL)
 
     def _kill_or_reap(self, node: str, incarnation: RunningNode, *, may_stop: bool = False) -> None:
         """Kill the node, or record that it has already exited.
@@ -576,7 +591,7 @@ class LiveCluster(Cluster):
         verdict = self.system.log_patterns.verdict_of(line)
         if verdict is not Verdict.VALID and node in self.nodes and (node, verdict) not in self._logged_errors:
             self._logged_errors.add((node, verdict))
-            self.note(LOG_ERROR, node=node, line=textwrap.shorten(line, 300), verdict=verdict)
+            self.note(LOG_ERROR, node=node, line=line[:300], verdict=verdict)
         return True
 
     def _note_failure(self, failure: str) -> None:

@@ -199,6 +199,8 @@ class Commands:
         self, node: str, wipe: bool = False, older: bool = False, without: str = "", system: str | None = None
     ) -> dict[str, Any]:
         if system is not None:
+            if wipe or older or without:
+                raise ValueError("cannot change the version and the disk at once; restart twice")
             node = self._cluster.resolve(node)
             self._cluster.set_version(node, system)
             if self._cluster.is_running(node):

@@ -27,6 +27,7 @@ from bench.checkers import (
     statuses_are_consistent,
 )
 from bench.checkers.hung_clients import hung_client_reason
+from bench.checkers.logs import errors_in_logs
 from bench.core.cluster import ViolationError
 from bench.core.evidence import Evidence
 from bench.core.nemesis import RECOVERY_CHECKS
@@ -168,6 +169,8 @@ def recheck(run: StoredRun, own: Iterable[Check] = ()) -> Recheck:
     was_run = stored is None or not stored.all or combined(stored.all) is not Verdict.SKIPPED
     names = run.manifest.checks if was_run else ()
     evidence = run.evidence()
+    if stored is None or not stored.all:  # Nothing has checked the run yet.
+        online = (*online, *errors_in_logs(evidence))
     unused = list(own)
     return Recheck(
         Findings(online=online, offline=tuple(_run_by_name(name, unused, evidence) for name in names)), stored

@@ -131,7 +131,8 @@ class ProgramProcess:
 
     def _log(self, line: Line) -> None:
         record = logging.LogRecord("log", line.level, __file__, 0, line.text[:MAX_LINE_CHARS], None, None)
-        record.created = record.created if line.at_s is None else line.at_s
+        if line.at_s is not None and abs(line.at_s - record.created) < 1:  # The node's clock may have jumped.
+            record.created = line.at_s
         record.node = self._node
         self._stream.handle(record)
 

@@ -122,7 +122,8 @@ class Description(_Table, frozen=True, kw_only=True):
     """The format of one node in {peers} and {members}, as in ``{node}=http://{peer}``. Default: its peer address."""
     separator: str = ","
     patience: Patience | None = None
-    compacts_after: Count | None = None
+    compacts_after: Count | str = ""
+    """A number of writes, or an option such as "{entries}"."""
     log: LogPatterns = LogPatterns()
     unsupported: tuple[str, ...] = ()
     """Capabilities whose faults and scenarios are left out."""

@@ -342,7 +342,10 @@ class DescribedSystem(System):
         return (known[word] for word in (text.strip(), *re.findall(r"[\w.-]+", text)) if word in known)
 
     def compacts_after(self, cluster: Plan) -> int | None:
-        return self._description.compacts_after
+        writes = fill(str(self._description.compacts_after), self._options)
+        if writes and not writes.isdecimal():
+            raise UserError(self._at("compacts_after", f"{writes!r} is not a number of writes"))
+        return int(writes) if writes else None
 
     def messages_sent(self, node: NodePlan) -> Mapping[Address, int] | None:
         return self._nodes[node.name].sent() if node.name in self._nodes else None
