@@ -105,7 +105,7 @@ NEEDS_INTERCEPTOR = ("slow_disk", "failed_fsync", "torn_writes", "power_loss")
 UP_DEADLINE_S = 60.0
 """Databases can start slowly, especially on a busy machine."""
 MAX_REDIRECTS = 5
-READERS_PER_NODE = 4
+READERS_PER_NODE = 8
 
 ENDED_BY_RESTART = (
     NodeKind.DOWN,

@@ -64,6 +64,7 @@ MESSAGE_COUNT_ATTEMPTS = 5
 MAX_OPEN_FILES = 1 << 16
 """High because each client has a connection to each node."""
 DAEMON_HINT = ": it exited with status 0, as a daemon does; run it in the foreground"
+HELPER_AGE_S = 2.0
 CRASH_STATUSES = (-signal.SIGSEGV, -signal.SIGABRT, -signal.SIGBUS)
 CLIENT_SHUTDOWN_S = 5.0
 """Time to wait at shutdown for clients that a scenario left running."""
@@ -445,11 +446,15 @@ class LiveCluster(Cluster):
         return NodeState(fsync_callbacks=(kill,))
 
     def halt(self, nodes: Collection[str]) -> None:
+        """Helpers that were just forked run on until the kill, as they would after `kill -9 PID`."""
         for node in nodes:
             self._traffic.read(node)
-        for pid in filter(None, map(self.pid, nodes)):
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(pid, signal.SIGSTOP)
+        trees = [(pid, lifeline.tree(pid)) for pid in filter(None, map(self.pid, nodes))]
+        for pid, processes in trees:
+            for process in processes:
+                with contextlib.suppress(psutil.NoSuchProcess):
+                    if process.pid == pid or time.time() - process.create_time() > HELPER_AGE_S:
+                        process.suspend()
 
     def power_off(self, nodes: Iterable[str]) -> None:
         self.cut_power(nodes)

@@ -72,7 +72,7 @@ def restarts_during_compaction(rng: random.Random, nodes: Sequence[str]) -> Faul
     """Restart all nodes under load, several times, beginning around a compaction."""
     yield FillLog(at_s=0, margin=rng.randint(0, 20))
     for at_s in (0, 2, 4, 6):
-        stop, stop_s = rng.choice((Crash, Shutdown)), round(at_s + rng.uniform(0.2, 1), 3)
+        stop, stop_s = rng.choice((Crash, Crash, Shutdown)), round(at_s + rng.uniform(0.2, 1), 3)
         yield Clients(at_s=at_s, for_s=1.25, number=24)
         yield from (stop(at_s=stop_s, for_s=0.25, node=node) for node in nodes)
         yield Write(at_s=at_s + 1.5)
