@@ -25,10 +25,12 @@ def init(mongo: MongoClient, fields: dict[str, str]) -> None:
 
 def ready(mongo: MongoClient) -> bool:
     """Return whether the initial sync is over and has a checkpoint. A node that crashes earlier starts from scratch."""
-    mongo.admin.command("fsync")
     status = mongo.admin.command("replSetGetStatus")
     synced = all(member["stateStr"] in ("PRIMARY", "SECONDARY") for member in status["members"])
-    return synced and status["lastStableRecoveryTimestamp"].time > 0
+    if synced and not status["lastStableRecoveryTimestamp"].time:
+        mongo.admin.command("fsync")
+        return False
+    return synced
 
 
 def leader(mongo: MongoClient) -> object:
