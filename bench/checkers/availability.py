@@ -17,7 +17,7 @@ from bench.core.verdict import Finding, Verdict
 
 CHECK = "availability"
 MAX_RETRY_DELAY_S = 1.0
-"""An outage continues if a client retries within this time of a failure. Workload clients retry sooner."""
+"""The longest pause after a failed write that still counts as part of an outage. Workload clients pause less."""
 MAX_OTHER_GAPS = 3
 MAX_FAULTS_SHOWN = 2
 

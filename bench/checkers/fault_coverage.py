@@ -125,8 +125,8 @@ def duplicated_writes(evidence: Evidence) -> Callable[[Operation], bool]:
     is_exposed = _exposed_to_noise(evidence)
 
     def may_take_effect(write: Operation) -> bool:
-        was_refused = write.outcome is Outcome.FAILED and not write.decided
-        return (was_refused or not getattr(write.request, "sequence", 0)) and is_exposed(write)
+        failed_undecided = write.outcome is Outcome.FAILED and not write.decided
+        return (failed_undecided or not getattr(write.request, "sequence", 0)) and is_exposed(write)
 
     return may_take_effect
 
@@ -134,7 +134,7 @@ def duplicated_writes(evidence: Evidence) -> Callable[[Operation], bool]:
 def _exposed_to_noise(evidence: Evidence) -> Callable[[Operation], bool]:
     """Return a predicate for operations that were in flight on a client link while it had noise.
 
-    This includes requests sent before the noise began. A request that timed out counts as in flight forever.
+    This includes requests sent before the noise began. A retried or unknown operation stays in flight forever.
     """
     since: dict[str, float] = {}
     spans: dict[str, list[tuple[float, float]]] = defaultdict(list)

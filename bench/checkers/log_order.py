@@ -109,8 +109,8 @@ class _OrderBuilder:
         self._unknown: dict[Hashable, list[_Window]] = defaultdict(list)
         """Writes of unknown outcome by `Model.write_labels`, in order of invocation."""
         for number in range(part.end, len(part.calls)):
-            for kind in model.write_labels(part.calls[number]):
-                self._unknown[kind].append(_Window(number, *positions.of(part.calls[number])))
+            for label in model.write_labels(part.calls[number]):
+                self._unknown[label].append(_Window(number, *positions.of(part.calls[number])))
         self._progress = _Progress(part.initial)
 
     def succeeds(self) -> bool:
@@ -186,12 +186,12 @@ class _OrderBuilder:
         return False
 
     def _candidate_writes(self, before: int, done: int) -> Iterator[int]:
-        """Yield writes of unknown outcome that may precede call `before`. The earliest of each kind is enough."""
+        """Yield writes of unknown outcome that may precede call `before`. The earliest per label is enough."""
         progress, calls, bits = self._progress, self._part.calls, self._part.bits
         others = (read.number for read in progress.waiting if read.number != before)
         until_s = min(calls[number].completed_s for number in (before, *others))
-        for kind in self._wanted(progress.state, calls[before]):
-            unused = (write for write in self._unknown.get(kind, ()) if not progress.used & bits[write.number])
+        for label in self._wanted(progress.state, calls[before]):
+            unused = (write for write in self._unknown.get(label, ()) if not progress.used & bits[write.number])
             first = next(unused, None)
             if first is not None and first.after <= done and calls[first.number].invoked_s <= until_s:
                 yield first.number

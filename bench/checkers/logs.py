@@ -56,7 +56,7 @@ class LogPatterns(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def errors_in_logs(evidence: Evidence) -> list[Finding]:
-    """Return a finding for each recorded error line, unless its node was damaged or removed before."""
+    """Report each error line, unless its node's damage or removal, or any node's data loss, excuses it."""
     findings = []
     for record in evidence.timeline:
         if record["event"] == LOG_ERROR and not _is_expected(record, evidence):

@@ -155,7 +155,7 @@ class Nemesis:
         block = active.enter_context(ExitStack())
         began_s = self.cluster.now_s
         block.enter_context(INJECTORS[type(fault)](self, fault))
-        if isinstance(fault, Step | Shutdown):  # These take seconds, which would be missing from the next faults.
+        if isinstance(fault, Step | Shutdown):  # These take seconds: shift the schedule, or later faults shrink.
             self._began_s += self.cluster.now_s - began_s
 
         def end() -> None:

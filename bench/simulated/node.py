@@ -38,7 +38,7 @@ from node.server import (
 MAX_CLOCK_OFFSET_S = 1000.0
 """Maximum offset between clocks. It is large to expose code that compares the clocks of different nodes."""
 NOT_DIGESTED = (Applied, Leased)
-"""Frequent trace records that the digest omits, because other events determine them."""
+"""Frequent trace records that the run digest omits, because other events determine them."""
 
 
 class ObservedMachine(StateMachine):

@@ -31,9 +31,9 @@ those leases expire it does not apply entries, change the membership or report i
 Early elections
 ---------------
 Safety does not depend on when elections start. A follower suspects its leader after `heartbeat_timeout_s`, or as soon
-as the connection breaks and reconnecting fails (`Raft.lose`). It then requests and grants pre-votes. Followers still in
-contact with the leader reject them (thesis 4.2.3), so a false suspicion is harmless. To avoid split votes, candidates
-take turns: most up-to-date log first, then by position among the voters (`Timing.turn_s`, `Elections._may_prefer`).
+as the connection breaks and reconnecting fails (`Raft.report_unreachable`). It then requests and grants pre-votes.
+Followers in contact with the leader reject them (thesis 4.2.3), so a false suspicion is harmless. To avoid split votes,
+candidates take turns: most up-to-date log first, then in voter order (`Timing.turn_s`, `Elections._may_prefer`).
 
 Slow disks
 ----------
