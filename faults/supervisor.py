@@ -1,6 +1,6 @@
 """A script that runs several programs as one node. It exits with the status of the first one that exits.
 
-SIGTERM goes to the whole process group, so after one the script waits for all programs.
+SIGTERM goes to the whole process group, so after a SIGTERM the script waits for all programs.
 """
 
 import os

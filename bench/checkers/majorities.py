@@ -144,13 +144,13 @@ class _ClusterState:
         The result is empty if there is none, or if none of its nodes holds a configuration.
         """
         faulty = {target for target, faults in self._faults.items() if faults}
-        voters = {members.voters for members in self._members.values()}
-        if not voters or any(self._is_unknown_node(target) for target in faulty):
+        voter_sets = {members.voters for members in self._members.values()}
+        if not voter_sets or any(self._is_unknown_node(target) for target in faulty):
             return Nodes()
         # Only voters of every configuration are considered, so size alone decides whether they are a majority.
-        quorum = max(map(len, voters)) // 2 + 1
+        quorum = max(map(len, voter_sets)) // 2 + 1
         disconnected = [Nodes(target.split("->")) for target in sorted(faulty) if "->" in target]
-        group = _connected((names & Nodes.intersection(*voters)) - faulty, disconnected, quorum)
+        group = _connected((names & Nodes.intersection(*voter_sets)) - faulty, disconnected, quorum)
         return group if group & self._members.keys() else Nodes()
 
     def settled_s(self, nodes: Nodes, at_s: float) -> float:

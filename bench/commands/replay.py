@@ -65,7 +65,7 @@ def replay_command(
     CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`. A simulated run is deterministic. A live run
     skips and lists the faults that it does not support.
 
-    BUG is a third-party bug from `bugs`. It runs live on the affected version, and then on the fixed one.
+    BUG is a third-party bug from `bugs`. It runs live on the affected version, and then on the fixed one, if any.
     """
     if source in THIRD_PARTY_BUGS:
         sys.exit(_replay_bug(source, system, patience, tries, wants_json).exit_status)

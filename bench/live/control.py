@@ -1,6 +1,6 @@
 """The HTTP control API of a running cluster. It listens on loopback and requires a token from a 0600 file.
 
-POST /<command> takes the command's arguments as JSON and returns 200 with JSON, or 4xx with `error`. The commands are
+POST /<command> takes the command's arguments as JSON and returns 200 with JSON, or 4xx/500 with `error`. Commands are
 in `bench.live.control_commands`. Without the token, only the static page of `bench.dashboard` is served. Requests with
 another website's Host or Origin are rejected even with the token.
 """

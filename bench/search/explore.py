@@ -50,7 +50,7 @@ class SearchSpace(NamedTuple):
     clients: int | None = None
     """The most clients at once."""
     patience: float = 1.0
-    """Also stretches schedules of the default length, so that faults outlast a slow system's failover."""
+    """The factor for deadlines. Without `length_s` it also stretches schedules, so faults outlast a slow failover."""
 
     def case_of(self, seed: int) -> Case:
         case = self._draw(seed)

@@ -30,7 +30,7 @@ OFFSETS_S = (2, 30, 3600, 400 * 86_400)
 
 
 def repeated_reads(rng: random.Random, nodes: Sequence[str]) -> Faults:
-    """Read before and after a leader is replaced. Its commit index is the same both times."""
+    """Read before and after a leader is replaced. The old leader's commit index is the same both times."""
     for at_s in (0, 2, 4, 6):
         yield Write(at_s=at_s)
         yield Read(at_s=at_s + 0.25)
@@ -43,7 +43,7 @@ def repeated_reads(rng: random.Random, nodes: Sequence[str]) -> Faults:
 
 
 def old_leader_returns(rng: random.Random, nodes: Sequence[str]) -> Faults:
-    """Cut off a leader with pending writes, and reconnect it as its successor fails, one write later (Raft §5.4.1)."""
+    """Cut off a leader with pending writes. Reconnect it once its successor commits a write and crashes (§5.4.1)."""
     yield Write(at_s=0)
     yield Cut(at_s=0.5, for_s=1.1, sources=("leader",))
     yield Clients(at_s=0.5, for_s=0.3, number=rng.choice((12, 24)))
