@@ -8,6 +8,7 @@ import pytest
 from bench.core.operations import Join
 from bench.core.random_schedules import LONG_S, generate
 from bench.core.schedule import AnyFault, Ask, Crash, Cut, Fault, Schedule
+from bench.search.explore import SearchSpace
 from faults.errors import UserError
 from faults.links import Link
 
@@ -46,6 +47,8 @@ def test_generated_faults_are_sorted_and_cover_every_kind() -> None:
         faults = generate(random.Random(seed), 5).faults
         kinds |= {type(fault) for fault in faults}
         assert [fault.at_s for fault in faults] == sorted(fault.at_s for fault in faults)
+    third_party = SearchSpace(3, system="etcd")
+    kinds |= {type(fault) for seed in range(20) for fault in third_party.case_of(seed).schedule.faults}
     assert kinds == set(get_args(AnyFault))
 
 
