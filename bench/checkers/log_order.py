@@ -100,7 +100,7 @@ class _OrderBuilder:
     def __init__(self, part: Part, writes: Mapping[int, _Write], model: Model) -> None:
         self._part = part
         self._writes = tuple(writes.values())
-        self._wanted = model.needed_labels
+        self._needed_labels = model.needed_labels
         self._eager = True
         positions = _Positions(self._writes)
         ranked = {write.number for write in self._writes if write.acknowledged}
@@ -190,7 +190,7 @@ class _OrderBuilder:
         progress, calls, bits = self._progress, self._part.calls, self._part.bits
         others = (read.number for read in progress.waiting if read.number != before)
         until_s = min(calls[number].completed_s for number in (before, *others))
-        for label in self._wanted(progress.state, calls[before]):
+        for label in self._needed_labels(progress.state, calls[before]):
             unused = (write for write in self._unknown.get(label, ()) if not progress.used & bits[write.number])
             first = next(unused, None)
             if first is not None and first.after <= done and calls[first.number].invoked_s <= until_s:

@@ -16,7 +16,7 @@ from bench.core.schedule import AnyFault, Schedule
 from bench.core.verdict import Visibility
 from bench.core.workload import workloads
 from bench.search.kill_loops import kill_loop_case
-from bench.search.pool import freeze, processes
+from bench.search.pool import processes, tune_gc
 from bench.search.sequences import SEQUENCES, extra_faults
 from bench.search.trial import Violation, run_trial
 from bench.systems import BUILT_IN
@@ -167,7 +167,7 @@ def case_of(seed: int, nodes: int, flaw: str | None = None, length_s: float | No
 
 def explore_serially(seeds: Iterable[int], search: SearchSpace) -> Exploration:
     """Run the seeds in order, up to the first violation. Raises LookupError for an unknown flaw."""
-    freeze()
+    tune_gc()
     total = Exploration()
     for seed in seeds:
         trial = run_trial(search.case_of(seed), search.visibility)

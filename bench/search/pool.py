@@ -30,10 +30,10 @@ def processes(jobs: int) -> Pool:
 
 def _start_worker() -> None:
     die_with_parent()
-    freeze()
+    tune_gc()
 
 
-def freeze() -> None:
+def tune_gc() -> None:
     """Tune the garbage collector for simulation.
 
     Freezing the existing objects saves 5% of the time, and collecting less often another 8%. Only the first call has an
@@ -53,7 +53,7 @@ def simulated_pool(visibility: Visibility, jobs: int, *, require_most_seeds: boo
     """
     try_case = partial(_try_case, visibility=visibility, require_most_seeds=require_most_seeds)
     if jobs == 1:
-        freeze()
+        tune_gc()
         yield partial(map, try_case)
         return
     with processes(jobs) as pool:
