@@ -711,8 +711,8 @@ class Cluster(abc.ABC):
 
     def _inject_fatal_fault(self, node: str, kind: NodeKind, state: NodeState, reason: str) -> str:
         node = self._resolve_alive(node)
+        self.note(kind.value.replace(" ", "_"), node=node)  # First, because the node may panic at once.
         self.node_faults.command(node, kind, state)
-        self.note(kind.value.replace(" ", "_"), node=node)
         try:
             self.wait_until(lambda: not self._has_process(node), f"{node} stops because {reason}")
         except WaitTimeoutError:

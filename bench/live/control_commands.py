@@ -244,8 +244,8 @@ class Commands:
             # Unlike a scenario, do not wait for the node to crash: an idle node may go a long time without writing.
             need, kind, state = DISK_FAULTS[action]
             self._require(need)
-            cluster.node_faults.command(node, kind, state)
             cluster.note(need, node=node)
+            cluster.node_faults.command(node, kind, state)
         return {"node": node}
 
     def clock(self, node: str, offset_s: int) -> dict[str, Any]:
