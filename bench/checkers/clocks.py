@@ -85,3 +85,9 @@ def assumes_bounded_drift(check: Callable[[Evidence], Finding]) -> Callable[[Evi
         return Finding(finding.check, Verdict.UNKNOWN, f"{drift}; this check assumes bounded clock drift")
 
     return wrapper
+
+
+def clock_jump_reason(evidence: Evidence) -> str | None:
+    """Return why a stall after a jump of a wall clock is no proof of a bug (`faults.wall_clock`), or None."""
+    node = next((record["node"] for record in evidence.timeline if record["event"] == "clock_offset"), None)
+    return node and f"the wall clock of {node} jumped while the kernel's timers did not, which can stall a correct node"

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
+from bench.checkers.clocks import clock_jump_reason
 from bench.checkers.elections import Leadership, leaderships, reported_leaderships
 from bench.checkers.hung_clients import hung_client_reason
 from bench.checkers.interference import interference_reason
@@ -50,10 +51,11 @@ def healthy_majority_is_available(evidence: Evidence) -> Finding:
     served = [] if traced else [Leadership(at_s, at_s, "", 0) for group in requests for at_s in group.served_s]
     for majority in healthy:
         if finding := _find_leaderless(majority, sorted([*leaders, *served]), deadline_s):
-            return _excused(finding, interference_reason(evidence))
+            return _excused(finding, interference_reason(evidence) or clock_jump_reason(evidence))
         if finding := _find_outage(majority, requests, deadline_s):
             excuse = (
                 interference_reason(evidence)
+                or clock_jump_reason(evidence)
                 or hung_client_reason(evidence)
                 or _short_timeout_reason(evidence.settings)
             )

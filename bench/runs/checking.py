@@ -26,6 +26,7 @@ from bench.checkers import (
     stable_storage,
     statuses_are_consistent,
 )
+from bench.checkers.clocks import clock_jump_reason
 from bench.checkers.hung_clients import hung_client_reason
 from bench.checkers.logs import errors_in_logs
 from bench.core.cluster import ViolationError
@@ -61,6 +62,8 @@ LIMIT_S = 120.0
 USER_PREFIX = "own:"
 OUTCOME = "outcome"
 """The name of the finding for the scenario's own result."""
+TIMED_OUT = " s waiting until: "
+"""A part of the reason for every expired wait."""
 CRASHED = "crashed"
 """The `rule` of the finding for a check that has a bug."""
 DID_NOT_END = Finding(OUTCOME, Verdict.UNKNOWN, "the run did not end")
@@ -117,6 +120,8 @@ def excused(finding: Finding, evidence: Evidence) -> Finding:
     if finding.check == "no_node_crashes":
         return interference.excused(finding, evidence)
     other_cause = interference.interference_reason(evidence) or hung_client_reason(evidence)
+    if finding.check in RECOVERY_CHECKS or TIMED_OUT in finding.reason:
+        other_cause = other_cause or clock_jump_reason(evidence)
     if finding.verdict is not Verdict.INVALID or other_cause is None:
         return finding
     if finding.check not in (OUTCOME, *RECOVERY_CHECKS):

@@ -12,6 +12,7 @@ from bench.checkers import leadership_transfer_is_prompt, no_bench_failure, trac
 from bench.core.cluster import Cluster, ViolationError, WaitTimeoutError
 from bench.core.evidence import FAILURE, PORT_TAKEN, Evidence
 from bench.core.verdict import Finding, Verdict
+from bench.runs import checking
 from bench.runs.checking import excused, run_check
 from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
@@ -119,3 +120,11 @@ def test_bench_failure_never_excuses_a_safety_violation(tmp_path: Path) -> None:
 
     run = run_scenario(replace(SCENARIOS["three_nodes"], play=play), runs=tmp_path, world="simulated")
     assert (run.findings[0].check, run.verdict) == ("election_safety", Verdict.INVALID)
+
+
+@pytest.mark.parametrize(
+    ("reason", "verdict"), [("timed out after 20 s waiting until: a leader", "UNKNOWN"), ("assert 1 == 2", "INVALID")]
+)
+def test_a_clock_jump_excuses_only_a_stall(reason: str, verdict: str) -> None:
+    jumped = Evidence((), {}, ({"at_s": 1.0, "event": "clock_offset", "node": "n1", "offset_s": 3600},))
+    assert checking.excused(Finding("outcome", Verdict.INVALID, reason), jumped).verdict == verdict
