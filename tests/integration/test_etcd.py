@@ -107,7 +107,7 @@ def test_an_unsupported_scenario_is_skipped_with_the_reason(tmp_path: Path, toxi
     scenario = next(one for one in SCENARIOS.values() if "join" in one.needs)
     done = run_scenario(scenario, runs=tmp_path, world="live", system=SYSTEM)
     assert done.verdict is Verdict.SKIPPED
-    assert "an etcd node cannot run before it is a member" in [finding.reason for finding in done.findings]
+    assert "an etcd node cannot run before it is a member" in done.decisive.reason
 
 
 AT_RANDOM: tuple[Callable[[random.Random, dict[str, Any]], AnyFault], ...] = (

@@ -167,7 +167,7 @@ def test_node_logs_its_seeded_bug(tmp_path: Path, toxiproxy: Path) -> None:
 
 def test_unsupported_faults_are_rejected_with_a_reason(tmp_path: Path, toxiproxy: Path) -> None:
     with unopened(plan(1), tmp_path, toxiproxy) as cluster:
-        with pytest.raises(UnsupportedError, match="have one clock"):
+        with pytest.raises(UnsupportedError, match="have one monotonic clock"):
             cluster.set_clock_rate("n1", 2)
         for need in ("clocks", "noise", "moves"):
             assert cluster.why_unsupported(need)
