@@ -19,11 +19,12 @@ MEMORY_BUGS = r"WARNING: DATA RACE|(Thread|Address)Sanitizer: "
 """No fault excuses these."""
 INVALID = (
     r"(^|\s)(panic|PANIC): |^fatal error: |panic serving |panicked at ",  # Go, PostgreSQL, Rust
-    r"Assertion (.* )?failed|ASSERTION FAILED|AssertionError|Fatal assertion|Invariant failure|\] Check failed: ",
+    r"Assertion (.* )?failed|ASSERTION FAILED|lang\.AssertionError|Fatal assertion|Invariant failure|\] Check failed: ",
     MEMORY_BUGS,
 )
-UNKNOWN = (r"(?<![\w/-])(?<!no )(?i:corrupt(ed|ion)?)(?![\w/=-]| check)",)
-"""A node may report corruption and then repair it. Options such as --corrupt-check do not match."""
+UNKNOWN = (r"(?<![\w/-])(?<!no )(?i:corrupt(ed|ion)?)(?![\w/=-]| check)", "^AssertionError")
+"""A node may repair corruption, and Python code may assert to reject a request. Options such as --corrupt-check do not
+match."""
 DAMAGE = ("full_disk", "failed_fsync", "no_memory", "damage_snapshot", "power_off")
 """Events after which a correct node may panic or report corruption."""
 

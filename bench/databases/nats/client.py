@@ -1,4 +1,4 @@
-"""As in NATS's own key-value store, a key is a subject, and one stream keeps the last message of each."""
+"""Each key is a subject, and one stream keeps its last message, as in NATS's own key-value store."""
 
 import json
 

@@ -43,7 +43,8 @@ def share(key: str, new: Version) -> Version:
 
     told = [sending.submit(tell, node) for node in nodes]
     found = [each.result() for each in told if not each.exception()]
-    assert len(found) >= int(enough), "too few nodes answer"
+    if len(found) < int(enough):
+        raise ConnectionError("too few nodes respond")
     return max(found)
 
 
