@@ -60,7 +60,7 @@ def run_driver(folder: Path, *, alone: bool) -> Iterator[Driver]:
         "n1",
         log=log,
         hard_state=hard_state,
-        timing=Timing(),
+        timing=Timing() if alone else Timing(600, 600, 300),  # A slow test must not outlast a heartbeat.
         limits=FlowLimits(),
         rng=random.Random(1),
         now=time.monotonic(),
