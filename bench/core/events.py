@@ -324,9 +324,9 @@ def of_black_box(evidence: Evidence) -> Iterator[Event]:
         if record["event"] == STATUS and record["role"] == "Leader" and record["term"] not in terms:
             terms.add(record["term"])
             yield event_of(record, others=None)
-        elif record["event"] in (*RESOURCE_FAULTS, "remark") or isinstance(
-            fault_of(record.get("fault")), FullDisk | SlowDisk
-        ):
+        elif record["event"] == "remark":
+            yield event_of(record, words=f"noted: {record['words']}")
+        elif record["event"] in RESOURCE_FAULTS or isinstance(fault_of(record.get("fault")), FullDisk | SlowDisk):
             yield event_of(record)
 
 
