@@ -6,7 +6,6 @@ import math
 import random
 import time
 from collections.abc import Iterator
-from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -73,7 +72,8 @@ def run_driver(folder: Path, *, alone: bool) -> Iterator[Driver]:
         trace=Trace(None),
         raft_address="127.0.0.1:1",
         http_address="127.0.0.1:8500",
-        transport=partial(Transport, dial={}, stable_after_s=0.1),
+        # The peers' ports refuse connections, which would make a follower drop its leader at a random moment.
+        transport=lambda wrap, hint, _lost: Transport(wrap, hint, lambda _: None, dial={}, stable_after_s=0.1),
         on_failure=lambda: None,
     )
     members = [("n1", "127.0.0.1:1")] + ([] if alone else [("n2", "127.0.0.1:2"), ("n3", "127.0.0.1:3")])
