@@ -60,7 +60,7 @@ LEGEND_TEXTS = {
     "unknown": "no response: outcome unknown",
     "vote": "a vote",
     "start": "a restart",
-    "order": "membership change, snapshot or transfer",
+    "order": "operator action or snapshot",
     "commits": "commit index",
     "message": "a message (zoom in); the dot marks its arrival",
     "lost": "a lost message",

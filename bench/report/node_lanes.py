@@ -82,7 +82,7 @@ def lane(node: str, evidence: Evidence, faults: Sequence[Span], from_s: float, t
         group=Group.NODES,
         name=node,
         spans=(*_role_spans(node, [*expired, *_role_changes(records), *down], to_s), *faults),
-        marks=tuple(_marks(trace)),
+        marks=(*_marks(trace), *_operator_marks(node, evidence.timeline, to_s)),
         steps=tuple(_commit_steps(trace, from_s, to_s)),
     )
 
@@ -137,6 +137,13 @@ def _marks(trace: Sequence[Record]) -> Iterator[Mark]:
         # A starting node traces its initial configuration again.
         if record["event"] in MARKS and (record["event"] != "membership" or record["index"] > 1):
             yield Mark(record["at_s"], MARKS[record["event"]], phrase(record))
+
+
+def _operator_marks(node: str, timeline: Iterable[Record], to_s: float) -> Iterator[Mark]:
+    """Yield the graceful stops and version changes, which would otherwise look like kills."""
+    for record in timeline:
+        if record["event"] in ("shut_down", "version") and record["node"] == node and record["at_s"] <= to_s:
+            yield Mark(record["at_s"], "order", phrase(record))
 
 
 MARKS = {"start": "start", "vote": "vote"}

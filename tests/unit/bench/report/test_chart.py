@@ -268,3 +268,10 @@ def test_label_that_does_not_fit_is_hidden() -> None:
         for label in ET.fromstring(drawn(Chart(to_s=10, lanes=(lane,)))).iter(f"{SVG}text")
     }
     assert (labels["wide"], labels["narrow"]) == (None, "none")
+
+
+def test_an_upgrade_is_marked_on_its_node() -> None:
+    result = chart(
+        record(1, "shut_down", node="n1"), record(2, "version", node="n1", system="db@2"), record(3, SCENARIO_END)
+    )
+    assert [mark.text for mark in lanes(result, Group.NODES)["n1"].marks] == ["was shut down", "was set to run db@2"]
