@@ -24,6 +24,13 @@ def unopened(planned: Plan, folder: Path, toxiproxy: Path) -> Iterator[LiveClust
         yield LiveCluster(planned, recording, system=find_system(planned.system), server=toxiproxy)
 
 
+def has_exited(pid: int) -> bool:
+    try:
+        return psutil.Process(pid).status() == psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return True
+
+
 def count_resources() -> tuple[int, int, int]:
     """Count this process's file descriptors, threads and children after garbage collection."""
     gc.collect()

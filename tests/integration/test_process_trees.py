@@ -21,7 +21,7 @@ from faults.lifeline import tree
 from faults.links import Address, Link, Route
 from faults.nodes import HEALTHY, NodeState
 from faults.processes import ManagedProcess, launch_program
-from tests.integration.live import unopened
+from tests.integration.live import has_exited, unopened
 
 DATABASE = """
     import os, socket, sys, time
@@ -86,7 +86,7 @@ def test_pause_and_resume_reach_all_processes(node: ManagedProcess, workdir: Pat
 def test_a_killed_node_leaves_no_process(node: ManagedProcess) -> None:
     processes = tree(node.pid)
     node.kill()
-    wait_until(lambda: all(not each.is_running() or each.status() == psutil.STATUS_ZOMBIE for each in processes), "end")
+    wait_until(lambda: all(has_exited(each.pid) for each in processes), "end")
 
 
 def test_full_disk_applies_to_all_processes(node: ManagedProcess, workdir: Path) -> None:

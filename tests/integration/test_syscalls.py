@@ -10,6 +10,7 @@ import signal
 import socket
 import sys
 from collections.abc import Iterator
+from concurrent.futures import Future
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +24,7 @@ from faults.network import ToxiproxyNetwork
 from faults.processes import ManagedProcess, launch_program
 from faults.syscalls import SyscallInterceptor
 from faults.toxiproxy import ToxiproxyServer
-from tests.integration.live import count_resources
+from tests.integration.live import count_resources, has_exited
 
 pytestmark = pytest.mark.usefixtures("interceptor")
 
@@ -294,8 +295,10 @@ def test_fsync_fails_once(launcher: Launcher, tmp_path: Path) -> None:
 
 def test_kill_during_fsync_comes_before_the_call_returns(launcher: Launcher, tmp_path: Path) -> None:
     interceptor = SyscallInterceptor({})
-    interceptor.kill_during_next_fsync(lambda: os.kill(process.pid, signal.SIGKILL))
+    pid = Future[int]()  # The program may reach its fsync before `start` returns.
+    interceptor.kill_during_next_fsync(lambda: os.kill(pid.result(20), signal.SIGKILL))
     process = launcher.start(interceptor, WRITES + TWICE, tmp_path / "file")
+    pid.set_result(process.pid)
     process.join(20)
     assert (process.exit_code, launcher.output()) == (-signal.SIGKILL, [])
     assert (tmp_path / "file").read_bytes() == b"x"
@@ -444,7 +447,7 @@ def test_children_are_paused_and_killed_with_the_program(launcher: Launcher) -> 
     process.pause()
     wait_until(lambda: child.status() == psutil.STATUS_STOPPED, "the other is paused")
     process.kill()
-    wait_until(lambda: not child.is_running() or child.status() == psutil.STATUS_ZOMBIE, "the other is dead")
+    wait_until(lambda: has_exited(child.pid), "the other is dead")
 
 
 def test_orphaned_children_are_killed(launcher: Launcher) -> None:
@@ -452,7 +455,7 @@ def test_orphaned_children_are_killed(launcher: Launcher) -> None:
     process.join(20)
     assert process.exit_code == 0
     child = int(launcher.output()[0])
-    wait_until(lambda: not psutil.pid_exists(child) or psutil.Process(child).status() == "zombie", "it is dead")
+    wait_until(lambda: has_exited(child), "it is dead")
 
 
 BUSY = (

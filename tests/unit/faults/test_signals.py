@@ -18,8 +18,9 @@ def test_termination_signal_raises_keyboard_interrupt(number: signal.Signals) ->
     assert raised.value.args == (number,)
 
 
-def test_quick_second_signal_does_not_interrupt_cleanup() -> None:
+def test_quick_second_signal_does_not_interrupt_cleanup(monkeypatch: pytest.MonkeyPatch) -> None:
     """`timeout` sends one to its command, and one to the whole process group."""
+    monkeypatch.setattr("faults.signals.DEBOUNCE_S", 20.0)
     cleaned: list[str] = []
 
     @contextlib.contextmanager

@@ -15,6 +15,11 @@ from node.identity import Identity, UnidentifiedError, fetch_identity
 ADVERTISED = "n2.example:7002"
 
 
+@pytest.fixture(autouse=True)
+def long_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.identity.TIMEOUT_S", 20.0)
+
+
 @pytest.fixture
 def listener() -> Iterator[socket.socket]:
     with socket.create_server(("127.0.0.1", 0)) as sock:

@@ -535,6 +535,7 @@ def test_failure_is_published_before_pending_requests_fail(make_harness: MakeHar
     assert [len(harness.next_items()) for _ in range(2)] == [0, 1]
     harness.network.hint("n2")
     assert isinstance(pending.exception(WAIT_S), LeadershipLostError)
+    harness.driver.stop()  # A future wakes its waiters before it runs its callbacks.
     assert ended == [True]
 
 

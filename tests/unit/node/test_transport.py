@@ -158,7 +158,10 @@ def refused() -> Iterator[Spy]:
         yield spy
 
 
-def test_returning_peer_gives_hint_without_new_message(address: Address, refused: Spy, make_peer: MakePeer) -> None:
+def test_returning_peer_gives_hint_without_new_message(
+    address: Address, refused: Spy, make_peer: MakePeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.transport.RETRY_WINDOW_S", WAIT_S)
     peer = make_peer(address, stable_after_s=0.0)
     peer.send()
     refused.wait()
@@ -219,8 +222,11 @@ def test_message_prompted_by_hint_is_not_dropped(address: Address, make_peer: Ma
             assert arrived.count(b'"term":1,') <= 1, "only the held message may survive"
 
 
-def test_immediate_close_reports_peer_lost(address: Address, make_peer: MakePeer) -> None:
+def test_immediate_close_reports_peer_lost(
+    address: Address, make_peer: MakePeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A proxy accepts for a dead peer, and ends the connection at once."""
+    monkeypatch.setattr("node.transport.IMMEDIATE_CLOSE_S", WAIT_S)
     peer = make_peer(address, stable_after_s=WAIT_S)
     with listening(address) as listener:
         peer.send()
@@ -250,8 +256,11 @@ def test_refused_connection_reports_peer_lost(address: Address, make_peer: MakeP
     assert peer.losses.get(timeout=WAIT_S) == "n2"
 
 
-def test_continued_refusal_repeats_lost_report(address: Address, make_peer: MakePeer) -> None:
+def test_continued_refusal_repeats_lost_report(
+    address: Address, make_peer: MakePeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The node may have become leader since the first report."""
+    monkeypatch.setattr("node.transport.RETRY_WINDOW_S", WAIT_S)
     peer = make_peer(address, stable_after_s=WAIT_S)
     peer.send()
     assert [peer.losses.get(timeout=WAIT_S) for _ in range(2)] == ["n2", "n2"]
@@ -422,6 +431,7 @@ def test_queued_message_is_not_counted(address: Address, make_peer: MakePeer) ->
         with listener.accept()[0] as connection:
             connection.settimeout(WAIT_S)
             assert connection.recv(65536)
+            wait_until(peer.transport.messages_sent, "the first is counted")
             peer.send()
             assert is_silent(connection)
             assert peer.transport.messages_sent() == {str(address): 1}
@@ -519,8 +529,11 @@ def test_close_during_pacing_does_not_reconnect(address: Address) -> None:
 
 @pytest.mark.parametrize("limits", [DEFAULT_LIMITS, TransportLimits(waiting_messages=1)])
 def test_full_queue_drops_messages(
-    address: Address, refused: Spy, make_peer: MakePeer, limits: TransportLimits
+    address: Address, refused: Spy, make_peer: MakePeer, limits: TransportLimits, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # Each attempt to connect would empty the queue.
+    monkeypatch.setattr("node.transport.RETRY_S", WAIT_S)
+    monkeypatch.setattr("node.transport.RETRY_WINDOW_S", WAIT_S)
     peer = make_peer(address, stable_after_s=0.0, limits=limits)
     peer.send()
     refused.wait()
@@ -538,7 +551,10 @@ def terms_in(connection: socket.socket) -> set[int]:
         return {message.term for message in wire.decode(read_body(connection, stream)).messages}
 
 
-def test_stale_messages_are_dropped_when_peer_returns(address: Address, refused: Spy, make_peer: MakePeer) -> None:
+def test_stale_messages_are_dropped_when_peer_returns(
+    address: Address, refused: Spy, make_peer: MakePeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.transport.RETRY_WINDOW_S", WAIT_S)
     peer = make_peer(address, stable_after_s=0.0)
     peer.send()
     refused.wait()

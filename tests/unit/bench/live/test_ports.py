@@ -72,6 +72,7 @@ def test_listener_names_the_program(bench: Ports, monkeypatch: pytest.MonkeyPatc
 
 
 def test_listener_waits_for_a_dying_process(bench: Ports, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ports, "CLOSING_S", 20.0)
     held = bench.first_free(BASE)
     with socket.create_server(held) as dying:
         monkeypatch.setattr("time.sleep", lambda _: dying.close())

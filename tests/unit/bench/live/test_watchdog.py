@@ -16,6 +16,11 @@ from bench.live.watchdog import Watchdog
 WAIT_S = 10.0
 
 
+@pytest.fixture(autouse=True)
+def tolerate_stalls(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(watchdog, "STARVED_S", 60.0)
+
+
 def nothing() -> Iterable[str]:
     return ()
 
