@@ -38,7 +38,8 @@ from bench.runs import case_file
 from bench.runs.runner import Run, run_case
 from bench.runs.store import SMALLEST
 from bench.search import kill_loops
-from bench.search.explore import Exploration, SearchSpace, combine, explore
+from bench.search.cases import SearchSpace
+from bench.search.explore import Exploration, combine, explore
 from bench.search.live import live_pool
 from bench.systems import BUILT_IN, find_system
 from faults.errors import UserError

@@ -16,7 +16,7 @@ import pytest
 
 from bench.live.waiting import wait_until
 from bench.runs import case_file
-from bench.search.explore import case_of
+from bench.search.cases import case_of
 
 ROOT = Path(__file__).parents[2]
 RELIABLE_CASE = ROOT / "bench" / "corpus" / "cases" / "forget_vote.json"

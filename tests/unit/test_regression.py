@@ -19,7 +19,7 @@ from bench.core.verdict import combined
 from bench.report.explain import explain_case
 from bench.runs import store
 from bench.runs.checking import recheck
-from bench.search.explore import SearchSpace
+from bench.search.cases import SearchSpace
 from bench.search.trial import detect, run_trial
 from tests.marks import long_except
 

@@ -36,7 +36,7 @@ from bench.core.operations import (
     SetAll,
 )
 from bench.core.verdict import Finding, Verdict
-from bench.search.explore import case_of
+from bench.search.cases import case_of
 from bench.simulated.cluster import SimulatedCluster
 from tests.marks import long_except
 from tests.unit.bench.checkers.brute_force import FUNCTIONS, MODEL_OF, compare, cross_check, history

@@ -19,7 +19,7 @@ from bench.core.schedule import Cut, Fault, FullDisk, JoinAtWrongAddress, Move, 
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import OpGenerator, Rate, distinct_writes
 from bench.scenarios import write
-from bench.search.explore import case_of
+from bench.search.cases import case_of
 from bench.search.trial import run_trial
 from bench.simulated.cluster import SimulatedCluster
 from bench.simulated.observer import Observer

@@ -11,7 +11,7 @@ from bench.core.nemesis import Nemesis
 from bench.core.operations import Cas, Delete, DeleteAll, Freshness, Item, Operation, Outcome, Put, Response, SetAll
 from bench.core.verdict import Verdict
 from bench.scenarios import SCENARIOS
-from bench.search.explore import case_of
+from bench.search.cases import case_of
 from bench.simulated.cluster import SimulatedCluster
 from node.machine.kv import Batch, Command, KeyValueStore, Result
 from tests.unit.bench.checkers.operations import LOST, MISMATCH, as_evidence, done, fresh, operation, read, read_all

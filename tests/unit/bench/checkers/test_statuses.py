@@ -12,7 +12,7 @@ from bench.core.cluster import NodeStatus, ViolationError, to_reported_status
 from bench.core.evidence import STATE_DIGEST, STATUS, Evidence, Record
 from bench.core.nemesis import Nemesis
 from bench.core.verdict import Verdict
-from bench.search.explore import case_of
+from bench.search.cases import case_of
 from bench.simulated.cluster import SimulatedCluster
 from node.flaws import Parts
 from node.raft import Raft, Role

@@ -14,7 +14,7 @@ from bench.core.evidence import Evidence, Record
 from bench.core.nemesis import Nemesis
 from bench.core.verdict import Finding, Verdict
 from bench.scenarios import SCENARIOS
-from bench.search.explore import case_of
+from bench.search.cases import case_of
 from bench.simulated.cluster import SimulatedCluster
 from tests.marks import long_except
 

@@ -17,7 +17,7 @@ from click.testing import CliRunner, Result
 from bench.cli import cli
 from bench.commands.ci_output import Report, ScenarioResult
 from bench.scenarios import SCENARIOS
-from bench.search.explore import case_of
+from bench.search.cases import case_of
 
 FILE = """
 import sys

@@ -12,7 +12,7 @@ import pytest
 from bench.core.case import PROFILES, Case, Settings, plan
 from bench.core.operations import Leave
 from bench.core.schedule import Ask, Clients, Crash, Noise, Schedule, SlowDisk
-from bench.search.explore import case_of
+from bench.search.cases import case_of
 from faults.errors import UserError
 from node.raft import FlowLimits, Timing
 

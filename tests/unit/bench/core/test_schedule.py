@@ -8,7 +8,7 @@ import pytest
 from bench.core.operations import Join
 from bench.core.random_schedules import LONG_S, generate
 from bench.core.schedule import AnyFault, Ask, Crash, Cut, Fault, Schedule
-from bench.search.explore import SearchSpace
+from bench.search.cases import SearchSpace
 from faults.errors import UserError
 from faults.links import Link
 

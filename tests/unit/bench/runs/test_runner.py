@@ -28,7 +28,7 @@ from bench.runs.checking import recheck
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.runs.store import RunOverError, RunState
 from bench.scenarios import SCENARIOS, Scenario
-from bench.search.explore import case_of
+from bench.search.cases import case_of
 from bench.search.trial import run_trial
 from bench.simulated.clients import SimulatedWorkers
 from bench.simulated.cluster import SimulatedCluster

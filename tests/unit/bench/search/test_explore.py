@@ -38,7 +38,8 @@ from bench.core.verdict import Fingerprint, Visibility
 from bench.core.workload import WORKLOADS
 from bench.live.capabilities import UNSUPPORTED
 from bench.runs import case_file
-from bench.search.explore import Exploration, SearchSpace, case_of, combine, explore, explore_serially
+from bench.search.cases import SearchSpace, case_of
+from bench.search.explore import Exploration, combine, explore, explore_serially
 from bench.search.sequences import SEQUENCES
 from bench.search.trial import run_trial
 from bench.simulated import http_server

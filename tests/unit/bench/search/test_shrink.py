@@ -13,7 +13,7 @@ from bench.core.operations import Leave, Transfer
 from bench.core.schedule import Ask, Clients, Crash, Cut, Noise, Pause, Schedule
 from bench.core.verdict import Finding, Verdict, Visibility
 from bench.core.workload import WORKLOADS
-from bench.search.explore import case_of
+from bench.search.cases import case_of
 from bench.search.pool import CaseRunner, simulated_pool
 from bench.search.reductions import Size, remove_one, size
 from bench.search.shrink import shrink
