@@ -7,13 +7,18 @@ import math
 import os
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from contextlib import closing
+from dataclasses import dataclass, field
+from functools import partial
 from itertools import takewhile
+from pathlib import Path
 
 import click
 from rich.console import Console
 
 from bench import PROGRAM
+from bench.commands.campaign import campaign_as_json, print_campaign, saving, share_of, verdict_of
 from bench.commands.ci_output import as_json
 from bench.commands.options import (
     Milliseconds,
@@ -31,23 +36,26 @@ from bench.commands.prerequisites import fetch_programs
 from bench.commands.replay import follow
 from bench.commands.shrink import DEFAULT_LIMIT_S, shrink_and_print
 from bench.core.phrases import counted
-from bench.core.seeds import parse_seeds
+from bench.core.seeds import count, difference, parse_seeds, ranges_of
 from bench.core.verdict import Verdict, Visibility
 from bench.live.capabilities import unsupported_here, unsupported_live
 from bench.runs import case_file
+from bench.runs.manifest import code_digest
 from bench.runs.runner import Run, run_case
 from bench.runs.store import SMALLEST
 from bench.search import kill_loops
+from bench.search.campaign import Campaign
 from bench.search.cases import SearchSpace
-from bench.search.explore import Exploration, combine, explore
+from bench.search.dask_cluster import dask_workers
+from bench.search.explore import Exploration, Failure, explore
 from bench.search.live import live_pool
+from bench.search.pool import local_workers
+from bench.search.trial import Violation
 from bench.systems import BUILT_IN, find_system
 from faults.errors import UserError
 
 SAMPLE_SEEDS = 100
-
-Summary = dict[str, object]
-"""The JSON document. It is filled in along the way, so that an interrupted search still reports its progress."""
+PIPED_PROGRESS_EVERY_S = 30.0
 
 
 @click.command("explore", epilog=f"Example: {PROGRAM} explore --nodes 3 --flaw no_prev_check")
@@ -64,6 +72,8 @@ Summary = dict[str, object]
 @click.option("--clients", type=click.IntRange(1, 256), help="The most clients at once; 24 for third-party systems.")
 @click.option("--for", "limit_ms", type=Milliseconds(), help="Stop exploring after this time, such as 10m.")
 @jobs_option
+@click.option("--share", metavar="K/N", help="Run the Kth of N parts of the seeds as a campaign; see `runs merge`.")
+@click.option("--dask", metavar="local|ADDRESS", help="Run the seeds as a campaign on a Dask cluster.")
 @click.option("--shrink-for", "shrink_ms", type=Milliseconds(), help="Time for shrinking; by default 1m, or 5m live.")
 @click.option("--no-shrink", is_flag=True, help="Report a failing case as it was found.")
 @click.option("--json", "wants_json", is_flag=True, help="Print the result as JSON.")
@@ -79,6 +89,8 @@ def explore_command(
     clients: int | None,
     limit_ms: int | None,
     jobs: int | None,
+    share: str | None,
+    dask: str | None,
     shrink_ms: int | None,
     no_shrink: bool,
     wants_json: bool,
@@ -87,7 +99,13 @@ def explore_command(
 
     Each seed gives one schedule of crashes, pauses, cuts, slow links, slow disks and membership changes under client
     load. The first failing case is shrunk, explained, and written to its run's folder.
+
+    A campaign (--share or --dask) continues past violations and keeps the smallest case of each. The same command
+    resumes it after an interruption.
     """
+    is_campaign = share is not None or dask is not None
+    if is_campaign and world == "live":
+        raise UserError("--share and --dask work only in the simulator; give each live search its own range of --seeds")
     require_simulatable(world, system)
     system, visibility = system or BUILT_IN, visibility or Visibility.WHITE_BOX
     chosen = range(parse_seeds(seeds)[0]) if seeds.isdigit() else parse_seeds(seeds)
@@ -100,25 +118,22 @@ def explore_command(
         raise UserError(f"cannot seed a bug into {system}: --flaw works only with the bundled node")
     if system != BUILT_IN:
         nodes, clients, patience = nodes or 3, clients or kill_loops.CLIENTS, patience or find_system(system).patience
-    search = SearchSpace(nodes or 5, flaw, length, visibility, unsupported, system, clients, patience or 1.0)
+    length_s = None if length is None else float(length)  # 1 and 1.0 would give different campaign IDs.
+    search = SearchSpace(nodes or 5, flaw, length_s, visibility, unsupported, system, clients, patience or 1.0)
     shrink_s = 0 if no_shrink else DEFAULT_LIMIT_S[world] if shrink_ms is None else shrink_ms / 1000
     deadline_s = math.inf if limit_ms is None else time.monotonic() + limit_ms / 1000
-    out = console(stderr=wants_json)
-    summary: Summary = {"schedules": 0, "violation": None}
-    runs_folder()  # Fail now if a result could not be stored.
-    print_lines(console(stderr=True), _describe_cases(search, chosen))
+    own_seeds = chosen if share is None else share_of(chosen, share)
+    explorer = _Explorer(console(stderr=wants_json), search, runs_folder(), deadline_s, shrink_s, jobs)
+    print_lines(console(stderr=True), _describe_cases(search, own_seeds))
     try:
-        failed = (_explore_live if world == "live" else _explore_simulated)(
-            out, search, chosen, deadline_s, jobs, summary
-        )
-        if failed is not None:
-            case = case_file.load(failed.case_file)
-            summary["violation"] = {"seed": case.seed, "file": str(failed.folder / SMALLEST), **as_json(failed)}
-            shrink_and_print(out, failed, case, shrink_s, jobs)
+        if is_campaign:
+            verdict = explorer.run_campaign(chosen, own_seeds, dask)
+        else:
+            verdict = explorer.run_live(chosen) if world == "live" else explorer.run_simulated(chosen)
     finally:
         if wants_json:
-            click.echo(json.dumps(summary))
-    sys.exit((Verdict.INVALID if failed else Verdict.VALID if summary["schedules"] else Verdict.UNKNOWN).exit_status)
+            click.echo(json.dumps(explorer.summary))
+    sys.exit(verdict.exit_status)
 
 
 def _describe_cases(search: SearchSpace, seeds: Sequence[int]) -> str:
@@ -129,44 +144,95 @@ def _describe_cases(search: SearchSpace, seeds: Sequence[int]) -> str:
     return f"cases last {lengths} s (--length) and have up to {clients} at once (--clients)"
 
 
-def _explore_simulated(
-    out: Console, search: SearchSpace, seeds: Sequence[int], deadline_s: float, jobs: int | None, summary: Summary
-) -> Run | None:
-    total = Exploration()
-    try:
-        with out.status("exploring") as progress:
-            for batch in explore(seeds, search, jobs or os.cpu_count() or 1):
-                total = combine(total, batch)
-                progress.update(f"exploring: {total.seeds} of {len(seeds)} seeds")
-                if time.monotonic() > deadline_s:
-                    break
-    finally:
-        if total.seeds:
-            speed = round(total.virtual_s / total.cpu_s)
-            summary.update(schedules=total.seeds, virtual_s=round(total.virtual_s, 3), times_real_time=speed)
-            verdict = f"INVALID at seed {total.violation.case.seed}," if total.violation else "VALID  "
-            print_lines(out, f"{verdict} {counted(total.seeds, 'schedule')} of {search.nodes} nodes")
-            print_lines(out, f"        {total.virtual_s:.0f} s of virtual time, {speed} times real time on each core")
-    if total.violation is None:
-        return None
-    name = total.violation.finding.check
-    return run_case(
-        total.violation.case, runs=runs_folder(), world="simulated", name=name, visibility=search.visibility
-    )
+@dataclass
+class _Explorer:
+    """One invocation of `explore`."""
 
+    out: Console
+    search: SearchSpace
+    runs: Path
+    deadline_s: float
+    shrink_s: float
+    jobs: int | None
+    summary: dict[str, object] = field(default_factory=lambda: {"schedules": 0, "violation": None})
+    """The JSON document. It is filled in along the way, so that an interrupted search still reports its progress."""
 
-def _explore_live(
-    out: Console, search: SearchSpace, seeds: Sequence[int], deadline_s: float, jobs: int | None, summary: Summary
-) -> Run | None:
-    if (reason := find_system(search.system).why_unsupported("keys")) is not None:
-        raise UserError(f"there is nothing to check: {reason}")
-    fetch_programs(system=search.system)
-    seeds_until_deadline = takewhile(lambda _: time.monotonic() < deadline_s, seeds)
-    done: list[Run] = []
-    try:
-        with live_pool(runs_folder().absolute(), "explore", search.visibility, jobs) as run_cases:
-            follow(out, run_cases(map(search.case_of, seeds_until_deadline)), done, until_invalid=True)
-    finally:
-        checked = sum(run.verdict in (Verdict.VALID, Verdict.INVALID) for run in done)
-        summary.update(schedules=checked, not_checked=len(done) - checked)
-    return next((run for run in done if run.verdict is Verdict.INVALID), None)
+    def run_simulated(self, seeds: Sequence[int]) -> Verdict:
+        with local_workers(self.jobs or os.cpu_count() or 1) as workers:
+            total = self._follow(explore(ranges_of(seeds), self.search, workers), len(seeds))
+        for failure in total.failures:
+            self._shrink(self._replay(failure))
+        return verdict_of(total)
+
+    def run_campaign(self, seeds: Sequence[int], share: Sequence[int], dask: str | None) -> Verdict:
+        campaign = Campaign(code_digest(), self.search, ranges_of(seeds)).save(self.runs)
+        remaining = difference(ranges_of(share), campaign.result.seeds)
+        report, jobs = partial(print_lines, console(stderr=True)), self.jobs or os.cpu_count() or 1
+        report(
+            f"{count(remaining)} of {counted(len(share), 'seed')} to run; results are in {campaign.folder(self.runs)}"
+        )
+        with local_workers(jobs) if dask is None else dask_workers(dask, jobs, report) as workers:
+            totals = saving(self.out, campaign, explore(remaining, self.search, workers, keep_going=True))
+            with closing(totals):
+                self._follow(totals, count(remaining))
+        campaign = campaign.save(self.runs)
+        for failure in campaign.result.failures:
+            smallest = self._shrink(self._replay(failure))
+            if smallest.fingerprint == failure.finding.fingerprint:
+                campaign = campaign.save(
+                    self.runs, Exploration(failures=(Failure((), smallest.case, smallest.finding),))
+                )
+        print_campaign(self.out, campaign)
+        self.summary["campaign"] = campaign_as_json(campaign)
+        return verdict_of(campaign.result)
+
+    def run_live(self, seeds: Sequence[int]) -> Verdict:
+        if (reason := find_system(self.search.system).why_unsupported("keys")) is not None:
+            raise UserError(f"there is nothing to check: {reason}")
+        fetch_programs(system=self.search.system)
+        cases = map(self.search.case_of, takewhile(lambda _: time.monotonic() < self.deadline_s, seeds))
+        done: list[Run] = []
+        try:
+            with live_pool(self.runs.absolute(), "explore", self.search.visibility, self.jobs) as run_cases:
+                follow(self.out, run_cases(cases), done, until_invalid=True)
+        finally:
+            checked = sum(run.verdict in (Verdict.VALID, Verdict.INVALID) for run in done)
+            self.summary.update(schedules=checked, not_checked=len(done) - checked)
+        if done and done[-1].verdict is Verdict.INVALID:
+            self._shrink(done[-1])
+            return Verdict.INVALID
+        return Verdict.VALID if checked else Verdict.UNKNOWN
+
+    def _follow(self, totals: Iterable[Exploration], seeds: int) -> Exploration:
+        """Show progress until the deadline, and return the last total. Prints it even after Ctrl-C."""
+        total, printed_s = Exploration(), time.monotonic()
+        try:
+            with self.out.status("exploring") as status:
+                for total in totals:
+                    status.update(progress := f"exploring: {count(total.seeds)} of {seeds} seeds")
+                    if not self.out.is_terminal and time.monotonic() > printed_s + PIPED_PROGRESS_EVERY_S:
+                        click.echo(progress, err=True)
+                        printed_s = time.monotonic()
+                    if time.monotonic() > self.deadline_s:
+                        break
+        finally:
+            if total.seeds:
+                self._print_total(total)
+        return total
+
+    def _print_total(self, total: Exploration) -> None:
+        speed, schedules = round(total.virtual_s / total.cpu_s), count(total.seeds)
+        self.summary.update(schedules=schedules, virtual_s=round(total.virtual_s, 3), times_real_time=speed)
+        first = min((failure.seeds[0][0] for failure in total.failures), default=None)
+        verdict = "VALID  " if first is None else f"INVALID at seed {first},"
+        print_lines(self.out, f"{verdict} {counted(schedules, 'schedule')} of {self.search.nodes} nodes")
+        print_lines(self.out, f"        {total.virtual_s:.0f} s of virtual time, {speed} times real time on each core")
+
+    def _replay(self, failure: Failure) -> Run:
+        name, visibility = failure.finding.check, self.search.visibility
+        return run_case(failure.case, runs=self.runs, world="simulated", name=name, visibility=visibility)
+
+    def _shrink(self, failed: Run) -> Violation:
+        case = case_file.load(failed.case_file)
+        self.summary["violation"] = {"seed": case.seed, "file": str(failed.folder / SMALLEST), **as_json(failed)}
+        return shrink_and_print(self.out, failed, case, self.shrink_s, self.jobs)

@@ -74,8 +74,8 @@ def shrink_command(
     shrink_and_print(out, run, case, DEFAULT_LIMIT_S[world] if limit_ms is None else limit_ms / 1000, jobs)
 
 
-def shrink_and_print(out: Console, run: Run, case: Case, limit_s: float, jobs: int | None) -> None:
-    """Shrink the case of a failed run for about `limit_s`, save the smallest in the run's folder, and print it."""
+def shrink_and_print(out: Console, run: Run, case: Case, limit_s: float, jobs: int | None) -> Violation:
+    """Shrink the case of a failed run for about `limit_s`, and save, print and return the smallest."""
     finding = first_violation(run.findings)
     if finding is None:
         raise UserError(f"nothing to shrink: the case is {run.verdict}; see: {PROGRAM} replay")
@@ -107,6 +107,7 @@ def shrink_and_print(out: Console, run: Run, case: Case, limit_s: float, jobs: i
     print_run(out, folder, best.case)
     live = ["--world", "live", "--rounds", str(rounds_of(best.case))] if manifest.world == "live" else []
     print_lines(out, f"to reproduce the smallest case\n  {terminal.replay_command(file, manifest.visibility, *live)}")
+    return best.violation
 
 
 def _shrink_steps(violation: Violation, manifest: Manifest, jobs: int | None) -> Generator[ShrinkProgress, None, None]:

@@ -1,14 +1,17 @@
-"""Seeds as text: numbers and inclusive ranges, such as 0,5,7-9."""
+"""Sets of seeds, as inclusive ranges and as text such as 0,5,7-9."""
 
 from __future__ import annotations
 
 import itertools
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from faults.errors import UserError
 
 MAX_RANGES_SHOWN = 10
+
+Ranges = tuple[tuple[int, int], ...]
+"""Ascending, disjoint pairs of a first and a last seed."""
 
 
 def parse_seeds(text: str) -> Sequence[int]:
@@ -23,9 +26,40 @@ def parse_seeds(text: str) -> Sequence[int]:
 
 
 def format_seeds(seeds: Sequence[int]) -> str:
-    """Return ascending seeds as ranges, shortened if there are many."""
-    groups = itertools.groupby(enumerate(seeds), lambda pair: pair[1] - pair[0])
-    ranges = [[seed for _, seed in group] for _, group in groups]
-    shown = ", ".join(f"{span[0]}-{span[-1]}" if len(span) > 1 else str(span[0]) for span in ranges[:MAX_RANGES_SHOWN])
-    more = sum(map(len, ranges[MAX_RANGES_SHOWN:]))
+    """Return seeds as ranges, shortened if there are many."""
+    return format_ranges(ranges_of(seeds))
+
+
+def format_ranges(ranges: Ranges) -> str:
+    shown = ", ".join(f"{first}-{last}" if last > first else str(first) for first, last in ranges[:MAX_RANGES_SHOWN])
+    more = count(ranges[MAX_RANGES_SHOWN:])
     return f"{shown} and {more} more" if more else shown
+
+
+def ranges_of(seeds: Sequence[int]) -> Ranges:
+    """Return ascending, distinct seeds as ranges. A `range` of any length takes constant time."""
+    if seeds and seeds[-1] - seeds[0] + 1 == len(seeds):
+        return ((seeds[0], seeds[-1]),)
+    return union((seed, seed) for seed in seeds)
+
+
+def count(ranges: Ranges) -> int:
+    return sum(last - first + 1 for first, last in ranges)
+
+
+def union(*sets: Iterable[tuple[int, int]]) -> Ranges:
+    joined: list[tuple[int, int]] = []
+    for first, last in sorted(itertools.chain(*sets)):
+        if joined and first <= joined[-1][1] + 1:
+            joined[-1] = joined[-1][0], max(joined[-1][1], last)
+        else:
+            joined.append((first, last))
+    return tuple(joined)
+
+
+def difference(ranges: Ranges, removed: Ranges) -> Ranges:
+    for low, high in removed:
+        below = ((first, min(last, low - 1)) for first, last in ranges if first < low)
+        above = ((max(first, high + 1), last) for first, last in ranges if last > high)
+        ranges = (*below, *above)
+    return ranges

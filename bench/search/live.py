@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import itertools
-import multiprocessing
 import os
 import signal
 import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator
-from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
+from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import closing, contextmanager
 from pathlib import Path
 
@@ -19,6 +18,7 @@ from bench.core.case import Case
 from bench.core.verdict import Verdict, Visibility, first_violation
 from bench.runs import store
 from bench.runs.runner import Run, run_case
+from bench.search.pool import processes
 from bench.search.reductions import LIVE_PASSES
 from bench.search.shrink import ShrinkProgress, shrink
 from bench.search.trial import Violation
@@ -50,13 +50,8 @@ def live_pool(runs: Path, name: str, visibility: Visibility, jobs: int | None) -
             ended, running = wait(running, return_when=FIRST_COMPLETED)
             yield from (future.result() for future in ended)
 
-    earlier_children = set(multiprocessing.active_children())
-    with ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), _start_worker) as pool:
-        try:
-            yield run_cases
-        finally:
-            for worker in set(multiprocessing.active_children()) - earlier_children:
-                worker.terminate()
+    with processes(jobs, _start_worker) as pool:
+        yield run_cases
 
 
 def rounds_of(case: Case) -> int:

@@ -6,31 +6,63 @@ import gc
 import multiprocessing
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import BrokenExecutor, Executor, Future, ProcessPoolExecutor
 from contextlib import contextmanager
 from functools import partial
-from multiprocessing.pool import AsyncResult, Pool
+from typing import Any, NamedTuple, TypeVar
 
 from bench.core.case import Case
 from bench.core.verdict import Visibility
 from bench.search.trial import Violation, fails_with_most_seeds, run_trial
+from faults.errors import UserError
 from faults.lifeline import die_with_parent
+
+T = TypeVar("T")
 
 CaseRunner = Callable[[Iterable[Case]], Iterator[Violation | None]]
 """Runs cases and yields each one's violation or None, in order. It may run ahead of the consumer."""
 
-
+TASKS_PER_WORKER = 3
+"""Tasks in flight per worker, so that none waits for its next task."""
 GC_THRESHOLD = 100_000
 """Allocations between garbage collections; Python's default is 700."""
 
 
-def processes(jobs: int) -> Pool:
-    """Return a pool of `jobs` workers, for use as a context manager."""
-    return multiprocessing.get_context("spawn").Pool(jobs, _start_worker)
+class Workers(NamedTuple):
+    executor: Executor
+    capacity: Callable[[], int]
+    """Returns the number of tasks to keep in flight. It changes as workers come and go."""
 
 
-def _start_worker() -> None:
-    die_with_parent()
-    tune_gc()
+class _InProcess(Executor):
+    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+        future = Future[T]()
+        future.set_result(fn(*args, **kwargs))
+        return future
+
+
+@contextmanager
+def local_workers(jobs: int) -> Iterator[Workers]:
+    """Start `jobs` processes, or use this process for one job. Raises UserError if a process dies."""
+    if jobs == 1:
+        yield Workers(_InProcess(), lambda: 1)
+        return
+    with processes(jobs, die_with_parent) as pool:
+        yield Workers(pool, lambda: jobs * TASKS_PER_WORKER)
+
+
+@contextmanager
+def processes(jobs: int, initializer: Callable[[], None]) -> Iterator[Executor]:
+    """Start a process pool. Leaving the block terminates its workers. Raises UserError if one dies earlier."""
+    earlier_children = set(multiprocessing.active_children())
+    with ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), initializer) as pool:
+        try:
+            yield pool
+        except BrokenExecutor as error:
+            raise UserError("a worker process died; if memory ran out, try again with fewer --jobs") from error
+        finally:
+            for worker in set(multiprocessing.active_children()) - earlier_children:
+                worker.terminate()
 
 
 def tune_gc() -> None:
@@ -53,24 +85,24 @@ def simulated_pool(visibility: Visibility, jobs: int, *, require_most_seeds: boo
     """
     try_case = partial(_try_case, visibility=visibility, require_most_seeds=require_most_seeds)
     if jobs == 1:
-        tune_gc()
         yield partial(map, try_case)
         return
-    with processes(jobs) as pool:
+    with processes(jobs, die_with_parent) as pool:
 
         def try_cases(cases: Iterable[Case]) -> Iterator[Violation | None]:
-            pending = deque[AsyncResult[Violation | None]]()
+            pending = deque[Future[Violation | None]]()
             for case in cases:
-                pending.append(pool.apply_async(try_case, (case,)))
+                pending.append(pool.submit(try_case, case))
                 if len(pending) > jobs:
-                    yield pending.popleft().get()
+                    yield pending.popleft().result()
             while pending:
-                yield pending.popleft().get()
+                yield pending.popleft().result()
 
         yield try_cases
 
 
 def _try_case(case: Case, visibility: Visibility, require_most_seeds: bool) -> Violation | None:
+    tune_gc()
     violation = run_trial(case, visibility).violation
     return (
         None

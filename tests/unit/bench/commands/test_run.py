@@ -146,7 +146,7 @@ def test_list_groups_families_unless_all_is_given() -> None:
 
 def test_interrupted_explore_reports_progress(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def interrupted(*_: object) -> Iterator[Exploration]:
-        yield Exploration(17, 1.0, 1.0)
+        yield Exploration(((0, 16),), virtual_s=1.0, cpu_s=1.0)
         raise KeyboardInterrupt
 
     monkeypatch.setenv("BENCH_RUNS", str(tmp_path))

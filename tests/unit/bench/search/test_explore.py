@@ -5,7 +5,7 @@ import itertools
 import json
 import re
 import shlex
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from types import FunctionType
 from typing import Any
@@ -34,12 +34,14 @@ from bench.core.schedule import (
     Schedule,
     SlowDisk,
 )
+from bench.core.seeds import Ranges
 from bench.core.verdict import Fingerprint, Visibility
 from bench.core.workload import WORKLOADS
 from bench.live.capabilities import UNSUPPORTED
 from bench.runs import case_file
 from bench.search.cases import SearchSpace, case_of
-from bench.search.explore import Exploration, combine, explore, explore_serially
+from bench.search.explore import Exploration, explore, explore_serially
+from bench.search.pool import local_workers
 from bench.search.sequences import SEQUENCES
 from bench.search.trial import run_trial
 from bench.simulated import http_server
@@ -201,8 +203,8 @@ def test_leave_removes_the_voter() -> None:
 
 
 def test_correct_node_passes_random_schedules() -> None:
-    assert explore_serially(range(3), SearchSpace()).violation is None
-    assert explore_serially(range(3), SearchSpace(nodes=3)).violation is None
+    assert not explore_serially(range(3), SearchSpace()).failures
+    assert not explore_serially(range(3), SearchSpace(nodes=3)).failures
 
 
 @pytest.mark.parametrize(
@@ -216,8 +218,7 @@ def test_correct_node_passes_random_schedules() -> None:
     ],
 )
 def test_seeded_bug_is_detected_by_expected_check(flaw: str, invariant: str) -> None:
-    violation = explore_serially(range(8), SearchSpace(flaw=flaw)).violation
-    assert violation is not None
+    (violation,) = explore_serially(range(8), SearchSpace(flaw=flaw)).failures
     assert violation.finding.check == invariant
 
 
@@ -231,8 +232,7 @@ def test_empty_restore_is_detected_despite_matching_log_digest(
         machine.store.replace(KeyValueStore())
 
     monkeypatch.setattr(StateMachine, "restore", forget)
-    violation = explore_serially(range(8), SearchSpace()).violation
-    assert violation is not None
+    (violation,) = explore_serially(range(8), SearchSpace()).failures
     assert violation.finding.check == "state_machines_agree"
 
 
@@ -243,8 +243,7 @@ def test_missing_deduplication_is_detected(monkeypatch: pytest.MonkeyPatch) -> N
         return apply(store, index, Command(command.operation))
 
     monkeypatch.setattr(KeyValueStore, "apply", ignore_sessions)
-    violation = explore_serially(range(24), SearchSpace()).violation
-    assert violation is not None
+    (violation,) = explore_serially(range(24), SearchSpace()).failures
     assert violation.finding.check == "writes_take_effect_once"
 
 
@@ -260,8 +259,7 @@ def test_reapplying_a_superseded_write_is_detected(monkeypatch: pytest.MonkeyPat
         return result
 
     monkeypatch.setattr(KeyValueStore, "apply", forget_order)
-    violation = explore_serially(range(40), SearchSpace()).violation
-    assert violation is not None
+    (violation,) = explore_serially(range(40), SearchSpace()).failures
     assert violation.finding.check == "writes_take_effect_once"
 
 
@@ -269,8 +267,7 @@ def test_snapshot_without_sessions_is_detected(monkeypatch: pytest.MonkeyPatch) 
     """All nodes write the same snapshot, so their contents agree, but their responses to a retry differ."""
     no_sessions: dict[str, Session] = {}
     monkeypatch.setattr(KeyValueStore, "sessions", lambda store: no_sessions.items())
-    violation = explore_serially(range(60), SearchSpace()).violation
-    assert violation is not None
+    (violation,) = explore_serially(range(60), SearchSpace()).failures
     assert violation.finding.check in ("commands_are_deterministic", "writes_take_effect_once")
 
 
@@ -313,8 +310,7 @@ def test_crash_finding_includes_exception_message(
         raise error
 
     monkeypatch.setattr(KeyValueStore, "apply", as_node_code(die))
-    violation = explore_serially(range(1), SearchSpace()).violation
-    assert violation is not None
+    (violation,) = explore_serially(range(1), SearchSpace()).failures
     died = f"{type(error).__name__} in die, line {die.__code__.co_firstlineno + 1}{suffix}"
     node, _, message = violation.finding.reason.partition(": ")
     assert (violation.finding.check, message) == ("no_node_crashes", died)
@@ -335,13 +331,13 @@ def test_same_seed_gives_identical_violation() -> None:
     assert run_trial(case).violation == run_trial(case).violation
 
 
-@pytest.mark.long
-def test_lowest_failing_seed_is_reported_for_any_job_count() -> None:
-    serial, parallel = (list(explore(range(24), SearchSpace(flaw="commit_past_prev"), jobs)) for jobs in (1, 2))
-    assert [result.violation for result in serial] == [result.violation for result in parallel]
-    assert serial[-1].violation is not None
-    total = combine(serial[0], serial[-1]) if len(serial) > 1 else serial[0]
-    assert total.violation == serial[-1].violation
+def test_parallel_search_reports_the_lowest_failing_seed() -> None:
+    search = SearchSpace(3, "no_prev_check", length_s=1)
+    with local_workers(2) as workers:
+        *_, total = explore(((2, 99),), search, workers)
+    serial = explore_serially(range(2, 100), search)
+    assert total.failures
+    assert (total.seeds, total.failures) == (serial.seeds, serial.failures)
 
 
 def test_violation_is_printed_with_working_replay_command() -> None:
@@ -386,10 +382,9 @@ def test_seeds_option_takes_count_or_ranges(
 ) -> None:
     visited: list[int] = []
 
-    def fake_explore(requested: Iterable[int], *_: object, **__: object) -> Iterator[Exploration]:
-        for seed in requested:
-            visited.append(seed)
-            yield Exploration(1, 1.0, 1.0)
+    def fake_explore(requested: Ranges, *_: object) -> Iterator[Exploration]:
+        visited.extend(seed for first, last in requested for seed in range(first, last + 1))
+        yield Exploration(requested, virtual_s=1.0, cpu_s=1.0)
 
     monkeypatch.setattr("bench.commands.explore.explore", fake_explore)
     result = run_explore(arguments)
@@ -449,27 +444,23 @@ def stale_reads(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("stale_reads")
 def test_black_box_client_checks_detect_stale_reads() -> None:
-    violation = explore_serially(range(40), SearchSpace(visibility=Visibility.BLACK_BOX)).violation
-    assert violation is not None
+    (violation,) = explore_serially(range(40), SearchSpace(visibility=Visibility.BLACK_BOX)).failures
     assert violation.finding.check in {check.__name__ for check in CLIENTS}
 
 
 @pytest.mark.usefixtures("stale_reads")
 def test_white_box_invariants_detect_stale_reads() -> None:
-    violation = explore_serially(range(40), SearchSpace()).violation
-    assert violation is not None
+    (violation,) = explore_serially(range(40), SearchSpace()).failures
     assert violation.finding.check in ("reads_are_not_stale", "lease_reads_end_with_the_lease")
 
 
 def test_black_box_search_does_not_use_core_invariants() -> None:
     """A candidacy without a pre-vote majority is invisible from outside, but two leaders show in the statuses."""
-    white_box = explore_serially(range(2), SearchSpace(flaw="count_own_vote_twice")).violation
-    assert white_box is not None
+    (white_box,) = explore_serially(range(2), SearchSpace(flaw="count_own_vote_twice")).failures
     assert white_box.finding.check == "pre_vote_precedes_election"
-    black_box = explore_serially(
+    (black_box,) = explore_serially(
         range(10), SearchSpace(flaw="count_own_vote_twice", visibility=Visibility.BLACK_BOX)
-    ).violation
-    assert black_box is not None
+    ).failures
     assert black_box.finding.check == "statuses_are_consistent"
 
 
@@ -510,9 +501,8 @@ def test_as_live_omits_simulation_only_faults() -> None:
 
 
 def test_as_live_detects_lost_vote_at_restart() -> None:
-    violation = explore_serially(range(40), SearchSpace(flaw="forget_vote", visibility=Visibility.TRACES)).violation
-    assert violation is not None
-    assert violation.fingerprint == Fingerprint("traces_follow_raft", "vote_is_persistent")
+    (violation,) = explore_serially(range(40), SearchSpace(flaw="forget_vote", visibility=Visibility.TRACES)).failures
+    assert violation.finding.fingerprint == Fingerprint("traces_follow_raft", "vote_is_persistent")
 
 
 def test_clients_are_limited_and_patience_stretches_the_schedule() -> None:

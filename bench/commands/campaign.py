@@ -1,0 +1,121 @@
+"""Campaigns on the command line: `explore --share`, `explore --dask` and `runs merge`."""
+
+from __future__ import annotations
+
+import json
+import re
+import sys
+import time
+from collections.abc import Generator, Iterable, Sequence
+from pathlib import Path
+
+import click
+from rich.console import Console
+
+from bench import PROGRAM
+from bench.commands.options import runs_folder, runs_path
+from bench.commands.output import console, print_lines
+from bench.core.phrases import counted
+from bench.core.seeds import count, difference, format_ranges
+from bench.core.verdict import Fingerprint, Verdict
+from bench.report import terminal
+from bench.search.campaign import Campaign, find
+from bench.search.explore import Exploration, Failure
+from faults.errors import UserError
+
+SAVE_EVERY_S = 5.0
+
+
+@click.command("merge", epilog=f"Example: {PROGRAM} runs merge shares/*")
+@click.argument(
+    "folders", metavar="DIR...", nargs=-1, required=True, type=click.Path(exists=True, file_okay=False, path_type=Path)
+)
+@click.option("--json", "wants_json", is_flag=True, help="Print the result as JSON.")
+def merge_command(folders: tuple[Path, ...], wants_json: bool) -> None:
+    """Merge the results of `explore --share`.
+
+    The smallest case of each violation and the seeds that are done are stored in this machine's runs folder. Shares
+    with other options or sources form separate campaigns.
+    """
+    shares = [share for folder in folders for share in find(folder)]
+    campaigns = {share.id: share.save(runs_folder()) for share in shares}.values()
+    out = console(stderr=wants_json)
+    if len(campaigns) > 1:
+        print_lines(out, f"the shares have different options or sources, and form {len(campaigns)} campaigns")
+    for campaign in campaigns:
+        print_campaign(out, campaign)
+    if wants_json:
+        click.echo(json.dumps(list(map(campaign_as_json, campaigns))))
+    sys.exit(verdict_of(*(campaign.result for campaign in campaigns)).exit_status)
+
+
+def share_of(seeds: Sequence[int], share: str) -> Sequence[int]:
+    """Return the consecutive seeds of a share such as 3/20. Raises UserError."""
+    match = re.fullmatch(r"(\d{1,9})/(\d{1,9})", share, re.ASCII)
+    index, shares = map(int, match.groups()) if match else (0, 0)
+    if not 1 <= index <= shares:
+        raise UserError(f"invalid --share {share!r}; write 3/20 for the third of 20 shares, counting from 1")
+    if shares > len(seeds):
+        raise UserError(f"cannot split {counted(len(seeds), 'seed')} into {shares} shares; give more --seeds")
+    return seeds[len(seeds) * (index - 1) // shares : len(seeds) * index // shares]
+
+
+def saving(out: Console, campaign: Campaign, totals: Iterable[Exploration]) -> Generator[Exploration, None, None]:
+    """Pass the totals on, and save them now and then and at the end. Print each new kind of violation at once."""
+    runs, total, saved_s = runs_folder(), Exploration(), time.monotonic()
+    reported = set[Fingerprint]()
+    try:
+        for total in totals:
+            new = [failure for failure in total.failures if failure.finding.fingerprint not in reported]
+            if new or time.monotonic() > saved_s + SAVE_EVERY_S:
+                campaign.save(runs, total)
+                saved_s = time.monotonic()
+            for failure in new:
+                reported.add(failure.finding.fingerprint)
+                print_lines(out, f"{next(terminal.finding(failure.finding))}\n  {_replay_command(campaign, failure)}")
+            yield total
+    finally:
+        campaign.save(runs, total)
+
+
+def verdict_of(*results: Exploration) -> Verdict:
+    if any(result.failures for result in results):
+        return Verdict.INVALID
+    return Verdict.VALID if all(result.seeds for result in results) else Verdict.UNKNOWN
+
+
+def print_campaign(out: Console, campaign: Campaign) -> None:
+    """Print the campaign's verdict, the seeds that are missing, and each violation."""
+    result = campaign.result
+    done = f"{count(result.seeds)} of {counted(count(campaign.requested), 'seed')} done"
+    lines = [f"{verdict_of(result):7} campaign {campaign.id}: {done}, {counted(len(result.failures), 'violation')}"]
+    if missing := difference(campaign.requested, result.seeds):
+        lines.append(f"  not run: {format_ranges(missing)}")
+    for failure in result.failures:
+        seeds, faults = counted(count(failure.seeds), "seed"), counted(len(failure.case.schedule.faults), "fault")
+        lines.append(f"  {failure.finding.fingerprint}: {seeds}; the smallest case has {faults}")
+        lines.append(f"    {_replay_command(campaign, failure)}")
+    print_lines(out, "\n".join(lines))
+
+
+def campaign_as_json(campaign: Campaign) -> dict[str, object]:
+    result, runs = campaign.result, runs_path()
+    violations = [
+        {
+            **failure.finding.fingerprint._asdict(),
+            "seeds": failure.seeds,
+            "file": str(campaign.case_file(runs, failure)),
+        }
+        for failure in result.failures
+    ]
+    return {
+        "id": campaign.id,
+        "verdict": verdict_of(result),
+        "done": result.seeds,
+        "not_run": difference(campaign.requested, result.seeds),
+        "violations": violations,
+    }
+
+
+def _replay_command(campaign: Campaign, failure: Failure) -> str:
+    return terminal.replay_command(campaign.case_file(runs_path(), failure), campaign.search.visibility)

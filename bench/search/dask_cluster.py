@@ -1,0 +1,120 @@
+"""Workers on a Dask cluster. Needs the extra `campaign`."""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Callable, Iterator
+from concurrent.futures import Executor, Future
+from contextlib import contextmanager
+from typing import Any, TypeVar
+from urllib.parse import urlsplit
+
+from bench.core.phrases import counted
+from bench.runs.manifest import code_digest
+from bench.search.explore import UPDATE_HINT, why_incompatible
+from bench.search.pool import TASKS_PER_WORKER, Workers
+from faults.errors import UserError
+
+T = TypeVar("T")
+
+LOCAL = "local"
+LOOPBACK = ("127.0.0.1", "::1", "localhost")
+
+
+@contextmanager
+def dask_workers(address: str, jobs: int, report: Callable[[str], None]) -> Iterator[Workers]:
+    """Connect to a scheduler, or start one with `jobs` workers on loopback if `address` is `LOCAL`.
+
+    `report` receives the dashboard's address and changes among the workers. Raises UserError.
+    """
+    try:
+        from distributed import Client, KilledWorker
+    except ImportError as error:
+        raise UserError("--dask needs Dask; install the extra `campaign`, or: pip install distributed bokeh") from error
+    options = {} if address != LOCAL else _local_options(jobs)
+    report("starting Dask" if options else f"connecting to {address}")
+    try:
+        client = Client(**options) if options else Client(address)
+    except (OSError, ValueError, TypeError, RuntimeError) as error:
+        raise UserError(f"cannot use --dask {address}: {error}; give `local` or a running scheduler") from error
+    with client:
+        if options:
+            client.run(os.setpgid, 0, 0)  # Ctrl-C is for this process, which then closes the workers.
+        url = urlsplit(client.scheduler.address)
+        if url.scheme not in ("tls", "wss") and url.hostname not in LOOPBACK:
+            report(f"warning: anyone who reaches {address} can run code there and here; use tls:// or an SSH tunnel")
+        report(f"dashboard: {client.dashboard_link}")
+        _check_scheduler(client)
+        executor = _CompatibleWorkers(client, report)
+        try:
+            yield Workers(executor, executor.poll)
+        except KilledWorker as error:
+            raise UserError("several workers died on the same seeds; see their logs, then run again") from error
+
+
+def _local_options(jobs: int) -> dict[str, object]:
+    """Return options for a local cluster. By default its dashboard would listen on all interfaces."""
+    addresses = {"host": "127.0.0.1", "dashboard_address": "127.0.0.1:0"}
+    return {**addresses, "n_workers": jobs, "threads_per_worker": 1, "silence_logs": logging.CRITICAL}
+
+
+def _check_scheduler(client: Any) -> None:
+    """Raise UserError if the scheduler has other sources. It decodes each task and encodes it again."""
+    try:
+        reason = client.run_on_scheduler(why_incompatible, code_digest())
+    except (ImportError, AttributeError) as error:
+        reason = f"{error}; {UPDATE_HINT}"
+    if reason:
+        raise UserError(f"cannot use the scheduler: {reason}")
+
+
+class _CompatibleWorkers(Executor):
+    """An executor that skips workers with other sources. Dask moves a lost worker's tasks to the remaining ones."""
+
+    def __init__(self, client: Any, report: Callable[[str], None]) -> None:
+        self._client = client
+        self._report = report
+        self._seen = set[str]()
+        self._usable = frozenset[str]()
+        self._allowed: dict[Future[Any], frozenset[str]] = {}
+        """The workers that may run each unfinished task."""
+        self._status = ""
+
+    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+        executor = self._client.get_executor(workers=list(self._usable), pure=False)
+        future: Future[T] = executor.submit(fn, *args, **kwargs)
+        self._allowed[future] = self._usable
+        return future
+
+    def poll(self) -> int:
+        """Check new workers, cancel tasks whose workers are all lost, and return the capacity. Raises UserError."""
+        try:
+            threads: dict[str, int] = self._client.nthreads()
+            self._admit({worker: threads[worker] for worker in threads.keys() - self._seen})
+        except (OSError, RuntimeError, AttributeError) as error:  # Dask sets `client.scheduler` to None.
+            raise UserError("lost the connection to the scheduler; run the same command again to continue") from error
+        self._usable = self._usable.intersection(threads)
+        self._allowed = {future: workers for future, workers in self._allowed.items() if not future.done()}
+        for future, workers in self._allowed.items():
+            if workers.isdisjoint(self._usable):
+                future.cancel()
+        status = f"using {counted(len(self._usable), 'worker')}" if self._usable else "waiting for a usable worker"
+        if status != self._status:
+            self._report(status)
+        self._seen, self._status = set(threads), status
+        return len(self._usable) * TASKS_PER_WORKER
+
+    def _admit(self, threads: dict[str, int]) -> None:
+        if not threads:
+            return
+        reasons = self._client.run(why_incompatible, code_digest(), workers=list(threads), on_error="return")
+        for worker, reason in reasons.items():
+            if isinstance(reason, Exception):
+                reason = f"{reason}; {UPDATE_HINT}"
+            elif threads[worker] > 1:
+                reason = f"its {threads[worker]} threads share one core; start it with --nthreads 1 --nworkers CORES"
+            if reason:
+                self._report(f"worker {worker} refuses to run seeds: {reason}")
+            else:
+                self._usable |= {worker}

@@ -1,0 +1,78 @@
+"""Campaigns on a real Dask cluster."""
+
+from __future__ import annotations
+
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import psutil
+import pytest
+
+from bench.live.ports import Ports
+from bench.live.waiting import wait_until
+from bench.runs.manifest import ROOT, SOURCES
+from bench.search.cases import SearchSpace
+from bench.search.dask_cluster import dask_workers
+from bench.search.explore import explore, explore_serially
+from faults.lifeline import find_by_env
+from tests.integration.shell import BASE
+
+SEARCH = SearchSpace(2, "count_own_vote_twice", length_s=1, clients=2)
+
+Start = Callable[[str, Path], subprocess.Popen[str]]
+
+
+@pytest.fixture
+def python(tmp_path: Path) -> Iterator[Start]:
+    """A function that runs a module with the sources in a folder, until the test ends."""
+    with ExitStack() as stack:
+
+        def start(command: str, sources: Path) -> subprocess.Popen[str]:
+            argv, env = [sys.executable, "-m", *command.split()], {"PYTHONPATH": str(sources), "TMPDIR": str(tmp_path)}
+            process = stack.enter_context(subprocess.Popen(argv, cwd=tmp_path, env=env, text=True))
+            stack.callback(process.kill)
+            return process
+
+        yield start
+
+
+def test_campaign_survives_a_lost_worker_and_skips_one_with_other_sources(
+    python: Start, ports: Ports, tmp_path: Path
+) -> None:
+    other = tmp_path / "other"
+    for package in SOURCES:
+        shutil.copytree(ROOT / package, other / package)
+    (other / "node" / "added.py").touch()
+    address = f"tcp://{ports.first_free(BASE)}"
+    local = "--no-dashboard --dashboard-address 127.0.0.1:0"
+    python(f"distributed.cli.dask_scheduler --host {address} {local}", ROOT)
+    worker = f"distributed.cli.dask_worker {address} --nthreads 1 --no-nanny {local}"
+    first = python(worker, ROOT)
+    python(worker, other)
+    reports: list[str] = []
+    with dask_workers(address, 1, reports.append) as workers:
+        wait_until(lambda: workers.capacity() and "install the same version" in str(reports), "both workers", 60)
+        totals = explore(((0, 99),), SEARCH, workers, keep_going=True)
+        first.send_signal(signal.SIGSTOP)
+        assert not next(totals).seeds
+        first.kill()
+        python(worker, ROOT)
+        *_, total = totals
+    expected = explore_serially(range(100), SEARCH, keep_going=True)
+    assert (total.seeds, total.failures) == (expected.seeds, expected.failures)
+
+
+@pytest.mark.long
+def test_local_cluster_listens_on_loopback_and_dies_with_the_bench(python: Start, tmp_path: Path) -> None:
+    bench = psutil.Process(python("bench explore --dask local --jobs 1 --flaw forget_vote --seeds 1000000", ROOT).pid)
+    wait_until(lambda: list(tmp_path.glob("runs/campaigns/*/*.case.json")), "the first violation", 60)
+    children = bench.children(recursive=True)
+    sockets = [socket for process in (bench, *children) for socket in process.net_connections()]
+    assert {socket.laddr[0] for socket in sockets if socket.laddr and socket.status == "LISTEN"} == {"127.0.0.1"}
+    bench.kill()
+    wait_until(lambda: not find_by_env("TMPDIR", str(tmp_path)), "the end of the workers")

@@ -1,0 +1,127 @@
+"""Campaigns: shares, merging and resuming."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner, Result
+from hypothesis import given
+from hypothesis import strategies as st
+
+from bench.cli import cli
+from bench.core.case import Case
+from bench.core.seeds import count, difference, ranges_of, union
+from bench.core.verdict import Visibility
+from bench.runs import case_file
+from bench.search.cases import SearchSpace
+from bench.search.explore import run_chunk
+from bench.search.reductions import size
+from bench.search.trial import Trial, run_trial
+from faults.errors import UserError
+
+EXPLORE = "explore --jobs 1 --nodes 2 --length 1 --clients 2 --json"
+TWO_VIOLATIONS = f"{EXPLORE} --seeds 40 --flaw count_own_vote_twice --no-shrink"
+
+
+def bench(runs: Path, command: str) -> Result:
+    return CliRunner().invoke(cli, command, env={"BENCH_RUNS": str(runs)})
+
+
+def output(runs: Path, command: str) -> Any:
+    return json.loads(bench(runs, command).stdout)
+
+
+def stored(runs: Path) -> dict[str, bytes]:
+    return {file.name: file.read_bytes() for file in runs.glob("campaigns/*/*.json")}
+
+
+@given(st.sets(st.integers(0, 20)), st.sets(st.integers(0, 20)))
+def test_ranges_behave_like_sets(first: set[int], second: set[int]) -> None:
+    ranges = ranges_of(sorted(first)), ranges_of(sorted(second))
+    assert union(*ranges) == ranges_of(sorted(first | second))
+    assert difference(*ranges) == ranges_of(sorted(first - second))
+    assert count(ranges[0]) == len(first)
+
+
+def test_merged_shares_equal_the_whole_in_any_order_and_with_repeats(tmp_path: Path) -> None:
+    whole = output(tmp_path / "whole", f"{TWO_VIOLATIONS} --share 1/1")
+    assert len(whole["campaign"]["violations"]) == 2
+    shares = [output(tmp_path / str(index), f"{TWO_VIOLATIONS} --share {index}/3") for index in (1, 2, 3)]
+    assert [share["schedules"] for share in shares] == [13, 13, 14]
+    merged = bench(tmp_path / "merged", "runs merge " + " ".join(str(tmp_path / index) for index in "3121"))
+    assert merged.exit_code == 1
+    assert stored(tmp_path / "merged") == stored(tmp_path / "whole")
+
+
+def test_merge_keeps_the_smallest_case(tmp_path: Path) -> None:
+    command = f"{EXPLORE} --seeds 2 --flaw forget_vote"
+    found = output(tmp_path / "found", f"{command} --share 1/2 --no-shrink")["campaign"]
+    shrunk = output(tmp_path / "shrunk", f"{command} --share 2/2")["campaign"]
+    (merged,) = output(tmp_path / "merged", f"runs merge {tmp_path} --json")
+    large, small, kept = (Path(result["violations"][0]["file"]) for result in (found, shrunk, merged))
+    assert kept.read_bytes() == small.read_bytes()
+    assert size(case_file.load(kept)).faults == 0 < size(case_file.load(large)).faults
+    assert bench(tmp_path, f"replay {kept}").exit_code == 1
+
+
+def test_missing_share_is_listed_and_is_all_that_runs_afterwards(tmp_path: Path) -> None:
+    bench(tmp_path / "share", f"{EXPLORE} --seeds 6 --share 2/3")
+    assert "not run: 0-1, 4-5" in bench(tmp_path, f"runs merge {tmp_path / 'share'}").output
+    rest = output(tmp_path, f"{EXPLORE} --seeds 6 --share 1/1")
+    assert (rest["schedules"], rest["campaign"]["not_run"], rest["campaign"]["verdict"]) == (4, [], "VALID")
+
+
+def test_interrupted_campaign_resumes(tmp_path: Path) -> None:
+    def interrupt_at_second_seed(case: Case, visibility: Visibility) -> Trial:
+        if case.seed == 1:
+            raise KeyboardInterrupt
+        return run_trial(case, visibility)
+
+    command = f"{EXPLORE} --seeds 4 --share 1/1"
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("bench.search.explore.run_trial", interrupt_at_second_seed)
+        assert bench(tmp_path, command).exit_code == 130
+    assert [output(tmp_path, command)["schedules"] for _ in range(2)] == [3, 0]
+
+
+def test_other_options_or_sources_start_another_campaign(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    command = f"{EXPLORE} --seeds 1 --share 1/1"
+    bench(tmp_path, command)
+    assert output(tmp_path, f"{command} --as-live")["schedules"] == 1
+    monkeypatch.setattr("bench.commands.explore.code_digest", lambda: "changed")
+    assert output(tmp_path, command)["schedules"] == 1
+    assert "form 3 campaigns" in bench(tmp_path, f"runs merge {tmp_path}").output
+
+
+def test_worker_with_other_sources_refuses_a_chunk() -> None:
+    with pytest.raises(UserError, match="not 0123; install the same version"):
+        run_chunk("0123", range(1), SearchSpace(), keep_going=True)
+
+
+def test_damaged_share_merges_nothing(tmp_path: Path) -> None:
+    bench(tmp_path / "a", f"{EXPLORE} --seeds 1 --share 1/1")
+    (tmp_path / "campaign.json").write_text("{")
+    result = bench(tmp_path / "merged", f"runs merge {tmp_path}")
+    assert (result.exit_code, stored(tmp_path / "merged")) == (2, {})
+    assert f"cannot read {tmp_path / 'campaign.json'}" in result.output
+
+
+@pytest.mark.parametrize(
+    ("command", "message"),
+    [
+        ("explore --share 0/3", "counting from 1"),
+        ("explore --share 4/3", "invalid --share '4/3'"),
+        ("explore --share 3", "invalid --share '3'"),
+        ("explore --share 1/3 --seeds 2", "cannot split 2 seeds into 3 shares"),
+        ("explore --dask local --world live", "only in the simulator"),
+        ("runs merge {}", "there is no campaign.json under"),
+        ("runs --prune 1 merge {}", "do not apply"),
+    ],
+)
+def test_bad_input_is_refused(tmp_path: Path, command: str, message: str) -> None:
+    result = bench(tmp_path, command.format(tmp_path))
+    assert result.exit_code == 2
+    assert message in result.output
