@@ -114,7 +114,7 @@ def _bootstrap_faults(draw: _Sampler) -> list[AnyFault]:
         [Clients(**draw.span(0.0, 1, 2), number=8), Ask(**draw.span(soon_s, 1, 2), node="leader", what=Leave(first))],
         [
             Clients(**draw.span(0.0, 1, 2), number=8),
-            Ask(at_s=round(soon_s, 3), node="leader", what=Transfer("follower")),
+            Ask(at_s=round(min(soon_s, draw.length_s), 3), node="leader", what=Transfer("follower")),
         ],
     )
     return faults + draw.rng.choice(options)

@@ -52,6 +52,10 @@ def test_generated_faults_are_sorted_and_cover_every_kind() -> None:
     assert kinds == set(get_args(AnyFault))
 
 
+def test_late_bootstrap_fault_fits_a_short_schedule() -> None:
+    assert SearchSpace(2, length_s=1).case_of(1552).schedule.faults[-1].at_s == 1
+
+
 def test_some_generated_crashes_are_torn() -> None:
     crashes = [fault for seed in range(20) for fault in generate(random.Random(seed), 5).faults if type(fault) is Crash]
     assert {crash.torn for crash in crashes} == {True, False}
