@@ -22,7 +22,7 @@ INVALID = (
     r"Assertion (.* )?failed|ASSERTION FAILED|lang\.AssertionError|Fatal assertion|Invariant failure|\] Check failed: ",
     MEMORY_BUGS,
 )
-UNKNOWN = (r"(?<![\w/-])(?<!no )(?i:corrupt(ed|ion)?)(?![\w/=-]| check)", "^AssertionError")
+UNKNOWN = (r"(?<![\w/-])(?<!no )(?i:corrupt(ed|ion)?)(?![\w/=-]|\.[a-z]| check)", "^AssertionError")
 """A node may repair corruption, and Python code may assert to reject a request. Options such as --corrupt-check do not
 match."""
 DAMAGE = ("full_disk", "failed_fsync", "no_memory", "damage_snapshot", "power_off")

@@ -14,6 +14,8 @@ from bench.core.evidence import LOG_ERROR, Evidence
         ("WARNING: DATA RACE", "INVALID"),
         ("the log is Corrupted", "UNKNOWN"),
         ("initial corruption checking passed; no corruption", "VALID"),
+        ("raft.server.log.corruption.policy = EXCEPTION", "VALID"),
+        ("the log is corrupt.", "UNKNOWN"),
         ("initial-corrupt-check=false", "VALID"),
         ("panic: on purpose", "VALID"),
         ("corrupt index", "INVALID"),
