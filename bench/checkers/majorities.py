@@ -15,11 +15,12 @@ import math
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from bench.core.evidence import SCENARIO_END, STATUS, Evidence
+from bench.core.evidence import LAUNCHED, SCENARIO_END, STATUS, Evidence
 from bench.core.timeline import ALL, DOWN, Change, changes
 from faults.links import CLIENT
 
 Nodes = frozenset[str]
+STARTING = "starting"
 MOVED = "moved"
 """A fault that never heals, because no record shows when a moved node is reachable again."""
 
@@ -94,6 +95,7 @@ def _events(evidence: Evidence) -> Iterator[Change | Members]:
             yield Change(traced_s[-1] if traced_s else 0.0, record["node"], DOWN, DOWN)
     if not any(record["event"] == "membership" for trace in evidence.traces.values() for record in trace):
         yield from _reported_members(evidence)
+        yield from _startups(evidence)
     for node, trace in evidence.traces.items():
         for record in trace:
             if record["event"] == "membership":
@@ -107,6 +109,17 @@ def _reported_members(evidence: Evidence) -> Iterator[Members]:
     for record in evidence.timeline:
         if record["event"] == STATUS:
             yield Members(record["at_s"], record["node"], Nodes(record["voters"]), Nodes(record["others"]))
+
+
+def _startups(evidence: Evidence) -> Iterator[Change]:
+    """Count a process as unhealthy until its first status, if it reports one. A JVM can take ten seconds to start."""
+    for node, trace in evidence.traces.items():
+        statuses_s = [
+            record["at_s"] for record in evidence.timeline if record["event"] == STATUS and record["node"] == node
+        ]
+        for start_s in (record["at_s"] for record in trace if record["event"] == LAUNCHED):
+            if ready_s := next((at_s for at_s in statuses_s if at_s > start_s), None):
+                yield from (Change(start_s, node, STARTING, STARTING), Change(ready_s, node, STARTING, ""))
 
 
 class _ClusterState:

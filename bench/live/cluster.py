@@ -289,7 +289,9 @@ class LiveCluster(Cluster):
     def poll_statuses(self) -> None:
         """Record the nodes' statuses and, if the system reports them, their state digests."""
         super().poll_statuses()
-        applied = {node: status.applied_index for node, status in self._last_reported.items() if self.is_running(node)}
+        # A restarted node's first status is recorded even if it is unchanged: it starts the liveness deadline.
+        self._last_reported = {node: status for node, status in self._last_reported.items() if self.is_running(node)}
+        applied = {node: status.applied_index for node, status in self._last_reported.items()}
         for node, index, digest in self._digests.collect(applied):
             self.note(STATE_DIGEST, node=node, index=index, digest=digest)
 

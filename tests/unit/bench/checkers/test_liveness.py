@@ -100,6 +100,17 @@ def test_served_request_proves_a_leader_without_traces() -> None:
     assert check(*served[:2], timeline=[status]).reason.endswith("no leader from 17.1000 to 30.0000")
 
 
+@pytest.mark.parametrize(("statuses_s", "verdict"), [((1, 21), "VALID"), ((1, 19), "INVALID"), ((1,), "INVALID")])
+def test_deadline_begins_when_restarted_processes_respond(statuses_s: tuple[float, ...], verdict: str) -> None:
+    traces = dict.fromkeys(THREE, (event_at(0.0, "launched"), event_at(3.0, "launched")))
+    timeline = [event_at(2.0, "kill", node=node) for node in THREE] + [
+        event_at(at_s, "status", since_s=at_s, node=node, role="Follower", term=1, voters=THREE, others=())
+        for at_s in statuses_s
+        for node in THREE
+    ]
+    assert check(timeline=timeline, traces=traces).verdict == verdict
+
+
 def test_valid_finding_reports_the_healthy_time() -> None:
     finding = check(traces=LED)
     assert finding.verdict is Verdict.VALID
