@@ -208,6 +208,11 @@ class ByteCounter:
                 self._connections.append(self._server.accept()[0])
         return sum(map(self._drain, self._connections))
 
+    def wait_for(self, count: int) -> None:
+        """Wait for this many new bytes, however slowly they arrive."""
+        while count > 0:
+            count -= wait_until(self.new_bytes, "more bytes arrive")
+
     def _drain(self, connection: socket.socket) -> int:
         count = 0
         with contextlib.suppress(BlockingIOError, ConnectionResetError):
@@ -253,9 +258,9 @@ def test_one_way_cut_blocks_only_its_direction(
             network.cut([AB], mode)
             sent["a"].new_bytes()
             # On a busy machine, Toxiproxy may still forward earlier bytes after it has confirmed the cut.
-            wait_until(lambda: sent["a"].new_bytes() > 20, "a has sent more")
+            sent["a"].wait_for(20)
             received["a"].new_bytes()
-            wait_until(lambda: sent["a"].new_bytes() > 20, "a has sent more once again")
+            sent["a"].wait_for(20)
             wait_until(received["b"].new_bytes, "b is heard")
             assert received["a"].new_bytes() == 0
             network.heal()
