@@ -69,14 +69,12 @@ class Peer:
     def send(self) -> None:
         self.transport.send(MESSAGE, self.address)
 
-    def keep_sending(self, seconds: float) -> int:
-        """Send for `seconds` and return the number of messages."""
-        ends_s, sent = time.monotonic() + seconds, 0
+    def keep_sending(self, seconds: float) -> None:
+        """Send up to a thousand messages per second."""
+        ends_s = time.monotonic() + seconds
         while time.monotonic() < ends_s:
             self.send()
-            sent += 1
             self._pause.wait(0.001)
-        return sent
 
     def wait_for_hint(self) -> None:
         assert self.hints.get(timeout=WAIT_S) == "n2"
@@ -362,10 +360,9 @@ def test_requests_to_silent_peer_slow_down(address: Address, make_peer: MakePeer
     with listening(address) as listener:
         peer.send()
         with listener.accept()[0] as connection:
-            sent = peer.keep_sending(1)
+            peer.keep_sending(1)
             arrived = connection.recv(1024 * 1024)
     requests = arrived.count(b"POST ")
-    assert sent > 300
     assert 1 < requests < 100
 
 
