@@ -36,7 +36,7 @@ from bench.commands.prerequisites import fetch_programs
 from bench.commands.replay import follow
 from bench.commands.shrink import DEFAULT_LIMIT_S, shrink_and_print
 from bench.core.phrases import counted
-from bench.core.seeds import count, difference, parse_seeds, ranges_of
+from bench.core.seeds import Ranges, count, difference, parse_seeds, ranges_of
 from bench.core.verdict import Verdict, Visibility
 from bench.live.capabilities import unsupported_here, unsupported_live
 from bench.runs import case_file
@@ -53,6 +53,7 @@ from bench.search.pool import local_workers
 from bench.search.trial import Violation
 from bench.systems import BUILT_IN, find_system
 from faults.errors import UserError
+from faults.signals import preserving_interrupt
 
 SAMPLE_SEEDS = 100
 PIPED_PROGRESS_EVERY_S = 30.0
@@ -127,7 +128,7 @@ def explore_command(
     print_lines(console(stderr=True), _describe_cases(search, own_seeds))
     try:
         if is_campaign:
-            verdict = explorer.run_campaign(chosen, own_seeds, dask)
+            verdict = explorer.run_campaign(ranges_of(chosen), ranges_of(own_seeds), dask)
         else:
             verdict = explorer.run_live(chosen) if world == "live" else explorer.run_simulated(chosen)
     finally:
@@ -164,27 +165,41 @@ class _Explorer:
             self._shrink(self._replay(failure))
         return verdict_of(total)
 
-    def run_campaign(self, seeds: Sequence[int], share: Sequence[int], dask: str | None) -> Verdict:
-        campaign = Campaign(code_digest(), self.search, ranges_of(seeds)).save(self.runs)
-        remaining = difference(ranges_of(share), campaign.result.seeds)
+    def run_campaign(self, seeds: Ranges, share: Ranges, dask: str | None) -> Verdict:
+        campaign = Campaign(code_digest(), self.search, seeds).save(self.runs)
+        remaining = difference(share, campaign.result.seeds)
         report, jobs = partial(print_lines, console(stderr=True)), self.jobs or os.cpu_count() or 1
         report(
-            f"{count(remaining)} of {counted(len(share), 'seed')} to run; results are in {campaign.folder(self.runs)}"
+            f"{counted(count(remaining), 'seed')} to run; the same command resumes from {campaign.folder(self.runs)}"
         )
-        with local_workers(jobs) if dask is None else dask_workers(dask, jobs, report) as workers:
-            totals = saving(self.out, campaign, explore(remaining, self.search, workers, keep_going=True))
-            with closing(totals):
-                self._follow(totals, count(remaining))
-        campaign = campaign.save(self.runs)
-        for failure in campaign.result.failures:
-            smallest = self._shrink(self._replay(failure))
-            if smallest.fingerprint == failure.finding.fingerprint:
-                campaign = campaign.save(
-                    self.runs, Exploration(failures=(Failure((), smallest.case, smallest.finding),))
-                )
-        print_campaign(self.out, campaign)
-        self.summary["campaign"] = campaign_as_json(campaign)
+        try:
+            with local_workers(jobs) if dask is None or not remaining else dask_workers(dask, jobs, report) as workers:
+                totals = explore(remaining, self.search, workers, keep_going=True)
+                with closing(saving(self.out, campaign, totals)) as saved:
+                    self._follow(saved, count(remaining))
+            if self.shrink_s:
+                self._shrink_each(campaign.save(self.runs))
+        finally:
+            campaign = campaign.save(self.runs)
+            print_campaign(self.out, campaign)
+            del self.summary["violation"]  # The campaign lists all of them.
+            self.summary["campaign"] = campaign_as_json(campaign)
+        if not campaign.result.failures and difference(share, campaign.result.seeds) == share:
+            raise UserError("none of the seeds was run before --for was over; allow more time, and check the workers")
         return verdict_of(campaign.result)
+
+    def _shrink_each(self, campaign: Campaign) -> None:
+        for failure in (failure for failure in campaign.result.failures if not failure.is_shrunk):
+            run = self._replay(failure)
+            if run.fingerprint != failure.finding.fingerprint:
+                print_lines(
+                    self.out, f"not shrinking {failure.finding.fingerprint}: its replay differs; see {run.folder}"
+                )
+                continue
+            with preserving_interrupt():  # Ctrl-C saves the smallest case so far, and then ends the loop.
+                smallest = self._shrink(run)
+                shrunk = Failure(failure.seeds, smallest.case, smallest.finding, is_shrunk=True)
+                campaign.save(self.runs, Exploration(failures=(shrunk,)))
 
     def run_live(self, seeds: Sequence[int]) -> Verdict:
         if (reason := find_system(self.search.system).why_unsupported("keys")) is not None:

@@ -34,6 +34,10 @@ class Campaign(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The seeds of all shares."""
     result: Exploration = Exploration()
 
+    def __post_init__(self) -> None:
+        if not all(0 <= first <= last for first, last in (*self.requested, *self.result.seeds)):
+            raise ValueError("a range of seeds is invalid")
+
     @property
     def id(self) -> str:
         identity = msgspec.json.encode((self.code, self.search), order="deterministic")

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import logging
-import os
+import signal
 from collections.abc import Callable, Iterator
-from concurrent.futures import Executor, Future
-from contextlib import contextmanager
+from concurrent.futures import Executor, Future, ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
@@ -15,11 +15,16 @@ from bench.runs.manifest import code_digest
 from bench.search.explore import UPDATE_HINT, why_incompatible
 from bench.search.pool import TASKS_PER_WORKER, Workers
 from faults.errors import UserError
+from faults.signals import handled
 
 T = TypeVar("T")
 
 LOCAL = "local"
 LOOPBACK = ("127.0.0.1", "::1", "localhost")
+RESPONSE_TIMEOUT_S = 20.0
+MAX_PARALLEL_CHECKS = 64
+LESS_MONITORING = {"distributed.worker.profile.enabled": False, "distributed.admin.tick.interval": "1s"}
+"""By default, each of Dask's processes spends 2 to 3% of a core on watching itself."""
 
 
 @contextmanager
@@ -32,15 +37,12 @@ def dask_workers(address: str, jobs: int, report: Callable[[str], None]) -> Iter
         from distributed import Client, KilledWorker
     except ImportError as error:
         raise UserError("--dask needs Dask; install the extra `campaign`, or: pip install distributed bokeh") from error
-    options = {} if address != LOCAL else _local_options(jobs)
-    report("starting Dask" if options else f"connecting to {address}")
-    try:
-        client = Client(**options) if options else Client(address)
-    except (OSError, ValueError, TypeError, RuntimeError) as error:
-        raise UserError(f"cannot use --dask {address}: {error}; give `local` or a running scheduler") from error
-    with client:
-        if options:
-            client.run(os.setpgid, 0, 0)  # Ctrl-C is for this process, which then closes the workers.
+    report("starting Dask" if address == LOCAL else f"connecting to {address}")
+    with ExitStack() as stack:
+        try:
+            client = stack.enter_context(_local_cluster(jobs) if address == LOCAL else Client(address))
+        except (OSError, ValueError, TypeError, RuntimeError) as error:
+            raise UserError(f"cannot use --dask {address}: {error}; docs/campaigns.md shows the setup") from error
         url = urlsplit(client.scheduler.address)
         if url.scheme not in ("tls", "wss") and url.hostname not in LOOPBACK:
             report(f"warning: anyone who reaches {address} can run code there and here; use tls:// or an SSH tunnel")
@@ -53,10 +55,19 @@ def dask_workers(address: str, jobs: int, report: Callable[[str], None]) -> Iter
             raise UserError("several workers died on the same seeds; see their logs, then run again") from error
 
 
-def _local_options(jobs: int) -> dict[str, object]:
-    """Return options for a local cluster. By default its dashboard would listen on all interfaces."""
+@contextmanager
+def _local_cluster(jobs: int) -> Iterator[Any]:
+    """Start a cluster on loopback, and yield its client."""
+    import dask
+    from distributed import Client
+
     addresses = {"host": "127.0.0.1", "dashboard_address": "127.0.0.1:0"}
-    return {**addresses, "n_workers": jobs, "threads_per_worker": 1, "silence_logs": logging.CRITICAL}
+    with dask.config.set(LESS_MONITORING):
+        # The workers inherit this, so that Ctrl-C reaches only the bench, which then closes them.
+        with handled([signal.SIGINT], signal.SIG_IGN):
+            client = Client(**addresses, n_workers=jobs, threads_per_worker=1, silence_logs=logging.CRITICAL)
+        with client:
+            yield client
 
 
 def _check_scheduler(client: Any) -> None:
@@ -90,7 +101,7 @@ class _CompatibleWorkers(Executor):
     def poll(self) -> int:
         """Check new workers, cancel tasks whose workers are all lost, and return the capacity. Raises UserError."""
         try:
-            threads: dict[str, int] = self._client.nthreads()
+            threads: dict[str, int] = self._client.nthreads(callback_timeout=RESPONSE_TIMEOUT_S)
             self._admit({worker: threads[worker] for worker in threads.keys() - self._seen})
         except (OSError, RuntimeError, AttributeError) as error:  # Dask sets `client.scheduler` to None.
             raise UserError("lost the connection to the scheduler; run the same command again to continue") from error
@@ -106,15 +117,20 @@ class _CompatibleWorkers(Executor):
         return len(self._usable) * TASKS_PER_WORKER
 
     def _admit(self, threads: dict[str, int]) -> None:
-        if not threads:
-            return
-        reasons = self._client.run(why_incompatible, code_digest(), workers=list(threads), on_error="return")
-        for worker, reason in reasons.items():
-            if isinstance(reason, Exception):
-                reason = f"{reason}; {UPDATE_HINT}"
-            elif threads[worker] > 1:
+        with ThreadPoolExecutor(MAX_PARALLEL_CHECKS) as pool:
+            reasons = pool.map(self._why_incompatible, threads)
+        for worker, reason in zip(threads, reasons, strict=True):
+            if threads[worker] > 1:
                 reason = f"its {threads[worker]} threads share one core; start it with --nthreads 1 --nworkers CORES"
             if reason:
                 self._report(f"worker {worker} refuses to run seeds: {reason}")
             else:
                 self._usable |= {worker}
+
+    def _why_incompatible(self, worker: str) -> str | None:
+        options = {"workers": [worker], "on_error": "return", "callback_timeout": RESPONSE_TIMEOUT_S}
+        try:
+            reason: str | Exception | None = self._client.run(why_incompatible, code_digest(), **options)[worker]
+        except TimeoutError:
+            return "it does not respond; restart it"
+        return f"{reason}; {UPDATE_HINT}" if isinstance(reason, Exception) else reason

@@ -23,19 +23,20 @@ POLL_S = 1.0
 UPDATE_HINT = "install the same version of the bench there, and restart it"
 
 
-class Failure(msgspec.Struct, frozen=True):
+class Failure(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The seeds that share one kind of violation, and the smallest case with it."""
 
     seeds: Ranges
     case: Case
     finding: Finding
+    is_shrunk: bool = False
 
     def __or__(self, other: Failure) -> Failure:
-        smaller = min(self, other, key=lambda failure: (size(failure.case), failure.case.seed))
-        return Failure(union(self.seeds, other.seeds), smaller.case, smaller.finding)
+        smaller = min(self, other, key=lambda failure: (size(failure.case), not failure.is_shrunk, failure.case.seed))
+        return msgspec.structs.replace(smaller, seeds=union(self.seeds, other.seeds))
 
 
-class Exploration(msgspec.Struct, frozen=True, omit_defaults=True):
+class Exploration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """The result of running some seeds. `|` merges two results, in either order."""
 
     seeds: Ranges = ()
@@ -62,7 +63,12 @@ def explore_serially(seeds: Iterable[int], search: SearchSpace, *, keep_going: b
     tune_gc()
     total = Exploration()
     for seed in seeds:
-        trial, ran = run_trial(search.case_of(seed), search.visibility), ranges_of([seed])
+        try:
+            trial = run_trial(search.case_of(seed), search.visibility)
+        except Exception as error:
+            error.add_note(f"the bench failed at seed {seed}; leave it out of --seeds to continue")
+            raise
+        ran = ranges_of([seed])
         failures = (Failure(ran, trial.violation.case, trial.violation.finding),) if trial.violation else ()
         total |= Exploration(ran, failures, trial.virtual_s, trial.cpu_s)
         if failures and not keep_going:

@@ -51,7 +51,7 @@ def test_campaign_survives_a_lost_worker_and_skips_one_with_other_sources(
     address = f"tcp://{ports.first_free(BASE)}"
     local = "--no-dashboard --dashboard-address 127.0.0.1:0"
     python(f"distributed.cli.dask_scheduler --host {address} {local}", ROOT)
-    worker = f"distributed.cli.dask_worker {address} --nthreads 1 --no-nanny {local}"
+    worker = f"distributed.cli.dask_worker {address} --host 127.0.0.1 --nthreads 1 --no-nanny {local}"
     first = python(worker, ROOT)
     python(worker, other)
     reports: list[str] = []

@@ -65,6 +65,7 @@ def test_merge_keeps_the_smallest_case(tmp_path: Path) -> None:
     assert kept.read_bytes() == small.read_bytes()
     assert size(case_file.load(kept)).faults == 0 < size(case_file.load(large)).faults
     assert bench(tmp_path, f"replay {kept}").exit_code == 1
+    assert "shrinking" not in bench(tmp_path / "merged", f"{command} --share 1/1").output
 
 
 def test_missing_share_is_listed_and_is_all_that_runs_afterwards(tmp_path: Path) -> None:
@@ -96,14 +97,22 @@ def test_other_options_or_sources_start_another_campaign(tmp_path: Path, monkeyp
     assert "form 3 campaigns" in bench(tmp_path, f"runs merge {tmp_path}").output
 
 
+def test_share_that_ran_nothing_does_not_pass_on_other_seeds(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert bench(tmp_path, f"{EXPLORE} --seeds 2 --share 1/2").exit_code == 0
+    monkeypatch.setattr("bench.commands.explore.explore", lambda *_, **__: ())
+    result = bench(tmp_path, f"{EXPLORE} --seeds 2 --share 2/2")
+    assert (result.exit_code, "none of the seeds was run" in result.output) == (2, True)
+
+
 def test_worker_with_other_sources_refuses_a_chunk() -> None:
     with pytest.raises(UserError, match="not 0123; install the same version"):
         run_chunk("0123", range(1), SearchSpace(), keep_going=True)
 
 
-def test_damaged_share_merges_nothing(tmp_path: Path) -> None:
+@pytest.mark.parametrize("damage", [(b"}}", b""), (b"seeds", b"sedes"), (b"[0,0]", b"[9,0]")])
+def test_damaged_share_merges_nothing(tmp_path: Path, damage: tuple[bytes, bytes]) -> None:
     bench(tmp_path / "a", f"{EXPLORE} --seeds 1 --share 1/1")
-    (tmp_path / "campaign.json").write_text("{")
+    (tmp_path / "campaign.json").write_bytes(stored(tmp_path / "a")["campaign.json"].replace(*damage))
     result = bench(tmp_path / "merged", f"runs merge {tmp_path}")
     assert (result.exit_code, stored(tmp_path / "merged")) == (2, {})
     assert f"cannot read {tmp_path / 'campaign.json'}" in result.output
