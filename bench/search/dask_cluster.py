@@ -23,7 +23,12 @@ LOCAL = "local"
 LOOPBACK = ("127.0.0.1", "::1", "localhost")
 RESPONSE_TIMEOUT_S = 20.0
 MAX_PARALLEL_CHECKS = 64
-LESS_MONITORING = {"distributed.worker.profile.enabled": False, "distributed.admin.tick.interval": "1s"}
+LESS_MONITORING = {
+    "distributed.worker.profile.enabled": False,
+    "distributed.admin.tick.interval": "1s",
+    "distributed.admin.system-monitor.interval": "5s",
+    "distributed.worker.memory.monitor-interval": "5s",
+}
 """By default, each of Dask's processes spends 2 to 3% of a core on watching itself."""
 
 
