@@ -53,18 +53,20 @@ def old_leader_returns(rng: random.Random, nodes: Sequence[str]) -> Faults:
 
 
 def compaction_during_partition(rng: random.Random, nodes: Sequence[str]) -> Faults:
-    """Compact on both sides of a partition. Then stop all nodes, and restart first those that may lag."""
+    """Compact on both sides of a partition. Then stop all nodes, and restart the newest leader last.
+
+    The node that was cut off may then hold the only copy of the latest writes.
+    """
     stop = rng.choice((Crash, Shutdown))
-    lagging, last, *others = rng.sample(nodes, len(nodes))
     yield FillLog(at_s=0, margin=rng.randint(2, 8))
-    yield Cut(at_s=0.25, for_s=2, sources=(rng.choice(("leader", *ROLES)),))
+    yield Cut(at_s=0.25, for_s=2, sources=(rng.choice(("leader", "leader", *ROLES)),))
     yield Clients(at_s=0.25, for_s=0.5, number=18)
     yield Write(at_s=0.75)
     yield Clients(at_s=0.75, for_s=5.25, number=6)
-    yield stop(at_s=4, for_s=2.5, node=lagging)
+    yield stop(at_s=4, for_s=2.5, node="leader")
     yield Write(at_s=4.5)
-    yield stop(at_s=6, for_s=2, node=last)
-    yield from (stop(at_s=6, for_s=0.5, node=node) for node in others)
+    yield stop(at_s=6, for_s=2, node="leader")
+    yield from (stop(at_s=6, for_s=0.5, node=node) for node in nodes)
     yield Write(at_s=7)
 
 
