@@ -283,8 +283,7 @@ class LiveCluster(Cluster):
         }
 
     def _on_prometheus_exit(self, why: str) -> None:
-        self.warnings.append(f"monitoring stopped: {why}")
-        log_warning(self._stream, self.warnings[-1])
+        self._warn(f"monitoring stopped: {why}")
 
     def poll_statuses(self) -> None:
         """Record the nodes' statuses and, if the system reports them, their state digests."""
@@ -602,19 +601,21 @@ class LiveCluster(Cluster):
         return True
 
     def _note_failure(self, failure: str) -> None:
-        self.warnings.append(failure)
-        log_warning(self._stream, failure)
         self.note(FAILURE, detail=failure)
+        self._warn(failure)
+
+    def _warn(self, warning: str) -> None:
+        log_warning(self._stream, warning)
+        self.warnings.append(warning)  # Last, because other threads wait for it and then read the log.
 
     def _note_fault(self, fault: FaultEvent) -> None:
         attempted = (
             {} if fault.attempted is None else {"attempted": fault.attempted, "counted": self.system.traffic_unit}
         )
-        if fault.action == RESTARTED:
-            self.warnings.append(f"Toxiproxy was restarted ({fault.detail}): every connection broke")
-            log_warning(self._stream, self.warnings[-1])
         links = ",".join(map(str, fault.links))
         self.note(fault.action, at_s=fault.at_s - self.recording.zero_s, links=links, detail=fault.detail, **attempted)
+        if fault.action == RESTARTED:
+            self._warn(f"Toxiproxy was restarted ({fault.detail}): every connection broke")
         if fault.action in ("heal", KEPT):
             # Scan in the background: the scenario may be measuring recovery time.
             self._wait_for_scan()
