@@ -51,7 +51,7 @@ def fill_log(cluster: Cluster, margin: int, rng: random.Random) -> None:
     if interval is None:
         write_until(MAX_SEARCH_WRITES, has_shrunk, SEARCH_S)
         interval = written if has_shrunk() else None
-        margin += 2 * CLIENTS  # Writes in flight inflate the measured interval, and the target is two intervals.
+        margin += 4 * CLIENTS  # About two writes per client inflate the measured interval, and the target is two.
     if interval:
         least = max(written, LARGE_KEYS) + margin
         write_until(least + -least % interval - margin, lambda: False, FILL_S)
