@@ -53,7 +53,7 @@ def template_fields(
     node: NodePlan, peers: Mapping[str, NodePlan], members: Sequence[str], description: Description, common: Fields
 ) -> dict[str, str]:
     """Return all template fields of a node, including the `common` ones."""
-    fields = {**common, **node_fields(node, peers), "nodes": ",".join(members)}
+    fields = {**common, **node_fields(node, peers), "nodes": ",".join(members), "size": str(len(members))}
     for name, peer in peers.items():
         fields |= {f"{field}:{name}": value for field, value in node_fields(peer, peers).items()}
     for field, names in {"members": members, "peers": [name for name in members if name != node.name]}.items():

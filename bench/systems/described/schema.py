@@ -23,7 +23,7 @@ from faults.errors import UserError
 D = TypeVar("D", bound="Description")
 
 MAX_FILE_BYTES = 1024 * 1024
-FIELDS = ("node", "n", "data", "folder", "release", "python")
+FIELDS = ("node", "n", "size", "data", "folder", "release", "python")
 """A node's template fields, besides its addresses and the options. docs/your-database.md explains them."""
 LISTS = ("nodes", "peers", "members", "peers...", "members...")
 ACTIONS = ("init", "ready", "leader", "members", "join", "leave", "transfer", "stop")
