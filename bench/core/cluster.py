@@ -56,6 +56,7 @@ from faults.keep_on_failure import KeepOnFailure
 from faults.links import CLIENT, Address, Link
 from faults.network import NetworkFaults
 from faults.nodes import HEALTHY, NodeFaults, NodeKind, NodeState
+from faults.power_loss import DataLoss
 
 T = TypeVar("T")
 
@@ -529,6 +530,10 @@ class Cluster(abc.ABC):
 
     def halt(self, nodes: Collection[str]) -> None:  # noqa: B027
         """Freeze nodes that are about to be killed, so that they die at one instant although each kill takes time."""
+
+    def discard_unsynced(self, node: str) -> DataLoss:
+        """Discard the unsynced writes of a node that is down. A simulated kill has done so already."""
+        return DataLoss({}, [])
 
     def power_off(self, nodes: Iterable[str]) -> None:
         """Cut the power to all these nodes at once, discarding unsynced writes. Every simulated kill does this."""

@@ -52,6 +52,7 @@ from bench.core.schedule import (
     Move,
     Noise,
     Pause,
+    PowerLoss,
     Read,
     Shutdown,
     SlowDisk,
@@ -187,6 +188,16 @@ class Nemesis:
         if together[1:] and fault is together[0]:
             self.cluster.halt([other.node for other in together])
         return self.cluster.node_faults.injected(node, NodeKind.DOWN, NodeState(down=True))
+
+    @contextmanager
+    def lose_power(self, fault: PowerLoss) -> Iterator[None]:
+        nodes = dict.fromkeys(map(self._resolve, fault.nodes))
+        self.cluster.halt(nodes)
+        with ExitStack() as down:
+            for node in nodes:
+                down.enter_context(self.cluster.node_faults.injected(node, NodeKind.DOWN, NodeState(down=True)))
+                self.cluster.discard_unsynced(node)
+            yield
 
     def shut_down(self, fault: Shutdown) -> AbstractContextManager[None]:
         node = self._resolve(fault.node)
@@ -432,6 +443,7 @@ Injector = Callable[[Nemesis, Any], AbstractContextManager[None]]
 
 INJECTORS: dict[type[Fault], Injector] = {
     Crash: Nemesis.crash,
+    PowerLoss: Nemesis.lose_power,
     Shutdown: Nemesis.shut_down,
     Pause: Nemesis.on_node,
     ClockJump: Nemesis.on_node,

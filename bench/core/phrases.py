@@ -43,6 +43,7 @@ from bench.core.schedule import (
     Move,
     Noise,
     Pause,
+    PowerLoss,
     Read,
     Shutdown,
     SlowDisk,
@@ -201,6 +202,8 @@ def _fault(scheduled: AnyFault) -> str:
     match scheduled:
         case Crash(node=node, torn=torn):
             return f"{describe_target(node)} is killed{' during its next fsync (torn write)' if torn else ''}"
+        case PowerLoss(nodes=nodes):
+            return f"the power of {listed([describe_target(node) for node in nodes])} is off"
         case Shutdown(node=node, upgrade=upgrade):
             return f"{describe_target(node)} is {'upgraded and ' if upgrade else ''}shut down"
         case Pause(node=node):

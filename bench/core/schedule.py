@@ -59,7 +59,7 @@ class Fault(msgspec.Struct, frozen=True, kw_only=True, tag_field="fault", tag=Tr
 
 
 class Crash(Fault, frozen=True, kw_only=True):
-    """A kill, followed by a restart on the synced data. A crash at time 0 delays the node's first start."""
+    """A kill, followed by a restart. A crash at time 0 delays the node's first start."""
 
     node: Name
     torn: bool = False
@@ -72,6 +72,15 @@ class Crash(Fault, frozen=True, kw_only=True):
     @property
     def needs(self) -> tuple[str, ...]:
         return ("torn_writes",) if self.torn else ()
+
+
+class PowerLoss(Fault, frozen=True, kw_only=True):
+    """A simultaneous kill of nodes that also discards their unsynced writes, followed by a restart."""
+
+    nodes: Annotated[tuple[Name, ...], msgspec.Meta(min_length=1)]
+
+    NAMES: ClassVar[tuple[str, ...]] = ("nodes",)
+    NEEDS: ClassVar[tuple[str, ...]] = ("power_loss",)
 
 
 class Shutdown(Fault, frozen=True, kw_only=True):
@@ -244,6 +253,7 @@ AnyFault = (
     Crash
     | Shutdown
     | Pause
+    | PowerLoss
     | SlowDisk
     | FullDisk
     | Drift

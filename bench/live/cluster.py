@@ -470,10 +470,12 @@ class LiveCluster(Cluster):
                 self._processes[node].process.pause()
         for node in names:
             self.kill(node)
-        lost = {node: self._disks[node].lose_power() for node in names}
-        for node, loss in lost.items():
-            self.note("power_off", node=node, lost_bytes=sum(loss.lost_bytes.values()))
-        return lost
+        return {node: self.discard_unsynced(node) for node in names}
+
+    def discard_unsynced(self, node: str) -> DataLoss:
+        loss = self._disks[node].lose_power()
+        self.note("power_off", node=node, lost_bytes=sum(loss.lost_bytes.values()))
+        return loss
 
     def _on_exit(self, node: str, incarnation: RunningNode) -> None:
         incarnation.drain_log()

@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterator, Sequence
 
-from bench.core.operations import Leave
+from bench.core.operations import Join, Leave
 from bench.core.schedule import (
     ROLES,
     AnyFault,
@@ -19,7 +19,9 @@ from bench.core.schedule import (
     Crash,
     Cut,
     FillLog,
+    Limit,
     Pause,
+    PowerLoss,
     Read,
     Shutdown,
     Write,
@@ -60,11 +62,12 @@ def compaction_during_partition(rng: random.Random, nodes: Sequence[str]) -> Fau
     stop = rng.choice((Crash, Shutdown))
     yield FillLog(at_s=0, margin=rng.randint(2, 8))
     yield Cut(at_s=0.25, for_s=2, sources=(rng.choice(("leader", "leader", *ROLES)),))
-    yield Clients(at_s=0.25, for_s=0.5, number=18)
+    yield Clients(at_s=0.25, for_s=0.5, number=24)
     yield Write(at_s=0.75)
-    yield Clients(at_s=0.75, for_s=5.25, number=6)
+    yield Clients(at_s=0.75, for_s=1.5, number=6)
     yield stop(at_s=4, for_s=2.5, node="leader")
     yield Write(at_s=4.5)
+    yield Clients(at_s=4.5, for_s=1.5, number=3)  # Few, because a second compaction could repair the damage.
     yield stop(at_s=6, for_s=2, node="leader")
     yield from (stop(at_s=6, for_s=0.5, node=node) for node in nodes)
     yield Write(at_s=7)
@@ -81,8 +84,8 @@ def restarts_during_compaction(rng: random.Random, nodes: Sequence[str]) -> Faul
 
 
 def maintenance(rng: random.Random, nodes: Sequence[str]) -> Faults:
-    """Upgrade or restart every node in turn under load, and then remove one during a partition."""
-    yield Clients(at_s=0, for_s=1.5 * len(nodes) + 4, number=4)
+    """Upgrade or restart every node in turn under load, remove one during a partition, and add it again."""
+    yield Clients(at_s=0, for_s=1.5 * len(nodes) + 6, number=4)
     for turn, node in enumerate(rng.sample(nodes, len(nodes))):
         yield Write(at_s=1.5 * turn)
         # A system with one version drops the upgrade and keeps the restart.
@@ -92,6 +95,29 @@ def maintenance(rng: random.Random, nodes: Sequence[str]) -> Faults:
     yield Cut(at_s=at_s + 0.5, for_s=3, sources=(removed,))
     yield Write(at_s=at_s + 1)
     yield Ask(at_s=at_s + 1, for_s=3, node="leader", what=Leave(removed))
+    yield Ask(at_s=at_s + 4, for_s=2, node="leader", what=Join(removed))
+
+
+def power_loss_during_pause(rng: random.Random, nodes: Sequence[str]) -> Faults:
+    """Pause a node, cut the power of all others, and let it form a majority with the first that return."""
+    paused, late, *early = rng.sample(nodes, len(nodes)) if nodes[1:] else [*nodes, *nodes]
+    yield Clients(at_s=0, for_s=6, number=6)
+    yield Pause(at_s=0.5, for_s=2.25, node=paused)
+    yield Write(at_s=1)
+    yield PowerLoss(at_s=2.5, for_s=0.5, nodes=(late, *early))
+    yield Crash(at_s=2.6, for_s=2, node=late)
+    yield Write(at_s=3.5)
+
+
+def snapshot_on_slow_links(rng: random.Random, nodes: Sequence[str]) -> Faults:
+    """Compact while a node is down, and kill it or the leader while it catches up over slow links."""
+    lagging = rng.choice(nodes)
+    yield Crash(at_s=0, for_s=1.5, node=lagging)
+    yield Write(at_s=0.1)
+    yield FillLog(at_s=0.25, margin=0)
+    yield Clients(at_s=0.5, for_s=7, number=4)
+    yield Limit(at_s=1.25, for_s=6, targets=(lagging,), rate_kib_s=rng.choice((32, 128)))
+    yield Crash(at_s=round(rng.uniform(3, 6), 3), for_s=1, node=rng.choice((lagging, "leader")))
 
 
 SEQUENCES: Sequence[Callable[[random.Random, Sequence[str]], Faults]] = (
@@ -100,6 +126,8 @@ SEQUENCES: Sequence[Callable[[random.Random, Sequence[str]], Faults]] = (
     old_leader_returns,
     restarts_during_compaction,
     maintenance,
+    power_loss_during_pause,
+    snapshot_on_slow_links,
 )
 
 
