@@ -311,6 +311,16 @@ class ToxiproxyNetwork(LinkFaults):
             if not self._server.is_stopped and self._poll_nodes():
                 self._call_with_restart(self._apply)
 
+    def open_if_listening(self, port: int) -> None:
+        """Reopen the proxy on this port now if its target has begun to listen.
+
+        The next poll is too late for a node that opens a port and has a peer connect at once, as Galera does.
+        """
+        route = next(route for route in self._routes if route.listen.port == port)
+        if not is_listening(route.listen) and is_listening(route.upstream):
+            with contextlib.suppress(ToxiproxyError):  # The next poll reports it.
+                self.sync_with_nodes()
+
     def is_closed(self, node: str) -> bool:
         """Return whether links to the node are closed because it was not listening at the last poll."""
         return any(route.link.target == node for route in self._closed)

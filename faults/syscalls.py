@@ -79,6 +79,8 @@ class SyscallInterceptor:
         """Extra latency of each fsync."""
         self.fails_next = False
         """Whether the next fsync fails with EIO."""
+        self.before_connect: Callable[[int], None] = lambda port: None
+        """Called with the proxy's port before a redirected connection proceeds."""
         self.synced = SyncTracker()
         self.install_error: str | None = None
         self.redirects: Counter[int] = Counter()
@@ -175,7 +177,9 @@ class SyscallInterceptor:
                 redirected = redirect_sockaddr(sockaddr, self._dial)
                 if redirected != sockaddr:
                     os.pwrite(memory, redirected, pointer)
-                    self.redirects[int.from_bytes(redirected[2:4])] += 1
+                    port = int.from_bytes(redirected[2:4])
+                    self.redirects[port] += 1
+                    self.before_connect(port)
         except OSError:
             # Bad pointer: let the kernel report EFAULT.
             return 0

@@ -686,7 +686,9 @@ class LiveCluster(Cluster):
         self._processes[node] = self.system.start(
             self._plans[node], self.plan, peers=self._plans, bootstrap=bootstrap, stream=self._stream
         )
-        apply_fsync_faults(self._processes[node].process.interceptor, HEALTHY, self.node_faults.state(node))
+        if interceptor := self._processes[node].process.interceptor:
+            interceptor.before_connect = self.network.open_if_listening
+            apply_fsync_faults(interceptor, HEALTHY, self.node_faults.state(node))
 
     def _check_ports(self, node: str) -> None:
         """Record any program that took one of the node's ports while the node was down."""

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import errno
 import re
 import shutil
+import socket
 import textwrap
 from collections.abc import Callable
 from pathlib import Path
@@ -312,3 +314,27 @@ def test_a_case_is_unknown_if_a_node_never_reports_its_status(tmp_path: Path, mo
     case = Case(schedule=schedule, workload="keys", retries=False, system=str(system))
     run = run_case(case, runs=tmp_path, world="live")
     assert (run.verdict, "false exited" in run.decisive.reason) == (Verdict.UNKNOWN, True), run.explain()
+
+
+DIALER = """
+import socket, sys
+server = socket.create_server(("127.0.0.1", int(sys.argv[1])))
+while request := server.accept()[0]:
+    if request.recv(1):
+        request.sendall(bytes([socket.socket().connect_ex(("127.0.0.1", int(sys.argv[2])))]))
+"""
+
+
+def test_a_port_is_reachable_as_soon_as_it_listens(tmp_path: Path, toxiproxy: Path) -> None:
+    (tmp_path / "dialer.py").write_text(DIALER)
+    (tmp_path / "system.toml").write_text('command = "{python} dialer.py {client.port} {peer.port:n2}"')
+    with unopened(plan(2, system=str(tmp_path)), tmp_path / "runs", toxiproxy) as cluster, cluster:
+
+        def errno_of_connect() -> int:
+            with socket.create_connection(cluster.node_plan("n1").http) as dialer:
+                dialer.sendall(b"?")
+                return dialer.recv(1)[0]
+
+        assert errno_of_connect() == errno.ECONNREFUSED
+        with socket.create_server(cluster.node_plan("n2").raft):
+            assert errno_of_connect() == 0
