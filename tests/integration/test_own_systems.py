@@ -242,12 +242,12 @@ def left_behind(found: LiveCluster) -> list[psutil.Process]:
         ("sh leaves.sh", DidNotStartError, "did not start: it exited with status 0, .* in the foreground"),
         ("sh silent.sh", WaitTimeoutError, r"n1: .*nothing responds at 127\.0\.0\.1:\d+; it listens at no address"),
         (
-            "python3 -u -m http.server 0 --bind 127.0.0.1",
+            "{python} -u -m http.server 0 --bind 127.0.0.1",
             WaitTimeoutError,
             r"it listens at 127\.0\.0\.1:\d+; last output: Serving HTTP",
         ),
         (
-            "python3 -m http.server {client.port:n1} --bind 127.0.0.1",
+            "{python} -m http.server {client.port:n1} --bind 127.0.0.1",
             DidNotStartError,
             "n[12] did .*Address already in use",
         ),
@@ -262,7 +262,8 @@ def test_a_failed_start_gives_the_reason_and_leaves_no_process(
     error: type[Exception],
     words: str,
 ) -> None:
-    monkeypatch.setattr(cluster, "UP_DEADLINE_S", 4.0)
+    if error is WaitTimeoutError:
+        monkeypatch.setattr(cluster, "UP_DEADLINE_S", 4.0)
     typed = typed.replace("mydb", "sh")
     planned = plan(2, system=command_system_name(typed))
     with unopened(planned, here, toxiproxy) as found, pytest.raises(error, match=f"(?s){words}"), found:
@@ -298,7 +299,7 @@ def test_last_output_without_a_newline_is_logged(here: Path, toxiproxy: Path) ->
 
 
 def test_a_node_with_huge_output_does_not_block_the_start(here: Path, toxiproxy: Path) -> None:
-    system = command_system_name("python3 chatty.py {client}")
+    system = command_system_name("{python} chatty.py {client}")
     with unopened(plan(1, system=system), here, toxiproxy) as found, found:
         assert found.is_running("n1")
     assert found.recording.log.stat().st_size < 10_000_000
