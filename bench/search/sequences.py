@@ -65,7 +65,7 @@ def compaction_during_partition(rng: random.Random, nodes: Sequence[str]) -> Fau
     yield Clients(at_s=0.25, for_s=0.5, number=24)
     yield Write(at_s=0.75)
     yield Clients(at_s=0.75, for_s=1.5, number=6)
-    yield stop(at_s=4, for_s=2.5, node="leader")
+    yield stop(at_s=2.2, for_s=4.3, node="leader")  # Before the heal, so that the node that was cut off must follow.
     yield Write(at_s=4.5)
     yield Clients(at_s=4.5, for_s=1.5, number=3)  # Few, because a second compaction could repair the damage.
     yield stop(at_s=6, for_s=2, node="leader")
