@@ -559,6 +559,14 @@ class Cluster(abc.ABC):
             self.wait_until(lambda: self._responds(node), f"{node} responds after it was started", UP_DEADLINE_S)
         return node
 
+    def restart_killed(self) -> None:
+        """Start all killed nodes, and then wait until they respond. Some systems respond only once a majority runs."""
+        killed = [node for node in self.nodes if self.node_faults.state(node).down]
+        for node in killed:
+            self.node_faults.heal(node, ENDED_BY_RESTART)
+            self.note("restart", node=node, wipe=False, older=False, without="")
+        self.wait_until(lambda: all(map(self._responds, killed)), "the restarted nodes respond", UP_DEADLINE_S)
+
     def set_version(self, node: str, system: str | None = None) -> None:
         """Make the node run this version from its next start on; by default, the last one that --system names."""
         raise UnsupportedError(self.why_unsupported("upgrades"))

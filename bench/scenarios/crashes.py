@@ -71,8 +71,7 @@ def simultaneous_restart(cluster: Cluster, victims_of: Callable[[Cluster], list[
             cluster.wait_until(lambda: cluster.leader() is None, "no node leads without a majority")
         attempts = [cluster.client(node).put(f"alone-{node}", "lost") for node in cluster.nodes if node not in victims]
         assert not [put for put in attempts if put.outcome is Outcome.OK], "a minority acknowledged a write"
-        for node in victims:
-            cluster.restart(node)
+        cluster.restart_killed()
         write_more(cluster, load)
 
 
@@ -82,8 +81,7 @@ def power_loss(cluster: Cluster) -> None:
     with verified_writes(cluster) as load:
         write_more(cluster, load)
         cluster.power_off(cluster.nodes)
-        for node in cluster.nodes:
-            cluster.restart(node)
+        cluster.restart_killed()
         write_more(cluster, load)
 
 

@@ -44,8 +44,7 @@ def manual_snapshot(cluster: Cluster) -> None:
         write_more(cluster, load)
         for node in cluster.nodes:
             cluster.kill(node)
-        for node in cluster.nodes:
-            cluster.restart(node)
+        cluster.restart_killed()
         write_more(cluster, load)
     cluster.wait_until_converged()
     assert all(snapshot_index(cluster, node) for node in cluster.nodes)
@@ -132,8 +131,7 @@ def ten_thousand_keys(cluster: Cluster) -> None:
         cluster.wait_until(lambda: all(snapshot_index(cluster, node) for node in cluster.nodes), "snapshots everywhere")
     for node in cluster.nodes:
         cluster.kill(node)
-    for node in cluster.nodes:
-        cluster.restart(node)
+    cluster.restart_killed()
     write(cluster, "after")
     cluster.wait_until_converged()
     read_back(cluster)
