@@ -11,6 +11,8 @@ from click.testing import CliRunner
 from bench.cli import COMMANDS, cli
 from bench.core.case import PROFILES
 from bench.core.workload import WORKLOADS
+from bench.corpus import THIRD_PARTY_BUGS
+from bench.runs import case_file
 from bench.systems import find_system
 from tests.docs import PAGES, ROOT, commands, missing_lines, pages_with, write_files
 
@@ -56,3 +58,12 @@ def test_examples_print_what_is_shown(page: str, tmp_path: Path, monkeypatch: py
 def test_the_example_database_supports_reads_and_writes(page: str, tmp_path: Path) -> None:
     write_files(page, tmp_path)
     assert find_system(str(tmp_path / "mydb.toml")).why_unsupported("keys") is None
+
+
+def test_every_third_party_bug_has_a_page() -> None:
+    assert [name for name in THIRD_PARTY_BUGS if f"({name}.md)" not in PAGES["docs/found/README.md"]] == []
+
+
+def test_the_cases_beside_the_pages_load() -> None:
+    systems = {case_file.load(file).system for file in ROOT.glob("docs/found/*/*.json")}
+    assert {find_system(str(ROOT / system)).why_unsupported("terms") for system in systems} == {None}

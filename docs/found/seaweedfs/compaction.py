@@ -1,0 +1,22 @@
+from bench.scenarios import CLIENTS, Cluster, Put, followers, put, read_back, scenario
+
+
+@scenario(nodes=3, checks=CLIENTS)
+def leader_compacts_while_cut_off(cluster: Cluster) -> None:
+    """A former leader keeps its log across a restart, even if it compacted the log while it was cut off."""
+    for number in range(390):  # The library compacts at 400 entries.
+        old = put(cluster, "filler", str(number))
+    others = followers(cluster, old)
+    pending = [(Put(key, "1") for key in ["pending"]) for _ in range(12)]
+    with cluster.network.isolated(old), cluster.working(pending, [old]):
+        new = put(cluster, "filler", "after", among=others)
+    for number in range(20):  # A longer log than the old leader's avoids the bug in voting.
+        put(cluster, "filler", f"after-{number}", among=others)
+    (third,) = set(others) - {new}
+    cluster.kill(third)
+    put(cluster, "x", "1")  # Only the old and the new leader have this.
+    cluster.kill(new)
+    cluster.restart(old)
+    cluster.restart(third)
+    put(cluster, "filler", "end")
+    read_back(cluster)
