@@ -419,6 +419,7 @@ class Nemesis:
             if done > served:
                 served, deadline_s = done, max(deadline_s, self._next_deadline_s())
             if cluster.now_s >= deadline_s:
+                cluster.check_all_running()
                 last, reason = (attempts[-1].request, attempts[-1].reason) if attempts else (requests[0], "no response")
                 raise ViolationError("service_recovers", f"{describe_request(last)}: {reason}", since_s=0.0)
             self._poll_and_wait()
