@@ -20,6 +20,8 @@ from faults.errors import UserError
 
 pytestmark = pytest.mark.usefixtures("toxiproxy")
 
+STARTED_BY_SCRIPTS = {"dqlite": ["dqlite-demo"], "galera": ["mariadbd"], "patroni": ["patroni", "initdb"]}
+
 
 def require(system: str) -> None:
     try:
@@ -28,14 +30,20 @@ def require(system: str) -> None:
         pytest.skip(str(error))
     if system.startswith("zookeeper") and not Path("/usr/share/java/zookeeper.jar").exists():
         pytest.skip("libzookeeper-java is not installed")
-    if system.startswith("patroni") and not (os.geteuid() and shutil.which("patroni") and shutil.which("initdb")):
-        pytest.skip("this needs patroni and initdb on PATH, and a user other than root")
+    name = system.partition("@")[0]
+    if missing := [program for program in STARTED_BY_SCRIPTS.get(name, ()) if not shutil.which(program)]:
+        pytest.skip(f"{missing[0]} is not on PATH")
+    if name in ("galera", "patroni") and not os.geteuid():
+        pytest.skip("this needs a user other than root")
 
 
-@pytest.mark.parametrize("system", SHIPPED)
-def test_a_shipped_system_elects_a_leader_and_serves_clients(system: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    "system", [*sorted(SHIPPED.keys() - {"kafka"}), pytest.param("kafka@4.4.0", marks=pytest.mark.long)]
+)
+def test_a_shipped_system_serves_clients(system: str, tmp_path: Path) -> None:
     require(system)
-    run = run_scenario(SCENARIOS["three_nodes"], runs=tmp_path, world="live", system=system)
+    name = "power_loss" if find_system(system).why_unsupported("leader") else "three_nodes"
+    run = run_scenario(SCENARIOS[name], runs=tmp_path, world="live", system=system)
     assert run.verdict is Verdict.VALID, run.explain()
 
 
