@@ -672,6 +672,9 @@ class LiveCluster(Cluster):
                 why = f"{silent} has not started: {self.system.why_not_ready(self._plans[silent])}"
             problem = f"the cluster was not ready after {UP_DEADLINE_S * self.plan.settings.patience:g} s: {why}"
             raise WaitTimeoutError(f"{problem}; see {self.recording.log}, or raise --patience") from None
+        # Many systems never sync the files of their first start. In production the kernel has long written them.
+        for disk in self._disks.values():
+            disk.assume_synced()
 
     def _has_process(self, node: str) -> bool:
         return self.pid(node) is not None

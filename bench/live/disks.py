@@ -23,7 +23,7 @@ def apply_fsync_faults(interceptor: SyscallInterceptor | None, previous: NodeSta
 
 
 class Disk:
-    """A node's `data` folder inside the run folder `root`. Call the methods only while the node is down."""
+    """A node's `data` folder inside the run folder `root`. Change it only while the node is down."""
 
     def __init__(self, data: Path, root: Path) -> None:
         self._data = data
@@ -45,12 +45,16 @@ class Disk:
         """Replace the data with the last copy."""
         processes.copy(self._copy, self._data, self._root)
         self._synced, self.incomplete = SyncTracker(), False
-        self._synced.mark_all_synced(self._data)
+        self.assume_synced()
 
     def delete_files(self, files: Iterable[Path]) -> None:
         for file in files:
             file.unlink(missing_ok=True)
         self.incomplete = True
+
+    def assume_synced(self) -> None:
+        """Let the present data survive a power loss. The node may be running."""
+        self._synced.mark_all_synced(self._data)
 
     def record_exit(self, interceptor: SyscallInterceptor | None) -> None:
         """Record what an exited process had fsynced."""

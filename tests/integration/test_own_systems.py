@@ -19,7 +19,7 @@ from bench.core import cluster
 from bench.core.case import Case, Settings, plan
 from bench.core.cluster import Cluster, DidNotStartError, WaitTimeoutError
 from bench.core.operations import Operation, Outcome
-from bench.core.schedule import Clients, PowerLoss, Schedule
+from bench.core.schedule import Clients, Crash, PowerLoss, Schedule, Write
 from bench.core.verdict import Verdict, Visibility, first_violation
 from bench.live.cluster import LiveCluster
 from bench.report.run_view import view_of
@@ -80,16 +80,16 @@ def test_a_case_reads_back_acknowledged_writes(tmp_path: Path, toxiproxy: Path) 
     assert case_file.load(done.case_file).system == system
 
 
-def test_a_power_loss_in_a_case_discards_unsynced_writes(tmp_path: Path, toxiproxy: Path) -> None:
+def test_a_power_loss_discards_unsynced_writes_since_the_cluster_was_ready(tmp_path: Path, toxiproxy: Path) -> None:
     shutil.copy(TOYS / "register.py", tmp_path)
-    (tmp_path / "log.sh").write_text('test -e "$1/log" || echo unsynced > "$1/log"; shift; exec "$@"')
+    (tmp_path / "log.sh").write_text('echo started >> "$1/log"; shift; exec "$@"')
     description = (TOYS / "register.toml").read_text()
     (tmp_path / "system.toml").write_text(description.replace('command = "', 'command = "sh log.sh {data} '))
-    faults = (PowerLoss(at_s=0, for_s=0.1, nodes=("n1",)),)
+    faults = (Crash(at_s=0, for_s=0.1, node="n1"), Write(at_s=0.2), PowerLoss(at_s=0.3, for_s=0.1, nodes=("n1",)))
     schedule = Schedule(nodes=("n1", "n2"), members=("n1", "n2"), length_s=1, faults=faults)
     case = Case(schedule=schedule, workload="keys", retries=False, system=str(tmp_path))
     run = run_case(case, runs=tmp_path / "runs", world="live")
-    assert [(run.folder / "nodes" / node / "data/log").read_text() for node in schedule.nodes] == ["", "unsynced\n"]
+    assert (run.folder / "nodes/n1/data/log").read_text() == "started\n" * 2, "only the second of three lines is lost"
 
 
 def test_the_documented_example_class_works(tmp_path: Path, toxiproxy: Path) -> None:
