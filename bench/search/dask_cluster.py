@@ -29,7 +29,7 @@ LESS_MONITORING = {
     "distributed.admin.system-monitor.interval": "5s",
     "distributed.worker.memory.monitor-interval": "5s",
 }
-"""By default, each of Dask's processes spends 2 to 3% of a core on monitoring."""
+"""The default monitoring costs 2 to 3% of a core per process."""
 
 
 @contextmanager
