@@ -53,7 +53,7 @@ class Disk:
         self.incomplete = True
 
     def assume_synced(self) -> None:
-        """Let the present data survive a power loss. The node may be running."""
+        """Let files that are never synced keep their present content at a power loss. The node may be running."""
         self._synced.mark_all_synced(self._data)
 
     def record_exit(self, interceptor: SyscallInterceptor | None) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterator, Sequence
 
-from bench.core.operations import Join, Leave
+from bench.core.operations import Leave
 from bench.core.schedule import (
     ROLES,
     AnyFault,
@@ -84,8 +84,8 @@ def restarts_during_compaction(rng: random.Random, nodes: Sequence[str]) -> Faul
 
 
 def maintenance(rng: random.Random, nodes: Sequence[str]) -> Faults:
-    """Upgrade or restart every node in turn under load, remove one during a partition, and add it again."""
-    yield Clients(at_s=0, for_s=1.5 * len(nodes) + 6, number=4)
+    """Upgrade or restart every node in turn under load, and then remove one during a partition."""
+    yield Clients(at_s=0, for_s=1.5 * len(nodes) + 4, number=4)
     for turn, node in enumerate(rng.sample(nodes, len(nodes))):
         yield Write(at_s=1.5 * turn)
         # A system with one version drops the upgrade and keeps the restart.
@@ -95,12 +95,11 @@ def maintenance(rng: random.Random, nodes: Sequence[str]) -> Faults:
     yield Cut(at_s=at_s + 0.5, for_s=3, sources=(removed,))
     yield Write(at_s=at_s + 1)
     yield Ask(at_s=at_s + 1, for_s=3, node="leader", what=Leave(removed))
-    yield Ask(at_s=at_s + 4, for_s=2, node="leader", what=Join(removed))
 
 
 def power_loss_during_pause(rng: random.Random, nodes: Sequence[str]) -> Faults:
     """Pause a node, cut the power of all others, and let it form a majority with the first that return."""
-    paused, late, *early = rng.sample(nodes, len(nodes)) if nodes[1:] else [*nodes, *nodes]
+    paused, late, *early = rng.sample(nodes, len(nodes))
     yield Clients(at_s=0, for_s=6, number=6)
     yield Pause(at_s=0.5, for_s=2.25, node=paused)
     yield Write(at_s=1)
@@ -112,7 +111,7 @@ def power_loss_during_pause(rng: random.Random, nodes: Sequence[str]) -> Faults:
 def snapshot_on_slow_links(rng: random.Random, nodes: Sequence[str]) -> Faults:
     """Compact while a node is down, and kill it or the leader while it catches up over slow links."""
     lagging = rng.choice(nodes)
-    yield Crash(at_s=0, for_s=1.5, node=lagging)
+    yield Crash(at_s=0.05, for_s=1.5, node=lagging)
     yield Write(at_s=0.1)
     yield FillLog(at_s=0.25, margin=0)
     yield Clients(at_s=0.5, for_s=7, number=4)
