@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import contextlib
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,9 +17,17 @@ from tests.integration.browser import started, tab_of
 from tests.integration.shell import Shell
 
 
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Install Toxiproxy before the first test, because building it can take longer than a test's timeout."""
+    is_needed = any(item.path.is_relative_to(Path(__file__).parent) for item in session.items)
+    if is_needed and not session.config.option.collectonly:
+        with contextlib.suppress(UserError):  # The fixture reports it.
+            find_server(print)
+
+
 @pytest.fixture(scope="session")
 def toxiproxy() -> Path:
-    """Return the toxiproxy-server binary. The first worker that needs it installs it."""
+    """Return the toxiproxy-server binary."""
     return find_server(lambda step: print(step, flush=True))
 
 
