@@ -8,7 +8,7 @@ import os
 import sys
 import time
 from collections.abc import Iterable, Sequence
-from contextlib import closing
+from contextlib import closing, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import takewhile
@@ -73,6 +73,7 @@ PIPED_PROGRESS_EVERY_S = 30.0
 @click.option("--clients", type=click.IntRange(1, 256), help="The most clients at once; 24 for third-party systems.")
 @click.option("--for", "limit_ms", type=Milliseconds(), help="Stop exploring after this time, such as 10m.")
 @jobs_option
+@click.option("--keep-going", is_flag=True, help="Continue past violations, and shrink one case of each kind at the end.")
 @click.option("--share", metavar="K/N", help="Run the Kth of N parts of the seeds as a campaign; see `runs merge`.")
 @click.option("--dask", metavar="local|ADDRESS", help="Run the seeds as a campaign on a Dask cluster.")
 @click.option("--shrink-for", "shrink_ms", type=Milliseconds(), help="Time for shrinking; by default 1m, or 5m live.")
@@ -90,6 +91,7 @@ def explore_command(
     clients: int | None,
     limit_ms: int | None,
     jobs: int | None,
+    keep_going: bool,
     share: str | None,
     dask: str | None,
     shrink_ms: int | None,
@@ -101,8 +103,8 @@ def explore_command(
     Each seed gives one schedule of crashes, pauses, cuts, slow links, slow disks and membership changes under client
     load. The first failing case is shrunk, explained, and written to its run's folder.
 
-    A campaign (--share or --dask) continues past violations and keeps the smallest case of each. The same command
-    resumes it after an interruption.
+    In the simulator, --keep-going, --share or --dask starts a campaign, which continues past violations and keeps the
+    smallest case of each. The same command resumes it after an interruption.
     """
     is_campaign = share is not None or dask is not None
     if is_campaign and world == "live":
@@ -127,10 +129,12 @@ def explore_command(
     explorer = _Explorer(console(stderr=wants_json), search, runs_folder(), deadline_s, shrink_s, jobs)
     print_lines(console(stderr=True), _describe_cases(search, own_seeds))
     try:
-        if is_campaign:
+        if world == "live":
+            verdict = explorer.run_live(chosen, keep_going)
+        elif is_campaign or keep_going:
             verdict = explorer.run_campaign(ranges_of(chosen), ranges_of(own_seeds), dask)
         else:
-            verdict = explorer.run_live(chosen) if world == "live" else explorer.run_simulated(chosen)
+            verdict = explorer.run_simulated(chosen)
     finally:
         if wants_json:
             click.echo(json.dumps(explorer.summary))
@@ -201,7 +205,7 @@ class _Explorer:
                 shrunk = Failure(failure.seeds, smallest.case, smallest.finding, is_shrunk=True)
                 campaign.save(self.runs, Exploration(failures=(shrunk,)))
 
-    def run_live(self, seeds: Sequence[int]) -> Verdict:
+    def run_live(self, seeds: Sequence[int], keep_going: bool) -> Verdict:
         if (reason := find_system(self.search.system).why_unsupported("keys")) is not None:
             raise UserError(f"there is nothing to check: {reason}")
         fetch_programs(system=self.search.system)
@@ -209,14 +213,17 @@ class _Explorer:
         done: list[Run] = []
         try:
             with live_pool(self.runs.absolute(), "explore", self.search.visibility, self.jobs) as run_cases:
-                follow(self.out, run_cases(cases), done, until_invalid=True)
+                follow(self.out, run_cases(cases), done, until_invalid=not keep_going)
         finally:
+            failed = [run for run in done if run.verdict is Verdict.INVALID]
             checked = sum(run.verdict in (Verdict.VALID, Verdict.INVALID) for run in done)
-            self.summary.update(schedules=checked, not_checked=len(done) - checked)
-        if done and done[-1].verdict is Verdict.INVALID:
-            self._shrink(done[-1])
-            return Verdict.INVALID
-        return Verdict.VALID if checked else Verdict.UNKNOWN
+            self.summary.update(schedules=checked, not_checked=len(done) - checked, failed=list(map(as_json, failed)))
+        one_of_each_kind = list({run.fingerprint: run for run in failed}.values())
+        for run in one_of_each_kind:
+            # Ctrl-C ends the shrinking of this case, and must not start that of the next.
+            with nullcontext() if run is one_of_each_kind[-1] else preserving_interrupt():
+                self._shrink(run)
+        return Verdict.INVALID if failed else Verdict.VALID if checked else Verdict.UNKNOWN
 
     def _follow(self, totals: Iterable[Exploration], seeds: int) -> Exploration:
         """Show progress until the deadline, and return the last total. Prints it even after Ctrl-C."""

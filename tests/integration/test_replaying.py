@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import math
 import os
 import re
@@ -77,6 +78,19 @@ def test_each_try_reports_why_its_cluster_did_not_start(tmp_path: Path) -> None:
     output, _ = replay.communicate(timeout=60)
     assert replay.returncode == 2, output
     assert len(re.findall("UNKNOWN +[0-9].* did not start on", output)) == 2, output
+
+
+@pytest.mark.parametrize(("options", "cases"), [((), 1), (("--keep-going",), 2)])
+def test_live_search_stops_at_a_violation_unless_it_keeps_going(
+    options: tuple[str, ...], cases: int, toxiproxy: Path, tmp_path: Path, interceptor: None
+) -> None:
+    description = tmp_path / "panics.toml"
+    description.write_text(FORGETFUL.read_text().replace("{python} ", f"sh panic.sh {{python}} {FORGETFUL.parent}/"))
+    (tmp_path / "panic.sh").write_text('echo "panic: at every start"; exec "$@"')
+    search = "explore --world live --nodes 2 --seeds 1-2 --length 1 --clients 1 --jobs 1 --no-shrink --json"
+    explore = bench(tmp_path, toxiproxy, *search.split(), "--system", description, *options)
+    output, _ = explore.communicate(timeout=100)
+    assert (explore.returncode, len(json.loads(output.splitlines()[-1])["failed"])) == (1, cases), output
 
 
 def fewest_faults(runs: Path) -> float:

@@ -47,7 +47,7 @@ def test_ranges_behave_like_sets(first: set[int], second: set[int]) -> None:
 
 
 def test_merged_shares_equal_the_whole_in_any_order_and_with_repeats(tmp_path: Path) -> None:
-    whole = output(tmp_path / "whole", f"{TWO_VIOLATIONS} --share 1/1")
+    whole = output(tmp_path / "whole", f"{TWO_VIOLATIONS} --keep-going")
     assert len(whole["campaign"]["violations"]) == 2
     shares = [output(tmp_path / str(index), f"{TWO_VIOLATIONS} --share {index}/3") for index in (1, 2, 3)]
     assert [share["schedules"] for share in shares] == [13, 13, 14]
