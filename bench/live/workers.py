@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import random
 import threading
 import time
@@ -12,6 +13,9 @@ from bench.core.operations import Operation, Request
 from bench.core.workload import ClientState, OpGenerator, Rate
 
 Call = Callable[[int, str, Request], Operation]
+
+BACKOFF_SHARE, MAX_BACKOFF_S = 0.05, 0.5
+"""During an outage, a client waits at least this share of the outage so far. Fast retries starve nodes that restart."""
 
 
 class LiveWorkers:
@@ -82,15 +86,23 @@ class LiveWorkers:
 
     def _work(self, number: int, client: ClientState, at_once: bool) -> None:
         if not at_once:
-            self._throttle(0.0)
+            self._stopping.wait(self._rate.wait_s(0.0, self._random()))
+        outage_since_s = math.inf
         # `at_once` guarantees one request, because admin clients are often stopped right after they start.
         while client.next_request is not None and (at_once or not self._stopping.is_set()):
             at_once, sent_s = False, time.monotonic()
-            try:
-                client.on_response(self._call(number, client.node, client.next_request))
-            except NoSuchNodeError:
-                client.switch_node()
-            self._throttle(time.monotonic() - sent_s)
+            is_served = self._send(number, client, client.next_request)
+            now_s = time.monotonic()
+            outage_since_s = math.inf if is_served else min(outage_since_s, now_s)
+            backoff_s = min(BACKOFF_SHARE * (now_s - outage_since_s), MAX_BACKOFF_S)
+            self._stopping.wait(max(backoff_s, self._rate.wait_s(now_s - sent_s, self._random())))
 
-    def _throttle(self, latency_s: float) -> None:
-        self._stopping.wait(self._rate.wait_s(latency_s, self._random()))
+    def _send(self, number: int, client: ClientState, request: Request) -> bool:
+        """Send the request, and return whether a node served it."""
+        try:
+            operation = self._call(number, client.node, request)
+        except NoSuchNodeError:
+            client.switch_node()
+            return False
+        client.on_response(operation)
+        return operation.decided

@@ -129,6 +129,16 @@ def test_client_retries_until_a_node_has_the_role() -> None:
     assert nodes.requests == [(0, "leader", Get("x"))]
 
 
+def test_client_retries_less_often_as_an_outage_lasts() -> None:
+    nodes = FakeNodes("a")
+    nodes.outcome = Outcome.FAILED
+    workers = nodes.workers(distinct_writes(0, 0), among=("a",))
+    workers.start()
+    workers.join(1)
+    workers.stop()
+    assert len(nodes.requests) < 200, "its rate alone would allow 1,000"
+
+
 def test_client_skips_a_role_that_no_node_has() -> None:
     nodes = FakeNodes("b")
     workers = nodes.workers(reads("x"), among=("leader", "b"))
