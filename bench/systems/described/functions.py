@@ -158,13 +158,14 @@ def _in_thread(function: Callable[[], object]) -> Future[Any]:
     """Run the function in a daemon thread. An executor's thread would block the exit of the bench if it hung."""
     future: Future[Any] = Future()
 
-    def run() -> None:
+    def run(future: Future[Any]) -> None:
         try:
             future.set_result(function())
         except BaseException as error:  # noqa: BLE001
             future.set_exception(error)
+            del future  # The traceback has this frame. A cycle would keep the connection, and its threads, alive.
 
-    threading.Thread(target=run, name="client function", daemon=True).start()
+    threading.Thread(target=run, args=[future], name="client function", daemon=True).start()
     return future
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 from pathlib import Path
 
 import pytest
@@ -78,3 +79,16 @@ def test_cas_and_get_report_versions(tmp_path: Path) -> None:
 def test_a_bug_in_the_file_is_not_blamed_on_the_database(tmp_path: Path, source: str, error: str) -> None:
     with pytest.raises(UserError, match=error):
         connect(tmp_path, source).call(Get("k"))
+
+
+def test_a_failed_connection_is_freed_without_the_garbage_collector(tmp_path: Path) -> None:
+    source = """class Db:
+    def __del__(self): self.freed.touch()
+def connect(*_): return Db()
+def put(db, key, value, fields): db.freed = pathlib.Path(fields["folder"], "freed"); raise OSError"""
+    gc.disable()
+    try:
+        connect(tmp_path, source).call(Put("k", "v"))
+        wait_until((tmp_path / "freed").exists, "the connection is freed")
+    finally:
+        gc.enable()
