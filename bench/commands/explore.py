@@ -7,7 +7,7 @@ import math
 import os
 import sys
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
@@ -56,6 +56,7 @@ from faults.errors import UserError
 from faults.signals import preserving_interrupt
 
 SAMPLE_SEEDS = 100
+MAX_UNCHECKED = 10
 PIPED_PROGRESS_EVERY_S = 30.0
 
 
@@ -73,7 +74,7 @@ PIPED_PROGRESS_EVERY_S = 30.0
 @click.option("--clients", type=click.IntRange(1, 256), help="The most clients at once; 24 for third-party systems.")
 @click.option("--for", "limit_ms", type=Milliseconds(), help="Stop exploring after this time, such as 10m.")
 @jobs_option
-@click.option("--keep-going", is_flag=True, help="Continue past violations, and shrink one case of each kind at the end.")
+@click.option("--keep-going", is_flag=True, help="Continue past violations, and then shrink one case of each kind.")
 @click.option("--share", metavar="K/N", help="Run the Kth of N parts of the seeds as a campaign; see `runs merge`.")
 @click.option("--dask", metavar="local|ADDRESS", help="Run the seeds as a campaign on a Dask cluster.")
 @click.option("--shrink-for", "shrink_ms", type=Milliseconds(), help="Time for shrinking; by default 1m, or 5m live.")
@@ -149,6 +150,16 @@ def _describe_cases(search: SearchSpace, seeds: Sequence[int]) -> str:
     return f"cases last {lengths} s (--length) and have up to {clients} at once (--clients)"
 
 
+def _unless_hopeless(runs: Iterable[Run]) -> Iterator[Run]:
+    """Pass the runs on. Raises UserError if the first `MAX_UNCHECKED` are all UNKNOWN, as when no node starts."""
+    is_hopeless = True
+    for number, run in enumerate(runs, 1):
+        yield run
+        is_hopeless = is_hopeless and run.verdict is Verdict.UNKNOWN
+        if is_hopeless and number == MAX_UNCHECKED:
+            raise UserError(f"giving up: the first {number} cases were all UNKNOWN; remove the cause shown above")
+
+
 @dataclass
 class _Explorer:
     """One invocation of `explore`."""
@@ -213,7 +224,7 @@ class _Explorer:
         done: list[Run] = []
         try:
             with live_pool(self.runs.absolute(), "explore", self.search.visibility, self.jobs) as run_cases:
-                follow(self.out, run_cases(cases), done, until_invalid=not keep_going)
+                follow(self.out, _unless_hopeless(run_cases(cases)), done, until_invalid=not keep_going)
         finally:
             failed = [run for run in done if run.verdict is Verdict.INVALID]
             checked = sum(run.verdict in (Verdict.VALID, Verdict.INVALID) for run in done)

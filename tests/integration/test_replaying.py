@@ -93,6 +93,14 @@ def test_live_search_stops_at_a_violation_unless_it_keeps_going(
     assert (explore.returncode, len(json.loads(output.splitlines()[-1])["failed"])) == (1, cases), output
 
 
+def test_live_search_gives_up_if_no_cluster_starts(toxiproxy: Path, tmp_path: Path, interceptor: None) -> None:
+    description = tmp_path / "exits.toml"
+    description.write_text(FORGETFUL.read_text().replace("{python}", "false"))
+    explore = bench(tmp_path, toxiproxy, "explore", "--world", "live", "--nodes", "2", "--system", description)
+    output, _ = explore.communicate(timeout=100)
+    assert (explore.returncode, output.count("did not start"), "giving up" in output) == (2, 10, True), output
+
+
 def fewest_faults(runs: Path) -> float:
     return min((len(case_file.load(file).schedule.faults) for file in runs.glob("*/*/smallest.json")), default=math.inf)
 
