@@ -1,10 +1,14 @@
 """Node processes that run an unmodified program under the syscall interceptor.
 
-The program's output goes to the node's folder and, line by line, to the cluster log.
+The program's output goes to the node's folder and, line by line, to the cluster log. It passes through a pipe,
+because a full-disk fault would keep the program from writing a file, and hide the very errors that it causes.
 """
 
 from __future__ import annotations
 
+import contextlib
+import fcntl
+import io
 import logging
 import os
 import shlex
@@ -12,7 +16,7 @@ import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import BinaryIO, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
@@ -27,8 +31,10 @@ POLL_S = 0.05
 TAIL_BYTES = 64 * 1024
 MAX_LINE_CHARS = 2000
 """Longer lines are truncated in the cluster log, but not in the node's own file."""
-MAX_BYTES_PER_POLL = 1 << 20
-"""Keeps a program that floods its output from stalling the bench."""
+PIPE_BYTES = 1 << 20
+"""A program that writes more than this between two polls has to wait."""
+BUSY_BYTES = 1 << 16
+"""After this much output, the next poll follows at once."""
 
 
 class Line(NamedTuple):
@@ -59,8 +65,8 @@ class ProgramProcess:
     ) -> None:
         self._output = node.folder / "stdout.log"
         self._output.touch(mode=0o600)
-        self._start_offset = self._output.stat().st_size
-        """The size in bytes of earlier incarnations' output."""
+        self._tail = self._partial_line = b""
+        self._pipe_lock = threading.Lock()
         self._node, self._stream, self._parse_line = node.name, stream, read
         self._listeners = tuple(node.dial.values())
         self._sent = SentBytesCounter(self._listeners)
@@ -70,13 +76,9 @@ class ProgramProcess:
         for path in synced:
             with path.open("rb") as file:
                 interceptor.synced.record_sync(file.fileno())
+        self._pipe, pipe_path = _open_pipe()
         self.process: ManagedProcess = launch_program(
-            argv,
-            env=env or {},
-            output=self._output,
-            name=node.name,
-            interceptor=interceptor,
-            folder=folder,
+            argv, env=env or {}, output=pipe_path, name=node.name, interceptor=interceptor, folder=folder
         )
         self._record_launch()
         self._exited = threading.Event()
@@ -101,33 +103,36 @@ class ProgramProcess:
 
     def printed(self) -> str:
         """Return the tail of this incarnation's output."""
-        with self._output.open("rb") as output:
-            size = output.seek(0, os.SEEK_END)
-            output.seek(max(self._start_offset, size - TAIL_BYTES))
-            return output.read().decode(errors="replace")
+        self._forward_available()
+        return self._tail.decode(errors="replace")
 
     def drain_log(self) -> None:
         self._exited.set()
         self._reader.join()
 
     def _forward_output(self) -> None:
-        with self._output.open("rb") as output:
-            output.seek(self._start_offset)
-            pending = b""
-            exited = False
-            while not exited:
-                # Check before reading, so that the final output is not missed.
-                exited = self._exited.wait(POLL_S)
-                if skipped := skip_backlog(output, MAX_BYTES_PER_POLL):
-                    self._log(Line(f"skipped {skipped} bytes of output; see {self._output}", logging.WARNING))
-                    pending = b""
-                for line in output:
-                    pending = pending[:MAX_BYTES_PER_POLL] + line
-                    if pending.endswith(b"\n"):
-                        self._log(self._parse_line(pending.decode(errors="replace").rstrip()))
-                        pending = b""
-            if pending:
-                self._log(self._parse_line(pending.decode(errors="replace")))
+        pause_s = POLL_S
+        while not self._exited.wait(pause_s):
+            pause_s = 0 if self._forward_available() >= BUSY_BYTES else POLL_S
+        self._forward_available()
+        with self._pipe_lock:
+            self._pipe.close()
+        if self._partial_line:
+            self._log(self._parse_line(self._partial_line.decode(errors="replace")))
+
+    def _forward_available(self) -> int:
+        """Copy what the pipe has to the node's file and the cluster log, and return the number of bytes."""
+        with self._pipe_lock:
+            if self._pipe.closed or not (data := self._pipe.read(PIPE_BYTES)):
+                return 0
+            # The watchdog reports a full disk. If this thread ended, the program would block on its output.
+            with contextlib.suppress(OSError), self._output.open("ab") as output:
+                output.write(data)
+            self._tail = (self._tail + data)[-TAIL_BYTES:]
+            *lines, self._partial_line = (self._partial_line[:PIPE_BYTES] + data).split(b"\n")
+            for line in lines:
+                self._log(self._parse_line(line.decode(errors="replace").rstrip()))
+            return len(data)
 
     def _log(self, line: Line) -> None:
         record = logging.LogRecord("log", line.level, __file__, 0, line.text[:MAX_LINE_CHARS], None, None)
@@ -137,9 +142,10 @@ class ProgramProcess:
         self._stream.handle(record)
 
 
-def skip_backlog(output: BinaryIO, max_bytes: int) -> int:
-    """Seek forward until at most `max_bytes` remain. Return the number of bytes skipped."""
-    position = output.tell()
-    skipped = max(0, output.seek(0, os.SEEK_END) - position - max_bytes)
-    output.seek(position + skipped)
-    return skipped
+def _open_pipe() -> tuple[io.FileIO, Path]:
+    """Return a pipe's non-blocking read end, and a path at which another process can open it for writing."""
+    reader, writer = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+    os.close(writer)
+    with contextlib.suppress(PermissionError):  # The user's pipes have a total limit; the default size works too.
+        fcntl.fcntl(reader, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
+    return io.FileIO(reader), Path(f"/proc/{os.getpid()}/fd/{reader}")

@@ -298,6 +298,28 @@ def test_last_output_without_a_newline_is_logged(here: Path, toxiproxy: Path) ->
     assert "last words" in found.recording.log.read_text()
 
 
+def test_output_is_logged_while_the_disk_is_full(here: Path, toxiproxy: Path) -> None:
+    (here / "writer.sh").write_text("echo up; while echo x >> file; do sleep 0.01; done; echo it failed")
+    with unopened(plan(1, system=command_system_name("sh writer.sh", "up")), here, toxiproxy) as found, found:
+        found.fill_disk("n1")
+    assert "it failed" in found.recording.log.read_text()
+
+
+@pytest.mark.parametrize(("pattern", "verdict"), [("call an operator", Verdict.UNKNOWN), ("other", Verdict.INVALID)])
+def test_a_node_may_exit_after_asking_for_an_operator(
+    pattern: str, verdict: Verdict, tmp_path: Path, toxiproxy: Path
+) -> None:
+    shutil.copy(TOYS / "register.py", tmp_path)
+    (tmp_path / "once.sh").write_text('mkdir "$1/started" || { echo call an operator; exit 3; }; shift; exec "$@"')
+    description = (TOYS / "register.toml").read_text().replace('command = "', 'command = "sh once.sh {data} ')
+    (tmp_path / "system.toml").write_text(f'log.needs_operator = ["{pattern}"]\n{description}')
+    faults = (Crash(at_s=0, for_s=0.1, node="n1"),)
+    schedule = Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2", "n3"), length_s=1, faults=faults)
+    case = Case(schedule=schedule, workload="keys", retries=False, system=str(tmp_path))
+    run = run_case(case, runs=tmp_path / "runs", world="live")
+    assert [found.verdict for found in run.findings if found.check == "no_node_crashes"] == [verdict], run.explain()
+
+
 def test_a_node_with_huge_output_does_not_block_the_start(here: Path, toxiproxy: Path) -> None:
     system = command_system_name("{python} chatty.py {client}")
     with unopened(plan(1, system=system), here, toxiproxy) as found, found:
