@@ -362,7 +362,8 @@ class Nemesis:
                     details = tuple(f"{node}: {status or 'no response'}" for node, status in statuses.items())
                     leader = leader_among(statuses.values())
                     nodes = tuple(statuses) if leader is None else (leader.name,)
-                    reason = divergence(statuses.values())
+                    has_leaders = cluster.why_unsupported("leader") is None
+                    reason = divergence(statuses.values()) if has_leaders else "not every node responds"
                     raise ViolationError("nodes_converge", reason, details=details, nodes=nodes, since_s=0.0)
                 for node in self._misaddressed_members():
                     # Repeat periodically: a delayed earlier request may undo this one.
