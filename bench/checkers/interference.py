@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Callable
-from dataclasses import replace
 
 from bench.checkers.fault_coverage import bypass_reason
 from bench.core.evidence import FAILURE, PORT_TAKEN, Evidence
@@ -51,9 +50,7 @@ def excused(finding: Finding, evidence: Evidence) -> Finding:
     Use this only for findings that a broken link or a full disk can explain. Neither excuses a safety violation.
     """
     interference = no_bench_failure(evidence)
-    if finding.verdict is not Verdict.INVALID or interference.verdict is Verdict.VALID:
-        return finding
-    return replace(finding, verdict=Verdict.UNKNOWN, reason=f"{finding.reason}; but {interference.reason}")
+    return finding if interference.verdict is Verdict.VALID else finding.unless(interference.reason)
 
 
 def assumes_no_bench_failure(check: Callable[[Evidence], Finding]) -> Callable[[Evidence], Finding]:

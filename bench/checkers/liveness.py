@@ -17,6 +17,7 @@ from bench.checkers.clocks import clock_jump_reason
 from bench.checkers.elections import Leadership, leaderships, reported_leaderships
 from bench.checkers.hung_clients import hung_client_reason
 from bench.checkers.interference import interference_reason
+from bench.checkers.logs import operator_reason
 from bench.checkers.majorities import Majority, majorities
 from bench.checkers.stable_storage import assumes_stable_storage
 from bench.core.case import Settings
@@ -51,15 +52,10 @@ def healthy_majority_is_available(evidence: Evidence) -> Finding:
     served = [] if traced else [Leadership(at_s, at_s, "", 0) for group in requests for at_s in group.served_s]
     for majority in healthy:
         if finding := _find_leaderless(majority, sorted([*leaders, *served]), deadline_s):
-            return _excused(finding, interference_reason(evidence) or clock_jump_reason(evidence))
+            return finding.unless(outage_excuse(evidence))
         if finding := _find_outage(majority, requests, deadline_s):
-            excuse = (
-                interference_reason(evidence)
-                or clock_jump_reason(evidence)
-                or hung_client_reason(evidence)
-                or _short_timeout_reason(evidence.settings)
-            )
-            return _excused(finding, excuse)
+            excuse = outage_excuse(evidence) or hung_client_reason(evidence) or _short_timeout_reason(evidence.settings)
+            return finding.unless(excuse)
     lasted_s = sum(majority.lasted_s for majority in healthy)
     operations = [operation for operation in evidence.history if any(kind.matches(operation) for kind in KINDS)]
     had_requests = any(
@@ -70,6 +66,11 @@ def healthy_majority_is_available(evidence: Evidence) -> Finding:
     outcome = f"waited {deadline_s:g} s for a response" if had_requests else "sent a write or a fresh read"
     reason = f"a majority was healthy for {lasted_s:.1f} s, and no client {outcome}"
     return Finding(CHECK, Verdict.VALID, reason)
+
+
+def outage_excuse(evidence: Evidence) -> str | None:
+    """Return why an outage in this run is no proof of a bug, or None."""
+    return interference_reason(evidence) or operator_reason(evidence) or clock_jump_reason(evidence)
 
 
 def liveness_deadline_s(settings: Settings) -> float:
@@ -92,12 +93,6 @@ def _leased_intervals(leadership: Leadership, evidence: Evidence) -> Iterator[Le
             leadership = replace(leadership, since_s=later["at_s"])
     if leadership.since_s < leadership.until_s:
         yield leadership
-
-
-def _excused(finding: Finding, excuse: str | None) -> Finding:
-    if excuse is None:
-        return finding
-    return replace(finding, verdict=Verdict.UNKNOWN, reason=f"{finding.reason}; but {excuse}")
 
 
 def _short_timeout_reason(settings: Settings) -> str | None:

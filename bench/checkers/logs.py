@@ -8,7 +8,7 @@ import msgspec
 
 from bench.checkers import interference, stable_storage
 from bench.core.events import fault_of
-from bench.core.evidence import LOG_ERROR, Evidence, Record
+from bench.core.evidence import LOG_ERROR, NEEDS_OPERATOR, Evidence, Record
 from bench.core.operations import Leave, Outcome
 from bench.core.schedule import FullDisk
 from bench.core.verdict import Finding, Verdict
@@ -35,9 +35,11 @@ class LogPatterns(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     ignore: tuple[str, ...] = ()
     invalid: tuple[str, ...] = ()
     unknown: tuple[str, ...] = ()
+    needs_operator: tuple[str, ...] = ()
+    """Lines after which a node may, by design, exit or stay unavailable until an operator steps in."""
 
     def __post_init__(self) -> None:
-        for pattern in (*self.ignore, *self.invalid, *self.unknown):
+        for pattern in (*self.ignore, *self.invalid, *self.unknown, *self.needs_operator):
             try:
                 re.compile(pattern)
             except re.error as error:
@@ -55,6 +57,9 @@ class LogPatterns(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
                 return verdict
         return Verdict.VALID
 
+    def asks_for_operator(self, line: str) -> bool:
+        return any(re.search(pattern, line) for pattern in self.needs_operator)
+
 
 def errors_in_logs(evidence: Evidence) -> list[Finding]:
     """Report each error line, unless its node's damage or removal, or any node's data loss, excuses it."""
@@ -65,6 +70,12 @@ def errors_in_logs(evidence: Evidence) -> list[Finding]:
             finding = Finding(CHECK, Verdict(record["verdict"]), reason, record["at_s"], nodes=(record["node"],))
             findings.append(interference.excused(finding, evidence))
     return findings
+
+
+def operator_reason(evidence: Evidence) -> str | None:
+    """Return why an outage or an exit may be intended (`LogPatterns.needs_operator`), or None."""
+    record = next((record for record in evidence.timeline if record["event"] == NEEDS_OPERATOR), None)
+    return None if record is None else f"{record['node']} may need an operator: it logged {record['line']!r}"
 
 
 def _is_expected(error: Record, evidence: Evidence) -> bool:

@@ -20,6 +20,7 @@ from bench.core.evidence import (
     FAILURE,
     LAUNCHED,
     LOG_ERROR,
+    NEEDS_OPERATOR,
     PORT_TAKEN,
     SCENARIO_END,
     STATE_DIGEST,
@@ -121,6 +122,7 @@ EVENTS: Mapping[str, Row] = {
     "move": Row("moved to {address}"),
     PORT_TAKEN: Row("lost its port {address} to {detail}"),
     LOG_ERROR: Row("logged: {line}", Kind.SUMMARY),
+    NEEDS_OPERATOR: Row("logged: {line}", Kind.SUMMARY),
     STATUS: Row("reported the role {role}"),
     STATE_DIGEST: Row("reported the digest {digest} at index {index}"),
     # Timeline: links and the bench itself

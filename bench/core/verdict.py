@@ -97,6 +97,12 @@ class Finding:
     operations: tuple[Cited, ...] = field(default=(), compare=False)
     """The operations that show the violation; the HTML page gives each a lane."""
 
+    def unless(self, excuse: str | None) -> Finding:
+        """Turn INVALID into UNKNOWN if there is an excuse."""
+        if excuse is None or self.verdict is not Verdict.INVALID:
+            return self
+        return replace(self, verdict=Verdict.UNKNOWN, reason=f"{self.reason}; but {excuse}")
+
     def about(self, *operations: Operation) -> Finding:
         """Return a copy that cites these operations. Pass the wrong response last: `keys` comes from it alone."""
         parts = (part.request for last in operations[-1:] for part in split_by_key(last))

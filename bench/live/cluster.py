@@ -27,7 +27,7 @@ from bench.core.cluster import (
     WaitTimeoutError,
     members_of,
 )
-from bench.core.evidence import FAILURE, LOG_ERROR, PORT_TAKEN, STATE_DIGEST
+from bench.core.evidence import FAILURE, LOG_ERROR, NEEDS_OPERATOR, PORT_TAKEN, STATE_DIGEST
 from bench.core.operations import Leave, Operation, Outcome, Request
 from bench.core.verdict import Verdict
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
@@ -81,6 +81,7 @@ class LiveCluster(Cluster):
         self.system = system
         self._is_formed = False
         self._logged_errors: set[tuple[str, Verdict]] = set()
+        self._need_operator: set[str] = set()
         self._toxiproxy_binary = server
         self._processes: dict[str, RunningNode] = {}
         self._connections = Connections(self._connect)
@@ -600,6 +601,9 @@ class LiveCluster(Cluster):
         if verdict is not Verdict.VALID and node in self.nodes and (node, verdict) not in self._logged_errors:
             self._logged_errors.add((node, verdict))
             self.note(LOG_ERROR, node=node, line=line[:300], verdict=verdict)
+        if self._is_formed and node not in self._need_operator and self.system.log_patterns.asks_for_operator(line):
+            self._need_operator.add(node)
+            self.note(NEEDS_OPERATOR, node=node, line=line[:300])
         return True
 
     def _note_failure(self, failure: str) -> None:

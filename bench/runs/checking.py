@@ -26,9 +26,9 @@ from bench.checkers import (
     stable_storage,
     statuses_are_consistent,
 )
-from bench.checkers.clocks import clock_jump_reason
 from bench.checkers.hung_clients import hung_client_reason
-from bench.checkers.logs import errors_in_logs
+from bench.checkers.liveness import outage_excuse
+from bench.checkers.logs import errors_in_logs, operator_reason
 from bench.core.cluster import ViolationError
 from bench.core.evidence import Evidence
 from bench.core.nemesis import RECOVERY_CHECKS
@@ -112,21 +112,19 @@ def finding_of(error: ViolationError, now_s: float) -> Finding:
 def excused(finding: Finding, evidence: Evidence) -> Finding:
     """Downgrade a violation to UNKNOWN if the nodes may not be its cause.
 
-    The bench may have failed, traffic may have bypassed a faulty link, a client may have hung, or a disk may have
-    lost fsynced data.
+    The bench may have failed, traffic may have bypassed a faulty link, a client may have hung, a disk may have lost
+    fsynced data, or the system may be waiting for an operator.
     """
     if finding.check != OUTCOME:
         finding = stable_storage.excused(finding, evidence)
     if finding.check == "no_node_crashes":
-        return interference.excused(finding, evidence)
-    other_cause = interference.interference_reason(evidence) or hung_client_reason(evidence)
-    if finding.check in RECOVERY_CHECKS or TIMED_OUT in finding.reason:
-        other_cause = other_cause or clock_jump_reason(evidence)
-    if finding.verdict is not Verdict.INVALID or other_cause is None:
-        return finding
+        return interference.excused(finding, evidence).unless(operator_reason(evidence))
     if finding.check not in (OUTCOME, *RECOVERY_CHECKS):
         return finding
-    return replace(finding, verdict=Verdict.UNKNOWN, reason=f"{finding.reason}; but {other_cause}")
+    other_cause = interference.interference_reason(evidence) or hung_client_reason(evidence)
+    if finding.check in RECOVERY_CHECKS or TIMED_OUT in finding.reason:
+        other_cause = other_cause or outage_excuse(evidence)
+    return finding.unless(other_cause)
 
 
 def run_check(check: Check, evidence: Evidence) -> Finding:

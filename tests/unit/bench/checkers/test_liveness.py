@@ -12,7 +12,7 @@ from bench.checkers import healthy_majority_is_available
 from bench.checkers.majorities import majorities
 from bench.core.case import Case, Settings, plan
 from bench.core.cluster import ViolationError
-from bench.core.evidence import SCENARIO_END, Evidence, Record
+from bench.core.evidence import NEEDS_OPERATOR, SCENARIO_END, Evidence, Record
 from bench.core.nemesis import Nemesis
 from bench.core.operations import Freshness, Get, Operation, Outcome, Put, Request, Response, Try
 from bench.core.schedule import Cut, Fault, FullDisk, JoinAtWrongAddress, Move, Schedule, SlowDisk
@@ -170,6 +170,12 @@ HEALS = {
     "delay": on_links(2.0, "end", *PAIRS, detail="delay"),
     "failed fsync": event_at(2.0, "restart", node="n1"),
 }
+
+
+def test_an_outage_is_unknown_if_a_node_asked_for_an_operator() -> None:
+    finding = check(timeline=[event_at(1.0, NEEDS_OPERATOR, node="n2", line="restart required")])
+    assert (check().verdict, finding.verdict) == (Verdict.INVALID, Verdict.UNKNOWN)
+    assert "n2 may need an operator: it logged 'restart required'" in finding.reason
 
 
 @pytest.mark.parametrize("why", HEALS)
