@@ -169,6 +169,7 @@ def _node_changes(record: Record, evidence: Evidence) -> Iterator[Change]:
     match event:
         case "kill" | "died" | "shut_down":
             yield Change(at_s, node, DOWN, STATES[DOWN])
+            yield Change(at_s, node, "pause")
         case "restart":
             ended = ENDED_BY_RESTART if evidence.traces.get(node) else (*ENDED_BY_RESTART, DOWN)
             yield from (Change(at_s, node, kind) for kind in ended)

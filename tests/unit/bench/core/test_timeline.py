@@ -63,6 +63,11 @@ def test_instant_restart_counts_as_up_despite_clock_rounding() -> None:
     assert timeline.active_faults(Evidence((), {"n1": (started,)}, (record(1.4, "kill", node="n1"),)), 2.0) == []
 
 
+def test_a_kill_ends_a_pause() -> None:
+    records = (record(1.0, "pause", node="n1"), record(2.0, "kill", node="n1"))
+    assert timeline.active_faults(Evidence((), {"n1": (record(3.0, "start"),)}, records), 4.0) == []
+
+
 def test_events_after_scenario_end_are_omitted() -> None:
     lines = split_lines(
         record(1.0, "kill", node="n1"),
