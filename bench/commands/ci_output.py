@@ -21,6 +21,7 @@ from bench import PROGRAM
 from bench.core.phrases import xml_safe
 from bench.core.timeouts import last_resort
 from bench.core.verdict import Verdict, worst
+from bench.runs.checking import OUTCOME
 from bench.runs.runner import Run
 from bench.runs.store import write_atomically
 from bench.scenarios import Scenario
@@ -241,7 +242,9 @@ def _write(file: Path, content: bytes) -> None:
 
 def reasons(run: Run) -> str:
     """Return the reasons for the run's verdict as one line."""
-    decisive = (finding for finding in run.findings if finding.verdict is run.verdict)
+    decisive = [finding for finding in run.findings if finding.verdict is run.verdict]
+    if run.verdict is Verdict.SKIPPED:  # Skipped checks do not matter if the scenario itself was skipped.
+        decisive = [finding for finding in decisive if finding.check == OUTCOME] or decisive
     return "; ".join(f"{finding.check}: {' '.join(finding.reason.split())}" for finding in decisive)
 
 

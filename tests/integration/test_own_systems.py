@@ -15,6 +15,7 @@ import pytest
 import requests
 
 import bench.systems.protocol
+from bench.commands.ci_output import reasons
 from bench.core import cluster
 from bench.core.case import Case, Settings, plan
 from bench.core.cluster import Cluster, DidNotStartError, WaitTimeoutError
@@ -106,7 +107,7 @@ def test_a_scenario_that_needs_the_leader_is_skipped_without_a_leader_section(tm
     system, world = str(TOYS / "register.toml"), "live"
     done = run_scenario(SCENARIOS["kill_leader"], runs=tmp_path, world=world, system=system)
     assert done.verdict is Verdict.SKIPPED, done.explain()
-    assert any("does not cover finding the leader" in finding.reason for finding in done.findings)
+    assert reasons(done).startswith("outcome: the description does not cover finding the leader")
 
 
 def test_etcd_described_in_toml_passes_kill_leader(tmp_path: Path, toxiproxy: Path) -> None:
