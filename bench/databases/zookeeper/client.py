@@ -26,3 +26,15 @@ def get(zk: KazooClient, key: str, linearizable: bool) -> bytes | None:
 
 def leader(zk: KazooClient) -> bool:
     return "Mode: leader" in zk.command(b"srvr")
+
+
+def members(zk: KazooClient) -> object:
+    return zk.get("/zookeeper/config")[0]
+
+
+def join(zk: KazooClient, target: dict[str, str]) -> None:
+    zk.reconfig(f"server.{target['n']}={target['quorum']}:{target['election.port']};{target['client']}", None, None)
+
+
+def leave(zk: KazooClient, target: dict[str, str]) -> None:
+    zk.reconfig(None, target["n"], None)
