@@ -15,7 +15,7 @@ from node import flaws
 
 def test_third_party_cases_name_their_systems() -> None:
     cases = [case_file.load(file) for file in (Path(corpus.__file__).parent / "third_party").glob("*.json")]
-    assert {case.system for case in cases} == {"etcd@3.5.2", "konsul-go", "pysyncobj@0.3.17", "redis"}
+    assert {case.system for case in cases} == {"etcd@3.5.2", "galera", "konsul-go", "pysyncobj@0.3.17", "redis"}
 
 
 def test_bug_is_explained_and_compared_with_correct_node() -> None:
