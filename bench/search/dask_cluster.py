@@ -23,13 +23,14 @@ LOCAL = "local"
 LOOPBACK = ("127.0.0.1", "::1", "localhost")
 RESPONSE_TIMEOUT_S = 20.0
 MAX_PARALLEL_CHECKS = 64
-LESS_MONITORING = {
+DASK_SETTINGS = {
+    "distributed.scheduler.worker-ttl": "30s",
     "distributed.worker.profile.enabled": False,
     "distributed.admin.tick.interval": "1s",
     "distributed.admin.system-monitor.interval": "5s",
     "distributed.worker.memory.monitor-interval": "5s",
 }
-"""The default monitoring costs 2 to 3% of a core per process."""
+"""By default, a frozen worker keeps its chunks for five minutes, and monitoring costs 2 to 3% of a core per process."""
 
 
 @contextmanager
@@ -67,7 +68,7 @@ def _local_cluster(jobs: int) -> Iterator[Any]:
     from distributed import Client
 
     addresses = {"host": "127.0.0.1", "dashboard_address": "127.0.0.1:0"}
-    with dask.config.set(LESS_MONITORING):
+    with dask.config.set(DASK_SETTINGS):
         # The workers inherit this, so that Ctrl-C reaches only the bench, which then closes them.
         with handled([signal.SIGINT], signal.SIG_IGN):
             client = Client(**addresses, n_workers=jobs, threads_per_worker=1, silence_logs=logging.CRITICAL)
