@@ -229,6 +229,8 @@ class _Explorer:
             failed = [run for run in done if run.verdict is Verdict.INVALID]
             checked = sum(run.verdict in (Verdict.VALID, Verdict.INVALID) for run in done)
             self.summary.update(schedules=checked, not_checked=len(done) - checked, failed=list(map(as_json, failed)))
+            if failed:
+                self._summarize(failed[0], failed[0].case_file)
         one_of_each_kind = list({run.fingerprint: run for run in failed}.values())
         for run in one_of_each_kind:
             # Ctrl-C ends the shrinking of this case, and must not start that of the next.
@@ -266,6 +268,9 @@ class _Explorer:
         return run_case(failure.case, runs=self.runs, world="simulated", name=name, visibility=visibility)
 
     def _shrink(self, failed: Run) -> Violation:
-        case = case_file.load(failed.case_file)
-        self.summary["violation"] = {"seed": case.seed, "file": str(failed.folder / SMALLEST), **as_json(failed)}
-        return shrink_and_print(self.out, failed, case, self.shrink_s, self.jobs)
+        self._summarize(failed, failed.folder / SMALLEST)
+        return shrink_and_print(self.out, failed, case_file.load(failed.case_file), self.shrink_s, self.jobs)
+
+    def _summarize(self, failed: Run, file: Path) -> None:
+        seed = case_file.load(failed.case_file).seed
+        self.summary["violation"] = {"seed": seed, "file": str(file), **as_json(failed)}
