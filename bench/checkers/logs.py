@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Collection
 
 import msgspec
 
@@ -72,10 +73,12 @@ def errors_in_logs(evidence: Evidence) -> list[Finding]:
     return findings
 
 
-def operator_reason(evidence: Evidence) -> str | None:
-    """Return why an outage or an exit may be intended (`LogPatterns.needs_operator`), or None."""
-    record = next((record for record in evidence.timeline if record["event"] == NEEDS_OPERATOR), None)
-    return None if record is None else f"{record['node']} may need an operator: it logged {record['line']!r}"
+def operator_reason(evidence: Evidence, nodes: Collection[str] | None = None) -> str | None:
+    """Return a reason for UNKNOWN if any node, or one of `nodes`, logged a line of `LogPatterns.needs_operator`."""
+    for record in evidence.timeline:
+        if record["event"] == NEEDS_OPERATOR and (nodes is None or record["node"] in nodes):
+            return f"{record['node']} may need an operator: it logged {record['line']!r}"
+    return None
 
 
 def _is_expected(error: Record, evidence: Evidence) -> bool:

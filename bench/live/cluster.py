@@ -79,7 +79,8 @@ class LiveCluster(Cluster):
         super().__init__(plan, recording)
         self.recording = recording
         self.system = system
-        self._is_formed = False
+        self._is_formed = system.why_unsupported("bootstrap_faults") is None
+        """Whether faults may begin. A system that supports faults during its bootstrap needs no forming."""
         self._logged_errors: set[tuple[str, Verdict]] = set()
         self._need_operator: set[str] = set()
         self._toxiproxy_binary = server
@@ -658,7 +659,7 @@ class LiveCluster(Cluster):
         return self.now_s - began_s
 
     def _form_cluster(self) -> None:
-        if self.why_unsupported("bootstrap_faults") is None or self._is_formed:
+        if self._is_formed:
             return
         why, reasons = "", self.system.form_cluster()
 

@@ -118,7 +118,7 @@ def excused(finding: Finding, evidence: Evidence) -> Finding:
     if finding.check != OUTCOME:
         finding = stable_storage.excused(finding, evidence)
     if finding.check == "no_node_crashes":
-        return interference.excused(finding, evidence).unless(operator_reason(evidence))
+        return interference.excused(finding, evidence).unless(operator_reason(evidence, finding.nodes))
     if finding.check not in (OUTCOME, *RECOVERY_CHECKS):
         return finding
     other_cause = interference.interference_reason(evidence) or hung_client_reason(evidence)

@@ -2,8 +2,8 @@ from __future__ import annotations
 
 import pytest
 
-from bench.checkers.logs import LogPatterns, errors_in_logs
-from bench.core.evidence import LOG_ERROR, Evidence
+from bench.checkers.logs import LogPatterns, errors_in_logs, operator_reason
+from bench.core.evidence import LOG_ERROR, NEEDS_OPERATOR, Evidence
 
 
 @pytest.mark.parametrize(
@@ -30,3 +30,8 @@ def test_only_an_earlier_disk_fault_of_the_same_node_excuses_a_panic(node: str, 
     panic = {"at_s": 2, "event": LOG_ERROR, "node": "n1", "line": "panic: EIO", "verdict": "INVALID"}
     fault = {"at_s": at_s, "event": "failed_fsync", "node": node}
     assert len(errors_in_logs(Evidence((), {}, (fault, panic)))) == findings
+
+
+def test_asking_for_an_operator_does_not_excuse_the_exit_of_another_node() -> None:
+    evidence = Evidence((), {}, ({"at_s": 1, "event": NEEDS_OPERATOR, "node": "n1", "line": "restart me"},))
+    assert [operator_reason(evidence, [node]) is None for node in ("n1", "n2")] == [False, True]
