@@ -56,7 +56,7 @@ from faults.errors import UserError
 from faults.signals import preserving_interrupt
 
 SAMPLE_SEEDS = 100
-MAX_UNCHECKED = 10
+MAX_UNKNOWN_AT_START = 10
 PIPED_PROGRESS_EVERY_S = 30.0
 
 
@@ -150,13 +150,13 @@ def _describe_cases(search: SearchSpace, seeds: Sequence[int]) -> str:
     return f"cases last {lengths} s (--length) and have up to {clients} at once (--clients)"
 
 
-def _unless_hopeless(runs: Iterable[Run]) -> Iterator[Run]:
-    """Pass the runs on. Raises UserError if the first `MAX_UNCHECKED` are all UNKNOWN, as when no node starts."""
-    is_hopeless = True
+def _stop_if_all_unknown(runs: Iterable[Run]) -> Iterator[Run]:
+    """Yield the runs. Raises UserError if the first `MAX_UNKNOWN_AT_START` are all UNKNOWN."""
+    all_unknown = True
     for number, run in enumerate(runs, 1):
         yield run
-        is_hopeless = is_hopeless and run.verdict is Verdict.UNKNOWN
-        if is_hopeless and number == MAX_UNCHECKED:
+        all_unknown = all_unknown and run.verdict is Verdict.UNKNOWN
+        if all_unknown and number == MAX_UNKNOWN_AT_START:
             raise UserError(f"giving up: the first {number} cases were all UNKNOWN; remove the cause shown above")
 
 
@@ -224,7 +224,7 @@ class _Explorer:
         done: list[Run] = []
         try:
             with live_pool(self.runs.absolute(), "explore", self.search.visibility, self.jobs) as run_cases:
-                follow(self.out, _unless_hopeless(run_cases(cases)), done, until_invalid=not keep_going)
+                follow(self.out, _stop_if_all_unknown(run_cases(cases)), done, until_invalid=not keep_going)
         finally:
             failed = [run for run in done if run.verdict is Verdict.INVALID]
             checked = sum(run.verdict in (Verdict.VALID, Verdict.INVALID) for run in done)

@@ -98,7 +98,7 @@ class Finding:
     """The operations that show the violation; the HTML page gives each a lane."""
 
     def unless(self, excuse: str | None) -> Finding:
-        """Turn INVALID into UNKNOWN if there is an excuse."""
+        """Return this finding, with INVALID turned into UNKNOWN if there is an excuse."""
         if excuse is None or self.verdict is not Verdict.INVALID:
             return self
         return replace(self, verdict=Verdict.UNKNOWN, reason=f"{self.reason}; but {excuse}")

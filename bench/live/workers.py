@@ -15,7 +15,7 @@ from bench.core.workload import ClientState, OpGenerator, Rate
 Call = Callable[[int, str, Request], Operation]
 
 BACKOFF_SHARE, MAX_BACKOFF_S = 0.05, 0.5
-"""During an outage, a client waits at least this share of the outage so far. Fast retries starve nodes that restart."""
+"""The least pause during an outage, as a share of its length so far. Fast retries starve nodes that restart."""
 
 
 class LiveWorkers:

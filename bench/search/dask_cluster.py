@@ -30,7 +30,10 @@ DASK_SETTINGS = {
     "distributed.admin.system-monitor.interval": "5s",
     "distributed.worker.memory.monitor-interval": "5s",
 }
-"""By default, a frozen worker keeps its chunks for five minutes, and monitoring costs 2 to 3% of a core per process."""
+"""Settings for a local cluster.
+
+Dask's defaults wait five minutes for a frozen worker, and spend 2 to 3% of a core per process on monitoring.
+"""
 
 
 @contextmanager

@@ -32,9 +32,9 @@ TAIL_BYTES = 64 * 1024
 MAX_LINE_CHARS = 2000
 """Longer lines are truncated in the cluster log, but not in the node's own file."""
 PIPE_BYTES = 1 << 20
-"""A program that writes more than this between two polls has to wait."""
+"""The pipe's capacity. A program that writes more between two polls has to wait."""
 BUSY_BYTES = 1 << 16
-"""After this much output, the next poll follows at once."""
+"""The amount of output after which the next poll follows at once."""
 
 
 class Line(NamedTuple):
