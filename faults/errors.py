@@ -2,6 +2,7 @@
 
 import difflib
 import errno
+import re
 from collections.abc import Collection
 
 DISK_FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
@@ -21,8 +22,13 @@ class UserCodeError(Exception):
 
 def error_at_line(number: int, reason: str) -> UserError:
     """Return the error for a line of a file. The reason may quote the file, so it is shortened and made printable."""
-    printable = "".join(char if char.isprintable() else "?" for char in reason.strip()[:200])
-    return UserError(f"line {number}: {printable}")
+    return UserError(f"line {number}: {printable(reason.strip()[:200])}")
+
+
+def printable(line: str) -> str:
+    """Remove colours, and replace other control characters with "?". A terminal would obey them."""
+    plain = re.sub(r"\x1b\[[0-9;]*m", "", line)
+    return "".join(char if char.isprintable() or char == "\t" else "?" for char in plain)
 
 
 def require_known(kind: str, name: str, known: Collection[str]) -> str:

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import click
 
-from faults.errors import UserCodeError, UserError, describe_os_error
+from faults.errors import UserCodeError, UserError, describe_os_error, printable
 from faults.signals import interrupting
 
 SIGNAL_EXIT_BASE = 128
@@ -54,4 +54,4 @@ def reporting_errors() -> Iterator[None]:
 
 
 def _print_error(message: str) -> None:
-    click.echo(f"bench: {message}", err=True)
+    click.echo("\n".join(map(printable, f"bench: {message}".split("\n"))), err=True)

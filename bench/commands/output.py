@@ -15,6 +15,7 @@ from rich.text import Text
 from bench import PROGRAM
 from bench.core.verdict import Verdict
 from bench.report.link_matrix import summarize_links
+from faults.errors import printable
 from faults.links import Link
 
 ROLE_COLOURS = {"Leader": "bold green", "Follower": "cyan", "Candidate": "yellow", "down": "red", "paused": "magenta"}
@@ -43,7 +44,7 @@ def print_lines(out: Console, lines: str, *, beside: str = "") -> None:
 
     On a terminal, long lines wrap with a hanging indent, except for paths and commands.
     """
-    for line in lines.splitlines():
+    for line in map(printable, lines.splitlines()):
         text = line.lstrip(" ")
         head = f"{beside}{line[: len(line) - len(text)]}"
         shown = _coloured(text)

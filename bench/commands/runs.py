@@ -20,6 +20,7 @@ from bench.commands.output import VERDICT_COLOURS, console, print_lines
 from bench.report import drawing, page, terminal, writer
 from bench.runs import store
 from bench.runs.store import RunState, StoredRun
+from faults.errors import printable
 
 UNIT_SECONDS = {"d": 86_400, "h": 3_600, "min": 60, "s": 1}
 
@@ -56,7 +57,7 @@ def runs_command(as_json: bool, keep: int | None) -> None:
     else:
         click.echo(f"no runs in {folder.absolute()}")
     for error in listing.unreadable:
-        click.echo(f"bench: not listed: {error}", err=True)
+        click.echo(printable(f"bench: not listed: {error}"), err=True)
 
 
 @click.command("show", epilog=f"Example: {PROGRAM} show last --open")
@@ -87,7 +88,7 @@ def _prune(folder: Path, keep: int) -> None:
     out, count, freed = console(), 0, 0
     with out.status("removing"):
         for run, size_bytes in store.prune(folder, keep):
-            click.echo(f"removed {run.id}  {run.manifest.name}  {decimal(size_bytes)}")
+            click.echo(printable(f"removed {run.id}  {run.manifest.name}  {decimal(size_bytes)}"))
             count, freed = count + 1, freed + size_bytes
     runs = "1 run" if count == 1 else f"{count} runs"
     click.echo(f"{runs} removed, {decimal(freed)} freed" if count else "nothing to remove")
@@ -105,8 +106,8 @@ def _table(runs: tuple[StoredRun, ...]) -> Table:
         colour = VERDICT_COLOURS[verdict] if verdict is not None else "dim"
         outcome = f"[{colour}]{verdict or _state_label(run)}[/]"
         outcome += " (shrunk)" if (run.folder / store.SMALLEST).exists() else ""
-        cells = escape(run.id), escape(run.manifest.name), escape(run.manifest.world), outcome
-        table.add_row(*cells, _age(run.manifest.began), decimal(run.size_bytes))
+        cells = (escape(printable(text)) for text in (run.id, run.manifest.name, run.manifest.world))
+        table.add_row(*cells, outcome, _age(run.manifest.began), decimal(run.size_bytes))
     return table
 
 
