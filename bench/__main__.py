@@ -1,10 +1,16 @@
 """The entry point of `python -m bench` and `raft-bench`."""
 
+import os
 import sys
 from importlib.util import find_spec
 
+from bench import PROGRAM
+
 
 def main() -> None:
+    if PROGRAM == "raft-bench" and not sys.flags.safe_path:
+        # The children of multiprocessing inherit -P. Without it they import any signal.py in the working folder.
+        os.execv(sys.executable, [sys.executable, "-P", *sys.orig_argv[1:]])
     if find_spec("msgspec") is None:
         # A command pasted into a new terminal often runs outside the virtual environment.
         print(f"bench: {sys.executable} lacks the packages of requirements.txt", file=sys.stderr)
