@@ -269,8 +269,9 @@ class _Explorer:
 
     def _shrink(self, failed: Run) -> Violation:
         self._summarize(failed, failed.folder / SMALLEST)
-        return shrink_and_print(self.out, failed, case_file.load(failed.case_file), self.shrink_s, self.jobs)
+        case = case_file.load(failed.case_file, self.search.system)
+        return shrink_and_print(self.out, failed, case, self.shrink_s, self.jobs)
 
     def _summarize(self, failed: Run, file: Path) -> None:
-        seed = case_file.load(failed.case_file).seed
+        seed = case_file.read(failed.case_file).seed
         self.summary["violation"] = {"seed": seed, "file": str(file), **as_json(failed)}

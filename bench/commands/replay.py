@@ -63,14 +63,14 @@ def replay_command(
     """Run a case again, check it, and explain a violation.
 
     CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`. A simulated run is deterministic. A live run
-    skips and lists the faults that it does not support.
+    skips and lists the faults that it does not support. A case of your own system, or with options, needs --system.
 
     BUG is a third-party bug from `bugs`. It runs live on the affected version, and then on the fixed one, if any.
     """
     if source in THIRD_PARTY_BUGS:
         sys.exit(_replay_bug(source, system, patience, tries, wants_json).exit_status)
-    case, name, stored_visibility = find_case(source)
-    case, visibility = repeated(case.on(system).with_patience(patience), rounds), visibility or stored_visibility
+    case, name, stored_visibility = find_case(source, system)
+    case, visibility = repeated(case.with_patience(patience), rounds), visibility or stored_visibility
     require_simulatable(world, case.system)
     out, runs = console(stderr=wants_json), runs_folder().absolute()
     if world == "live":
@@ -103,7 +103,7 @@ def _replay_bug(name: str, system: str | None, patience: float | None, tries: in
         fetch_programs(system=version)
         with out.status(f"running on {version}"):
             if bug.file.suffix == ".json":
-                case = case_file.load(bug.file).on(version).with_patience(patience)
+                case = case_file.load(bug.file, version).with_patience(patience)
                 run = run_case(case, runs=runs, world="live", name=name)
             else:
                 (scenario,) = select_scenarios([str(bug.file)])
@@ -117,7 +117,7 @@ def _replay_bug(name: str, system: str | None, patience: float | None, tries: in
     return worst(run.verdict for _, run in done)
 
 
-def find_case(source: str) -> tuple[Case, str, Visibility]:
+def find_case(source: str, system: str | None) -> tuple[Case, str, Visibility]:
     """Load a case from a file or a stored run. Return it with its name and visibility. Raises UserError."""
     if source.endswith(".json") or Path(source).is_file():
         file = Path(source)
@@ -126,9 +126,9 @@ def find_case(source: str) -> tuple[Case, str, Visibility]:
         if not file.exists():
             raise UserError(f"{source} has no case file; `show {source}` prints the command that repeats it")
     if not (file.parent / store.HISTORY).exists():
-        return case_file.load(file), file.stem, Visibility.WHITE_BOX
+        return case_file.load(file, system), file.stem, Visibility.WHITE_BOX
     manifest = store.read(file.parent).manifest
-    return case_file.load(file), manifest.name, manifest.visibility
+    return case_file.load(file, system), manifest.name, manifest.visibility
 
 
 def follow(out: Console, runs: Iterable[Run], done: list[Run], *, until_invalid: bool = False) -> None:

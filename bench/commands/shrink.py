@@ -58,8 +58,8 @@ def shrink_command(
 
     CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`.
     """
-    case, name, stored_visibility = find_case(source)
-    case, visibility = case.on(system), visibility or stored_visibility
+    case, name, stored_visibility = find_case(source, system)
+    visibility = visibility or stored_visibility
     require_simulatable(world, case.system)
     out, runs = console(), runs_folder().absolute()
     if world == "live":
@@ -105,8 +105,8 @@ def shrink_and_print(out: Console, run: Run, case: Case, limit_s: float, jobs: i
             best.case, runs=runs_folder(), world="simulated", name=run.name, visibility=manifest.visibility
         ).folder
     print_run(out, folder, best.case)
-    live = ["--world", "live", "--rounds", str(rounds_of(best.case))] if manifest.world == "live" else []
-    print_lines(out, f"to reproduce the smallest case\n  {terminal.replay_command(file, manifest.visibility, *live)}")
+    rounds = ["--rounds", str(rounds_of(best.case))] if manifest.world == "live" else []
+    print_lines(out, f"to reproduce the smallest case\n  {terminal.replay_command_for(file, manifest, *rounds)}")
     return best.violation
 
 

@@ -136,7 +136,8 @@ def _run(cluster_plan: Plan, profile: str, runs: Path, options: UpOptions) -> No
         if signal.getsignal(number) is signal.SIG_IGN:
             continue  # Started with nohup.
         signal.signal(number, lambda *_, text=text: shutdown.put(f"ended by {text}"))
-    trace_checks = () if find_system(cluster_plan.system).why_unsupported("traces") else SAFETY
+    system = find_system(cluster_plan.system)
+    trace_checks = () if system.why_unsupported("traces") else SAFETY
     new_recording = store.Recording(
         runs,
         Manifest(
@@ -145,12 +146,13 @@ def _run(cluster_plan: Plan, profile: str, runs: Path, options: UpOptions) -> No
             world="live",
             plan=cluster_plan,
             profile=profile,
+            leases=system.why_unsupported("lease") is None,
             # Only a later `check` command runs these, so that shutdown stays fast.
             checks=tuple(map(name_of, (*trace_checks, *CONSISTENCY, no_bench_failure))),
         ),
     )
     with new_recording as recording:
-        cluster = LiveCluster(cluster_plan, recording, system=find_system(cluster_plan.system), server=toxiproxy)
+        cluster = LiveCluster(cluster_plan, recording, system=system, server=toxiproxy)
         with contextlib.ExitStack() as exits:
             with out.status(f"starting {len(cluster_plan.nodes)} nodes and Toxiproxy"):
                 exits.enter_context(cluster)

@@ -29,7 +29,7 @@ from bench.runs.runner import Run
 from bench.scenarios import Scenario, read_back
 from bench.scenarios.registry import validate
 from bench.simulated.cluster import SimulatedCluster
-from bench.systems import BUILT_IN, find_system, forkserver, is_path
+from bench.systems import BUILT_IN, find_system, forkserver, is_shipped
 from faults.errors import UserError, require_known
 from faults.syscall_probe import why_unavailable
 
@@ -204,14 +204,14 @@ class ClusterRun:
 
 
 def replay_case(item: pytest.Item, system: str | Path) -> None:
-    """Run the item's case file. `system` replaces another version, or a path of the machine that found the case."""
+    """Run the item's case file. `system` replaces another version, or a system that is not shipped."""
     options = item.config.stash[OPTIONS]
     with as_test_outcome():
-        case = case_file.load(item.path).with_patience(options.patience)
-        is_other_version = str(system).partition("@")[0] == case.system.partition("@")[0]
-        system = system if is_other_version or (is_path(case.system) and system != BUILT_IN) else case.system
-        world = options.world or ("simulated" if system == BUILT_IN else "live")
-        case = case.on(_fetch(item.config, system, world))
+        kind, configured = case_file.read(item.path).system.partition("@")[0], str(system)
+        replaces = kind == configured.partition("@")[0] or (not is_shipped(kind) and configured != BUILT_IN)
+        case = case_file.load(item.path, configured if replaces else None).with_patience(options.patience)
+        world = options.world or ("simulated" if case.system == BUILT_IN else "live")
+        case = case.on(_fetch(item.config, case.system, world))
         run = runner.run_case(case, runs=options.runs, world=world, name=item.path.name.removesuffix(".case.json"))
         _report(item, run, may_fail=True)
         for finding in run.findings:

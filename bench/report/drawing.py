@@ -135,7 +135,7 @@ class _Drawing:
                 yield f'<text class="name" x="{LEFT - 8}" y="{middle}">{_text(lane.name)}</text>'
             for level in lane.levels:
                 y = top + height - level.height * (height - above) + 3
-                yield f'<text class="level" x="{LEFT - 8}" y="{y:g}">{level.label}</text>'
+                yield f'<text class="level" x="{LEFT - 8}" y="{y:g}">{_text(level.label)}</text>'
 
     def _legend(self) -> tuple[str, int]:
         """Return the legend and the total height of the picture."""
@@ -152,7 +152,7 @@ class _Drawing:
             x += width
         for sentence in self.chart.omissions:
             y += LINE_HEIGHT
-            drawn.append(f'<text x="{LEFT}" y="{y}">{sentence}</text>')
+            drawn.append(f'<text x="{LEFT}" y="{y}">{_text(sentence)}</text>')
         return "".join(drawn), y + 8
 
     # The plot

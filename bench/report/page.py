@@ -76,7 +76,7 @@ def page(view: RunView) -> str:
         header=terminal.header(manifest),
         failures=[item for item in findings if item.finding.verdict is decisive],
         others=[item for item in findings if item.finding.verdict is not decisive],
-        flaw=about(manifest.plan.flaw) if manifest.plan.flaw is not None else "",
+        flaw=about(manifest.plan.flaw) if manifest.plan.flaw and manifest.plan.flaw in BUGS else "",
         bug=BUGS.get(manifest.plan.flaw or ""),
         picture=Markup(svg(view.chart)),
         explanation=view.explanation.events if view.explanation is not None else (),
@@ -97,7 +97,6 @@ def _embed_case(view: RunView) -> EmbeddedCase | None:
 def _next_commands(view: RunView, attached: EmbeddedCase | None) -> Iterator[tuple[str, str]]:
     """Yield (purpose, command) pairs."""
     run, manifest = view.run, view.run.manifest
-    live = ["--world", "live"] if manifest.world == "live" else []
     repeat = (
         terminal.repeat_commands(run) if attached is None else [terminal.replay_command_for(attached.file, manifest)]
     )
@@ -105,7 +104,7 @@ def _next_commands(view: RunView, attached: EmbeddedCase | None) -> Iterator[tup
     if run.state is RunState.ENDED and manifest.verdict is None:
         yield "to check the run", terminal.command("check", run.folder)
     if attached is not None and manifest.verdict is Verdict.INVALID:
-        yield "to shrink the case", terminal.command("shrink", attached.file, *live)
+        yield "to shrink the case", terminal.command("shrink", attached.file, *terminal.case_options(manifest))
 
 
 def _finding_view(finding: Finding, view: RunView) -> FindingView:

@@ -113,7 +113,8 @@ def repeat_commands(run: StoredRun) -> Iterator[str]:
     world = [] if manifest.world == "live" else ["--world", manifest.world]
     match manifest.kind:
         case _ if manifest.command:
-            yield manifest.command
+            # Quoted again, so that a forged manifest cannot add a second command.
+            yield shlex.join(["pytest", *shlex.split(manifest.command)[1:]])
         case RunKind.SCENARIO:
             name = (
                 f"{relative_path(Path(manifest.file))}::{manifest.name}" if manifest.file is not None else manifest.name
@@ -130,10 +131,15 @@ def repeat_commands(run: StoredRun) -> Iterator[str]:
             yield replay_command_for(run.folder / CASE, manifest)
 
 
-def replay_command_for(file: Path, manifest: Manifest) -> str:
-    """Return the command that replays the case with the manifest's world and visibility."""
-    live = ["--world", "live"] if manifest.world == "live" else []
-    return replay_command(file, manifest.visibility, *live)
+def replay_command_for(file: Path, manifest: Manifest, *options: str) -> str:
+    """Return the command that replays the case with the manifest's world, system and visibility."""
+    return replay_command(file, manifest.visibility, *case_options(manifest), *options)
+
+
+def case_options(manifest: Manifest) -> list[str]:
+    """Return the options of `replay` and `shrink` that select the manifest's world and system."""
+    world = ["--world", "live"] if manifest.world == "live" else []
+    return world if manifest.plan.system == BUILT_IN else [*world, "--system", manifest.plan.system]
 
 
 def replay_command(file: Path, visibility: Visibility, *options: str) -> str:

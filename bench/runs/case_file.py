@@ -1,4 +1,4 @@
-"""Loads a case from a file."""
+"""Loads a case from a file. Cases come from other people, so the file cannot choose the code that runs."""
 
 from __future__ import annotations
 
@@ -7,16 +7,31 @@ from pathlib import Path
 from bench.core.case import Case
 from bench.core.workload import WORKLOADS
 from bench.corpus import BUGS
-from bench.systems import find_system, is_path
+from bench.systems import find_system, is_path, is_shipped
 from faults.errors import UserError, require_known
 
 
-def load(file: Path) -> Case:
-    """Load the case, and check that its system, workload and flaw exist. Raises UserError and OSError."""
+def load(file: Path, system: str | None = None) -> Case:
+    """Return the case, to run on the user's `system` or else on the shipped one that it names.
+
+    Raises OSError, and UserError if the case is invalid or would run a path, a command or an option of its own.
+    """
+    case = read(file)
+    if system is not None or is_shipped(case.system):
+        return case.on(system)
+    raise UserError(
+        f"{file}: refusing the system {case.system!r}: a case may name only a shipped system and a release, because "
+        "a path, a command or an option can run any code; if you trust it, pass it with --system "
+        "(in pytest: --cluster-system)"
+    )
+
+
+def read(file: Path) -> Case:
+    """Return the case as written, for inspection: its system is not trusted. Raises UserError and OSError."""
     try:
         case = Case.from_json(file.read_bytes())
-        if not is_path(case.system):  # A system's file may have moved; --system can still name it.
-            find_system(case.system)
+        if case.system.isalnum() and not is_path(case.system):
+            find_system(case.system)  # A plain word loads no file of the user's.
         require_known("workload", case.workload, WORKLOADS)
         if case.flaw is not None:
             require_known("flaw", case.flaw, BUGS)

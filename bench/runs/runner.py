@@ -134,6 +134,7 @@ def prepare(
         limit_s=limit_s,
         checks=tuple(map(checking.name_of, checks)),
         visibility=visibility,
+        leases=adapter.why_unsupported("lease") is None,
     )
     dropped = (check for check in scenario.checks if check not in checks)
     skipped = [Finding(checking.name_of(check), Verdict.SKIPPED, str(why_no_traces)) for check in dropped]
@@ -150,7 +151,8 @@ def run_case(
 
     Faults that the cluster cannot inject are left out, and SKIPPED findings list them.
     """
-    if find_system(case.system).why_unsupported("traces") is not None:
+    adapter = find_system(case.system)
+    if adapter.why_unsupported("traces") is not None:
         visibility = Visibility.BLACK_BOX
     elif world == "live" and visibility is Visibility.WHITE_BOX:
         visibility = Visibility.TRACES
@@ -161,6 +163,7 @@ def run_case(
         plan=case.plan,
         checks=tuple(map(checking.name_of, checking.checks_for_case(visibility))),
         visibility=visibility,
+        leases=adapter.why_unsupported("lease") is None,
     )
     with Recording(runs, manifest) as recording:
         cluster = new_cluster(recording)

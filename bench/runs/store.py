@@ -46,7 +46,7 @@ from bench.core.evidence import Evidence, Record
 from bench.core.schedule import Name
 from bench.core.verdict import Finding, combined
 from bench.runs.manifest import FORMAT, Manifest
-from bench.systems import find_system
+from bench.systems import BUILT_IN
 from faults.errors import UserError, error_at_line
 
 T = TypeVar("T")
@@ -208,6 +208,7 @@ def write_atomically(file: Path, content: bytes) -> None:
     """Replace the file atomically. Raises OSError."""
     temporary = file.with_name(f"{file.name}.{os.getpid()}.new")
     try:
+        temporary.unlink(missing_ok=True)  # In a run from elsewhere, it may be a link to any file.
         temporary.write_bytes(content)
         temporary.replace(file)
     finally:
@@ -271,11 +272,12 @@ class StoredRun:
             if (name := TRACE.format(node)) in self.manifest.checksums or (self.folder / name).exists()
         }
         operations = self._parse_lines(HISTORY, history.parse_lines)
-        leases = find_system(plan.system).why_unsupported("lease") is None
+        leases = plan.system == BUILT_IN if self.manifest.leases is None else self.manifest.leases
         return Evidence(operations, traces, self._parse_lines(TIMELINE, _records), plan.settings, leases)
 
     def log_tail(self, lines: int) -> list[str]:
-        if not (self.folder / LOG).exists():
+        # A link in a run from elsewhere would copy any file into the report.
+        if not (self.folder / LOG).is_file() or (self.folder / LOG).is_symlink():
             return []
         with (self.folder / LOG).open("rb") as log:
             log.seek(max(0, log.seek(0, os.SEEK_END) - TAIL_BYTES))

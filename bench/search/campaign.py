@@ -21,6 +21,7 @@ from bench.core.seeds import Ranges, union
 from bench.runs import store
 from bench.search.cases import SearchSpace
 from bench.search.explore import Exploration, Failure
+from bench.systems import BUILT_IN
 from faults.errors import UserError
 
 FILE = "campaign.json"
@@ -37,6 +38,9 @@ class Campaign(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def __post_init__(self) -> None:
         if not all(0 <= first <= last for first, last in (*self.requested, *self.result.seeds)):
             raise ValueError("a range of seeds is invalid")
+        # `explore` replays the stored cases, which `runs merge` may have taken from anybody.
+        if any(failure.case.system != BUILT_IN for failure in self.result.failures):
+            raise ValueError("a case names another system than the bundled node")
 
     @property
     def id(self) -> str:

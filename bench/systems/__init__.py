@@ -11,6 +11,7 @@ Code that drives live clusters depends only on `protocol.System`.
 
 A case stores only the system's name: ``etcd`` (on PATH), ``etcd@3.5.2`` (a release), ``etcd@/path/to/etcd`` (a binary),
 ``nats@2.15.3@sync=always`` (with an option), an absolute path, or the encoded `--command` options.
+`find_system` may run any code, so a name from a data file must pass `is_shipped` first.
 """
 
 from __future__ import annotations
@@ -35,6 +36,14 @@ SYSTEMS = {BUILT_IN: "konsul:KonsulSystem", "konsul-go": "konsul_go:KonsulGoSyst
 """Adapters, which take the part of the name after "@"."""
 SHIPPED = {file.parent.name: file.parent for file in sorted(Path(__file__).parents[1].glob("databases/*/system.toml"))}
 """The folders of the descriptions that come with the bench."""
+RELEASE = r"[0-9]+(\.[0-9]+){1,3}(-?(alpha|beta|rc|RC)\.?[0-9]+)?"
+"""A published version. It excludes Go's pseudo-versions, which can name a commit of anybody's fork."""
+
+
+def is_shipped(name: str) -> bool:
+    """Return whether the name has only a shipped system and its releases: no path, command or option."""
+    kinds = "|".join((*SYSTEMS, *SHIPPED))
+    return all(re.fullmatch(f"({kinds})(@{RELEASE})?", version) for version in versions_of(name))
 
 
 def is_path(name: str) -> bool:

@@ -78,7 +78,7 @@ def test_a_case_reads_back_acknowledged_writes(tmp_path: Path, toxiproxy: Path) 
     done = run_case(case, runs=tmp_path, world="live")
     kept = next(finding for finding in done.findings if finding.check == "acknowledged_writes_survive")
     assert kept.verdict is Verdict.VALID, done.explain()
-    assert case_file.load(done.case_file).system == system
+    assert case_file.read(done.case_file).system == system
 
 
 def test_a_power_loss_discards_unsynced_writes_since_the_cluster_was_ready(tmp_path: Path, toxiproxy: Path) -> None:

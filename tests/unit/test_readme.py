@@ -65,5 +65,5 @@ def test_every_third_party_bug_has_a_page() -> None:
 
 
 def test_the_cases_beside_the_pages_load() -> None:
-    systems = {case_file.load(file).system for file in ROOT.glob("docs/found/*/*.json")}
+    systems = {case_file.read(file).system for file in ROOT.glob("docs/found/*/*.json")}
     assert {find_system(str(ROOT / system)).why_unsupported("terms") for system in systems} == {None}

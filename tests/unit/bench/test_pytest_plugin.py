@@ -8,6 +8,7 @@ import shutil
 import pytest
 
 import bench.pytest_plugin.runs  # noqa: F401  Pytester unloads the modules that a session imports.
+from bench.core.case import Case
 from bench.corpus import BUGS
 from tests.docs import write_files
 
@@ -118,6 +119,16 @@ def test_case_files_are_regression_tests(pytester: pytest.Pytester) -> None:
     result.assert_outcomes(failed=2, passed=1)
     result.stdout.fnmatch_lines(["*damaged.case.json: invalid JSON*", "FAILED open.case.json*"])
     assert list(pytester.path.glob("kept/fixed/*/verdict.json"))
+
+
+@pytest.mark.parametrize("system", ["notes.py", 'command@{"command": "true", "folder": "."}', "etcd@./x", "etcd@-x"])
+def test_only_the_configuration_names_a_path_or_a_command(pytester: pytest.Pytester, system: str) -> None:
+    case = Case.from_json(BUGS["forget_vote"].case_file.read_bytes()).on(system)
+    (pytester.path / "sent.case.json").write_bytes(case.to_json())
+    pytester.makepyfile(notes="open('executed', 'w').close()")
+    run(pytester, "").stdout.fnmatch_lines(["*refusing the system *--cluster-system*", "*1 failed*"])
+    run(pytester, "", "--cluster-system=etcd").stdout.fnmatch_lines(["*can be simulated, not etcd"])
+    assert not (pytester.path / "executed").exists()
 
 
 @pytest.mark.parametrize("option", ["--cluster-world=mars", "--cluster-seeds=9-1", "--cluster-keep"])

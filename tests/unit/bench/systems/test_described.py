@@ -206,8 +206,7 @@ def test_case_loads_after_system_file_has_moved(tmp_path: Path) -> None:
     case.write_text(
         '{"system": "/gone/mydb.toml", "schedule": {"nodes": ["n1"], "members": ["n1"], "length_s": 1, "faults": []}}'
     )
-    with pytest.raises(UserError, match=r"/gone/mydb\.toml is not there; use --system to select another file"):
-        find_system(load(case).system)
+    assert load(case, "etcd").system == "etcd"
     case.write_text(case.read_text().replace("/gone/mydb.toml", "mydb"))
     with pytest.raises(UserError, match="there is no system 'mydb'"):
         load(case)

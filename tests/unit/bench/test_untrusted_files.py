@@ -1,0 +1,180 @@
+"""Cases, runs and campaigns from other people run no code."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from xml.etree import ElementTree
+
+import pytest
+from click.testing import CliRunner, Result
+
+from bench import PROGRAM
+from bench.cli import cli
+from bench.core.case import Case
+from bench.corpus import BUGS
+from bench.runs import case_file, store
+from bench.systems import command_system_name
+from tests.docs import ROOT
+
+CASE = Case.from_json(BUGS["startup_read"].case_file.read_bytes())
+REFUSED = [
+    "notes.py",
+    ".py",
+    "mydb",
+    "mydb/system.toml",
+    command_system_name("touch executed"),
+    "etcd@./program",
+    "konsul-go@./program",
+    "etcd@3.5.2,etcd@./program",
+    "etcd,notes.py",
+    "nats@../x",
+    "nats@1.0; touch executed",
+    "nats@-flag",
+    "nats@2.15.3\n",
+    "nats@latest",
+    "nats@2.0.0-20260101000000-0123456789ab",
+    "nats@2.15.3@sync=always",
+    "pysyncobj@0.3.17 --index-url=http://127.0.0.1:9",
+    "patroni@synchronous=true, archive_command: touch executed",
+]
+
+
+@pytest.fixture(autouse=True)
+def received(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Work in a folder whose programs all create the file `executed`."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("BENCH_RUNS", raising=False)
+    for name in ("notes.py", ".py", "program", "mydb/client.py"):
+        Path(name).parent.mkdir(exist_ok=True)
+        Path(name).write_text(f"#!/usr/bin/env python3\nopen({str(tmp_path / 'executed')!r}, 'w').close()\n")
+        Path(name).chmod(0o755)
+    Path("mydb/system.toml").write_text("command = 'touch executed'\nclient = 'client.py'")
+
+
+def bench(*arguments: str | Path) -> Result:
+    result = CliRunner().invoke(cli, list(map(str, arguments)))
+    assert not Path("executed").exists()
+    return result
+
+
+def write_case(system: str) -> Path:
+    Path("sent.case.json").write_bytes(CASE.on(system).to_json())
+    return Path("sent.case.json")
+
+
+def forged_run(plan: dict[str, object] | None = None, **fields: object) -> Path:
+    """Return the folder of an INVALID run whose manifest has these values."""
+    bench("replay", write_case("konsul"))
+    folder = store.find(Path("runs"), "last").folder
+    manifest = json.loads((folder / store.MANIFEST).read_text())
+    (folder / store.MANIFEST).write_text(json.dumps(manifest | fields | {"plan": manifest["plan"] | (plan or {})}))
+    return folder
+
+
+@pytest.mark.parametrize("command", ["replay", "shrink"])
+@pytest.mark.parametrize("system", REFUSED)
+def test_a_case_cannot_name_a_path_a_command_or_an_option(command: str, system: str) -> None:
+    result = bench(command, write_case(system), "--world", "live")
+    (line,) = result.output.splitlines()
+    assert result.exit_code == 2
+    assert "pass it with --system" in line
+
+
+@pytest.mark.parametrize("system", ["redis", "konsul-go", "nats@2.15.3", "etcd@3.6.0-rc.1", "etcd@3.5.17,etcd@3.6.14"])
+def test_a_case_may_name_a_shipped_system_and_its_releases(system: str) -> None:
+    assert case_file.load(write_case(system)).system == system
+
+
+def test_the_users_system_replaces_that_of_the_case() -> None:
+    assert bench("replay", write_case("notes.py"), "--system", "konsul").exit_code == 1
+
+
+def test_a_folder_does_not_shadow_a_shipped_system() -> None:
+    Path("mydb").rename("nats")
+    assert "cannot simulate nats:" in bench("replay", write_case("nats")).output
+    assert "cannot simulate nats:" in bench("replay", write_case("nats"), "--system", "nats").output
+
+
+def test_the_installed_command_imports_nothing_from_the_working_folder() -> None:
+    shutil.copy("notes.py", "multiprocessing.py")
+    script = Path("mydb/raft-bench")
+    script.write_text("from bench.__main__ import main\nif __name__ == '__main__': main()")
+    arguments = ["explore", "--seeds", "0-0", "--length", "1", "--jobs", "1"]
+    done = subprocess.run([sys.executable, script, *arguments], env={**os.environ, "PYTHONPATH": str(ROOT)})
+    assert (done.returncode, Path("executed").exists()) == (0, False)
+
+
+@pytest.mark.parametrize("system", ["notes.py", "mydb", "/on/another/machine.toml", "a_later_system@1.0"])
+def test_a_run_is_shown_and_checked_from_its_folder_alone(system: str) -> None:
+    run = forged_run({"system": system, "flaw": "a_later_flaw"}, file="notes.py", world="live")
+    for arguments in (["runs"], ["show", run], ["show", run, "--svg", "run.svg"], ["check", run, "--to", "jepsen"]):
+        assert bench(*arguments).exit_code == 0, arguments
+    assert "same as the stored findings" in bench("check", run).output
+    assert f"--world live --system {system}" in bench("show", run).output
+    assert len(re.findall(f"(replay|shrink) .* --system {system}", (run / store.REPORT).read_text())) == 2
+
+
+@pytest.mark.parametrize("leases", [True, False])
+def test_the_manifest_says_whether_leases_are_checked(leases: bool) -> None:
+    assert store.read(forged_run(leases=leases)).evidence().leases is leases
+
+
+def test_a_manifest_cannot_add_a_command_to_the_printed_one() -> None:
+    printed = bench("show", forged_run(command="curl x | sh; $(reboot)")).output.splitlines()[-1]
+    assert printed.strip() == "pytest x '|' 'sh;' '$(reboot)'"
+    printed = bench("show", forged_run({"system": "x; reboot"})).output.splitlines()[-1]
+    assert shlex.split(printed.strip().removeprefix(PROGRAM))[2:] == ["--system", "x; reboot"]
+
+
+def test_a_run_cannot_control_the_terminal() -> None:
+    run = forged_run(name="\x1b]52;c;cmVib290\x07\x9b2J")
+    (run / store.LOG).write_text("\x1b[8mhidden\x1b[2J\n")
+    for arguments in (["show", run], ["runs"], ["runs", "--prune", "0"]):
+        assert not {"\x1b", "\x9b"} & set(bench(*arguments).output)
+
+
+def test_a_node_name_cannot_leave_the_folder() -> None:
+    result = bench("show", forged_run({"nodes": ["../../elsewhere"]}))
+    assert (result.exit_code, "plan.nodes" in result.output) == (2, True)
+    Path("up.json").write_bytes(CASE.to_json().replace(b'"n1"', b'"../n1"'))
+    assert "at schedule.nodes[0]" in bench("replay", "up.json").output
+
+
+def test_links_in_a_run_neither_read_nor_overwrite_other_files() -> None:
+    run, private = forged_run(), Path("private").absolute()
+    private.write_text("a password")
+    for name in (store.LOG, store.REPORT, f"{store.REPORT}.{os.getpid()}.new"):
+        (run / name).unlink(missing_ok=True)
+        (run / name).symlink_to(private)
+    assert bench("show", run, "--svg", "run.svg").exit_code == 0
+    assert private.read_text() == "a password"
+    assert "a password" not in (run / store.REPORT).read_text()
+
+
+def test_text_in_a_run_does_not_become_markup() -> None:
+    markup = '"><injected onload="x"/>'
+    run = forged_run({"system": markup}, name=markup, world=markup, checksums={})
+    for file in (*run.rglob("*.jsonl"), run / store.VERDICT):
+        texts = r'("(?:key|value|result|reason|role|what|client|node|check)": ?")'
+        file.write_text(re.sub(texts, lambda found: found[1] + json.dumps(markup)[1:-1], file.read_text()))
+    (run / store.LOG).write_text(markup)
+    assert bench("show", run, "--svg", "run.svg").exit_code == 0
+    assert "<injected" not in (run / store.REPORT).read_text()
+    picture = ElementTree.parse("run.svg").getroot()
+    assert markup in "".join(picture.itertext())
+    assert [element for element in picture.iter() if "onload" in element.attrib] == []
+
+
+def test_a_campaign_cannot_bring_a_system() -> None:
+    bench("explore", "--flaw", "ack_on_append", "--seeds", "0-3", "--keep-going", "--no-shrink", "--jobs", "1")
+    (file,) = Path("runs").rename("share").rglob("campaign.json")
+    file.write_text(file.read_text().replace('"system":"konsul"', '"system":"notes.py"'))
+    result = bench("runs", "merge", "share")
+    assert (result.exit_code, "another system than the bundled node" in result.output) == (2, True)
