@@ -19,5 +19,7 @@ support is SKIPPED, with exit status 0.
 
 import sys
 
+__version__ = "0.1.0"
+
 PROGRAM = "raft-bench" if sys.argv and sys.argv[0].endswith("raft-bench") else "python -m bench"
 """The way the user started the bench, for suggested commands."""

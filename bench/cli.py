@@ -13,7 +13,7 @@ from typing import Any
 
 import click
 
-from bench import PROGRAM
+from bench import PROGRAM, __version__
 from bench.commands.errors import reporting_errors
 
 GROUPS = {
@@ -97,6 +97,7 @@ class _LazyGroup(click.Group):
     epilog="Exit status: 0 done, VALID or SKIPPED; 1 INVALID; 2 UNKNOWN or an error; 130 Ctrl-C; 143 SIGTERM.\n\n"
     f"Example: {PROGRAM} up 3",
 )
+@click.version_option(__version__, message="raft-bench %(version)s")
 def cli() -> None:
     """Run a replicated system on this machine, inject faults, and check its guarantees."""
 

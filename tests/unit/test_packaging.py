@@ -1,0 +1,62 @@
+"""The package declares what it needs, and reports its version."""
+
+from __future__ import annotations
+
+import ast
+import re
+import sys
+import tomllib
+from collections.abc import Iterable, Iterator
+from itertools import chain
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from bench.cli import cli
+from tests.docs import PAGES, ROOT
+
+PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
+OWN = ("bench", "faults", "node", "tests")
+DISTRIBUTIONS = {"_pytest": "pytest", "nats": "nats-py", "toxiproxy": "toxiproxy-python"}
+"""The distributions whose name is not that of their module."""
+
+
+def imported_by(file: Path) -> Iterator[str]:
+    """Yield the third-party distributions that the file imports."""
+    for node in ast.walk(ast.parse(file.read_text())):
+        modules = [alias.name for alias in node.names] if isinstance(node, ast.Import) else []
+        modules += [node.module] if isinstance(node, ast.ImportFrom) and node.module and not node.level else []
+        for name in (module.partition(".")[0] for module in modules):
+            if name not in (*sys.stdlib_module_names, "_typeshed", *OWN) and not file.with_name(f"{name}.py").exists():
+                yield DISTRIBUTIONS.get(name, name.replace("_", "-"))
+
+
+def declared_for(file: Path) -> set[str]:
+    """Return the distributions that are installed wherever the file is used."""
+    extras = PYPROJECT["project"]["optional-dependencies"]
+    more: Iterable[str]
+    match file.relative_to(ROOT).parts:
+        case ["tests", *_]:
+            more = chain(PYPROJECT["dependency-groups"]["dev"], *extras.values())
+        case ["bench", "databases", system, *_]:
+            more = extras.get(system, ())
+        case ["bench", "corpus", "third_party", name]:
+            more = extras.get(name.partition("_")[0], ())
+        case ["bench", "search", "dask_cluster.py"]:
+            more = extras["campaign"]
+        case _:
+            more = ()
+    return {re.split(r"[^\w-]", requirement)[0] for requirement in (*PYPROJECT["project"]["dependencies"], *more)}
+
+
+@pytest.mark.parametrize("package", OWN)
+def test_every_imported_package_is_declared(package: str) -> None:
+    undeclared = {file: set(imported_by(file)) - declared_for(file) for file in (ROOT / package).rglob("*.py")}
+    assert {file: names for file, names in undeclared.items() if names} == {}
+
+
+def test_the_changelog_has_the_printed_version() -> None:
+    name, version = CliRunner().invoke(cli, ["--version"]).output.split()
+    assert name == PYPROJECT["project"]["name"]
+    assert f"\n## {version} " in PAGES["docs/CHANGELOG.md"]
