@@ -106,7 +106,7 @@ def test_the_installed_command_imports_nothing_from_the_working_folder() -> None
     shutil.copy("notes.py", "multiprocessing.py")
     script = Path("mydb/raft-bench")
     script.write_text("from bench.__main__ import main\nif __name__ == '__main__': main()")
-    arguments = ["explore", "--seeds", "0-0", "--length", "1", "--jobs", "1"]
+    arguments = ["explore", "--seeds", "0-0", "--length", "1", "--jobs", "2"]  # One job needs no child.
     done = subprocess.run([sys.executable, script, *arguments], env={**os.environ, "PYTHONPATH": str(ROOT)})
     assert (done.returncode, Path("executed").exists()) == (0, False)
 
