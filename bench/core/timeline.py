@@ -148,8 +148,26 @@ def changes(evidence: Evidence) -> Iterator[Change]:
             yield from _link_changes(record)
         elif "node" in record:
             yield from _node_changes(record, evidence)
-    for node, trace in evidence.traces.items():
-        yield from (Change(record["at_s"], node, DOWN) for record in trace if record["event"] in STARTS)
+    for node in evidence.traces:
+        yield from (Change(at_s, node, DOWN) for at_s in _lasting_starts(node, evidence))
+
+
+def _lasting_starts(node: str, evidence: Evidence) -> Iterator[float]:
+    """Yield the times at which the node started, unless it was killed again in the same instant.
+
+    In virtual time, a restart and a kill right after a start both give a start and an exit at one time. Starts and
+    exits alternate, so the state before that instant tells them apart.
+    """
+    steps = dict.fromkeys(STARTS, 1) | dict.fromkeys(("kill", "died", "shut_down", "stop"), -1)
+    records = [r for r in evidence.timeline if r["event"] in steps and r["node"] == node]
+    records += [r for r in evidence.traces[node] if r["event"] in steps]
+    records.sort(key=lambda record: record["at_s"])
+    is_up = False
+    for _, group in itertools.groupby(records, key=lambda record: round(record["at_s"], DECIMALS)):
+        instant = list(group)
+        is_up = is_up + sum(steps[record["event"]] for record in instant) > 0
+        if is_up:
+            yield from (record["at_s"] for record in instant if record["event"] in STARTS)
 
 
 def _link_changes(record: Record) -> Iterator[Change]:

@@ -433,3 +433,22 @@ def test_gap_between_leases_of_one_term_is_leaderless() -> None:
     violation = run_trial(case).violation
     assert violation is not None
     assert violation.finding.check == "healthy_majority_is_available"
+
+
+@pytest.mark.parametrize(
+    ("kills_s", "starts_s", "verdict"),
+    [
+        ((0.0,), (), Verdict.VALID),
+        ((1.0, 2.0), (2.0,), Verdict.VALID),
+        ((1.0, 2.0), (2.0 + 1e-13,), Verdict.VALID),
+        ((2.0, 2.0), (2.0,), Verdict.VALID),
+        ((2.0,), (2.0,), Verdict.INVALID),
+        ((0.0,), (0.0,), Verdict.INVALID),
+    ],
+)
+def test_node_killed_in_the_instant_of_its_start_is_down(
+    kills_s: tuple[float, ...], starts_s: tuple[float, ...], verdict: Verdict
+) -> None:
+    starts = [event_at(at_s, "start") for at_s in starts_s]
+    kills = [event_at(at_s, "kill", node=node) for at_s in kills_s for node in ("n2", "n3")]
+    assert check(timeline=kills, traces=up(n2=starts, n3=starts)).verdict is verdict

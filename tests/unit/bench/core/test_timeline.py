@@ -59,8 +59,8 @@ def test_kept_fault_shows_affected_messages_and_stays_active() -> None:
 
 
 def test_instant_restart_counts_as_up_despite_clock_rounding() -> None:
-    started = record(1.4 - 1e-12, "start", term=2, last_index=0)
-    assert timeline.active_faults(Evidence((), {"n1": (started,)}, (record(1.4, "kill", node="n1"),)), 2.0) == []
+    starts = tuple(record(at_s, "start", term=2, last_index=0) for at_s in (0.0, 1.4 - 1e-12))
+    assert timeline.active_faults(Evidence((), {"n1": starts}, (record(1.4, "kill", node="n1"),)), 2.0) == []
 
 
 def test_a_kill_ends_a_pause() -> None:
