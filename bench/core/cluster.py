@@ -105,6 +105,8 @@ NEEDS_INTERCEPTOR = ("slow_disk", "failed_fsync", "torn_writes", "power_loss")
 
 UP_DEADLINE_S = 60.0
 """Databases can start slowly, especially on a busy machine."""
+MINORITY_UP_S = 10.0
+"""The wait for a restarted node that cannot reach a majority. Some systems open their client port only with one."""
 MAX_REDIRECTS = 5
 READERS_PER_NODE = 8
 
@@ -547,7 +549,7 @@ class Cluster(abc.ABC):
         `wipe` deletes its data, `older` restores the copy from `copy_disk`, and `without` deletes one kind of files
         (`log` or `snapshots` for the bundled node). After any of these, the checkers report no violation of properties
         that rely on stable storage (Raft, Figure 2). Raises DidNotStartError, or ValueError for a missing copy or
-        unknown kind.
+        unknown kind. A node that cannot reach a majority need not respond.
         """
         node = self.resolve(node)
         self._validate_disk_options(node, wipe=wipe, older=older, without=without)
@@ -555,17 +557,36 @@ class Cluster(abc.ABC):
         self._change_disk(node, wipe=wipe, older=older, without=without)
         self.node_faults.heal(node, ENDED_BY_RESTART)
         self.note("restart", node=node, wipe=wipe, older=older, without=without)
-        if self.node_faults.state(node).may_start:
-            self.wait_until(lambda: self._responds(node), f"{node} responds after it was started", UP_DEADLINE_S)
+        self._await_restarted([node], f"{node} responds after it was started")
         return node
 
     def restart_killed(self) -> None:
         """Start all killed nodes, and then wait until they respond. Some systems respond only once a majority runs."""
-        killed = [node for node in self.nodes if self.node_faults.state(node).down]
-        for node in killed:
+        self._restart_together([node for node in self.nodes if self.node_faults.state(node).down])
+
+    def _restart_together(self, nodes: Sequence[str]) -> None:
+        for node in nodes:
+            self.kill(node)
             self.node_faults.heal(node, ENDED_BY_RESTART)
             self.note("restart", node=node, wipe=False, older=False, without="")
-        self.wait_until(lambda: all(map(self._responds, killed)), "the restarted nodes respond", UP_DEADLINE_S)
+        self._await_restarted(nodes, "the restarted nodes respond")
+
+    def _await_restarted(self, nodes: Sequence[str], what: str) -> None:
+        """Wait until the nodes respond. A node that cannot reach a majority may stay silent."""
+        started = [node for node in nodes if self.node_faults.state(node).may_start]
+        may_be_silent = not all(map(self._reaches_majority, started))
+        try:
+            timeout_s = MINORITY_UP_S if may_be_silent else UP_DEADLINE_S
+            self.wait_until(lambda: all(map(self._responds, started)), what, timeout_s)
+        except WaitTimeoutError as error:
+            if isinstance(error, DidNotStartError) or not may_be_silent:
+                raise
+            self.remark(f"no majority is reachable, so the run continues before {what}")
+
+    def _reaches_majority(self, node: str) -> bool:
+        cut, members = self.blockers().cut, self.plan.members
+        running = filter(self.is_running, members)
+        return 2 * sum(Link(node, peer) not in cut and Link(peer, node) not in cut for peer in running) > len(members)
 
     def set_version(self, node: str, system: str | None = None) -> None:
         """Make the node run this version from its next start on; by default, the last one that --system names."""
@@ -717,9 +738,8 @@ class Cluster(abc.ABC):
             if self.node_faults.state(node).disk_latency_ms:
                 self.slow_disk(node, 0)
             self.node_faults.heal(node, {*NodeKind} - {*ENDED_BY_RESTART} | {NodeKind.PAUSE})
-        for node in self.nodes:
-            if self.node_faults.state(node) != HEALTHY and node not in self._removed:
-                self.restart(node)
+        faulty = [node for node in self.nodes if self.node_faults.state(node) != HEALTHY]
+        self._restart_together([node for node in faulty if node not in self._removed])
         self.wait_until(lambda: all(workers.idle for workers in self._all_workers), "all clients have stopped")
 
     def _inject_fatal_fault(self, node: str, kind: NodeKind, state: NodeState, reason: str) -> str:

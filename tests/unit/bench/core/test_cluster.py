@@ -173,3 +173,43 @@ def test_final_check_waits_for_delayed_messages() -> None:
         cluster.check_final_state()
         assert cluster.now_s > late_until_s
         assert cluster.converged()
+
+
+class NeedsMajority(SimulatedCluster):
+    """Nodes that respond only while they reach another one."""
+
+    def status(self, node: str) -> NodeStatus | None:
+        cut = self.blockers().cut
+        peers = [peer for peer in self.nodes if peer != node and self.is_running(peer) and Link(node, peer) not in cut]
+        return super().status(node) if peers else None
+
+
+def test_heal_all_starts_every_node_before_it_waits() -> None:
+    with NeedsMajority(plan(3, seed=1)) as cluster:
+        for node in cluster.nodes:
+            cluster.kill(node)
+        cluster.heal_all()
+        assert all(cluster.statuses().values())
+        assert "remark" not in [record["event"] for record in cluster.timeline]
+
+
+def test_nodes_that_need_a_majority_can_be_restarted_one_by_one() -> None:
+    with NeedsMajority(plan(3, seed=1)) as cluster:
+        for node in cluster.nodes:
+            cluster.kill(node)
+        for node in cluster.nodes:
+            cluster.restart(node)
+        assert all(cluster.statuses().values())
+
+
+def test_isolated_node_need_not_respond_after_its_restart() -> None:
+    with NeedsMajority(plan(3, seed=1)) as cluster, cluster.network.isolated("n1"):
+        cluster.restart("n1")
+        assert (cluster.is_running("n1"), cluster.status("n1")) == (True, None)
+
+
+def test_restarted_node_that_reaches_a_majority_must_respond(monkeypatch: pytest.MonkeyPatch) -> None:
+    with SimulatedCluster(plan(3, seed=1)) as cluster:
+        monkeypatch.setattr(cluster, "status", lambda _: None)
+        with pytest.raises(WaitTimeoutError, match="n1 responds"):
+            cluster.restart("n1")
