@@ -81,6 +81,7 @@ class LiveCluster(Cluster):
         self.system = system
         self._is_formed = system.why_unsupported("bootstrap_faults") is None
         """Whether faults may begin. A system that supports faults during its bootstrap needs no forming."""
+        self._has_been_ready = False
         self._logged_errors: set[tuple[str, Verdict]] = set()
         self._need_operator: set[str] = set()
         self._toxiproxy_binary = server
@@ -656,7 +657,19 @@ class LiveCluster(Cluster):
             # An open port is not enough: a node that never reports a status has not started or has a faulty adapter.
             if len(healthy) == len(self.nodes):
                 self.wait_until(lambda: all(self.statuses().values()), "every node reports its status", UP_DEADLINE_S)
+        self._on_ready()
         return self.now_s - began_s
+
+    def start_all(self) -> None:
+        super().start_all()
+        self._on_ready()
+
+    def _on_ready(self) -> None:
+        """Protect the files of the first start, which many systems never sync: the kernel would long have done so."""
+        if not self._has_been_ready:
+            self._has_been_ready = True
+            for disk in self._disks.values():
+                disk.assume_synced()
 
     def _form_cluster(self) -> None:
         if self._is_formed:
@@ -677,9 +690,6 @@ class LiveCluster(Cluster):
                 why = f"{silent} has not started: {self.system.why_not_ready(self._plans[silent])}"
             problem = f"the cluster was not ready after {UP_DEADLINE_S * self.plan.settings.patience:g} s: {why}"
             raise WaitTimeoutError(f"{problem}; see {self.recording.log}, or raise --patience") from None
-        # Many systems never sync the files of their first start. In production the kernel has long written them.
-        for disk in self._disks.values():
-            disk.assume_synced()
 
     def _has_process(self, node: str) -> bool:
         return self.pid(node) is not None

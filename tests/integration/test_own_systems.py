@@ -362,3 +362,13 @@ def test_a_port_is_reachable_as_soon_as_it_listens(tmp_path: Path, toxiproxy: Pa
         assert errno_of_connect() == errno.ECONNREFUSED
         with socket.create_server(cluster.node_plan("n2").raft):
             assert errno_of_connect() == 0
+
+
+def test_files_of_the_first_start_survive_a_power_loss_of_a_bare_command(here: Path, toxiproxy: Path) -> None:
+    (here / "first.sh").write_text('mkdir "$1/sub"; echo 1 | tee "$1/id" > "$1/sub/id"; echo up; exec sleep 60')
+    with unopened(plan(1, system=command_system_name("sh first.sh {data}", "up")), here, toxiproxy) as found, found:
+        data = found.node_plan("n1").data
+        (data / "later").write_text("1\n")
+        found.await_started()
+        found.power_off(["n1"])
+        assert [(data / name).read_text() for name in ("id", "sub/id", "later")] == ["1\n", "1\n", ""]
