@@ -147,6 +147,10 @@ class UnsupportedError(UserError):
     """The cluster lacks a required capability."""
 
 
+class ClusterStoppedError(UnsupportedError):
+    """The cluster has been stopped and accepts no more requests."""
+
+
 @dataclass(frozen=True, repr=False)
 class NodeStatus:
     """A node's self-reported state, fetched on a path that bypasses faults. Unreported fields keep their defaults."""
@@ -313,7 +317,7 @@ class Workers(Protocol):
         ...
 
     def acknowledged(self) -> int:
-        """Return the number of acknowledged writes and admin requests."""
+        """Return the number of acknowledged writes and admin requests. Re-raises the exception that ended a client."""
         ...
 
     def start(self, *, at_once: bool = False) -> None:
@@ -431,6 +435,11 @@ class Cluster(abc.ABC):
         for node in self.nodes:
             if not self.is_running(node) and node not in self._without_port | self._removed:
                 raise ViolationError("no_node_crashes", f"{node} exited unexpectedly", nodes=(node,))
+
+    def check_clients(self) -> None:
+        """Re-raise the exception that ended a background client, if any did."""
+        for workers in self._all_workers:
+            workers.acknowledged()
 
     def _is_up(self, node: str) -> bool:
         if not self._responds(node):

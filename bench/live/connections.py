@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 
-from bench.core.cluster import UnsupportedError
+from bench.core.cluster import ClusterStoppedError
 from bench.core.operations import Request, Response
 from bench.systems.protocol import Connection
 
@@ -33,9 +33,9 @@ class Connections:
             self._release(client, node, connection)
 
     def check_open(self) -> None:
-        """Raise UnsupportedError if the pool is closed."""
+        """Raise ClusterStoppedError if the pool is closed."""
         if self._closed:
-            raise UnsupportedError("the cluster has been stopped and accepts no more requests")
+            raise ClusterStoppedError("the cluster has been stopped and accepts no more requests")
 
     def close(self) -> None:
         """Close idle connections now, and busy ones when their response arrives."""

@@ -8,7 +8,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 
-from bench.core.cluster import NoSuchNodeError, UnsupportedError
+from bench.core.cluster import ClusterStoppedError, NoSuchNodeError
 from bench.core.operations import Operation, Request
 from bench.core.workload import ClientState, OpGenerator, Rate
 
@@ -21,7 +21,8 @@ BACKOFF_SHARE, MAX_BACKOFF_S = 0.05, 0.5
 class LiveWorkers:
     """One thread per client, each given as (number, generator).
 
-    `call` sends a request. It raises NoSuchNodeError for a vacant role ("leader"), and UnsupportedError after shutdown.
+    `call` sends a request. It raises NoSuchNodeError for a vacant role ("leader"), and ClusterStoppedError after
+    shutdown. Any other exception ends its client, and is re-raised by `idle` and `acknowledged`.
     """
 
     def __init__(
@@ -46,8 +47,9 @@ class LiveWorkers:
     @property
     def idle(self) -> bool:
         """Whether all clients have finished. Re-raises a client's error."""
+        is_idle = not any(thread.is_alive() for thread in self._threads)  # First: a client may be failing right now.
         self._raise_failure()
-        return not any(thread.is_alive() for thread in self._threads)
+        return is_idle
 
     def acknowledged(self) -> int:
         """Count acknowledged writes and admin requests. Re-raises a client's error, so that pollers fail fast."""
@@ -77,8 +79,7 @@ class LiveWorkers:
     def _run(self, number: int, client: ClientState, at_once: bool) -> None:
         try:
             self._work(number, client, at_once)
-        except UnsupportedError:
-            # The cluster shut down while this client was still running.
+        except ClusterStoppedError:
             return
         except BaseException as error:  # noqa: BLE001
             # Re-raised in the thread that waits for these clients; on stderr it would go unnoticed.

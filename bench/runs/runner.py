@@ -259,6 +259,7 @@ def play(scenario: Scenario, cluster: Cluster) -> Finding:
     try:
         with time_limit(scenario.limit_s):
             scenario.play(cluster)
+            cluster.check_clients()
     except ViolationError as error:
         return _violation(cluster, error)
     except (AssertionError, WaitTimeoutError) as error:

@@ -31,12 +31,15 @@ class SimulatedWorkers:
         self._resolve = resolve
         self._running = False
         self._in_flight = 0
+        self._failure: BaseException | None = None
 
     @property
     def idle(self) -> bool:
         return not self._in_flight
 
     def acknowledged(self) -> int:
+        if self._failure is not None:
+            raise self._failure
         return sum(state.acknowledged for _, state in self._clients)
 
     def start(self, *, at_once: bool = False) -> None:
@@ -66,9 +69,17 @@ class SimulatedWorkers:
 
         def on_complete(operation: Operation) -> None:
             self._in_flight -= 1
-            state.on_response(operation)
+            self._keeping_failure(state.on_response, operation)
             self._schedule_next(client, operation.completed_s - operation.invoked_s)
 
         # Count the request afterwards: `call` raises ValueError for one that cannot be sent.
-        self._world.call(number, node, state.next_request, on_complete)
+        self._keeping_failure(self._world.call, number, node, state.next_request, on_complete)
         self._in_flight += 1
+
+    def _keeping_failure(self, step: Callable[..., object], *arguments: object) -> None:
+        """Take a client's step, and keep its exception in case the scenario catches it."""
+        try:
+            step(*arguments)
+        except BaseException as error:
+            self._failure = error
+            raise

@@ -277,3 +277,24 @@ def test_manifest_records_scenario_file(run_file: RunFile, tmp_path: Path) -> No
     run_file(source_of("first", "pass"))
     (manifest,) = (tmp_path / "runs").glob("*/*/manifest.json")
     assert json.loads(manifest.read_text())["file"] == str(tmp_path / "my_scenarios.py")
+
+
+@pytest.mark.parametrize(
+    ("error", "verdict"), [("KeyError", "UNKNOWN"), ("SystemExit", "UNKNOWN"), ("AssertionError", "INVALID")]
+)
+def test_client_that_ends_by_an_exception_is_never_a_pass(error: str, verdict: str, run_file: RunFile) -> None:
+    client = f"""
+import contextlib
+from bench.scenarios import Put
+
+def leave_a_dead_client(cluster):
+    def client():
+        yield Put("x", "1")
+        raise {error}("the client broke")
+    cluster.workers([client()], cluster.nodes).start()
+    with contextlib.suppress({error}):
+        cluster.pass_time(cluster.now_s + 10)
+"""
+    result = run_file(client + source_of("dies", "leave_a_dead_client(cluster)"))
+    assert verdict in result.output
+    assert "the client broke" in result.output

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from bench.core.cluster import NoSuchNodeError, UnsupportedError
+from bench.core.cluster import ClusterStoppedError, NoSuchNodeError, UnsupportedError
 from bench.core.operations import Get, Operation, Outcome, Put, Request, Response
 from bench.core.workload import OpGenerator, Rate, distinct_writes
 from bench.live.connections import MAX_IDLE, Connections
@@ -178,7 +178,7 @@ def test_at_once_sends_one_request_even_if_already_stopped() -> None:
     assert [request for _, _, request in nodes.requests] == [Get("x")]
 
 
-@pytest.mark.parametrize("error", [ValueError("no"), SystemExit("no"), AssertionError("no")])
+@pytest.mark.parametrize("error", [ValueError("no"), UnsupportedError("no"), SystemExit("no"), AssertionError("no")])
 def test_generator_error_is_raised_in_the_waiting_thread(error: BaseException) -> None:
     def broken() -> OpGenerator:
         yield Get("x")
@@ -194,7 +194,7 @@ def test_generator_error_is_raised_in_the_waiting_thread(error: BaseException) -
 
 def test_client_exits_quietly_after_cluster_shutdown() -> None:
     def gone(client: int, node: str, request: Request) -> Operation:
-        raise UnsupportedError("it has been stopped")
+        raise ClusterStoppedError("it has been stopped")
 
     workers = LiveWorkers([(0, distinct_writes(0, 0))], ["a"], gone, rate=Rate(0.0), rng=random.Random(1))
     workers.start(at_once=True)
