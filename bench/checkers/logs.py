@@ -10,7 +10,7 @@ import msgspec
 from bench.checkers import interference, stable_storage
 from bench.core.events import fault_of
 from bench.core.evidence import LOG_ERROR, NEEDS_OPERATOR, Evidence, Record
-from bench.core.operations import Leave, Outcome
+from bench.core.operations import removed_nodes
 from bench.core.schedule import FullDisk
 from bench.core.verdict import Finding, Verdict
 from faults.errors import UserError
@@ -86,10 +86,7 @@ def _is_expected(error: Record, evidence: Evidence) -> bool:
     return not re.search(MEMORY_BUGS, error["line"]) and (
         any(record["at_s"] <= at_s and _damages(record, node) for record in evidence.timeline)
         or any(loss.down_s <= at_s for loss in stable_storage.losses(evidence))
-        or any(
-            op.request == Leave(node) and op.outcome is not Outcome.FAILED and op.invoked_s <= at_s
-            for op in evidence.history
-        )
+        or node in removed_nodes(evidence.history, at_s)
     )
 
 

@@ -370,10 +370,8 @@ class Cluster(abc.ABC):
         self._exits = contextlib.ExitStack()
         self._last_reported: dict[str, ReportedStatus] = {}
         self._wiped: set[str] = set()
-        self._without_port: set[str] = set()
-        """Nodes started while another program held one of their ports. Their exit is not a violation."""
-        self._removed: set[str] = set()
-        """Third-party nodes whose removal was requested. Many systems make such a node exit."""
+        self._may_be_down: set[str] = set()
+        """Nodes whose exit is no violation until their next start: they lacked a port, or exited while removed."""
         self._copied: set[str] = set()
         self._all_workers: list[Workers] = []
         self._series = itertools.count()
@@ -433,8 +431,13 @@ class Cluster(abc.ABC):
     def check_all_running(self) -> None:
         """Raise ViolationError if a node has exited unexpectedly. Call this after all faults are healed."""
         for node in self.nodes:
-            if not self.is_running(node) and node not in self._without_port | self._removed:
+            if not self.is_running(node) and node not in self._may_be_down | self._removed:
                 raise ViolationError("no_node_crashes", f"{node} exited unexpectedly", nodes=(node,))
+
+    @property
+    def _removed(self) -> set[str]:
+        """Third-party nodes that may not be members any more. Many systems make such a node exit."""
+        return set()
 
     def check_clients(self) -> None:
         """Re-raise the exception that ended a background client, if any did."""

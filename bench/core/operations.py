@@ -314,3 +314,15 @@ Q = TypeVar("Q", bound=msgspec.Struct)
 
 def with_changes(request: Q, **changes: object) -> Q:
     return msgspec.structs.replace(request, **changes)
+
+
+def removed_nodes(history: Iterable[Operation], at_s: float) -> set[str]:
+    """Return the nodes that may have been removed by `at_s`, and have not certainly joined again since."""
+    left_s: dict[str, float] = {}
+    joined_s: dict[str, float] = {}
+    for op in history:
+        if isinstance(op.request, Leave) and op.outcome is not Outcome.FAILED and op.invoked_s <= at_s:
+            left_s[op.request.node] = max(op.completed_s, left_s.get(op.request.node, 0.0))
+        elif isinstance(op.request, Join) and op.ok and op.completed_s <= at_s:
+            joined_s[op.request.node] = max(op.invoked_s, joined_s.get(op.request.node, 0.0))
+    return {node for node in left_s if node not in joined_s or joined_s[node] < left_s[node]}

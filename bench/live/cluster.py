@@ -28,7 +28,7 @@ from bench.core.cluster import (
     members_of,
 )
 from bench.core.evidence import FAILURE, LOG_ERROR, NEEDS_OPERATOR, PORT_TAKEN, STATE_DIGEST
-from bench.core.operations import Leave, Operation, Outcome, Request
+from bench.core.operations import Join, Operation, Request, removed_nodes
 from bench.core.verdict import Verdict
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
 from bench.live import rlimits
@@ -303,15 +303,15 @@ class LiveCluster(Cluster):
         self.keep_on_failure.run_deferred()
         self._connections.check_open()
         node = self.resolve(node)
-        removed = (
-            {request.node} - self._removed if isinstance(request, Leave) and self.plan.system != BUILT_IN else set()
-        )
-        self._removed |= removed
         number = self.history.invoked(client, node, request, self.now_s)
         response = self._connections.call(client, node, request)
-        if response.outcome is Outcome.FAILED:
-            self._removed -= removed
+        if isinstance(request, Join) and request.node in self._removed and not self._has_process(request.node):
+            self._may_be_down.add(request.node)
         return self.history.completed(number, response, self.now_s)
+
+    @property
+    def _removed(self) -> set[str]:
+        return set() if self.plan.system == BUILT_IN else removed_nodes(self.history, self.now_s)
 
     def workers(self, generators: Sequence[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED) -> LiveWorkers:
         clients = [(self.new_client(), generator) for generator in generators]
@@ -556,7 +556,7 @@ class LiveCluster(Cluster):
         if dead:
             code = incarnation.process.exit_code
             self.note("died", node=node, exit_code=code, printed=last_lines(incarnation.printed()))
-            may_stop = may_stop or node in self._without_port | self._removed
+            may_stop = may_stop or node in self._may_be_down | self._removed
             if not may_stop and not self._disks[node].incomplete and code != -signal.SIGKILL:
                 message = f"{node} exited unexpectedly with status {code}"
                 details = tuple(map(str.strip, last_lines(incarnation.printed()).splitlines()))
@@ -699,7 +699,7 @@ class LiveCluster(Cluster):
         previous = self._processes.get(node)
         if previous is not None:
             self._kill_or_reap(node, previous)
-        self._without_port.discard(node)
+        self._may_be_down.discard(node)
         self._check_ports(node)
         self._processes[node] = self.system.start(
             self._plans[node], self.plan, peers=self._plans, bootstrap=bootstrap, stream=self._stream
@@ -714,12 +714,12 @@ class LiveCluster(Cluster):
             program = listening_program(address)
             if program is not None:
                 self.note(PORT_TAKEN, node=node, address=str(address), detail=program)
-                self._without_port.add(node)
+                self._may_be_down.add(node)
 
     def _responds(self, node: str) -> bool:
         incarnation = self._processes.get(node)
         if incarnation is not None and not incarnation.process.alive:
-            if incarnation.process.exit_code != 0 and node not in self._without_port:
+            if incarnation.process.exit_code != 0 and node not in self._may_be_down:
                 # A node can take seconds to listen, so another program may have taken its port meanwhile.
                 self._check_ports(node)
             why = DAEMON_HINT if incarnation.process.exit_code == 0 else ""

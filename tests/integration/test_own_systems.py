@@ -18,7 +18,7 @@ import bench.systems.protocol
 from bench.commands.ci_output import reasons
 from bench.core import cluster
 from bench.core.case import Case, Settings, plan
-from bench.core.cluster import Cluster, DidNotStartError, WaitTimeoutError
+from bench.core.cluster import Cluster, DidNotStartError, ViolationError, WaitTimeoutError
 from bench.core.operations import Operation, Outcome
 from bench.core.schedule import Clients, Crash, PowerLoss, Schedule, Write
 from bench.core.verdict import Verdict, Visibility, first_violation
@@ -372,3 +372,23 @@ def test_files_of_the_first_start_survive_a_power_loss_of_a_bare_command(here: P
         found.await_started()
         found.power_off(["n1"])
         assert [(data / name).read_text() for name in ("id", "sub/id", "later")] == ["1\n", "1\n", ""]
+
+
+def test_a_node_that_joins_again_is_read_back_and_must_keep_running(tmp_path: Path, toxiproxy: Path) -> None:
+    with unopened(plan(2, system=web_servers(tmp_path)), tmp_path / "runs", toxiproxy) as found, found:
+
+        def crash() -> None:
+            psutil.Process(found.pid("n1")).kill()
+            found.wait_until(lambda: not found.is_running("n1"), "n1 has exited")
+
+        client = found.client("n2")
+        assert client.leave("n1").ok
+        crash()
+        assert client.join("n1").ok
+        found.check_all_running()
+        found.restart("n1")
+        found.read_everywhere(["k"])
+        assert "n1" in {operation.node for operation in found.history}
+        crash()
+        with pytest.raises(ViolationError, match="n1 exited unexpectedly"):
+            found.check_all_running()

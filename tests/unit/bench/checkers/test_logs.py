@@ -4,6 +4,7 @@ import pytest
 
 from bench.checkers.logs import LogPatterns, errors_in_logs, operator_reason
 from bench.core.evidence import LOG_ERROR, NEEDS_OPERATOR, Evidence
+from bench.core.operations import Join, Leave, Operation, Outcome, Response
 
 
 @pytest.mark.parametrize(
@@ -35,3 +36,28 @@ def test_only_an_earlier_disk_fault_of_the_same_node_excuses_a_panic(node: str, 
 def test_asking_for_an_operator_does_not_excuse_the_exit_of_another_node() -> None:
     evidence = Evidence((), {}, ({"at_s": 1, "event": NEEDS_OPERATOR, "node": "n1", "line": "restart me"},))
     assert [operator_reason(evidence, [node]) is None for node in ("n1", "n2")] == [False, True]
+
+
+def admin(request: Join | Leave, since_s: float, until_s: float, outcome: Outcome = Outcome.OK) -> Operation:
+    return Operation(0, "n2", request, Response(outcome), since_s, until_s)
+
+
+LEAVE, JOIN = Leave("n1"), Join("n1")
+
+
+@pytest.mark.parametrize(
+    ("history", "findings"),
+    [
+        ((admin(LEAVE, 1, 2),), 0),
+        ((admin(LEAVE, 1, 2, Outcome.FAILED),), 1),
+        ((admin(LEAVE, 1, 2), admin(JOIN, 3, 4)), 1),
+        ((admin(LEAVE, 1, 2), admin(JOIN, 3, 4, Outcome.UNKNOWN)), 0),
+        ((admin(LEAVE, 1, 2), admin(Join("n3"), 3, 4)), 0),
+        ((admin(LEAVE, 1, 2), admin(JOIN, 3, 11)), 0),
+        ((admin(LEAVE, 1, 5), admin(JOIN, 3, 4)), 0),
+        ((admin(LEAVE, 1, 2), admin(JOIN, 3, 4), admin(LEAVE, 5, 6)), 0),
+    ],
+)
+def test_removal_excuses_a_panic_until_the_node_has_joined_again(history: tuple[Operation, ...], findings: int) -> None:
+    panic = {"at_s": 10, "event": LOG_ERROR, "node": "n1", "line": "panic: removed", "verdict": "INVALID"}
+    assert len(errors_in_logs(Evidence(history, {}, (panic,)))) == findings
