@@ -5,7 +5,8 @@ truncates append-only files to their synced length:
 
 * Each sync records the file's length and extends a checksum. If the checksum still matches at power loss, the file is
   truncated to that length.
-* A file that was overwritten in place, or grew too fast to track, is left alone: its synced content is unknown.
+* A file that was overwritten in place, grew too fast to track or is unreadable is left alone: its synced
+  content is unknown.
 * A file that was never synced is emptied.
 * A file ever written with O_SYNC, O_DSYNC, RWF_SYNC or RWF_DSYNC is left alone: an unknown part of it is durable.
 * `sync` and `syncfs` sync all files. `sync_file_range` and O_DIRECT guarantee nothing.
@@ -69,7 +70,7 @@ class SyncTracker:
 
     def mark_all_synced(self, folder: Path) -> None:
         for path in _files(folder):
-            with contextlib.suppress(FileNotFoundError), path.open("rb", buffering=0) as file:
+            with contextlib.suppress(FileNotFoundError, PermissionError), path.open("rb", buffering=0) as file:
                 self.record_sync(file.fileno())
 
     def record_sync_write(self, file: int) -> None:
@@ -95,7 +96,10 @@ class SyncTracker:
         """Truncate the folder's files to their synced length. No process may be writing to them."""
         lost = DataLoss({}, [])
         for path in _files(folder):
-            with path.open("r+b", buffering=0) as file:
+            if not os.access(path, os.R_OK):
+                lost.skipped.append(path)
+                continue
+            with path.open("rb", buffering=0) as file:
                 info, key = os.fstat(file.fileno()), _file_id(file.fileno())
                 tracked = not self.unknown_file_synced and key not in self.written_durably
                 synced = self.files.get(key, SyncedState(0, 0)) if tracked else SyncedState(0, None)
@@ -105,9 +109,17 @@ class SyncTracker:
                 ):
                     lost.skipped.append(path)
                 elif info.st_size > synced.length:
-                    file.truncate(synced.length)
+                    _truncate(path, synced.length)
                     lost.lost_bytes[path] = info.st_size - synced.length
         return lost
+
+
+def _truncate(path: Path, length: int) -> None:
+    """Truncate a file, even a read-only one such as a sealed log segment."""
+    mode = path.stat().st_mode
+    path.chmod(mode | stat.S_IWUSR)
+    os.truncate(path, length)
+    path.chmod(mode)
 
 
 def _file_id(file: int) -> FileId:

@@ -195,6 +195,8 @@ def wipe(folder: Path, root: Path) -> None:
     if root.resolve() not in folder.resolve().parents:
         raise ValueError(f"{folder} is not inside {root}, so it is not wiped")
     if folder.exists():
+        for parent, _, _ in os.walk(folder):  # A program may have made a finished snapshot's folder read-only.
+            Path(parent).chmod(0o700)
         shutil.rmtree(folder)
 
 

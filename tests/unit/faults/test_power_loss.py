@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from faults import power_loss
+from faults import power_loss, processes
 from faults.power_loss import DataLoss, SyncTracker
 
 
@@ -109,3 +109,32 @@ def test_synced_data_survives_across_incarnations(path: Path) -> None:
     sync(newer, other)
     older.merge(newer)
     assert older.discard_unsynced(path.parent) == DataLoss({}, [])
+
+
+@pytest.mark.parametrize("unsynced", [b"", b"two"])
+def test_read_only_file_keeps_its_synced_content_and_its_mode(path: Path, unsynced: bytes) -> None:
+    tracker = SyncTracker()
+    append(path, b"one")
+    sync(tracker, path)
+    append(path, unsynced)
+    path.chmod(0o444)
+    tracker.discard_unsynced(path.parent)
+    assert (path.read_bytes(), path.stat().st_mode & 0o777) == (b"one", 0o444)
+
+
+def test_unreadable_file_does_not_stop_a_power_loss(path: Path) -> None:
+    tracker = SyncTracker()
+    append(path, b"one")
+    path.chmod(0o200)
+    tracker.mark_all_synced(path.parent)
+    assert tracker.discard_unsynced(path.parent).lost_bytes == {}
+
+
+def test_read_only_folder_loses_power_and_is_wiped(tmp_path: Path) -> None:
+    sealed = tmp_path / "data" / "sealed"
+    sealed.mkdir(parents=True)
+    append(sealed / "log", b"one")
+    sealed.chmod(0o555)
+    assert SyncTracker().discard_unsynced(sealed.parent).lost_bytes == {sealed / "log": 3}
+    processes.wipe(sealed.parent, tmp_path)
+    assert not sealed.parent.exists()
