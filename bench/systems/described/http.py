@@ -53,6 +53,8 @@ def parse_response(description: Description, request: Request, status: int, cont
     if status not in (template.done or SUCCESSFUL):
         rejected = status in template.never or status in REDIRECTIONS
         return Response(Outcome.FAILED if rejected else Outcome.UNKNOWN, f"status {status}")
+    if problem := error_in(content, template.error):
+        return Response(Outcome.UNKNOWN, f"status {status}, {problem}")
     try:
         return _parse_success(template, content)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
@@ -71,6 +73,17 @@ def _parse_success(template: RequestSpec, content: bytes) -> Response:
     return Response(
         Outcome.OK, result=None if value is None else str(value), modify_index=None if index is None else int(index)
     )
+
+
+def error_in(content: bytes, json_path: str) -> str:
+    """Describe the error at the path. Return "" if there is no path, or the value is missing, empty, false or 0."""
+    if not json_path or not content.lstrip().startswith((b"{", b"[")):
+        return ""
+    try:
+        error = extract(content, json_path)
+    except (msgspec.MsgspecError, ValueError, RecursionError) as malformed:
+        return f"malformed body: {malformed}"
+    return f"{json_path}: {error!s:.200}" if error else ""
 
 
 def extract(content: bytes, json_path: str) -> Any:

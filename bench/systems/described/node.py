@@ -20,6 +20,7 @@ import psutil
 import requests
 
 from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
+from bench.systems.described.http import error_in
 from bench.systems.described.schema import Action, Description, LeaderAction
 from bench.systems.described.templates import fill, fill_command, fill_table
 from bench.systems.program import Line, ProgramProcess
@@ -167,6 +168,8 @@ class DescribedNode(ProgramProcess):
         # Many systems report "no leader" with an error status.
         if not response.ok and not isinstance(action, LeaderAction):
             raise CallError(f"{url}: status {response.status_code}")
+        if problem := error_in(response.content, action.error):
+            raise CallError(f"{url}: {problem}")
         return response.content
 
     # Startup and exit

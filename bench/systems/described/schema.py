@@ -47,6 +47,8 @@ class RequestSpec(_Table, frozen=True, kw_only=True):
     """Statuses that mean success. Default: 200 to 299."""
     never: Statuses = ()
     """Statuses that mean definite failure, in addition to redirects. All others mean UNKNOWN."""
+    error: str = ""
+    """The JSON path of an error. If it has a value, the outcome is UNKNOWN despite a successful status."""
     index: str = ""
     """The JSON path of the index or revision, which grows with each write to any key."""
 
@@ -84,6 +86,8 @@ class Action(_Table, frozen=True, kw_only=True):
     method: str = "GET"
     body: dict[str, Any] | None = None
     """Sent as JSON."""
+    error: str = ""
+    """The JSON path of an error in the response. If it has a value, the request failed despite its status."""
     command: str = ""
     client: str = ""
     """The function's name. Default: the table's name."""
