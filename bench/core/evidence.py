@@ -32,7 +32,7 @@ NEEDS_OPERATOR = "needs_operator"
 """Timeline event: a `node` logged a `line` by which it announces that it may not recover by itself."""
 
 LOG_ERROR = "log_error"
-"""Timeline event: a `node` logged a `line` that means `verdict`. Only its first line of each verdict is recorded."""
+"""Timeline event: a `node` logged a `line` that means `verdict`. The pattern `ignore` would silence it."""
 
 LAUNCHED = "launched"
 """Trace event that the bench writes when it starts a node that does not trace."""

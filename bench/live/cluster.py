@@ -27,16 +27,16 @@ from bench.core.cluster import (
     WaitTimeoutError,
     members_of,
 )
-from bench.core.evidence import FAILURE, LOG_ERROR, NEEDS_OPERATOR, PORT_TAKEN, STATE_DIGEST
+from bench.core.evidence import FAILURE, NEEDS_OPERATOR, PORT_TAKEN, STATE_DIGEST, Evidence
 from bench.core.operations import Join, Operation, Request, removed_nodes
-from bench.core.verdict import Verdict
+from bench.core.timeline import changes
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
 from bench.live import rlimits
 from bench.live.bypasses import Bypasses
 from bench.live.capabilities import why_unsupported_here
 from bench.live.connections import Connections
 from bench.live.disks import Disk, apply_fsync_faults
-from bench.live.log import last_lines, log_warning, merged_log_handler
+from bench.live.log import ErrorScanner, last_lines, log_warning, merged_log_handler
 from bench.live.message_counts import MessageCounts
 from bench.live.ports import Ports, listening_program
 from bench.live.state_digests import StateDigests
@@ -82,7 +82,9 @@ class LiveCluster(Cluster):
         self._is_formed = system.why_unsupported("bootstrap_faults") is None
         """Whether faults may begin. A system that supports faults during its bootstrap needs no forming."""
         self._has_been_ready = False
-        self._logged_errors: set[tuple[str, Verdict]] = set()
+        self._errors = ErrorScanner(
+            system.log_patterns, self.note, self._has_had_fault, suggests=plan.system != BUILT_IN
+        )
         self._need_operator: set[str] = set()
         self._toxiproxy_binary = server
         self._processes: dict[str, RunningNode] = {}
@@ -305,8 +307,10 @@ class LiveCluster(Cluster):
         node = self.resolve(node)
         number = self.history.invoked(client, node, request, self.now_s)
         response = self._connections.call(client, node, request)
-        if isinstance(request, Join) and request.node in self._removed and not self._has_process(request.node):
-            self._may_be_down.add(request.node)
+        if isinstance(request, Join) and request.node in self._removed:
+            self._errors.reset(request.node)
+            if not self._has_process(request.node):
+                self._may_be_down.add(request.node)
         return self.history.completed(number, response, self.now_s)
 
     @property
@@ -598,15 +602,16 @@ class LiveCluster(Cluster):
 
     def _scan_log(self, record: logging.LogRecord) -> bool:
         """Record errors in the nodes' log lines. As a logging filter, this lets every line pass."""
-        node, line = getattr(record, "node", ""), record.getMessage()
-        verdict = self.system.log_patterns.verdict_of(line)
-        if verdict is not Verdict.VALID and node in self.nodes and (node, verdict) not in self._logged_errors:
-            self._logged_errors.add((node, verdict))
-            self.note(LOG_ERROR, node=node, line=line[:300], verdict=verdict)
+        node, line = getattr(record, "node", ""), getattr(record, "printed", record.getMessage())
+        if node in self.nodes:
+            self._errors.scan(node, line)
         if self._is_formed and node not in self._need_operator and self.system.log_patterns.asks_for_operator(line):
             self._need_operator.add(node)
             self.note(NEEDS_OPERATOR, node=node, line=line[:300])
         return True
+
+    def _has_had_fault(self) -> bool:
+        return any(change.what for change in changes(Evidence((), {}, tuple(self.timeline))))
 
     def _note_failure(self, failure: str) -> None:
         self.note(FAILURE, detail=failure)
@@ -670,6 +675,8 @@ class LiveCluster(Cluster):
             self._has_been_ready = True
             for disk in self._disks.values():
                 disk.assume_synced()
+            for incarnation in list(self._processes.values()):
+                incarnation.printed()  # Reads the lines of the start, which a fault could otherwise overtake.
 
     def _form_cluster(self) -> None:
         if self._is_formed:
@@ -700,6 +707,7 @@ class LiveCluster(Cluster):
         if previous is not None:
             self._kill_or_reap(node, previous)
         self._may_be_down.discard(node)
+        self._errors.reset(node)
         self._check_ports(node)
         self._processes[node] = self.system.start(
             self._plans[node], self.plan, peers=self._plans, bootstrap=bootstrap, stream=self._stream

@@ -1,10 +1,16 @@
-"""The merged log of all nodes, with times relative to the start of the run."""
+"""The merged log of all nodes, with times relative to the start of the run, and the search for errors in it."""
 
 from __future__ import annotations
 
 import logging
+import re
 import time
+from collections.abc import Callable
 from pathlib import Path
+
+from bench.checkers.logs import MEMORY_BUGS, LogPatterns
+from bench.core.evidence import LOG_ERROR
+from bench.core.verdict import Verdict
 
 LAST_LINES = 5
 LINE = "%(at_s)9.4f %(levelname)-7s %(name)s: %(message)s"
@@ -21,6 +27,43 @@ class _RunFormatter(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
         record.at_s = record.created - self._zero
         return super().format(record)
+
+
+class ErrorScanner:
+    """Finds errors in the nodes' log lines, and passes them to `note` as timeline events.
+
+    A message that means UNKNOWN is routine if its node logs it before the first fault, such as a warning at each start.
+    With `suggests`, events have the pattern that would silence the line.
+    """
+
+    def __init__(
+        self, patterns: LogPatterns, note: Callable[..., None], has_had_fault: Callable[[], bool], *, suggests: bool
+    ) -> None:
+        self._patterns, self._note, self._has_had_fault, self._suggests = patterns, note, has_had_fault, suggests
+        self._routine: set[tuple[str, str]] = set()
+        self._noted: dict[str, set[tuple[Verdict, bool]]] = {}
+
+    def scan(self, node: str, line: str) -> None:
+        """Note the line if it is the node's first error of its kind since `reset`."""
+        found = self._patterns.search(line)
+        if found is None:
+            return
+        kind = found.verdict, re.search(MEMORY_BUGS, found.excerpt) is not None
+        noted = self._noted.setdefault(node, set())
+        if kind in noted or (found.verdict is Verdict.UNKNOWN and self._is_routine(node, found.message)):
+            return
+        noted.add(kind)
+        ignore = found.ignore if self._suggests else ""
+        self._note(LOG_ERROR, node=node, line=found.excerpt, verdict=found.verdict, ignore=ignore)
+
+    def reset(self, node: str) -> None:
+        """Note the node's next errors again, because the excuse for its earlier ones may have ended."""
+        self._noted.pop(node, None)
+
+    def _is_routine(self, node: str, message: str) -> bool:
+        if (node, message) not in self._routine and not self._has_had_fault():
+            self._routine.add((node, message))
+        return (node, message) in self._routine
 
 
 def formatter(zero_s: float) -> logging.Formatter:

@@ -21,6 +21,7 @@ from typing import NamedTuple
 import msgspec
 
 from bench.core.evidence import LAUNCHED
+from bench.systems.log_files import LogFiles
 from bench.systems.protocol import NodePlan
 from faults.links import Address
 from faults.processes import ManagedProcess, launch_program
@@ -49,7 +50,8 @@ class Line(NamedTuple):
 class ProgramProcess:
     """A `bench.systems.protocol.RunningNode` that runs a program.
 
-    `read` parses its log lines. The files in `synced` keep their present content at a power loss.
+    `read` parses its log lines. The files in `synced` keep their present content at a power loss. `log_files` are
+    wildcards for further logs, whose new lines count as output.
     """
 
     def __init__(
@@ -62,10 +64,14 @@ class ProgramProcess:
         read: Callable[[str], Line] = Line,
         folder: Path | None = None,
         synced: Sequence[Path] = (),
+        log_files: Sequence[str] = (),
     ) -> None:
         self._output = node.folder / "stdout.log"
         self._output.touch(mode=0o600)
-        self._tail = self._partial_line = b""
+        self._tail = b""
+        self._partial_lines: dict[int, bytes] = {}
+        """The unfinished last line of each source, by file descriptor."""
+        self._log_files = LogFiles(log_files, node.folder, self._output)
         self._pipe_lock = threading.Lock()
         self._node, self._stream, self._parse_line = node.name, stream, read
         self._listeners = tuple(node.dial.values())
@@ -117,28 +123,46 @@ class ProgramProcess:
         self._forward_available()
         with self._pipe_lock:
             self._pipe.close()
-        if self._partial_line:
-            self._log(self._parse_line(self._partial_line.decode(errors="replace")))
+            self._log_files.close()
+        for line in filter(None, self._partial_lines.values()):
+            self._log_printed(line)
+        for pattern in self._log_files.unmatched:
+            self._log(Line(f"wrote no log file {pattern}; check log.files in the description", logging.WARNING))
 
     def _forward_available(self) -> int:
         """Copy what the pipe has to the node's file and the cluster log, and return the number of bytes."""
         with self._pipe_lock:
-            if self._pipe.closed or not (data := self._pipe.read(PIPE_BYTES)):
+            if self._pipe.closed:
+                return 0
+            for source, chunk in self._log_files.read():
+                self._forward(source, chunk)
+            if not (data := self._pipe.read(PIPE_BYTES)):
                 return 0
             # The watchdog reports a full disk. If this thread ended, the program would block on its output.
             with contextlib.suppress(OSError), self._output.open("ab") as output:
                 output.write(data)
-            self._tail = (self._tail + data)[-TAIL_BYTES:]
-            *lines, self._partial_line = (self._partial_line[:PIPE_BYTES] + data).split(b"\n")
-            for line in lines:
-                self._log(self._parse_line(line.decode(errors="replace").rstrip()))
+            self._forward(self._pipe.fileno(), data)
             return len(data)
 
-    def _log(self, line: Line) -> None:
+    def _forward(self, source: int, data: bytes) -> None:
+        self._tail = (self._tail + data)[-TAIL_BYTES:]
+        *lines, partial = (self._partial_lines.get(source, b"") + data).split(b"\n")
+        if len(partial) > PIPE_BYTES:  # The parts of an endless line overlap, so that no error is cut in two.
+            lines, partial = [*lines, partial], partial[-MAX_LINE_CHARS:]
+        self._partial_lines[source] = partial
+        for line in lines:
+            self._log_printed(line)
+
+    def _log_printed(self, line: bytes) -> None:
+        text = line.decode(errors="replace").rstrip()
+        self._log(self._parse_line(text), text)
+
+    def _log(self, line: Line, printed: str = "") -> None:
+        """Write to the cluster log. `printed` is the program's whole line, which is searched for errors."""
         record = logging.LogRecord("log", line.level, __file__, 0, line.text[:MAX_LINE_CHARS], None, None)
         if line.at_s is not None and abs(line.at_s - record.created) < 1:  # The node's clock may have jumped.
             record.created = line.at_s
-        record.node = self._node
+        record.node, record.printed = self._node, printed
         self._stream.handle(record)
 
 

@@ -392,3 +392,15 @@ def test_a_node_that_joins_again_is_read_back_and_must_keep_running(tmp_path: Pa
         crash()
         with pytest.raises(ViolationError, match="n1 exited unexpectedly"):
             found.check_all_running()
+
+
+def test_errors_are_found_in_log_files_and_long_lines(tmp_path: Path, toxiproxy: Path) -> None:
+    (tmp_path / "system.toml").write_text('command = "sh log.sh {data}"\nready = "up"\nlog.files = ["{data}/*.log"]')
+    (tmp_path / "log.sh").write_text("""
+        echo risk of corruption
+        mkdir "$1/started" || printf '%5000s panic: late' x >> "$1/server.log"
+        echo up; exec sleep 60""")
+    with unopened(plan(1, system=str(tmp_path)), tmp_path / "runs[1]", toxiproxy) as found, found:
+        found.restart("n1")
+    (error,) = (record for record in found.timeline if record["event"] == "log_error")
+    assert error["line"].endswith("x panic: late")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import glob
 import logging
 import os
 import queue
@@ -109,8 +110,17 @@ class DescribedNode(ProgramProcess):
             file.parent.mkdir(parents=True, exist_ok=True)
             file.touch(mode=0o600)
             file.write_text(files[file])
+        literal = {name: glob.escape(value) for name, value in fields.items()}
+        logs = [fill(pattern, literal) for pattern in description.log.files]
         super().__init__(
-            argv, node=plan, stream=stream, env=self._env, read=self._parse_line, folder=folder, synced=missing
+            argv,
+            node=plan,
+            stream=stream,
+            env=self._env,
+            read=self._parse_line,
+            folder=folder,
+            synced=missing,
+            log_files=logs,
         )
 
     def _argv(self, command: str, fields: Fields) -> list[str]:

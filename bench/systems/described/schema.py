@@ -9,6 +9,7 @@ import re
 import shlex
 from collections.abc import Callable, Iterator
 from difflib import get_close_matches
+from operator import attrgetter
 from pathlib import Path
 from typing import Annotated, Any, Literal, TypeVar
 
@@ -178,13 +179,14 @@ class Description(_Table, frozen=True, kw_only=True):
         own = [*FIELDS, *addresses, *self.options]
         known = dict.fromkeys(("command", "env", "files", *ACTIONS), (*own, *LISTS)) | {
             "each": own,
+            "log.files": own,
             "install": ["version", "release", "python"],
             "get": ["key"],
             "put": ["key", "value"],
             "cas": ["key", "value", "expected"],
         }
         for location, names in known.items():
-            for field in sorted(fields_in(msgspec.to_builtins(getattr(self, location)))):
+            for field in sorted(fields_in(msgspec.to_builtins(attrgetter(location)(self)))):
                 if field.partition(":")[0] not in names:
                     choices = ", ".join(f"{{{name}}}" for name in get_close_matches(field, names) or names)
                     yield location, f"there is no field {{{field}}}; try {choices}, or double the braces"

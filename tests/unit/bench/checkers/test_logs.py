@@ -1,5 +1,7 @@
 from __future__ import annotations
 
+import tomllib
+
 import pytest
 
 from bench.checkers.logs import LogPatterns, errors_in_logs, operator_reason
@@ -20,10 +22,56 @@ from bench.core.operations import Join, Leave, Operation, Outcome, Response
         ("initial-corrupt-check=false", "VALID"),
         ("panic: on purpose", "VALID"),
         ("corrupt index", "INVALID"),
+        ("\x1b[31mpanic: index out of range\x1b[0m", "INVALID"),
+        ("\x1b[1;31mpanic\x1b[0m: index out of range", "INVALID"),
+        (r'{"msg": "\u001b[31mpanic: no leader"}', "INVALID"),
+        ('{"level": "error", "msg": "panic: index out of range"}', "INVALID"),
+        ('{"level":"panic","msg":"index out of range"}', "INVALID"),
+        ('{"msg":"recovered","panic":"nil map"}', "INVALID"),
+        (r'{"log":"stopping\nfatal error: concurrent map writes\n"}', "INVALID"),
+        (r'{"log":"Exception in thread \"main\" java.lang.Error"}', "INVALID"),
+        ('level=error msg="panic: index out of range"', "INVALID"),
+        ("ts=1 level=panic msg=boom", "INVALID"),
+        ("12:00:01\tPANIC\traft/log.go:12\tboom", "INVALID"),
+        pytest.param("request " + "x" * 2100 + " panic: index out of range", "INVALID", id="long"),
+        ('Exception in thread "raft-apply" java.lang.NullPointerException', "INVALID"),
+        ("log.c:87:5: runtime error: signed integer overflow", "INVALID"),
+        ("==7==WARNING: MemorySanitizer: use-of-uninitialized-value", "INVALID"),
+        ("==7==ERROR: LeakSanitizer: detected memory leaks", "INVALID"),
+        ("AddressSanitizer:DEADLYSIGNAL", "INVALID"),
+        ("settings: workers: 4, abort on panic: false", "VALID"),
+        ('{"panic": false, "corrupted": 0, "log-level": "panic"}', "VALID"),
+        ('{"panic": ""}', "VALID"),
+        ("options: panic: off, workers: 4", "VALID"),
+        ("recovery done: 0 corrupted records", "VALID"),
+        ("recovery done: 10 corrupted records", "UNKNOWN"),
+        ("Assertion checks are on; 0 failed", "VALID"),
+        ("java.net.ConnectException: Connection refused", "VALID"),
     ],
 )
 def test_verdict_of_a_line(line: str, verdict: str) -> None:
-    assert LogPatterns(ignore=("on purpose",), invalid=("corrupt index",)).verdict_of(line) == verdict
+    found = LogPatterns(ignore=("on purpose",), invalid=("corrupt index",)).search(line)
+    assert (found.verdict if found else "VALID") == verdict
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "{time} WARN the JVM won't stop (-XX:+Exit), which can cause data corruption",
+        '{{"level":"panic","ts":"{time}","msg":"a \\"quoted\\" [word]\\n"}}',
+        "\x1b[31m{time}\x1b[0m panic: C:\\dir é",
+        pytest.param("x" * 5000 + " {time} panic: late", id="long"),
+    ],
+)
+def test_finding_shows_the_entry_that_silences_the_line_at_any_time(line: str) -> None:
+    found = LogPatterns().search(line.format(time="2026-01-02T10:00:01.5"))
+    assert found is not None
+    assert found.match[0] in found.excerpt
+    record = {"at_s": 1, "event": LOG_ERROR, "node": "n1", "line": "", "verdict": "INVALID", "ignore": found.ignore}
+    (finding,) = errors_in_logs(Evidence((), {}, (record,)))
+    patterns = LogPatterns(**tomllib.loads(finding.reason.partition("description: ")[2])["log"])
+    assert patterns.search(line.format(time="2027-11-12T23:59:48.25")) is None
+    assert patterns.search("panic: another corruption") is not None
 
 
 @pytest.mark.parametrize(("node", "at_s", "findings"), [("n1", 1, 0), ("n1", 3, 1), ("n2", 1, 1)])

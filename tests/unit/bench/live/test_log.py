@@ -5,7 +5,8 @@ from __future__ import annotations
 import logging
 import time
 
-from bench.live.log import formatter, last_lines
+from bench.checkers.logs import LogPatterns
+from bench.live.log import ErrorScanner, formatter, last_lines
 
 
 def test_last_lines_returns_the_end_of_the_output() -> None:
@@ -20,3 +21,35 @@ def test_log_time_is_relative_to_the_start_of_the_run() -> None:
     line = formatter(time.monotonic() - 10).format(record)
     assert round(float(line.split()[0])) == 12
     assert line.split()[1:] == ["INFO", "node:", "it", "leads"]
+
+
+def noted(before_fault: list[str], after_fault: list[str]) -> list[str]:
+    """Return the lines that are noted as errors. "restart" stands for a restart of the node."""
+    lines: list[str] = []
+    faults: list[str] = []
+    scanner = ErrorScanner(LogPatterns(), lambda _, line, **__: lines.append(line), lambda: bool(faults), suggests=True)
+    for line in before_fault:
+        scanner.scan("n1", line)
+    faults.append("kill")
+    for line in after_fault:
+        if line == "restart":
+            scanner.reset("n1")
+        scanner.scan("n1", line)
+    return lines
+
+
+def test_warning_of_a_healthy_start_is_routine_at_later_starts() -> None:
+    assert noted(["10:00:01 [4711] risk of corruption"], ["restart", "10:00:09 [4750] risk of corruption"]) == []
+
+
+def test_routine_warning_does_not_hide_another() -> None:
+    assert noted(["risk of corruption"], ["segment 3 is corrupt"]) == ["segment 3 is corrupt"]
+
+
+def test_panic_before_the_first_fault_counts() -> None:
+    assert noted(["panic: early"], []) == ["panic: early"]
+
+
+def test_only_the_first_error_of_a_kind_is_noted_until_a_restart() -> None:
+    lines = ["panic: a", "panic: b", "WARNING: DATA RACE", "restart", "panic: c"]
+    assert noted([], lines) == ["panic: a", "WARNING: DATA RACE", "panic: c"]

@@ -1,0 +1,57 @@
+"""Log files that a program writes, followed as `tail -F` does."""
+
+from __future__ import annotations
+
+import contextlib
+import glob
+import io
+import os
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+CHUNK_BYTES = 1 << 20
+COMPARED_BYTES = 256
+
+
+class LogFiles:
+    """The files that match wildcards, relative to `folder`, except `excluded`. Their present content is skipped.
+
+    Files may appear later, and may be rotated or truncated.
+    """
+
+    def __init__(self, patterns: Sequence[str], folder: Path, excluded: Path) -> None:
+        self._patterns, self._folder, self._excluded = patterns, folder, excluded
+        self.unmatched = list(patterns)
+        """The wildcards that have not matched any file yet."""
+        self._files: dict[int, io.FileIO] = {}
+        """By inode. A file stays open, so that its last lines are read after it was renamed or deleted."""
+        self._last_read: dict[int, bytes] = {}
+        self._open_new()
+        for inode, file in self._files.items():
+            file.seek(max(0, file.seek(0, os.SEEK_END) - COMPARED_BYTES))
+            self._last_read[inode] = file.readall()
+
+    def read(self) -> Iterator[tuple[int, bytes]]:
+        """Yield the file descriptor and the new bytes of each file that has any."""
+        self._open_new()
+        for inode, file in self._files.items():
+            last = self._last_read.get(inode, b"")
+            if os.pread(file.fileno(), len(last), file.tell() - len(last)) != last:  # The file was truncated.
+                file.seek(0)
+                self._last_read[inode] = b""
+            while data := file.read(CHUNK_BYTES):
+                self._last_read[inode] = data[-COMPARED_BYTES:]
+                yield file.fileno(), data
+
+    def close(self) -> None:
+        for file in self._files.values():
+            file.close()
+
+    def _open_new(self) -> None:
+        for pattern in self._patterns:
+            for name in glob.glob(pattern, root_dir=self._folder, recursive=True):  # noqa: PTH207
+                path = self._folder / name
+                with contextlib.suppress(FileNotFoundError):  # It was just rotated.
+                    if path.is_file() and path != self._excluded and (inode := path.stat().st_ino) not in self._files:
+                        self._files[inode] = io.FileIO(path)
+                self.unmatched = [other for other in self.unmatched if other != pattern]

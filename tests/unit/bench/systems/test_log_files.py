@@ -1,0 +1,43 @@
+"""Log files are followed from their present end, through rotation and truncation."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from bench.systems.log_files import LogFiles
+
+
+@pytest.fixture
+def logs(tmp_path: Path) -> Iterator[LogFiles]:
+    (tmp_path / "a.log").write_text("old\n")
+    with closing(LogFiles(["*.log", "absent"], tmp_path, tmp_path / "stdout.log")) as files:
+        yield files
+
+
+def new_text(logs: LogFiles) -> str:
+    return "".join(data.decode() for _, data in logs.read())
+
+
+def test_only_new_lines_are_read_and_only_once(tmp_path: Path, logs: LogFiles) -> None:
+    (tmp_path / "a.log").write_text("old\nnew\n")
+    (tmp_path / "b.log").write_text("other\n")
+    (tmp_path / "stdout.log").write_text("output\n")
+    assert [new_text(logs), new_text(logs)] == ["new\nother\n", ""]
+    assert logs.unmatched == ["absent"]
+
+
+@pytest.mark.parametrize("text", ["x\n", "longer than before\n"])
+def test_rewritten_file_is_read_from_its_start(tmp_path: Path, logs: LogFiles, text: str) -> None:
+    (tmp_path / "a.log").write_text(text)
+    assert new_text(logs) == text
+
+
+def test_rotated_file_is_read_to_its_end(tmp_path: Path, logs: LogFiles) -> None:
+    (tmp_path / "a.log").write_text("old\nlast\n")
+    (tmp_path / "a.log").rename(tmp_path / "a.log.1")
+    (tmp_path / "a.log").write_text("first\n")
+    assert new_text(logs) == "last\nfirst\n"
