@@ -36,7 +36,7 @@ from bench.commands.prerequisites import fetch_programs
 from bench.commands.replay import follow
 from bench.commands.shrink import DEFAULT_LIMIT_S, shrink_and_print
 from bench.core.phrases import counted
-from bench.core.seeds import Ranges, count, difference, parse_seeds, ranges_of
+from bench.core.seeds import Ranges, count, difference, ranges_of, select_seeds
 from bench.core.verdict import Verdict, Visibility
 from bench.live.capabilities import unsupported_here, unsupported_live
 from bench.runs import case_file
@@ -112,9 +112,7 @@ def explore_command(
         raise UserError("--share and --dask work only in the simulator; give each live search its own range of --seeds")
     require_simulatable(world, system)
     system, visibility = system or BUILT_IN, visibility or Visibility.WHITE_BOX
-    chosen = range(parse_seeds(seeds)[0]) if seeds.isdigit() else parse_seeds(seeds)
-    if not chosen:
-        raise UserError("--seeds 0 selects nothing; give a count such as 1000, or seeds such as 0-999 or 0,5,7-9")
+    chosen = select_seeds(seeds)
     unsupported = unsupported_live(system) if visibility is Visibility.TRACES else frozenset()
     if world == "live":
         unsupported = unsupported_here(system)

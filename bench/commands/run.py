@@ -34,7 +34,7 @@ from bench.commands.options import (
 )
 from bench.commands.output import VERDICT_COLOURS, console, print_lines
 from bench.commands.prerequisites import fetch_programs
-from bench.core.seeds import format_seeds, parse_seeds
+from bench.core.seeds import format_seeds, parse_seeds, select_seeds
 from bench.core.verdict import Verdict, worst
 from bench.runs.runner import Run, run_scenario
 from bench.scenarios import SCENARIOS, Scenario
@@ -76,7 +76,8 @@ def list_command(names: tuple[str, ...], every: bool) -> None:
 )
 @click.argument("scenarios", nargs=-1, required=True)
 @world_option("live")
-@click.option("--seed", "--seeds", "seeds", help="Simulated only: one seed (7) or several (0-99 or 0,5,7-9).")
+@click.option("--seed", help="Simulated only: the seed, by default 0.")
+@click.option("--seeds", help="Simulated only: how many seeds (100), or which (0-99 or 0,5,7-9).")
 @click.option("--nodes", type=click.IntRange(1, 9), help="Override the scenario's cluster size.")
 @profile_option("low-latency")
 @system_option
@@ -89,6 +90,7 @@ def list_command(names: tuple[str, ...], every: bool) -> None:
 def run_command(
     scenarios: tuple[str, ...],
     world: str,
+    seed: str | None,
     seeds: str | None,
     nodes: int | None,
     profile: str,
@@ -107,9 +109,9 @@ def run_command(
 
     Exit status: 0 if all are VALID or SKIPPED; 1 if one is INVALID; 2 if one is UNKNOWN, or after a usage error.
     """
-    _reject_conflicting_options(world, seeds, limit, keep, as_json)
+    _reject_conflicting_options(world, seed, seeds, limit, keep, as_json)
     require_simulatable(world, system)
-    chosen_seeds = parse_seeds("0" if seeds is None else seeds)
+    chosen_seeds = parse_seeds("0" if seed is None else seed) if seeds is None else select_seeds(seeds)
     with stdout_for_json(as_json) as stdout:
         chosen = [_require_size(scenario, nodes) for scenario in select_scenarios(scenarios)]
         folder = runs_folder().absolute()
@@ -173,9 +175,12 @@ def _run_seeds(
         print_lines(out, subtotal.last.report_error)
 
 
-def _reject_conflicting_options(world: str, seeds: str | None, limit: int | None, keep: bool, as_json: bool) -> None:
+def _reject_conflicting_options(
+    world: str, seed: str | None, seeds: str | None, limit: int | None, keep: bool, as_json: bool
+) -> None:
     contradictions = {
-        "real processes have no seed; add --world simulated": world == "live" and seeds is not None,
+        "real processes have no seed; add --world simulated": world == "live" and (seed, seeds) != (None, None),
+        "--seed and --seeds both choose the seeds; use one of them": None not in (seed, seeds),
         "--keep is for real processes; repeat a simulated run with --seed": world == "simulated" and keep,
         "--keep is interactive and conflicts with --json; use one of them": keep and as_json,
         "--limit must be positive; use a duration such as 90s or 10m": limit == 0,

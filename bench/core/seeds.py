@@ -25,6 +25,14 @@ def parse_seeds(text: str) -> Sequence[int]:
     return ranges[0] if len(ranges) == 1 else sorted(set().union(*ranges))
 
 
+def select_seeds(text: str) -> Sequence[int]:
+    """Return the seeds that `--seeds` selects: a lone number is a count, from seed 0. Raises UserError."""
+    seeds = parse_seeds(text)
+    if text.strip().isdigit() and not (seeds := range(seeds[0])):
+        raise UserError("--seeds 0 selects nothing; give a count such as 1000, or seeds such as 0-999 or 0,5,7-9")
+    return seeds
+
+
 def format_seeds(seeds: Sequence[int]) -> str:
     """Return seeds as ranges, shortened if there are many."""
     return format_ranges(ranges_of(seeds))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import json
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -112,6 +113,8 @@ def test_flaw_is_detected_and_stored_in_manifest(tmp_path: Path, monkeypatch: py
         (["--world", "simulated", "--keep"], "--keep is for real processes"),
         (["--world", "simulated", "--limit", "0s"], "--limit must be positive"),
         (["--world", "simulated", "--limit", "soon"], "'soon' is not a duration"),
+        (["--world", "simulated", "--seeds", "0"], "--seeds 0 selects nothing"),
+        (["--world", "simulated", "--seed", "1", "--seeds", "2"], "use one of them"),
         (["--seed", "1"], "real processes have no seed"),
         (["--seeds", "0-9"], "real processes have no seed"),
         (["no_such.py", "--world", "simulated"], "no_such.py does not exist"),
@@ -158,3 +161,13 @@ def test_interrupted_explore_reports_progress(tmp_path: Path, monkeypatch: pytes
 def test_piped_explore_starts_with_verdict() -> None:
     result = CliRunner().invoke(cli, ["explore", "--seeds", "1", "--jobs", "1", "--nodes", "3"])
     assert result.stdout.startswith("VALID   1 schedule of 3 nodes")
+
+
+@pytest.mark.parametrize(
+    ("option", "seeds"),
+    [("--seeds 3", [0, 1, 2]), ("--seeds 1", [0]), ("--seeds 3-3", [3]), ("--seeds 3,5", [3, 5]), ("--seed 3", [3])],
+)
+def test_a_lone_number_of_seeds_is_a_count_as_in_explore(tmp_path: Path, option: str, seeds: list[int]) -> None:
+    runner = CliRunner(env={"BENCH_RUNS": str(tmp_path)})
+    assert runner.invoke(cli, f"run three_nodes --world simulated {option}").exit_code == 0
+    assert sorted(run["seed"] for run in json.loads(runner.invoke(cli, "runs --json").stdout)) == seeds
