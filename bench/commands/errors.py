@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import click
 
 from faults.errors import UserCodeError, UserError, describe_os_error, printable
-from faults.signals import interrupting
+from faults.signals import interrupting, preserving_interrupt
 
 SIGNAL_EXIT_BASE = 128
 """Added to the signal number for the exit status, as shells do. Status 1 would mean INVALID."""
@@ -21,10 +21,11 @@ SIGNAL_EXIT_BASE = 128
 def reporting_errors() -> Iterator[None]:
     """Print user errors as one line on stderr, and exit.
 
-    Bugs in the bench and errors in the user's code keep their tracebacks. SIGTERM and SIGHUP act like Ctrl-C.
+    Bugs in the bench and errors in the user's code keep their tracebacks. SIGTERM and SIGHUP act like Ctrl-C. The exit
+    status names the signal even if the command caught the interrupt to save its work.
     """
     try:
-        with interrupting():
+        with interrupting(), preserving_interrupt():
             yield
     except click.UsageError as error:
         hint = f"; see {error.ctx.command_path} --help" if error.ctx else ""

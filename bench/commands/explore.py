@@ -8,7 +8,7 @@ import os
 import sys
 import time
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import closing, nullcontext
+from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import takewhile
@@ -229,10 +229,9 @@ class _Explorer:
             self.summary.update(schedules=checked, not_checked=len(done) - checked, failed=list(map(as_json, failed)))
             if failed:
                 self._summarize(failed[0], failed[0].case_file)
-        one_of_each_kind = list({run.fingerprint: run for run in failed}.values())
-        for run in one_of_each_kind:
+        for run in {run.fingerprint: run for run in failed}.values():
             # Ctrl-C ends the shrinking of this case, and must not start that of the next.
-            with nullcontext() if run is one_of_each_kind[-1] else preserving_interrupt():
+            with preserving_interrupt():
                 self._shrink(run)
         return Verdict.INVALID if failed else Verdict.VALID if checked else Verdict.UNKNOWN
 

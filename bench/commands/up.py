@@ -100,7 +100,10 @@ def up_command(
     detached: bool,
     name: str,
 ) -> None:
-    """Start a cluster of NODES (1 to 9) and show it until Ctrl-C."""
+    """Start a cluster of NODES (1 to 9) and show it until Ctrl-C.
+
+    Ctrl-C and SIGTERM are the normal end of a running cluster, so the exit status is then 0.
+    """
     if command is not None:
         if system is not None:
             raise click.UsageError("--command and --system both choose the system; use one of them")

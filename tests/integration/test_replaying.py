@@ -112,7 +112,7 @@ def test_ctrl_c_ends_shrinking_with_the_smallest_case_so_far(toxiproxy: Path, tm
     wait_until(lambda: fewest_faults(tmp_path) < len(case.schedule.faults), "a smaller case is saved", 60)
     os.killpg(shrink.pid, signal.SIGINT)
     output, _ = shrink.communicate(timeout=60)
-    assert (shrink.returncode, "may reduce it further" in output) == (0, True), output
+    assert (shrink.returncode, "may reduce it further" in output) == (130, True), output
 
 
 @pytest.mark.long
@@ -125,7 +125,7 @@ def test_lost_writes_in_toy_database_are_found_shrunk_and_replayed(
     wait_until(lambda: fewest_faults(tmp_path) < FEW_FAULTS, "few", 600)
     os.killpg(explore.pid, signal.SIGINT)
     output, _ = explore.communicate(timeout=90)
-    assert explore.returncode == 1, output
+    assert explore.returncode == 130, output
     assert "(black-box)" in output
     (line,) = re.findall("python -m bench (replay .*)", output)
     replay = bench(tmp_path, toxiproxy, *line.split(), "--tries", "3")
