@@ -17,7 +17,7 @@ from bench.commands.options import runs_folder, runs_path
 from bench.commands.output import console, print_lines
 from bench.core.phrases import counted
 from bench.core.seeds import count, difference, format_ranges
-from bench.core.verdict import Fingerprint, Verdict
+from bench.core.verdict import Fingerprint, Verdict, worst
 from bench.report import terminal
 from bench.search.campaign import Campaign, find
 from bench.search.explore import Exploration, Failure
@@ -36,6 +36,8 @@ def merge_command(folders: tuple[Path, ...], wants_json: bool) -> None:
 
     The smallest case of each violation and the seeds that are done are stored in this machine's runs folder. Shares
     with other options or sources form separate campaigns.
+
+    Exit status: 1 if there is a violation; 2 if a whole share is missing; otherwise 0.
     """
     shares = [share for folder in folders for share in find(folder)]
     campaigns = {share.id: share.save(runs_folder()) for share in shares}.values()
@@ -43,10 +45,10 @@ def merge_command(folders: tuple[Path, ...], wants_json: bool) -> None:
     if len(campaigns) > 1:
         print_lines(out, f"the shares have different options or sources, and form {len(campaigns)} campaigns")
     for campaign in campaigns:
-        print_campaign(out, campaign)
+        print_campaign(out, campaign, merged=True)
     if wants_json:
-        click.echo(json.dumps(list(map(campaign_as_json, campaigns))))
-    sys.exit(verdict_of(*(campaign.result for campaign in campaigns)).exit_status)
+        click.echo(json.dumps([campaign_as_json(campaign, merged=True) for campaign in campaigns]))
+    sys.exit(worst(_verdict(campaign, merged=True) for campaign in campaigns).exit_status)
 
 
 def share_of(seeds: Sequence[int], share: str) -> Sequence[int]:
@@ -78,19 +80,25 @@ def saving(out: Console, campaign: Campaign, totals: Iterable[Exploration]) -> G
         campaign.save(runs, total)
 
 
-def verdict_of(*results: Exploration) -> Verdict:
-    if any(result.failures for result in results):
-        return Verdict.INVALID
-    return Verdict.VALID if all(result.seeds for result in results) else Verdict.UNKNOWN
+def verdict_of(result: Exploration) -> Verdict:
+    return Verdict.INVALID if result.failures else Verdict.VALID if result.seeds else Verdict.UNKNOWN
 
 
-def print_campaign(out: Console, campaign: Campaign) -> None:
+def _verdict(campaign: Campaign, merged: bool) -> Verdict:
+    """Return the verdict. Only a merge answers for all shares."""
+    return worst([verdict_of(campaign.result), Verdict.UNKNOWN if merged and campaign.unreported else Verdict.VALID])
+
+
+def print_campaign(out: Console, campaign: Campaign, *, merged: bool = False) -> None:
     """Print the campaign's verdict, the seeds that are missing, and each violation."""
     result = campaign.result
     done = f"{count(result.seeds)} of {counted(count(campaign.requested), 'seed')} done"
-    lines = [f"{verdict_of(result):7} campaign {campaign.id}: {done}, {counted(len(result.failures), 'violation')}"]
+    verdict = _verdict(campaign, merged)
+    lines = [f"{verdict:7} campaign {campaign.id}: {done}, {counted(len(result.failures), 'violation')}"]
     if missing := difference(campaign.requested, result.seeds):
         lines.append(f"  not run: {format_ranges(missing)}")
+    if merged and campaign.unreported:
+        lines.append(f"  no share reported {format_ranges(campaign.unreported)}; add its folder, or run it again")
     for failure in result.failures:
         seeds, faults = counted(count(failure.seeds), "seed"), counted(len(failure.case.schedule.faults), "fault")
         lines.append(f"  {failure.finding.fingerprint}: {seeds}; the smallest case has {faults}")
@@ -98,7 +106,7 @@ def print_campaign(out: Console, campaign: Campaign) -> None:
     print_lines(out, "\n".join(lines))
 
 
-def campaign_as_json(campaign: Campaign) -> dict[str, object]:
+def campaign_as_json(campaign: Campaign, *, merged: bool = False) -> dict[str, object]:
     result, runs = campaign.result, runs_path()
     violations = [
         {
@@ -110,7 +118,7 @@ def campaign_as_json(campaign: Campaign) -> dict[str, object]:
     ]
     return {
         "id": campaign.id,
-        "verdict": verdict_of(result),
+        "verdict": _verdict(campaign, merged),
         "done": result.seeds,
         "not_run": difference(campaign.requested, result.seeds),
         "violations": violations,

@@ -15,6 +15,7 @@ from itertools import takewhile
 from pathlib import Path
 
 import click
+import msgspec
 from rich.console import Console
 
 from bench import PROGRAM
@@ -194,10 +195,12 @@ class _Explorer:
                 self._shrink_each(campaign.save(self.runs))
         finally:
             campaign = campaign.save(self.runs)
+            if has_run := difference(share, campaign.result.seeds) != share:
+                campaign = msgspec.structs.replace(campaign, reported=share).save(self.runs)
             print_campaign(self.out, campaign)
             del self.summary["violation"]  # The campaign lists all of them.
             self.summary["campaign"] = campaign_as_json(campaign)
-        if not campaign.result.failures and difference(share, campaign.result.seeds) == share:
+        if not campaign.result.failures and not has_run:
             raise UserError("none of the seeds was run before --for was over; allow more time, and check the workers")
         return verdict_of(campaign.result)
 

@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 from filelock import FileLock
 
-from bench.core.seeds import Ranges, union
+from bench.core.seeds import Ranges, difference, union
 from bench.runs import store
 from bench.search.cases import SearchSpace
 from bench.search.explore import Exploration, Failure
@@ -34,9 +34,11 @@ class Campaign(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     requested: Ranges
     """The seeds of all shares."""
     result: Exploration = Exploration()
+    reported: Ranges = ()
+    """The seeds of the shares that ended with at least one seed done."""
 
     def __post_init__(self) -> None:
-        if not all(0 <= first <= last for first, last in (*self.requested, *self.result.seeds)):
+        if not all(0 <= first <= last for first, last in (*self.requested, *self.result.seeds, *self.reported)):
             raise ValueError("a range of seeds is invalid")
         # `explore` replays the stored cases, which `runs merge` may have taken from anybody.
         if any(failure.case.system != BUILT_IN for failure in self.result.failures):
@@ -46,6 +48,11 @@ class Campaign(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def id(self) -> str:
         identity = msgspec.json.encode((self.code, self.search), order="deterministic")
         return hashlib.blake2b(identity, digest_size=6).hexdigest()
+
+    @property
+    def unreported(self) -> Ranges:
+        """The seeds that are missing because their share never reported, and not because it ran out of time."""
+        return difference(self.requested, union(self.reported, self.result.seeds))
 
     def folder(self, runs: Path) -> Path:
         return runs.absolute() / "campaigns" / self.id
@@ -66,7 +73,8 @@ class Campaign(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             total = reduce(or_, more, stored.result | self.result)
             # Times are not stored, because overlapping results would count them twice.
             result = Exploration(total.seeds, total.failures)
-            merged = Campaign(self.code, self.search, union(stored.requested, self.requested), result)
+            requested, reported = union(stored.requested, self.requested), union(stored.reported, self.reported)
+            merged = Campaign(self.code, self.search, requested, result, reported)
             for failure in result.failures:
                 store.write_atomically(self.case_file(runs, failure), failure.case.to_json())
             store.write_atomically(file, msgspec.json.encode(merged, order="deterministic") + b"\n")

@@ -75,6 +75,30 @@ def test_missing_share_is_listed_and_is_all_that_runs_afterwards(tmp_path: Path)
     assert (rest["schedules"], rest["campaign"]["not_run"], rest["campaign"]["verdict"]) == (4, [], "VALID")
 
 
+@pytest.mark.parametrize(("present", "missing"), [("1", "1-2"), ("13", "1"), ("233", "0"), ("123", None)])
+def test_merge_is_unknown_while_a_share_is_missing(tmp_path: Path, present: str, missing: str | None) -> None:
+    for share in present:
+        assert bench(tmp_path / "shares" / share, f"{EXPLORE} --seeds 3 --share {share}/3").exit_code == 0
+    result = bench(tmp_path / "merged", f"runs merge {tmp_path / 'shares'} --json")
+    assert (result.exit_code, json.loads(result.stdout)[0]["verdict"]) == ((2, "UNKNOWN") if missing else (0, "VALID"))
+    assert (f"no share reported {missing};" in result.stderr) == bool(missing)
+
+
+@pytest.mark.parametrize(("first_not_run", "status"), [(2, 2), (3, 0)])
+def test_share_that_ended_early_is_missing_only_without_any_seed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first_not_run: int, status: int
+) -> None:
+    def interrupt(case: Case, visibility: Visibility) -> Trial:
+        if case.seed == first_not_run:
+            raise KeyboardInterrupt
+        return run_trial(case, visibility)
+
+    monkeypatch.setattr("bench.search.explore.run_trial", interrupt)
+    for share in "12":
+        bench(tmp_path / "shares" / share, f"{EXPLORE} --seeds 4 --share {share}/2")
+    assert bench(tmp_path / "merged", f"runs merge {tmp_path / 'shares'}").exit_code == status
+
+
 def test_interrupted_campaign_resumes(tmp_path: Path) -> None:
     def interrupt_at_second_seed(case: Case, visibility: Visibility) -> Trial:
         if case.seed == 1:
@@ -109,7 +133,7 @@ def test_worker_with_other_sources_refuses_a_chunk() -> None:
         run_chunk("0123", range(1), SearchSpace(), keep_going=True)
 
 
-@pytest.mark.parametrize("damage", [(b"}}", b""), (b"seeds", b"sedes"), (b"[0,0]", b"[9,0]")])
+@pytest.mark.parametrize("damage", [(b"]}", b""), (b"seeds", b"sedes"), (b"[0,0]", b"[9,0]")])
 def test_damaged_share_merges_nothing(tmp_path: Path, damage: tuple[bytes, bytes]) -> None:
     bench(tmp_path / "a", f"{EXPLORE} --seeds 1 --share 1/1")
     (tmp_path / "campaign.json").write_bytes(stored(tmp_path / "a")["campaign.json"].replace(*damage))
