@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import hashlib
 import os
+import shutil
 import sys
-import tempfile
 from pathlib import Path
 
 from bench.systems.described.templates import fill_command
@@ -14,19 +14,23 @@ from faults.go_build import Progress, ReportProgress, default_cache, run, try_in
 
 
 def install(command: str, version: str, progress: Progress) -> Path:
-    """Return the version's folder, running the command if it is not cached. Raises UserError."""
+    """Return the version's folder, running the command there if it is not cached. Raises UserError."""
     release = default_cache() / "releases" / f"{version}-{hashlib.sha256(command.encode()).hexdigest()[:8]}"
-    if release.exists():
-        return release
+    # Installers write the folder's path into scripts, so a marker shows completion instead of a rename.
+    marker = release.with_name(f"{release.name}.installed")
+    if marker.exists():
+        if release.is_dir():
+            return release
+        marker.unlink(missing_ok=True)
 
     def installer(report: ReportProgress) -> None:
-        with tempfile.TemporaryDirectory(dir=release.parent) as scratch:
-            folder = Path(scratch, "release")
-            folder.mkdir()
-            argv = fill_command(command, {"version": version, "release": folder, "python": sys.executable})
-            run(argv, os.environ, Path(scratch), lambda line: report(line.strip()))
-            folder.rename(release)
+        if release.exists():  # Left by an installation that failed or was killed.
+            shutil.rmtree(release)
+        release.mkdir()
+        argv = fill_command(command, {"version": version, "release": release, "python": sys.executable})
+        run(argv, os.environ, release, lambda line: report(line.strip()))
+        marker.touch()
 
-    for _, error in list(try_installers(f"version {version}", release, {"install": installer}, progress)):
+    for _, error in list(try_installers(f"version {version}", marker, {"install": installer}, progress)):
         raise UserError(f"version {version} could not be installed: {error}")
     return release

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 import socket
 import threading
 from contextlib import closing
@@ -132,6 +133,26 @@ def test_a_version_is_installed_once_and_only_if_complete(tmp_path: Path, monkey
         releases.install(command, "2", print)
     (tmp_path / "db-2").touch()
     assert [(releases.install(command, "2", print) / "db").exists() for _ in range(2)] == [True, True]
+
+
+@pytest.mark.parametrize(
+    "script",
+    ['echo "$0" > prefix', "pwd > prefix", 'echo "$0" > real; ln -s "$0/real" prefix', 'test -z "$(ls)"; pwd > prefix'],
+)
+def test_install_runs_in_its_final_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str) -> None:
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    release = releases.install(f"sh -ec '{script}' {{release}}", "1", print)
+    assert (release / "prefix").read_text() == f"{release}\n"
+
+
+def test_unfinished_or_deleted_version_is_installed_afresh(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    command = f"sh -ec 'mkdir bin; test -e {tmp_path}/online || kill -KILL $$'"
+    with pytest.raises(UserError, match="sh was killed"):
+        releases.install(command, "1", print)
+    (tmp_path / "online").touch()
+    shutil.rmtree(releases.install(command, "1", print))
+    assert (releases.install(command, "1", print) / "bin").is_dir()
 
 
 def test_binary_file_is_rejected(tmp_path: Path) -> None:
