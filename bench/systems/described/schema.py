@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Annotated, Any, Literal, TypeVar
 
 import msgspec
+from msgspec import inspect
 
 from bench.checkers.logs import LogPatterns
 from bench.core.case import Count, Patience
@@ -275,6 +276,24 @@ def _decode(decode: Callable[[], D], form: str) -> D:
         return decode()
     except msgspec.ValidationError as error:
         problem, _, location = str(error).partition(" - at `$.")
-        raise UserError(f"at {location.rstrip('`')}: {problem}" if location else problem) from None
+        problem += _choices(location := location.rstrip("`"), problem)
+        raise UserError(f"at {location}: {problem}" if location else problem) from None
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise UserError(f"invalid {form}: {error}") from None
+
+
+def _choices(location: str, problem: str) -> str:
+    """Return the valid keys or values at a location such as ``ports[...]``, as the end of a message, or ""."""
+    kind = inspect.type_info(Description)
+    for key in re.findall(r"\w+|\[", location):
+        if isinstance(kind, inspect.StructType):
+            kind = next((field.type for field in kind.fields if field.encode_name == key), inspect.AnyType())
+        elif isinstance(kind, inspect.DictType):
+            kind = kind.value_type
+        if isinstance(kind, inspect.UnionType):
+            kind = next((option for option in kind.types if isinstance(option, inspect.StructType)), kind)
+    if isinstance(kind, inspect.LiteralType):
+        return f"; the values are {', '.join(map(repr, kind.values))}"
+    if isinstance(kind, inspect.StructType) and problem.startswith(("Object contains", "Expected")):
+        return f"; the keys are {', '.join(field.encode_name for field in kind.fields)}"
+    return ""

@@ -17,7 +17,7 @@ from bench.runs.case_file import load
 from bench.systems import SHIPPED, find_system
 from bench.systems.described import releases
 from bench.systems.described.http import TemplateConnection, build_request, parse_response
-from bench.systems.described.schema import Description, read
+from bench.systems.described.schema import ACTIONS, Description, read
 from bench.systems.described.templates import fill, fill_command, fill_table
 from bench.systems.http_request import as_bytes
 from faults.errors import UserError
@@ -63,7 +63,23 @@ def load_description(tmp_path: Path, text: str = CONSUL_LIKE) -> Description:
         ("command = ''", "at command: the command is empty"),
         ("command = 'mydb \"'", "at command: No closing quotation"),
         ("command = 'mydb {dta}'", r"at command: there is no field \{dta\}; try \{data\}"),
-        ("command = 'mydb'\nport = 1", "unknown field `port`"),
+        ("command = 'mydb'\nport = 1", "unknown field `port`; the keys are command, env, ports, .*, stop$"),
+        ("command = 'mydb'\n[started]", "unknown field `started`; the keys are command, "),
+        *(
+            (f"command = 'mydb'\n[{table}]\nwrong = 1", f"at {table}: .*`wrong`; the keys are {keys}")
+            for table, keys in {
+                **dict.fromkeys(ACTIONS, "path, .*command, client"),
+                "leader": ".*name, me, term",
+                "put": "path, .*never",
+                "get": ".*absent",
+                "cas": ".*mismatch",
+                "log": ".*needs_operator",
+            }.items()
+        ),
+        ("command = 'mydb'\nleader = '/status'", "at leader: Expected .*; the keys are path, "),
+        ("command = 'mydb'\nports.gossip = 'udp'", "the values are 'clients', 'clients and peers', 'peers'"),
+        ("command = 'mydb'\nports.gossip = 7946", "the values are 'clients', "),
+        ("command = 'mydb'\nunsupported = ['disk']", "there are slow_disk, full_disk"),
         ("command = 'mydb'\n[put]\npath = '/{kee}'", r"at put: there is no field \{kee\}; try \{key\}"),
         ("command = 'mydb'\n[put]\npath = '/{key}'", r"at put: there is no \[get\]"),
         ("command = 'mydb'\n[get]\npath = '/'\nabsent = [4]", "at get.absent.*Expected `int` >= 100"),
