@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import itertools
 import os
 import sys
@@ -17,6 +18,7 @@ from bench.checkers.linearizability import LinearizabilityResult
 from bench.checkers.models import MODELS, Call, Model
 from bench.commands.options import runs_path
 from bench.commands.output import VERDICT_COLOURS, console, print_lines
+from bench.core.encodings import decode
 from bench.core.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Check, Verdict
 from bench.report import terminal
@@ -109,11 +111,10 @@ def _linearize(calls: list[Call], model: Model, seconds: float) -> Linearizabili
 
 
 def _read_history(file: str) -> list[Call]:
-    with Path(file).open(encoding="utf-8", errors="replace") as lines:
-        try:
-            return history_formats.read(lines)
-        except UserError as error:
-            raise UserError(f"{file}: {error}") from error
+    try:
+        return history_formats.read(io.StringIO(decode(Path(file).read_bytes()), newline=None))
+    except UserError as error:
+        raise UserError(f"{file}: {error}") from error
 
 
 def _find_model(argument: str) -> Model:

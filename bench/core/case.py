@@ -10,6 +10,7 @@ from typing import Annotated, NamedTuple, get_args
 
 import msgspec
 
+from bench.core.encodings import decode
 from bench.core.operations import AdminRequest
 from bench.core.schedule import AnyFault, Name, Schedule
 from faults.errors import UserError
@@ -198,7 +199,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     def from_json(cls, data: bytes) -> Case:
         """Parse a case. Raises UserError."""
         try:
-            return msgspec.json.decode(data, type=cls)
+            return msgspec.json.decode(decode(data), type=cls)
         except msgspec.ValidationError as error:
             problem, _, place = str(error).partition(" - at `$.")
             place = place.rstrip("`")

@@ -17,6 +17,7 @@ import msgspec
 from msgspec import inspect
 
 from bench.checkers.logs import LogPatterns
+from bench.core import encodings
 from bench.core.case import Count, Patience
 from bench.core.cluster import NEEDS
 from bench.systems.described.templates import fields_in
@@ -241,7 +242,7 @@ def read(file: Path) -> Description:
             content = stream.read(MAX_FILE_BYTES + 1)
         if len(content) > MAX_FILE_BYTES:
             raise UserError(f"more than {MAX_FILE_BYTES} bytes, too many for a description")
-        return _decode(lambda: msgspec.toml.decode(content, type=Description), "TOML")
+        return _decode(lambda: msgspec.toml.decode(encodings.decode(content), type=Description), "TOML")
     except OSError as error:
         raise UserError(f"{file} cannot be read: {error.strerror}") from error
     except UserError as error:
@@ -258,8 +259,8 @@ def locate(file: Path, problem: str) -> str:
     patterns = [rf"(?m)^[ \t]*\[*{key} *[]=.]|[{{,] *{key} *=" for key in keys]
     if quoted and "Expected" not in problem:
         patterns.append(rf"(?m)^[^#\n]*(?<!\w){re.escape(quoted[0])}" + r" *[]=]" * ("unknown field" in problem))
-    with file.open(errors="replace") as stream:
-        text, position = stream.read(MAX_FILE_BYTES), None
+    with file.open("rb") as stream:
+        text, position = encodings.decode(stream.read(MAX_FILE_BYTES)), None
     for pattern in patterns:
         if match := re.compile(pattern).search(text, position or 0):
             position = match.start()

@@ -1,0 +1,48 @@
+"""Files and folders in other encodings than UTF-8."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from bench.cli import cli
+from bench.runs import case_file
+from bench.search.cases import SearchSpace
+from bench.systems.described.schema import read
+from faults.errors import UserError
+
+HISTORY = """{:process 0 :type :invoke :f :write :value "ü"}
+{:process 0 :type :ok :f :write :value "ü"}
+{:process 0 :type :invoke :f :read :value nil}
+{:process 0 :type :ok :f :read :value "%s"}
+"""
+each_encoding = pytest.mark.parametrize(
+    "encoding", ["utf-8-sig", "utf-16", "utf-16-be", "utf-16-le", "utf-32", "latin-1"]
+)
+
+
+@each_encoding
+@pytest.mark.parametrize(("value_read", "status"), [("ü", 0), ("ö", 1)])
+def test_history_has_the_same_verdict_in_any_encoding(
+    tmp_path: Path, encoding: str, value_read: str, status: int
+) -> None:
+    (file := tmp_path / "history.edn").write_text(HISTORY % value_read, encoding, newline="\r\n")
+    assert CliRunner().invoke(cli, f"check {file} --model register").exit_code == status
+
+
+@each_encoding
+def test_description_is_read_and_its_errors_located_in_any_encoding(tmp_path: Path, encoding: str) -> None:
+    (file := tmp_path / "mydb.toml").write_text("command = 'prüfe'\n", encoding)
+    assert read(file).command == "prüfe"
+    file.write_text("command = 'prüfe'\nport = 1\n", encoding)
+    with pytest.raises(UserError, match=r"mydb\.toml:2: "):
+        read(file)
+
+
+@each_encoding
+def test_case_is_read_in_any_encoding(tmp_path: Path, encoding: str) -> None:
+    case = SearchSpace().case_of(1)
+    (file := tmp_path / "case.json").write_text(case.to_json().decode(), encoding)
+    assert case_file.load(file) == case
