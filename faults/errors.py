@@ -40,6 +40,14 @@ def require_known(kind: str, name: str, known: Collection[str]) -> str:
     return name
 
 
+def require_utf8(path: object) -> None:
+    """Raise UserError if the path has bytes that are not UTF-8, which JSON files cannot store."""
+    name = str(path).encode(errors="surrogateescape")
+    if name.decode(errors="replace").encode() != name:
+        shown = name.decode(errors="backslashreplace")
+        raise UserError(f"cannot use {shown}: the path is not UTF-8; rename the folder or file, or use another")
+
+
 def describe_os_error(error: OSError) -> str | None:
     """Describe an OS error and its remedy in one line. Return None if the error may be a bug in the bench."""
     if error.errno == errno.EMFILE:

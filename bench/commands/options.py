@@ -16,7 +16,7 @@ from bench.core.verdict import Visibility
 from bench.corpus import BUGS
 from bench.live import registry
 from bench.systems import BUILT_IN, CANNOT_SIMULATE, SHIPPED, SYSTEMS, find_system
-from faults.errors import UserError, require_known
+from faults.errors import UserError, require_known, require_utf8
 from faults.links import Mode
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -145,6 +145,7 @@ def _require_writable(folder: Path, variable: str) -> Path:
 
     Checking permissions is not enough: writes to a read-only disk or /proc fail despite them.
     """
+    require_utf8(folder.absolute())
     try:
         folder.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryFile(dir=folder) as file:

@@ -47,7 +47,7 @@ from bench.core.schedule import Name
 from bench.core.verdict import Finding, combined
 from bench.runs.manifest import FORMAT, Manifest
 from bench.systems import BUILT_IN
-from faults.errors import UserError, error_at_line
+from faults.errors import UserError, error_at_line, require_utf8
 
 T = TypeVar("T")
 
@@ -81,6 +81,8 @@ class Recording:
     """A run being written to a new folder under `runs`. Thread-safe. Its methods raise OSError if a write fails."""
 
     def __init__(self, runs: Path, manifest: Manifest) -> None:
+        for path in (runs.absolute(), manifest.file, manifest.name, manifest.command, manifest.plan.system):
+            require_utf8(path)
         self._began_s = time.monotonic()
         self.zero_s = round(self._began_s, 6) if manifest.world == "live" else 0.0
         """The monotonic clock's reading at the start of the run; 0 in virtual time."""

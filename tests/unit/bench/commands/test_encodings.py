@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
@@ -46,3 +47,25 @@ def test_case_is_read_in_any_encoding(tmp_path: Path, encoding: str) -> None:
     case = SearchSpace().case_of(1)
     (file := tmp_path / "case.json").write_text(case.to_json().decode(), encoding)
     assert case_file.load(file) == case
+
+
+@pytest.mark.parametrize(
+    ("folder", "command"),
+    [
+        ("{}", "run three_nodes --world simulated"),
+        ("{}", "up 3 --detach --name latin1"),
+        ("{}", "explore --seeds 1 --jobs 1"),
+        (".", "run {}/mine.py --world simulated"),
+    ],
+)
+def test_path_that_is_not_utf8_is_refused_in_one_line(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, folder: str, command: str
+) -> None:
+    (tmp_path / (name := os.fsdecode(b"pr\xfcfung"))).mkdir()
+    (tmp_path / name / "mine.py").write_text(
+        "from bench.scenarios import scenario\n@scenario(nodes=1, checks=[])\ndef idle(cluster): 'Nothing happens.'"
+    )
+    monkeypatch.chdir(tmp_path / folder.format(name))
+    result = CliRunner().invoke(cli, command.format(name), env={"BENCH_RUNS": "runs"})
+    (line,) = result.output.splitlines()
+    assert (result.exit_code, "pr\\xfcfung" in line, "is not UTF-8; rename" in line) == (2, True, True)
