@@ -10,6 +10,8 @@
 
 A call that ends in `:fail` did not happen, unless `:error :refused` marks it as a conditional write whose condition was
 false. A call that ends in `:info`, or never ends, may have happened. File order takes precedence over `:time`.
+
+If writes complete with a map or vector around their value, such as `{:value 1 :version 7}`, only the values are read.
 """
 
 from __future__ import annotations
@@ -64,7 +66,7 @@ def read(lines: Iterable[str]) -> list[Call]:
         calls = calls_of(history.parse_lines(line.encode(errors="replace") for _, line in rest))
     else:
         events = _edn_events(rest) if re.match(r"\s*[\[({#;^]", first[1]) else _log_events(rest)
-        calls = _calls(_split_keys(list(events)))
+        calls = _calls(_drop_versions(list(_split_keys(list(events)))))
     return sorted(calls, key=lambda call: call.invoked_s)
 
 
@@ -231,6 +233,31 @@ def _split_keys(events: list[Event]) -> Iterator[Event]:
 
 def _is_pair(value: Any) -> bool:
     return isinstance(value, tuple) and len(value) == 2
+
+
+def _drop_versions(events: list[Event]) -> Iterator[Event]:
+    """Unwrap the results, if writes complete with their value inside a map or a vector, at one key or position."""
+    arguments: dict[Any, Any] = {}
+    places: list[list[Any]] = []
+    for event in events:
+        if event.type == "invoke":
+            arguments[event.process] = event.value
+        elif event.type == "ok" and event.function in ("write", "put"):
+            written = arguments.get(event.process)
+            if event.value != written and (parts := _parts(event.value)):
+                places.append([place for place, part in parts.items() if part == written])
+    common = [place for place in (places[0] if places else ()) if all(place in others for others in places)]
+    # A value can equal its version by chance. Jepsen's tests write `:value`, or `[version value]`.
+    place = max(reversed(common), key=lambda place: str(place) == ":value", default=None)
+    for event in events:
+        if common and event.type == "ok" and place in (parts := _parts(event.value)):
+            yield event._replace(value=parts[place] if event.function in READS else None)
+        else:
+            yield event
+
+
+def _parts(value: Any) -> Mapping[Any, Any]:
+    return value if isinstance(value, Map) else dict(enumerate(value)) if isinstance(value, tuple) else {}
 
 
 # From events to calls

@@ -404,3 +404,27 @@ def test_independent_history_is_split_by_key() -> None:
 def test_independent_value_without_a_key_is_rejected() -> None:
     with pytest.raises(UserError, match=r"line 3: expected \[key value\]"):
         read(INDEPENDENT.replace("[4 7]", "7").splitlines())
+
+
+@pytest.mark.parametrize("shape", ["{:value V :version N}", "{:version N :value V}", "[N V]", "{:data V :rev N}"])
+@pytest.mark.parametrize(
+    ("value_read", "verdict"), [("8", Verdict.VALID), ("9", Verdict.VALID), ("7", Verdict.INVALID)]
+)
+def test_results_with_a_version_are_checked_by_their_values(shape: str, value_read: str, verdict: Verdict) -> None:
+    def versioned(value: str, version: int) -> str:
+        return shape.replace("V", value).replace("N", str(version))
+
+    calls = [
+        ("read", "nil", "ok", versioned("nil", 0)),
+        ("write", "1", "ok", versioned("1", 1)),
+        ("write", "7", "ok", versioned("7", 2)),
+        ("cas", "[7 8]", "ok", versioned("8", 3)),
+        ("write", "9", "info", "9"),
+        ("read", "nil", "ok", versioned(value_read, 4)),
+    ]
+    lines = [
+        f"{{:process {process} :type :{kind} :f :{function} :value {value}}}"
+        for process, (function, argument, end, result) in enumerate(calls)
+        for kind, value in (("invoke", argument), (end, result))
+    ]
+    assert check_linearizable(read(lines), register).verdict is verdict
