@@ -4,40 +4,43 @@ from __future__ import annotations
 
 import platform
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
 import click
 from rich.markup import escape
 from rich.table import Table
 
 from bench import PROGRAM
-from bench.commands.options import runs_folder, state_folder
+from bench.commands.options import runs_folder, state_folder, system_option
 from bench.commands.output import console
 from bench.monitoring.prometheus import find_prometheus
 from bench.runs.manifest import code_digest
-from bench.systems import SHIPPED, SYSTEMS, find_system
+from bench.systems import BUILT_IN, SHIPPED, SYSTEMS, find_system, versions_of
 from faults import lifeline, syscall_probe, wall_clock
 from faults.errors import UserError
 from faults.install import VARIABLE, configured_server, describe_sources
 
 
-@click.command("doctor", epilog=f"Example: {PROGRAM} doctor")
-def doctor_command() -> None:
+@click.command("doctor", epilog=f"Example: {PROGRAM} doctor --system mydb.toml")
+@system_option
+def doctor_command(system: str | None) -> None:
     """Check the prerequisites and show how to get missing ones.
 
-    The exit status is 2 if a cluster cannot be started.
+    The exit status is 2 if a cluster cannot be started; with --system, a cluster of that system.
     """
     table = Table(box=None, pad_edge=False)
     for heading in ("item", "", "detail"):
         table.add_column(heading, overflow="fold")
-    rows = _environment()
+    rows = [*_environment(), *map(_system, versions_of(system) if system else ())]
+    systems = map(_system, () if system else (*SYSTEMS, *SHIPPED))
     sources = [(f"toxiproxy-server: {name}", found, detail) for name, found, detail in describe_sources()]
     for group, missing_colour in (
         (rows, "red"),
-        ([*sources, *_systems(), _prometheus(), _interceptor(), _clock()], "dim"),
+        ([*sources, *systems, _prometheus(), _interceptor(), _clock()], "dim"),
     ):
         for item, ok, detail in group:
-            table.add_row(item, f"[{'green' if ok else missing_colour}]{'ok' if ok else 'no'}[/]", escape(detail))
+            mark = "?" if detail.startswith("not checked") else "[green]ok[/]" if ok else f"[{missing_colour}]no[/]"
+            table.add_row(escape(item), mark, escape(detail))
     out = console()
     out.print(table)
     if not any(found for _, found, _ in sources):
@@ -45,14 +48,13 @@ def doctor_command() -> None:
     sys.exit(0 if all(ok for _, ok, _ in rows) else 2)
 
 
-def _systems() -> Iterator[tuple[str, bool, str]]:
-    for name in (*SYSTEMS, *SHIPPED):
-        try:
-            path = find_system(name).fetch(lambda _: None)
-        except UserError as error:
-            yield f"system {name}", False, str(error)
-        else:
-            yield f"system {name}", True, str(path or ("found" if name in SHIPPED else "built in"))
+def _system(name: str) -> tuple[str, bool, str]:
+    try:
+        with console(stderr=True).status(escape(f"looking for {name}")):
+            detail = "built in" if name == BUILT_IN else find_system(name).installation(lambda _: None)
+    except UserError as error:
+        return f"system {name}", False, str(error)
+    return f"system {name}", True, detail
 
 
 def _prometheus() -> tuple[str, bool, str]:

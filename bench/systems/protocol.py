@@ -166,6 +166,10 @@ class System(abc.ABC):
         """Return the node binary, installing it if necessary, or None if the system needs none. Raises UserError."""
         return None
 
+    def installation(self, progress: Progress) -> str:
+        """Fetch the system, and return what was found, for `doctor`. Raises UserError."""
+        return str(self.fetch(progress) or "not checked: the adapter's `fetch` names no program")
+
     def prepare(self) -> None:
         """Start the forkserver. Call this before starting any other process."""
         processes.preload([])

@@ -136,6 +136,8 @@ class Description(_Table, frozen=True, kw_only=True):
     """Capabilities whose faults and scenarios are left out."""
     requires: str = ""
     """Installation advice, shown if a program or library is missing."""
+    probe: str = ""
+    """A command that succeeds only if the system is installed, for a `command` that is a shell or an interpreter."""
     install: str = ""
     """The command that installs {version} into the folder {release}."""
 
@@ -183,6 +185,7 @@ class Description(_Table, frozen=True, kw_only=True):
             "each": own,
             "log.files": own,
             "install": ["version", "release", "python"],
+            "probe": ["release", "python", *self.options],
             "get": ["key"],
             "put": ["key", "value"],
             "cas": ["key", "value", "expected"],
@@ -199,7 +202,7 @@ class Description(_Table, frozen=True, kw_only=True):
 
     def _command_problems(self) -> Iterator[tuple[str, str]]:
         optional = {f"{name}.command": action.command for name, action in self.actions.items()}
-        commands = [item for item in (*optional.items(), ("install", self.install)) if item[1]]
+        commands = [item for item in (*optional.items(), ("install", self.install), ("probe", self.probe)) if item[1]]
         for location, command in (*(("command", command) for command in self.commands), *commands):
             try:
                 if not shlex.split(command):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import os
 import re
 import shlex
 import sys
@@ -26,19 +27,21 @@ from bench.core.operations import Freshness, Get, Join, Leave, Outcome, Put, Req
 from bench.systems.described import releases
 from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
 from bench.systems.described.http import TemplateConnection, build_request, extract
-from bench.systems.described.node import DescribedNode, Fields, find_program, node_fields, template_fields
+from bench.systems.described.node import DescribedNode, Fields, find_program, node_fields, search_path, template_fields
 from bench.systems.described.schema import ACTIONS, Action, Description, decode_inline, locate, read
-from bench.systems.described.templates import fields_in, fill
+from bench.systems.described.templates import fields_in, fill, fill_command
 from bench.systems.http_request import as_bytes
 from bench.systems.protocol import Connection, NodePlan, System
 from faults.errors import UserError, require_known
-from faults.go_build import Progress
+from faults.go_build import Progress, UnavailableError, run
 from faults.links import Address
 from faults.syscall_probe import why_unavailable
 
 ACTION_TIMEOUT_S = 20.0
 PROBE_TIMEOUT_S = 5.0
 PROBE = Put("bench-ready", "yes")
+LAUNCHER = re.compile(r"(ba|da|z)?sh|env|python[\d.]*|java|node|ruby|perl|erl|dotnet")
+"""Programs whose presence says nothing about the system that they run."""
 
 UNSUPPORTED = {
     "traces": "it writes no trace, so only black-box checks apply",
@@ -86,6 +89,7 @@ class DescribedSystem(System):
                 self._options[require_known("option", option[1], description.options)] = option[2]
             else:
                 self._release = variant
+        self._is_probed = False
         self._nodes: dict[str, DescribedNode] = {}
         self._peers: Mapping[str, NodePlan] = {}
         self._names_by_id: dict[str, str] = {}
@@ -156,13 +160,40 @@ class DescribedSystem(System):
             self._release = str(releases.install(description.install, self._release, progress))
         if not Path(self._release).is_dir():
             raise UserError(f"{self._release} is not a folder; after @, name the folder that has the programs")
-        common = self.common_fields
-        for program, *_arguments in map(shlex.split, description.commands):
+        for key, find in (("command", self._programs), ("probe", self._probe)):
             try:
-                if fields_in(program) <= common.keys():
-                    find_program(fill(program, common), self._folder, common)
-            except UserError as error:
-                raise UserError(self._at("command", f"{error}; {description.requires}".rstrip("; "))) from None
+                find()
+            except (UserError, UnavailableError) as error:
+                raise UserError(self._at(key, f"{error}; {description.requires}".rstrip("; "))) from None
+
+    def _programs(self) -> list[str]:
+        """Return the paths of the programs that are the same for all nodes. Raises UserError."""
+        common, programs = self.common_fields, (shlex.split(command)[0] for command in self._description.commands)
+        known = (fill(program, common) for program in programs if fields_in(program) <= common.keys())
+        return [find_program(program, self._folder, common) for program in known]
+
+    def _probe(self) -> None:
+        """Run the description's probe, once. Raises UnavailableError."""
+        if self._description.probe and not self._is_probed:
+            common = self.common_fields
+            env = {
+                name: fill(text, common) for name, text in self._description.env.items() if fields_in(text) <= {*common}
+            }
+            run(
+                fill_command(self._description.probe, common),
+                {**os.environ, "PATH": search_path(common), **env},
+                self._folder,
+            )
+            self._is_probed = True
+
+    def installation(self, progress: Progress) -> str:
+        self.fetch(progress)
+        if self._description.probe:
+            return "found by the description's probe"
+        programs = dict.fromkeys(self._programs())
+        if programs and not any(LAUNCHER.fullmatch(Path(program).name) for program in programs):
+            return ", ".join(programs)
+        return "not checked: the command does not name the system's own program; add `probe` to the description"
 
     @property
     def common_fields(self) -> Fields:
