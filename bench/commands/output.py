@@ -75,7 +75,7 @@ COLUMNS = {
     "term": "term",
     "commit": "commit_index",
     "applied": "applied_index",
-    "HTTP": "http",
+    "address": "address",
 }
 """The status field for each column heading."""
 NUMERIC_COLUMNS = ("pid", "term", "commit", "applied")
@@ -88,7 +88,11 @@ def cluster_table(status: Mapping[str, Any], *, with_events: bool = False) -> Re
         table.add_column(heading, justify="right" if heading in NUMERIC_COLUMNS else "left", no_wrap=True)
     for row in status["nodes"]:
         role = role_of(row)
-        cells = {**row, "role": f"[{ROLE_COLOURS.get(role, 'white')}]{escape(role)}[/]"}
+        cells = {
+            **row,
+            "address": row["http"] or row["address"],
+            "role": f"[{ROLE_COLOURS.get(role, 'white')}]{escape(role)}[/]",
+        }
         table.add_row(*("-" if cells[field] is None else str(cells[field]) for field in COLUMNS.values()))
     alerts = (Text.assemble((item["alert"], ALERT), f": {item['words']}") for item in status.get("alerts", ()))
     prometheus = [f"Prometheus: {status['prometheus']}"] if status.get("prometheus") else []

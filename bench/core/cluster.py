@@ -170,6 +170,8 @@ class NodeStatus:
     learners: tuple[str, ...] = ()
     snapshot_index: int = 0
     """The last index in the newest snapshot, taken or installed; 0 if there is none."""
+    inferred: tuple[str, ...] = ()
+    """The fields that the adapter filled in without a report from the node. They are never shown."""
 
     def __post_init__(self) -> None:
         """Normalize the nulls and empty strings that a user's adapter may pass on."""
@@ -190,7 +192,7 @@ class NodeStatus:
     def __str__(self) -> str:
         if self.role == UNKNOWN_ROLE:
             return "responding, role unknown"
-        led_by = "" if self.role == "Leader" else f", led by {self.leader or 'nobody'}"
+        led_by = "" if self.role == "Leader" or "leader" in self.inferred else f", led by {self.leader or 'nobody'}"
         indices = f"committed {self.commit_index} and applied {self.applied_index} of {self.last_index}"
         return f"{self.role}{in_term(self.term)}{led_by}{f', has {indices}' if self.last_index else ''}"
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Annotated, Any, Literal
 
 import msgspec
 
-from bench.core.cluster import leader_among, members_of
+from bench.core.cluster import NodeStatus, leader_among, members_of
 from bench.core.operations import (
     AdminRequest,
     Delete,
@@ -90,13 +90,14 @@ class Commands:
         """Return the state of nodes, links, alerts and background activity. `scan_bypasses` makes it slower."""
         cluster = self._cluster
         statuses = cluster.statuses()
-        members, leader = members_of(statuses.values()), leader_among(statuses.values())
+        members, leader = _reported_members(statuses.values()), leader_among(statuses.values())
         state, bypassed = cluster.network.state(), cluster.scan_bypasses() if scan_bypasses else cluster.known_bypassed
         descriptions = {link: f"{state[link]}{', bypassed' * (link in bypassed)}" for link in state}
         labels = {str(link): link_label(state[link], bypassed=link in bypassed) for link in state}
         rows, has_progress = [], cluster.why_unsupported("progress") is None
         for node in cluster.nodes:
             status, process_state, fault = statuses[node], cluster.state(node), cluster.node_faults.state(node)
+            address = str(cluster.node_plan(node).client)
             rows.append(
                 {
                     "node": node,
@@ -109,10 +110,11 @@ class Commands:
                     "member": members.get(node),
                     "role": status.role if status else None,
                     "term": (status.term or None) if status and cluster.why_unsupported("terms") is None else None,
-                    "leader": status.leader if status else None,
+                    "leader": status.leader if status and "leader" not in status.inferred else None,
                     "commit_index": status.commit_index if status and has_progress else None,
                     "applied_index": status.applied_index if status and has_progress else None,
-                    "http": f"http://{cluster.node_plan(node).client}",
+                    "http": f"http://{address}" if cluster.system.speaks_http else None,
+                    "address": address,
                     "folder": str(cluster.node_plan(node).folder),
                 }
             )
@@ -120,6 +122,7 @@ class Commands:
         return {
             "nodes": rows,
             "leader": leader.name if leader else None,
+            "reports_leader": cluster.why_unsupported("leader") is None,
             "links": {str(link): text for link, text in descriptions.items() if text != str(UP)},
             "link_labels": {link: text for link, text in labels.items() if text},
             "groups": groups_of(cluster.nodes, [link for link in state if state[link].cut]),
@@ -344,3 +347,10 @@ class Commands:
         if one_way and source != CLIENT:
             return cuts.one_way([source], [target])
         return cuts.between(source, target)
+
+
+def _reported_members(statuses: Iterable[NodeStatus | None]) -> dict[str, str]:
+    """Map each reported member to ``voter`` or ``learner``, or to ``yes`` if the system does not tell them apart."""
+    reported = [status for status in statuses if status and "addresses" not in status.inferred]
+    members = members_of(reported)
+    return dict.fromkeys(members, "yes") if any("learners" in status.inferred for status in reported) else members

@@ -78,6 +78,7 @@ class EtcdSystem(System):
     """An etcd cluster. `variant` is a release, a binary's path, or empty for the etcd on PATH. Raises UserError."""
 
     name = "etcd"
+    speaks_http = True
     traffic_unit = "byte"
 
     def __init__(self, variant: str = "") -> None:

@@ -31,6 +31,8 @@ INTERCEPTED = "intercepted"
 class KonsulApiSystem(System):
     """The HTTP API and data layout that Konsul and the bundled node share."""
 
+    speaks_http = True
+
     def __init__(self) -> None:
         self._session = ThreadLocalSession()
 

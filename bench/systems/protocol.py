@@ -153,6 +153,8 @@ class System(abc.ABC):
     patience: float | None = None
     """The default for --patience."""
     log_patterns = LogPatterns()
+    speaks_http = False
+    """Whether clients use HTTP, so that their address is shown as a URL."""
     both_ways = True
     """Whether a node may also send on connections that its peer opened."""
 

@@ -39,12 +39,11 @@ const role = (row) => row.role ?? (row.state === "running" ? "no response" : row
 
 /** Render a new cluster status. */
 function show(newer) {
-  const first = !cluster;
+  const first = !cluster, { workload } = newer.clients;
+  if (workload && workload !== cluster?.clients.workload) $("#workload select").value = workload;
   cluster = newer;
   if (first) build();
-  const leader = cluster.nodes.find((row) => row.node === cluster.leader);
-  const term = leader && leader.term !== null ? ` in term ${leader.term}` : "";
-  $("#leader").textContent = leader ? `${leader.node} leads${term}` : "no node leads";
+  $("#leader").textContent = headline();
   document.title = `${$("#leader").textContent} · Raft bench`;
   showActivity(cluster.clients, cluster.scenario);
   showAlerts(cluster);
@@ -52,6 +51,16 @@ function show(newer) {
   for (const button of $("#matrix").querySelectorAll("button")) showLink(button);
   showMap();
   cluster.events.forEach(appendEvent);
+}
+
+/** Say who leads. Without terms, nothing tells which of several leaders is the current one. */
+function headline() {
+  if (!cluster.reports_leader) return "this system reports no leader";
+  const leaders = cluster.nodes.filter((row) => row.role === "Leader");
+  const leader = leaders.find((row) => row.node === cluster.leader);
+  if (!leader) return "no node leads";
+  if (leader.term !== null) return `${leader.node} leads in term ${leader.term}`;
+  return leaders.length > 1 ? `${leaders.map((row) => row.node).join(", ")} claim to lead` : `${leader.node} leads`;
 }
 
 /** Create the elements for each node and link. Runs once. */

@@ -81,6 +81,7 @@ class DescribedSystem(System):
         self.client_port = description.first_port_for("clients")
         self.peer_ports = list(dict.fromkeys((description.first_port_for("peers"), *description.ports)))
         self.patience, self.log_patterns = description.patience, description.log
+        self.speaks_http = description.put is not None
         self._description, self._source = description, source
         self._folder = source.parent if source.is_file() else source
         self._options, self._release = dict(description.options), str(self._folder)
@@ -323,11 +324,15 @@ class DescribedSystem(System):
             return None
         running, actions = self._nodes[node.name], self._actions
         leader, term, members = None, 0, list(self._plan.members)
+        inferred = ["learners"] if "members" in actions else ["learners", "addresses"]
         try:
             if "leader" in actions:
                 result = running.perform(actions["leader"])
                 running.last_query = f"the query for the leader returned {result!r:.100}"
-                leader, term = self._parse_leader(node.name, result)
+                named, term = self._parse_leader(node.name, result)
+                if isinstance(named, bool):
+                    named, inferred = self._infer_leader(node.name, named), [*inferred, *(() if named else ["leader"])]
+                leader = named
             if "members" in actions:
                 members = sorted(set(self._nodes_in(running.perform(actions["members"]))))
         except UserError:
@@ -342,18 +347,18 @@ class DescribedSystem(System):
             term=term,
             leader=leader,
             addresses={name: str(self._peers[name].raft) for name in members},
+            inferred=tuple(inferred),
         )
 
-    def _parse_leader(self, node: str, result: Any) -> tuple[str | None, int]:
-        """Return the leader's name and the term. Raises ValueError or a decoding error."""
+    def _parse_leader(self, node: str, result: Any) -> tuple[str | bool | None, int]:
+        """Return the leader's name, or whether this node leads, and the term. Raises ValueError or MsgspecError."""
         query, term = self._description.leader, None
         if query is not None and query.name:
             content = result if isinstance(result, bytes) else msgspec.json.encode(result, enc_hook=str)
             result, me, term = (extract(content, path) if path else None for path in (query.name, query.me, query.term))
             if me is not None:
                 self._names_by_id[str(me)] = node
-        leader = self._infer_leader(node, result) if isinstance(result, bool) else next(self._nodes_in(result), None)
-        return leader, int(term or 0)
+        return result if isinstance(result, bool) else next(self._nodes_in(result), None), int(term or 0)
 
     def _infer_leader(self, node: str, is_leader: bool) -> str | None:
         """For nodes that report only their own role: assume that followers follow the newest running leader."""
