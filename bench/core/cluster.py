@@ -89,6 +89,7 @@ NEEDS = {
     "prometheus": "Prometheus monitors the nodes",
     "keys": "clients write and read keys",
     "cas": "clients use compare-and-set",
+    "delete": "clients delete keys",
     "leader": "a node reports the leader",
     "terms": "a node reports its term",
     "progress": "a node reports its applied index",

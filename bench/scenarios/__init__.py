@@ -12,6 +12,7 @@ A family is a scenario with parameters. ``split_brain[leader_alone-both_ways-hol
 `files` the loader for user files, and `asserts` the assertion rewriting.
 """
 
+from dataclasses import replace
 from importlib import import_module
 
 from bench.checkers import (
@@ -83,8 +84,29 @@ MODULES = (
     "alerts",
 )
 
+WITHOUT_LEADER = (
+    "atomic_batch_reads",
+    "faults_at_random",
+    "flapping_network",
+    "manual_snapshot",
+    "power_loss",
+    "simultaneous_restart[all_nodes]",
+    "slow_disks",
+    "snapshots_under_writes",
+)
+"""The built-in scenarios and families that also run on a system that reports no leader."""
+
+
+def _with_usual_needs(member: Scenario) -> Scenario:
+    """Add what nearly every built-in scenario needs, so that it is SKIPPED before its cluster starts."""
+    leader = () if member.name in WITHOUT_LEADER or member.family in WITHOUT_LEADER else ("leader",)
+    return replace(member, needs=tuple(dict.fromkeys((*member.needs, "keys", *leader))))
+
+
 rewrite_asserts_in(__name__)
-SCENARIOS = by_name(member for name in MODULES for member in gather(import_module(f"{__name__}.{name}")).values())
+SCENARIOS = by_name(
+    _with_usual_needs(member) for name in MODULES for member in gather(import_module(f"{__name__}.{name}")).values()
+)
 
 __all__ = [
     "CLIENT",

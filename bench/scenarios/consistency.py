@@ -111,7 +111,7 @@ def _assert_monotonic_reads(cluster: Cluster, load: Workers, seen: dict[str, int
         )
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], needs=["cas"], fresh=True)
+@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], needs=["cas", "delete"], fresh=True)
 def compare_and_set(cluster: Cluster) -> None:
     """A compare-and-set takes effect if the expected version matches, and changes nothing otherwise."""
 

@@ -38,7 +38,7 @@ def minority_never_elects(cluster: Cluster) -> None:
     cluster.wait_until_converged()
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["redirects"])
+@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["redirects", "transfer"])
 def redirected_clients(cluster: Cluster) -> None:
     """Every node redirects clients to the current leader, without loops, across leader changes."""
     for leader in cluster.nodes:

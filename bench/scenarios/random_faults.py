@@ -7,7 +7,7 @@ import random
 from bench.checkers import CLIENTS, SAFETY, some_fault_touched_traffic, statuses_are_consistent
 from bench.core.cluster import Cluster
 from bench.core.random_schedules import generate
-from bench.core.workload import WORKLOADS
+from bench.core.workload import WORKLOADS, needs_of
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import play_faults
 
@@ -19,6 +19,7 @@ RATE_PER_S = 20.0
     nodes=5,
     minimum=3,
     checks=[*SAFETY, *CLIENTS, statuses_are_consistent, some_fault_touched_traffic],
+    needs=lambda workload: needs_of(workload, retries=False),
     each={"workload": list(WORKLOADS)},
 )
 def faults_at_random(cluster: Cluster, workload: str) -> None:

@@ -85,7 +85,7 @@ def scenario(
     checks: Sequence[Check],
     minimum: int | None = None,
     spare: int = 0,
-    needs: Sequence[str] = (),
+    needs: Sequence[str] | Callable[..., Sequence[str]] = (),
     settings: Settings | None = None,
     limit_s: float = LIMIT_S,
     starts_nodes: bool = True,
@@ -94,8 +94,8 @@ def scenario(
 ) -> Callable[[ScenarioBody], ScenarioBody]:
     """Declare a function as a scenario. The first line of its docstring states the property under test.
 
-    `each` creates one scenario per combination of parameter values, and `nodes` may be a function of those parameters.
-    See `Scenario` for the other arguments. Raises UserError.
+    `each` creates one scenario per combination of parameter values, and `nodes` and `needs` may be functions of those
+    parameters. See `Scenario` for the other arguments. Raises UserError.
     """
 
     def mark(function: ScenarioBody) -> ScenarioBody:
@@ -118,7 +118,7 @@ def scenario(
                 minimum=size if minimum is None else minimum,
                 spare=spare,
                 checks=tuple(checks),
-                needs=tuple(needs),
+                needs=tuple(needs(**arguments) if callable(needs) else needs),
                 settings=settings or Settings(),
                 limit_s=limit_s,
                 starts_nodes=starts_nodes,

@@ -103,11 +103,24 @@ def test_the_documented_example_class_works(tmp_path: Path, toxiproxy: Path) -> 
     assert done.verdict is Verdict.VALID, done.explain()
 
 
-def test_a_scenario_that_needs_the_leader_is_skipped_without_a_leader_section(tmp_path: Path, toxiproxy: Path) -> None:
-    system, world = str(TOYS / "register.toml"), "live"
-    done = run_scenario(SCENARIOS["kill_leader"], runs=tmp_path, world=world, system=system)
+@pytest.mark.parametrize(
+    ("name", "toy", "reason"),
+    [
+        ("kill_leader", "register.toml", "leader: the description does not cover finding the leader"),
+        ("simultaneous_restart[all_followers]", "register.toml", "leader: "),
+        ("faults_at_random[counter]", "register.toml", "cas: "),
+        ("compare_and_set", "etcd.toml", "delete: "),
+        ("power_loss", None, "keys: "),
+    ],
+)
+def test_a_scenario_that_the_description_rules_out_is_skipped_before_any_node_starts(
+    tmp_path: Path, toxiproxy: Path, name: str, toy: str | None, reason: str
+) -> None:
+    system = str(TOYS / toy) if toy else command_system_name("sleep 60")
+    done = run_scenario(SCENARIOS[name], runs=tmp_path, world="live", system=system)
     assert done.verdict is Verdict.SKIPPED, done.explain()
-    assert reasons(done).startswith("outcome: the description does not cover finding the leader")
+    assert reason in reasons(done)
+    assert not store.read(done.folder).evidence().timeline
 
 
 def test_etcd_described_in_toml_passes_kill_leader(tmp_path: Path, toxiproxy: Path) -> None:

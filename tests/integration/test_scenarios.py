@@ -38,7 +38,7 @@ ALWAYS = {*SAMPLE, *(name for name, scenario in SCENARIOS.items() if scenario.fa
 @pytest.mark.parametrize("name", long_except(ALWAYS, SCENARIOS))
 def test_a_scenario_passes_live_and_when_checked_again(name: str, tmp_path: Path) -> None:
     run = run_scenario(SCENARIOS[name], runs=tmp_path, world="live")
-    if run.verdict is Verdict.SKIPPED and SCENARIOS[name].needs:
+    if run.verdict is Verdict.SKIPPED and run.findings[0].check in SCENARIOS[name].needs:
         pytest.skip(run.findings[0].reason)
     assert run.verdict is Verdict.VALID, run.explain()
     assert recheck(store.read(run.folder)).agrees

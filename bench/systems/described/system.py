@@ -49,6 +49,7 @@ UNSUPPORTED = {
     "flaws": "it has no seeded bugs",
     "deduplication": "the description does not cover idempotent retries",
     "progress": "the description does not cover the applied index",
+    "delete": "the description does not cover deleting keys",
     "batches": "the description does not cover multi-key writes",
     "snapshot": "the description does not cover taking snapshots",
     "snapshot_files": "the description does not cover snapshot files",

@@ -76,6 +76,22 @@ def test_correct_system_with_different_behaviour_passes(kind: type[SimulatedClus
         scenario.play(cluster)
 
 
+LEADERLESS = {scenario.family: name for name, scenario in SCENARIOS.items() if "leader" not in scenario.needs}
+
+
+@pytest.mark.parametrize("name", LEADERLESS.values())
+def test_scenario_that_does_not_declare_a_leader_runs_without_one(name: str) -> None:
+    scenario = SCENARIOS[name]
+
+    class WithoutLeader(SimulatedCluster):
+        def why_unsupported(self, need: str) -> str | None:
+            lacks = need in ("leader", "terms", "progress", "lease", "join", "leave", "transfer")
+            return "it reports no leader" if lacks else super().why_unsupported(need)
+
+    with WithoutLeader(scenario.plan(3, seed=1)) as cluster:
+        scenario.play(cluster)
+
+
 def test_node_that_survives_a_full_disk_is_killed() -> None:
     """Nothing is written here, so the node never notices the full disk."""
     with SimulatedCluster(SCENARIOS["kill_leader"].plan(seed=1)) as cluster:
