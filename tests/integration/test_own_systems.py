@@ -23,6 +23,7 @@ from bench.core.operations import Operation, Outcome
 from bench.core.schedule import Clients, Crash, PowerLoss, Schedule, Write
 from bench.core.verdict import Verdict, Visibility, first_violation
 from bench.live.cluster import LiveCluster
+from bench.live.control_commands import Commands
 from bench.report.run_view import view_of
 from bench.runs import case_file, store
 from bench.runs.runner import Run, run_case, run_scenario
@@ -417,3 +418,42 @@ def test_errors_are_found_in_log_files_and_long_lines(tmp_path: Path, toxiproxy:
         found.restart("n1")
     (error,) = (record for record in found.timeline if record["event"] == "log_error")
     assert error["line"].endswith("x panic: late")
+
+
+# What the system reports
+
+
+def register_with(folder: Path, leader: str) -> str:
+    """Return the toy register, with this expression as the result of its function `leader`."""
+    shutil.copy(TOYS / "register.py", folder)
+    functions = f"def connect(host, port, timeout_s, fields): return fields['node']\ndef leader(node): return {leader}"
+    (folder / "client.py").write_text(functions)
+    (folder / "system.toml").write_text(f"client = 'client.py'\n{(TOYS / 'register.toml').read_text()}")
+    return str(folder)
+
+
+@pytest.mark.parametrize(("leader", "named"), [("node == 'n1'", ["n1", None]), ("'n1'", ["n1", "n1"])])
+def test_status_shows_only_what_the_nodes_report(
+    tmp_path: Path, toxiproxy: Path, leader: str, named: list[str | None]
+) -> None:
+    with unopened(plan(2, system=register_with(tmp_path, leader)), tmp_path, toxiproxy) as found, found:
+        rows = Commands(found, print).status()["nodes"]
+        assert ("led by" in str(found.status("n2"))) == (named[1] is not None)
+    assert [(row["leader"], row["member"]) for row in rows] == [(name, None) for name in named]
+
+
+def test_status_of_a_bare_command_has_no_url_member_or_leader(tmp_path: Path, toxiproxy: Path) -> None:
+    system = command_system_name("{python} -m http.server --bind {client.host} {client.port}")
+    with unopened(plan(1, system=system), tmp_path, toxiproxy) as found, found:
+        status, address = Commands(found, print).status(), str(found.client_address("n1"))
+    (row,) = status["nodes"]
+    assert (status["reports_leader"], row["member"], row["http"], row["address"]) == (False, None, None, address)
+
+
+def test_several_leaders_before_any_fault_keep_the_cluster_from_forming(tmp_path: Path, toxiproxy: Path) -> None:
+    system = register_with(
+        tmp_path, "node == 'n1' or (Path(__file__).parent / 'sharded').exists()\nfrom pathlib import Path"
+    )
+    with unopened(plan(2, system=system), tmp_path, toxiproxy) as found, found:
+        (tmp_path / "sharded").touch()
+        assert "n1, n2 all lead before any fault; if the system is sharded" in next(found.system.form_cluster())

@@ -270,6 +270,10 @@ class DescribedSystem(System):
 
     def _why_no_leader(self) -> str:
         statuses = {node: self.status(self._peers[node]) for node in self._plan.members}
+        leaders = [node for node, status in statuses.items() if status and status.role == "Leader"]
+        if len(leaders) > 1 and self.why_unsupported("terms") is not None:
+            problem = f"{', '.join(leaders)} all lead before any fault; if the system is sharded, remove `leader`"
+            return self._at_action("leader", problem)
         if all(statuses.values()) and leader_among(statuses.values()):
             return ""
         node = min(statuses, key=lambda node: statuses[node] is not None)
