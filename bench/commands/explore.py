@@ -120,7 +120,9 @@ def explore_command(
     if flaw and "flaws" in unsupported:
         raise UserError(f"cannot seed a bug into {system}: --flaw works only with the bundled node")
     if system != BUILT_IN:
-        nodes, clients, patience = nodes or 3, clients or kill_loops.CLIENTS, patience or find_system(system).patience
+        adapter = find_system(system)
+        nodes, patience = nodes or max(3, adapter.nodes), patience or adapter.patience
+        clients = clients or kill_loops.CLIENTS
     length_s = None if length is None else float(length)  # 1 and 1.0 would give different campaign IDs.
     search = SearchSpace(nodes or 5, flaw, length_s, visibility, unsupported, system, clients, patience or 1.0)
     shrink_s = 0 if no_shrink else DEFAULT_LIMIT_S[world] if shrink_ms is None else shrink_ms / 1000

@@ -128,7 +128,9 @@ def prepare(
         name=scenario.name,
         file=str(scenario.file.absolute()) if scenario.file else None,
         world=world,
-        plan=scenario.plan(nodes, profile=profile, seed=seed, system=system, flaw=flaw),
+        plan=scenario.plan(
+            nodes or max(scenario.nodes, adapter.nodes), profile=profile, seed=seed, system=system, flaw=flaw
+        ),
         profile=profile,
         nodes=nodes,
         limit_s=limit_s,

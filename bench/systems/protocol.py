@@ -152,6 +152,8 @@ class System(abc.ABC):
     """The names of the ports on which links carry traffic between nodes. The first becomes `NodePlan.raft`."""
     patience: float | None = None
     """The default for --patience."""
+    nodes = 1
+    """The smallest cluster that scenarios and `explore` start, unless --nodes is given."""
     log_patterns = LogPatterns()
     speaks_http = False
     """Whether clients use HTTP, so that their address is shown as a URL."""

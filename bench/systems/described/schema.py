@@ -20,6 +20,7 @@ from bench.checkers.logs import LogPatterns
 from bench.core import encodings
 from bench.core.case import Count, Patience
 from bench.core.cluster import NEEDS
+from bench.core.schedule import MAX_NODES
 from bench.systems.described.templates import fields_in
 from faults.errors import UserError
 
@@ -116,6 +117,8 @@ class Description(_Table, frozen=True, kw_only=True):
 
     command: str | Annotated[list[str], msgspec.Meta(min_length=1)]
     """Split by shell rules, but not run by a shell. The programs of a list form one node."""
+    nodes: Annotated[int, msgspec.Meta(ge=1, le=MAX_NODES)] = 1
+    """The smallest cluster that scenarios and `explore` start, unless --nodes is given."""
     env: dict[str, str] = {}
     """Added to the environment of the bench."""
     ports: dict[Word, Literal["clients", "peers", "clients and peers"]] = msgspec.field(

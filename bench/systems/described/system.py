@@ -82,7 +82,7 @@ class DescribedSystem(System):
         self.client_port = description.first_port_for("clients")
         self.peer_ports = list(dict.fromkeys((description.first_port_for("peers"), *description.ports)))
         self.patience, self.log_patterns = description.patience, description.log
-        self.speaks_http = description.put is not None
+        self.nodes, self.speaks_http = description.nodes, description.put is not None
         self._description, self._source = description, source
         self._folder = source.parent if source.is_file() else source
         self._options, self._release = dict(description.options), str(self._folder)

@@ -14,6 +14,8 @@ import pytest
 from bench.core.cluster import UnsupportedError
 from bench.core.operations import Cas, Delete, Get, Outcome, Put, Request, Response
 from bench.runs.case_file import load
+from bench.runs.runner import prepare
+from bench.scenarios import SCENARIOS
 from bench.systems import SHIPPED, find_system
 from bench.systems.described import releases
 from bench.systems.described.http import TemplateConnection, build_request, parse_response
@@ -63,7 +65,7 @@ def load_description(tmp_path: Path, text: str = CONSUL_LIKE) -> Description:
         ("command = ''", "at command: the command is empty"),
         ("command = 'mydb \"'", "at command: No closing quotation"),
         ("command = 'mydb {dta}'", r"at command: there is no field \{dta\}; try \{data\}"),
-        ("command = 'mydb'\nport = 1", "unknown field `port`; the keys are command, env, ports, .*, stop$"),
+        ("command = 'mydb'\nport = 1", "unknown field `port`; the keys are command, nodes, env, ports, .*, stop$"),
         ("command = 'mydb'\n[started]", "unknown field `started`; the keys are command, "),
         *(
             (f"command = 'mydb'\n[{table}]\nwrong = 1", f"at {table}: .*`wrong`; the keys are {keys}")
@@ -169,6 +171,13 @@ def test_unfinished_or_deleted_version_is_installed_afresh(tmp_path: Path, monke
     (tmp_path / "online").touch()
     shutil.rmtree(releases.install(command, "1", print))
     assert (releases.install(command, "1", print) / "bin").is_dir()
+
+
+@pytest.mark.parametrize(("described", "option", "size"), [(6, None, 6), (2, None, 3), (6, 4, 4)])
+def test_description_sets_the_smallest_cluster(tmp_path: Path, described: int, option: int | None, size: int) -> None:
+    load_description(tmp_path, f"command = 'mydb'\nnodes = {described}")
+    _, manifest, _ = prepare(SCENARIOS["three_nodes"], world="live", system=str(tmp_path / "mydb.toml"), nodes=option)
+    assert len(manifest.plan.members) == size
 
 
 def test_binary_file_is_rejected(tmp_path: Path) -> None:
