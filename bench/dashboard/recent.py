@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from bench.core.cluster import Cluster
-from bench.core.evidence import Evidence, Record
+from bench.core.evidence import SCENARIO_END, Evidence, Record
 from bench.core.history import merge_retries
 
 WINDOW_S = 60.0
@@ -49,7 +49,8 @@ class RecentActivity:
         return Evidence(
             history=tuple(merge_retries([*history.completed_since(since_s), *history.in_flight()])),
             traces={node: trace.since(since_s) for node, trace in self._traces.items()},
-            timeline=tuple(cluster.timeline),
+            # Without an end, an outage would seem to stop at the last response.
+            timeline=(*cluster.timeline, {"event": SCENARIO_END, "at_s": cluster.now_s}),
             settings=cluster.plan.settings,
         )
 

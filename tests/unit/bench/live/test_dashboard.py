@@ -10,7 +10,9 @@ from pathlib import Path
 import pytest
 from flask.testing import FlaskClient
 
+from bench.checkers.availability import gaps_of
 from bench.core.case import plan
+from bench.core.operations import Put
 from bench.dashboard.cache import Cache
 from bench.dashboard.pages import MAX_STREAMS, cluster_blueprint
 from bench.dashboard.recent import TAIL_BYTES, WINDOW_S, RecentActivity
@@ -237,3 +239,11 @@ def test_concurrent_readers_share_one_computation(calls: Calls) -> None:
     for page in pages:
         page.join()
     assert calls == [0]
+
+
+def test_outage_lasts_until_now_while_a_write_hangs() -> None:
+    with SimulatedCluster(plan(1)) as cluster:
+        cluster.pause(cluster.wait_for_leader())
+        cluster.history.invoked(99, "n1", Put("x", "1"), cluster.now_s)
+        cluster.pass_time(cluster.now_s + 5)
+        assert gaps_of(RecentActivity(cluster, {}).evidence())[0].lasted_s == pytest.approx(5)
