@@ -25,7 +25,7 @@ Modules
 -------
 * Model: `links`, `cuts`, `nodes`, `active`, `keep_on_failure`.
 * Network: `network`, `toxics`, `toxiproxy`, `batched_http`, `listening`, `sockets`.
-* Processes: `processes`, `supervisor`, `lifeline`, `signals`, `wall_clock`.
+* Processes: `processes`, `keeper`, `shared_memory`, `supervisor`, `lifeline`, `signals`, `wall_clock`.
 * Syscalls and disks: `syscalls`, `syscall_probe`, `seccomp`, `syscall_files`, `power_loss`, `sparse_files`.
 * Support: `install`, `go_build`, `errors`, `private_api`.
 """

@@ -3,8 +3,8 @@
 A forkserver preloads the node's modules, so a start costs only a fork. Terminals and CI servers signal whole process
 groups, so each child gets its own group and the forkserver blocks those signals.
 
-A program and its descendants count as one node: signals go to all of them, and the rest of the group is killed when the
-program exits.
+A program and its descendants count as one node: signals go to all of them, and the rest is killed when the program
+exits. `faults.keeper` holds them together.
 """
 
 from __future__ import annotations
@@ -15,21 +15,23 @@ import os
 import resource
 import shutil
 import signal
+import socket
+import subprocess
 import sys
+import tempfile
 import threading
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from multiprocessing import forkserver, resource_tracker
-from multiprocessing.connection import Connection, wait
+from multiprocessing.connection import wait
 from multiprocessing.util import Finalize
 from pathlib import Path
 from typing import Any
 
 import psutil
 
-from faults import lifeline
-from faults.lifeline import Lifeline, ParentDeathSignal, ReaperPipe
+from faults import keeper
 from faults.signals import TERMINATION_SIGNALS, postponed
 from faults.syscalls import InterceptorInstaller, SyscallInterceptor
 
@@ -39,13 +41,13 @@ SPAWN_LOCK = threading.RLock()
 
 STOP_DEADLINE_S = 5.0
 POLL_S = 0.001
+HELPER_AGE_S = 2.0
 DEFAULT_OPEN_FILES = 1024
 """The usual soft limit on open files. Not higher, because some programs scan all possible descriptors at startup."""
 EXIT_CANNOT_EXECUTE = 126
 """The shell's exit status for a command that cannot be executed."""
 DEAD = (psutil.STATUS_ZOMBIE, psutil.STATUS_DEAD)
-HALTED = (psutil.STATUS_STOPPED, *DEAD)
-TTY_SIGNALS = (signal.SIGINT, signal.SIGHUP)
+HALTED = (psutil.STATUS_STOPPED, psutil.STATUS_TRACING_STOP, *DEAD)
 
 
 def allow_open_files(number: int) -> None:
@@ -73,10 +75,11 @@ def launch(
     """
     with SPAWN_LOCK, postponed(), interceptor.installer() if interceptor else contextlib.nullcontext() as installer:
         _start_forkserver()
-        lifelines, reaper_pipe = _lifeline()
-        process = CONTEXT.Process(target=_run_child, args=(lifelines, installer, target, args), name=name, daemon=True)
-        process.start()
-        return ManagedProcess(process, reaper_pipe, interceptor)
+        ours, theirs = socket.socketpair()
+        with theirs:
+            process = CONTEXT.Process(target=_run_child, args=(theirs, installer, target, args), name=name, daemon=True)
+            process.start()
+        return ManagedProcess(process, ours, interceptor)
 
 
 def launch_program(
@@ -89,105 +92,165 @@ def launch_program(
     folder: Path | None = None,
 ) -> ManagedProcess:
     """Run a program in `folder` (default: the current one) and append its output to `output`."""
-    return launch(_execute, (list(argv), marked(env), output, folder or Path.cwd()), name=name, interceptor=interceptor)
+    arguments = (list(argv), dict(env), folder or Path.cwd(), output)
+    return launch(_execute, arguments, name=name, interceptor=interceptor)
 
 
-def marked(env: Mapping[str, str]) -> dict[str, str]:
-    """Add the variable by which the reaper finds a process after the bench has died."""
-    return {**env, lifeline.MARK: _MARK}
+def run_program(
+    argv: Sequence[str], *, env: Mapping[str, str], folder: Path, timeout_s: float
+) -> subprocess.CompletedProcess[bytes]:
+    """Run a program to its end, capture its output, and leave none of its processes. Raises TimeoutError."""
+    with tempfile.NamedTemporaryFile() as output, tempfile.NamedTemporaryFile() as errors:
+        process = launch(_execute, (list(argv), dict(env), folder, Path(output.name), Path(errors.name)), name=argv[0])
+        try:
+            process.join(timeout_s)
+            code = process.exit_code
+        finally:
+            process.kill()
+        if code is None:
+            raise TimeoutError(f"{Path(argv[0]).name} timed out after {timeout_s:g} s")
+        return subprocess.CompletedProcess(argv, code, output.read(), errors.read())
 
 
 class ManagedProcess:
-    """One incarnation of a child."""
+    """One incarnation of a program with all its descendants. It is alive until the last of them has exited."""
 
-    def __init__(self, process: Any, reaper_pipe: Connection, interceptor: SyscallInterceptor | None = None) -> None:
+    def __init__(self, process: Any, control: socket.socket, interceptor: SyscallInterceptor | None = None) -> None:
         self.interceptor = interceptor
-        self._process = process
-        self._reaper_pipe = reaper_pipe
-        self._status_lock = threading.Lock()
-        """`multiprocessing` reads the exit status from a pipe once, so a concurrent reader would get a wrong status."""
-        self._reaped = False
+        self._keeper, self._control = process, control
+        self._pid_lock = threading.Lock()
+        self._pid: int | None = None
+        self._is_paused = False
+        # At exit, multiprocessing waits for the keeper, which waits for EOF.
+        self._close_control = Finalize(None, _hang_up, (control,), exitpriority=0)
 
     @property
     def pid(self) -> int:
-        pid = self._process.pid
-        assert isinstance(pid, int)
-        return pid
+        """The pid of the program itself."""
+        with self._pid_lock:
+            if self._pid is None:
+                # EOF means that the keeper failed before it started the program.
+                self._pid = int.from_bytes(self._control.recv(keeper.PID_BYTES)) or int(self._keeper.pid)
+            return self._pid
 
     @property
     def alive(self) -> bool:
-        with self._status_lock:
-            return bool(self._process.is_alive())
+        return self.exit_code is None
 
     @property
     def exit_code(self) -> int | None:
-        with self._status_lock:
-            code = self._process.exitcode
+        # The status can be read from its pipe only once, and `multiprocessing` polls every child during a start.
+        with SPAWN_LOCK:
+            code = self._keeper.exitcode
         return None if code is None else int(code)
 
     @property
     def paused(self) -> bool:
-        try:
-            return self.alive and psutil.Process(self.pid).status() == psutil.STATUS_STOPPED
-        except psutil.NoSuchProcess:
-            return False
+        """Whether the program is stopped, by `pause` or by a signal from elsewhere."""
+        state = _state(self.pid) if self.alive else psutil.STATUS_DEAD
+        return state == psutil.STATUS_STOPPED or (self._is_paused and state == psutil.STATUS_DISK_SLEEP)
+
+    def pids(self) -> list[int]:
+        """Return the program and all its descendants, parents first."""
+        # Reading the pid waits until the keeper has forked.
+        return keeper.descendants(self._keeper.pid) if self.pid and self.alive else []
 
     def kill(self) -> None:
-        """Send SIGKILL and wait until the process is reaped and its group is dead."""
-        self._signal(signal.SIGKILL)
+        """Send SIGKILL to all processes, wait until they are gone, and close the interceptor."""
+        self.kill_processes()
         self.join()
 
+    def kill_processes(self) -> None:
+        """Do what `kill` does, but leave the interceptor open, so that its own thread can call this."""
+        with contextlib.suppress(OSError):  # The socket is closed once the processes are gone.
+            self._control.shutdown(socket.SHUT_WR)
+        self._wait(None)
+
     def pause(self) -> None:
-        """Send SIGSTOP and wait until the process and its descendants have stopped."""
-        self._signal(signal.SIGSTOP)
+        """Send SIGSTOP and wait until all processes have stopped. Raises ProcessLookupError."""
         deadline = time.monotonic() + STOP_DEADLINE_S
-        while not (self.paused and _all_in_states(HALTED, lifeline.tree(self.pid))):
+        halted: list[int] = []
+        # Until a process has stopped it can fork, so the list has to be the same twice.
+        while (pids := self.pids()) != halted or _state(self.pid) in DEAD:
             if not self.alive or time.monotonic() > deadline:
-                raise ProcessLookupError(f"{self._process.name} is not running, so it cannot be paused")
+                raise ProcessLookupError(f"{self._keeper.name} is not running, so it cannot be paused")
+            keeper.send_signal(pids, signal.SIGSTOP)
             time.sleep(POLL_S)
+            halted = list(filter(_is_halted, pids))
+        self._is_paused = True
 
     def resume(self) -> None:
-        self._signal(signal.SIGCONT)
+        self._is_paused = False
+        # Children go first: a parent with job control would notice a stopped child.
+        keeper.send_signal(reversed(self.pids()), signal.SIGCONT)
 
-    def stop(self, grace_s: float = STOP_DEADLINE_S) -> None:
-        """Send SIGTERM, then SIGKILL after `grace_s`."""
-        self._signal(signal.SIGTERM)
-        self._signal(signal.SIGCONT)
+    def stop(self, grace_s: float = STOP_DEADLINE_S, request_exit: Callable[[], bool] = lambda: False) -> bool:
+        """Send SIGTERM to all processes, and SIGKILL after `grace_s`. Return whether SIGKILL was needed.
+
+        If `request_exit` returns True, the program first gets another `grace_s` to exit by itself.
+        """
+        with contextlib.suppress(OSError):  # The processes may be gone.
+            self._control.sendall(keeper.DRAIN)
+        if request_exit() and self.pids():
+            wait([self._control], grace_s)
+        keeper.send_signal(self.pids(), signal.SIGTERM)
+        self.resume()
         self._wait(grace_s)
+        forced = self.alive
         self.kill()
+        return forced
 
     def join(self, timeout_s: float | None = None) -> None:
+        """Wait until all processes are gone, and then close the interceptor."""
         self._wait(timeout_s)
-        if self.alive or self._reaped:
-            return
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(self.pid, signal.SIGKILL)
-            # A dying process keeps its ports and its files for a while.
-            deadline = time.monotonic() + STOP_DEADLINE_S
-            while not _all_in_states(DEAD, lifeline.group(self.pid)) and time.monotonic() < deadline:
-                time.sleep(POLL_S)
-        self._reaper_pipe.send_bytes(b"-%d" % self.pid)
-        if self.interceptor is not None:
-            self.interceptor.close()
-        self._reaped = True
+        if not self.alive and self._close_control.still_active():
+            _ = self.pid  # It cannot be read from a closed socket.
+            self._close_control()
+            if self.interceptor is not None:
+                self.interceptor.close()
 
     def _wait(self, timeout_s: float | None) -> None:
-        """Wait for the process to exit, without reading its status."""
-        wait([self._process.sentinel], timeout_s)
-
-    def _signal(self, number: signal.Signals) -> None:
+        """Wait for the keeper to exit, without reading its status."""
         if self.alive:
-            with contextlib.suppress(ProcessLookupError):
-                lifeline.signal_tree(self.pid, number)
+            wait([self._keeper.sentinel], timeout_s)
 
 
-def _all_in_states(states: Collection[str], processes: Iterable[psutil.Process]) -> bool:
-    """Return whether every process is gone or in one of these states."""
-    for process in processes:
-        with contextlib.suppress(psutil.NoSuchProcess):
-            if process.status() not in states:
-                return False
-    return True
+def pause_all(programs: Sequence[ManagedProcess]) -> None:
+    """Pause several programs as nearly at once as possible. Skips those that are dead or dying."""
+    keeper.send_signal([pid for program in programs for pid in program.pids()], signal.SIGSTOP)
+    for program in programs:
+        with contextlib.suppress(ProcessLookupError):
+            program.pause()
+
+
+def pause_all_but_helpers(programs: Sequence[ManagedProcess]) -> None:
+    """Send SIGSTOP to the programs and to their descendants that are older than `HELPER_AGE_S`."""
+    pids = []
+    for program in programs:
+        for pid in program.pids():
+            with contextlib.suppress(psutil.NoSuchProcess):
+                if pid == program.pid or time.time() - psutil.Process(pid).create_time() > HELPER_AGE_S:
+                    pids.append(pid)
+    keeper.send_signal(pids, signal.SIGSTOP)
+
+
+def _hang_up(control: socket.socket) -> None:
+    """Close the socket, also for any copy that a fork of this process holds."""
+    with control, contextlib.suppress(OSError):
+        control.shutdown(socket.SHUT_RDWR)
+
+
+def _state(pid: int) -> str:
+    try:
+        return psutil.Process(pid).status()
+    except psutil.NoSuchProcess:
+        return psutil.STATUS_DEAD
+
+
+def _is_halted(pid: int) -> bool:
+    state = _state(pid)
+    # After vfork, a parent sleeps uninterruptibly for as long as its child is stopped.
+    return state in HALTED or (state == psutil.STATUS_DISK_SLEEP and bool(keeper.children(pid)))
 
 
 def wipe(folder: Path, root: Path) -> None:
@@ -207,32 +270,30 @@ def copy(folder: Path, to: Path, root: Path) -> None:
 
 
 def _run_child(
-    lifelines: Sequence[Lifeline],
+    bench: socket.socket,
     installer: InterceptorInstaller | None,
     target: Callable[..., None],
     args: tuple[Any, ...],
 ) -> None:
-    for line in lifelines:
-        line.arm()
-    os.setpgid(0, 0)
+    keeper.fork_program(bench)
     if installer is not None:
         installer.install()
-    signal.signal(signal.SIGTERM, signal.SIG_DFL)
-    for number in TTY_SIGNALS:
-        signal.signal(number, signal.SIG_IGN)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, TERMINATION_SIGNALS)
     target(*args)
 
 
-def _execute(argv: list[str], env: dict[str, str], output: Path, folder: Path) -> None:
+def _execute(argv: list[str], env: dict[str, str], folder: Path, output: Path, errors: Path | None = None) -> None:
     redirect_output(output)
+    if errors is not None:
+        os.dup2(os.open(errors, os.O_WRONLY), 2)
+    # SIGXFSZ stays ignored: only the full-disk fault raises it, and a real full disk sends no signal.
+    signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     os.chdir(folder)
     # Do not leak the forkserver's descriptors to the program.
     os.closerange(3, os.sysconf("SC_OPEN_MAX"))
     try:
         os.execve(argv[0], argv, env)
     except OSError as error:
-        print(f"{argv[0]} cannot be run: {error.strerror}", flush=True)
+        print(f"{argv[0]} cannot be run: {error.strerror}", file=sys.stderr, flush=True)
         sys.exit(EXIT_CANNOT_EXECUTE)
 
 
@@ -242,24 +303,6 @@ def redirect_output(output: Path) -> None:
     os.dup2(file, 1)
     os.dup2(file, 2)
     os.close(file)
-
-
-_MARK = f"{os.getpid()} {time.monotonic_ns()}"
-_reaper: list[Connection] = []
-
-
-def _lifeline() -> tuple[Sequence[Lifeline], Connection]:
-    """Return a child's lifelines and the pipe to the reaper, starting the reaper if necessary."""
-    signals = [ParentDeathSignal()] if lifeline.selected_mechanism() == "pdeathsig" else []
-    if not _reaper:
-        reader, writer = CONTEXT.Pipe(duplex=False)
-        process = CONTEXT.Process(target=lifeline.reap_at_end, args=(reader, _MARK), name="reaper")
-        process.start()
-        reader.close()
-        _reaper.append(writer)
-        # Close the pipe before multiprocessing joins the reaper, which waits for EOF.
-        Finalize(None, writer.close, exitpriority=0)
-    return [ReaperPipe(_reaper[0]), *signals], _reaper[0]
 
 
 def _start_forkserver() -> None:

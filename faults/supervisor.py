@@ -1,7 +1,4 @@
-"""A script that runs several programs as one node. It exits with the status of the first one that exits.
-
-SIGTERM goes to the whole process group, so after a SIGTERM the script waits for all programs.
-"""
+"""A script that runs several programs as one node. It exits with the status of the first one that exits."""
 
 import os
 import shlex
@@ -16,13 +13,9 @@ def command_for(commands: Sequence[Sequence[str]]) -> list[str]:
 
 
 def main() -> None:
-    terminating: list[int] = []
-    signal.signal(signal.SIGTERM, lambda number, _: terminating.append(number))
-    running = {os.posix_spawn(argv[0], argv, os.environ): argv[0] for argv in map(shlex.split, sys.argv[1:])}
+    signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # Python ignores it, and the programs would inherit that.
+    running = {os.spawnv(os.P_NOWAIT, argv[0], argv): argv[0] for argv in map(shlex.split, sys.argv[1:])}
     pid, status = os.wait()
-    if terminating:
-        for other in running.keys() - {pid}:
-            os.waitpid(other, 0)
     code = os.waitstatus_to_exitcode(status)
     print(f"{running[pid]} exited with status {code}", flush=True)
     if code == -signal.SIGKILL:  # The bench distinguishes a kill from a crash.

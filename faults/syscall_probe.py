@@ -8,8 +8,7 @@ import platform
 import socket
 import sys
 
-from faults import lifeline, seccomp
-from faults.errors import UserError
+from faults import seccomp
 from faults.links import Address
 from faults.processes import launch
 from faults.syscalls import LOCALHOST, SyscallInterceptor
@@ -22,10 +21,6 @@ def why_unavailable() -> str | None:
     """Return why syscalls cannot be intercepted here, or None if they can. Probes once, with a real process."""
     if sys.platform != "linux" or platform.machine() not in seccomp.ARCHITECTURES:
         return f"only Linux on x86_64 and aarch64 is supported, not {platform.system()} on {platform.machine()}"
-    try:
-        lifeline.selected_mechanism()
-    except UserError as error:
-        return f"cannot start a probe process: {error}"
     with socket.socket() as unused, socket.create_server((LOCALHOST, 0)) as link:
         unused.bind((LOCALHOST, 0))
         peer = Address(*unused.getsockname())

@@ -18,7 +18,7 @@ Limits
 * 32-bit programs are not intercepted.
 * setuid programs such as `sudo` and `ping` gain no privileges.
 * A program that rereads the address it passed to `connect` sees the link's address.
-* When the bench exits, pending calls fail with ENOSYS just before the program is killed (`faults.lifeline`).
+* When the bench exits, pending calls fail with ENOSYS just before the program is killed (`faults.keeper`).
 """
 
 from __future__ import annotations

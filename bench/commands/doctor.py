@@ -16,7 +16,7 @@ from bench.commands.output import console
 from bench.monitoring.prometheus import find_prometheus
 from bench.runs.manifest import code_digest
 from bench.systems import BUILT_IN, SHIPPED, SYSTEMS, find_system, versions_of
-from faults import lifeline, syscall_probe, wall_clock
+from faults import syscall_probe, wall_clock
 from faults.errors import UserError
 from faults.install import VARIABLE, configured_server, describe_sources
 
@@ -83,7 +83,6 @@ def _environment() -> list[tuple[str, bool, str]]:
         "version": lambda: f"sources {code_digest()[:8]}, Python {platform.python_version()}",
         "runs folder": lambda: runs_folder().absolute(),
         "state folder": state_folder,
-        "lifeline": lifeline.selected_mechanism,
         VARIABLE: configured_server,
     }
     rows = []

@@ -9,13 +9,11 @@ from rich.markup import escape
 
 from bench.commands.output import console, print_lines
 from bench.systems import find_system, versions_of
-from faults import lifeline
 from faults.install import Stage, Step, find_server
 
 
 def fetch_programs(system: str, *, spinner: bool = True) -> Path:
     """Fetch the system's program and toxiproxy-server if needed. Return toxiproxy-server's path. Raises UserError."""
-    lifeline.selected_mechanism()  # Refuse an invalid BENCH_LIFELINE before anything starts.
     out = console(stderr=True)
 
     def show(step: Step) -> None:

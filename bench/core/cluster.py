@@ -545,8 +545,11 @@ class Cluster(abc.ABC):
         self.node_faults.command(node, NodeKind.DOWN, NodeState(down=True))
         return node
 
-    def halt(self, nodes: Collection[str]) -> None:  # noqa: B027
-        """Freeze nodes that are about to be killed, so that they die at one instant although each kill takes time."""
+    def halt(self, nodes: Collection[str], *, spare_helpers: bool = False) -> None:  # noqa: B027
+        """Freeze nodes that are about to be killed, so that they die at one instant although each kill takes time.
+
+        With `spare_helpers`, processes that were just forked run on until the kill, as they would after `kill -9 PID`.
+        """
 
     def discard_unsynced(self, node: str) -> DataLoss:
         """Discard the unsynced writes of a node that is down. A simulated kill has done so already."""

@@ -186,7 +186,7 @@ class Nemesis:
         crashes = [other for other in self.case.schedule.faults if isinstance(other, Crash) and not other.torn]
         together = [other for other in crashes if other.at_s == fault.at_s and other.node not in ROLES]
         if together[1:] and fault is together[0]:
-            self.cluster.halt([other.node for other in together])
+            self.cluster.halt([other.node for other in together], spare_helpers=True)
         return self.cluster.node_faults.injected(node, NodeKind.DOWN, NodeState(down=True))
 
     @contextmanager

@@ -7,7 +7,6 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from bench.live.ports import HOST
-from faults.lifeline import tree
 from faults.links import CLIENT, Address, Link, Route
 from faults.sockets import tcp_ports
 
@@ -56,9 +55,9 @@ class Bypasses:
         with self._lock:
             return frozenset(bypass.link for bypass in self._seen)
 
-    def scan(self, pids: Mapping[str, int]) -> list[Bypass]:
+    def scan(self, pids: Mapping[str, Collection[int]]) -> list[Bypass]:
         """Return the bypasses between these nodes that no earlier scan found."""
-        owners = {process.pid: node for node, pid in pids.items() for process in tree(pid)}
+        owners = {pid: node for node in pids for pid in pids[node]}
         sockets = [(owners[pid], local, remote) for pid, local, remote in tcp_ports(owners)]
         assigned = {route.upstream.port for route in self._routes}
         undeclared = {local: node for node, local, remote in sockets if not remote and local not in assigned}

@@ -47,13 +47,13 @@ from bench.monitoring.prometheus import Prometheus, find_prometheus
 from bench.runs.store import Recording
 from bench.systems import BUILT_IN, find_system, is_same_system, versions_of
 from bench.systems.protocol import Connection, NodePlan, RunningNode, System
-from faults import lifeline, sparse_files, wall_clock
+from faults import sparse_files, wall_clock
 from faults.errors import UserError
 from faults.links import BYPASS, CLIENT, KEPT, RESTARTED, Address, Link, Route, peer_links
 from faults.network import FaultEvent, ToxiproxyNetwork
 from faults.nodes import HEALTHY, NodeKind, NodeState
 from faults.power_loss import DataLoss
-from faults.processes import STOP_DEADLINE_S, allow_open_files
+from faults.processes import STOP_DEADLINE_S, allow_open_files, pause_all, pause_all_but_helpers
 from faults.toxiproxy import ToxiproxyServer
 
 T = TypeVar("T")
@@ -64,7 +64,6 @@ MESSAGE_COUNT_ATTEMPTS = 5
 MAX_OPEN_FILES = 1 << 16
 """High because each client has a connection to each node."""
 DAEMON_HINT = ": it exited with status 0, as a daemon does; run it in the foreground"
-HELPER_AGE_S = 2.0
 CRASH_STATUSES = (-signal.SIGSEGV, -signal.SIGABRT, -signal.SIGBUS)
 CLIENT_SHUTDOWN_S = 5.0
 """Time to wait at shutdown for clients that a scenario left running."""
@@ -205,6 +204,9 @@ class LiveCluster(Cluster):
         incarnation = self._processes.get(node)
         return incarnation.process.pid if incarnation is not None and incarnation.process.alive else None
 
+    def _pids(self) -> dict[str, list[int]]:
+        return {node: incarnation.process.pids() for node, incarnation in list(self._processes.items())}
+
     def state(self, node: str) -> str:
         incarnation = self._processes.get(node)
         if incarnation is None or not incarnation.process.alive:
@@ -230,7 +232,7 @@ class LiveCluster(Cluster):
 
     def scan_bypasses(self) -> frozenset[Link]:
         """Scan all nodes, and return every link whose traffic has bypassed Toxiproxy so far."""
-        for bypass in self._bypasses.scan({node: pid for node in self.nodes if (pid := self.pid(node))}):
+        for bypass in self._bypasses.scan(self._pids()):
             self.note(BYPASS, links=str(bypass.link), detail=str(bypass))
             log_warning(self._stream, f"{bypass.link} was bypassed: {bypass}")
         return self.known_bypassed
@@ -400,7 +402,7 @@ class LiveCluster(Cluster):
             self._kill_or_reap(node, incarnation, may_stop=previous.may_stop_node)
         elif incarnation is not None:
             # If the node crashes right now, the crash is detected when the fault heals.
-            rlimits.change(incarnation.process.pid, previous, state)
+            rlimits.change(incarnation.process.pids(), previous, state)
             if previous.may_stop_node and not state.may_stop_node:
                 self._may_still_exit[node] = incarnation
             self._apply_pause(node, incarnation, previous, state)
@@ -411,10 +413,10 @@ class LiveCluster(Cluster):
 
     def _set_clock(self, node: str) -> None:
         with self.node_faults.lock:
-            for process in lifeline.tree(pid) if (pid := self.pid(node)) else ():
+            for pid in self._pids().get(node, ()):
                 # The process may just have exited or called exec. `_keep_clock_offsets` tries again.
                 with contextlib.suppress(OSError, psutil.Error):
-                    wall_clock.set_offset(process, self.node_faults.state(node).clock_offset_s)
+                    wall_clock.set_offset(psutil.Process(pid), self.node_faults.state(node).clock_offset_s)
 
     def _keep_clock_offsets(self) -> None:
         """Move the clocks of processes that have started since their node's clock jumped."""
@@ -446,23 +448,18 @@ class LiveCluster(Cluster):
     def _fsync_kill_state(self, node: str) -> NodeState:
         def kill() -> None:
             # Another fault may have just killed the node.
-            with contextlib.suppress(ProcessLookupError):
-                lifeline.signal_tree(self._processes[node].process.pid, signal.SIGKILL)
+            if (incarnation := self._processes.get(node)) and incarnation.process.alive:
                 self._killed_during_fsync.add(node)
                 self.note("kill", node=node, torn=True)
+                incarnation.process.kill_processes()
 
         return NodeState(fsync_callbacks=(kill,))
 
-    def halt(self, nodes: Collection[str]) -> None:
-        """Helpers that were just forked run on until the kill, as they would after `kill -9 PID`."""
+    def halt(self, nodes: Collection[str], *, spare_helpers: bool = False) -> None:
         for node in nodes:
             self._traffic.read(node)
-        trees = [(pid, lifeline.tree(pid)) for pid in filter(None, map(self.pid, nodes))]
-        for pid, processes in trees:
-            for process in processes:
-                with contextlib.suppress(psutil.NoSuchProcess):
-                    if process.pid == pid or time.time() - process.create_time() > HELPER_AGE_S:
-                        process.suspend()
+        programs = [self._processes[node].process for node in nodes if node in self._processes]
+        (pause_all_but_helpers if spare_helpers else pause_all)(programs)
 
     def power_off(self, nodes: Iterable[str]) -> None:
         self.cut_power(nodes)
@@ -471,10 +468,7 @@ class LiveCluster(Cluster):
         """Emulate a power loss (see `faults.power_loss`), and return the data that each node lost."""
         self._require("power_loss")
         names = dict.fromkeys(map(self._resolve_alive, nodes))
-        for node in names:
-            # A process that cannot be paused is dead or dying.
-            with contextlib.suppress(ProcessLookupError):
-                self._processes[node].process.pause()
+        self.halt(names)
         for node in names:
             self.kill(node)
         return {node: self.discard_unsynced(node) for node in names}
@@ -532,9 +526,7 @@ class LiveCluster(Cluster):
             # The node needs its links until it has transferred leadership.
             incarnation = self._processes[node]
             grace_s = STOP_DEADLINE_S * self.plan.settings.patience
-            if self.system.stop(self._plans[node]):
-                incarnation.process.join(grace_s)
-            incarnation.process.stop(grace_s)
+            forced = incarnation.process.stop(grace_s, lambda: self.system.stop(self._plans[node]))
             code = incarnation.process.exit_code
             if code in CRASH_STATUSES:
                 self._kill_or_reap(node, incarnation, may_stop=self.node_faults.state(node).may_stop_node)
@@ -542,7 +534,7 @@ class LiveCluster(Cluster):
             self._on_exit(node, incarnation)
             self.network.sync_with_nodes()
             del self._processes[node]
-            self.note("shut_down", node=node, forced=code == -signal.SIGKILL)
+            self.note("shut_down", node=node, forced=forced or code == -signal.SIGKILL)
 
     def _kill_or_reap(self, node: str, incarnation: RunningNode, *, may_stop: bool = False) -> None:
         """Kill the node, or record that it has already exited.
@@ -557,8 +549,8 @@ class LiveCluster(Cluster):
         self._on_exit(node, incarnation)
         self.network.sync_with_nodes()
         del self._processes[node]
-        if dead:
-            code = incarnation.process.exit_code
+        code = incarnation.process.exit_code
+        if dead or code != -signal.SIGKILL:
             self.note("died", node=node, exit_code=code, printed=last_lines(incarnation.printed()))
             may_stop = may_stop or node in self._may_be_down | self._removed
             if not may_stop and not self._disks[node].incomplete and code != -signal.SIGKILL:

@@ -6,20 +6,21 @@ Only soft limits change, because a lowered hard limit cannot be raised again.
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Iterable
 
 import psutil
 
-from faults.lifeline import tree
 from faults.nodes import NodeState
 
 AVAILABLE = hasattr(psutil.Process, "rlimit")
 """Whether another process's limits can be changed. Only Linux has prlimit."""
 
 
-def change(pid: int, previous: NodeState, state: NodeState) -> None:
-    """Update the limits of a process and its descendants to match `state`."""
-    for process in tree(pid):
+def change(pids: Iterable[int], previous: NodeState, state: NodeState) -> None:
+    """Update the limits of a node's processes to match `state`."""
+    for pid in pids:
         with contextlib.suppress(psutil.NoSuchProcess):
+            process = psutil.Process(pid)
             if state.disk_full != previous.disk_full:
                 _set_limit(process, psutil.RLIMIT_FSIZE, 0 if state.disk_full else None)
             if state.memory_full != previous.memory_full:

@@ -31,6 +31,12 @@ def has_exited(pid: int) -> bool:
         return True
 
 
+def find_by_env(variable: str, value: str) -> list[psutil.Process]:
+    """Return the live processes whose environment has `variable=value`."""
+    processes = psutil.process_iter(["environ"])
+    return [process for process in processes if (process.info["environ"] or {}).get(variable) == value]
+
+
 def count_resources() -> tuple[int, int, int]:
     """Count this process's file descriptors, threads and children after garbage collection."""
     gc.collect()

@@ -321,11 +321,7 @@ def test_down_leaves_only_the_stored_run(up: Terminal) -> None:
     assert up.run("status").returncode == 2
 
 
-@pytest.mark.parametrize("lifeline", ["pdeathsig", "pipe"])
-def test_sigkill_of_bench_leaves_no_processes(terminal: Terminal, lifeline: str) -> None:
-    if lifeline == "pdeathsig" and sys.platform != "linux":
-        pytest.skip("PR_SET_PDEATHSIG is Linux's")
-    terminal.environment["BENCH_LIFELINE"] = lifeline
+def test_sigkill_of_bench_leaves_no_processes(terminal: Terminal) -> None:
     assert terminal.run("up", "3", "--detach").returncode == 0
     assert terminal.run("pause", "n2").returncode == 0
     bench = terminal.bench()
@@ -344,12 +340,7 @@ python3 -m http.server $1 --bind 127.0.0.1
 """
 
 
-@pytest.mark.parametrize("lifeline", ["pdeathsig", "pipe"])
-def test_sigkill_of_bench_also_kills_children_of_node_scripts(
-    terminal: Terminal, lifeline: str, interceptor: None
-) -> None:
-    """The parent-death signal reaches only the script, not its children."""
-    terminal.environment["BENCH_LIFELINE"] = lifeline
+def test_sigkill_of_bench_also_kills_children_of_node_scripts(terminal: Terminal, interceptor: None) -> None:
     script = terminal.folder / "run.sh"
     script.write_text(SCRIPT)
     started = terminal.run("up", "2", "--detach", "--command", f"sh {script} {{client.port}}")
@@ -525,10 +516,8 @@ def test_bad_input_exits_with_2_and_one_line(terminal: Terminal, arguments: list
     [
         ("up 1", "BENCH_RUNS", "/proc/x"),
         ("up 1", "BENCH_STATE_DIR", "/proc/x"),
-        ("up 1", "BENCH_LIFELINE", "none"),
         ("run three_nodes", "BENCH_RUNS", "/etc/hostname"),
         ("run three_nodes --keep", "BENCH_STATE_DIR", "/proc/x"),
-        ("run three_nodes", "BENCH_LIFELINE", "none"),
     ],
 )
 def test_invalid_variable_is_reported_before_start(terminal: Terminal, command: str, variable: str, value: str) -> None:

@@ -19,7 +19,7 @@ from bench.runs.manifest import ROOT, SOURCES
 from bench.search.cases import SearchSpace
 from bench.search.dask_cluster import dask_workers
 from bench.search.explore import explore, explore_serially
-from faults.lifeline import find_by_env
+from tests.integration.live import find_by_env
 from tests.integration.shell import BASE
 
 SEARCH = SearchSpace(2, "count_own_vote_twice", length_s=1, clients=2)

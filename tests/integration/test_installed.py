@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from bench.live.waiting import wait_until
-from faults.lifeline import find_by_env
 from tests.docs import ROOT, write_files
+from tests.integration.live import find_by_env
 
 KILLS_PYTEST = """
 import os, signal

@@ -402,16 +402,16 @@ def forked() -> set[psutil.Process]:
 
 
 @pytest.fixture
-def reaper() -> None:
-    """Start the reaper, which the first launch creates and which outlives every cluster."""
+def forkserver() -> None:
+    """Start the forkserver, which the first launch creates and which outlives every cluster."""
     launch(print, (), name="first").join()
 
 
-@pytest.mark.usefixtures("reaper")
+@pytest.mark.usefixtures("forkserver")
 def test_leaving_the_block_leaves_no_process(tmp_path: Path, toxiproxy: Path) -> None:
     before = forked()
     with unopened(plan(2), tmp_path, toxiproxy) as cluster, cluster:
-        assert len(forked() - before) == 3, "two nodes and Toxiproxy"
+        assert len(forked() - before) == 6, "two nodes and Toxiproxy, each with its keeper"
     assert forked() <= before
 
 
@@ -420,7 +420,7 @@ def connections() -> set[tuple[object, object]]:
     return {(c.laddr, c.raddr) for c in psutil.Process().net_connections("tcp") if c.raddr}
 
 
-@pytest.mark.usefixtures("reaper")
+@pytest.mark.usefixtures("forkserver")
 def test_leftover_clients_and_faults_end_with_the_cluster(tmp_path: Path, toxiproxy: Path) -> None:
     # Earlier tests may have left connections to the same ports for the garbage collector.
     threads, before, earlier = set(threading.enumerate()), forked(), connections()

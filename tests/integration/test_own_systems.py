@@ -22,7 +22,6 @@ from bench.core.cluster import Cluster, DidNotStartError, ViolationError, WaitTi
 from bench.core.operations import Operation, Outcome
 from bench.core.schedule import Clients, Crash, PowerLoss, Schedule, Write
 from bench.core.verdict import Verdict, Visibility, first_violation
-from bench.live.cluster import LiveCluster
 from bench.live.control_commands import Commands
 from bench.report.run_view import view_of
 from bench.runs import case_file, store
@@ -30,7 +29,6 @@ from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios import SCENARIOS, members
 from bench.scenarios.registry import Scenario
 from bench.systems import command_system_name
-from bench.systems.described.node import node_processes
 from faults.errors import UserError
 from faults.links import Mode
 from tests.integration.live import unopened
@@ -184,7 +182,7 @@ def test_files_and_actions_of_a_description(tmp_path: Path, toxiproxy: Path) -> 
         assert members(found) == ("n1", "n2")
         found.shut_down("n1")
         assert (n1 / "stopped").exists()
-    assert left_behind(found) == []
+    assert left_behind() == []
 
 
 def test_a_cut_covers_every_port(tmp_path: Path, toxiproxy: Path) -> None:
@@ -238,8 +236,9 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def left_behind(found: LiveCluster) -> list[psutil.Process]:
-    return [process for node in found.nodes for process in node_processes(found.node_plan(node).folder)]
+def left_behind() -> list[psutil.Process]:
+    """Return the keepers and their processes. A keeper is a child of the forkserver, and outlives its descendants."""
+    return [process for child in psutil.Process().children() for process in child.children(recursive=True)]
 
 
 @pytest.mark.parametrize(
@@ -283,7 +282,7 @@ def test_a_failed_start_gives_the_reason_and_leaves_no_process(
     planned = plan(2, system=command_system_name(typed))
     with unopened(planned, here, toxiproxy) as found, pytest.raises(error, match=f"(?s){words}"), found:
         pass
-    assert left_behind(found) == []
+    assert left_behind() == []
 
 
 def test_nothing_starts_without_the_syscall_interceptor(
@@ -303,7 +302,7 @@ def test_a_node_that_ignores_sigterm_is_killed(here: Path, toxiproxy: Path) -> N
     with unopened(plan(1, system=command_system_name("sh stubborn.sh", "up")), here, toxiproxy) as found, found:
         assert found.shut_down("n1") == "n1"
         assert found.state("n1") == "down"
-    assert left_behind(found) == []
+    assert left_behind() == []
 
 
 def test_last_output_without_a_newline_is_logged(here: Path, toxiproxy: Path) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 import socket
 import sys
 import textwrap
@@ -16,15 +18,21 @@ from bench.live import rlimits
 from bench.live.bypasses import Bypasses
 from bench.live.waiting import wait_until
 from bench.systems import command_system_name
-from bench.systems.described.node import node_processes
-from faults.lifeline import tree
+from faults import supervisor
 from faults.links import Address, Link, Route
 from faults.nodes import HEALTHY, NodeState
-from faults.processes import ManagedProcess, launch_program
-from tests.integration.live import has_exited, unopened
+from faults.processes import ManagedProcess, launch_program, run_program
+from tests.integration.live import find_by_env, has_exited, unopened
 
 DATABASE = """
-    import os, socket, sys, time
+    import os, signal, socket, sys, time
+    def drain(*_):
+        time.sleep(0.1)
+        open("drained", "w").close()
+        os._exit(0)
+    signal.signal(signal.SIGTERM, drain)
+    with open("pid", "w") as file:
+        file.write(str(os.getpid()))
     connected = socket.create_connection((sys.argv[1], int(sys.argv[2]))) if sys.argv[2:] else None
     file = os.open("log", os.O_CREAT | os.O_WRONLY | os.O_APPEND)
     while True:
@@ -40,6 +48,7 @@ STARTED_BY = {
     "itself": "exec $PYTHON database.py $@",
     "a script": "$PYTHON database.py $@ & wait",
     "a script in another session": "setsid $PYTHON database.py $@ & wait",
+    "a double fork without environment": "(setsid env -i $PYTHON database.py $@ &); exec sleep 1000",
 }
 
 
@@ -70,6 +79,14 @@ def node(request: pytest.FixtureRequest, workdir: Path, peer: socket.socket) -> 
         process.kill()
 
 
+def shell(script: str, workdir: Path) -> ManagedProcess:
+    return launch_program(["/bin/sh", "-c", script], env={"PYTHON": sys.executable}, output=workdir / "out", name="n")
+
+
+def database(workdir: Path) -> psutil.Process:
+    return psutil.Process(int((workdir / "pid").read_text()))
+
+
 def wait_for_writes(workdir: Path) -> None:
     log, before = workdir / "log", (workdir / "log").stat().st_size if (workdir / "log").exists() else 0
     wait_until(lambda: log.exists() and log.stat().st_size > before, "the database writes")
@@ -78,29 +95,93 @@ def wait_for_writes(workdir: Path) -> None:
 def test_pause_and_resume_reach_all_processes(node: ManagedProcess, workdir: Path) -> None:
     wait_for_writes(workdir)
     node.pause()
-    assert {process.status() for process in tree(node.pid)} == {psutil.STATUS_STOPPED}
+    assert database(workdir).status() == psutil.STATUS_STOPPED
+    assert node.paused
     node.resume()
     wait_for_writes(workdir)
 
 
-def test_a_killed_node_leaves_no_process(node: ManagedProcess) -> None:
-    processes = tree(node.pid)
+def test_a_killed_node_leaves_no_process(node: ManagedProcess, workdir: Path) -> None:
+    pids = [node.pid, database(workdir).pid]
     node.kill()
-    wait_until(lambda: all(has_exited(each.pid) for each in processes), "end")
+    assert all(map(has_exited, pids))
+    assert node.exit_code == -signal.SIGKILL
+
+
+def test_a_node_ends_with_its_command(node: ManagedProcess, workdir: Path) -> None:
+    pid = database(workdir).pid
+    os.kill(node.pid, signal.SIGUSR1)
+    node.join(20)
+    assert has_exited(pid)
+    assert node.exit_code == -signal.SIGUSR1
+
+
+def test_a_stop_waits_for_all_processes(node: ManagedProcess, workdir: Path) -> None:
+    wait_for_writes(workdir)
+    node.pause()
+    assert not node.stop(20)
+    assert (workdir / "drained").exists()
+
+
+def test_a_stop_reports_a_process_that_had_to_be_killed(workdir: Path) -> None:
+    node = shell("(trap '' TERM; touch ready; exec sleep 1000) & wait", workdir)
+    wait_until((workdir / "ready").exists, "SIGTERM is ignored")
+    pids = node.pids()
+    assert node.stop(0.1)
+    assert all(map(has_exited, pids))
+
+
+def test_a_stop_request_that_ends_the_script_leaves_its_server_time(workdir: Path) -> None:
+    node = shell("$PYTHON database.py & wait", workdir)
+    wait_for_writes(workdir)
+
+    def request_exit() -> bool:
+        os.kill(node.pid, signal.SIGUSR1)
+        return True
+
+    assert not node.stop(20, request_exit)
+    assert (workdir / "drained").exists()
+
+
+def test_a_script_that_forks_all_the_time_can_be_paused(workdir: Path) -> None:
+    node = shell("while :; do /bin/true; (/bin/true &); done", workdir)
+    try:
+        for _ in range(30):
+            node.pause()
+            assert node.paused
+            assert psutil.STATUS_RUNNING not in {psutil.Process(pid).status() for pid in node.pids()}
+            node.resume()
+    finally:
+        node.kill()
+
+
+@pytest.mark.parametrize("supervised", [False, True])
+def test_programs_start_with_default_signals(workdir: Path, supervised: bool) -> None:
+    argv = ["/bin/grep", "-E", "Sig(Ign|Blk)", "/proc/self/status"]
+    done = run_program(supervisor.command_for([argv]) if supervised else argv, env={}, folder=workdir, timeout_s=20)
+    blocked, ignored = (int(mask, 16) for mask in done.stdout.split()[1:4:2])
+    assert (blocked, ignored) == (0, 1 << signal.SIGXFSZ - 1)
+
+
+def test_a_command_that_times_out_leaves_no_process(workdir: Path) -> None:
+    argv = ["/bin/sh", "-c", "(setsid sleep 1000 &); sleep 1000"]
+    with pytest.raises(TimeoutError, match="sh timed out"):
+        run_program(argv, env={"STARTED_IN": str(workdir)}, folder=workdir, timeout_s=0.3)
+    assert not find_by_env("STARTED_IN", str(workdir))
 
 
 def test_full_disk_applies_to_all_processes(node: ManagedProcess, workdir: Path) -> None:
     wait_for_writes(workdir)
     full = NodeState(disk_full=True)
-    rlimits.change(node.pid, HEALTHY, full)
-    wait_until(lambda: {process.rlimit(psutil.RLIMIT_FSIZE)[0] for process in tree(node.pid)} == {0}, "no room")
-    rlimits.change(node.pid, full, HEALTHY)
+    rlimits.change(node.pids(), HEALTHY, full)
+    assert database(workdir).rlimit(psutil.RLIMIT_FSIZE)[0] == 0
+    rlimits.change(node.pids(), full, HEALTHY)
     wait_for_writes(workdir)
 
 
 def test_connections_of_all_processes_are_scanned_for_bypasses(node: ManagedProcess, peer: socket.socket) -> None:
     route = Route(Link("a", "b"), Address("127.0.0.1", 1), Address(*peer.getsockname()))
-    assert Bypasses([route]).scan({"a": node.pid})
+    assert Bypasses([route]).scan({"a": node.pids()})
 
 
 @pytest.mark.usefixtures("interceptor")
@@ -112,9 +193,21 @@ def test_kill_during_fsync_ends_all_processes(workdir: Path, toxiproxy: Path, ho
         cluster,
     ):
         folder, log = cluster.node_plan("n1").folder, workdir / "log"
-        assert node_processes(folder)
+        pid = database(workdir).pid
         cluster.kill_during_next_fsync("n1")
         wait_until(lambda: cluster.state("n1") == "down", "n1 is down")
-        wait_until(lambda: not node_processes(folder), "no process of n1 is left")
+        assert has_exited(pid)
         completed = (folder / "stdout.log").read_text().count("saved")
         assert completed == log.stat().st_size - 1, "the last fsync was reported as done"
+
+
+@pytest.mark.usefixtures("interceptor")
+def test_halt_stops_the_young_processes_of_all_nodes(workdir: Path, toxiproxy: Path) -> None:
+    (workdir / "start.sh").write_text(STARTED_BY["a script in another session"])
+    with (
+        unopened(plan(2, system=command_system_name("sh start.sh", "saved")), workdir, toxiproxy) as cluster,
+        cluster,
+    ):
+        cluster.halt(cluster.nodes)
+        scripts = [psutil.Process(cluster.pid(node)) for node in cluster.nodes]
+        assert [child.status() for script in scripts for child in script.children()] == [psutil.STATUS_STOPPED] * 2

@@ -10,9 +10,7 @@ import queue
 import re
 import shutil
 import socket
-import subprocess
 import sys
-import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -29,15 +27,11 @@ from bench.systems.protocol import NodePlan
 from bench.systems.sessions import ThreadLocalSession
 from faults import supervisor
 from faults.errors import UserError
-from faults.lifeline import find_by_env, tree
 from faults.links import Address
-from faults.processes import marked
+from faults.processes import run_program
 
 QUERY_TIMEOUT_S = 1.0
-CLEANUP_TIMEOUT_S = 5.0
 ADDRESS = re.compile(r"[\w.-]+:\d+")
-NODE_MARK = "RAFT_BENCH_NODE"
-"""The environment variable that identifies a node's descendants."""
 
 Fields = Mapping[str, str]
 
@@ -99,7 +93,7 @@ class DescribedNode(ProgramProcess):
         self.last_query = ""
         """The result or error of the last status query, for error messages."""
         env = {name: fill(value, fields) for name, value in description.env.items()}
-        self._env = {**os.environ, "PATH": search_path(fields), **env, NODE_MARK: str(plan.folder)}
+        self._env = {**os.environ, "PATH": search_path(fields), **env}
         commands = [self._argv(command, fields) for command in description.commands]
         argv = commands[0] if len(commands) == 1 else supervisor.command_for(commands)
         plan.data.mkdir(parents=True, exist_ok=True)
@@ -158,10 +152,10 @@ class DescribedNode(ProgramProcess):
             self._idle.put(connection)
 
     def _run(self, action: Action, fields: Fields, timeout_s: float) -> bytes:
-        argv, env = self._argv(action.command, fields), marked(self._env)
+        argv = self._argv(action.command, fields)
         try:
-            done = subprocess.run(argv, cwd=self._folder, env=env, input=b"", capture_output=True, timeout=timeout_s)
-        except (OSError, subprocess.TimeoutExpired) as error:
+            done = run_program(argv, env=self._env, folder=self._folder, timeout_s=timeout_s)
+        except OSError as error:
             raise CallError(str(error)) from error
         if done.returncode:
             last_line = (done.stderr or done.stdout).decode(errors="replace").strip().rpartition("\n")[2]
@@ -209,22 +203,16 @@ class DescribedNode(ProgramProcess):
             return self.last_query
         if not self._is_polled:
             return f"it has not written {self._started_sign!r}"
-        pids = {process.pid for process in tree(self.process.pid)}
+        pids = self.process.pids()
         sockets = (tcp for tcp in psutil.net_connections("tcp") if tcp.pid in pids and tcp.status == psutil.CONN_LISTEN)
         listens = ", ".join(sorted(str(Address(*tcp.laddr)) for tcp in sockets if tcp.laddr)) or "no address"
         return f"nothing responds at {self._started_sign}; it listens at {listens}"
 
     def drain_log(self) -> None:
-        """Kill the node's remaining descendants, in any process group, then drain its log."""
+        """Close the idle connections, then drain the node's log."""
         with contextlib.suppress(queue.Empty):
             while True:
                 self._idle.get_nowait().close()
-        deadline_s = time.monotonic() + CLEANUP_TIMEOUT_S
-        while (survivors := node_processes(self._plan.folder)) and time.monotonic() < deadline_s:
-            for process in survivors:
-                with contextlib.suppress(psutil.Error):
-                    process.kill()
-            time.sleep(0.01)
         super().drain_log()
 
 
@@ -235,8 +223,3 @@ def _started_sign(description: Description) -> str:
     client, peer = map(description.first_port_for, ("clients", "peers"))
     is_used = f"{{{client}" in f"{description.command}{description.env}{description.files}"
     return f"{{{client if is_used else peer}}}"
-
-
-def node_processes(folder: Path) -> list[psutil.Process]:
-    """Return the live processes started by the node that owns this folder."""
-    return find_by_env(NODE_MARK, str(folder))

@@ -65,16 +65,16 @@ def test_bypass_is_reported_once_and_remembered_after_it_closes() -> None:
     with socket.create_server(("127.0.0.1", 0)) as bo:
         remote = Address(*bo.getsockname())
         tracker = Bypasses([Route(Link("ada", "bo"), Address("127.0.0.1", 1), remote)])
-        assert tracker.scan({"ada": os.getpid()}) == []
+        assert tracker.scan({"ada": [os.getpid()]}) == []
         with closing(socket.create_connection(remote)) as connection:
             local = Address(*connection.getsockname())
-            assert tracker.scan({"ada": os.getpid()}) == [Bypass(Link("ada", "bo"), local, remote)]
-            assert tracker.scan({"ada": os.getpid()}) == []
+            assert tracker.scan({"ada": [os.getpid()]}) == [Bypass(Link("ada", "bo"), local, remote)]
+            assert tracker.scan({"ada": [os.getpid()]}) == []
     assert tracker.links == {Link("ada", "bo")}
 
 
 def test_exited_process_has_no_connections() -> None:
-    assert Bypasses(ROUTES).scan({"ada": 2**22 + 1}) == []
+    assert Bypasses(ROUTES).scan({"ada": [2**22 + 1]}) == []
 
 
 # Reporting

@@ -1,0 +1,160 @@
+"""The keeper: a process that holds one program and all its descendants together.
+
+The keeper is the program's parent and a subreaper (PR_SET_CHILD_SUBREAPER), so orphans become its children. The
+program's processes are therefore exactly the keeper's descendants, even after a double fork or `setsid`.
+
+It kills them all when the program exits, or when its socket to the bench reaches EOF. The bench causes EOF to kill a
+node, and so does the bench's death, even by kill -9. The keeper then removes their shared memory and exits with the
+program's status.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import resource
+import select
+import signal
+import socket
+import time
+from collections.abc import Iterable
+from pathlib import Path
+from typing import NoReturn
+
+import psutil
+
+from faults import lifeline
+from faults.shared_memory import SharedMemory
+
+PR_SET_CHILD_SUBREAPER = 36
+POLL_S = 0.1
+KILL_POLL_S = 0.001
+PID_BYTES = 4
+"""The size of the keeper's first message, the program's pid."""
+EXITED = b"x"
+"""The keeper's second message: the program has exited."""
+DRAIN = b"d"
+"""The bench's message that a graceful stop begins: the other processes may now outlive the program."""
+CATCHABLE = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
+LISTS_CHILDREN = Path("/proc/thread-self/children").exists()
+"""Whether the kernel has CONFIG_PROC_CHILDREN. Without it, finding children reads every process of the machine."""
+
+
+def children(pid: int) -> list[int]:
+    """Return the children of all threads of a process, or nothing if it has exited."""
+    found: list[int] = []
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError, psutil.NoSuchProcess):
+        if not LISTS_CHILDREN:
+            return [child.pid for child in psutil.Process(pid).children()]
+        for thread in Path(f"/proc/{pid}/task").iterdir():
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                found += map(int, (thread / "children").read_bytes().split())
+    return found
+
+
+def descendants(pid: int) -> list[int]:
+    """Return the descendants of a process, parents before their children."""
+    found = children(pid)
+    for parent in found:  # The list grows meanwhile.
+        found += children(parent)
+    return list(dict.fromkeys(found))
+
+
+def send_signal(pids: Iterable[int], number: signal.Signals) -> None:
+    """Send a signal to those of the processes that still exist."""
+    for pid in pids:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, number)
+
+
+def fork_program(bench: socket.socket) -> None:
+    """Make this process a keeper. Returns only in its child, which has its own group and a new Python's signals."""
+    lifeline.release_forkserver()
+    os.setpgid(0, 0)
+    signal.pthread_sigmask(signal.SIG_SETMASK, CATCHABLE)
+    lifeline.prctl(PR_SET_CHILD_SUBREAPER, 1)
+    memory = SharedMemory()
+    if program := os.fork():
+        _exit_with(_Keeper(program, bench, memory).run())
+    bench.close()
+    lifeline.die_with_parent()
+    for number in CATCHABLE - {signal.SIGPIPE, signal.SIGXFSZ}:
+        signal.signal(number, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
+
+
+class _Keeper:
+    def __init__(self, program: int, bench: socket.socket, memory: SharedMemory) -> None:
+        self._program, self._bench, self._memory = program, bench, memory
+        self._exit_code: int | None = None
+
+    def run(self) -> int:
+        """Return the program's exit code, once no process and no shared memory is left."""
+        self._send(self._program.to_bytes(PID_BYTES))
+        try:
+            self._wait()
+            self._memory.claim(_own_descendants, again=True)
+        finally:
+            while self._reap():
+                send_signal(_own_descendants(), signal.SIGKILL)
+                time.sleep(KILL_POLL_S)
+        self._memory.remove()
+        assert self._exit_code is not None
+        return self._exit_code
+
+    def _wait(self) -> None:
+        """Wait until the remaining processes have to be killed, or none remains."""
+        child_exited, wakeup = os.pipe2(os.O_NONBLOCK)
+        signal.set_wakeup_fd(wakeup, warn_on_full_buffer=False)
+        signal.signal(signal.SIGCHLD, lambda *_: None)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGCHLD})
+        is_draining = False
+        while self._reap():
+            must_end = self._exit_code is not None and not is_draining
+            # The bench sends DRAIN before SIGTERM, so the socket is read once more after the program's exit.
+            ready, _, _ = select.select([self._bench.fileno(), child_exited], [], [], 0 if must_end else POLL_S)
+            if self._bench.fileno() in ready:
+                is_draining = self._receive() == DRAIN
+                must_end = not is_draining
+            if must_end:
+                return
+            if child_exited in ready:
+                os.read(child_exited, 4096)
+            self._memory.claim(_own_descendants)
+
+    def _reap(self) -> bool:
+        """Reap the children that have exited, and return whether any child remains."""
+        try:
+            while child := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG):
+                self._memory.claim_created_by({child.si_pid})
+                if child.si_pid == self._program and self._exit_code is None:
+                    self._exit_code = child.si_status if child.si_code == os.CLD_EXITED else -child.si_status
+                    self._send(EXITED)
+        except ChildProcessError:
+            return False
+        return True
+
+    def _send(self, message: bytes) -> None:
+        with contextlib.suppress(ConnectionError):  # The next read reports the bench's death.
+            self._bench.sendall(message)
+
+    def _receive(self) -> bytes:
+        try:
+            return self._bench.recv(1)
+        except ConnectionResetError:  # The bench died with unread messages.
+            return b""
+
+
+def _own_descendants() -> list[int]:
+    return descendants(os.getpid())
+
+
+def _exit_with(code: int) -> NoReturn:
+    """Exit with this status, or die of signal `-code` if it is negative."""
+    if code < 0:
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+        if -code in CATCHABLE:
+            signal.signal(-code, signal.SIG_DFL)
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, {-code})
+        os.kill(os.getpid(), -code)
+    os._exit(code)

@@ -1,0 +1,110 @@
+"""Removal of the shared memory that a program leaves behind: System V segments and files in /dev/shm.
+
+Both outlive their processes. An object counts as the program's if it appeared after the program's start, and one of
+the program's processes created it (System V) or had it open for writing (/dev/shm records no creator). Objects that
+another process still uses are kept.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import fcntl
+import os
+import stat
+from collections.abc import Callable, Collection
+from pathlib import Path
+from typing import NamedTuple
+
+FOLDER = Path("/dev/shm")
+SEGMENTS = Path("/proc/sysvipc/shm")
+IPC_RMID = 0
+
+
+class Segment(NamedTuple):
+    """A System V shared memory segment."""
+
+    creator: int
+    attachments: int
+
+
+class SharedMemory:
+    """The shared memory of one program. Create this before the program starts."""
+
+    def __init__(self) -> None:
+        self._old_segments, self._old_files = set(_segments()), set(_files())
+        self._own_segments: set[int] = set()
+        self._own_files: set[int] = set()
+        self._examined: tuple[set[int], set[int]] = (set(), set())
+
+    def claim(self, list_pids: Callable[[], Collection[int]], *, again: bool = False) -> None:
+        """Note the new objects that belong to these processes.
+
+        Reading a process's mappings is slow, so this happens only when the objects have changed, or with `again`.
+        """
+        segments = _segments()
+        new = new_segments, new_files = segments.keys() - self._old_segments, _files().keys() - self._old_files
+        if not any(new) or (new == self._examined and not again):
+            return
+        self._examined, pids = new, list_pids()
+        self.claim_created_by(pids)
+        for pid in pids:
+            # A process may exit meanwhile, or forbid inspection.
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError, PermissionError):
+                attached, written = _in_use_by(pid)
+                self._own_files |= written & new_files
+                # The creator may have been a short-lived helper, such as ipcmk.
+                orphans = (each for each in attached & new_segments if not _exists(segments[each].creator))
+                self._own_segments.update(orphans)
+
+    def claim_created_by(self, pids: Collection[int]) -> None:
+        """Note the new System V segments that these processes created. The processes may have exited."""
+        created = {number for number, segment in _segments().items() if segment.creator in pids}
+        self._own_segments |= created - self._old_segments
+
+    def remove(self) -> None:
+        """Remove the claimed objects that no process uses. Call this after the program's processes are gone."""
+        for number, segment in _segments().items():
+            if number in self._own_segments and not segment.attachments:
+                ctypes.CDLL(None).shmctl(number, IPC_RMID, None)
+        for inode, path in _files().items():
+            if inode in self._own_files:
+                # Linux refuses a write lease while another process has the file open or mapped.
+                with contextlib.suppress(BlockingIOError, FileNotFoundError, PermissionError), path.open("rb") as file:
+                    fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
+                    path.unlink()
+
+
+def _exists(pid: int) -> bool:
+    return Path(f"/proc/{pid}").exists()
+
+
+def _segments() -> dict[int, Segment]:
+    """Return the machine's System V segments by ID."""
+    rows = map(str.split, SEGMENTS.read_text().splitlines()[1:]) if SEGMENTS.exists() else ()
+    return {int(number): Segment(int(creator), int(attached)) for _, number, _, _, creator, _, attached, *_ in rows}
+
+
+def _files() -> dict[int, Path]:
+    """Return the files in /dev/shm by inode. Names would not do: `sem_open` maps its file under a temporary one."""
+    if not os.access(FOLDER, os.R_OK):
+        return {}
+    with os.scandir(FOLDER) as entries:
+        return {entry.inode(): Path(entry) for entry in entries if entry.is_file(follow_symlinks=False)}
+
+
+def _in_use_by(pid: int) -> tuple[set[int], set[int]]:
+    """Return the IDs of the segments that a process has attached, and the inodes that it can write in /dev/shm."""
+    segments, files = set(), set()
+    folder = f"{FOLDER.resolve()}/"
+    for line in Path(f"/proc/{pid}/maps").read_bytes().splitlines():
+        _, permissions, _, _, inode, *path = os.fsdecode(line).split(maxsplit=5)
+        if path and path[0].startswith("/SYSV"):
+            segments.add(int(inode))
+        elif path and path[0].startswith(folder) and permissions == "rw-s":
+            files.add(int(inode))
+    for link in Path(f"/proc/{pid}/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            if str(link.readlink()).startswith(folder) and link.lstat().st_mode & stat.S_IWUSR:
+                files.add(link.stat().st_ino)
+    return segments, files
