@@ -14,7 +14,7 @@ support is SKIPPED, with exit status 0.
 * `corpus`: seeded and third-party bugs that the checkers must detect.
 * `measure`: benchmarks of a live cluster.
 * `report`, `dashboard`, `monitoring`: HTML reports, the live page, and Prometheus rules.
-* `cli`, `commands`: the command line. `pytest_plugin`: clusters as fixtures.
+* `cli`, `commands`: the command line. `pytest_plugin`: clusters as fixtures. `entry_points`: what pip registers.
 """
 
 import sys

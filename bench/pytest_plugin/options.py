@@ -14,14 +14,7 @@ from bench.core.seeds import parse_seeds
 from bench.systems import BUILT_IN, absolute_name
 from faults.errors import UserError, require_known
 
-HELP = {
-    "system": "the system under test, such as etcd or mydb.toml (default: the bundled node)",
-    "world": "live (the default), or simulated for the bundled node in virtual time",
-    "seeds": "run each test once per seed, such as 0-99 or 0,5,7-9",
-    "patience": "multiply every deadline for the cluster by this",
-    "runs": "store all runs in this folder (default: ./runs, and only those that are not VALID)",
-}
-KEEP_HELP = "leave the cluster of a failed test running for inspection, until Ctrl-C"
+NAMES = ("system", "world", "seeds", "patience", "runs", "keep")
 
 
 class Options(NamedTuple):
@@ -37,15 +30,6 @@ class Options(NamedTuple):
 OPTIONS = pytest.StashKey[Options]()
 
 
-def add_to(parser: pytest.Parser) -> None:
-    group = parser.getgroup("raft-bench", "clusters with faults")
-    for name, text in HELP.items():
-        group.addoption(f"--cluster-{name}", metavar=name.upper(), help=text)
-        parser.addini(f"cluster_{name}", text)
-    group.addoption("--cluster-keep", action="store_true", help=KEEP_HELP)
-    parser.addini("cluster_keep", KEEP_HELP, type="bool", default=False)
-
-
 def read(config: pytest.Config) -> Options:
     """Return the options, with absolute paths. Raises pytest.UsageError."""
 
@@ -53,7 +37,7 @@ def read(config: pytest.Config) -> Options:
         """Return the folder to which the option's paths are relative."""
         return config.invocation_params.dir if config.getoption(f"cluster_{name}") else config.rootpath
 
-    values = (config.getoption(f"cluster_{name}") or config.getini(f"cluster_{name}") for name in (*HELP, "keep"))
+    values = (config.getoption(f"cluster_{name}") or config.getini(f"cluster_{name}") for name in NAMES)
     system, world, seeds, patience, runs, keep = values
     try:
         if keep and (world == "simulated" or config.getoption("numprocesses", None)):
@@ -67,7 +51,9 @@ def read(config: pytest.Config) -> Options:
             world=require_known("world", world, ("live", "simulated")) if world else None,
             seeds=parse_seeds(seeds) if seeds else (),
             patience=float(patience) if patience else None,
-            runs=folder_of("runs") / runs if runs else Path(os.environ.get("BENCH_RUNS") or "runs").absolute(),
+            runs=folder_of("runs") / runs
+            if runs
+            else config.invocation_params.dir / (os.environ.get("BENCH_RUNS") or "runs"),
             stores_valid_runs=bool(runs),
             keep=keep,
         )

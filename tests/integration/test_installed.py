@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -13,15 +14,23 @@ from bench.live.waiting import wait_until
 from tests.docs import ROOT, write_files
 from tests.integration.live import find_by_env
 
+PACKAGES = ("bench", "faults", "node")
 KILLS_PYTEST = """
 import os, signal
 def test_it(cluster):
     cluster.pause("n1")
     os.kill(os.getpid(), signal.SIGKILL)
 """
+OWN_MODULE = """
+import sys
+assert not sys.modules.keys() & {packages}
+from {name} import MINE
+def test_unrelated(): pass
+def test_with_a_cluster(cluster): pass
+"""
 
 
-def run(folder: Path, packages: Path, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
+def run(folder: Path, packages: str | Path, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
     env = {**os.environ, "PYTHONPATH": str(packages), "BENCH_RUNS": str(folder / "runs"), "GITHUB_STEP_SUMMARY": ""}
     return subprocess.run([sys.executable, *arguments], cwd=folder, env=env, capture_output=True, text=True)
 
@@ -35,11 +44,25 @@ def test_no_process_outlives_a_killed_pytest(tmp_path: Path) -> None:
     wait_until(lambda: not find_by_env("BENCH_RUNS", str(tmp_path / "runs")), "all processes are gone")
 
 
+@pytest.mark.parametrize("file", ["bench/__init__.py", "faults.py", "node/__init__.py"])
+def test_a_module_named_like_one_of_the_bench_fails_only_the_tests_with_a_cluster(tmp_path: Path, file: str) -> None:
+    shutil.copytree(ROOT / "bench/entry_points", tmp_path / "raft_bench")  # As pip installs it.
+    (tmp_path / file).parent.mkdir(exist_ok=True)
+    (tmp_path / file).write_text("MINE = 1")
+    name = file.partition("/")[0].removesuffix(".py")
+    (tmp_path / "test_it.py").write_text(OWN_MODULE.format(name=name, packages=PACKAGES))
+    (tmp_path / "test_steps.py").write_text("import bench.simulated.cluster\ndef test_it(cluster): pass")
+    options = ("--disable-plugin-autoload", "--continue-on-collection-errors", "--cluster-seeds=1")
+    output = run(tmp_path, ROOT, "-m", "pytest", "-p", "raft_bench.plugin", *options).stdout
+    assert "1 passed, 2 errors" in output, output
+    assert output.count(f"\ncannot start a cluster: {tmp_path / file} hides raft-bench's package `{name}`;") == 2
+
+
 @pytest.mark.long  # Downloads the build backend.
 @pytest.mark.usefixtures("toxiproxy")
 def test_an_installed_copy_is_complete_and_works_in_any_folder(tmp_path: Path) -> None:
     def files(root: Path) -> set[Path]:
-        found = (file for package in ("bench", "faults", "node") for file in (root / package).rglob("*.*"))
+        found = (file for package in PACKAGES for file in (root / package).rglob("*.*"))
         return {file.relative_to(root) for file in found if file.suffix != ".pyc"}
 
     site = tmp_path / "site"
@@ -48,5 +71,7 @@ def test_an_installed_copy_is_complete_and_works_in_any_folder(tmp_path: Path) -
     assert not (site / "tests").exists()
     write_files("README.md", tmp_path)
     assert "1 passed" in run(tmp_path, site, "-m", "pytest", "test_failover.py").stdout
-    (tmp_path / "node.py").write_text("raise SystemExit('the user has a module of this name')")
-    assert "1 of 1 VALID" in run(tmp_path, site, site / "bin/raft-bench", "run", "three_nodes").stdout
+    for name in PACKAGES:
+        (tmp_path / f"{name}.py").write_text("raise SystemExit('the user has a module of this name')")
+    for path in (site, f"{tmp_path}:{site}"):
+        assert "1 of 1 VALID" in run(tmp_path, path, site / "bin/raft-bench", "run", "three_nodes").stdout

@@ -114,7 +114,10 @@ def test_comes_too_late(shared_cluster): pass
 def test_case_files_are_regression_tests(pytester: pytest.Pytester) -> None:
     case = BUGS["forget_vote"].case_file
     shutil.copy(case, "open.case.json")
-    pytester.makefile(".case.json", fixed=case.read_text().replace('"forget_vote"', "null"), damaged="{")
+    pytester.makefile(
+        ".case.json", fixed=case.read_text().replace('"forget_vote"', "null"), damaged=case.read_text()[:-9]
+    )
+    pytester.makefile(".case.json", other='{"schedule": {"members": []}}', not_json="{")
     result = run(pytester, "", "--cluster-runs=kept")
     result.assert_outcomes(failed=2, passed=1)
     result.stdout.fnmatch_lines(["*damaged.case.json: invalid JSON*", "FAILED open.case.json*"])
