@@ -27,5 +27,5 @@ Modules
 * Network: `network`, `toxics`, `toxiproxy`, `batched_http`, `listening`, `sockets`.
 * Processes: `processes`, `keeper`, `shared_memory`, `supervisor`, `lifeline`, `signals`, `wall_clock`.
 * Syscalls and disks: `syscalls`, `syscall_probe`, `seccomp`, `syscall_files`, `power_loss`, `sparse_files`.
-* Support: `install`, `go_build`, `errors`, `private_api`.
+* Support: `install`, `go_build`, `errors`, `private_api`, `unpatched`.
 """

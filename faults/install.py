@@ -34,6 +34,7 @@ from faults.go_build import (
     run,
     try_installers,
 )
+from faults.unpatched import new_session
 
 __all__ = ["Progress", "Stage", "Step", "configured_server", "describe_sources", "find_server"]
 
@@ -212,7 +213,10 @@ INSTALLERS: dict[str, Callable[[Locations, ReportProgress], None]] = {
 def _get(url: str, on_bytes: Callable[[int, int | None], None] = lambda *_: None) -> bytes:
     """Download a URL, calling `on_bytes(received, total)` after each chunk."""
     content = bytearray()
-    with requests.get(url, timeout=DOWNLOAD_TIMEOUT_S, stream=True) as response:
+    with (
+        new_session(use_proxies=True) as session,
+        session.get(url, timeout=DOWNLOAD_TIMEOUT_S, stream=True) as response,
+    ):
         response.raise_for_status()
         length = response.headers.get("Content-Length", "")
         for chunk in response.iter_content(CHUNK_BYTES):

@@ -16,7 +16,6 @@ import resource
 import select
 import signal
 import socket
-import time
 from collections.abc import Iterable
 from pathlib import Path
 from typing import NoReturn
@@ -25,6 +24,7 @@ import psutil
 
 from faults import lifeline
 from faults.shared_memory import SharedMemory
+from faults.unpatched import time
 
 PR_SET_CHILD_SUBREAPER = 36
 POLL_S = 0.1

@@ -13,7 +13,6 @@ from __future__ import annotations
 import abc
 import contextlib
 import threading
-import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
@@ -42,6 +41,7 @@ from faults.toxics import (
     request_streams,
 )
 from faults.toxiproxy import ToxiproxyError, ToxiproxyServer
+from faults.unpatched import time
 
 T = TypeVar("T")
 

@@ -20,10 +20,9 @@ import subprocess
 import sys
 import tempfile
 import threading
-import time
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache
-from multiprocessing import forkserver, resource_tracker
+from multiprocessing import connection, forkserver, resource_tracker
 from multiprocessing.connection import wait
 from multiprocessing.util import Finalize
 from pathlib import Path
@@ -32,8 +31,13 @@ from typing import Any
 import psutil
 
 from faults import keeper
+from faults.private_api import replace
 from faults.signals import TERMINATION_SIGNALS, postponed
 from faults.syscalls import InterceptorInstaller, SyscallInterceptor
+from faults.unpatched import existing_folder, time
+
+# With a frozen clock, `wait` would never time out, and `is_alive` would never return.
+replace(connection, "time", time, version="the multiprocessing of Python 3.11 to 3.14")
 
 CONTEXT = multiprocessing.get_context("forkserver")
 SPAWN_LOCK = threading.RLock()
@@ -66,6 +70,7 @@ def preload(modules: Sequence[str]) -> None:
     _start_forkserver_beside_packages()
 
 
+@existing_folder()
 def launch(
     target: Callable[..., None], args: tuple[Any, ...], *, name: str, interceptor: SyscallInterceptor | None = None
 ) -> ManagedProcess:
@@ -82,6 +87,7 @@ def launch(
         return ManagedProcess(process, ours, interceptor)
 
 
+@existing_folder()
 def launch_program(
     argv: Sequence[str],
     *,

@@ -6,10 +6,11 @@ import contextlib
 import math
 import signal
 import threading
-import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager
 from typing import Any
+
+from faults.unpatched import time
 
 TERMINATION_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 """Sent by Ctrl-C, a cancelled CI job and a closed terminal, respectively."""

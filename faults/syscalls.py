@@ -30,7 +30,6 @@ import select
 import socket
 import sys
 import threading
-import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from ipaddress import ip_address
@@ -40,6 +39,7 @@ from faults import seccomp, syscall_files
 from faults.links import Address
 from faults.power_loss import SyncTracker
 from faults.seccomp import Call
+from faults.unpatched import time
 
 LOCALHOST = "127.0.0.1"
 FSYNC_CALLS = ("fsync", "fdatasync", "msync")

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import threading
-import time
 from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import partial
 from pathlib import Path
@@ -26,6 +25,7 @@ from faults.links import Address, Route
 from faults.listening import DiscardServer
 from faults.private_api import replace
 from faults.processes import ManagedProcess, launch_program
+from faults.unpatched import time
 
 __all__ = ["ToxiproxyError", "ToxiproxyServer", "describe_sources", "find_server"]
 

@@ -16,12 +16,13 @@ import platform
 import struct
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
 
 import psutil
+
+from faults.unpatched import time
 
 REPLACEMENTS = {
     # Each is entered with the offset in r8.

@@ -13,8 +13,9 @@ import contextlib
 import signal
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator
+
+from faults.unpatched import time
 
 SIGNAL = signal.SIGUSR2
 """Not SIGALRM, which pytest-timeout uses."""

@@ -8,7 +8,6 @@ import logging
 import os
 import random
 import signal
-import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import replace
@@ -55,6 +54,7 @@ from faults.nodes import HEALTHY, NodeKind, NodeState
 from faults.power_loss import DataLoss
 from faults.processes import STOP_DEADLINE_S, allow_open_files, pause_all, pause_all_but_helpers
 from faults.toxiproxy import ToxiproxyServer
+from faults.unpatched import direct_loopback, time
 
 T = TypeVar("T")
 
@@ -103,6 +103,7 @@ class LiveCluster(Cluster):
         self.system.prepare()
         allow_open_files(MAX_OPEN_FILES)
         with contextlib.ExitStack() as exits:
+            exits.enter_context(direct_loopback())
             self._stream = exits.enter_context(
                 contextlib.closing(merged_log_handler(self.recording.log, self.recording.zero_s))
             )

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import logging
 import re
-import time
 from collections.abc import Callable
 from pathlib import Path
 
 from bench.checkers.logs import MEMORY_BUGS, LogPatterns
 from bench.core.evidence import LOG_ERROR
 from bench.core.verdict import Verdict
+from faults.unpatched import time
 
 LAST_LINES = 5
 LINE = "%(at_s)9.4f %(levelname)-7s %(name)s: %(message)s"
@@ -86,5 +86,5 @@ def last_lines(output: str) -> str:
 def log_warning(stream: logging.Handler, message: str) -> None:
     """Write a warning from the bench to the merged log."""
     record = logging.LogRecord("bench", logging.WARNING, __file__, 0, message, None, None)
-    record.node = "-"
+    record.node, record.created = "-", time.time()
     stream.handle(record)

@@ -12,7 +12,6 @@ from __future__ import annotations
 import contextlib
 import socket
 import sys
-import time
 from collections.abc import Iterator
 
 import psutil
@@ -20,6 +19,7 @@ import psutil
 from bench import PROGRAM
 from faults.errors import UserError
 from faults.links import Address
+from faults.unpatched import time
 
 HOST = "127.0.0.1"
 SPAN = 1400

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator, Mapping
+
+from faults.unpatched import time
 
 PAUSE_FACTOR = 10
 """The pause after a collection, as a multiple of its duration. Digests of large states are expensive."""

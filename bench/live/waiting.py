@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from typing import TypeVar
 
 from bench.core.cluster import WaitTimeoutError
+from faults.unpatched import time
 
 T = TypeVar("T")
 

@@ -7,9 +7,10 @@ import os
 import resource
 import shutil
 import threading
-import time
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
+
+from faults.unpatched import time
 
 POLL_S = 0.03
 STARVED_S = 1.0

@@ -5,12 +5,12 @@ from __future__ import annotations
 import math
 import random
 import threading
-import time
 from collections.abc import Callable, Sequence
 
 from bench.core.cluster import ClusterStoppedError, NoSuchNodeError
 from bench.core.operations import Operation, Request
 from bench.core.workload import ClientState, OpGenerator, Rate
+from faults.unpatched import time
 
 Call = Callable[[int, str, Request], Operation]
 

@@ -6,7 +6,6 @@ import os
 import re
 import shutil
 import threading
-import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import NamedTuple
@@ -18,6 +17,7 @@ from faults import processes
 from faults.errors import UserError
 from faults.links import Address
 from faults.processes import ManagedProcess, launch_program
+from faults.unpatched import new_session, time
 
 BINARY_VARIABLE = "PROMETHEUS"
 INSTALL_HINT = (
@@ -168,8 +168,7 @@ class Prometheus:
     def _get(self, path: str, timeout_s: float) -> requests.Response:
         if not self._is_alive:
             raise UserError(f"Prometheus {self._describe_exit()}")
-        with requests.Session() as session:
-            session.trust_env = False
+        with new_session() as session:
             try:
                 response = session.get(self.url + path, timeout=timeout_s)
                 response.raise_for_status()

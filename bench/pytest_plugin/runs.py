@@ -32,6 +32,7 @@ from bench.simulated.cluster import SimulatedCluster
 from bench.systems import BUILT_IN, find_system, forkserver, is_shipped
 from faults.errors import UserError, require_known
 from faults.syscall_probe import why_unavailable
+from faults.unpatched import existing_folder
 
 
 @contextlib.contextmanager
@@ -132,6 +133,7 @@ class ClusterRun:
         if self._is_shared and (instance := getattr(item, "instance", None)) is not None:
             instance.shared_cluster = self.cluster
 
+    @existing_folder()
     def after_test(self, item: pytest.Item, error: BaseException | None) -> None:
         """Check the cluster. Raises pytest's skip or failure if that changes the test's result."""
         if self._result is None:
@@ -223,6 +225,7 @@ def _as_list(needs: Sequence[str]) -> Sequence[str]:
     return [needs] if isinstance(needs, str) else needs
 
 
+@existing_folder()
 def _fetch(config: pytest.Config, system: str | Path, world: str) -> str:
     """Install what the system needs, and return its name with absolute paths. Raises UserError."""
     with contextlib.chdir(config.rootpath):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import platform
-from datetime import UTC, datetime
+from datetime import datetime
 from enum import StrEnum
 from functools import cache
 from pathlib import Path
@@ -15,6 +15,7 @@ import msgspec
 
 from bench.core.case import Plan
 from bench.core.verdict import Verdict, Visibility
+from faults.unpatched import now
 
 FORMAT = 2
 """The version of a run's files and of the JSON output."""
@@ -77,7 +78,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     """Whether the system claims to have one leader at a time. With None, only the bundled node does."""
     machine: Machine = msgspec.field(default_factory=this_machine)
     pid: int = msgspec.field(default_factory=os.getpid)
-    began: Instant = msgspec.field(default_factory=lambda: datetime.now(UTC))
+    began: Instant = msgspec.field(default_factory=now)
     zero_s: float | None = None
     """The monotonic clock at the start of a live run. All times in the run are relative to it."""
     ended: Instant | None = None

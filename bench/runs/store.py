@@ -28,11 +28,9 @@ import os
 import re
 import shutil
 import threading
-import time
 import zlib
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from enum import StrEnum
 from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple, TypeVar
@@ -48,6 +46,7 @@ from bench.core.verdict import Finding, combined
 from bench.runs.manifest import FORMAT, Manifest
 from bench.systems import BUILT_IN
 from faults.errors import UserError, error_at_line, require_utf8
+from faults.unpatched import now, time
 
 T = TypeVar("T")
 
@@ -164,7 +163,7 @@ class Recording:
         names = (HISTORY, TIMELINE, *map(TRACE.format, self.manifest.plan.nodes))
         files = {name: self.folder / name for name in names}
         self._update_manifest(
-            ended=datetime.now(UTC),
+            ended=now(),
             seconds=round((self._ended_s or time.monotonic()) - self._began_s, 3),
             verdict=combined(findings.all) if findings.all else None,
             digest=digest,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from http import HTTPStatus
@@ -28,6 +27,7 @@ from bench.systems.etcd_http import (
 from bench.systems.protocol import NodePlan
 from bench.systems.sessions import TIMEOUT_S, ThreadLocalSession, decode
 from faults.links import Address
+from faults.unpatched import time
 
 SENT_METRIC = re.compile(r'^etcd_network_peer_sent_(?:bytes|failures)_total\{To="(\w+)"\} (\S+)$', re.MULTILINE)
 ADMIT_DEADLINE_S = 10.0

@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import logging
 import shutil
-import time
 from collections.abc import Mapping, Sequence
 from http import HTTPStatus
 from pathlib import Path
@@ -49,6 +48,7 @@ from faults.errors import UserError
 from faults.go_build import Progress
 from faults.links import Address
 from faults.syscall_probe import why_unavailable
+from faults.unpatched import time
 
 MISMATCH, NO_KEY = DECISIONS
 JOIN_DEADLINE_S = 10.0

@@ -13,7 +13,6 @@ import logging
 import os
 import shlex
 import threading
-import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -27,6 +26,7 @@ from faults.links import Address
 from faults.processes import ManagedProcess, launch_program
 from faults.sockets import SentBytesCounter
 from faults.syscalls import SyscallInterceptor
+from faults.unpatched import time
 
 POLL_S = 0.05
 TAIL_BYTES = 64 * 1024
@@ -160,6 +160,7 @@ class ProgramProcess:
     def _log(self, line: Line, printed: str = "") -> None:
         """Write to the cluster log. `printed` is the program's whole line, which is searched for errors."""
         record = logging.LogRecord("log", line.level, __file__, 0, line.text[:MAX_LINE_CHARS], None, None)
+        record.created = time.time()  # A test may have frozen the clock that `logging` reads.
         if line.at_s is not None and abs(line.at_s - record.created) < 1:  # The node's clock may have jumped.
             record.created = line.at_s
         record.node, record.printed = self._node, printed

@@ -13,17 +13,11 @@ import requests
 from bench.core.operations import Outcome, Request, Response
 from bench.systems.http_request import HttpRequest
 from faults.links import Address
+from faults.unpatched import new_session
 
 T = TypeVar("T")
 
 TIMEOUT_S = 1.0
-
-
-def new_session() -> requests.Session:
-    """Return a session that ignores proxy environment variables."""
-    session = requests.Session()
-    session.trust_env = False
-    return session
 
 
 class ThreadLocalSession(threading.local):

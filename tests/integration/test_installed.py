@@ -21,6 +21,23 @@ def test_it(cluster):
     cluster.pause("n1")
     os.kill(os.getpid(), signal.SIGKILL)
 """
+PATCHES = """
+import os, tempfile
+from bench.scenarios import put
+def test_it(monkeypatch, cluster_factory):
+    for name, value in (("monotonic", 5.0), ("time", 5.0), ("sleep", None)):
+        monkeypatch.setattr(f"time.{name}", lambda *_, value=value: value)
+    monkeypatch.delattr("requests.Session.request")
+    monkeypatch.delattr("requests.adapters.HTTPAdapter.send")
+    monkeypatch.setenv("http_proxy", "http://127.0.0.1:1")
+    monkeypatch.delenv("no_proxy", raising=False)
+    with tempfile.TemporaryDirectory() as deleted:
+        monkeypatch.chdir(deleted)
+    cluster = cluster_factory(1)
+    assert "127.0.0.1" in os.environ["no_proxy"]
+    put(cluster, "x", "1")
+    cluster.kill("n1")
+"""
 OWN_MODULE = """
 import sys
 assert not sys.modules.keys() & {packages}
@@ -42,6 +59,13 @@ def test_no_process_outlives_a_killed_pytest(tmp_path: Path) -> None:
     done = run(tmp_path, ROOT, "-m", "pytest", "-v", "-p", "bench.pytest_plugin")
     assert (done.returncode, "takes_over PASSED" in done.stdout) == (-9, True), done.stdout
     wait_until(lambda: not find_by_env("BENCH_RUNS", str(tmp_path / "runs")), "all processes are gone")
+
+
+@pytest.mark.usefixtures("toxiproxy")
+def test_a_cluster_works_although_the_test_patches_the_clock_requests_proxies_and_folder(tmp_path: Path) -> None:
+    (tmp_path / "test_it.py").write_text(PATCHES)
+    done = run(tmp_path, ROOT, "-m", "pytest", "-p", "bench.pytest_plugin", "-W", "error:UNKNOWN")
+    assert "1 passed" in done.stdout, done.stdout
 
 
 @pytest.mark.parametrize("file", ["bench/__init__.py", "faults.py", "node/__init__.py"])

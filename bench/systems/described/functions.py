@@ -25,6 +25,8 @@ from faults.links import Address
 
 PROGRAMMING_ERRORS = (NameError, TypeError, AttributeError, ImportError)
 """If the client file itself raises these, it has a bug, and the database is not at fault."""
+MOCKS = ("responses.", "requests_mock.", "respx.", "vcr.", "httpretty.", "pytest_socket.", "unittest.mock.")
+"""An error from one of these modules comes from the user's test, not from a node."""
 MAX_REASON_CHARS = 160
 
 
@@ -73,6 +75,9 @@ class ClientFile:
         return " ".join(f"{where}: {type(error).__name__}: {error}".split()).rstrip(":")[:MAX_REASON_CHARS]
 
     def is_bug(self, error: BaseException) -> bool:
+        modules = (frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_tb(error.__traceback__))
+        if any(f"{module}.".startswith(MOCKS) for module in modules):
+            return True
         if "NoneType" in str(error):  # A node in a transient state may return no row or document.
             return False
         raised_in = traceback.extract_tb(error.__traceback__)[-1].filename

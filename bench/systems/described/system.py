@@ -12,7 +12,6 @@ import os
 import re
 import shlex
 import sys
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property, partial
 from pathlib import Path
@@ -36,6 +35,7 @@ from faults.errors import UserError, require_known
 from faults.go_build import Progress, UnavailableError, run
 from faults.links import Address
 from faults.syscall_probe import why_unavailable
+from faults.unpatched import time
 
 ACTION_TIMEOUT_S = 20.0
 PROBE_TIMEOUT_S = 5.0

@@ -75,5 +75,5 @@ def test_listener_waits_for_a_dying_process(bench: Ports, monkeypatch: pytest.Mo
     monkeypatch.setattr(ports, "CLOSING_S", 20.0)
     held = bench.first_free(BASE)
     with socket.create_server(held) as dying:
-        monkeypatch.setattr("time.sleep", lambda _: dying.close())
+        monkeypatch.setattr("faults.unpatched.time.sleep", lambda _: dying.close())
         assert listening_program(held) is None

@@ -1,0 +1,94 @@
+"""The clock, HTTP client and working folder as the bench needs them, whatever a test in the same process has changed.
+
+Freezegun, responses and `monkeypatch` replace attributes of modules and classes for the whole process. A deadline
+would then never come, and a healthy node would never respond.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import os
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from functools import cache, partial
+from importlib.util import find_spec, module_from_spec
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+LOOPBACK = "127.0.0.1,localhost"
+_from_timestamp = datetime.fromtimestamp
+_LIBC = ctypes.PyDLL(None)
+
+
+def _private_copy(name: str) -> Any:
+    """Load the module again, without listing it in `sys.modules`."""
+    spec = find_spec(name)
+    assert spec is not None
+    assert spec.loader is not None
+    module = module_from_spec(spec)
+    spec.loader.exec_module(module)
+    return module
+
+
+def _wall_clock_s() -> float:
+    timespec = (ctypes.c_long * 2)()
+    _LIBC.clock_gettime(time.CLOCK_REALTIME, timespec)
+    return float(timespec[0] + timespec[1] / 1e9)
+
+
+if TYPE_CHECKING:
+    import time as time  # noqa: TID251
+
+    import requests
+else:
+    time = _private_copy("time")
+    # time-machine replaces the C code behind these two, which the copy shares.
+    time.monotonic, time.time = partial(time.clock_gettime, time.CLOCK_MONOTONIC), _wall_clock_s
+
+
+def now() -> datetime:
+    """Return the real date and time in UTC."""
+    return _from_timestamp(time.time(), UTC)
+
+
+def new_session(*, use_proxies: bool = False) -> requests.Session:
+    """Return a session that reaches the network although `requests` is mocked."""
+    session: requests.Session = _sessions().Session()
+    session.trust_env = use_proxies
+    return session
+
+
+@cache
+def _sessions() -> Any:
+    sessions = _private_copy("requests.sessions")
+    sessions.HTTPAdapter = _private_copy("requests.adapters").HTTPAdapter
+    return sessions
+
+
+@contextlib.contextmanager
+def direct_loopback() -> Iterator[None]:
+    """Exempt loopback from the environment's proxies during the block, for the nodes and for client libraries."""
+    previous = {name: os.environ.get(name) for name in ("no_proxy", "NO_PROXY")}
+    exempt = next(filter(None, previous.values()), "")
+    os.environ.update(dict.fromkeys(previous, exempt if exempt == "*" else f"{exempt},{LOOPBACK}".lstrip(",")))
+    try:
+        yield
+    finally:
+        for name, value in previous.items():
+            os.environ.pop(name, None)
+            os.environ.update({} if value is None else {name: value})
+
+
+@contextlib.contextmanager
+def existing_folder() -> Iterator[None]:
+    """Spend the block in / if the working folder was deleted. `multiprocessing` cannot start a child without one."""
+    with contextlib.ExitStack() as exits:
+        try:
+            Path.cwd()
+        except FileNotFoundError:
+            deleted = os.open(".", os.O_RDONLY)
+            exits.callback(os.close, deleted)
+            exits.callback(os.fchdir, deleted)
+            os.chdir("/")
+        yield
