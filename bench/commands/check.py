@@ -73,6 +73,8 @@ def _check_run(run: StoredRun, scenarios: Path | None) -> Verdict:
     if run.manifest.machine.code != code_digest():
         print_lines(out, "the run was recorded by another version of the bench")
     comparison = ", same as the stored findings" if result.agrees else f", originally: {terminal.outcome(run)}"
+    if run.state is RunState.ENDED and run.manifest.verdict is None:  # `up` runs no checks.
+        comparison = ", checked only now"
     print_lines(out, comparison, beside=f"[{VERDICT_COLOURS[result.verdict]}]{result.verdict}[/]")
     return result.verdict
 
