@@ -106,6 +106,7 @@ def shrink_and_print(out: Console, run: Run, case: Case, limit_s: float, jobs: i
         ).folder
     print_run(out, folder, best.case)
     rounds = ["--rounds", str(rounds_of(best.case))] if manifest.world == "live" else []
+    print_lines(out, f"the smallest case, to edit or to keep as a test\n  {terminal.relative_path(file)}")
     print_lines(out, f"to reproduce the smallest case\n  {terminal.replay_command_for(file, manifest, *rounds)}")
     return best.violation
 

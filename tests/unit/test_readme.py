@@ -32,7 +32,9 @@ def test_every_command_profile_and_workload_is_documented() -> None:
 
 
 def test_documented_options_exist() -> None:
-    for command, arguments in re.findall(r"python -m bench ([a-z-]+)([^'`#\n]*)", ALL_TEXT):
+    for command, arguments in re.findall(
+        r"(?:python -m bench|(?<=\n)raft-bench|\$ raft-bench) ([a-z-]+)([^'`#\n]*)", ALL_TEXT
+    ):
         usage = CliRunner().invoke(cli, [command, "--help"])
         assert usage.exit_code == 0, command
         assert [option for option in re.findall(r"--[a-z-]+", arguments) if option not in usage.output] == []
