@@ -154,8 +154,10 @@ def print_run(out: Console, folder: Path, case: Case | None) -> None:
     if report.explanation is not None:
         # The explanation replaces the details, and later violations are usually consequences of the first.
         first = report.explanation.finding
+        has_output = first.check == "no_node_crashes" and run.manifest.world == "live"
+        is_explained = first.operations or (run.manifest.plan.system == BUILT_IN and not has_output)
         notable = [
-            replace(first, details=()) if first.operations or run.manifest.plan.system == BUILT_IN else first,
+            replace(first, details=()) if is_explained else first,
             *(f for f in notable if f.verdict is Verdict.SKIPPED),
         ]
     print_lines(out, "\n".join([*terminal.findings(notable), *([terminal.faults(case.schedule)] if case else [])]))

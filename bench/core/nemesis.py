@@ -235,6 +235,8 @@ class Nemesis:
         self.cluster.pass_time(self.cluster.now_s + RECOVERY_POLL_S)
         for workers in self._all_workers:
             _ = workers.idle
+        if self.cluster.violation is not None:  # A node has crashed, so waiting for it is pointless.
+            raise self.cluster.violation
 
     @contextmanager
     def clients(self, fault: Clients) -> Iterator[None]:

@@ -52,7 +52,7 @@ from faults.links import BYPASS, CLIENT, KEPT, RESTARTED, Address, Link, Route, 
 from faults.network import FaultEvent, ToxiproxyNetwork
 from faults.nodes import HEALTHY, NodeKind, NodeState
 from faults.power_loss import DataLoss
-from faults.processes import STOP_DEADLINE_S, allow_open_files, pause_all, pause_all_but_helpers
+from faults.processes import STOP_DEADLINE_S, ManagedProcess, allow_open_files, pause_all, pause_all_but_helpers
 from faults.toxiproxy import ToxiproxyServer
 from faults.unpatched import direct_loopback, time
 
@@ -93,6 +93,9 @@ class LiveCluster(Cluster):
         """Problems of the bench itself to show to the user, such as a Toxiproxy restart."""
         self._may_still_exit: dict[str, RunningNode] = {}
         """Nodes whose disk or memory fault has healed but may still make them exit."""
+        self._exited_s: dict[ManagedProcess, float] = {}
+        """When the watchdog first saw that a process had exited."""
+        self._started_s: dict[str, float] = {}
         self._killed_during_fsync: set[str] = set()
         """Nodes that stay down until their kill-during-fsync fault heals."""
         self._digests = StateDigests(lambda node, index: self.system.digest(self._plans[node], index))
@@ -344,6 +347,11 @@ class LiveCluster(Cluster):
     def pass_time(self, until_s: float) -> None:
         time.sleep(max(0.0, until_s - self.now_s))
         self._restart_late_exits()
+        with self.node_faults.lock:
+            for node, incarnation in list(self._processes.items()):
+                may_exit = node in self._may_still_exit.keys() | self._need_operator
+                if not (incarnation.process.alive or may_exit) and self.node_faults.state(node) == HEALTHY:
+                    self._kill_or_reap(node, incarnation)
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
         def poll() -> T | None:
@@ -552,13 +560,15 @@ class LiveCluster(Cluster):
         del self._processes[node]
         code = incarnation.process.exit_code
         if dead or code != -signal.SIGKILL:
-            self.note("died", node=node, exit_code=code, printed=last_lines(incarnation.printed()))
+            at_s, printed = self._exited_s.pop(incarnation.process, self.now_s), last_lines(incarnation.printed())
+            self.note("died", at_s=at_s, node=node, exit_code=code, printed=printed, started_s=self._started_s[node])
             may_stop = may_stop or node in self._may_be_down | self._removed
             if not may_stop and not self._disks[node].incomplete and code != -signal.SIGKILL:
                 message = f"{node} exited unexpectedly with status {code}"
-                details = tuple(map(str.strip, last_lines(incarnation.printed()).splitlines()))
+                log_warning(self._stream, f"{message}; last output: {printed}")
+                details = tuple(map(str.strip, f"last output: {printed}".splitlines()))
                 self.violation = self.violation or ViolationError(
-                    "no_node_crashes", message, at_s=self.now_s, nodes=(node,), details=details
+                    "no_node_crashes", message, at_s=at_s, nodes=(node,), details=details
                 )
         else:
             self.note("kill", node=node)
@@ -585,7 +595,10 @@ class LiveCluster(Cluster):
             sparse_files.punch_holes(plan.data)
 
     def _maintain(self, proxies: ToxiproxyServer) -> Iterator[str]:
-        """Adjust links and clocks to the running nodes, and yield Toxiproxy failures."""
+        """Note the time of exits, adjust links and clocks to the running nodes, and yield Toxiproxy failures."""
+        for incarnation in list(self._processes.values()):
+            if not incarnation.process.alive:
+                self._exited_s.setdefault(incarnation.process, self.now_s)
         self._keep_clock_offsets()
         self.network.sync_with_nodes()
         if proxies.is_suspended():
@@ -702,6 +715,7 @@ class LiveCluster(Cluster):
         self._may_be_down.discard(node)
         self._errors.reset(node)
         self._check_ports(node)
+        self._started_s[node] = self.now_s
         self._processes[node] = self.system.start(
             self._plans[node], self.plan, peers=self._plans, bootstrap=bootstrap, stream=self._stream
         )

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
 from bench.core.case import Case
-from bench.core.events import of_states, of_traces
+from bench.core.events import Event, Kind, of_states, of_traces
 from bench.core.evidence import Evidence, Record
 from bench.core.nemesis import RECOVERY_CHECKS
 from bench.core.verdict import Finding, Visibility
@@ -57,4 +57,12 @@ def explain_stored_run(evidence: Evidence, manifest: Manifest, finding: Finding)
     at_s = manifest.seconds or 0.0 if finding.at_s is None else finding.at_s
     if manifest.plan.system != BUILT_IN:
         return black_box_causes(finding, evidence, at_s)
-    return select_causes(finding, evidence, [*of_traces(evidence.traces), *diverged], at_s)
+    return select_causes(finding, evidence, [*of_traces(evidence.traces), *_failed_starts(evidence), *diverged], at_s)
+
+
+def _failed_starts(evidence: Evidence) -> Iterator[Event]:
+    """Yield the starts of nodes that exited before they could trace them."""
+    for died in (record for record in evidence.timeline if record["event"] == "died" and "started_s" in record):
+        node, started_s = died["node"], died["started_s"]
+        if not any(started_s <= record["at_s"] <= died["at_s"] for record in evidence.traces.get(node, ())):
+            yield Event(started_s, (node,), "started", Kind.UP)

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
+from rich.console import Console
 
+from bench.commands.replay import print_run
 from bench.core.case import Case, Settings
 from bench.core.operations import Join
-from bench.core.schedule import AnyFault, Ask, Clients, Crash, Cut, Delay, FullDisk, Noise, Pause, Schedule
+from bench.core.schedule import AnyFault, Ask, Clients, Crash, Cut, Delay, FullDisk, Noise, Pause, Schedule, Write
 from bench.core.verdict import Verdict
 from bench.runs import case_file
 from bench.runs.checking import CASE_CHECKS, run_check
@@ -78,3 +81,15 @@ def test_live_run_drops_and_reports_unsupported_faults(toxiproxy: Path, tmp_path
     assert "messages are lost (50%)" in left_out
     stored = case_file.load(run.case_file)
     assert stored.schedule.faults == case.schedule.faults[:1], "the stored case omits the dropped fault"
+
+
+@pytest.mark.usefixtures("toxiproxy")
+def test_a_node_that_exits_at_its_restart_ends_the_case_with_its_last_output(tmp_path: Path) -> None:
+    faults = (Write(at_s=0, for_s=0), Crash(at_s=0.1, for_s=0.1, node="n1"))
+    schedule = Schedule(nodes=("n1",), members=("n1",), length_s=0.3, faults=faults)
+    # With this patience, a run that waits for its deadline exceeds the test's time limit.
+    case = Case(schedule=schedule, flaw="forget_term", settings=Settings(patience=100).with_profile("tight"))
+    run = run_case(case, runs=tmp_path, world="live")
+    with (out := Console(width=200)).capture() as printed:
+        print_run(out, run.folder, case)
+    assert re.search(r"(?s)raft.db is damaged.*n1 was killed.*n1 started.*n1 exited with status 2", printed.get())
