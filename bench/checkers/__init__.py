@@ -15,6 +15,7 @@ VALID covers only what was examined. INVALID cites the records that contradict e
 * `logs`: no node logged a panic, a failed assertion or corruption.
 * `fault_coverage`: link faults affected some traffic.
 * `clocks`, `stable_storage`, `hung_clients`, `interference`: assumptions that the other checks depend on.
+* `starvation`: the excuse for slow nodes that waited for a core.
 * `history_formats`, `values`: the history files of Jepsen and Porcupine.
 """
 

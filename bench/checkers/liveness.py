@@ -20,6 +20,7 @@ from bench.checkers.interference import interference_reason
 from bench.checkers.logs import operator_reason
 from bench.checkers.majorities import Majority, majorities
 from bench.checkers.stable_storage import assumes_stable_storage
+from bench.checkers.starvation import starvation_reason
 from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.operations import Freshness, Get, Operation, Outcome, WriteRequest
@@ -50,12 +51,15 @@ def healthy_majority_is_available(evidence: Evidence) -> Finding:
     requests = [_collect_requests(kind, evidence.history, leaders) for kind in KINDS]
     # A busy leader may miss status polls, but a served request proves that there is a leader.
     served = [] if traced else [Leadership(at_s, at_s, "", 0) for group in requests for at_s in group.served_s]
+    findings: list[Finding] = []
     for majority in healthy:
-        if finding := _find_leaderless(majority, sorted([*leaders, *served]), deadline_s):
-            return finding.unless(outage_excuse(evidence))
-        if finding := _find_outage(majority, requests, deadline_s):
-            excuse = outage_excuse(evidence) or hung_client_reason(evidence) or _short_timeout_reason(evidence.settings)
-            return finding.unless(excuse)
+        findings += _find_leaderless(evidence, majority, sorted([*leaders, *served]), deadline_s)
+        for finding in _find_outages(evidence, majority, requests, deadline_s):
+            findings.append(finding.unless(hung_client_reason(evidence) or _short_timeout_reason(evidence.settings)))
+    if findings:
+        # An outage with an excuse must not hide a later one without.
+        first = next((finding for finding in findings if finding.verdict is Verdict.INVALID), findings[0])
+        return first.unless(outage_excuse(evidence))
     lasted_s = sum(majority.lasted_s for majority in healthy)
     operations = [operation for operation in evidence.history if any(kind.matches(operation) for kind in KINDS)]
     had_requests = any(
@@ -102,8 +106,10 @@ def _short_timeout_reason(settings: Settings) -> str | None:
     return f"the client timeout was only {settings.client_timeout_s:g} s"
 
 
-def _find_leaderless(majority: Majority, leaders: Iterable[Leadership], deadline_s: float) -> Finding | None:
-    """Find a leaderless interval longer than the deadline. A leaseholder outside the majority counts as a leader."""
+def _find_leaderless(
+    evidence: Evidence, majority: Majority, leaders: Iterable[Leadership], deadline_s: float
+) -> Iterator[Finding]:
+    """Find the leaderless intervals longer than the deadline. A leaseholder outside the majority counts as a leader."""
     since_s = majority.since_s
     for leadership in (*leaders, None):
         until_s = majority.until_s if leadership is None else min(leadership.since_s, majority.until_s)
@@ -111,9 +117,9 @@ def _find_leaderless(majority: Majority, leaders: Iterable[Leadership], deadline
             outage = f"there was no leader from {since_s:.4f} to {until_s:.4f}"
             reason = f"{_describe(majority)} since {majority.since_s:.4f}, but {outage}"
             nodes = tuple(sorted(majority.nodes))
-            return Finding(CHECK, Verdict.INVALID, reason, since_s + deadline_s, nodes=nodes, since_s=since_s)
+            finding = Finding(CHECK, Verdict.INVALID, reason, since_s + deadline_s, nodes=nodes, since_s=since_s)
+            yield finding.unless(starvation_reason(evidence, since_s, until_s, needed=()))
         since_s = since_s if leadership is None else max(since_s, leadership.until_s)
-    return None
 
 
 def _describe(majority: Majority) -> str:
@@ -168,7 +174,9 @@ def _unserved_attempts(operation: Operation, leaders: Sequence[Leadership]) -> I
             yield Unserved(at_s, node, operation)
 
 
-def _find_outage(majority: Majority, requests: Iterable[Requests], deadline_s: float) -> Finding | None:
+def _find_outages(
+    evidence: Evidence, majority: Majority, requests: Iterable[Requests], deadline_s: float
+) -> Iterator[Finding]:
     for kind, served_s, unserved in requests:
         relevant = [
             attempt
@@ -179,8 +187,9 @@ def _find_outage(majority: Majority, requests: Iterable[Requests], deadline_s: f
             streak = list(group)
             lasted_s = streak[-1].at_s - streak[0].at_s
             if len(streak) >= MIN_UNSERVED and lasted_s > deadline_s:
-                return _outage_finding(majority, kind, streak, streak[0].at_s + deadline_s)
-    return None
+                leaders = {attempt.node for attempt in streak}
+                excuse = starvation_reason(evidence, streak[0].at_s, streak[-1].at_s, leaders)
+                yield _outage_finding(majority, kind, streak, streak[0].at_s + deadline_s).unless(excuse)
 
 
 def _outage_finding(majority: Majority, kind: RequestKind, streak: Sequence[Unserved], at_s: float) -> Finding:

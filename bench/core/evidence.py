@@ -28,6 +28,9 @@ STATE_DIGEST = "state_digest"
 PORT_TAKEN = "port_taken"
 """Timeline event: a `node` was started while another program (`detail`) listened on its port."""
 
+STARVED = "starved"
+"""Timeline event: since `since_s`, a `node` mostly waited for a core and hardly ran."""
+
 NEEDS_OPERATOR = "needs_operator"
 """Timeline event: a `node` logged a `line` by which it announces that it may not recover by itself."""
 

@@ -26,7 +26,7 @@ from bench.core.cluster import (
     WaitTimeoutError,
     members_of,
 )
-from bench.core.evidence import FAILURE, NEEDS_OPERATOR, PORT_TAKEN, STATE_DIGEST, Evidence
+from bench.core.evidence import FAILURE, NEEDS_OPERATOR, PORT_TAKEN, STARVED, STATE_DIGEST, Evidence
 from bench.core.operations import Join, Operation, Request, removed_nodes
 from bench.core.timeline import changes
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
@@ -38,6 +38,7 @@ from bench.live.disks import Disk, apply_fsync_faults
 from bench.live.log import ErrorScanner, last_lines, log_warning, merged_log_handler
 from bench.live.message_counts import MessageCounts
 from bench.live.ports import Ports, listening_program
+from bench.live.starvation import StarvationMeter
 from bench.live.state_digests import StateDigests
 from bench.live.waiting import wait_until
 from bench.live.watchdog import Watchdog
@@ -99,6 +100,7 @@ class LiveCluster(Cluster):
         self._killed_during_fsync: set[str] = set()
         """Nodes that stay down until their kill-during-fsync fault heals."""
         self._digests = StateDigests(lambda node, index: self.system.digest(self._plans[node], index))
+        self._starvation = StarvationMeter(self._pids)
         self.prometheus: Prometheus | None = None
 
     @contextlib.contextmanager
@@ -595,10 +597,12 @@ class LiveCluster(Cluster):
             sparse_files.punch_holes(plan.data)
 
     def _maintain(self, proxies: ToxiproxyServer) -> Iterator[str]:
-        """Note the time of exits, adjust links and clocks to the running nodes, and yield Toxiproxy failures."""
+        """Note exits and starved nodes, adjust links and clocks to running nodes, and yield Toxiproxy failures."""
         for incarnation in list(self._processes.values()):
             if not incarnation.process.alive:
                 self._exited_s.setdefault(incarnation.process, self.now_s)
+        for node, since_s in self._starvation.poll(self.now_s):
+            self.note(STARVED, node=node, since_s=since_s)
         self._keep_clock_offsets()
         self.network.sync_with_nodes()
         if proxies.is_suspended():

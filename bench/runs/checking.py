@@ -7,6 +7,7 @@ only in a file that the user passes, so a stored run can never cause code to be 
 from __future__ import annotations
 
 import inspect
+import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 
@@ -27,8 +28,9 @@ from bench.checkers import (
     statuses_are_consistent,
 )
 from bench.checkers.hung_clients import hung_client_reason
-from bench.checkers.liveness import outage_excuse
+from bench.checkers.liveness import liveness_deadline_s, outage_excuse
 from bench.checkers.logs import errors_in_logs, operator_reason
+from bench.checkers.starvation import needed_to_serve, starvation_reason
 from bench.core.cluster import ViolationError
 from bench.core.evidence import Evidence
 from bench.core.nemesis import RECOVERY_CHECKS
@@ -57,13 +59,14 @@ CHECK_VISIBILITY: Mapping[Check, Visibility] = {
     **dict.fromkeys((*CLIENTS, healthy_majority_is_available, statuses_are_consistent), Visibility.BLACK_BOX),
 }
 """The visibility that each built-in check needs to detect a violation."""
+JUST_BEFORE_S = 0.5
 LIMIT_S = 120.0
 """The time limit for one check."""
 USER_PREFIX = "own:"
 OUTCOME = "outcome"
 """The name of the finding for the scenario's own result."""
-TIMED_OUT = " s waiting until: "
-"""A part of the reason for every expired wait."""
+TIMED_OUT = re.compile(r"(\d[\d.e+-]*) s waiting until: ")
+"""A part of the reason for every expired wait, with its length."""
 CRASHED = "crashed"
 """The `rule` of the finding for a check that has a bug."""
 DID_NOT_END = Finding(OUTCOME, Verdict.UNKNOWN, "the run did not end")
@@ -113,7 +116,7 @@ def excused(finding: Finding, evidence: Evidence) -> Finding:
     """Downgrade a violation to UNKNOWN if the nodes may not be its cause.
 
     The bench may have failed, traffic may have bypassed a faulty link, a client may have hung, a disk may have lost
-    fsynced data, or the system may be waiting for an operator.
+    fsynced data, the system may be waiting for an operator, or the nodes may have waited for a core.
     """
     if finding.check != OUTCOME:
         finding = stable_storage.excused(finding, evidence)
@@ -122,9 +125,28 @@ def excused(finding: Finding, evidence: Evidence) -> Finding:
     if finding.check not in (OUTCOME, *RECOVERY_CHECKS):
         return finding
     other_cause = interference.interference_reason(evidence) or hung_client_reason(evidence)
-    if finding.check in RECOVERY_CHECKS or TIMED_OUT in finding.reason:
+    if finding.check in RECOVERY_CHECKS or TIMED_OUT.search(finding.reason):
         other_cause = other_cause or outage_excuse(evidence)
-    return finding.unless(other_cause)
+    return finding.unless(other_cause or _starvation_reason(finding, evidence))
+
+
+def _starvation_reason(finding: Finding, evidence: Evidence) -> str | None:
+    """Return a reason for UNKNOWN if nodes waited for a core during the wait or request that failed."""
+    if (until_s := finding.at_s) is None:
+        return None
+    # A wait that names no node may be a wait for all of them. So is the wait for convergence.
+    nodes = set(re.findall(r"\w+", finding.reason)) & set(evidence.traces) or set(evidence.traces)
+    if finding.check in RECOVERY_CHECKS:
+        since_s, nodes = until_s - liveness_deadline_s(evidence.settings), set(evidence.traces)
+    elif wait := TIMED_OUT.search(finding.reason):
+        since_s = until_s - float(wait[1])
+    else:
+        # An assertion can be about slowness only if no request just before it was served.
+        recent = [each for each in evidence.history if until_s - JUST_BEFORE_S < each.completed_s <= until_s]
+        if not recent or any(operation.decided for operation in recent):
+            return None
+        since_s, nodes = min(each.invoked_s for each in recent), {each.node for each in recent}
+    return starvation_reason(evidence, max(since_s, 0.0), until_s, needed_to_serve(evidence, nodes, until_s))
 
 
 def run_check(check: Check, evidence: Evidence) -> Finding:
