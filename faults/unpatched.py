@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import os
+import warnings
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from functools import cache, partial
@@ -62,7 +63,8 @@ def new_session(*, use_proxies: bool = False) -> requests.Session:
 @cache
 def _sessions() -> Any:
     sessions = _private_copy("requests.sessions")
-    sessions.HTTPAdapter = _private_copy("requests.adapters").HTTPAdapter
+    with warnings.catch_warnings(action="ignore"):  # Without PySocks, urllib3 warns again; requests hides that.
+        sessions.HTTPAdapter = _private_copy("requests.adapters").HTTPAdapter
     return sessions
 
 

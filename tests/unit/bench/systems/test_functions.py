@@ -41,6 +41,12 @@ def test_the_outcome_of_a_write(tmp_path: Path, source: str, expected: Response)
     assert connect(tmp_path, source).call(Put("k", "v")) == expected
 
 
+def test_an_error_from_a_mock_is_not_an_outcome_of_the_node(tmp_path: Path) -> None:
+    source = "from unittest import mock\ndef put(*_): mock.Mock(side_effect=OSError('mocked'))()"
+    with pytest.raises(UserError, match="OSError: mocked"):
+        connect(tmp_path, source).call(Put("k", "v"))
+
+
 def test_a_connection_is_reused_until_a_call_is_unknown(tmp_path: Path) -> None:
     connection = connect(tmp_path, "def put(db, key, value): db[key] = str(int(value)).encode()")
     connection.call(Put("k", "1"))
