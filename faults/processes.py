@@ -34,7 +34,7 @@ from faults import keeper
 from faults.private_api import replace
 from faults.signals import TERMINATION_SIGNALS, postponed
 from faults.syscalls import InterceptorInstaller, SyscallInterceptor
-from faults.unpatched import existing_folder, time
+from faults.unpatched import environment, existing_folder, time
 
 # With a frozen clock, `wait` would never time out, and `is_alive` would never return.
 replace(connection, "time", time, version="the multiprocessing of Python 3.11 to 3.14")
@@ -324,6 +324,8 @@ def _start_forkserver() -> None:
 
 @cache
 def _start_forkserver_beside_packages() -> None:
-    """The forkserver imports from its working folder first, and the user's folder may have a node.py."""
-    with contextlib.chdir(Path(__file__).parents[1]):
+    """The forkserver imports from its working folder and PYTHONPATH first, where the user may have a node.py."""
+    packages = str(Path(__file__).parents[1])
+    path = os.pathsep.join(filter(None, (packages, os.environ.get("PYTHONPATH"))))
+    with contextlib.chdir(packages), environment(PYTHONPATH=path):
         _start_forkserver()

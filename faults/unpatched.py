@@ -68,12 +68,18 @@ def _sessions() -> Any:
     return sessions
 
 
-@contextlib.contextmanager
-def direct_loopback() -> Iterator[None]:
+def direct_loopback() -> contextlib.AbstractContextManager[None]:
     """Exempt loopback from the environment's proxies during the block, for the nodes and for client libraries."""
-    previous = {name: os.environ.get(name) for name in ("no_proxy", "NO_PROXY")}
-    exempt = next(filter(None, previous.values()), "")
-    os.environ.update(dict.fromkeys(previous, exempt if exempt == "*" else f"{exempt},{LOOPBACK}".lstrip(",")))
+    exempt = os.environ.get("no_proxy") or os.environ.get("NO_PROXY", "")
+    exempt = exempt if exempt == "*" else f"{exempt},{LOOPBACK}".lstrip(",")
+    return environment(no_proxy=exempt, NO_PROXY=exempt)
+
+
+@contextlib.contextmanager
+def environment(**variables: str) -> Iterator[None]:
+    """Set environment variables during the block."""
+    previous = {name: os.environ.get(name) for name in variables}
+    os.environ.update(variables)
     try:
         yield
     finally:
