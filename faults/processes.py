@@ -20,8 +20,9 @@ import subprocess
 import sys
 import tempfile
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cache
+from importlib.machinery import ModuleSpec
 from multiprocessing import connection, forkserver, resource_tracker
 from multiprocessing.connection import wait
 from multiprocessing.util import Finalize
@@ -81,7 +82,7 @@ def launch(
     with SPAWN_LOCK, postponed(), interceptor.installer() if interceptor else contextlib.nullcontext() as installer:
         _start_forkserver()
         ours, theirs = socket.socketpair()
-        with theirs:
+        with theirs, _without_main_script():
             process = CONTEXT.Process(target=_run_child, args=(theirs, installer, target, args), name=name, daemon=True)
             process.start()
         return ManagedProcess(process, ours, interceptor)
@@ -309,6 +310,20 @@ def redirect_output(output: Path) -> None:
     os.dup2(file, 1)
     os.dup2(file, 2)
     os.close(file)
+
+
+@contextlib.contextmanager
+def _without_main_script() -> Iterator[None]:
+    """Keep `multiprocessing` from importing the main script in each child, which for pytest takes longer than a start.
+
+    It skips a main module that is named ``__main__``.
+    """
+    main = sys.modules["__main__"]
+    spec, main.__spec__ = getattr(main, "__spec__", None), ModuleSpec("__main__", None)
+    try:
+        yield
+    finally:
+        main.__spec__ = spec
 
 
 def _start_forkserver() -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import socket
+import subprocess
 import sys
 import textwrap
 from collections.abc import Iterator
@@ -22,6 +23,7 @@ from faults import supervisor
 from faults.links import Address, Link, Route
 from faults.nodes import HEALTHY, NodeState
 from faults.processes import ManagedProcess, launch_program, run_program
+from tests.docs import ROOT
 from tests.integration.live import find_by_env, has_exited, unopened
 
 DATABASE = """
@@ -211,3 +213,12 @@ def test_halt_stops_the_young_processes_of_all_nodes(workdir: Path, toxiproxy: P
         cluster.halt(cluster.nodes)
         scripts = [psutil.Process(cluster.pid(node)) for node in cluster.nodes]
         assert [child.status() for script in scripts for child in script.children()] == [psutil.STATUS_STOPPED] * 2
+
+
+def test_a_launch_does_not_run_the_main_script_again(workdir: Path) -> None:
+    script = workdir / "script.py"
+    script.write_text(
+        "from faults.processes import launch\nprint('once', flush=True)\nlaunch(int, (), name='n').join()"
+    )
+    done = subprocess.run([sys.executable, script], env={"PYTHONPATH": str(ROOT)}, capture_output=True, check=True)
+    assert (done.stdout, done.stderr) == (b"once\n", b"")
