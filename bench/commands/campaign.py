@@ -1,4 +1,4 @@
-"""Campaigns on the command line: `explore --share`, `explore --dask` and `runs merge`."""
+"""Campaigns on the command line: `explore --shard`, `explore --dask` and `runs merge`."""
 
 from __future__ import annotations
 
@@ -26,24 +26,24 @@ from faults.errors import UserError
 SAVE_EVERY_S = 5.0
 
 
-@click.command("merge", epilog=f"Example: {PROGRAM} runs merge shares/*")
+@click.command("merge", epilog=f"Example: {PROGRAM} runs merge shards/*")
 @click.argument(
     "folders", metavar="DIR...", nargs=-1, required=True, type=click.Path(exists=True, file_okay=False, path_type=Path)
 )
 @click.option("--json", "wants_json", is_flag=True, help="Print the result as JSON.")
 def merge_command(folders: tuple[Path, ...], wants_json: bool) -> None:
-    """Merge the results of `explore --share`.
+    """Merge the results of `explore --shard`.
 
-    The smallest case of each violation and the seeds that are done are stored in this machine's runs folder. Shares
+    The smallest case of each violation and the seeds that are done are stored in this machine's runs folder. Shards
     with other options or sources form separate campaigns.
 
-    Exit status: 1 if there is a violation; 2 if a whole share is missing; otherwise 0.
+    Exit status: 1 if there is a violation; 2 if a whole shard is missing; otherwise 0.
     """
-    shares = [share for folder in folders for share in find(folder)]
-    campaigns = {share.id: share.save(runs_folder()) for share in shares}.values()
+    shards = [shard for folder in folders for shard in find(folder)]
+    campaigns = {shard.id: shard.save(runs_folder()) for shard in shards}.values()
     out = console(stderr=wants_json)
     if len(campaigns) > 1:
-        print_lines(out, f"the shares have different options or sources, and form {len(campaigns)} campaigns")
+        print_lines(out, f"the shards have different options or sources, and form {len(campaigns)} campaigns")
     for campaign in campaigns:
         print_campaign(out, campaign, merged=True)
     if wants_json:
@@ -51,15 +51,15 @@ def merge_command(folders: tuple[Path, ...], wants_json: bool) -> None:
     sys.exit(worst(_verdict(campaign, merged=True) for campaign in campaigns).exit_status)
 
 
-def share_of(seeds: Sequence[int], share: str) -> Sequence[int]:
-    """Return the consecutive seeds of a share such as 3/20. Raises UserError."""
-    match = re.fullmatch(r"(\d{1,9})/(\d{1,9})", share, re.ASCII)
-    index, shares = map(int, match.groups()) if match else (0, 0)
-    if not 1 <= index <= shares:
-        raise UserError(f"invalid --share {share!r}; write 3/20 for the third of 20 shares, counting from 1")
-    if shares > len(seeds):
-        raise UserError(f"cannot split {counted(len(seeds), 'seed')} into {shares} shares; give more --seeds")
-    return seeds[len(seeds) * (index - 1) // shares : len(seeds) * index // shares]
+def shard_of(seeds: Sequence[int], shard: str) -> Sequence[int]:
+    """Return the consecutive seeds of a shard such as 3/20. Raises UserError."""
+    match = re.fullmatch(r"(\d{1,9})/(\d{1,9})", shard, re.ASCII)
+    index, shards = map(int, match.groups()) if match else (0, 0)
+    if not 1 <= index <= shards:
+        raise UserError(f"invalid --shard {shard!r}; write 3/20 for the third of 20 shards, counting from 1")
+    if shards > len(seeds):
+        raise UserError(f"cannot split {counted(len(seeds), 'seed')} into {shards} shards; give more --seeds")
+    return seeds[len(seeds) * (index - 1) // shards : len(seeds) * index // shards]
 
 
 def saving(out: Console, campaign: Campaign, totals: Iterable[Exploration]) -> Generator[Exploration, None, None]:
@@ -85,7 +85,7 @@ def verdict_of(result: Exploration) -> Verdict:
 
 
 def _verdict(campaign: Campaign, merged: bool) -> Verdict:
-    """Return the verdict. Only a merge answers for all shares."""
+    """Return the verdict. Only a merge answers for all shards."""
     return worst([verdict_of(campaign.result), Verdict.UNKNOWN if merged and campaign.unreported else Verdict.VALID])
 
 
@@ -98,7 +98,7 @@ def print_campaign(out: Console, campaign: Campaign, *, merged: bool = False) ->
     if missing := difference(campaign.requested, result.seeds):
         lines.append(f"  not run: {format_ranges(missing)}")
     if merged and campaign.unreported:
-        lines.append(f"  no share reported {format_ranges(campaign.unreported)}; add its folder, or run it again")
+        lines.append(f"  no shard reported {format_ranges(campaign.unreported)}; add its folder, or run it again")
     for failure in result.failures:
         seeds, faults = counted(count(failure.seeds), "seed"), counted(len(failure.case.schedule.faults), "fault")
         lines.append(f"  {failure.finding.fingerprint}: {seeds}; the smallest case has {faults}")

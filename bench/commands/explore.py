@@ -19,7 +19,7 @@ import msgspec
 from rich.console import Console
 
 from bench import PROGRAM
-from bench.commands.campaign import campaign_as_json, print_campaign, saving, share_of, verdict_of
+from bench.commands.campaign import campaign_as_json, print_campaign, saving, shard_of, verdict_of
 from bench.commands.ci_output import as_json
 from bench.commands.options import (
     Milliseconds,
@@ -76,7 +76,7 @@ PIPED_PROGRESS_EVERY_S = 30.0
 @click.option("--for", "limit_ms", type=Milliseconds(), help="Stop exploring after this time, such as 10m.")
 @jobs_option
 @click.option("--keep-going", is_flag=True, help="Continue past violations, and then shrink one case of each kind.")
-@click.option("--share", metavar="K/N", help="Run the Kth of N parts of the seeds as a campaign; see `runs merge`.")
+@click.option("--shard", metavar="K/N", help="Run the Kth of N parts of the seeds as a campaign; see `runs merge`.")
 @click.option("--dask", metavar="local|ADDRESS", help="Run the seeds as a campaign on a Dask cluster.")
 @click.option("--shrink-for", "shrink_ms", type=Milliseconds(), help="Time for shrinking; by default 1m, or 5m live.")
 @click.option("--no-shrink", is_flag=True, help="Report a failing case as it was found.")
@@ -94,7 +94,7 @@ def explore_command(
     limit_ms: int | None,
     jobs: int | None,
     keep_going: bool,
-    share: str | None,
+    shard: str | None,
     dask: str | None,
     shrink_ms: int | None,
     no_shrink: bool,
@@ -105,12 +105,12 @@ def explore_command(
     Each seed gives one schedule of crashes, pauses, cuts, slow links, slow disks and membership changes under client
     load. The first failing case is shrunk, explained, and written to its run's folder.
 
-    In the simulator, --keep-going, --share or --dask starts a campaign, which continues past violations and keeps the
+    In the simulator, --keep-going, --shard or --dask starts a campaign, which continues past violations and keeps the
     smallest case of each. The same command resumes it after an interruption.
     """
-    is_campaign = share is not None or dask is not None
+    is_campaign = shard is not None or dask is not None
     if is_campaign and world == "live":
-        raise UserError("--share and --dask work only in the simulator; give each live search its own range of --seeds")
+        raise UserError("--shard and --dask work only in the simulator; give each live search its own range of --seeds")
     require_simulatable(world, system)
     system, visibility = system or BUILT_IN, visibility or Visibility.WHITE_BOX
     chosen = select_seeds(seeds)
@@ -127,7 +127,7 @@ def explore_command(
     search = SearchSpace(nodes or 5, flaw, length_s, visibility, unsupported, system, clients, patience or 1.0)
     shrink_s = 0 if no_shrink else DEFAULT_LIMIT_S[world] if shrink_ms is None else shrink_ms / 1000
     deadline_s = math.inf if limit_ms is None else time.monotonic() + limit_ms / 1000
-    own_seeds = chosen if share is None else share_of(chosen, share)
+    own_seeds = chosen if shard is None else shard_of(chosen, shard)
     explorer = _Explorer(console(stderr=wants_json), search, runs_folder(), deadline_s, shrink_s, jobs)
     print_lines(console(stderr=True), _describe_cases(search, own_seeds))
     try:
@@ -181,9 +181,9 @@ class _Explorer:
             self._shrink(self._replay(failure))
         return verdict_of(total)
 
-    def run_campaign(self, seeds: Ranges, share: Ranges, dask: str | None) -> Verdict:
+    def run_campaign(self, seeds: Ranges, shard: Ranges, dask: str | None) -> Verdict:
         campaign = Campaign(code_digest(), self.search, seeds).save(self.runs)
-        remaining = difference(share, campaign.result.seeds)
+        remaining = difference(shard, campaign.result.seeds)
         report, jobs = partial(print_lines, console(stderr=True)), self.jobs or os.cpu_count() or 1
         report(
             f"{counted(count(remaining), 'seed')} to run; the same command resumes from {campaign.folder(self.runs)}"
@@ -197,8 +197,8 @@ class _Explorer:
                 self._shrink_each(campaign.save(self.runs))
         finally:
             campaign = campaign.save(self.runs)
-            if has_run := difference(share, campaign.result.seeds) != share:
-                campaign = msgspec.structs.replace(campaign, reported=share).save(self.runs)
+            if has_run := difference(shard, campaign.result.seeds) != shard:
+                campaign = msgspec.structs.replace(campaign, reported=shard).save(self.runs)
             print_campaign(self.out, campaign)
             del self.summary["violation"]  # The campaign lists all of them.
             self.summary["campaign"] = campaign_as_json(campaign)

@@ -70,11 +70,13 @@ def profile_option(default: str) -> Callable[[F], F]:
 def visibility_options(command: F) -> F:
     """Add the options that restrict what the checks may read."""
     black_box = "Check only what clients and status requests can see, as for a third-party system."
-    as_live = "Use only the checks of a live run, and explore only faults that real processes can have."
+    live_faults = "Use only the checks of a live run, and explore only faults that real processes can have."
     command = click.option(
         "--black-box", "visibility", type=Visibility, flag_value=Visibility.BLACK_BOX, help=black_box
     )(command)
-    return click.option("--as-live", "visibility", type=Visibility, flag_value=Visibility.TRACES, help=as_live)(command)
+    return click.option("--live-faults", "visibility", type=Visibility, flag_value=Visibility.TRACES, help=live_faults)(
+        command
+    )
 
 
 system_option = click.option(

@@ -116,7 +116,7 @@ def _shrink_steps(violation: Violation, manifest: Manifest, jobs: int | None) ->
         with live_pool(runs_folder().absolute(), manifest.name, manifest.visibility, jobs) as run_cases:
             yield from shrink_live(violation, run_cases)
     else:
-        # A case found with --as-live is meant for live replay, so it should keep failing with most seeds.
+        # A case found with --live-faults is meant for live replay, so it should keep failing with most seeds.
         reliable = manifest.visibility is Visibility.TRACES and fails_with_most_seeds(violation, manifest.visibility)
         with simulated_pool(manifest.visibility, jobs or os.cpu_count() or 1, require_most_seeds=reliable) as runner:
             yield from shrink(violation, runner)

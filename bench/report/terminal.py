@@ -23,7 +23,7 @@ DEFAULT_PROFILE = "low-latency"
 """The default profile of `run`; suggested commands omit it."""
 VISIBILITY_OPTIONS = {
     Visibility.WHITE_BOX: (),
-    Visibility.TRACES: ("--as-live",),
+    Visibility.TRACES: ("--live-faults",),
     Visibility.BLACK_BOX: ("--black-box",),
 }
 LOG_TAIL = 20

@@ -32,10 +32,10 @@ class Campaign(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The digest of the sources."""
     search: SearchSpace
     requested: Ranges
-    """The seeds of all shares."""
+    """The seeds of all shards."""
     result: Exploration = Exploration()
     reported: Ranges = ()
-    """The seeds of the shares that ended with at least one seed done."""
+    """The seeds of the shards that ended with at least one seed done."""
 
     def __post_init__(self) -> None:
         if not all(0 <= first <= last for first, last in (*self.requested, *self.result.seeds, *self.reported)):
@@ -51,7 +51,7 @@ class Campaign(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def unreported(self) -> Ranges:
-        """The seeds that are missing because their share never reported, and not because it ran out of time."""
+        """The seeds that are missing because their shard never reported, and not because it ran out of time."""
         return difference(self.requested, union(self.reported, self.result.seeds))
 
     def folder(self, runs: Path) -> Path:
@@ -93,4 +93,4 @@ def find(folder: Path) -> list[Campaign]:
     """Return the campaigns anywhere under the folder. Raises UserError if there is none."""
     if campaigns := [read(file) for file in sorted(folder.rglob(FILE))]:
         return campaigns
-    raise UserError(f"there is no {FILE} under {folder}; name the runs folder of `explore --share`")
+    raise UserError(f"there is no {FILE} under {folder}; name the runs folder of `explore --shard`")

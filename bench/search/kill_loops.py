@@ -24,7 +24,7 @@ LATENCY_MS = 10
 
 
 def kill_loop_case(seed: int, nodes: int, length_s: float | None, *, workload: str) -> Case:
-    rng = random.Random(f"{seed}/storm")
+    rng = random.Random(f"{seed}/kill-loop")
     names = tuple(f"n{number}" for number in range(1, nodes + 1))
     length_s, victim = length_s or LENGTH_S, rng.choice(names)
     faults: list[AnyFault] = [

@@ -174,7 +174,7 @@ def test_text_in_a_run_does_not_become_markup() -> None:
 
 def test_a_campaign_cannot_bring_a_system() -> None:
     bench("explore", "--flaw", "ack_on_append", "--seeds", "0-3", "--keep-going", "--no-shrink", "--jobs", "1")
-    (file,) = Path("runs").rename("share").rglob("campaign.json")
+    (file,) = Path("runs").rename("shard").rglob("campaign.json")
     file.write_text(file.read_text().replace('"system":"konsul"', '"system":"notes.py"'))
-    result = bench("runs", "merge", "share")
+    result = bench("runs", "merge", "shard")
     assert (result.exit_code, "another system than the bundled node" in result.output) == (2, True)

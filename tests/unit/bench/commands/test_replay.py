@@ -56,7 +56,7 @@ def test_a_failure_is_explained_and_recurs_with_the_same_digest(tmp_path: Path, 
 
 
 def test_replay_keeps_the_original_visibility(tmp_path: Path, runs: Path) -> None:
-    bench("replay", write_case(CASE, tmp_path), "--as-live")
+    bench("replay", write_case(CASE, tmp_path), "--live-faults")
     assert json.loads(bench("replay", "last", "--json").stdout)["verdict"] == "INVALID"
     assert {(run.manifest.name, run.manifest.visibility) for run in store.runs_in(runs).runs} == {
         ("mine", Visibility.TRACES)

@@ -80,9 +80,9 @@ def test_finding_lists_faults_active_at_its_time(runs: Path) -> None:
 
 
 def test_seeded_bug_shows_consequence_and_raft_rule(runs: Path) -> None:
-    assert bench("replay", BUGS["forget_vote"].case_file, "--as-live").exit_code == 1
+    assert bench("replay", BUGS["forget_vote"].case_file, "--live-faults").exit_code == 1
     page = page_of(store.find(runs, "last").folder)
-    assert "python -m bench replay forget_vote.json --as-live" in page
+    assert "python -m bench replay forget_vote.json --live-faults" in page
     assert "Possible consequence: One term may have two leaders" in page
     assert "Raft requires: Figure 2: votedFor is updated on stable storage" in page
 

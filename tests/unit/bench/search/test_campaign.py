@@ -1,4 +1,4 @@
-"""Campaigns: shares, merging and resuming."""
+"""Campaigns: shards, merging and resuming."""
 
 from __future__ import annotations
 
@@ -46,11 +46,11 @@ def test_ranges_behave_like_sets(first: set[int], second: set[int]) -> None:
     assert count(ranges[0]) == len(first)
 
 
-def test_merged_shares_equal_the_whole_in_any_order_and_with_repeats(tmp_path: Path) -> None:
+def test_merged_shards_equal_the_whole_in_any_order_and_with_repeats(tmp_path: Path) -> None:
     whole = output(tmp_path / "whole", f"{TWO_VIOLATIONS} --keep-going")
     assert len(whole["campaign"]["violations"]) == 2
-    shares = [output(tmp_path / str(index), f"{TWO_VIOLATIONS} --share {index}/3") for index in (1, 2, 3)]
-    assert [share["schedules"] for share in shares] == [13, 13, 14]
+    shards = [output(tmp_path / str(index), f"{TWO_VIOLATIONS} --shard {index}/3") for index in (1, 2, 3)]
+    assert [shard["schedules"] for shard in shards] == [13, 13, 14]
     merged = bench(tmp_path / "merged", "runs merge " + " ".join(str(tmp_path / index) for index in "3121"))
     assert merged.exit_code == 1
     assert stored(tmp_path / "merged") == stored(tmp_path / "whole")
@@ -58,34 +58,34 @@ def test_merged_shares_equal_the_whole_in_any_order_and_with_repeats(tmp_path: P
 
 def test_merge_keeps_the_smallest_case(tmp_path: Path) -> None:
     command = f"{EXPLORE} --seeds 2 --flaw forget_vote"
-    found = output(tmp_path / "found", f"{command} --share 1/2 --no-shrink")["campaign"]
-    shrunk = output(tmp_path / "shrunk", f"{command} --share 2/2")["campaign"]
+    found = output(tmp_path / "found", f"{command} --shard 1/2 --no-shrink")["campaign"]
+    shrunk = output(tmp_path / "shrunk", f"{command} --shard 2/2")["campaign"]
     (merged,) = output(tmp_path / "merged", f"runs merge {tmp_path} --json")
     large, small, kept = (Path(result["violations"][0]["file"]) for result in (found, shrunk, merged))
     assert kept.read_bytes() == small.read_bytes()
     assert size(case_file.load(kept)).faults == 0 < size(case_file.load(large)).faults
     assert bench(tmp_path, f"replay {kept}").exit_code == 1
-    assert "shrinking" not in bench(tmp_path / "merged", f"{command} --share 1/1").output
+    assert "shrinking" not in bench(tmp_path / "merged", f"{command} --shard 1/1").output
 
 
-def test_missing_share_is_listed_and_is_all_that_runs_afterwards(tmp_path: Path) -> None:
-    bench(tmp_path / "share", f"{EXPLORE} --seeds 6 --share 2/3")
-    assert "not run: 0-1, 4-5" in bench(tmp_path, f"runs merge {tmp_path / 'share'}").output
-    rest = output(tmp_path, f"{EXPLORE} --seeds 6 --share 1/1")
+def test_missing_shard_is_listed_and_is_all_that_runs_afterwards(tmp_path: Path) -> None:
+    bench(tmp_path / "shard", f"{EXPLORE} --seeds 6 --shard 2/3")
+    assert "not run: 0-1, 4-5" in bench(tmp_path, f"runs merge {tmp_path / 'shard'}").output
+    rest = output(tmp_path, f"{EXPLORE} --seeds 6 --shard 1/1")
     assert (rest["schedules"], rest["campaign"]["not_run"], rest["campaign"]["verdict"]) == (4, [], "VALID")
 
 
 @pytest.mark.parametrize(("present", "missing"), [("1", "1-2"), ("13", "1"), ("233", "0"), ("123", None)])
-def test_merge_is_unknown_while_a_share_is_missing(tmp_path: Path, present: str, missing: str | None) -> None:
-    for share in present:
-        assert bench(tmp_path / "shares" / share, f"{EXPLORE} --seeds 3 --share {share}/3").exit_code == 0
-    result = bench(tmp_path / "merged", f"runs merge {tmp_path / 'shares'} --json")
+def test_merge_is_unknown_while_a_shard_is_missing(tmp_path: Path, present: str, missing: str | None) -> None:
+    for shard in present:
+        assert bench(tmp_path / "shards" / shard, f"{EXPLORE} --seeds 3 --shard {shard}/3").exit_code == 0
+    result = bench(tmp_path / "merged", f"runs merge {tmp_path / 'shards'} --json")
     assert (result.exit_code, json.loads(result.stdout)[0]["verdict"]) == ((2, "UNKNOWN") if missing else (0, "VALID"))
-    assert (f"no share reported {missing};" in result.stderr) == bool(missing)
+    assert (f"no shard reported {missing};" in result.stderr) == bool(missing)
 
 
 @pytest.mark.parametrize(("first_not_run", "status"), [(2, 2), (3, 0)])
-def test_share_that_ended_early_is_missing_only_without_any_seed(
+def test_shard_that_ended_early_is_missing_only_without_any_seed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first_not_run: int, status: int
 ) -> None:
     def interrupt(case: Case, visibility: Visibility) -> Trial:
@@ -94,9 +94,9 @@ def test_share_that_ended_early_is_missing_only_without_any_seed(
         return run_trial(case, visibility)
 
     monkeypatch.setattr("bench.search.explore.run_trial", interrupt)
-    for share in "12":
-        bench(tmp_path / "shares" / share, f"{EXPLORE} --seeds 4 --share {share}/2")
-    assert bench(tmp_path / "merged", f"runs merge {tmp_path / 'shares'}").exit_code == status
+    for shard in "12":
+        bench(tmp_path / "shards" / shard, f"{EXPLORE} --seeds 4 --shard {shard}/2")
+    assert bench(tmp_path / "merged", f"runs merge {tmp_path / 'shards'}").exit_code == status
 
 
 def test_interrupted_campaign_resumes(tmp_path: Path) -> None:
@@ -105,7 +105,7 @@ def test_interrupted_campaign_resumes(tmp_path: Path) -> None:
             raise KeyboardInterrupt
         return run_trial(case, visibility)
 
-    command = f"{EXPLORE} --seeds 4 --share 1/1"
+    command = f"{EXPLORE} --seeds 4 --shard 1/1"
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("bench.search.explore.run_trial", interrupt_at_second_seed)
         assert bench(tmp_path, command).exit_code == 130
@@ -113,18 +113,18 @@ def test_interrupted_campaign_resumes(tmp_path: Path) -> None:
 
 
 def test_other_options_or_sources_start_another_campaign(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    command = f"{EXPLORE} --seeds 1 --share 1/1"
+    command = f"{EXPLORE} --seeds 1 --shard 1/1"
     bench(tmp_path, command)
-    assert output(tmp_path, f"{command} --as-live")["schedules"] == 1
+    assert output(tmp_path, f"{command} --live-faults")["schedules"] == 1
     monkeypatch.setattr("bench.commands.explore.code_digest", lambda: "changed")
     assert output(tmp_path, command)["schedules"] == 1
     assert "form 3 campaigns" in bench(tmp_path, f"runs merge {tmp_path}").output
 
 
-def test_share_that_ran_nothing_does_not_pass_on_other_seeds(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert bench(tmp_path, f"{EXPLORE} --seeds 2 --share 1/2").exit_code == 0
+def test_shard_that_ran_nothing_does_not_pass_on_other_seeds(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert bench(tmp_path, f"{EXPLORE} --seeds 2 --shard 1/2").exit_code == 0
     monkeypatch.setattr("bench.commands.explore.explore", lambda *_, **__: ())
-    result = bench(tmp_path, f"{EXPLORE} --seeds 2 --share 2/2")
+    result = bench(tmp_path, f"{EXPLORE} --seeds 2 --shard 2/2")
     assert (result.exit_code, "none of the seeds was run" in result.output) == (2, True)
 
 
@@ -134,8 +134,8 @@ def test_worker_with_other_sources_refuses_a_chunk() -> None:
 
 
 @pytest.mark.parametrize("damage", [(b"]}", b""), (b"seeds", b"sedes"), (b"[0,0]", b"[9,0]")])
-def test_damaged_share_merges_nothing(tmp_path: Path, damage: tuple[bytes, bytes]) -> None:
-    bench(tmp_path / "a", f"{EXPLORE} --seeds 1 --share 1/1")
+def test_damaged_shard_merges_nothing(tmp_path: Path, damage: tuple[bytes, bytes]) -> None:
+    bench(tmp_path / "a", f"{EXPLORE} --seeds 1 --shard 1/1")
     (tmp_path / "campaign.json").write_bytes(stored(tmp_path / "a")["campaign.json"].replace(*damage))
     result = bench(tmp_path / "merged", f"runs merge {tmp_path}")
     assert (result.exit_code, stored(tmp_path / "merged")) == (2, {})
@@ -145,10 +145,10 @@ def test_damaged_share_merges_nothing(tmp_path: Path, damage: tuple[bytes, bytes
 @pytest.mark.parametrize(
     ("command", "message"),
     [
-        ("explore --share 0/3", "counting from 1"),
-        ("explore --share 4/3", "invalid --share '4/3'"),
-        ("explore --share 3", "invalid --share '3'"),
-        ("explore --share 1/3 --seeds 2", "cannot split 2 seeds into 3 shares"),
+        ("explore --shard 0/3", "counting from 1"),
+        ("explore --shard 4/3", "invalid --shard '4/3'"),
+        ("explore --shard 3", "invalid --shard '3'"),
+        ("explore --shard 1/3 --seeds 2", "cannot split 2 seeds into 3 shards"),
         ("explore --dask local --world live", "only in the simulator"),
         ("runs merge {}", "there is no campaign.json under"),
         ("runs --prune 1 merge {}", "do not apply"),

@@ -341,7 +341,7 @@ def test_parallel_search_reports_the_lowest_failing_seed() -> None:
 
 
 def test_violation_is_printed_with_working_replay_command() -> None:
-    result = run_explore(["--seeds", "8", "--jobs", "1", "--flaw", "commit_old_term", "--as-live"])
+    result = run_explore(["--seeds", "8", "--jobs", "1", "--flaw", "commit_old_term", "--live-faults"])
     assert result.exit_code == 1
     assert "INVALID traces_follow_raft" in result.output, "real processes can show it too"
     (command,) = re.findall(r"python -m bench (replay .+)", result.output.splitlines()[-1])
@@ -493,14 +493,14 @@ def test_search_covers_all_workloads_rates_and_retry_modes() -> None:
 # Simulation restricted to live faults and checks
 
 
-def test_as_live_omits_simulation_only_faults() -> None:
+def test_live_faults_omits_simulation_only_faults() -> None:
     search = SearchSpace(visibility=Visibility.TRACES, without=frozenset(UNSUPPORTED))
     needed = {need for seed in range(100) for need in search.case_of(seed).needs}
     assert needed.isdisjoint(UNSUPPORTED)
     assert needed, "some faults are left"
 
 
-def test_as_live_detects_lost_vote_at_restart() -> None:
+def test_live_faults_detects_lost_vote_at_restart() -> None:
     (violation,) = explore_serially(range(40), SearchSpace(flaw="forget_vote", visibility=Visibility.TRACES)).failures
     assert violation.finding.fingerprint == Fingerprint("traces_follow_raft", "vote_is_persistent")
 
