@@ -21,6 +21,7 @@ from bench import PROGRAM
 from bench.core.phrases import xml_safe
 from bench.core.timeouts import last_resort
 from bench.core.verdict import Verdict, worst
+from bench.report import terminal
 from bench.runs.checking import OUTCOME
 from bench.runs.runner import Run
 from bench.runs.store import write_atomically
@@ -84,7 +85,7 @@ class Report:
             self.results.append(ScenarioResult(scenario, seed, None, f"the run failed: {error}"))
             raise
         if self.keep_results:
-            failure_text = run.explain() if self.explain_failures and run.verdict in FAILED else ""
+            failure_text = terminal.explain(run.stored) if self.explain_failures and run.verdict in FAILED else ""
             self.results.append(ScenarioResult(scenario, seed, run, failure_text))
         return run
 
@@ -151,7 +152,7 @@ def as_json(run: Run) -> dict[str, Any]:
         "seconds": round(run.seconds, 3),
         "digest": run.digest,
         "folder": str(run.folder),
-        "repeat_command": run.repeat_command,
+        "repeat_command": terminal.repeat_command(run.stored) if run.folder.exists() else "",
         "findings": [
             {
                 "check": finding.check,

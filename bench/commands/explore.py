@@ -43,7 +43,7 @@ from bench.live.capabilities import unsupported_here, unsupported_live
 from bench.runs import case_file
 from bench.runs.manifest import code_digest
 from bench.runs.runner import Run, run_case
-from bench.runs.store import SMALLEST
+from bench.runs.store import CASE, SMALLEST
 from bench.search import kill_loops
 from bench.search.campaign import Campaign
 from bench.search.cases import SearchSpace
@@ -233,7 +233,7 @@ class _Explorer:
             checked = sum(run.verdict in (Verdict.VALID, Verdict.INVALID) for run in done)
             self.summary.update(schedules=checked, not_checked=len(done) - checked, failed=list(map(as_json, failed)))
             if failed:
-                self._summarize(failed[0], failed[0].case_file)
+                self._summarize(failed[0], failed[0].folder / CASE)
         for run in {run.fingerprint: run for run in failed}.values():
             # Ctrl-C ends the shrinking of this case, and must not start that of the next.
             with preserving_interrupt():
@@ -271,9 +271,9 @@ class _Explorer:
 
     def _shrink(self, failed: Run) -> Violation:
         self._summarize(failed, failed.folder / SMALLEST)
-        case = case_file.load(failed.case_file, self.search.system)
+        case = case_file.load(failed.folder / CASE, self.search.system)
         return shrink_and_print(self.out, failed, case, self.shrink_s, self.jobs)
 
     def _summarize(self, failed: Run, file: Path) -> None:
-        seed = case_file.read(failed.case_file).seed
+        seed = case_file.read(failed.folder / CASE).seed
         self.summary["violation"] = {"seed": seed, "file": str(file), **as_json(failed)}

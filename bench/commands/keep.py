@@ -15,7 +15,7 @@ from rich.status import Status
 from bench import PROGRAM
 from bench.commands.errors import SIGNAL_EXIT_BASE
 from bench.commands.options import state_folder
-from bench.commands.output import cluster_table, console, print_lines
+from bench.commands.output import cluster_table, console, print_lines, write_report
 from bench.core.cluster import Cluster
 from bench.core.verdict import Finding
 from bench.live import registry
@@ -48,6 +48,7 @@ def keeping_runner(progress: Status) -> Callable[..., Run]:
         run = run_scenario(scenario, world="live", on_failure=keep, **options)
         if exit_signals:
             # Exit only now that the run is stored.
+            write_report(run.folder)
             _print(f"{run.verdict}; evidence in\n  {run.folder}")
             sys.exit(SIGNAL_EXIT_BASE + exit_signals[0])
         return run

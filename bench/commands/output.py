@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 from rich.console import Console, ConsoleOptions, Group, RenderableType, RenderResult
@@ -59,6 +61,15 @@ def print_lines(out: Console, lines: str, *, beside: str = "") -> None:
             grid.add_row(head, shown)
             out.print(grid)
         beside = ""
+
+
+def write_report(folder: Path) -> None:
+    """Write report.html for a finished run. A failure is only printed, so that it does not lose the verdict."""
+    from bench.report.writer import try_write_report  # Slow to import.
+
+    if error := try_write_report(folder):
+        with suppress(OSError):  # The terminal may be gone after SIGHUP.
+            print_lines(console(stderr=True), error)
 
 
 def _coloured(text: str) -> str:

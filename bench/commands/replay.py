@@ -24,7 +24,7 @@ from bench.commands.options import (
     visibility_options,
     world_option,
 )
-from bench.commands.output import console, print_lines
+from bench.commands.output import console, print_lines, write_report
 from bench.commands.prerequisites import fetch_programs
 from bench.core.case import Case
 from bench.core.verdict import Verdict, Visibility, worst
@@ -148,6 +148,7 @@ def follow(out: Console, runs: Iterable[Run], done: list[Run], *, until_invalid:
 
 def print_run(out: Console, folder: Path, case: Case | None) -> None:
     """Print the findings of a run, its case's faults, the explanation of a violation, and where the evidence is."""
+    write_report(folder)
     run = store.read(folder)
     report = view_of(run)
     notable = [finding for finding in report.findings if finding.verdict in (run.manifest.verdict, Verdict.SKIPPED)]

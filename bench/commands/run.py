@@ -32,10 +32,11 @@ from bench.commands.options import (
     system_option,
     world_option,
 )
-from bench.commands.output import VERDICT_COLOURS, console, print_lines
+from bench.commands.output import VERDICT_COLOURS, console, print_lines, write_report
 from bench.commands.prerequisites import fetch_programs
 from bench.core.seeds import format_seeds, parse_seeds, select_seeds
 from bench.core.verdict import Verdict, worst
+from bench.report import terminal
 from bench.runs.runner import Run, run_scenario
 from bench.scenarios import SCENARIOS, Scenario
 from bench.scenarios.files import select_scenarios
@@ -162,8 +163,9 @@ def _run_seeds(
     subtotal = _Tally()
     for seed in seeds:
         run = report.record(scenario, seed, partial(runner, scenario, seed=seed))
+        write_report(run.folder)
         if subtotal.add(seed, run) and len(subtotal.failures) == 1:
-            print_lines(out, run.explain())
+            print_lines(out, terminal.explain(run.stored))
         tally.add(seed, run)
         if run.verdict is Verdict.SKIPPED:
             break
@@ -171,8 +173,6 @@ def _run_seeds(
     print_lines(
         out, subtotal.describe(scenario.name), beside=f"[{colour}]{subtotal.verdict:8}[/] {subtotal.seconds:5.1f} s  "
     )
-    if subtotal.last is not None and subtotal.last.report_error:
-        print_lines(out, subtotal.last.report_error)
 
 
 def _reject_conflicting_options(

@@ -20,7 +20,7 @@ from bench.commands.options import (
     visibility_options,
     world_option,
 )
-from bench.commands.output import console, print_lines
+from bench.commands.output import console, print_lines, write_report
 from bench.commands.prerequisites import fetch_programs
 from bench.commands.replay import find_case, follow, print_run
 from bench.core.case import Case
@@ -82,8 +82,11 @@ def shrink_and_print(out: Console, run: Run, case: Case, limit_s: float, jobs: i
     manifest, file = store.read(run.folder).manifest, run.folder / store.SMALLEST
     best = ShrinkProgress(Violation(case, finding, run_folder=run.folder))
     store.write_atomically(file, case.to_json())
+    write_report(run.folder)
     if limit_s:
-        print_lines(out, f"{next(terminal.finding(finding))}\nthe case as found\n  {run.repeat_command}")
+        print_lines(
+            out, f"{next(terminal.finding(finding))}\nthe case as found\n  {terminal.repeat_command(run.stored)}"
+        )
         deadline_s = time.monotonic() + limit_s
         print_lines(
             out, f"shrinking {_describe_size(case)} for up to {limit_s:g} s; Ctrl-C keeps the smallest case so far"

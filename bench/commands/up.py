@@ -29,7 +29,7 @@ from bench.commands.options import (
     state_folder,
     system_option,
 )
-from bench.commands.output import cluster_table, console, print_lines, watch
+from bench.commands.output import cluster_table, console, print_lines, watch, write_report
 from bench.commands.prerequisites import fetch_programs
 from bench.core.case import Plan, Settings, plan
 from bench.core.cluster import WaitTimeoutError
@@ -45,7 +45,6 @@ from bench.report.terminal import storage_summary
 from bench.runs import store
 from bench.runs.checking import name_of
 from bench.runs.manifest import Manifest, RunKind
-from bench.runs.store import StoredRun
 from bench.systems import BUILT_IN, command_system_name, find_system
 from faults.errors import UserError
 from faults.links import BYPASS
@@ -162,22 +161,11 @@ def _run(cluster_plan: Plan, profile: str, runs: Path, options: UpOptions) -> No
             _print(out, _serve(cluster, options, shutdown, out, fetch_s))
         recording.finish(store.Findings())
     run = store.read(recording.folder)
-    _write_report(run, out)
+    if run.size_bytes <= MAX_AUTO_REPORT_BYTES:
+        write_report(run.folder)
+    else:
+        _print(out, f"to see it: {PROGRAM} show {run.id} --open")
     _print(out, storage_summary(run))
-
-
-def _write_report(run: StoredRun, out: Console) -> None:
-    """Write the report, unless the run is so large that it would delay the exit."""
-    # Imported late to speed up the start.
-    from bench.report.writer import try_write_report
-
-    message = (
-        try_write_report(run.folder)
-        if run.size_bytes <= MAX_AUTO_REPORT_BYTES
-        else f"to see it: {PROGRAM} show {run.id} --open"
-    )
-    if message:
-        _print(out, message)
 
 
 def _serve(cluster: LiveCluster, options: UpOptions, shutdown: ShutdownQueue, out: Console, fetch_s: float) -> str:

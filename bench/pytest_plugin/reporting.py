@@ -58,7 +58,7 @@ def _section(run: store.StoredRun, finding: Finding) -> Iterator[str]:
         yield from (f"  {line.rstrip()[:MAX_LOG_CHARS]}" for line in lines)
     yield f"evidence: {run.folder}"
     yield f"report:   {run.report}"
-    yield from (f"replay:   {command}" for command in terminal.repeat_commands(run))
+    yield f"replay:   {terminal.repeat_command(run)}"
 
 
 def _is_logged_by(line: str, node: str, until_s: float) -> bool:

@@ -105,14 +105,14 @@ class ClusterRun:
                 self._require(self._scenario.needs)
             except UnsupportedError as error:
                 self._outcome = Finding(checking.OUTCOME, Verdict.SKIPPED, str(error))
-                _discard_if_passed(self._config, self._conclude())
+                _report_or_discard(self._config, self._conclude())
                 raise
             with self.cluster:
                 yield self
                 if self._result is None:
                     run = self._conclude()
                     _warn_if_unknown(run)
-                    _discard_if_passed(self._config, run)
+                    _report_or_discard(self._config, run)
                     # Each test was checked when it ended, so this violation arose in a fixture's teardown.
                     if (violation := first_violation(run.findings)) and self._outcome.verdict is Verdict.VALID:
                         pytest.fail(f"{violation.check}: {violation.reason}; see {run.folder}", pytrace=False)
@@ -200,8 +200,6 @@ class ClusterRun:
         self.cluster.note(SCENARIO_END)
         self.cluster.stop()
         self._result = runner.conclude(self._scenario, self.cluster, self._recording, self._skipped, self._outcome)
-        if self._options.stores_valid_runs or self._result.verdict.exit_status:
-            self._result = replace(self._result, report_error=try_write_report(self._result.folder))
         return self._result
 
 
@@ -244,7 +242,7 @@ def _fetch(config: pytest.Config, system: str | Path, world: str) -> str:
 def _report(item: pytest.Item, run: Run, *, may_fail: bool) -> None:
     """Fail the test on a violation, or if a part of the run crashed. A check that cannot decide only warns."""
     reporting.attach(item, run.folder, run.decisive)
-    _discard_if_passed(item.config, run)
+    _report_or_discard(item.config, run)
     unknown = (found for found in run.findings if found.verdict is Verdict.UNKNOWN)
     unfinished = any(found.check == checking.OUTCOME or found.rule == checking.CRASHED for found in unknown)
     if may_fail and (run.verdict is Verdict.INVALID or unfinished):
@@ -258,9 +256,11 @@ def _warn_if_unknown(run: Run) -> None:
         warnings.warn(f"UNKNOWN {run.decisive.check}: {run.decisive.reason}; see {run.folder}", stacklevel=1)
 
 
-def _discard_if_passed(config: pytest.Config, run: Run) -> None:
+def _report_or_discard(config: pytest.Config, run: Run) -> None:
     if not run.verdict.exit_status and not config.stash[OPTIONS].stores_valid_runs:
         store.remove(run.folder)
+    elif error := try_write_report(run.folder):
+        warnings.warn(error, stacklevel=1)
 
 
 def _uncaptured(config: pytest.Config) -> contextlib.AbstractContextManager[None]:

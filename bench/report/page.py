@@ -97,10 +97,8 @@ def _embed_case(view: RunView) -> EmbeddedCase | None:
 def _next_commands(view: RunView, attached: EmbeddedCase | None) -> Iterator[tuple[str, str]]:
     """Yield (purpose, command) pairs."""
     run, manifest = view.run, view.run.manifest
-    repeat = (
-        terminal.repeat_commands(run) if attached is None else [terminal.replay_command_for(attached.file, manifest)]
-    )
-    yield from (("to reproduce", command) for command in repeat)
+    if repeat := terminal.replay_command_for(attached.file, manifest) if attached else terminal.repeat_command(run):
+        yield "to reproduce", repeat
     if run.state is RunState.ENDED and manifest.verdict is None:
         yield "to check the run", terminal.command("check", run.folder)
     if attached is not None and manifest.verdict is Verdict.INVALID:

@@ -43,7 +43,7 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
         "the end of the log": run.log_tail(LOG_TAIL),
         "evidence": [str(run.folder), *([f"digest {run.manifest.digest}"] if run.manifest.digest else [])],
         "in a browser": [str(run.report)] if run.report.exists() else [],
-        "to reproduce": list(repeat_commands(run)),
+        "to reproduce": [command] if (command := repeat_command(run)) else [],
     }
     rendered = (_section(heading, lines) for heading, lines in sections.items() if lines or heading == title)
     return "\n".join(rendered)
@@ -107,14 +107,14 @@ def finding(finding: Finding, evidence: Evidence | None = None) -> Iterator[str]
     yield from (f"{indent}active fault: {line}" for line in timeline.active_faults(evidence, finding.at_s))
 
 
-def repeat_commands(run: StoredRun) -> Iterator[str]:
-    """Yield the command that repeats the run, if there is one."""
+def repeat_command(run: StoredRun) -> str:
+    """Return the command that repeats the run, or "" if there is none."""
     manifest = run.manifest
     world = [] if manifest.world == "live" else ["--world", manifest.world]
     match manifest.kind:
         case _ if manifest.command:
             # Quoted again, so that a forged manifest cannot add a second command.
-            yield shlex.join(["pytest", *shlex.split(manifest.command)[1:]])
+            return shlex.join(["pytest", *shlex.split(manifest.command)[1:]])
         case RunKind.SCENARIO:
             name = (
                 f"{relative_path(Path(manifest.file))}::{manifest.name}" if manifest.file is not None else manifest.name
@@ -126,9 +126,10 @@ def repeat_commands(run: StoredRun) -> Iterator[str]:
             options += ["--system", manifest.plan.system] if manifest.plan.system != BUILT_IN else []
             options += ["--patience", f"{patience:g}"] if (patience := manifest.plan.settings.patience) != 1 else []
             options += ["--flaw", manifest.plan.flaw] if manifest.plan.flaw is not None else []
-            yield shlex.join([*PROGRAM.split(), "run", name, *options])
+            return shlex.join([*PROGRAM.split(), "run", name, *options])
         case RunKind.CASE:
-            yield replay_command_for(run.folder / CASE, manifest)
+            return replay_command_for(run.folder / CASE, manifest)
+    return ""
 
 
 def replay_command_for(file: Path, manifest: Manifest, *options: str) -> str:

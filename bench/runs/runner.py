@@ -1,6 +1,6 @@
 """The pipeline of one run, the same for scenarios and cases, live and simulated:
 
-    start the cluster -> play the scenario -> stop the cluster -> collect evidence -> check -> store -> report
+    start the cluster -> play the scenario -> stop the cluster -> collect evidence -> check -> store
 
 `_run` implements these steps. A case is wrapped in a scenario that runs `bench.core.nemesis`. Errors, such as a node
 that does not start, make the run UNKNOWN, so that later runs continue. Only Ctrl-C and a full disk raise exceptions.
@@ -28,12 +28,10 @@ from bench.core.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Finding, Fingerprint, Verdict, Visibility, cite, combined, first_violation
 from bench.core.workload import needs_of
 from bench.live.cluster import LiveCluster
-from bench.report import terminal
-from bench.report.writer import try_write_report
 from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
 from bench.runs.manifest import Manifest, RunKind
-from bench.runs.store import Findings, Recording
+from bench.runs.store import Findings, Recording, StoredRun
 from bench.runs.tracebacks import error_details, headline, line_of, user_traceback
 from bench.scenarios.registry import LIMIT_S, Scenario
 from bench.simulated.cluster import SimulatedCluster, observer_for
@@ -59,8 +57,6 @@ class Run:
     seconds: float
     digest: str | None
     """A digest of all events, for simulated runs."""
-    report_error: str = ""
-    """The reason why the report could not be written, or empty."""
 
     @property
     def verdict(self) -> Verdict:
@@ -78,18 +74,9 @@ class Run:
         return None if violation is None else violation.fingerprint
 
     @property
-    def case_file(self) -> Path:
-        """The path of the stored case. The file exists only if the run executed a case."""
-        return self.folder / store.CASE
-
-    @property
-    def repeat_command(self) -> str:
-        """The command that repeats the run, or empty."""
-        return next(terminal.repeat_commands(store.read(self.folder)), "") if self.folder.exists() else ""
-
-    def explain(self) -> str:
-        """Return the findings, the timeline and the end of the log as text."""
-        return terminal.explain(store.read(self.folder))
+    def stored(self) -> StoredRun:
+        """The run as it is on disk. Raises UserError if its folder was removed."""
+        return store.read(self.folder)
 
 
 def run_scenario(
@@ -198,7 +185,7 @@ def _run(
     run = conclude(scenario, cluster, recording, skipped, outcome)
     if interruption is not None:
         raise interruption
-    return replace(run, report_error=try_write_report(run.folder))
+    return run
 
 
 def conclude(

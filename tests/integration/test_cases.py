@@ -13,10 +13,11 @@ from bench.core.case import Case, Settings
 from bench.core.operations import Join
 from bench.core.schedule import AnyFault, Ask, Clients, Crash, Cut, Delay, FullDisk, Noise, Pause, Schedule, Write
 from bench.core.verdict import Verdict
+from bench.report.terminal import explain
 from bench.runs import case_file
 from bench.runs.checking import CASE_CHECKS, run_check
 from bench.runs.runner import Run, run_case
-from bench.runs.store import read
+from bench.runs.store import CASE, read
 from tests.marks import long_except
 
 NODES = ("n1", "n2", "n3", "n4")
@@ -45,7 +46,7 @@ def run_from_file(case: Case, world: str, folder: Path) -> Run:
 @pytest.mark.parametrize("world", ["live", "simulated"])
 def test_faults_start_in_order_and_all_end(world: str, tmp_path: Path) -> None:
     run = run_from_file(case_of(*FAULTS, length_s=4.5), world, tmp_path)
-    assert run.verdict is Verdict.VALID, run.explain()
+    assert run.verdict is Verdict.VALID, explain(run.stored)
     evidence = read(run.folder).evidence()
     events = [
         (record["event"], record["fault"]) for record in evidence.timeline if record["event"] in ("begins", "over")
@@ -69,17 +70,17 @@ def test_seeded_bug_in_case_file_is_detected(world: str, tmp_path: Path) -> None
     """A node that never adopts a higher term cannot follow any leader."""
     run = run_from_file(case_of(length_s=0.5, flaw="stuck_terms"), world, tmp_path)
     violated = [finding.check for finding in run.findings if finding.verdict is Verdict.INVALID]
-    assert violated[:1] == ["nodes_converge"], run.explain()
-    assert set(violated) <= {"nodes_converge", "healthy_majority_is_available"}, run.explain()
+    assert violated[:1] == ["nodes_converge"], explain(run.stored)
+    assert set(violated) <= {"nodes_converge", "healthy_majority_is_available"}, explain(run.stored)
 
 
 def test_live_run_drops_and_reports_unsupported_faults(toxiproxy: Path, tmp_path: Path) -> None:
     case = case_of(Clients(at_s=0, for_s=1, number=1), Noise(at_s=0.2, for_s=0.5, loss=0.5), length_s=1)
     run = run_from_file(case, "live", tmp_path)
-    assert run.verdict is Verdict.VALID, run.explain()
+    assert run.verdict is Verdict.VALID, explain(run.stored)
     (left_out,) = run.findings[0].details
     assert "messages are lost (50%)" in left_out
-    stored = case_file.load(run.case_file)
+    stored = case_file.load(run.folder / CASE)
     assert stored.schedule.faults == case.schedule.faults[:1], "the stored case omits the dropped fault"
 
 

@@ -13,6 +13,7 @@ from click.testing import CliRunner
 from bench.cli import cli
 from bench.core.verdict import Verdict
 from bench.corpus import THIRD_PARTY_BUGS
+from bench.report.terminal import explain
 from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
 from bench.systems import SHIPPED, find_system
@@ -44,7 +45,7 @@ def test_a_shipped_system_serves_clients(system: str, tmp_path: Path) -> None:
     require(system)
     name = "power_loss" if find_system(system).why_unsupported("leader") else "three_nodes"
     run = run_scenario(SCENARIOS[name], runs=tmp_path, world="live", system=system)
-    assert run.verdict is Verdict.VALID, run.explain()
+    assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
 @pytest.mark.long

@@ -16,6 +16,7 @@ from bench.core.schedule import AnyFault, Clients, Crash, Cut, FullDisk, Pause, 
 from bench.core.verdict import Verdict
 from bench.live.cluster import LiveCluster
 from bench.live.control_commands import Commands
+from bench.report.terminal import explain
 from bench.runs.runner import run_case, run_scenario
 from bench.scenarios import SCENARIOS
 from bench.scenarios.steps import write_more
@@ -98,7 +99,7 @@ def test_clients_do_not_retry_writes(cluster: LiveCluster) -> None:
 @pytest.mark.parametrize("name", long_except([ONE_WAY_CUT], [ONE_WAY_CUT, "kill_leader"]))
 def test_scenarios_pass_black_box_checks(name: str, tmp_path: Path, toxiproxy: Path) -> None:
     done = run_scenario(SCENARIOS[name], runs=tmp_path, world="live", system=SYSTEM)
-    assert done.verdict is Verdict.VALID, done.explain()
+    assert done.verdict is Verdict.VALID, explain(done.stored)
     verdicts = {finding.check: finding.verdict for finding in done.findings}
     assert (verdicts["linearizable"], verdicts["traces_follow_raft"]) == (Verdict.VALID, Verdict.SKIPPED)
 
@@ -137,5 +138,5 @@ def test_etcd_survives_random_faults_and_nothing_leaks(tmp_path: Path, toxiproxy
     settings = Settings().with_profile("low-latency")
     case = Case(schedule=schedule, settings=settings, system=SYSTEM, workload="register", retries=False)
     done = run_case(case, runs=tmp_path, world="live")
-    assert done.verdict is Verdict.VALID, done.explain()
+    assert done.verdict is Verdict.VALID, explain(done.stored)
     assert count_resources() == before

@@ -12,6 +12,7 @@ from bench.core.case import plan
 from bench.core.operations import Freshness, Get, Outcome
 from bench.core.verdict import Verdict
 from bench.live.cluster import LiveCluster
+from bench.report.terminal import explain
 from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
 from bench.systems import find_system
@@ -64,7 +65,7 @@ def test_a_wiped_member_rejoins_and_catches_up(cluster: LiveCluster) -> None:
 @pytest.mark.parametrize("name", ["kill_leader", "split_brain[leader_alone-nothing_in-blackhole]"])
 def test_built_in_scenarios_pass(name: str, konsul: str, tmp_path: Path, toxiproxy: Path) -> None:
     done = run_scenario(SCENARIOS[name], runs=tmp_path, world="live", system=konsul)
-    assert done.verdict is Verdict.VALID, done.explain()
+    assert done.verdict is Verdict.VALID, explain(done.stored)
     verdicts = {finding.check: finding.verdict for finding in done.findings}
     assert (verdicts["linearizable"], verdicts["traces_follow_raft"]) == (Verdict.VALID, Verdict.SKIPPED)
 

@@ -24,6 +24,7 @@ from bench.core.schedule import Clients, Crash, PowerLoss, Schedule, Write
 from bench.core.verdict import Verdict, Visibility, first_violation
 from bench.live.control_commands import Commands
 from bench.report.run_view import view_of
+from bench.report.terminal import explain
 from bench.runs import case_file, store
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios import SCENARIOS, members
@@ -58,7 +59,7 @@ def played(system: str, toxiproxy: Path, runs: Path) -> Run:
 def test_a_database_that_loses_writes_is_invalid(tmp_path: Path, toxiproxy: Path) -> None:
     done = played(str(TOYS / "forgetful.toml"), toxiproxy, tmp_path)
     found = first_violation(done.findings)
-    assert found is not None, done.explain()
+    assert found is not None, explain(done.stored)
     assert (found.check, found.detected_by) == ("linearizable", Visibility.BLACK_BOX)
     explanation = view_of(store.read(done.folder)).explanation
     assert explanation is not None
@@ -67,7 +68,7 @@ def test_a_database_that_loses_writes_is_invalid(tmp_path: Path, toxiproxy: Path
 
 def test_a_correct_database_is_valid(tmp_path: Path, toxiproxy: Path) -> None:
     done = played(str(TOYS / "register.toml"), toxiproxy, tmp_path)
-    assert done.verdict is Verdict.VALID, done.explain()
+    assert done.verdict is Verdict.VALID, explain(done.stored)
 
 
 def test_a_case_reads_back_acknowledged_writes(tmp_path: Path, toxiproxy: Path) -> None:
@@ -76,8 +77,8 @@ def test_a_case_reads_back_acknowledged_writes(tmp_path: Path, toxiproxy: Path) 
     case = Case(schedule=schedule, workload="keys", retries=False, system=system)
     done = run_case(case, runs=tmp_path, world="live")
     kept = next(finding for finding in done.findings if finding.check == "acknowledged_writes_survive")
-    assert kept.verdict is Verdict.VALID, done.explain()
-    assert case_file.read(done.case_file).system == system
+    assert kept.verdict is Verdict.VALID, explain(done.stored)
+    assert case_file.read(done.folder / "case.json").system == system
 
 
 def test_a_power_loss_discards_unsynced_writes_since_the_cluster_was_ready(tmp_path: Path, toxiproxy: Path) -> None:
@@ -99,7 +100,7 @@ def test_the_documented_example_class_works(tmp_path: Path, toxiproxy: Path) -> 
     (tmp_path / "my_system.py").write_text(source)
     shutil.copy(TOYS / "register.py", tmp_path / "mydb.py")
     done = played(str(tmp_path / "my_system.py"), toxiproxy, tmp_path / "runs")
-    assert done.verdict is Verdict.VALID, done.explain()
+    assert done.verdict is Verdict.VALID, explain(done.stored)
 
 
 @pytest.mark.parametrize(
@@ -117,7 +118,7 @@ def test_a_scenario_that_the_description_rules_out_is_skipped_before_any_node_st
 ) -> None:
     system = str(TOYS / toy) if toy else command_system_name("sleep 60")
     done = run_scenario(SCENARIOS[name], runs=tmp_path, world="live", system=system)
-    assert done.verdict is Verdict.SKIPPED, done.explain()
+    assert done.verdict is Verdict.SKIPPED, explain(done.stored)
     assert reason in reasons(done)
     assert not store.read(done.folder).evidence().timeline
 
@@ -127,7 +128,7 @@ def test_etcd_described_in_toml_passes_kill_leader(tmp_path: Path, toxiproxy: Pa
         pytest.skip("there is no etcd on PATH; Debian has it as etcd-server")
     system, world = str(TOYS / "etcd.toml"), "live"
     done = run_scenario(SCENARIOS["kill_leader"], runs=tmp_path, world=world, system=system)
-    assert done.verdict is Verdict.VALID, done.explain()
+    assert done.verdict is Verdict.VALID, explain(done.stored)
     with unopened(plan(1, system=system), tmp_path, toxiproxy) as found, found:
         client = found.client(found.wait_for_leader())
         written = client.put("k", "a")
@@ -331,7 +332,9 @@ def test_a_node_may_exit_after_asking_for_an_operator(
     schedule = Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2", "n3"), length_s=1, faults=faults)
     case = Case(schedule=schedule, workload="keys", retries=False, system=str(tmp_path))
     run = run_case(case, runs=tmp_path / "runs", world="live")
-    assert [found.verdict for found in run.findings if found.check == "no_node_crashes"] == [verdict], run.explain()
+    assert [found.verdict for found in run.findings if found.check == "no_node_crashes"] == [verdict], explain(
+        run.stored
+    )
 
 
 def test_a_node_with_huge_output_does_not_block_the_start(here: Path, toxiproxy: Path) -> None:
@@ -350,7 +353,7 @@ def test_a_case_is_unknown_if_a_node_never_reports_its_status(tmp_path: Path, mo
     schedule = Schedule(nodes=("n1", "n2"), members=("n1", "n2"), length_s=1, faults=())
     case = Case(schedule=schedule, workload="keys", retries=False, system=str(system))
     run = run_case(case, runs=tmp_path, world="live")
-    assert (run.verdict, "false exited" in run.decisive.reason) == (Verdict.UNKNOWN, True), run.explain()
+    assert (run.verdict, "false exited" in run.decisive.reason) == (Verdict.UNKNOWN, True), explain(run.stored)
 
 
 DIALER = """

@@ -15,6 +15,7 @@ from selenium.webdriver.support.wait import WebDriverWait
 from bench.core.operations import Put
 from bench.core.verdict import Visibility
 from bench.corpus import BUGS
+from bench.report.writer import write
 from bench.runs import case_file
 from bench.runs.runner import run_case, run_scenario
 from bench.scenarios import SCENARIOS, Cluster
@@ -35,7 +36,8 @@ def report(browser: Chrome, tmp_path: Path) -> Chrome:
     """Open the report of a stale read."""
     case = case_file.load(BUGS["local_read"].case_file)
     run = run_case(case, runs=tmp_path, world="simulated", name="local_read", visibility=Visibility.BLACK_BOX)
-    browser.get((run.folder / "report.html").as_uri())
+    write(run.stored)
+    browser.get(run.stored.report.as_uri())
     return browser
 
 
@@ -110,7 +112,8 @@ def test_client_values_are_never_executed(browser: Chrome, tmp_path: Path) -> No
 
     scenario = replace(SCENARIOS["three_nodes"], name="hostile", play=hostile)
     run = run_scenario(scenario, runs=tmp_path, world="simulated")
-    browser.get((run.folder / "report.html").as_uri())
+    write(run.stored)
+    browser.get(run.stored.report.as_uri())
     assert key in find(browser, ".findings").text
     assert browser.title == "hostile: INVALID"
     assert errors(browser) == []

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from bench.core.verdict import Verdict
+from bench.report.terminal import explain
 from bench.runs import store
 from bench.runs.checking import recheck
 from bench.runs.runner import run_scenario
@@ -40,5 +41,5 @@ def test_a_scenario_passes_live_and_when_checked_again(name: str, tmp_path: Path
     run = run_scenario(SCENARIOS[name], runs=tmp_path, world="live")
     if run.verdict is Verdict.SKIPPED and run.findings[0].check in SCENARIOS[name].needs:
         pytest.skip(run.findings[0].reason)
-    assert run.verdict is Verdict.VALID, run.explain()
+    assert run.verdict is Verdict.VALID, explain(run.stored)
     assert recheck(store.read(run.folder)).agrees

@@ -26,6 +26,14 @@ def doomed(_: Cluster) -> None:
     raise AssertionError("it was not to be")
 
 
+@pytest.fixture
+def unstored(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let `run` show runs that are not on disk."""
+    monkeypatch.setattr(run, "write_report", lambda _: None)
+    monkeypatch.setattr(Run, "stored", property(lambda run: run.folder))
+    monkeypatch.setattr("bench.report.terminal.explain", lambda folder: f"why {folder.name}")
+
+
 def test_summary_lists_folders_of_failed_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("BENCH_RUNS", str(tmp_path))
     monkeypatch.setitem(SCENARIOS, "doomed", scenarios_of(doomed)[0])
@@ -36,6 +44,7 @@ def test_summary_lists_folders_of_failed_runs(tmp_path: Path, monkeypatch: pytes
     for seed, kept in enumerate((first, second)):
         manifest = store.read(Path(kept.strip())).manifest
         assert (manifest.verdict, manifest.plan.seed) == (Verdict.INVALID, seed)
+    assert [stored.report.exists() for stored in store.runs_in(tmp_path).runs] == [True] * 4
 
 
 def test_too_few_nodes_are_refused() -> None:
@@ -43,6 +52,7 @@ def test_too_few_nodes_are_refused() -> None:
     assert (result.exit_code, "needs at least 3 nodes" in result.output) == (2, True)
 
 
+@pytest.mark.usefixtures("unstored")
 def test_summary_truncates_many_failures(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     numbers = itertools.count()
 
@@ -52,7 +62,6 @@ def test_summary_truncates_many_failures(tmp_path: Path, monkeypatch: pytest.Mon
 
     monkeypatch.setenv("BENCH_RUNS", str(tmp_path))
     monkeypatch.setattr(run, "run_scenario", one_in_two)
-    monkeypatch.setattr(Run, "explain", lambda _: "")
     result = CliRunner().invoke(cli, ["run", "three_nodes", "--world", "simulated", "--seeds", "0-9999"])
     assert result.exit_code == 2
     _, _, summary = result.output.partition("5000 of 10000 VALID")
@@ -62,6 +71,7 @@ def test_summary_truncates_many_failures(tmp_path: Path, monkeypatch: pytest.Mon
     assert f"UNKNOWN   10.0 s  three_nodes: 5000 of 10000 seeds were UNKNOWN: {seeds}\n" in result.output
 
 
+@pytest.mark.usefixtures("unstored")
 def test_only_first_failing_seed_is_explained(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     verdicts = {2: Verdict.UNKNOWN, 5: Verdict.INVALID, 6: Verdict.INVALID, 7: Verdict.INVALID}
 
@@ -70,7 +80,6 @@ def test_only_first_failing_seed_is_explained(tmp_path: Path, monkeypatch: pytes
 
     monkeypatch.setenv("BENCH_RUNS", str(tmp_path))
     monkeypatch.setattr(run, "run_scenario", fake_run)
-    monkeypatch.setattr(Run, "explain", lambda run: f"why {run.folder.name}")
     result = CliRunner().invoke(cli, ["run", "three_nodes", "--world", "simulated", "--seeds", "0,2,5-9,20"])
     assert result.output.splitlines()[:2] == [
         "why 2",
@@ -79,6 +88,7 @@ def test_only_first_failing_seed_is_explained(tmp_path: Path, monkeypatch: pytes
     assert result.exit_code == 1
 
 
+@pytest.mark.usefixtures("unstored")
 def test_patterns_and_all_select_scenarios(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def fake_run(scenario: Scenario, **_: object) -> Run:
         return Run(scenario.name, tmp_path, (Finding("outcome", Verdict.VALID, ""),), 0.0, None)

@@ -20,7 +20,7 @@ from bench.core.operations import Put
 from bench.core.verdict import Verdict
 from bench.corpus import BUGS
 from bench.report.page import describe_check
-from bench.report.writer import try_write_report
+from bench.report.writer import try_write_report, write
 from bench.runs import case_file, store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.runner import Run, run_case, run_scenario
@@ -39,7 +39,9 @@ def bench(*arguments: object) -> Result:
 
 def run_three_nodes(runs: Path, **changes: object) -> Run:
     scenario = replace(SCENARIOS["three_nodes"], **changes)  # type: ignore[arg-type]
-    return run_scenario(scenario, runs=runs, world="simulated", seed=7)
+    run = run_scenario(scenario, runs=runs, world="simulated", seed=7)
+    write(run.stored)
+    return run
 
 
 def page_of(folder: Path) -> str:
@@ -53,6 +55,7 @@ def test_report_describes_explains_and_reproduces_violation(
     runs: Path,
 ) -> None:
     result = run_case(case_file.load(BUGS["no_prev_check"].case_file), runs=runs, world="simulated", name="bug")
+    write(result.stored)
     page = page_of(result.folder)
     (violation,) = [finding for finding in result.findings if finding.verdict is Verdict.INVALID]
     assert f'data-at="{violation.at_s}">{violation.reason}</a>' in page

@@ -23,6 +23,7 @@ from bench.core.operations import Outcome
 from bench.core.schedule import AnyFault, Clients, Cut, Delay, JoinAtWrongAddress, Noise, Schedule, SlowDisk
 from bench.core.verdict import Check, Finding, Verdict, Visibility
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
+from bench.report.terminal import explain
 from bench.runs import checking, runner, store
 from bench.runs.checking import recheck
 from bench.runs.runner import Run, run_case, run_scenario
@@ -443,4 +444,4 @@ def test_violation_reports_its_visibility(tmp_path: Path) -> None:
     for flaw, detected_by in by_flaw.items():
         result = run_case(case_of(0, 5, flaw), runs=tmp_path, world="simulated")
         assert detected_by in {item.detected_by for item in result.findings if item.verdict is Verdict.INVALID}
-        assert f"detected by {detected_by.description}" in result.explain()
+        assert f"detected by {detected_by.description}" in explain(result.stored)

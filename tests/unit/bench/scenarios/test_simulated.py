@@ -16,6 +16,7 @@ from bench.core.cluster import ViolationError
 from bench.core.schedule import Clients, Cut, Drift, Schedule
 from bench.core.verdict import Verdict
 from bench.live import capabilities as live
+from bench.report.terminal import explain
 from bench.runs import runner
 from bench.runs.checking import recheck
 from bench.runs.runner import run_case, run_scenario
@@ -36,7 +37,7 @@ SEED = 1
 @pytest.mark.parametrize("scenario", SCENARIOS.values(), ids=SCENARIOS.keys())
 def test_scenario_is_valid(scenario: Scenario, tmp_path: Path) -> None:
     finished = run_scenario(scenario, runs=tmp_path, world="simulated", seed=SEED)
-    assert finished.verdict in (Verdict.VALID, Verdict.SKIPPED), finished.explain()
+    assert finished.verdict in (Verdict.VALID, Verdict.SKIPPED), explain(finished.stored)
     assert recheck(read(finished.folder)).agrees
 
 
@@ -75,7 +76,7 @@ def test_unsupported_scenario_is_skipped_with_a_reason(tmp_path: Path) -> None:
 
     finished = run_scenario(make_scenario(play, needs=("memory_limit",)), runs=tmp_path, world="simulated")
     assert (finished.verdict, finished.verdict.exit_status) == (Verdict.SKIPPED, 0)
-    assert "share the memory of one process" in finished.explain()
+    assert "share the memory of one process" in explain(finished.stored)
 
 
 def test_failure_reports_the_line_and_recent_events(tmp_path: Path) -> None:
@@ -84,8 +85,8 @@ def test_failure_reports_the_line_and_recent_events(tmp_path: Path) -> None:
 
     finished = run_scenario(make_scenario(play), runs=tmp_path, world="simulated")
     assert finished.verdict is Verdict.INVALID
-    assert "the sky is green" in finished.explain()
-    assert "the end of the log" in finished.explain(), "the end of the log is shown"
+    assert "the sky is green" in explain(finished.stored)
+    assert "the end of the log" in explain(finished.stored), "the end of the log is shown"
 
 
 def test_violation_between_steps_is_detected_immediately(tmp_path: Path) -> None:
@@ -96,7 +97,7 @@ def test_violation_between_steps_is_detected_immediately(tmp_path: Path) -> None
 
     finished = run_scenario(make_scenario(play), runs=tmp_path, world="simulated")
     assert finished.verdict is Verdict.INVALID
-    assert "term_increases" in finished.explain()
+    assert "term_increases" in explain(finished.stored)
 
 
 class ForbidCommands(Invariants):
@@ -134,7 +135,7 @@ def test_frozen_leader_clock_makes_only_the_leader_check_unknown(seed: int, tmp_
     nodes = ("n1", "n2", "n3")
     case = Case(schedule=Schedule(nodes=nodes, members=nodes, length_s=8, faults=faults), seed=seed)
     finished = run_case(case, runs=tmp_path, world="simulated")
-    assert finished.verdict is Verdict.UNKNOWN, finished.explain()
+    assert finished.verdict is Verdict.UNKNOWN, explain(finished.stored)
     assert {finding.check for finding in finished.findings if finding.verdict is not Verdict.VALID} == {
         "one_leader_at_a_time"
     }
