@@ -33,7 +33,6 @@ JUNIT_ELEMENTS = {
     Verdict.SKIPPED: ("skipped", "skipped"),
 }
 """The JUnit element and counter attribute for each verdict. A test case with no such element passed."""
-FAILED = (Verdict.INVALID, Verdict.UNKNOWN)
 REPLACE_ERRNOS = (errno.EBUSY, errno.EACCES, errno.EPERM)
 """If an atomic replace fails with one of these, as on a bind mount, the file is written in place."""
 
@@ -47,7 +46,8 @@ class ScenarioResult:
     """None if the scenario never started."""
     run: Run | None
     """None if the run did not finish."""
-    failure_text: str = ""
+    error: str = ""
+    """The reason why the run did not finish."""
 
     @property
     def verdict(self) -> Verdict:
@@ -62,9 +62,6 @@ class Report:
     profile: str
     flaw: str | None
     evidence: Path
-    keep_results: bool
-    """Whether to keep each result. Off unless a report is requested, to save memory."""
-    explain_failures: bool
     waiting: list[Scenario]
     """The scenarios that have not started yet."""
     results: list[ScenarioResult] = field(default_factory=list)
@@ -78,16 +75,17 @@ class Report:
         self.current = scenario, seed
         try:
             run = play()
-        except KeyboardInterrupt:
-            self.results.append(ScenarioResult(scenario, seed, None, "interrupted"))
+        except (KeyboardInterrupt, Exception) as error:
+            reason = "interrupted" if isinstance(error, KeyboardInterrupt) else f"the run failed: {error}"
+            self.results.append(ScenarioResult(scenario, seed, None, reason))
             raise
-        except Exception as error:
-            self.results.append(ScenarioResult(scenario, seed, None, f"the run failed: {error}"))
-            raise
-        if self.keep_results:
-            failure_text = terminal.explain(run.stored) if self.explain_failures and run.verdict in FAILED else ""
-            self.results.append(ScenarioResult(scenario, seed, run, failure_text))
+        self.results.append(ScenarioResult(scenario, seed, run))
         return run
+
+    @property
+    def runs(self) -> list[Run]:
+        """The finished runs."""
+        return [result.run for result in self.results if result.run is not None]
 
     @property
     def all(self) -> list[ScenarioResult]:
@@ -105,7 +103,7 @@ class Report:
             "flaw": self.flaw,
             "verdict": worst(verdicts),
             "totals": {verdict: verdicts[verdict] for verdict in Verdict},
-            "seconds": round(sum(result.run.seconds for result in self.results if result.run is not None), 3),
+            "seconds": round(sum(run.seconds for run in self.runs), 3),
             "interrupted": self.interrupted,
             "evidence": str(self.evidence),
             "runs": [
@@ -114,11 +112,7 @@ class Report:
                     "family": result.scenario.family,
                     "file": str(result.scenario.file) if result.scenario.file is not None else None,
                     "seed": self.seed_of(result),
-                    **(
-                        as_json(result.run)
-                        if result.run is not None
-                        else {"verdict": result.verdict, "error": result.failure_text}
-                    ),
+                    **(as_json(result.run) if result.run else {"verdict": result.verdict, "error": result.error}),
                 }
                 for result in self.all
             ],
@@ -255,8 +249,9 @@ def _add_case(suite: ET.Element, result: ScenarioResult, world: str, seed: int |
     name = scenario.name if seed is None else f"{scenario.name}, seed {seed}"
     case = _add(suite, "testcase", classname=f"{world}.{module}", name=name, time=_seconds([result]))
     if result.verdict in JUNIT_ELEMENTS:
-        message = reasons(result.run) if result.run is not None else result.failure_text
-        _add(case, JUNIT_ELEMENTS[result.verdict][0], result.failure_text, type=result.verdict, message=message)
+        message = reasons(result.run) if result.run else result.error
+        text = terminal.explain(result.run.stored) if result.run and result.verdict.exit_status else result.error
+        _add(case, JUNIT_ELEMENTS[result.verdict][0], text, type=result.verdict, message=message)
     if result.run is not None:
         _add(case, "system-out", f"evidence in {result.run.folder}")
 

@@ -8,8 +8,7 @@ import os
 import sys
 import threading
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 
@@ -116,33 +115,27 @@ def run_command(
     with stdout_for_json(as_json) as stdout:
         chosen = [_require_size(scenario, nodes) for scenario in select_scenarios(scenarios)]
         folder = runs_folder().absolute()
-        out, tally = console(stderr=as_json), _Tally()
-        keep_results = as_json or junit is not None
-        report = Report(
-            world, profile, flaw, folder, keep_results=keep_results, explain_failures=junit is not None, waiting=chosen
-        )
+        out, report = console(stderr=as_json), Report(world, profile, flaw, folder, waiting=chosen)
         with writing_report(report, stdout if as_json else None, junit), out.status("starting") as progress:
-            options = {"nodes": nodes, "profile": profile, "system": system or BUILT_IN, "flaw": flaw}
-            limit_s = limit and limit / 1000
             runner = partial(
                 _runner_for(world, progress, keep, system or BUILT_IN),
                 runs=folder,
-                limit_s=limit_s,
+                nodes=nodes,
+                profile=profile,
+                system=system or BUILT_IN,
+                flaw=flaw,
+                limit_s=limit and limit / 1000,
                 patience=patience,
-                **options,
             )
             try:
                 for number, scenario in enumerate(chosen, 1):
                     report.waiting = chosen[number:]
                     title = f"{number} of {len(chosen)}: {scenario.name}"
-                    seed_iterator = _with_progress(chosen_seeds, title, progress.update)
-                    _run_seeds(scenario, seed_iterator, runner, report, tally, out)
+                    _run_seeds(scenario, _with_progress(chosen_seeds, title, progress.update), runner, report, out)
             finally:
-                for line in tally.summary(folder):
-                    print_lines(out, line)
-                if tally.count and report.waiting:
-                    print_lines(out, f"not run: {_abbreviate(scenario.name for scenario in report.waiting)}")
-    _exit(out, tally.verdict.exit_status)
+                if report.runs:
+                    print_lines(out, "\n".join(_summary(report)))
+    _exit(out, worst(run.verdict for run in report.runs).exit_status)
 
 
 def _abbreviate(names: Iterable[str]) -> str:
@@ -157,21 +150,22 @@ def _with_progress(seeds: Iterable[int], title: str, update: Callable[[str], Non
 
 
 def _run_seeds(
-    scenario: Scenario, seeds: Iterable[int], runner: Callable[..., Run], report: Report, tally: _Tally, out: Console
+    scenario: Scenario, seeds: Iterable[int], runner: Callable[..., Run], report: Report, out: Console
 ) -> None:
     """Run the scenario with each seed, stopping if it is skipped. Explain only the first failure in full."""
-    subtotal = _Tally()
+    runs: dict[int, Run] = {}
+    is_explained = False
     for seed in seeds:
-        run = report.record(scenario, seed, partial(runner, scenario, seed=seed))
+        run = runs[seed] = report.record(scenario, seed, partial(runner, scenario, seed=seed))
         write_report(run.folder)
-        if subtotal.add(seed, run) and len(subtotal.failures) == 1:
+        if run.verdict in FAILURE_LABELS and not is_explained:
             print_lines(out, terminal.explain(run.stored))
-        tally.add(seed, run)
+            is_explained = True
         if run.verdict is Verdict.SKIPPED:
             break
-    colour = VERDICT_COLOURS[subtotal.verdict]
+    verdict, seconds = worst(run.verdict for run in runs.values()), sum(run.seconds for run in runs.values())
     print_lines(
-        out, subtotal.describe(scenario.name), beside=f"[{colour}]{subtotal.verdict:8}[/] {subtotal.seconds:5.1f} s  "
+        out, _describe(scenario.name, runs), beside=f"[{VERDICT_COLOURS[verdict]}]{verdict:8}[/] {seconds:5.1f} s  "
     )
 
 
@@ -205,65 +199,34 @@ def _runner_for(world: str, progress: Status, keep: bool, system: str) -> Callab
     return keeping_runner(progress) if keep else partial(run_scenario, world="live")
 
 
-@dataclass
-class _Tally:
-    """Totals over runs. Keeps only a few `Run` objects, to bound memory."""
+def _describe(name: str, runs: Mapping[int, Run]) -> str:
+    """Summarise the runs of one scenario, given by seed."""
+    *earlier, last = runs.values()
+    if last.verdict is Verdict.SKIPPED:
+        return f"{name}; {reasons(last)}"
+    if not earlier:
+        return name
+    failures = [
+        f"{len(seeds)} of {len(runs)} seeds {label}: {format_seeds(seeds)}"
+        for verdict, label in FAILURE_LABELS.items()
+        if (seeds := [seed for seed, run in runs.items() if run.verdict is verdict])
+    ]
+    return f"{name}: {'; '.join(failures)}" if failures else f"{name} ({len(runs)} seeds)"
 
-    verdicts: Counter[Verdict] = field(default_factory=Counter)
-    seconds: float = 0.0
-    last: Run | None = None
-    failures: list[Run] = field(default_factory=list)
-    """The first MAX_LISTED runs that are INVALID or UNKNOWN."""
-    seeds: dict[Verdict, list[int]] = field(default_factory=lambda: {verdict: [] for verdict in FAILURE_LABELS})
-    """The seeds of all failed runs."""
 
-    def add(self, seed: int, run: Run) -> bool:
-        """Count the run, and return whether it failed."""
-        self.verdicts[run.verdict] += 1
-        self.seconds += run.seconds
-        self.last = run
-        if run.verdict not in FAILURE_LABELS:
-            return False
-        self.seeds[run.verdict].append(seed)
-        if len(self.failures) < MAX_LISTED:
-            self.failures.append(run)
-        return True
-
-    @property
-    def count(self) -> int:
-        return self.verdicts.total()
-
-    @property
-    def verdict(self) -> Verdict:
-        return worst(self.verdicts)
-
-    def describe(self, name: str) -> str:
-        """Summarise one scenario over all its seeds."""
-        if self.last is not None and self.last.verdict is Verdict.SKIPPED:
-            return f"{name}; {reasons(self.last)}"
-        if self.count == 1:
-            return name
-        failures = [
-            f"{len(seeds)} of {self.count} seeds {FAILURE_LABELS[verdict]}: {format_seeds(seeds)}"
-            for verdict, seeds in self.seeds.items()
-            if seeds
-        ]
-        return f"{name}: {'; '.join(failures)}" if failures else f"{name} ({self.count} seeds)"
-
-    def summary(self, folder: Path) -> Iterator[str]:
-        """Yield the totals and the folders of failed runs, or nothing if there were no runs."""
-        if not self.count:
-            return
-        skipped = self.verdicts[Verdict.SKIPPED]
-        also = f", {skipped} SKIPPED" if skipped else ""
-        yield f"{self.verdicts[Verdict.VALID]} of {self.count} VALID{also}; evidence in"
-        yield f"  {folder}"
-        for title, group in itertools.groupby(self.failures, key=_headline):
-            yield title
-            yield from (f"  {run.folder}" for run in group)
-        more = sum(len(seeds) for seeds in self.seeds.values()) - len(self.failures)
-        if more:
-            yield f"and {more} more"
+def _summary(report: Report) -> Iterator[str]:
+    """Yield the totals, the folders of failed runs, and the scenarios that were not run."""
+    verdicts = Counter(run.verdict for run in report.runs)
+    skipped = f", {verdicts[Verdict.SKIPPED]} SKIPPED" if verdicts[Verdict.SKIPPED] else ""
+    yield f"{verdicts[Verdict.VALID]} of {verdicts.total()} VALID{skipped}; evidence in\n  {report.evidence}"
+    failed = [run for run in report.runs if run.verdict in FAILURE_LABELS]
+    for title, group in itertools.groupby(failed[:MAX_LISTED], key=_headline):
+        yield title
+        yield from (f"  {run.folder}" for run in group)
+    if len(failed) > MAX_LISTED:
+        yield f"and {len(failed) - MAX_LISTED} more"
+    if report.waiting:
+        yield f"not run: {_abbreviate(scenario.name for scenario in report.waiting)}"
 
 
 def _headline(run: Run) -> str:
