@@ -96,6 +96,7 @@ patience_option = click.option(
     metavar="FACTOR",
     help="Multiply every deadline for the cluster by this, for a slow system or machine.",
 )
+json_option = click.option("--json", "wants_json", is_flag=True, help="Print the result as JSON.")
 jobs_option = click.option(
     "--jobs", type=click.IntRange(1, 256), help="Parallel runs; by default one per core, or per two cores if live."
 )

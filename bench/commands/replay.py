@@ -5,9 +5,8 @@ from __future__ import annotations
 import json
 import sys
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from pathlib import Path
 
 import click
 from rich.console import Console
@@ -16,6 +15,7 @@ from bench import PROGRAM
 from bench.commands.ci_output import as_json
 from bench.commands.options import (
     jobs_option,
+    json_option,
     patience_option,
     require_simulatable,
     runs_folder,
@@ -31,10 +31,11 @@ from bench.core.verdict import Verdict, Visibility, worst
 from bench.corpus import THIRD_PARTY_BUGS
 from bench.report import terminal
 from bench.report.run_view import view_of
-from bench.runs import case_file, store
-from bench.runs.runner import Run, run_case, run_scenario
+from bench.runs import case_file
+from bench.runs.runner import Run, run_scenario
 from bench.scenarios.files import select_scenarios
-from bench.search.live import live_pool, repeated
+from bench.search.trial import Trial
+from bench.search.worlds import WORLDS, World
 from bench.systems import BUILT_IN
 from faults.errors import UserError
 
@@ -48,7 +49,7 @@ from faults.errors import UserError
 @click.option("--tries", type=click.IntRange(1), default=1, help="Live only: run it N times and count failures.")
 @click.option("--rounds", type=click.IntRange(1, 100), default=1, help="Repeat the schedule N times in each run.")
 @jobs_option
-@click.option("--json", "wants_json", is_flag=True, help="Print the result as JSON.")
+@json_option
 def replay_command(
     source: str,
     world: str,
@@ -69,47 +70,47 @@ def replay_command(
     """
     if source in THIRD_PARTY_BUGS:
         sys.exit(_replay_bug(source, system, patience, tries, wants_json).exit_status)
-    case, name, stored_visibility = find_case(source, system)
-    case, visibility = repeated(case.with_patience(patience), rounds), visibility or stored_visibility
-    require_simulatable(world, case.system)
-    out, runs = console(stderr=wants_json), runs_folder().absolute()
-    if world == "live":
-        fetch_programs(system=case.system)
-    elif tries > 1:
+    case, name, stored_visibility = case_file.find(source, system, runs_path())
+    case, out = case.with_patience(patience).repeated(rounds), console(stderr=wants_json)
+    prepared = prepare_world(world, case.system, name, visibility or stored_visibility, jobs)
+    if prepared.IS_DETERMINISTIC and tries > 1:
         raise UserError("--tries is for --world live: simulated runs are deterministic")
     done: list[Run] = []
     try:
         if tries == 1:
             with out.status("running"):
-                done.append(run_case(case, runs=runs, world=world, name=name, visibility=visibility))
+                done.append(prepared.record(case))
+            write_report(done[0].folder)
         else:
-            with live_pool(runs, name, visibility, jobs) as run_cases:
-                follow(out, run_cases([case] * tries), done)
+            with prepared.workers() as workers:
+                done.extend(trial.run for trial in follow(out, workers.map(prepared.run, [case] * tries)) if trial.run)
     finally:
         verdicts = Counter(run.verdict for run in done)
         shown = next((run for run in done if run.verdict is worst(verdicts)), None)
+        for verdict, count in verdicts.items() if tries > 1 else ():
+            print_lines(out, f"{count} of {len(done)} {verdict}")
         if wants_json:
             result = as_json(shown) if shown else {"verdict": Verdict.UNKNOWN}
             click.echo(json.dumps({**result, "tries": verdicts}, indent=2))
     if not wants_json and shown and shown.folder.exists():
-        print_run(out, shown.folder, case)
+        print_run(out, shown, case)
     sys.exit(worst(verdicts).exit_status)
 
 
 def _replay_bug(name: str, system: str | None, patience: float | None, tries: int, wants_json: bool) -> Verdict:
-    bug, out, runs = THIRD_PARTY_BUGS[name], console(stderr=wants_json), runs_folder().absolute()
+    bug, out = THIRD_PARTY_BUGS[name], console(stderr=wants_json)
     done: list[tuple[str, Run]] = []
     for version in ([system] if system else [bug.affected, bug.fixed] if bug.fixed else [bug.affected]) * tries:
-        fetch_programs(system=version)
+        world = prepare_world("live", version, name, Visibility.WHITE_BOX, None)
         with out.status(f"running on {version}"):
             if bug.file.suffix == ".json":
-                case = case_file.load(bug.file, version).with_patience(patience)
-                run = run_case(case, runs=runs, world="live", name=name)
+                run = world.record(case_file.load(bug.file, version).with_patience(patience))
             else:
                 (scenario,) = select_scenarios([str(bug.file)])
-                run = run_scenario(scenario, runs=runs, world="live", system=version, patience=patience)
+                run = run_scenario(scenario, runs=world.runs, world="live", system=version, patience=patience)
+        write_report(run.folder)
         if run.verdict is not Verdict.VALID:
-            print_run(out, run.folder, store.read(run.folder).case())
+            print_run(out, run, run.stored.case())
         print_lines(out, f"{run.verdict:8}{run.seconds:5.1f} s  {name} on {version}")
         done.append((version, run))
     if wants_json:
@@ -117,39 +118,39 @@ def _replay_bug(name: str, system: str | None, patience: float | None, tries: in
     return worst(run.verdict for _, run in done)
 
 
-def find_case(source: str, system: str | None) -> tuple[Case, str, Visibility]:
-    """Load a case from a file or a stored run. Return it with its name and visibility. Raises UserError."""
-    if source.endswith(".json") or Path(source).is_file():
-        file = Path(source)
-    else:
-        file = store.find(runs_path(), source).folder / store.CASE
-        if not file.exists():
-            raise UserError(f"{source} has no case file; `show {source}` prints the command that repeats it")
-    if not (file.parent / store.HISTORY).exists():
-        return case_file.load(file, system), file.stem, Visibility.WHITE_BOX
-    manifest = store.read(file.parent).manifest
-    return case_file.load(file, system), manifest.name, manifest.visibility
+def prepare_world(world: str, system: str, name: str, visibility: Visibility, jobs: int | None) -> World:
+    """Return the world for cases of `system`, after fetching the programs that it needs. Raises UserError."""
+    require_simulatable(world, system)
+    runs = runs_folder().absolute()
+    if world == "live":
+        fetch_programs(system)
+    return WORLDS[world](runs, name, visibility, jobs)
 
 
-def follow(out: Console, runs: Iterable[Run], done: list[Run], *, until_invalid: bool = False) -> None:
-    """Print each live run as it ends and append it to `done`. Prints the totals even after Ctrl-C."""
-    try:
-        with out.status("running on real processes"):
-            for run in runs:
-                done.append(run)
-                why = "" if run.verdict is Verdict.VALID else f"  {run.fingerprint or run.decisive.reason}"
-                print_lines(out, f"{run.verdict:8}{run.seconds:5.1f} s  {run.folder.name}{why}")
-                if until_invalid and run.verdict is Verdict.INVALID:
-                    break
-    finally:
-        for verdict, count in Counter(run.verdict for run in done).items():
-            print_lines(out, f"{count} of {len(done)} {verdict}")
+def follow(out: Console, trials: Iterable[Trial]) -> Iterator[Trial]:
+    """Pass the trials on, and show each as it ends."""
+    with out.status("running"):
+        for trial in trials:
+            print_trial(out, trial)
+            yield trial
 
 
-def print_run(out: Console, folder: Path, case: Case | None) -> None:
+def print_trial(out: Console, trial: Trial) -> None:
+    """Print a line for a live run, and write the report of a run that is kept."""
+    if (run := trial.run) is None:
+        return
+    if run.digest is None:
+        why = "" if run.verdict is Verdict.VALID else f"  {trial.fingerprint or trial.finding.reason}"
+        print_lines(out, f"{run.verdict:8}{run.seconds:5.1f} s  {run.folder.name}{why}")
+    if run.folder.exists():
+        write_report(run.folder)
+
+
+def print_run(out: Console, result: Run, case: Case | None) -> None:
     """Print the findings of a run, its case's faults, the explanation of a violation, and where the evidence is."""
-    write_report(folder)
-    run = store.read(folder)
+    run = result.stored
+    if not run.report.exists():
+        write_report(run.folder)
     report = view_of(run)
     notable = [finding for finding in report.findings if finding.verdict in (run.manifest.verdict, Verdict.SKIPPED)]
     if report.explanation is not None:
@@ -164,6 +165,6 @@ def print_run(out: Console, folder: Path, case: Case | None) -> None:
     print_lines(out, "\n".join([*terminal.findings(notable), *([terminal.faults(case.schedule)] if case else [])]))
     if report.explanation is not None:
         print_lines(out, terminal.explanation(report.explanation))
-    print_lines(out, f"evidence and report.html\n  {folder}")
+    print_lines(out, f"evidence and report.html\n  {run.folder}")
     if run.manifest.digest:
         print_lines(out, f"  digest {run.manifest.digest}")

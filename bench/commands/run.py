@@ -164,9 +164,8 @@ def _run_seeds(
         if run.verdict is Verdict.SKIPPED:
             break
     verdict, seconds = worst(run.verdict for run in runs.values()), sum(run.seconds for run in runs.values())
-    print_lines(
-        out, _describe(scenario.name, runs), beside=f"[{VERDICT_COLOURS[verdict]}]{verdict:8}[/] {seconds:5.1f} s  "
-    )
+    label = f"[{VERDICT_COLOURS[verdict]}]{verdict:8}[/] {seconds:5.1f} s  "
+    print_lines(out, _describe(scenario.name, runs), beside=label)
 
 
 def _reject_conflicting_options(

@@ -183,6 +183,9 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     def with_patience(self, patience: float | None) -> Case:
         return msgspec.structs.replace(self, settings=self.settings.with_patience(patience))
 
+    def repeated(self, rounds: int) -> Case:
+        return self if rounds == 1 else msgspec.structs.replace(self, schedule=self.schedule.repeated(rounds))
+
     def without(self, needs: frozenset[str]) -> Case:
         """Return a copy without the faults that require any of these capabilities."""
         kept = tuple(fault for fault in self.schedule.faults if not needs.intersection(fault.needs))

@@ -33,6 +33,17 @@ def select_seeds(text: str) -> Sequence[int]:
     return seeds
 
 
+def shard_of(seeds: Sequence[int], shard: str) -> Sequence[int]:
+    """Return the consecutive seeds of a shard such as 3/20. Raises UserError."""
+    match = re.fullmatch(r"(\d{1,9})/(\d{1,9})", shard, re.ASCII)
+    index, shards = map(int, match.groups()) if match else (0, 0)
+    if not 1 <= index <= shards:
+        raise UserError(f"invalid --shard {shard!r}; write 3/20 for the third of 20 shards, counting from 1")
+    if shards > len(seeds):
+        raise UserError(f"--shard {shard} needs at least {shards} seeds; give more --seeds")
+    return seeds[len(seeds) * (index - 1) // shards : len(seeds) * index // shards]
+
+
 def format_seeds(seeds: Sequence[int]) -> str:
     """Return seeds as ranges, shortened if there are many."""
     return format_ranges(ranges_of(seeds))
@@ -66,7 +77,7 @@ def union(*sets: Iterable[tuple[int, int]]) -> Ranges:
 
 
 def difference(ranges: Ranges, removed: Ranges) -> Ranges:
-    for low, high in removed:
+    for low, high in removed if ranges else ():
         below = ((first, min(last, low - 1)) for first, last in ranges if first < low)
         above = ((max(first, high + 1), last) for first, last in ranges if last > high)
         ranges = (*below, *above)

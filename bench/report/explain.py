@@ -12,8 +12,8 @@ from bench.core.evidence import Evidence, Record
 from bench.core.nemesis import RECOVERY_CHECKS
 from bench.core.verdict import Finding, Visibility
 from bench.report.causes import Explanation, black_box_causes, select_causes
+from bench.runs.in_memory import play
 from bench.runs.manifest import Manifest
-from bench.search.trial import play
 from bench.simulated.causal_recorder import CausalRecorder, ObserverGroup, Sent
 from bench.simulated.cluster import SimulatedCluster, observer_for
 from bench.systems import BUILT_IN

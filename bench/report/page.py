@@ -102,7 +102,10 @@ def _next_commands(view: RunView, attached: EmbeddedCase | None) -> Iterator[tup
     if run.state is RunState.ENDED and manifest.verdict is None:
         yield "to check the run", terminal.command("check", run.folder)
     if attached is not None and manifest.verdict is Verdict.INVALID:
-        yield "to shrink the case", terminal.command("shrink", attached.file, *terminal.case_options(manifest))
+        yield (
+            "to shrink the case",
+            terminal.command("shrink", attached.file, *terminal.case_options(manifest.world, manifest.plan.system)),
+        )
 
 
 def _finding_view(finding: Finding, view: RunView) -> FindingView:

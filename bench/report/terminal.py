@@ -43,7 +43,7 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
         "the end of the log": run.log_tail(LOG_TAIL),
         "evidence": [str(run.folder), *([f"digest {run.manifest.digest}"] if run.manifest.digest else [])],
         "in a browser": [str(run.report)] if run.report.exists() else [],
-        "to reproduce": [command] if (command := repeat_command(run)) else [],
+        "to reproduce": [repeat] if (repeat := repeat_command(run)) else [],
     }
     rendered = (_section(heading, lines) for heading, lines in sections.items() if lines or heading == title)
     return "\n".join(rendered)
@@ -134,13 +134,12 @@ def repeat_command(run: StoredRun) -> str:
 
 def replay_command_for(file: Path, manifest: Manifest, *options: str) -> str:
     """Return the command that replays the case with the manifest's world, system and visibility."""
-    return replay_command(file, manifest.visibility, *case_options(manifest), *options)
+    return replay_command(file, manifest.visibility, *case_options(manifest.world, manifest.plan.system), *options)
 
 
-def case_options(manifest: Manifest) -> list[str]:
-    """Return the options of `replay` and `shrink` that select the manifest's world and system."""
-    world = ["--world", "live"] if manifest.world == "live" else []
-    return world if manifest.plan.system == BUILT_IN else [*world, "--system", manifest.plan.system]
+def case_options(world: str, system: str) -> list[str]:
+    """Return the options of `replay` and `shrink` that select this world and system."""
+    return [*(["--world", "live"] if world == "live" else []), *([] if system == BUILT_IN else ["--system", system])]
 
 
 def replay_command(file: Path, visibility: Visibility, *options: str) -> str:

@@ -5,8 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 from bench.core.case import Case
+from bench.core.verdict import Visibility
 from bench.core.workload import WORKLOADS
 from bench.corpus import BUGS
+from bench.runs import store
 from bench.systems import find_system, is_path, is_shipped
 from faults.errors import UserError, require_known
 
@@ -38,3 +40,17 @@ def read(file: Path) -> Case:
     except UserError as error:
         raise UserError(f"{file}: {error}") from error
     return case
+
+
+def find(source: str, system: str | None, runs: Path) -> tuple[Case, str, Visibility]:
+    """Load a case from a file or a run under `runs`. Return it with its name and visibility. Raises UserError."""
+    if source.endswith(".json") or Path(source).is_file():
+        file = Path(source)
+    else:
+        file = store.find(runs, source).folder / store.CASE
+        if not file.exists():
+            raise UserError(f"{source} has no case file; `show {source}` prints the command that repeats it")
+    if not (file.parent / store.HISTORY).exists():
+        return load(file, system), file.stem, Visibility.WHITE_BOX
+    manifest = store.read(file.parent).manifest
+    return load(file, system), manifest.name, manifest.visibility

@@ -29,7 +29,7 @@ import re
 import shutil
 import threading
 import zlib
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
@@ -375,6 +375,24 @@ def prune(folder: Path, keep: int) -> Iterator[tuple[StoredRun, int]]:
             size_bytes = run.size_bytes
             remove(run.folder)
             yield run, size_bytes
+
+
+def pack(run: Path, system: str) -> dict[str, bytes]:
+    """Return the files of a finished run, without the nodes' data, for a machine where its system has that name."""
+    paths = (file for pattern in ("*", "nodes/*/*") for file in run.glob(pattern) if file.is_file())
+    stored = read(run)
+    if case := stored.case():
+        (run / CASE).write_bytes(case.on(system).to_json())
+    plan = msgspec.structs.replace(stored.manifest.plan, system=system)
+    _write_json(run / MANIFEST, msgspec.structs.replace(stored.manifest, plan=plan))
+    return {str(file.relative_to(run)): file.read_bytes() for file in paths}
+
+
+def unpack(run: Path, files: Mapping[str, bytes]) -> None:
+    """Write the result of `pack` to this folder. Raises OSError."""
+    for name, content in files.items():
+        (run / name).parent.mkdir(parents=True, exist_ok=True)
+        (run / name).write_bytes(content)
 
 
 def remove(run: Path) -> None:

@@ -1,35 +1,101 @@
-"""Campaigns: searches that continue past violations, and that can be interrupted, split and merged.
+"""The results of searches, and campaigns: searches that continue past violations, and can be resumed, split and merged.
 
-    runs/campaigns/<digest of the sources and options>/
+    runs/campaigns/<digest of the sources, the system and the options>/
         campaign.json            the seeds that are done, and each violation's seeds and smallest case
         <violation>.case.json    that case alone, for `replay` and pytest
 
-Merging takes unions and minimums, so results may overlap, repeat, and arrive in any order.
+Merging takes unions and minimums, so results may overlap, repeat, and arrive in any order. The files are data: the
+system that they name is only printed, and a search runs their cases on the system of its own command line.
 """
 
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Iterable
 from functools import reduce
 from operator import or_
 from pathlib import Path
 
 import msgspec
 from filelock import FileLock
+from msgspec.structs import replace
 
+from bench.core.case import Case
 from bench.core.seeds import Ranges, difference, union
+from bench.core.verdict import Finding, Verdict, worst
 from bench.runs import store
 from bench.search.cases import SearchSpace
-from bench.search.explore import Exploration, Failure
-from bench.systems import BUILT_IN
+from bench.search.reductions import size
+from bench.search.trial import Trial
 from faults.errors import UserError
 
 FILE = "campaign.json"
 
 
+class Failure(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The seeds that share one kind of violation, and the smallest case with it."""
+
+    seeds: Ranges
+    case: Case
+    finding: Finding
+    is_shrunk: bool = False
+
+    def __or__(self, other: Failure) -> Failure:
+        smaller = min(self, other, key=lambda failure: (size(failure.case), not failure.is_shrunk, failure.case.seed))
+        return replace(smaller, seeds=union(self.seeds, other.seeds))
+
+
+class Exploration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The result of running some seeds. `|` merges two results, in either order."""
+
+    seeds: Ranges = ()
+    """The seeds that are done: VALID or INVALID."""
+    failures: tuple[Failure, ...] = ()
+    """One per fingerprint."""
+    unknown: Ranges = ()
+    """The seeds that ran without a verdict. A campaign tries them again when it resumes."""
+    virtual_s: float = 0.0
+    cpu_s: float = 0.0
+
+    @classmethod
+    def of(cls, trials: Iterable[Trial]) -> Exploration:
+        total = cls()
+        for trial in trials:
+            seed = ((trial.case.seed, trial.case.seed),)
+            failures = (Failure(seed, trial.case, trial.finding),) if trial.violation else ()
+            is_done = trial.finding.verdict in (Verdict.VALID, Verdict.INVALID)
+            total |= cls(seed, failures, (), trial.virtual_s, trial.cpu_s) if is_done else cls(unknown=seed)
+        return total
+
+    @property
+    def verdict(self) -> Verdict:
+        return Verdict.INVALID if self.failures else Verdict.VALID if self.seeds else Verdict.UNKNOWN
+
+    @property
+    def speed(self) -> int:
+        """Virtual time per CPU time."""
+        return round(self.virtual_s / self.cpu_s)
+
+    def __or__(self, other: Exploration) -> Exploration:
+        by_fingerprint = {failure.finding.fingerprint: failure for failure in self.failures}
+        for failure in other.failures:
+            key = failure.finding.fingerprint
+            by_fingerprint[key] = by_fingerprint.get(key, failure) | failure
+        seeds = union(self.seeds, other.seeds)
+        return Exploration(
+            seeds,
+            tuple(failure for _, failure in sorted(by_fingerprint.items())),
+            difference(union(self.unknown, other.unknown), seeds),
+            self.virtual_s + other.virtual_s,
+            self.cpu_s + other.cpu_s,
+        )
+
+
 class Campaign(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     code: str
     """The digest of the sources."""
+    system: str
+    """The digest of the system (`bench.systems.bundle`), which is the same wherever its description is."""
     search: SearchSpace
     requested: Ranges
     """The seeds of all shards."""
@@ -38,21 +104,29 @@ class Campaign(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The seeds of the shards that ended with at least one seed done."""
 
     def __post_init__(self) -> None:
-        if not all(0 <= first <= last for first, last in (*self.requested, *self.result.seeds, *self.reported)):
+        ranges = (*self.requested, *self.result.seeds, *self.result.unknown, *self.reported)
+        if not all(0 <= first <= last for first, last in ranges):
             raise ValueError("a range of seeds is invalid")
-        # `explore` replays the stored cases, which `runs merge` may have taken from anybody.
-        if any(failure.case.system != BUILT_IN for failure in self.result.failures):
-            raise ValueError("a case names another system than the bundled node")
+        if any(failure.case.system != self.search.system for failure in self.result.failures):
+            raise ValueError("a case names another system than its campaign")
 
     @property
     def id(self) -> str:
-        identity = msgspec.json.encode((self.code, self.search), order="deterministic")
+        identity = msgspec.json.encode((self.code, self.search._replace(system=self.system)), order="deterministic")
         return hashlib.blake2b(identity, digest_size=6).hexdigest()
+
+    @property
+    def not_run(self) -> Ranges:
+        return difference(self.requested, union(self.result.seeds, self.result.unknown))
 
     @property
     def unreported(self) -> Ranges:
         """The seeds that are missing because their shard never reported, and not because it ran out of time."""
         return difference(self.requested, union(self.reported, self.result.seeds))
+
+    def verdict(self, *, merged: bool = False) -> Verdict:
+        """Return the verdict. Only a merge answers for all shards."""
+        return worst([self.result.verdict, Verdict.UNKNOWN if merged and self.unreported else Verdict.VALID])
 
     def folder(self, runs: Path) -> Path:
         return runs.absolute() / "campaigns" / self.id
@@ -71,11 +145,13 @@ class Campaign(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         with FileLock(file.with_name(".lock")):
             stored = read(file) if file.exists() else self
             total = reduce(or_, more, stored.result | self.result)
+            # Other shards may have had the description elsewhere.
+            failures = tuple(replace(failure, case=failure.case.on(self.search.system)) for failure in total.failures)
             # Times are not stored, because overlapping results would count them twice.
-            result = Exploration(total.seeds, total.failures)
+            result = Exploration(total.seeds, failures, total.unknown)
             requested, reported = union(stored.requested, self.requested), union(stored.reported, self.reported)
-            merged = Campaign(self.code, self.search, requested, result, reported)
-            for failure in result.failures:
+            merged = replace(self, requested=requested, result=result, reported=reported)
+            for failure in failures:
                 store.write_atomically(self.case_file(runs, failure), failure.case.to_json())
             store.write_atomically(file, msgspec.json.encode(merged, order="deterministic") + b"\n")
         return merged
@@ -89,8 +165,11 @@ def read(file: Path) -> Campaign:
         raise UserError(f"cannot read {file}: {error}; delete it to run its seeds again") from error
 
 
-def find(folder: Path) -> list[Campaign]:
-    """Return the campaigns anywhere under the folder. Raises UserError if there is none."""
-    if campaigns := [read(file) for file in sorted(folder.rglob(FILE))]:
-        return campaigns
-    raise UserError(f"there is no {FILE} under {folder}; name the runs folder of `explore --shard`")
+def merge(folders: Iterable[Path], runs: Path) -> list[Campaign]:
+    """Merge the campaigns anywhere under the folders into `runs`, and return them. Raises UserError and OSError."""
+    shards: list[Campaign] = []
+    for folder in folders:
+        if not (files := sorted(folder.rglob(FILE))):
+            raise UserError(f"there is no {FILE} under {folder}; name the runs folder of `explore --shard`")
+        shards += map(read, files)
+    return list({shard.id: shard.save(runs) for shard in shards}.values())

@@ -13,9 +13,11 @@ from bench.core.random_schedules import DEFAULT_LENGTH_S, generate
 from bench.core.schedule import AnyFault, Schedule
 from bench.core.verdict import Visibility
 from bench.core.workload import workloads
-from bench.search.kill_loops import kill_loop_case
+from bench.live.capabilities import unsupported_here, unsupported_live
+from bench.search.kill_loops import CLIENTS, kill_loop_case
 from bench.search.sequences import SEQUENCES, extra_faults
-from bench.systems import BUILT_IN
+from bench.systems import BUILT_IN, find_system
+from faults.errors import UserError
 
 LENGTHS_S = (9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 24.0)
 """Most schedules are short; some are long (`bench.core.random_schedules.LONG_S`)."""
@@ -45,6 +47,32 @@ class SearchSpace(NamedTuple):
     """The most clients at once."""
     patience: float = 1.0
     """The factor for deadlines. Without `length_s` it also stretches schedules, so faults outlast a slow failover."""
+    world: str = "simulated"
+
+    @classmethod
+    def of(
+        cls,
+        world: str,
+        system: str,
+        visibility: Visibility,
+        nodes: int | None,
+        flaw: str | None,
+        length_s: float | None,
+        clients: int | None,
+        patience: float | None,
+    ) -> SearchSpace:
+        """Return the cases that `system` can run in `world`, with its defaults in place of None. Raises UserError."""
+        without = unsupported_live(system) if visibility is Visibility.TRACES else frozenset()
+        if world == "live":
+            without = unsupported_here(system)
+        if flaw and "flaws" in without:
+            raise UserError(f"cannot seed a bug into {system}: --flaw works only with the bundled node")
+        if system != BUILT_IN:
+            adapter = find_system(system)
+            if (reason := adapter.why_unsupported("keys")) is not None:
+                raise UserError(f"there is nothing to check: {reason}")
+            nodes, clients, patience = nodes or max(3, adapter.nodes), clients or CLIENTS, patience or adapter.patience
+        return cls(nodes or 5, flaw, length_s, visibility, without, system, clients, patience or 1.0, world)
 
     def case_of(self, seed: int) -> Case:
         case = self._draw(seed)

@@ -12,8 +12,11 @@ from urllib.parse import urlsplit
 
 from bench.core.phrases import counted
 from bench.runs.manifest import code_digest
-from bench.search.explore import UPDATE_HINT, why_incompatible
-from bench.search.pool import TASKS_PER_WORKER, Workers
+from bench.search.explore import UPDATE_HINT, Search, why_incompatible
+from bench.search.pool import Workers
+from bench.search.remote import RemoteRunner
+from bench.search.trial import RunCase
+from bench.search.worlds import World
 from faults.errors import UserError
 from faults.signals import handled
 
@@ -37,8 +40,8 @@ Dask's defaults wait five minutes for a frozen worker, and spend 2 to 3% of a co
 
 
 @contextmanager
-def dask_workers(address: str, jobs: int, report: Callable[[str], None]) -> Iterator[Workers]:
-    """Connect to a scheduler, or start one with `jobs` workers on loopback if `address` is `LOCAL`.
+def dask_workers(address: str, world: World, report: Callable[[str], None]) -> Iterator[Workers]:
+    """Connect to a scheduler, or start one with the world's `jobs` on loopback if `address` is `LOCAL`.
 
     `report` receives the dashboard's address and changes among the workers. Raises UserError.
     """
@@ -49,7 +52,7 @@ def dask_workers(address: str, jobs: int, report: Callable[[str], None]) -> Iter
     report("starting Dask" if address == LOCAL else f"connecting to {address}")
     with ExitStack() as stack:
         try:
-            client = stack.enter_context(_local_cluster(jobs) if address == LOCAL else Client(address))
+            client = stack.enter_context(_local_cluster(world.worker_count) if address == LOCAL else Client(address))
         except (OSError, ValueError, TypeError, RuntimeError) as error:
             raise UserError(f"cannot use --dask {address}: {error}; docs/campaigns.md shows the setup") from error
         url = urlsplit(client.scheduler.address)
@@ -59,9 +62,22 @@ def dask_workers(address: str, jobs: int, report: Callable[[str], None]) -> Iter
         _check_scheduler(client)
         executor = _CompatibleWorkers(client, report)
         try:
-            yield Workers(executor, executor.poll)
+            yield Workers(executor, lambda: executor.poll() * world.TASKS_PER_WORKER)
         except KilledWorker as error:
             raise UserError("several workers died on the same seeds; see their logs, then run again") from error
+
+
+def dask_runner(search: Search) -> RunCase:
+    """Return the function that runs the search's cases on a Dask worker."""
+    world = search.world
+    return world.run if world.IS_DETERMINISTIC else RemoteRunner(world, search.bundle, search.space.without, _scratch)
+
+
+def _scratch() -> str:
+    """Return the worker's own folder, which Dask removes even if the worker is killed during a case."""
+    from distributed import get_worker
+
+    return str(get_worker().local_directory)
 
 
 @contextmanager
@@ -108,7 +124,7 @@ class _CompatibleWorkers(Executor):
         return future
 
     def poll(self) -> int:
-        """Check new workers, cancel tasks whose workers are all lost, and return the capacity. Raises UserError."""
+        """Check new workers, cancel tasks whose workers are all lost, and count the usable. Raises UserError."""
         try:
             threads: dict[str, int] = self._client.nthreads(callback_timeout=RESPONSE_TIMEOUT_S)
             self._admit({worker: threads[worker] for worker in threads.keys() - self._seen})
@@ -123,7 +139,7 @@ class _CompatibleWorkers(Executor):
         if status != self._status:
             self._report(status)
         self._seen, self._status = set(threads), status
-        return len(self._usable) * TASKS_PER_WORKER
+        return len(self._usable)
 
     def _admit(self, threads: dict[str, int]) -> None:
         with ThreadPoolExecutor(MAX_PARALLEL_CHECKS) as pool:

@@ -1,118 +1,172 @@
-"""Random search: simulates the case of each seed, in chunks, on any `concurrent.futures` executor."""
+"""Random search, the same in both worlds: runs the case of each seed on any `concurrent.futures` executor."""
 
 from __future__ import annotations
 
+import math
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 
 import msgspec
 
-from bench.core.case import Case
 from bench.core.seeds import Ranges, count, difference, ranges_of, union
-from bench.core.verdict import Finding
+from bench.core.verdict import Verdict
+from bench.runs import case_file
 from bench.runs.manifest import code_digest
+from bench.search.campaign import Campaign, Exploration, Failure
 from bench.search.cases import SearchSpace
-from bench.search.pool import Workers, tune_gc
+from bench.search.pool import Workers
 from bench.search.reductions import size
-from bench.search.trial import run_trial
+from bench.search.remote import receive
+from bench.search.trial import RunCase, Trial
+from bench.search.worlds import World
+from bench.systems.bundle import Bundle
 from faults.errors import UserError
 
 CHUNK_CPU_S = 2.0
 POLL_S = 1.0
+SAVE_EVERY_S = 5.0
+MAX_UNKNOWN_AT_START = 10
 UPDATE_HINT = "install the same version of the bench there, and restart it"
 
 
-class Failure(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The seeds that share one kind of violation, and the smallest case with it."""
+class Search:
+    """One search of `seeds`, or of the part `shard`. Raises UserError and OSError.
 
-    seeds: Ranges
-    case: Case
-    finding: Finding
-    is_shrunk: bool = False
-
-    def __or__(self, other: Failure) -> Failure:
-        smaller = min(self, other, key=lambda failure: (size(failure.case), not failure.is_shrunk, failure.case.seed))
-        return msgspec.structs.replace(smaller, seeds=union(self.seeds, other.seeds))
-
-
-class Exploration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The result of running some seeds. `|` merges two results, in either order."""
-
-    seeds: Ranges = ()
-    failures: tuple[Failure, ...] = ()
-    """One per fingerprint."""
-    virtual_s: float = 0.0
-    cpu_s: float = 0.0
-
-    def __or__(self, other: Exploration) -> Exploration:
-        by_fingerprint = {failure.finding.fingerprint: failure for failure in self.failures}
-        for failure in other.failures:
-            key = failure.finding.fingerprint
-            by_fingerprint[key] = by_fingerprint.get(key, failure) | failure
-        return Exploration(
-            union(self.seeds, other.seeds),
-            tuple(failure for _, failure in sorted(by_fingerprint.items())),
-            self.virtual_s + other.virtual_s,
-            self.cpu_s + other.cpu_s,
-        )
-
-
-def explore_serially(seeds: Iterable[int], search: SearchSpace, *, keep_going: bool = False) -> Exploration:
-    """Run the seeds in order, up to the first violation unless `keep_going`. Raises LookupError for an unknown flaw."""
-    tune_gc()
-    total = Exploration()
-    for seed in seeds:
-        try:
-            trial = run_trial(search.case_of(seed), search.visibility)
-        except Exception as error:
-            error.add_note(f"the bench failed at seed {seed}; leave it out of --seeds to continue")
-            raise
-        ran = ranges_of([seed])
-        failures = (Failure(ran, trial.violation.case, trial.violation.finding),) if trial.violation else ()
-        total |= Exploration(ran, failures, trial.virtual_s, trial.cpu_s)
-        if failures and not keep_going:
-            break
-    return total
-
-
-def explore(seeds: Ranges, search: SearchSpace, workers: Workers, *, keep_going: bool = False) -> Iterator[Exploration]:
-    """Run the seeds on the workers, and yield the total after each chunk and at least every `POLL_S`.
-
-    With `keep_going`, chunks count as they complete. Otherwise they count in order, up to the first violation, which is
-    thus that of the lowest failing seed. A chunk that the executor cancels is submitted again.
+    It ends at the first violation. With `keep_going` it is a campaign, which continues, and skips seeds that are done.
     """
-    total, running = Exploration(), dict[Future[Exploration], range]()
-    while (seeds or running) and (keep_going or not total.failures):
-        capacity = workers.capacity()
-        while seeds and len(running) < capacity:
-            chunk = _next_chunk(seeds, total, capacity)
-            seeds = difference(seeds, ranges_of(chunk))
-            running[workers.executor.submit(run_chunk, code_digest(), chunk, search, keep_going)] = chunk
-        if not running:  # There are no workers.
-            time.sleep(POLL_S)
-        for future in wait(list(running) if keep_going else list(running)[:1], POLL_S, FIRST_COMPLETED).done:
-            chunk = running.pop(future)
-            if future.cancelled():
-                seeds = union(seeds, ranges_of(chunk))
-            else:
-                total |= future.result()
-        yield total
+
+    def __init__(
+        self, space: SearchSpace, world: World, seeds: Ranges, *, shard: Ranges = (), keep_going: bool = False
+    ) -> None:
+        self.space, self.world, self._shard = space, world, shard or seeds
+        self.bundle = Bundle.of(space.system)
+        self.total = Exploration()
+        """The result of this search, without a campaign's earlier ones."""
+        self.stored: list[Trial] = []
+        """The failed trials that have a stored run."""
+        self.campaign = (
+            Campaign(code_digest(), self.bundle.digest, space, seeds).save(world.runs) if keep_going else None
+        )
+        self.seeds = difference(self._shard, self.result.seeds)
+        """The seeds to run."""
+
+    @property
+    def result(self) -> Exploration:
+        return self.campaign.result if self.campaign else self.total
+
+    @property
+    def verdict(self) -> Verdict:
+        """The verdict. Seeds that other shards have done cannot make this one VALID."""
+        return self.result.verdict if self._has_run or self.result.failures else Verdict.UNKNOWN
+
+    @property
+    def _has_run(self) -> bool:
+        """Whether a seed of this shard is done, now or earlier."""
+        return difference(self._shard, self.result.seeds) != self._shard
+
+    def run(self, workers: Workers, run_case: RunCase, limit_s: float = math.inf) -> Generator[list[Trial], None, None]:
+        """Run the seeds for about `limit_s`, and yield the new trials at least every `POLL_S`.
+
+        A campaign is saved now and then, at each new kind of violation, and when the generator is closed.
+        """
+        saved_s = time.monotonic()
+        try:
+            for trials in self._results(workers, run_case, time.monotonic() + limit_s):
+                kinds = len(self.total.failures)
+                self.total |= Exploration.of(trials)
+                self.stored += [trial for trial in trials if trial.violation and trial.run]
+                if len(self.total.failures) > kinds or time.monotonic() > saved_s + SAVE_EVERY_S:
+                    self._save(self.total)
+                    saved_s = time.monotonic()
+                yield trials
+                if self.total.failures and not self.campaign:
+                    return
+                if not self.result.seeds and (unknown := count(self.total.unknown)) >= MAX_UNKNOWN_AT_START:
+                    raise UserError(
+                        f"giving up: the first {unknown} cases were all UNKNOWN; remove the cause shown above"
+                    )
+        finally:
+            self._save(self.total)
+            if self.campaign and self._has_run:
+                self.campaign = msgspec.structs.replace(self.campaign, reported=self._shard).save(self.world.runs)
+
+    def _results(self, workers: Workers, run_case: RunCase, deadline_s: float) -> Iterator[list[Trial]]:
+        """Keep the workers busy with chunks of seeds. A chunk that the executor cancels is submitted again."""
+        seeds, running, keep_going = self.seeds, dict[Future[list[Trial]], range](), self.campaign is not None
+        # In order, the first violation is that of the lowest failing seed, however many workers there are.
+        in_order = self.world.IS_DETERMINISTIC and not keep_going
+        while seeds or running:
+            capacity = workers.capacity()
+            while seeds and len(running) < capacity:
+                chunk = _next_chunk(seeds, self.total, capacity)
+                seeds = difference(seeds, ranges_of(chunk))
+                future = workers.executor.submit(run_chunk, code_digest(), chunk, self.space, run_case, keep_going)
+                running[future] = chunk
+            if not running:  # There are no workers.
+                time.sleep(POLL_S)
+            trials: list[Trial] = []
+            for future in wait(list(running)[:1] if in_order else running, POLL_S, FIRST_COMPLETED).done:
+                chunk = running.pop(future)
+                if future.cancelled():
+                    seeds = union(seeds, ranges_of(chunk))
+                else:
+                    trials += map(receive, future.result())
+            yield trials
+            if time.monotonic() > deadline_s:
+                if self.world.IS_DETERMINISTIC:
+                    return
+                seeds = ()  # Live cases under way may finish: each has cost up to a minute.
+
+    def stored_trial(self, failure: Failure, follow: Callable[[Iterator[Trial]], Iterable[Trial]]) -> Trial | None:
+        """Return a stored trial with the failure's violation, or None if it does not recur.
+
+        Unless this search has one, the case is replayed, and `follow` passes on the tries.
+        """
+        fingerprint = failure.finding.fingerprint
+        if not any(trial.fingerprint == fingerprint for trial in self.stored):
+            # A campaign may come from anybody, so its case is loaded like any other file, for the user's system.
+            file = self.campaign and self.campaign.case_file(self.world.runs, failure)
+            case = case_file.load(file, self.space.system) if file else failure.case
+            self.stored += [trial for trial in follow(self.world.reproduce(case)) if trial.violation]
+        found = (trial for trial in self.stored if trial.fingerprint == fingerprint)
+        return min(found, key=lambda trial: size(trial.case), default=None)
+
+    def add_shrunk(self, smallest: Trial) -> None:
+        self._save(Exploration(failures=(Failure((), smallest.case, smallest.finding, is_shrunk=True),)))
+
+    def _save(self, result: Exploration) -> None:
+        if self.campaign:
+            self.campaign = self.campaign.save(self.world.runs, result)
 
 
 def _next_chunk(seeds: Ranges, total: Exploration, capacity: int) -> range:
-    """Return seeds for `CHUNK_CPU_S`. Chunks are smaller while the speed is unknown, and at the end to spread the
-    rest."""
+    """Return seeds for `CHUNK_CPU_S`, or a single one if their CPU time is unknown, as that of live cases is.
+
+    Chunks are smaller at the start, and at the end to spread the rest.
+    """
     (first, last), done = seeds[0], count(total.seeds)
     fitting = round(CHUNK_CPU_S * done / total.cpu_s) if total.cpu_s else 1
     return range(first, last + 1)[: max(1, min(fitting, 2 * done, count(seeds) // capacity))]
 
 
-def run_chunk(code: str, seeds: range, search: SearchSpace, keep_going: bool) -> Exploration:
-    """Run seeds on a worker. Raises UserError unless its sources have the digest `code`."""
+def run_chunk(code: str, seeds: Iterable[int], space: SearchSpace, run_case: RunCase, keep_going: bool) -> list[Trial]:
+    """Run seeds on a worker, up to the first violation unless `keep_going`.
+
+    Raises UserError unless the worker's sources have the digest `code`.
+    """
     if reason := why_incompatible(code):
         raise UserError(f"a worker refuses to run seeds: {reason}")
-    return explore_serially(seeds, search, keep_going=keep_going)
+    trials = []
+    for seed in seeds:
+        try:
+            trials.append(run_case(space.case_of(seed)))
+        except Exception as error:
+            error.add_note(f"the bench failed at seed {seed}; leave it out of --seeds to continue")
+            raise
+        if trials[-1].violation and not keep_going:
+            break
+    return trials
 
 
 def why_incompatible(code: str) -> str | None:

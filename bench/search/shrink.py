@@ -4,20 +4,22 @@ A variant is accepted only if its violation has the same `Fingerprint`, so one b
 also shifts later random choices, which can hide the bug, so it is retried with a few other seeds.
 
 The result is a local minimum: no single reduction preserves the violation. The caller supplies the function that runs
-cases (`bench.search.pool.CaseRunner`).
+cases.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
 import msgspec
 
 from bench.core.case import Case
-from bench.search.pool import CaseRunner
 from bench.search.reductions import PASSES, Reduce, size, truncate_at
-from bench.search.trial import Violation
+from bench.search.trial import Trial
+
+CaseRunner = Callable[[Iterable[Case]], Iterator[Trial | None]]
+"""Runs cases and yields each one's trial, or None to reject it, in order. It may run ahead of the consumer."""
 
 SEEDS = (0, 1, 2)
 """Seeds to try in addition to the case's own."""
@@ -25,34 +27,34 @@ SEEDS = (0, 1, 2)
 
 @dataclass(frozen=True)
 class ShrinkProgress:
-    violation: Violation
-    """The violation of the smallest failing case so far."""
+    trial: Trial
+    """The trial of the smallest failing case so far."""
     tries: int = 0
     minimal: bool = False
     """Whether shrinking has finished: no further reduction preserves the violation."""
 
     @property
     def case(self) -> Case:
-        return self.violation.case
+        return self.trial.case
 
 
 def shrink(
-    original: Violation, run_cases: CaseRunner, seeds: Iterable[int] = SEEDS, passes: Mapping[Reduce, bool] = PASSES
+    original: Trial, run_cases: CaseRunner, seeds: Iterable[int] = SEEDS, passes: Mapping[Reduce, bool] = PASSES
 ) -> Iterator[ShrinkProgress]:
     """Shrink a case, yielding the progress after each try. The caller can stop at any time and keep the last result."""
     progress, rejected, seeds = ShrinkProgress(original), {original.case}, tuple(seeds)
     while not progress.minimal:
-        before = progress.violation
+        before = progress.trial
         for reduce, vary_seed in {_truncate_at(before): False, **passes}.items():
             for step in _apply_reduction(progress, reduce, run_cases, seeds if vary_seed else (), rejected):
                 progress = step
                 yield progress
-        progress = replace(progress, minimal=progress.violation is before)
+        progress = replace(progress, minimal=progress.trial is before)
     yield progress
 
 
-def _truncate_at(violation: Violation) -> Reduce:
-    violation_s = violation.finding.at_s
+def _truncate_at(failed: Trial) -> Reduce:
+    violation_s = failed.finding.at_s
     return lambda case: iter(()) if violation_s is None else truncate_at(case, round(violation_s + 0.001, 3))
 
 
@@ -66,10 +68,10 @@ def _apply_reduction(
         # Resume at the position of the last success: the variants before it are likely to be rejected again.
         candidates = [case for case in (*smaller[offset:], *smaller[:offset]) if case not in rejected]
         offset = None
-        for case, violation in zip(candidates, run_cases(candidates), strict=False):
+        for case, trial in zip(candidates, run_cases(candidates), strict=False):
             progress = replace(progress, tries=progress.tries + 1)
-            if violation is not None and violation.fingerprint == progress.violation.fingerprint:
-                progress, offset = replace(progress, violation=violation), smaller.index(case)
+            if trial is not None and trial.fingerprint == progress.trial.fingerprint:
+                progress, offset = replace(progress, trial=trial), smaller.index(case)
                 yield progress
                 break
             rejected.add(case)

@@ -71,6 +71,11 @@ def find_system(name: str) -> System:
     return system
 
 
+def description_path(name: str) -> Path | None:
+    """Return the file or folder of a user's description, or None for another kind of system."""
+    return Path(_parse(versions_of(name)[0])[0]) if is_path(name) else None
+
+
 def absolute_name(name: str) -> str:
     """Return the name with its paths made absolute."""
     return ",".join("@".join((kind, *variants)) for kind, variants in map(_parse, versions_of(name)))

@@ -13,12 +13,16 @@ from pathlib import Path
 import psutil
 import pytest
 
+from bench.core.verdict import Visibility
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until
+from bench.runs import store
 from bench.runs.manifest import ROOT, SOURCES
 from bench.search.cases import SearchSpace
-from bench.search.dask_cluster import dask_workers
-from bench.search.explore import explore, explore_serially
+from bench.search.dask_cluster import dask_runner, dask_workers
+from bench.search.explore import Search
+from bench.search.pool import THIS_PROCESS
+from bench.search.worlds import Live, Simulated
 from tests.integration.live import find_by_env
 from tests.integration.shell import BASE
 
@@ -55,16 +59,38 @@ def test_campaign_survives_a_lost_worker_and_skips_one_with_other_sources(
     first = python(worker, ROOT)
     python(worker, other)
     reports: list[str] = []
-    with dask_workers(address, 1, reports.append) as workers:
+    search, expected = (Search(SEARCH, Simulated(tmp_path / runs), ((0, 99),), keep_going=True) for runs in "ab")
+    with dask_workers(address, search.world, reports.append) as workers:
         wait_until(lambda: workers.capacity() and "install the same version" in str(reports), "both workers", 60)
-        totals = explore(((0, 99),), SEARCH, workers, keep_going=True)
+        trials = search.run(workers, dask_runner(search))
         first.send_signal(signal.SIGSTOP)
-        assert not next(totals).seeds
+        assert not next(trials)
         first.kill()
         python(worker, ROOT)
-        *_, total = totals
-    expected = explore_serially(range(100), SEARCH, keep_going=True)
-    assert (total.seeds, total.failures) == (expected.seeds, expected.failures)
+        list(trials)
+    list(expected.run(THIS_PROCESS, expected.world.run))
+    assert search.result == expected.result
+
+
+def test_description_reaches_a_worker_by_content_and_the_failing_run_comes_back(
+    toxiproxy: Path, tmp_path: Path, interceptor: None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("TOXIPROXY_SERVER", str(toxiproxy))
+    toys = shutil.copytree(Path(__file__).parent / "toys", tmp_path / "toys")
+    description = toys / "panics.toml"
+    description.write_text((toys / "forgetful.toml").read_text().replace("{python}", "sh panic.sh {python}"))
+    (toys / "panic.sh").write_text('echo "panic: at every start"; exec "$@"')
+    space = SearchSpace.of("live", str(description), Visibility.WHITE_BOX, 2, None, 1.0, 1, None)
+    search = Search(space, Live(tmp_path / "runs", jobs=1), ((1, 1),), keep_going=True)
+    shutil.rmtree(toys)
+    with dask_workers("local", search.world, lambda _: None) as workers:
+        list(search.run(workers, dask_runner(search)))
+    (run,) = store.runs_in(tmp_path / "runs").runs
+    assert ("panic: at every start" in search.result.failures[0].finding.reason, run.manifest.verdict) == (
+        True,
+        "INVALID",
+    )
+    assert (run.manifest.plan.system, bool(run.evidence().timeline)) == (str(description), True)
 
 
 @pytest.mark.long

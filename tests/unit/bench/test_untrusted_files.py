@@ -177,4 +177,15 @@ def test_a_campaign_cannot_bring_a_system() -> None:
     (file,) = Path("runs").rename("shard").rglob("campaign.json")
     file.write_text(file.read_text().replace('"system":"konsul"', '"system":"notes.py"'))
     result = bench("runs", "merge", "shard")
-    assert (result.exit_code, "another system than the bundled node" in result.output) == (2, True)
+    assert (result.exit_code, "another system than its campaign" in result.output) == (2, True)
+
+
+def test_a_merged_campaign_is_shrunk_on_the_system_of_the_command_line() -> None:
+    explore = ("explore", "--nodes", "2", "--length", "1", "--flaw", "forget_vote", "--seeds", "1", "--keep-going")
+    bench(*explore, "--no-shrink", "--jobs", "1")
+    (file,) = Path("runs").rename("shard").rglob("campaign.json")
+    file.write_text(file.read_text().replace('"konsul"', '"notes.py"'))
+    assert bench("runs", "merge", "shard").exit_code == 1
+    result = bench(*explore, "--jobs", "1")
+    assert ("0 seeds to run" in result.output, "shrunk to" in result.output) == (True, True), result.output
+    assert "notes.py" not in result.output

@@ -432,7 +432,7 @@ def test_gap_between_leases_of_one_term_is_leaderless() -> None:
     case = Case(schedule=Schedule(nodes=nodes, members=nodes, length_s=15, faults=(deaf,)), seed=1, flaw="deaf_leader")
     violation = run_trial(case).violation
     assert violation is not None
-    assert violation.finding.check == "healthy_majority_is_available"
+    assert violation.check == "healthy_majority_is_available"
 
 
 @pytest.mark.parametrize(

@@ -27,6 +27,6 @@ def test_signal_while_shrinking_keeps_the_case_and_sets_the_status(
 ) -> None:
     runner = CliRunner(env={"BENCH_RUNS": str(tmp_path)})
     assert runner.invoke(cli, f"{EXPLORE} --no-shrink").exit_code == 1
-    monkeypatch.setattr("bench.commands.shrink.shrink", lambda *_: signal.raise_signal(number))
+    monkeypatch.setattr("bench.search.worlds.shrink", lambda *_: signal.raise_signal(number))
     result = runner.invoke(cli, command)
     assert (result.exit_code, "to reproduce the smallest case" in result.output) == (status, True), result.output

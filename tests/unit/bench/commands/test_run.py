@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import itertools
 import json
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 
 from bench.cli import cli
-from bench.commands import explore, run
+from bench.commands import run
+from bench.core.case import Case
 from bench.runs import store
 from bench.runs.runner import Run
 from bench.scenarios import SAFETY, SCENARIOS, Cluster, Finding, Scenario, Verdict, scenario
 from bench.scenarios.registry import scenarios_of
-from bench.search.explore import Exploration
+from bench.search.trial import PASSED, Trial
 from bench.simulated.cluster import UNSUPPORTED
 
 
@@ -158,13 +158,14 @@ def test_list_groups_families_unless_all_is_given() -> None:
 
 
 def test_interrupted_explore_reports_progress(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def interrupted(*_: object) -> Iterator[Exploration]:
-        yield Exploration(((0, 16),), virtual_s=1.0, cpu_s=1.0)
-        raise KeyboardInterrupt
+    def interrupted(case: Case, _: object) -> Trial:
+        if case.seed == 17:
+            raise KeyboardInterrupt
+        return Trial(case, PASSED)
 
     monkeypatch.setenv("BENCH_RUNS", str(tmp_path))
-    monkeypatch.setattr(explore, "explore", interrupted)
-    result = CliRunner().invoke(cli, ["explore"])
+    monkeypatch.setattr("bench.search.worlds.run_trial", interrupted)
+    result = CliRunner().invoke(cli, ["explore", "--jobs", "1"])
     assert (result.exit_code, "VALID   17 schedules" in result.output) == (130, True)
 
 

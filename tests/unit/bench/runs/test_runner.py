@@ -82,9 +82,7 @@ def test_manifest_records_parameters(tmp_path: Path) -> None:
 
 
 def test_explored_case_replays_identically(tmp_path: Path) -> None:
-    explored = next(
-        violation for seed in range(50) if (violation := run_trial(case_of(seed, 3, "vote_twice")).violation)
-    )
+    explored = next(trial for seed in range(50) if (trial := run_trial(case_of(seed, 3, "vote_twice"))).violation)
     result = run_case(explored.case, runs=tmp_path, world="simulated")
     assert (result.verdict, result.digest) == (Verdict.INVALID, explored.digest)
     findings = [(item.check, item.verdict, item.reason, item.at_s) for item in result.findings]

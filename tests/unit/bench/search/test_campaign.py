@@ -14,10 +14,11 @@ from hypothesis import strategies as st
 from bench.cli import cli
 from bench.core.case import Case
 from bench.core.seeds import count, difference, ranges_of, union
-from bench.core.verdict import Visibility
+from bench.core.verdict import Finding, Verdict, Visibility
 from bench.runs import case_file
 from bench.search.cases import SearchSpace
 from bench.search.explore import run_chunk
+from bench.search.pool import THIS_PROCESS
 from bench.search.reductions import size
 from bench.search.trial import Trial, run_trial
 from faults.errors import UserError
@@ -93,7 +94,7 @@ def test_shard_that_ended_early_is_missing_only_without_any_seed(
             raise KeyboardInterrupt
         return run_trial(case, visibility)
 
-    monkeypatch.setattr("bench.search.explore.run_trial", interrupt)
+    monkeypatch.setattr("bench.search.worlds.run_trial", interrupt)
     for shard in "12":
         bench(tmp_path / "shards" / shard, f"{EXPLORE} --seeds 4 --shard {shard}/2")
     assert bench(tmp_path / "merged", f"runs merge {tmp_path / 'shards'}").exit_code == status
@@ -107,7 +108,7 @@ def test_interrupted_campaign_resumes(tmp_path: Path) -> None:
 
     command = f"{EXPLORE} --seeds 4 --shard 1/1"
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("bench.search.explore.run_trial", interrupt_at_second_seed)
+        patch.setattr("bench.search.worlds.run_trial", interrupt_at_second_seed)
         assert bench(tmp_path, command).exit_code == 130
     assert [output(tmp_path, command)["schedules"] for _ in range(2)] == [3, 0]
 
@@ -116,21 +117,36 @@ def test_other_options_or_sources_start_another_campaign(tmp_path: Path, monkeyp
     command = f"{EXPLORE} --seeds 1 --shard 1/1"
     bench(tmp_path, command)
     assert output(tmp_path, f"{command} --live-faults")["schedules"] == 1
-    monkeypatch.setattr("bench.commands.explore.code_digest", lambda: "changed")
+    monkeypatch.setattr("bench.search.explore.code_digest", lambda: "changed")
     assert output(tmp_path, command)["schedules"] == 1
     assert "form 3 campaigns" in bench(tmp_path, f"runs merge {tmp_path}").output
 
 
 def test_shard_that_ran_nothing_does_not_pass_on_other_seeds(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert bench(tmp_path, f"{EXPLORE} --seeds 2 --shard 1/2").exit_code == 0
-    monkeypatch.setattr("bench.commands.explore.explore", lambda *_, **__: ())
-    result = bench(tmp_path, f"{EXPLORE} --seeds 2 --shard 2/2")
+    monkeypatch.setattr("bench.search.worlds.THIS_PROCESS", THIS_PROCESS._replace(capacity=lambda: 0))
+    monkeypatch.setattr("bench.search.explore.POLL_S", 0)
+    result = bench(tmp_path, f"{EXPLORE} --seeds 2 --shard 2/2 --for 1ms")
     assert (result.exit_code, "none of the seeds was run" in result.output) == (2, True)
+
+
+def test_seed_without_a_verdict_is_not_done_and_runs_again(tmp_path: Path) -> None:
+    def starve_odd_seeds(case: Case, _: Visibility) -> Trial:
+        return Trial(case, Finding("outcome", Verdict.UNKNOWN if case.seed % 2 else Verdict.VALID, ""))
+
+    command = f"{EXPLORE} --seeds 4 --keep-going"
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("bench.search.worlds.run_trial", starve_odd_seeds)
+        first = output(tmp_path, command)["campaign"]
+        assert bench(tmp_path, f"{EXPLORE} --seeds 1,3 --keep-going").exit_code == 2
+    assert (first["done"], first["unknown"], first["not_run"]) == ([[0, 0], [2, 2]], [[1, 1], [3, 3]], [])
+    second = output(tmp_path, command)
+    assert (second["schedules"], second["campaign"]["done"], second["campaign"]["unknown"]) == (2, [[0, 3]], [])
 
 
 def test_worker_with_other_sources_refuses_a_chunk() -> None:
     with pytest.raises(UserError, match="not 0123; install the same version"):
-        run_chunk("0123", range(1), SearchSpace(), keep_going=True)
+        run_chunk("0123", range(1), SearchSpace(), run_trial, keep_going=True)
 
 
 @pytest.mark.parametrize("damage", [(b"]}", b""), (b"seeds", b"sedes"), (b"[0,0]", b"[9,0]")])
@@ -148,8 +164,7 @@ def test_damaged_shard_merges_nothing(tmp_path: Path, damage: tuple[bytes, bytes
         ("explore --shard 0/3", "counting from 1"),
         ("explore --shard 4/3", "invalid --shard '4/3'"),
         ("explore --shard 3", "invalid --shard '3'"),
-        ("explore --shard 1/3 --seeds 2", "cannot split 2 seeds into 3 shards"),
-        ("explore --dask local --world live", "only in the simulator"),
+        ("explore --shard 1/3 --seeds 2", "needs at least 3 seeds"),
         ("runs merge {}", "there is no campaign.json under"),
         ("runs --prune 1 merge {}", "do not apply"),
     ],

@@ -5,7 +5,7 @@ import itertools
 import json
 import re
 import shlex
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection
 from pathlib import Path
 from types import FunctionType
 from typing import Any
@@ -34,16 +34,17 @@ from bench.core.schedule import (
     Schedule,
     SlowDisk,
 )
-from bench.core.seeds import Ranges
+from bench.core.seeds import ranges_of
 from bench.core.verdict import Fingerprint, Visibility
 from bench.core.workload import WORKLOADS
 from bench.live.capabilities import UNSUPPORTED
 from bench.runs import case_file
+from bench.search.campaign import Exploration
 from bench.search.cases import SearchSpace, case_of
-from bench.search.explore import Exploration, explore, explore_serially
-from bench.search.pool import local_workers
+from bench.search.explore import Search
 from bench.search.sequences import SEQUENCES
-from bench.search.trial import run_trial
+from bench.search.trial import PASSED, Trial, run_trial
+from bench.search.worlds import Simulated
 from bench.simulated import http_server
 from bench.simulated.cluster import SimulatedCluster
 from bench.simulated.invariants import Invariants
@@ -66,6 +67,14 @@ def runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def run_explore(arguments: Collection[str]) -> testing.Result:
     return testing.CliRunner().invoke(cli, ["explore", *arguments])
+
+
+def explore(seeds: range, space: SearchSpace, jobs: int = 1) -> Exploration:
+    world = Simulated(visibility=space.visibility, jobs=jobs)
+    search = Search(space, world, ranges_of(seeds))
+    with world.workers() as workers:
+        list(search.run(workers, world.run))
+    return search.total
 
 
 class Sampler:
@@ -203,8 +212,8 @@ def test_leave_removes_the_voter() -> None:
 
 
 def test_correct_node_passes_random_schedules() -> None:
-    assert not explore_serially(range(3), SearchSpace()).failures
-    assert not explore_serially(range(3), SearchSpace(nodes=3)).failures
+    assert not explore(range(3), SearchSpace()).failures
+    assert not explore(range(3), SearchSpace(nodes=3)).failures
 
 
 @pytest.mark.parametrize(
@@ -218,7 +227,7 @@ def test_correct_node_passes_random_schedules() -> None:
     ],
 )
 def test_seeded_bug_is_detected_by_expected_check(flaw: str, invariant: str) -> None:
-    (violation,) = explore_serially(range(8), SearchSpace(flaw=flaw)).failures
+    (violation,) = explore(range(8), SearchSpace(flaw=flaw)).failures
     assert violation.finding.check == invariant
 
 
@@ -232,7 +241,7 @@ def test_empty_restore_is_detected_despite_matching_log_digest(
         machine.store.replace(KeyValueStore())
 
     monkeypatch.setattr(StateMachine, "restore", forget)
-    (violation,) = explore_serially(range(8), SearchSpace()).failures
+    (violation,) = explore(range(8), SearchSpace()).failures
     assert violation.finding.check == "state_machines_agree"
 
 
@@ -243,7 +252,7 @@ def test_missing_deduplication_is_detected(monkeypatch: pytest.MonkeyPatch) -> N
         return apply(store, index, Command(command.operation))
 
     monkeypatch.setattr(KeyValueStore, "apply", ignore_sessions)
-    (violation,) = explore_serially(range(24), SearchSpace()).failures
+    (violation,) = explore(range(24), SearchSpace()).failures
     assert violation.finding.check == "writes_take_effect_once"
 
 
@@ -259,7 +268,7 @@ def test_reapplying_a_superseded_write_is_detected(monkeypatch: pytest.MonkeyPat
         return result
 
     monkeypatch.setattr(KeyValueStore, "apply", forget_order)
-    (violation,) = explore_serially(range(40), SearchSpace()).failures
+    (violation,) = explore(range(40), SearchSpace()).failures
     assert violation.finding.check == "writes_take_effect_once"
 
 
@@ -267,7 +276,7 @@ def test_snapshot_without_sessions_is_detected(monkeypatch: pytest.MonkeyPatch) 
     """All nodes write the same snapshot, so their contents agree, but their responses to a retry differ."""
     no_sessions: dict[str, Session] = {}
     monkeypatch.setattr(KeyValueStore, "sessions", lambda store: no_sessions.items())
-    (violation,) = explore_serially(range(60), SearchSpace()).failures
+    (violation,) = explore(range(60), SearchSpace()).failures
     assert violation.finding.check in ("commands_are_deterministic", "writes_take_effect_once")
 
 
@@ -299,7 +308,7 @@ def test_crash_on_resume_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     schedule = Schedule(nodes=NODES, members=NODES, length_s=2, faults=(Pause(at_s=1, for_s=0.5, node="n1"),))
     violation = run_trial(Case(schedule=schedule)).violation
     assert violation is not None
-    assert violation.finding.check == "no_node_crashes"
+    assert violation.check == "no_node_crashes"
 
 
 @pytest.mark.parametrize(("error", "suffix"), [(AssertionError(), ""), (ValueError("no such term"), ": no such term")])
@@ -310,7 +319,7 @@ def test_crash_finding_includes_exception_message(
         raise error
 
     monkeypatch.setattr(KeyValueStore, "apply", as_node_code(die))
-    (violation,) = explore_serially(range(1), SearchSpace()).failures
+    (violation,) = explore(range(1), SearchSpace()).failures
     died = f"{type(error).__name__} in die, line {die.__code__.co_firstlineno + 1}{suffix}"
     node, _, message = violation.finding.reason.partition(": ")
     assert (violation.finding.check, message) == ("no_node_crashes", died)
@@ -323,19 +332,18 @@ def test_bench_exception_is_not_a_verdict(monkeypatch: pytest.MonkeyPatch) -> No
 
     monkeypatch.setattr(VirtualWorld, "reset_connections", fail)
     with pytest.raises(ZeroDivisionError):
-        explore_serially(range(8), SearchSpace())
+        explore(range(8), SearchSpace())
 
 
 def test_same_seed_gives_identical_violation() -> None:
     case = case_of(3, 5, "commit_past_prev")
-    assert run_trial(case).violation == run_trial(case).violation
+    assert run_trial(case) == run_trial(case)
 
 
 def test_parallel_search_reports_the_lowest_failing_seed() -> None:
     search = SearchSpace(3, "no_prev_check", length_s=1)
-    with local_workers(2) as workers:
-        *_, total = explore(((2, 99),), search, workers)
-    serial = explore_serially(range(2, 100), search)
+    total = explore(range(2, 100), search, jobs=2)
+    serial = explore(range(2, 100), search)
     assert total.failures
     assert (total.seeds, total.failures) == (serial.seeds, serial.failures)
 
@@ -382,12 +390,12 @@ def test_seeds_option_takes_count_or_ranges(
 ) -> None:
     visited: list[int] = []
 
-    def fake_explore(requested: Ranges, *_: object) -> Iterator[Exploration]:
-        visited.extend(seed for first, last in requested for seed in range(first, last + 1))
-        yield Exploration(requested, virtual_s=1.0, cpu_s=1.0)
+    def visit(case: Case, _: Visibility) -> Trial:
+        visited.append(case.seed)
+        return Trial(case, PASSED)
 
-    monkeypatch.setattr("bench.commands.explore.explore", fake_explore)
-    result = run_explore(arguments)
+    monkeypatch.setattr("bench.search.worlds.run_trial", visit)
+    result = run_explore([*arguments, "--jobs", "1"])
     assert (result.exit_code, visited) == (0, seeds), result.output
 
 
@@ -444,21 +452,21 @@ def stale_reads(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("stale_reads")
 def test_black_box_client_checks_detect_stale_reads() -> None:
-    (violation,) = explore_serially(range(40), SearchSpace(visibility=Visibility.BLACK_BOX)).failures
+    (violation,) = explore(range(40), SearchSpace(visibility=Visibility.BLACK_BOX)).failures
     assert violation.finding.check in {check.__name__ for check in CLIENTS}
 
 
 @pytest.mark.usefixtures("stale_reads")
 def test_white_box_invariants_detect_stale_reads() -> None:
-    (violation,) = explore_serially(range(40), SearchSpace()).failures
+    (violation,) = explore(range(40), SearchSpace()).failures
     assert violation.finding.check in ("reads_are_not_stale", "lease_reads_end_with_the_lease")
 
 
 def test_black_box_search_does_not_use_core_invariants() -> None:
     """A candidacy without a pre-vote majority is invisible from outside, but two leaders show in the statuses."""
-    (white_box,) = explore_serially(range(2), SearchSpace(flaw="count_own_vote_twice")).failures
+    (white_box,) = explore(range(2), SearchSpace(flaw="count_own_vote_twice")).failures
     assert white_box.finding.check == "pre_vote_precedes_election"
-    (black_box,) = explore_serially(
+    (black_box,) = explore(
         range(10), SearchSpace(flaw="count_own_vote_twice", visibility=Visibility.BLACK_BOX)
     ).failures
     assert black_box.finding.check == "statuses_are_consistent"
@@ -501,7 +509,7 @@ def test_live_faults_omits_simulation_only_faults() -> None:
 
 
 def test_live_faults_detects_lost_vote_at_restart() -> None:
-    (violation,) = explore_serially(range(40), SearchSpace(flaw="forget_vote", visibility=Visibility.TRACES)).failures
+    (violation,) = explore(range(40), SearchSpace(flaw="forget_vote", visibility=Visibility.TRACES)).failures
     assert violation.finding.fingerprint == Fingerprint("traces_follow_raft", "vote_is_persistent")
 
 

@@ -11,13 +11,13 @@ import pytest
 from bench.core.case import Case, Settings
 from bench.core.operations import Leave, Transfer
 from bench.core.schedule import Ask, Clients, Crash, Cut, Noise, Pause, Schedule
-from bench.core.verdict import Finding, Verdict, Visibility
+from bench.core.verdict import Finding, Verdict
 from bench.core.workload import WORKLOADS
 from bench.search.cases import case_of
-from bench.search.pool import CaseRunner, simulated_pool
 from bench.search.reductions import Size, remove_one, size
-from bench.search.shrink import shrink
-from bench.search.trial import Violation, run_trial
+from bench.search.shrink import CaseRunner, shrink
+from bench.search.trial import Trial, run_trial
+from bench.search.worlds import Simulated
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
 LARGE = Case(
@@ -43,8 +43,8 @@ LARGE = Case(
 )
 
 
-def violation_of(case: Case, check: str = "property", at_s: float | None = None) -> Violation:
-    return Violation(case, Finding(check, Verdict.INVALID, "it is broken", at_s), "")
+def violation_of(case: Case, check: str = "property", at_s: float | None = None) -> Trial:
+    return Trial(case, Finding(check, Verdict.INVALID, "it is broken", at_s))
 
 
 def fake_tries(fails: Callable[[Case], bool]) -> CaseRunner:
@@ -88,8 +88,8 @@ def test_result_has_no_removable_fault_node_or_client() -> None:
 
 @pytest.mark.parametrize("other", [{"check": "another property"}, {"rule": "another kind"}])
 def test_one_bug_never_turns_into_another(other: dict[str, Any]) -> None:
-    def another(cases: Iterable[Case]) -> Iterator[Violation]:
-        return (Violation(case, replace(violation_of(case).finding, **other), "") for case in cases)
+    def another(cases: Iterable[Case]) -> Iterator[Trial]:
+        return (Trial(case, replace(violation_of(case).finding, **other)) for case in cases)
 
     *_, last = shrink(violation_of(LARGE), another)
     assert last.case == LARGE
@@ -104,7 +104,7 @@ def test_times_become_shorter_and_round() -> None:
 def test_case_is_first_truncated_at_the_violation() -> None:
     tried: list[Case] = []
 
-    def tries(cases: Iterable[Case]) -> Iterator[Violation | None]:
+    def tries(cases: Iterable[Case]) -> Iterator[Trial | None]:
         for case in cases:
             tried.append(case)
             yield None
@@ -155,13 +155,12 @@ def test_every_workload_has_a_size() -> None:
 
 
 def test_result_is_independent_of_job_count() -> None:
-    violation = run_trial(case_of(0, 5, "commit_old_term")).violation
-    assert violation is not None
+    failed = run_trial(case_of(0, 5, "commit_old_term"))
+    assert failed.violation
     results = []
     for jobs in (1, 2):
-        with simulated_pool(Visibility.WHITE_BOX, jobs) as tries:
-            *_, last = shrink(violation, tries)
-            results.append(last)
+        *_, last = Simulated(jobs=jobs).shrink(failed)
+        results.append(last)
     assert results[0] == results[1]
-    assert results[0].violation.fingerprint == violation.fingerprint
+    assert results[0].trial.fingerprint == failed.fingerprint
     assert results[0].case.schedule.faults == ()

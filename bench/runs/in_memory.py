@@ -1,0 +1,38 @@
+"""A simulated run of a case that stores nothing and ends at its first violation."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from bench.checkers import traces_follow_raft
+from bench.core.case import Case
+from bench.core.cluster import ViolationError
+from bench.core.nemesis import Nemesis
+from bench.core.verdict import Finding, Verdict, Visibility
+from bench.runs import checking
+from bench.simulated.cluster import SimulatedCluster
+from faults.signals import preserving_interrupt
+
+
+def play(cluster: SimulatedCluster, case: Case, visibility: Visibility) -> Finding | None:
+    """Run the case on a cluster built from its plan, and return the first violation, if any.
+
+    A violation raised during the run is also stored in `cluster.violation`.
+    """
+    try:
+        with preserving_interrupt(), cluster.opened():
+            Nemesis(cluster, case).play()
+    except ViolationError as error:
+        # As in `bench.runs.runner`, prefer the original violation to one raised during cleanup.
+        cluster.violation = cluster.violation or error
+        return checking.finding_of(cluster.violation, cluster.now_s)
+    return _check_evidence(cluster, visibility)
+
+
+def _check_evidence(cluster: SimulatedCluster, visibility: Visibility) -> Finding | None:
+    evidence = cluster.black_box_evidence() if visibility is Visibility.BLACK_BOX else cluster.evidence()
+    checks = [check for check in checking.checks_for_case(visibility) if check in checking.CHECK_VISIBILITY]
+    if visibility is Visibility.WHITE_BOX:
+        checks.remove(traces_follow_raft)  # Its rules were checked during the run.
+    findings = (replace(check(evidence), detected_by=checking.CHECK_VISIBILITY[check]) for check in checks)
+    return next((finding for finding in findings if finding.verdict is Verdict.INVALID), None)

@@ -1,0 +1,61 @@
+"""Live cases on a machine that has neither the user's description nor the runs folder. Both travel by content."""
+
+from __future__ import annotations
+
+import multiprocessing
+import platform
+import tempfile
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from bench.core.case import Case
+from bench.live.capabilities import unsupported_here
+from bench.runs import store
+from bench.search.trial import Trial
+from bench.search.worlds import World
+from bench.systems import find_system, versions_of
+from bench.systems.bundle import Bundle
+from faults.errors import UserError
+
+
+@dataclass(frozen=True)
+class RemoteRunner:
+    """A `RunCase` for a thread of another machine's worker. Pass its trials to `receive`. Raises UserError."""
+
+    world: World
+    bundle: Bundle
+    without: frozenset[str]
+    """The capabilities that the search does not use. The worker must have all others."""
+    scratch: Callable[[], str]
+    """Returns the worker's folder for temporary files."""
+
+    def __call__(self, case: Case) -> Trial:
+        multiprocessing.current_process().daemon = False  # A daemon, such as Dask's worker, may not have children.
+        with tempfile.TemporaryDirectory(dir=self.scratch()) as scratch:
+            world = replace(self.world, runs=Path(scratch, "runs"), jobs=1)
+            system = self.bundle.unpack(Path(scratch, "system"))
+            with world.workers() as workers:
+                trial = workers.executor.submit(_run, world, case.on(system), self.without).result()
+            assert trial.run is not None
+            files = store.pack(trial.run.folder, case.system) if trial.run.folder.exists() else {}
+            run = replace(trial.run, folder=self.world.runs / trial.run.folder.relative_to(world.runs))
+            return replace(trial, case=case, run=run, files=files)
+
+
+def _run(world: World, case: Case, without: frozenset[str]) -> Trial:
+    try:
+        for version in versions_of(case.system):
+            find_system(version).fetch(lambda _: None)
+        if missing := unsupported_here(case.system) - without:
+            raise UserError(f"it lacks {', '.join(sorted(missing))}; run `doctor` there")
+    except UserError as error:
+        raise UserError(f"the worker on {platform.node()} cannot run the cases: {error}") from None
+    return world.run(case)
+
+
+def receive(trial: Trial) -> Trial:
+    """Store the files that came with the trial, if any, in this machine's runs folder. Raises OSError."""
+    if trial.run is not None:
+        store.unpack(trial.run.folder, trial.files)
+    return replace(trial, files={})

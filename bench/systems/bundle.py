@@ -1,0 +1,64 @@
+"""A system's description by content, so that it means the same on every machine."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import msgspec
+
+from bench.systems import description_path, versions_of
+
+SOURCES = (".toml", ".py", ".sh")
+"""The files that are searched for the names of more files."""
+
+
+@dataclass(frozen=True)
+class Bundle:
+    """A system's name, and for a user's description its file and the files below its folder that it mentions."""
+
+    name: str = field(compare=False)
+    files: dict[str, tuple[bytes, bool]]
+    """By relative path, the content and whether it is executable."""
+
+    @classmethod
+    def of(cls, name: str) -> Bundle:
+        """Read the files of the system with this absolute name. Raises OSError."""
+        if (path := description_path(name)) is None:
+            return cls(name, {})
+        folder, names = (path, ["system.toml"]) if os.path.isdir(path) else (path.parent, [path.name])  # noqa: PTH112
+        for source in (folder / file for file in names if file.endswith(SOURCES)):
+            words = re.findall(r"[\w.-]+(?:/[\w.-]+)*", source.read_text(errors="replace"))
+            mentioned = {
+                os.path.normpath(word + suffix) for word in words for suffix in ("", ".py") if ".." not in word
+            }
+            # Path.is_file raises for a name that is too long.
+            names += sorted(file for file in mentioned - set(names) if os.path.isfile(folder / file))  # noqa: PTH113
+        return cls(name, {file: ((folder / file).read_bytes(), os.access(folder / file, os.X_OK)) for file in names})
+
+    @property
+    def digest(self) -> str:
+        """A digest of the files, the versions and the options, but not of the description's folder."""
+        contents = {file: content for file, (content, _) in self.files.items()}
+        identity = msgspec.json.encode((self._name_at(Path()), contents), order="deterministic")
+        return hashlib.blake2b(identity, digest_size=8).hexdigest()
+
+    def unpack(self, folder: Path) -> str:
+        """Return the system's name on this machine. Write the files to `folder`, unless they are in place."""
+        path = description_path(self.name)
+        if path is None or (path.exists() and Bundle.of(self.name) == self):
+            return self.name
+        for name, (content, is_executable) in self.files.items():
+            (folder / name).parent.mkdir(parents=True, exist_ok=True)
+            (folder / name).write_bytes(content)
+            (folder / name).chmod(0o700 if is_executable else 0o600)
+        return self._name_at(folder)
+
+    def _name_at(self, folder: Path) -> str:
+        if (path := description_path(self.name)) is None:
+            return self.name
+        description = folder / next(iter(self.files))
+        return ",".join(f"{description}{version.removeprefix(str(path))}" for version in versions_of(self.name))
