@@ -26,7 +26,8 @@ from bench.runs import store
 from bench.runs.checking import recheck
 from bench.runs.manifest import code_digest
 from bench.runs.store import RunState, StoredRun
-from bench.scenarios.files import execute_file, load
+from bench.scenarios.files import load
+from bench.user_code.loading import execute_file
 from faults.errors import UserError
 
 MAX_CONFIGURATIONS = 2_000_000

@@ -23,6 +23,7 @@ from bench.live.cluster import LiveCluster
 from bench.live.control import Control
 from bench.live.serving import ShutdownQueue, registered, serving_control_api, wait_for_shutdown
 from bench.report import terminal
+from bench.runs import store
 from bench.runs.runner import Run, run_scenario
 from bench.scenarios import Scenario
 from faults.signals import handled
@@ -105,7 +106,7 @@ def _shutdown_on_signal(shutdown: ShutdownQueue, exit_signals: list[int]) -> Ite
 
 def _print_instructions(name: str, control: Control, finding: Finding, cluster: LiveCluster) -> None:
     out = console()
-    print_lines(out, f"{cluster.recording.manifest.name} failed; its cluster is still running:")
+    print_lines(out, f"{store.read(cluster.recording.folder).manifest.name} failed; its cluster is still running:")
     for line in terminal.finding(finding):
         print_lines(out, f"  {line}")
     out.print(cluster_table(control.commands.status()), soft_wrap=not out.is_terminal)

@@ -179,7 +179,7 @@ def _serve(cluster: LiveCluster, options: UpOptions, shutdown: ShutdownQueue, ou
             click.echo(f"bench: warning: {problem}", err=True)
         if options.detached:
             # Until now, errors went to the parent process.
-            redirect_output(cluster.recording.output)
+            redirect_output(cluster.recording.folder / store.OUTPUT)
         if options.alerts_faster is not None:
             _start_prometheus(cluster, options.alerts_faster, out)
         with registered(options.name, cluster, control):

@@ -35,6 +35,7 @@ from bench.live.bypasses import Bypasses
 from bench.live.capabilities import why_unsupported_here
 from bench.live.connections import Connections
 from bench.live.disks import Disk, apply_fsync_faults
+from bench.live.files import RunFiles
 from bench.live.log import ErrorScanner, last_lines, log_warning, merged_log_handler
 from bench.live.message_counts import MessageCounts
 from bench.live.ports import Ports, listening_program
@@ -44,7 +45,6 @@ from bench.live.waiting import wait_until
 from bench.live.watchdog import Watchdog
 from bench.live.workers import LiveWorkers
 from bench.monitoring.prometheus import Prometheus, find_prometheus
-from bench.runs.store import Recording
 from bench.systems import BUILT_IN, find_system, is_same_system, versions_of
 from bench.systems.protocol import Connection, NodePlan, RunningNode, System
 from faults import sparse_files, wall_clock
@@ -75,7 +75,7 @@ class LiveCluster(Cluster):
 
     network: ToxiproxyNetwork
 
-    def __init__(self, plan: Plan, recording: Recording, *, system: System, server: Path) -> None:
+    def __init__(self, plan: Plan, recording: RunFiles, *, system: System, server: Path) -> None:
         super().__init__(plan, recording)
         self.recording = recording
         self.system = system

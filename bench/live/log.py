@@ -10,23 +10,10 @@ from pathlib import Path
 from bench.checkers.logs import MEMORY_BUGS, LogPatterns
 from bench.core.evidence import LOG_ERROR
 from bench.core.verdict import Verdict
+from bench.systems.log_format import RunFormatter
 from faults.unpatched import time
 
 LAST_LINES = 5
-LINE = "%(at_s)9.4f %(levelname)-7s %(name)s: %(message)s"
-
-
-class _RunFormatter(logging.Formatter):
-    """A formatter that shows seconds since the monotonic time `zero_s`."""
-
-    def __init__(self, line: str, zero_s: float) -> None:
-        super().__init__(line)
-        # Records carry only wall-clock time. Runs are short, so one offset to the monotonic clock is enough.
-        self._zero = time.time() - time.monotonic() + zero_s
-
-    def format(self, record: logging.LogRecord) -> str:
-        record.at_s = record.created - self._zero
-        return super().format(record)
 
 
 class ErrorScanner:
@@ -66,15 +53,10 @@ class ErrorScanner:
         return (node, message) in self._routine
 
 
-def formatter(zero_s: float) -> logging.Formatter:
-    """Return the formatter for a single node's log."""
-    return _RunFormatter(LINE, zero_s)
-
-
 def merged_log_handler(file: Path, zero_s: float) -> logging.Handler:
     """Return the handler for the merged log. Its records need a `node` attribute."""
     stream = logging.FileHandler(file)
-    stream.setFormatter(_RunFormatter(f"%(node)-4s {LINE}", zero_s))
+    stream.setFormatter(RunFormatter(zero_s, prefix="%(node)-4s "))
     return stream
 
 

@@ -37,7 +37,7 @@ from bench.core.nemesis import RECOVERY_CHECKS
 from bench.core.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Check, Finding, Verdict, Visibility, combined
 from bench.runs.store import Findings, StoredRun
-from bench.runs.tracebacks import user_traceback
+from bench.user_code.tracebacks import user_traceback
 
 BUILT_IN_CHECKS: dict[str, Check] = {
     name: function

@@ -32,10 +32,10 @@ from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import Findings, Recording, StoredRun
-from bench.runs.tracebacks import error_details, headline, line_of, user_traceback
 from bench.scenarios.registry import LIMIT_S, Scenario
 from bench.simulated.cluster import SimulatedCluster, observer_for
 from bench.systems import BUILT_IN, find_system
+from bench.user_code.tracebacks import error_details, headline, line_of, user_traceback
 from faults.errors import DISK_FULL_ERRNOS, UserError
 from faults.install import find_server
 from faults.signals import preserving_interrupt

@@ -88,7 +88,6 @@ class Recording:
         self.manifest = manifest
         self.folder = _new_folder(runs.absolute(), manifest)
         self.log = self.folder / LOG
-        self.output = self.folder / OUTPUT
         self.toxiproxy_log = self.folder / "toxiproxy.log"
         self.prometheus_log = self.folder / "prometheus.log"
         self.prometheus_folder = self.folder / "prometheus"

@@ -50,7 +50,6 @@ from bench.core.operations import (
 )
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import OpGenerator, distinct_writes, retrying
-from bench.scenarios.asserts import rewrite_asserts_in
 from bench.scenarios.registry import Scenario, by_name, find, gather, scenario
 from bench.scenarios.steps import (
     add_member,
@@ -69,6 +68,7 @@ from bench.scenarios.steps import (
     write_more,
     write_then_restart,
 )
+from bench.user_code.asserts import rewrite_asserts_in
 from faults.links import CLIENT, Link, Mode, peer_links
 
 MODULES = (

@@ -8,8 +8,9 @@ from __future__ import annotations
 import logging
 from base64 import b64decode, b64encode
 from collections.abc import Mapping, Sequence
+from datetime import datetime
 from http import HTTPStatus
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 
@@ -28,7 +29,6 @@ from bench.core.operations import (
     SetAll,
     WriteRequest,
 )
-from bench.runs.manifest import Instant
 from bench.systems.http_request import HttpRequest
 from bench.systems.program import Line
 
@@ -235,7 +235,7 @@ def _parse_range(kvs: Sequence[KeyValue]) -> Response:
 
 
 class LogRecord(msgspec.Struct, frozen=True):
-    ts: Instant
+    ts: Annotated[datetime, msgspec.Meta(tz=True)]
     level: str = "info"
     msg: str = ""
 

@@ -23,7 +23,7 @@ from typing import Any
 
 import multiprocessing_logging
 
-from bench.live.log import formatter
+from bench.systems.log_format import RunFormatter
 from faults.private_api import replace, written_for
 from faults.processes import CONTEXT, SPAWN_LOCK, ManagedProcess, launch, redirect_output
 from faults.syscalls import SyscallInterceptor
@@ -113,7 +113,7 @@ def run_module(module: str, env: dict[str, str], output: Path, log: tuple[Path, 
     os.environ.clear()
     os.environ.update(env)
     file = logging.FileHandler(log[0])
-    file.setFormatter(formatter(log[1]))
+    file.setFormatter(RunFormatter(log[1]))
     logging.getLogger().handlers[:] = [file, logging.handlers.QueueHandler(queue)]
     # The module is preloaded on purpose, for a fast start.
     warnings.filterwarnings("ignore", ".* found in sys.modules after import of package", RuntimeWarning)

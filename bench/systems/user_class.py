@@ -12,7 +12,7 @@ from faults.errors import UserError
 def load_system(file: Path) -> System:
     """Instantiate the file's only `System` subclass. Raises UserError, or UserCodeError if the file raises."""
     # Imported lazily: it is slow and rarely needed.
-    from bench.scenarios.files import execute_file
+    from bench.user_code.loading import execute_file
 
     try:
         module = execute_file(file)

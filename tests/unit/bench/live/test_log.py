@@ -6,7 +6,8 @@ import logging
 import time
 
 from bench.checkers.logs import LogPatterns
-from bench.live.log import ErrorScanner, formatter, last_lines
+from bench.live.log import ErrorScanner, last_lines
+from bench.systems.log_format import RunFormatter
 
 
 def test_last_lines_returns_the_end_of_the_output() -> None:
@@ -18,7 +19,7 @@ def test_last_lines_returns_the_end_of_the_output() -> None:
 def test_log_time_is_relative_to_the_start_of_the_run() -> None:
     record = logging.LogRecord("node", logging.INFO, __file__, 1, "it leads", None, None)
     record.created = time.time() + 2
-    line = formatter(time.monotonic() - 10).format(record)
+    line = RunFormatter(time.monotonic() - 10).format(record)
     assert round(float(line.split()[0])) == 12
     assert line.split()[1:] == ["INFO", "node:", "it", "leads"]
 

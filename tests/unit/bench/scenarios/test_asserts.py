@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from bench.scenarios import crashes
-from bench.scenarios.asserts import compile_with_asserts, rewrite_asserts_in
+from bench.user_code.asserts import compile_with_asserts, rewrite_asserts_in
 
 SOURCE = "def fails():\n    led = 'n1'\n    assert led in ('n9',), 'somebody else leads'\n"
 

@@ -13,7 +13,7 @@ ROOT = Path(__file__).resolve().parents[2]
 OWN_PACKAGES = (ROOT / "bench", ROOT / "faults", ROOT / "node")
 SCENARIOS_FOLDER = ROOT / "bench" / "scenarios"
 """Built-in scenarios count as user code."""
-SCENARIO_HELPERS = ("asserts.py", "files.py", "registry.py", "steps.py")
+SCENARIO_HELPERS = ("files.py", "registry.py", "steps.py")
 """Hidden, because the useful frame is the scenario's line that called them."""
 GLUE_FILES = (contextlib.__file__, "<string>")
 """Frames of context managers and generated dataclass methods."""

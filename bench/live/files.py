@@ -1,0 +1,27 @@
+"""The files of a live run, as the cluster needs them. `bench.runs.store` decides where they are."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Protocol
+
+from bench.core.cluster import Recorder
+from bench.core.evidence import Evidence
+
+
+class RunFiles(Recorder, Protocol):
+    zero_s: float
+    """The monotonic clock's reading at the start of the run."""
+    folder: Path
+    log: Path
+    toxiproxy_log: Path
+    prometheus_log: Path
+    prometheus_folder: Path
+
+    def node_folder(self, node: str) -> Path: ...
+
+    def trace_file(self, node: str) -> Path: ...
+
+    def evidence(self) -> Evidence: ...
+
+    def stop_recording(self) -> None: ...
