@@ -6,10 +6,10 @@ import click
 
 from bench import PROGRAM
 from bench.commands.options import name_option
+from bench.control.client import send_command
 from bench.core.operations import Freshness, Put, check, check_key
 from bench.core.phrases import counted, short
 from bench.core.workload import WORKLOADS
-from bench.live.control_client import send_command
 
 CONSISTENCIES = {"default": Freshness.STALE, "leader": Freshness.LEASE, "consistent": Freshness.LINEARIZABLE}
 """The read modes, by their names in the node's HTTP API."""

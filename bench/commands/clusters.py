@@ -10,8 +10,8 @@ from click.core import ParameterSource
 
 from bench import PROGRAM
 from bench.commands.options import name_option, name_suffix
-from bench.live import registry
-from bench.live.control_client import send_command
+from bench.control import registry
+from bench.control.client import send_command
 from bench.live.waiting import wait_until
 from bench.report.terminal import storage_summary
 from bench.runs import store

@@ -6,8 +6,8 @@ import click
 
 from bench import PROGRAM
 from bench.commands.options import Milliseconds, mode_option, name_option
+from bench.control.client import send_command
 from bench.core.phrases import counted
-from bench.live.control_client import send_command
 from bench.systems import absolute_name
 from faults.links import Kind
 

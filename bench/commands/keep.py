@@ -16,12 +16,12 @@ from bench import PROGRAM
 from bench.commands.errors import SIGNAL_EXIT_BASE
 from bench.commands.options import state_folder
 from bench.commands.output import cluster_table, console, print_lines, write_report
+from bench.control import registry
+from bench.control.api import Control
+from bench.control.serving import ShutdownQueue, registered, serving_control_api, wait_for_shutdown
 from bench.core.cluster import Cluster
 from bench.core.verdict import Finding
-from bench.live import registry
 from bench.live.cluster import LiveCluster
-from bench.live.control import Control
-from bench.live.serving import ShutdownQueue, registered, serving_control_api, wait_for_shutdown
 from bench.report import terminal
 from bench.runs import store
 from bench.runs.runner import Run, run_scenario

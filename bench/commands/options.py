@@ -11,10 +11,10 @@ from typing import Any, TypeVar
 import click
 import durationpy
 
+from bench.control import registry
 from bench.core.case import PROFILES
 from bench.core.verdict import Visibility
 from bench.corpus import BUGS
-from bench.live import registry
 from bench.systems import BUILT_IN, CANNOT_SIMULATE, SHIPPED, SYSTEMS, find_system
 from faults.errors import UserError, require_known, require_utf8
 from faults.links import Mode

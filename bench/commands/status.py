@@ -14,8 +14,8 @@ import click
 from bench import PROGRAM
 from bench.commands.options import name_option
 from bench.commands.output import cluster_table, console, watch
-from bench.live import registry
-from bench.live.control_client import find, send_command
+from bench.control import registry
+from bench.control.client import find, send_command
 from faults.errors import UserError
 
 POLL_S = 0.2

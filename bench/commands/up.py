@@ -31,15 +31,15 @@ from bench.commands.options import (
 )
 from bench.commands.output import cluster_table, console, print_lines, watch, write_report
 from bench.commands.prerequisites import fetch_programs
+from bench.control import registry
+from bench.control.api import Control
+from bench.control.client import send_command
+from bench.control.serving import ShutdownQueue, registered, serving_control_api, wait_for_shutdown
 from bench.core.case import Plan, Settings, plan
 from bench.core.cluster import WaitTimeoutError
 from bench.core.operations import Outcome
-from bench.live import registry
 from bench.live.capabilities import why_no_prometheus
 from bench.live.cluster import LiveCluster
-from bench.live.control import Control
-from bench.live.control_client import send_command
-from bench.live.serving import ShutdownQueue, registered, serving_control_api, wait_for_shutdown
 from bench.monitoring.files import MAX_SPEEDUP
 from bench.report.terminal import storage_summary
 from bench.runs import store

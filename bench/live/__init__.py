@@ -7,8 +7,7 @@ from the real ports, which no network fault affects.
 * `cluster`: `LiveCluster`. `capabilities`: the faults it supports.
 * `ports`, `disks`, `rlimits`: node resources and their faults.
 * `connections`, `workers`: clients.
-* `log`, `event_feed`, `message_counts`, `bypasses`, `state_digests`, `watchdog`, `waiting`: observation.
-* `control`, `control_commands`, `control_client`, `background`, `registry`, `serving`: control from other terminals.
+* `log`, `message_counts`, `bypasses`, `state_digests`, `watchdog`, `waiting`: observation.
 
 This package reaches nodes only through `bench.systems.protocol` and depends on no particular system.
 """

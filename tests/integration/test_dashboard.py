@@ -13,7 +13,7 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
 from selenium.webdriver.support.select import Select
 
-from bench.live.control_client import find, send_command
+from bench.control.client import find, send_command
 from bench.live.waiting import wait_until
 from tests.integration.browser import errors
 from tests.integration.test_commands import Terminal, terminal_in, with_cluster

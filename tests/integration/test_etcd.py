@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
+from bench.control.commands import Commands
 from bench.core.case import Case, Settings, plan
 from bench.core.evidence import STATE_DIGEST
 from bench.core.operations import Freshness, Get, Outcome, WriteRequest
 from bench.core.schedule import AnyFault, Clients, Crash, Cut, FullDisk, Pause, Schedule, SlowDisk
 from bench.core.verdict import Verdict
 from bench.live.cluster import LiveCluster
-from bench.live.control_commands import Commands
 from bench.report.terminal import explain
 from bench.runs.runner import run_case, run_scenario
 from bench.scenarios import SCENARIOS

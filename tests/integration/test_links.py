@@ -11,12 +11,12 @@ import msgspec
 import pytest
 
 from bench.checkers import faults_touched_traffic
+from bench.control.commands import Commands
 from bench.core.case import Plan
 from bench.core.evidence import Evidence
 from bench.core.operations import Join, Outcome
 from bench.core.verdict import Finding, Verdict
 from bench.live.cluster import LiveCluster
-from bench.live.control_commands import Commands
 from bench.live.waiting import wait_until
 from bench.scenarios.steps import transfer_leadership, write
 from bench.systems.konsul import KonsulSystem

@@ -16,13 +16,13 @@ import requests
 
 import bench.systems.protocol
 from bench.commands.ci_output import reasons
+from bench.control.commands import Commands
 from bench.core import cluster
 from bench.core.case import Case, Settings, plan
 from bench.core.cluster import Cluster, DidNotStartError, ViolationError, WaitTimeoutError
 from bench.core.operations import Operation, Outcome
 from bench.core.schedule import Clients, Crash, PowerLoss, Schedule, Write
 from bench.core.verdict import Verdict, Visibility, first_violation
-from bench.live.control_commands import Commands
 from bench.report.run_view import view_of
 from bench.report.terminal import explain
 from bench.runs import case_file, store

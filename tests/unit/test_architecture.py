@@ -27,8 +27,8 @@ def attributes(*patterns: str) -> Iterator[ast.Attribute]:
         "node/web/http.py",
         "node/web/bodies.py",
         "node/identity.py",
-        "bench/live/control.py",
-        "bench/dashboard/recent.py",
+        "bench/control/api.py",
+        "bench/control/dashboard/recent.py",
         "bench/systems/konsul_http.py",
     ],
 )

@@ -12,8 +12,8 @@ import pytest
 from click.testing import CliRunner, Result
 
 from bench.cli import cli
+from bench.control import registry
 from bench.core.case import plan
-from bench.live import registry
 from bench.runs import store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import Recording
@@ -74,7 +74,7 @@ def test_down_all_continues_after_a_failure(clusters: dict[str, Recording]) -> N
 
 HOLDER = """
 import sys
-from bench.live import registry
+from bench.control import registry
 with registry.reserved("default"):
     registry.register("default", registry.RegistryEntry("http://127.0.0.1:9", "x", int(sys.argv[1]), "folder"))
     print("registered", flush=True)

@@ -8,11 +8,11 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from bench import scenarios
+from bench.control.background import BackgroundScenario, BackgroundWorkload
 from bench.core.case import plan
 from bench.core.cluster import Cluster
 from bench.core.operations import Outcome
 from bench.core.verdict import Verdict
-from bench.live.background import BackgroundScenario, BackgroundWorkload
 from bench.live.waiting import wait_until
 from bench.scenarios import Scenario
 from bench.simulated.cluster import SimulatedCluster

@@ -7,9 +7,9 @@ import os
 import queue
 from collections.abc import Iterator
 
-from bench.live import registry
+from bench.control import registry
+from bench.control.api import Control
 from bench.live.cluster import LiveCluster
-from bench.live.control import Control
 
 ShutdownQueue = queue.SimpleQueue[str]
 """A queue of shutdown reasons; the first one stops the cluster.

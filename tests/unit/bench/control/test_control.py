@@ -12,15 +12,15 @@ import pytest
 import requests
 from flask.testing import FlaskClient
 
+from bench.control import registry
+from bench.control.api import LoopbackServer, control_app
+from bench.control.background import BackgroundScenario
+from bench.control.client import send_command
+from bench.control.commands import Command, Commands
+from bench.control.dashboard.cache import Cache
+from bench.control.dashboard.pages import MAX_STREAMS, cluster_blueprint
 from bench.core.operations import Outcome
-from bench.dashboard.cache import Cache
-from bench.dashboard.pages import MAX_STREAMS, cluster_blueprint
-from bench.live import registry
-from bench.live.background import BackgroundScenario
 from bench.live.cluster import LiveCluster
-from bench.live.control import LoopbackServer, control_app
-from bench.live.control_client import send_command
-from bench.live.control_commands import Command, Commands
 from faults.links import Kind, Link, Mode
 
 TOKEN = {"Authorization": "Bearer secret"}

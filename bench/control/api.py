@@ -1,8 +1,8 @@
 """The HTTP control API of a running cluster. It listens on loopback and requires a token from a 0600 file.
 
 POST /<command> takes the command's arguments as JSON and returns 200 with JSON, or 4xx/500 with `error`. Commands are
-in `bench.live.control_commands`. Without the token, only the static page of `bench.dashboard` is served. Requests with
-another website's Host or Origin are rejected even with the token.
+in `bench.control.commands`. Without the token, only the static page of `bench.control.dashboard` is served. Requests
+with another website's Host or Origin are rejected even with the token.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from waitress import wasyncore
 from werkzeug.exceptions import Forbidden, HTTPException, NotFound, RequestEntityTooLarge, Unauthorized
 
 from bench import PROGRAM
-from bench.dashboard.cache import Cache
-from bench.dashboard.pages import MAX_STREAMS, PAGE, cluster_blueprint, page_blueprint
-from bench.dashboard.recent import RecentActivity
+from bench.control.commands import Command, Commands
+from bench.control.dashboard.cache import Cache
+from bench.control.dashboard.pages import MAX_STREAMS, PAGE, cluster_blueprint, page_blueprint
+from bench.control.dashboard.recent import RecentActivity
 from bench.live.cluster import LiveCluster
-from bench.live.control_commands import Command, Commands
 from faults.errors import describe_os_error
 
 STATUS_TTL_S, PICTURE_TTL_S = 0.4, 1.0

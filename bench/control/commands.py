@@ -8,6 +8,8 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
+from bench.control.background import BackgroundScenario, BackgroundWorkload
+from bench.control.event_feed import EventFeed
 from bench.core.cluster import NodeStatus, leader_among, members_of
 from bench.core.operations import (
     AdminRequest,
@@ -24,9 +26,7 @@ from bench.core.operations import (
 )
 from bench.core.phrases import describe_blockers, no_key, not_served
 from bench.core.workload import WORKLOADS
-from bench.live.background import BackgroundScenario, BackgroundWorkload
 from bench.live.cluster import LiveCluster
-from bench.live.event_feed import EventFeed
 from bench.report.link_matrix import groups_of, link_label
 from faults import cuts
 from faults.errors import require_known

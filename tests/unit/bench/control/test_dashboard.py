@@ -11,12 +11,12 @@ import pytest
 from flask.testing import FlaskClient
 
 from bench.checkers.availability import gaps_of
+from bench.control.api import control_app
+from bench.control.dashboard.cache import Cache
+from bench.control.dashboard.pages import MAX_STREAMS, cluster_blueprint
+from bench.control.dashboard.recent import TAIL_BYTES, WINDOW_S, RecentActivity
 from bench.core.case import plan
 from bench.core.operations import Put
-from bench.dashboard.cache import Cache
-from bench.dashboard.pages import MAX_STREAMS, cluster_blueprint
-from bench.dashboard.recent import TAIL_BYTES, WINDOW_S, RecentActivity
-from bench.live.control import control_app
 from bench.simulated.cluster import SimulatedCluster
 
 TOKEN = {"Authorization": "Bearer secret"}

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from bench.live.event_feed import MAX_EVENTS, TAIL_BYTES, EventFeed
+from bench.control.event_feed import MAX_EVENTS, TAIL_BYTES, EventFeed
 
 LEADER_LINE = "n1      1.5000 INFO    node.driver: Leader in term 2\n"
 

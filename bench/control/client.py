@@ -6,8 +6,8 @@ import sys
 from typing import Any
 
 from bench import PROGRAM
-from bench.live import registry
-from bench.live.registry import RegistryEntry
+from bench.control import registry
+from bench.control.registry import RegistryEntry
 from faults.errors import UserError
 
 TIMEOUT_S = 30

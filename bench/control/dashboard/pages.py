@@ -20,8 +20,8 @@ import msgspec
 from flask import Blueprint, Response, render_template, request, send_from_directory
 
 from bench import report
+from bench.control.dashboard.cache import Cache
 from bench.core.workload import WORKLOADS
-from bench.dashboard.cache import Cache
 
 PAGE = "page"
 REPORT_STATIC = Path(report.__file__).with_name("static")
