@@ -80,4 +80,4 @@ def campaign_as_json(campaign: Campaign, *, merged: bool = False) -> dict[str, o
 
 def replay_command(campaign: Campaign, failure: Failure) -> str:
     space, file = campaign.search, campaign.case_file(runs_path(), failure)
-    return terminal.replay_command(file, space.visibility, *terminal.case_options(space.world, space.system))
+    return terminal.replay_command(file, space.visibility, *terminal.world_options(space.world, space.system))

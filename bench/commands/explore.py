@@ -16,16 +16,7 @@ from rich.console import Console
 from bench import PROGRAM
 from bench.commands.campaign import campaign_as_json, print_campaign, replay_command
 from bench.commands.ci_output import as_json
-from bench.commands.options import (
-    Milliseconds,
-    flaw_option,
-    jobs_option,
-    json_option,
-    patience_option,
-    system_option,
-    visibility_options,
-    world_option,
-)
+from bench.commands.options import Milliseconds, case_options, flaw_option, json_option, patience_option
 from bench.commands.output import console, print_lines
 from bench.commands.replay import follow, prepare_world, print_trial
 from bench.commands.shrink import shrink_and_print
@@ -46,19 +37,16 @@ PIPED_PROGRESS_EVERY_S = 30.0
 
 
 @click.command("explore", epilog=f"Example: {PROGRAM} explore --nodes 3 --flaw no_prev_check")
-@world_option("simulated")
+@case_options
 @click.option("--nodes", type=click.IntRange(2, 9), help="The cluster size; by default 5, or 3 for other systems.")
 @click.option("--seeds", default="1000", show_default=True, help="How many seeds (1000), or which (0-999 or 0,5,7-9).")
-@system_option
 @patience_option
 @flaw_option
-@visibility_options
 @click.option(
     "--length", type=click.IntRange(1, 3600), metavar="SECONDS", help="Schedule length; by default set by the seed."
 )
 @click.option("--clients", type=click.IntRange(1, 256), help="The most clients at once; 24 for third-party systems.")
 @click.option("--for", "limit_ms", type=Milliseconds(), help="Stop exploring after this time, such as 10m.")
-@jobs_option
 @click.option("--keep-going", is_flag=True, help="Continue past violations, and then shrink one case of each kind.")
 @click.option("--shard", metavar="K/N", help="Run the Kth of N parts of the seeds as a campaign; see `runs merge`.")
 @click.option("--dask", metavar="local|ADDRESS", help="Run the seeds as a campaign on a Dask cluster.")

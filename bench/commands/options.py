@@ -67,18 +67,6 @@ def profile_option(default: str) -> Callable[[F], F]:
     )
 
 
-def visibility_options(command: F) -> F:
-    """Add the options that restrict what the checks may read."""
-    black_box = "Check only what clients and status requests can see, as for a third-party system."
-    live_faults = "Use only the checks of a live run, and explore only faults that real processes can have."
-    command = click.option(
-        "--black-box", "visibility", type=Visibility, flag_value=Visibility.BLACK_BOX, help=black_box
-    )(command)
-    return click.option("--live-faults", "visibility", type=Visibility, flag_value=Visibility.TRACES, help=live_faults)(
-        command
-    )
-
-
 system_option = click.option(
     "--system",
     callback=lambda _context, _option, name: name and find_system(name).name,
@@ -97,9 +85,22 @@ patience_option = click.option(
     help="Multiply every deadline for the cluster by this, for a slow system or machine.",
 )
 json_option = click.option("--json", "wants_json", is_flag=True, help="Print the result as JSON.")
-jobs_option = click.option(
-    "--jobs", type=click.IntRange(1, 256), help="Parallel runs; by default one per core, or per two cores if live."
-)
+
+
+def case_options(command: F) -> F:
+    """Add the options of all commands that run cases: `world`, `system`, `visibility` and `jobs`."""
+    black_box = "Check only what clients and status requests can see, as for a third-party system."
+    live_faults = "Use only the checks of a live run, and explore only faults that real processes can have."
+    jobs = "Parallel runs; by default one per core, or per two cores if live."
+    for option in (
+        click.option("--jobs", type=click.IntRange(1, 256), help=jobs),
+        click.option("--black-box", "visibility", type=Visibility, flag_value=Visibility.BLACK_BOX, help=black_box),
+        click.option("--live-faults", "visibility", type=Visibility, flag_value=Visibility.TRACES, help=live_faults),
+        system_option,
+        world_option("simulated"),
+    ):
+        command = option(command)
+    return command
 
 
 def require_simulatable(world: str, system: str | None) -> None:

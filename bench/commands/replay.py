@@ -14,15 +14,12 @@ from rich.console import Console
 from bench import PROGRAM
 from bench.commands.ci_output import as_json
 from bench.commands.options import (
-    jobs_option,
+    case_options,
     json_option,
     patience_option,
     require_simulatable,
     runs_folder,
     runs_path,
-    system_option,
-    visibility_options,
-    world_option,
 )
 from bench.commands.output import console, print_lines, write_report
 from bench.commands.prerequisites import fetch_programs
@@ -42,13 +39,10 @@ from faults.errors import UserError
 
 @click.command("replay", epilog=f"Example: {PROGRAM} replay case.json --world live --tries 10")
 @click.argument("source", metavar="CASE|RUN|BUG")
-@world_option("simulated")
-@system_option
+@case_options
 @patience_option
-@visibility_options
 @click.option("--tries", type=click.IntRange(1), default=1, help="Live only: run it N times and count failures.")
 @click.option("--rounds", type=click.IntRange(1, 100), default=1, help="Repeat the schedule N times in each run.")
-@jobs_option
 @json_option
 def replay_command(
     source: str,

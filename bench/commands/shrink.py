@@ -9,7 +9,7 @@ import click
 from rich.console import Console
 
 from bench import PROGRAM
-from bench.commands.options import Milliseconds, jobs_option, runs_path, system_option, visibility_options, world_option
+from bench.commands.options import Milliseconds, case_options, runs_path
 from bench.commands.output import console, print_lines
 from bench.commands.replay import follow, prepare_world, print_run
 from bench.core.case import Case
@@ -26,11 +26,8 @@ from faults.errors import UserError
 
 @click.command("shrink", epilog=f"Example: {PROGRAM} shrink last --for 5m")
 @click.argument("source", metavar="CASE|RUN")
-@world_option("simulated")
-@system_option
-@visibility_options
+@case_options
 @click.option("--for", "limit_ms", type=Milliseconds(), help="The time limit; by default 1m simulated, 5m live.")
-@jobs_option
 def shrink_command(
     source: str, world: str, system: str | None, visibility: Visibility | None, limit_ms: int | None, jobs: int | None
 ) -> None:

@@ -104,7 +104,7 @@ def _next_commands(view: RunView, attached: EmbeddedCase | None) -> Iterator[tup
     if attached is not None and manifest.verdict is Verdict.INVALID:
         yield (
             "to shrink the case",
-            terminal.command("shrink", attached.file, *terminal.case_options(manifest.world, manifest.plan.system)),
+            terminal.command("shrink", attached.file, *terminal.world_options(manifest.world, manifest.plan.system)),
         )
 
 

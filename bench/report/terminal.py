@@ -134,10 +134,10 @@ def repeat_command(run: StoredRun) -> str:
 
 def replay_command_for(file: Path, manifest: Manifest, *options: str) -> str:
     """Return the command that replays the case with the manifest's world, system and visibility."""
-    return replay_command(file, manifest.visibility, *case_options(manifest.world, manifest.plan.system), *options)
+    return replay_command(file, manifest.visibility, *world_options(manifest.world, manifest.plan.system), *options)
 
 
-def case_options(world: str, system: str) -> list[str]:
+def world_options(world: str, system: str) -> list[str]:
     """Return the options of `replay` and `shrink` that select this world and system."""
     return [*(["--world", "live"] if world == "live" else []), *([] if system == BUILT_IN else ["--system", system])]
 
