@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import queue
 import signal
 import sys
 from collections.abc import Callable, Iterator
@@ -15,10 +14,10 @@ from rich.status import Status
 from bench import PROGRAM
 from bench.commands.errors import SIGNAL_EXIT_BASE
 from bench.commands.options import state_folder
-from bench.commands.output import cluster_table, console, print_lines, write_report
+from bench.commands.output import cluster_table, console, print_last, print_lines, write_report
 from bench.control import registry
 from bench.control.api import Control
-from bench.control.serving import ShutdownQueue, registered, serving_control_api, wait_for_shutdown
+from bench.control.serving import SIGNALS, Shutdown, serving
 from bench.core.cluster import Cluster
 from bench.core.verdict import Finding
 from bench.live.cluster import LiveCluster
@@ -28,7 +27,6 @@ from bench.runs.runner import Run, run_scenario
 from bench.scenarios import Scenario
 from faults.signals import handled
 
-SIGNALS = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "SIGHUP"}
 SUGGESTED_COMMANDS = ("status", "logs", "down")
 
 
@@ -50,7 +48,7 @@ def keeping_runner(progress: Status) -> Callable[..., Run]:
         if exit_signals:
             # Exit only now that the run is stored.
             write_report(run.folder)
-            _print(f"{run.verdict}; evidence in\n  {run.folder}")
+            print_last(f"{run.verdict}; evidence in\n  {run.folder}")
             sys.exit(SIGNAL_EXIT_BASE + exit_signals[0])
         return run
 
@@ -59,26 +57,13 @@ def keeping_runner(progress: Status) -> Callable[..., Run]:
 
 def keep_cluster(cluster: Cluster, finding: Finding) -> list[int]:
     """Serve the cluster until the user stops it. Return the signals that should also end the program."""
-    exit_signals: list[int] = []
     assert isinstance(cluster, LiveCluster)
     cluster.keep_faults()
-    name = f"kept-{os.getpid()}"
-    shutdown: ShutdownQueue = queue.SimpleQueue()
-    with (
-        _shutdown_on_signal(shutdown, exit_signals),
-        serving_control_api(cluster, shutdown) as control,
-    ):
-        with registry.reserved(name), registered(name, cluster, control):
-            _print_instructions(name, control, finding, cluster)
-            reason = wait_for_shutdown(shutdown)
-        _print(f"{reason}; checking the run")
-    return exit_signals
-
-
-def _print(text: str) -> None:
-    """Print the text, unless the terminal is gone after SIGHUP."""
-    with contextlib.suppress(OSError):
-        print_lines(console(), text)
+    name, shutdown = f"kept-{os.getpid()}", Shutdown()
+    with handled(SIGNALS, shutdown.on_signal), registry.reserved(name), serving(name, cluster, shutdown) as control:
+        _print_instructions(name, control, finding, cluster)
+        print_last(f"{shutdown.wait()}; checking the run")
+    return [number for number in (signal.SIGTERM, signal.SIGHUP) if number == shutdown.signal_number]
 
 
 @contextlib.contextmanager
@@ -89,19 +74,6 @@ def _paused(progress: Status) -> Iterator[None]:
     finally:
         with contextlib.suppress(OSError):
             progress.start()
-
-
-@contextlib.contextmanager
-def _shutdown_on_signal(shutdown: ShutdownQueue, exit_signals: list[int]) -> Iterator[None]:
-    """End the inspection on a signal. Record SIGTERM and SIGHUP, which also end the program."""
-
-    def end(number: int, _: object) -> None:
-        shutdown.put(f"ended by {SIGNALS[signal.Signals(number)]}")
-        if number != signal.SIGINT:
-            exit_signals.append(number)
-
-    with handled(SIGNALS, end):
-        yield
 
 
 def _print_instructions(name: str, control: Control, finding: Finding, cluster: LiveCluster) -> None:

@@ -63,12 +63,18 @@ def print_lines(out: Console, lines: str, *, beside: str = "") -> None:
         beside = ""
 
 
+def print_last(text: str) -> None:
+    """Print a line about the end of a cluster, unless the terminal is gone after SIGHUP."""
+    with suppress(OSError):
+        console().print(text, markup=False, soft_wrap=True)
+
+
 def write_report(folder: Path) -> None:
     """Write report.html for a finished run. A failure is only printed, so that it does not lose the verdict."""
     from bench.report.writer import try_write_report  # Slow to import.
 
     if error := try_write_report(folder):
-        with suppress(OSError):  # The terminal may be gone after SIGHUP.
+        with suppress(OSError):
             print_lines(console(stderr=True), error)
 
 

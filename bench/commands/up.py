@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import queue
 import signal
 import subprocess
 import sys
@@ -29,12 +28,12 @@ from bench.commands.options import (
     state_folder,
     system_option,
 )
-from bench.commands.output import cluster_table, console, print_lines, watch, write_report
+from bench.commands.output import cluster_table, console, print_last, print_lines, watch, write_report
 from bench.commands.prerequisites import fetch_programs
 from bench.control import registry
 from bench.control.api import Control
 from bench.control.client import send_command
-from bench.control.serving import ShutdownQueue, registered, serving_control_api, wait_for_shutdown
+from bench.control.serving import SIGNALS, Shutdown, serving
 from bench.core.case import Plan, Settings, plan
 from bench.core.cluster import WaitTimeoutError
 from bench.core.operations import Outcome
@@ -50,8 +49,6 @@ from faults.errors import UserError
 from faults.links import BYPASS
 from faults.processes import redirect_output
 
-SIGNALS = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "SIGHUP"}
-"""The signals that stop the cluster gracefully."""
 OUTPUT_CLOSED = "ended because its output was closed"
 FIRST_WRITE_KEY = "bench-first"
 REPLICATION_DEADLINE_S = 5.0
@@ -128,16 +125,15 @@ def up_command(
 
 
 def _run(cluster_plan: Plan, profile: str, runs: Path, options: UpOptions) -> None:
-    shutdown: ShutdownQueue = queue.SimpleQueue()
+    shutdown = Shutdown()
     out = console()
     started_s = time.monotonic()
     toxiproxy = fetch_programs(system=cluster_plan.system)
     fetch_s = time.monotonic() - started_s
     # Install the handlers only now: fetching Toxiproxy can take a minute, and Ctrl-C must abort it.
-    for number, text in SIGNALS.items():
-        if signal.getsignal(number) is signal.SIG_IGN:
-            continue  # Started with nohup.
-        signal.signal(number, lambda *_, text=text: shutdown.put(f"ended by {text}"))
+    for number in SIGNALS:
+        if signal.getsignal(number) is not signal.SIG_IGN:  # As under nohup.
+            signal.signal(number, shutdown.on_signal)
     system = find_system(cluster_plan.system)
     trace_checks = () if system.why_unsupported("traces") else SAFETY
     new_recording = store.Recording(
@@ -158,42 +154,41 @@ def _run(cluster_plan: Plan, profile: str, runs: Path, options: UpOptions) -> No
         with contextlib.ExitStack() as exits:
             with out.status(f"starting {len(cluster_plan.nodes)} nodes and Toxiproxy"):
                 exits.enter_context(cluster)
-            _print(out, _serve(cluster, options, shutdown, out, fetch_s))
+            print_last(_serve(cluster, options, shutdown, out, fetch_s))
         recording.finish(store.Findings())
     run = store.read(recording.folder)
     if run.size_bytes <= MAX_AUTO_REPORT_BYTES:
         write_report(run.folder)
     else:
-        _print(out, f"to see it: {PROGRAM} show {run.id} --open")
-    _print(out, storage_summary(run))
+        print_last(f"to see it: {PROGRAM} show {run.id} --open")
+    print_last(storage_summary(run))
 
 
-def _serve(cluster: LiveCluster, options: UpOptions, shutdown: ShutdownQueue, out: Console, fetch_s: float) -> str:
+def _serve(cluster: LiveCluster, options: UpOptions, shutdown: Shutdown, out: Console, fetch_s: float) -> str:
     """Show the cluster until shutdown, and return the reason. The startup duration shown excludes `fetch_s`."""
-    with serving_control_api(cluster, shutdown) as control:
-        leader = cluster.wait_until(lambda: _first_write(cluster), "a first write") or ""
-        seconds = time.time() - psutil.Process().create_time() - fetch_s
-        with out.status("checking replication"):
-            problems = list(_setup_problems(cluster, leader))
-        for problem in problems:
-            click.echo(f"bench: warning: {problem}", err=True)
-        if options.detached:
-            # Until now, errors went to the parent process.
-            redirect_output(cluster.recording.folder / store.OUTPUT)
-        if options.alerts_faster is not None:
-            _start_prometheus(cluster, options.alerts_faster, out)
-        with registered(options.name, cluster, control):
-            try:
-                _print_instructions(cluster, options.name, leader, seconds, out)
-                # Without a terminal, print the table once and do not poll the nodes.
-                watch(out, _statuses_until(shutdown, control) if out.is_terminal else [control.commands.status()])
-                return wait_for_shutdown(shutdown)
-            except (BrokenPipeError, SystemExit):  # rich ends the program when its reader is gone.
-                return OUTPUT_CLOSED
-            except OSError as error:
-                if error.errno != errno.EIO:  # The terminal is gone.
-                    raise
-                return OUTPUT_CLOSED
+    leader = cluster.wait_until(lambda: _first_write(cluster), "a first write") or ""
+    seconds = time.time() - psutil.Process().create_time() - fetch_s
+    with out.status("checking replication"):
+        problems = list(_setup_problems(cluster, leader))
+    for problem in problems:
+        click.echo(f"bench: warning: {problem}", err=True)
+    if options.detached:
+        # Until now, errors went to the parent process.
+        redirect_output(cluster.recording.folder / store.OUTPUT)
+    if options.alerts_faster is not None:
+        _start_prometheus(cluster, options.alerts_faster, out)
+    with serving(options.name, cluster, shutdown) as control:
+        try:
+            _print_instructions(cluster, options.name, leader, seconds, out)
+            # Without a terminal, print the table once and do not poll the nodes.
+            watch(out, _statuses_until(shutdown, control) if out.is_terminal else [control.commands.status()])
+            return shutdown.wait()
+        except (BrokenPipeError, SystemExit):  # rich ends the program when its reader is gone.
+            return OUTPUT_CLOSED
+        except OSError as error:
+            if error.errno != errno.EIO:  # The terminal is gone.
+                raise
+            return OUTPUT_CLOSED
 
 
 def _start_prometheus(cluster: LiveCluster, alerts_faster: int, out: Console) -> None:
@@ -201,12 +196,6 @@ def _start_prometheus(cluster: LiveCluster, alerts_faster: int, out: Console) ->
         cluster.monitor(alerts_faster)
     except UserError as error:
         print_lines(out, f"running without Prometheus: {error}")
-
-
-def _print(out: Console, text: str) -> None:
-    """Print the text, unless the terminal is gone after SIGHUP."""
-    with contextlib.suppress(OSError):
-        out.print(text, markup=False, soft_wrap=True)
 
 
 def _first_write(cluster: LiveCluster) -> str | None:
@@ -252,7 +241,7 @@ def _print_instructions(cluster: LiveCluster, name: str, leader: str, seconds: f
     out.print(f"logs and data: {cluster.recording.folder}", soft_wrap=True)
 
 
-def _statuses_until(shutdown: ShutdownQueue, control: Control) -> Iterator[dict[str, Any]]:
+def _statuses_until(shutdown: Shutdown, control: Control) -> Iterator[dict[str, Any]]:
     while shutdown.empty():
         yield control.commands.status()
         time.sleep(REFRESH_S)

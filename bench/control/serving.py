@@ -1,48 +1,51 @@
-"""Helpers that expose a cluster to other terminals and wait for a shutdown request."""
+"""A cluster that other terminals control, until a command or a signal ends it."""
 
 from __future__ import annotations
 
 import contextlib
 import os
 import queue
+import signal
 from collections.abc import Iterator
 
 from bench.control import registry
 from bench.control.api import Control
 from bench.live.cluster import LiveCluster
 
-ShutdownQueue = queue.SimpleQueue[str]
-"""A queue of shutdown reasons; the first one stops the cluster.
+SIGNALS = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "SIGHUP"}
+"""The signals that stop the cluster gracefully."""
 
-Not an Event: set() in a signal handler can deadlock with the wait() that it interrupted. Readers need a timeout,
-because a signal that arrives just before the main thread blocks on a lock does not wake it.
-"""
+
+class Shutdown(queue.SimpleQueue[str]):
+    """The reasons to stop a cluster; the first one counts.
+
+    Not an Event: set() in a signal handler can deadlock with the wait() that it interrupted.
+    """
+
+    signal_number: int | None = None
+    """The last signal that was handled."""
+
+    def on_signal(self, number: int, _: object) -> None:
+        self.signal_number = number
+        self.put(f"ended by {SIGNALS[signal.Signals(number)]}")
+
+    def wait(self) -> str:
+        """Block until shutdown is requested, and return the reason."""
+        while True:
+            # A signal that arrives just before the main thread blocks on a lock does not wake it.
+            with contextlib.suppress(queue.Empty):
+                return self.get(timeout=0.1)
 
 
 @contextlib.contextmanager
-def serving_control_api(cluster: LiveCluster, shutdowns: ShutdownQueue) -> Iterator[Control]:
-    """Serve the control API during the block. Shutdown requests go to `shutdowns`."""
-    control = Control(cluster, lambda by: shutdowns.put(f"taken down by: {by}"))
+def serving(name: str, cluster: LiveCluster, shutdown: Shutdown) -> Iterator[Control]:
+    """Serve the control API and list the cluster in the registry during the block. Call this in `registry.reserved`."""
+    control = Control(cluster, lambda by: shutdown.put(f"taken down by: {by}"))
     control.start()
     try:
+        folder = str(cluster.recording.folder)
+        registry.register(name, registry.RegistryEntry(control.url, control.token, os.getpid(), folder))
         yield control
     finally:
-        control.stop()
-
-
-@contextlib.contextmanager
-def registered(name: str, cluster: LiveCluster, control: Control) -> Iterator[registry.RegistryEntry]:
-    """List the cluster in the registry during the block. Call this inside `registry.reserved`."""
-    entry = registry.RegistryEntry(control.url, control.token, os.getpid(), str(cluster.recording.folder))
-    registry.register(name, entry)
-    try:
-        yield entry
-    finally:
         registry.unregister(name)
-
-
-def wait_for_shutdown(shutdowns: ShutdownQueue) -> str:
-    """Block until shutdown is requested, and return the reason."""
-    while True:
-        with contextlib.suppress(queue.Empty):
-            return shutdowns.get(timeout=0.1)
+        control.stop()
