@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from bench.checkers.majorities import end_of
 from bench.core.evidence import Evidence
-from bench.core.operations import Operation, WriteRequest
+from bench.core.operations import Access, Operation
 from bench.core.phrases import SLOW_S, counted
 from bench.core.timeline import active_faults_between
 from bench.core.verdict import Finding, Verdict
@@ -43,7 +43,7 @@ def availability(evidence: Evidence) -> Finding:
         return Finding(CHECK, Verdict.VALID, "no write was attempted")
     others = [gap for gap in gaps[1 : MAX_OTHER_GAPS + 1] if gap.lasted_s >= SLOW_S]
     details = tuple(f"then {_describe(gap, evidence)}" for gap in others)
-    served = any(isinstance(operation.request, WriteRequest) and operation.decided for operation in evidence.history)
+    served = any(operation.request.access is Access.WRITE and operation.is_final for operation in evidence.history)
     prefix = "" if served else "no write was ever acknowledged; "
     return Finding(CHECK, Verdict.VALID, f"{prefix}longest {_describe(gaps[0], evidence)}", details=details)
 
@@ -54,7 +54,7 @@ def gaps_of(evidence: Evidence) -> list[Gap]:
     writes = [
         operation
         for operation in evidence.history
-        if isinstance(operation.request, WriteRequest) and operation.invoked_s <= end_s
+        if operation.request.access is Access.WRITE and operation.invoked_s <= end_s
     ]
     return sorted(_gaps(writes, end_s), key=lambda gap: (-gap.lasted_s, gap.since_s))
 
@@ -68,7 +68,7 @@ def _describe(gap: Gap, evidence: Evidence) -> str:
 
 def _gaps(writes: list[Operation], end_s: float) -> Iterator[Gap]:
     """Yield the gaps in each period of demand. A refusal by the state machine counts as an acknowledgement."""
-    acknowledged_s = sorted(write.completed_s for write in writes if write.decided)
+    acknowledged_s = sorted(write.completed_s for write in writes if write.is_final)
     for since_s, until_s in _demand_periods(writes, end_s):
         within = acknowledged_s[
             bisect.bisect_right(acknowledged_s, since_s) : bisect.bisect_left(acknowledged_s, until_s)
@@ -88,5 +88,5 @@ def _demand_periods(writes: list[Operation], end_s: float) -> list[tuple[float, 
             spans.append((since_s, max(until_s, completed_s)))
         else:
             spans.append((write.invoked_s, completed_s))
-        demand_until_s = max(demand_until_s, completed_s + (0.0 if write.decided else MAX_RETRY_DELAY_S))
+        demand_until_s = max(demand_until_s, completed_s + (0.0 if write.is_final else MAX_RETRY_DELAY_S))
     return spans

@@ -1,82 +1,64 @@
-"""Conversion of client operations to calls of the `kv` model.
-
-* OK: the call took effect between its invocation and its completion.
-* UNKNOWN: a write stays open forever, and a read is dropped.
-* FAILED: dropped, unless the state machine refused it (`bench.core.operations.DECISIONS`) and so observed the key.
-
-A write that the network may have duplicated adds a second call with an unknown outcome. Stale reads and batch reads
-guarantee no freshness and are dropped.
-"""
+"""The operations of a run as calls for the linearizability checker, and as the evidence of a finding."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
-from typing import Any
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
 
-from bench.checkers.models import Call, Refused
-from bench.core.operations import (
-    DECISIONS,
-    Cas,
-    Delete,
-    DeleteAll,
-    Freshness,
-    Get,
-    Operation,
-    Outcome,
-    Put,
-    Request,
-    SetAll,
-)
+from bench.checkers.linearizability import Budget, check_linearizable
+from bench.checkers.models import Call, Model
+from bench.core.operations import Access, Operation, Outcome
+from bench.core.timeline import line
+from bench.core.verdict import Cited, Finding, Verdict
 
-FRESH = (Freshness.LINEARIZABLE, Freshness.LEASE)
-"""Read modes that are linearizable while clock drift is bounded."""
-
-WRITES: dict[type[Request], tuple[str, Callable[[Any], tuple[str | None, Any]]]] = {
-    Put: ("put", lambda request: (request.key, request.value)),
-    Cas: ("cas_index", lambda request: (request.key, (request.value, request.expected_index))),
-    Delete: ("delete", lambda request: (request.key, request.expected_index)),
-    SetAll: ("set_all", lambda request: (None, request.items)),
-    DeleteAll: ("delete_all", lambda request: (None, request.items)),
-}
-"""For each type of write, the model's function name and a getter for the key and the value."""
+BUDGET = Budget(steps=500_000, in_memory=300_000)
+"""A few seconds at most. A typical run needs milliseconds."""
+STEPS_PER_CALL = 10
+"""Added to the budget, because a long run can have a million calls."""
 
 
-def calls_of(
-    operations: Iterable[Operation],
-    fresh: Callable[[Operation], bool] = lambda read: isinstance(read.request, Get) and read.request.freshness in FRESH,
-    duplicated: Callable[[Operation], bool] = lambda _: False,
+def violation(check: str, reason: str, *operations: Operation) -> Finding:
+    """Return an INVALID finding that shows the operations. The last one contradicts the others."""
+    details = tuple(map(line, operations))
+    return Finding(check, Verdict.INVALID, reason, operations[-1].completed_s, details).citing(*operations)
+
+
+def as_calls(
+    operations: Iterable[Operation], duplicated: Callable[[Operation], bool] = lambda _: False
 ) -> Iterator[Call]:
-    """Yield the calls that must be linearizable.
+    """Yield a call for each fresh read that succeeded, and for each write that took effect or may have.
 
-    `fresh` selects the reads to include, and `duplicated` the writes that the network may have duplicated.
+    A write that the state machine refused has observed the state, and gets the response False. A write that the network
+    may have `duplicated` adds a second call of unknown outcome. A call's value is the only argument, or else all.
     """
-    for operation in operations:
-        request, response = operation.request, operation.response
-        if isinstance(request, Get) and response.outcome is Outcome.OK and fresh(operation):
-            index = None if response.result is None else response.modify_index
-            yield _make_call(operation, "get", request.key, None, response.result)._replace(read_index=index)
-        elif type(request) in WRITES:
-            yield from _calls_of_write(operation, duplicated(operation))
+    for op in operations:
+        request, known = op.request, op.outcome is not Outcome.UNKNOWN
+        is_write = request.access is Access.WRITE
+        if not is_write and not (request.access is Access.FRESH_READ and op.ok):
+            continue
+        value = arguments[0] if len(arguments := request.arguments) == 1 else arguments or None
+        response, times = op.outcome is not Outcome.FAILED and op.value, (op.invoked_s, op.completed_s)
+        call = Call(op.client, request.function, value, response, *times, None, known, op.modify_index, op)
+        if op.is_final or not known:
+            yield call
+        if is_write and duplicated(op):
+            yield call._replace(client=("again", op.client, op.invoked_s), response=None, known=False, version=None)
 
 
-def _calls_of_write(write: Operation, duplicated: bool) -> Iterator[Call]:
-    function, key_and_value = WRITES[type(write.request)]
-    call = _make_call(write, function, *key_and_value(write.request), write.modify_index)
-    if write.outcome is not Outcome.FAILED:
-        yield call
-    elif write.reason in DECISIONS:
-        yield call._replace(response=_refusal(write))
-    if duplicated:
-        yield call._replace(client=("again", call.client, call.invoked_s), response=None, known=False)
+def describe_call(call: Call) -> str:
+    """Format a call as one line, in the format of a run's history if it comes from a run."""
+    return str(call) if call.source is None else line(call.source)
 
 
-def _refusal(operation: Operation) -> Refused:
-    if isinstance(operation.request, SetAll | DeleteAll):
-        return Refused()
-    return Refused(0 if operation.reason == "key not found" else operation.modify_index)
-
-
-def _make_call(operation: Operation, function: str, key: str | None, value: Any, response: Any) -> Call:
-    known = operation.outcome is not Outcome.UNKNOWN
-    times = operation.invoked_s, operation.completed_s
-    return Call(operation.client, function, value, response, *times, key, known, operation)
+def check_calls(check: str, calls: Sequence[Call], model: Model) -> Finding:
+    """Return the finding of the named check: whether calls from `as_calls` are linearizable under the model."""
+    if not calls:
+        return Finding(check, Verdict.UNKNOWN, "the history has no write or fresh read")
+    result = check_linearizable(calls, model, replace(BUDGET, steps=BUDGET.steps + STEPS_PER_CALL * len(calls)))
+    if (found := result.counterexample) is None:
+        return Finding(check, result.verdict, result.reason)
+    involved = (call.source for call in (*found.order[-1:], *found.overlapping, found.call))
+    shown = (call for _, section, _ in found.sections() for call in section)
+    cited = tuple(Cited(call.source.client, call.invoked_s, found.note_on(call)) for call in shown)
+    finding = violation(check, result.reason, *involved)
+    return replace(finding, at_s=found.call.completed_s, details=tuple(found.lines(describe_call)), operations=cited)

@@ -11,9 +11,7 @@ import math
 from collections.abc import Callable, Collection
 from typing import NamedTuple
 
-from bench.checkers.calls import FRESH
 from bench.core.evidence import Evidence
-from bench.core.operations import Freshness, Get, Operation
 from bench.core.verdict import Finding, Verdict
 
 MAX_RATIO = 1.1
@@ -53,21 +51,6 @@ def drift_bounded_until_s(evidence: Evidence) -> float:
     """Return when clock drift first exceeded the bound, or infinity."""
     drift = find_excessive_drift(evidence)
     return math.inf if drift is None else drift.at_s
-
-
-def fresh_reads(evidence: Evidence) -> Callable[[Operation], bool]:
-    """Return a predicate for reads that must reflect all earlier acknowledged writes.
-
-    A lease read qualifies only if it completed while clock drift was bounded.
-    """
-    until_s = drift_bounded_until_s(evidence)
-
-    def is_fresh(read: Operation) -> bool:
-        assert isinstance(read.request, Get)
-        freshness = read.request.freshness
-        return freshness is Freshness.LINEARIZABLE or (freshness in FRESH and read.completed_s < until_s)
-
-    return is_fresh
 
 
 def assumes_bounded_drift(check: Callable[[Evidence], Finding]) -> Callable[[Evidence], Finding]:

@@ -125,8 +125,8 @@ def duplicated_writes(evidence: Evidence) -> Callable[[Operation], bool]:
     is_exposed = _exposed_to_noise(evidence)
 
     def may_take_effect(write: Operation) -> bool:
-        failed_undecided = write.outcome is Outcome.FAILED and not write.decided
-        return (failed_undecided or not getattr(write.request, "sequence", 0)) and is_exposed(write)
+        was_turned_away = write.outcome is Outcome.FAILED and not write.is_final
+        return (was_turned_away or not write.request.sequence) and is_exposed(write)
 
     return may_take_effect
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import bisect
 import itertools
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -23,7 +23,7 @@ from bench.checkers.stable_storage import assumes_stable_storage
 from bench.checkers.starvation import starvation_reason
 from bench.core.case import Settings
 from bench.core.evidence import Evidence
-from bench.core.operations import Freshness, Get, Operation, Outcome, WriteRequest
+from bench.core.operations import Access, Operation, Outcome
 from bench.core.phrases import counted
 from bench.core.timeline import line
 from bench.core.verdict import Finding, Verdict, cite
@@ -35,6 +35,8 @@ MIN_DEADLINE_S = 5.0
 """A busy machine or a real disk can stall this long, however short the timeouts are."""
 MIN_UNSERVED = 3
 MAX_SHOWN = 5
+KINDS = (Access.WRITE, Access.FRESH_READ)
+"""The kinds of request that must make progress."""
 
 
 @assumes_stable_storage
@@ -61,7 +63,7 @@ def healthy_majority_is_available(evidence: Evidence) -> Finding:
         first = next((finding for finding in findings if finding.verdict is Verdict.INVALID), findings[0])
         return first.unless(outage_excuse(evidence))
     lasted_s = sum(majority.lasted_s for majority in healthy)
-    operations = [operation for operation in evidence.history if any(kind.matches(operation) for kind in KINDS)]
+    operations = [operation for operation in evidence.history if operation.request.access in KINDS]
     had_requests = any(
         operation.invoked_s < majority.until_s and majority.since_s < operation.completed_s
         for operation in operations
@@ -126,22 +128,6 @@ def _describe(majority: Majority) -> str:
     return f"{', '.join(sorted(majority.nodes))} were up and connected"
 
 
-class RequestKind(NamedTuple):
-    """A kind of request that must make progress."""
-
-    name: str
-    matches: Callable[[Operation], bool]
-
-
-KINDS = (
-    RequestKind("write", lambda operation: isinstance(operation.request, WriteRequest)),
-    RequestKind(
-        "fresh read",
-        lambda operation: isinstance(operation.request, Get) and operation.request.freshness is not Freshness.STALE,
-    ),
-)
-
-
 class Unserved(NamedTuple):
     """An attempt that was sent to the leader and not served."""
 
@@ -153,21 +139,21 @@ class Unserved(NamedTuple):
 class Requests(NamedTuple):
     """The served and unserved requests of one kind, in time order."""
 
-    kind: RequestKind
+    kind: Access
     served_s: list[float]
     unserved: list[Unserved]
 
 
-def _collect_requests(kind: RequestKind, history: Iterable[Operation], leaders: Sequence[Leadership]) -> Requests:
-    operations = [operation for operation in history if kind.matches(operation)]
-    served_s = sorted(operation.completed_s for operation in operations if operation.decided)
+def _collect_requests(kind: Access, history: Iterable[Operation], leaders: Sequence[Leadership]) -> Requests:
+    operations = [operation for operation in history if operation.request.access is kind]
+    served_s = sorted(operation.completed_s for operation in operations if operation.is_final)
     unserved = itertools.chain.from_iterable(_unserved_attempts(operation, leaders) for operation in operations)
     return Requests(kind, served_s, sorted(unserved, key=lambda attempt: attempt.at_s))
 
 
 def _unserved_attempts(operation: Operation, leaders: Sequence[Leadership]) -> Iterator[Unserved]:
     """Yield the unserved attempts. A rejection without retries does not count: the request may be invalid."""
-    if operation.decided or (operation.outcome is Outcome.FAILED and not operation.tries):
+    if operation.is_final or (operation.outcome is Outcome.FAILED and not operation.tries):
         return
     for node, at_s in operation.attempts:
         if any(leadership.node == node and leadership.since_s <= at_s < leadership.until_s for leadership in leaders):
@@ -192,9 +178,9 @@ def _find_outages(
                 yield _outage_finding(majority, kind, streak, streak[0].at_s + deadline_s).unless(excuse)
 
 
-def _outage_finding(majority: Majority, kind: RequestKind, streak: Sequence[Unserved], at_s: float) -> Finding:
+def _outage_finding(majority: Majority, kind: Access, streak: Sequence[Unserved], at_s: float) -> Finding:
     from_to = f"from {streak[0].at_s:.4f} to {streak[-1].at_s:.4f}"
-    problem = f"the leader served none of {counted(len(streak), kind.name)} sent {from_to}"
+    problem = f"the leader served none of {counted(len(streak), kind.value)} sent {from_to}"
     failed = [attempt.operation for attempt in streak[:MAX_SHOWN]]
     shown, cited = tuple(map(line, failed)), cite(failed)
     reason, nodes = f"{_describe(majority)} since {majority.since_s:.4f}, and {problem}", tuple(sorted(majority.nodes))

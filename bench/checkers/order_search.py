@@ -72,7 +72,7 @@ class Part:
     """
 
     def __init__(self, model: Model, calls: Sequence[Call]) -> None:
-        self._model = model
+        self.model = model
         self.initial = model.initial
         known = sorted((call for call in calls if call.known), key=lambda call: (call.completed_s, call.invoked_s))
         unknown = (call for call in calls if not call.known and not model.read_only(call))
@@ -130,14 +130,14 @@ class Part:
         """Apply a call to the state. Raises ModelFailedError."""
         self.steps += 1
         try:
-            new = self._model.step(state, self.calls[number])
+            new = self.model.step(state, self.calls[number])
             hash(new)
         # A model that calls sys.exit() has failed too.
         except (Exception, SystemExit) as error:
             call = self.calls[number]
             cause = f"{type(error).__name__}: {error}" if str(error) else type(error).__name__
             raise ModelFailedError(
-                f"the model {self._model.name} failed at {call.function} of client {call.client}: {cause}"
+                f"the model {self.model.name} failed at {call.function} of client {call.client}: {cause}"
             ) from error
         return new
 

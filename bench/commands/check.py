@@ -12,10 +12,9 @@ from pathlib import Path
 import click
 
 from bench import PROGRAM
-from bench.checkers import Budget, check_linearizable, history_formats
-from bench.checkers.calls import calls_of
-from bench.checkers.linearizability import LinearizabilityResult
-from bench.checkers.models import MODELS, Call, Model
+from bench.checkers.calls import describe_call
+from bench.checkers.linearizability import Budget, LinearizabilityResult, check_linearizable
+from bench.checkers.models import Call, Model
 from bench.commands.options import runs_path
 from bench.commands.output import VERDICT_COLOURS, console, print_lines
 from bench.core.encodings import decode
@@ -28,6 +27,8 @@ from bench.runs.manifest import code_digest
 from bench.runs.store import RunState, StoredRun
 from bench.scenarios.files import load
 from bench.user_code.loading import execute_file
+from bench.workloads.key_value import history_formats
+from bench.workloads.key_value.linearizability import MODELS, calls_of
 from faults.errors import UserError
 
 MAX_CONFIGURATIONS = 2_000_000
@@ -90,8 +91,13 @@ def _checks_of(file: Path, name: str) -> tuple[Check, ...]:
 def _check_history(file: str, model: Model, seconds: float) -> Verdict:
     out = console()
     with out.status("checking"):
-        result = _linearize(_read_history(file), model, seconds)
-    for line in result.counterexample.lines() if result.counterexample else ():
+        calls = _read_history(file)
+        result = _linearize(calls, model, seconds)
+    if result.verdict is Verdict.UNKNOWN and not all(map(model.supports, calls)):
+        suitable = " or ".join(name for name, other in MODELS.items() if all(map(other.supports, calls)))
+        advice = f"use the model {suitable}" if suitable else "no built-in model supports this history"
+        result = LinearizabilityResult(Verdict.UNKNOWN, f"{result.reason}: {advice}")
+    for line in result.counterexample.lines(describe_call) if result.counterexample else ():
         print_lines(out, f"  {line}")
     print_lines(out, f" {result.reason}", beside=f"[{VERDICT_COLOURS[result.verdict]}]{result.verdict}[/]")
     return result.verdict

@@ -7,9 +7,9 @@ import click
 from bench import PROGRAM
 from bench.commands.options import name_option
 from bench.control.client import send_command
-from bench.core.operations import Freshness, Put, check, check_key
 from bench.core.phrases import counted, short
-from bench.core.workload import WORKLOADS
+from bench.workloads import WORKLOADS
+from bench.workloads.key_value.requests import Freshness, Put, check_key
 
 CONSISTENCIES = {"default": Freshness.STALE, "leader": Freshness.LEASE, "consistent": Freshness.LINEARIZABLE}
 """The read modes, by their names in the node's HTTP API."""
@@ -53,7 +53,7 @@ def put_command(key: str, value: str, node: str | None, name: str) -> None:
 
     Returns when a node acknowledges the write. Without a response, the write may or may not have taken effect.
     """
-    check(Put(key, value))
+    Put(key, value).validate()
     written = send_command(name, "put", key=key, value=value, node=node)
     shown = short(value) if value.isprintable() else repr(short(value))
     click.echo(f"{key} = {shown}, {_acknowledged(written)}")

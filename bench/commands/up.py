@@ -18,7 +18,7 @@ import psutil
 from rich.console import Console
 
 from bench import PROGRAM
-from bench.checkers import CONSISTENCY, SAFETY, no_bench_failure
+from bench.checkers import SAFETY, no_bench_failure
 from bench.commands.options import (
     name_option,
     name_suffix,
@@ -45,6 +45,7 @@ from bench.runs import store
 from bench.runs.checking import name_of
 from bench.runs.manifest import Manifest, RunKind
 from bench.systems import BUILT_IN, command_system_name, find_system
+from bench.workloads import default_workload
 from faults.errors import UserError
 from faults.links import BYPASS
 from faults.processes import redirect_output
@@ -146,7 +147,9 @@ def _run(cluster_plan: Plan, profile: str, runs: Path, options: UpOptions) -> No
             profile=profile,
             leases=system.why_unsupported("lease") is None,
             # Only a later `check` command runs these, so that shutdown stays fast.
-            checks=tuple(map(name_of, (*trace_checks, *CONSISTENCY, no_bench_failure))),
+            checks=tuple(
+                map(name_of, (*trace_checks, *default_workload(system.why_unsupported).checks, no_bench_failure))
+            ),
         ),
     )
     with new_recording as recording:

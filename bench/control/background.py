@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from bench import PROGRAM
 from bench.core.cluster import Cluster, Workers, members_of
 from bench.core.evidence import Evidence
-from bench.core.operations import Outcome, ReadRequest
+from bench.core.operations import Access
 from bench.core.phrases import counted, describe_blockers, listed
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import Rate
@@ -58,7 +58,7 @@ class BackgroundWorkload:
     def state(self) -> dict[str, Any]:
         """Return the current workload and the number of writes and admin requests acknowledged in the last second."""
         recent = self._cluster.history.completed_since(self._cluster.now_s - RATE_WINDOW_S)
-        written = [op for op in recent if op.outcome is Outcome.OK and not isinstance(op.request, ReadRequest)]
+        written = [op for op in recent if op.ok and op.request.access in (Access.WRITE, Access.ADMIN)]
         return {**self._state, "acknowledged_per_s": len(written)}
 
 

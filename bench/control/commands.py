@@ -11,23 +11,12 @@ import msgspec
 from bench.control.background import BackgroundScenario, BackgroundWorkload
 from bench.control.event_feed import EventFeed
 from bench.core.cluster import NodeStatus, leader_among, members_of
-from bench.core.operations import (
-    AdminRequest,
-    Delete,
-    Freshness,
-    Get,
-    Join,
-    Leave,
-    Operation,
-    Outcome,
-    Put,
-    TakeSnapshot,
-    Transfer,
-)
-from bench.core.phrases import describe_blockers, no_key, not_served
-from bench.core.workload import WORKLOADS
+from bench.core.operations import AdminRequest, Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
+from bench.core.phrases import describe_blockers
 from bench.live.cluster import LiveCluster
 from bench.report.link_matrix import groups_of, link_label
+from bench.workloads import WORKLOADS
+from bench.workloads.key_value.requests import Delete, Freshness, Get, Put, not_served
 from faults import cuts
 from faults.errors import require_known
 from faults.links import CLIENT, UP, Kind, Link, Mode
@@ -264,7 +253,7 @@ class Commands:
     def get(self, key: str, node: str | None = None, freshness: Freshness = Freshness.STALE) -> dict[str, Any]:
         operation = self._call(node, Get(key, freshness))
         if operation.value is None:
-            raise ValueError(no_key(key))
+            raise ValueError(not_served(operation, ""))
         return {"node": operation.node, "value": operation.value}
 
     def put(self, key: str, value: str, node: str | None = None) -> dict[str, Any]:
@@ -279,7 +268,7 @@ class Commands:
         node = self._cluster.resolve(node)
         requests: dict[str, AdminRequest] = {"join": Join(node), "leave": Leave(node), "transfer": Transfer(node)}
         target, request = (node, TakeSnapshot()) if action == "snapshot" else ("leader", requests[action])
-        self._require(request.NEED)
+        self._require(request.function)
         operation = self._cluster.client(target).call(request)
         if operation.outcome is not Outcome.OK:
             problem = "refused" if operation.outcome is Outcome.FAILED else "did not confirm the change"

@@ -148,7 +148,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     settings: Settings = Settings()
     seed: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
     workload: str = "mixed"
-    """A key of `bench.core.workload.WORKLOADS`."""
+    """A key of `bench.workloads.WORKLOADS`."""
     rate_per_s: Annotated[float, msgspec.Meta(gt=0, le=10_000)] | None = None
     """Request rate per client. With None, a client pauses about 0.25 s after each response."""
     retries: bool = True

@@ -29,28 +29,15 @@ from typing import Any, Protocol, Self, TypeVar
 
 from bench.core.case import Plan
 from bench.core.evidence import ERROR, STATUS, UNKNOWN_ROLE, Record, ReportedStatus
-from bench.core.history import Event, History
-from bench.core.operations import (
-    Cas,
-    Delete,
-    DeleteAll,
-    Freshness,
-    Get,
-    GetAll,
-    Item,
-    Join,
-    Leave,
-    Operation,
-    Put,
-    Request,
-    SetAll,
-    TakeSnapshot,
-    Transfer,
-)
+from bench.core.history import History, HistoryRecord
+from bench.core.operations import Join, Leave, Operation, Request, TakeSnapshot, Transfer
 from bench.core.phrases import Blockers, describe_blockers, in_term, no_node_has_role
 from bench.core.schedule import AnyFault
 from bench.core.verdict import Finding, Verdict
-from bench.core.workload import FULL_SPEED, OpGenerator, Rate, distinct_writes, make_generator, needs_of
+from bench.core.workload import FULL_SPEED, OpGenerator, Rate
+from bench.workloads import make_generator, needs_of
+from bench.workloads.key_value.generators import distinct_writes
+from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
 from faults.errors import UserError
 from faults.keep_on_failure import KeepOnFailure
 from faults.links import CLIENT, Address, Link
@@ -343,7 +330,7 @@ class Monitor(Protocol):
 class Recorder(Protocol):
     """A thread-safe sink for the history and the timeline."""
 
-    def add_to_history(self, event: Event) -> None: ...
+    def add_to_history(self, event: HistoryRecord) -> None: ...
 
     def add_to_timeline(self, record: Record) -> None: ...
 
@@ -494,7 +481,7 @@ class Cluster(abc.ABC):
     def workers(self, generators: Sequence[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED) -> Workers:
         """Create one background client per generator. Each runs until it is stopped or its generator ends.
 
-        Unless a response is `Response.decided`, the client moves to the next of `nodes`. It repeats the request
+        Unless an operation `is_final`, the client moves to the next of `nodes`. It repeats the request
         only if the generator is `bench.core.workload.retrying`. Roles are resolved for each request.
         """
 

@@ -7,8 +7,8 @@ import random
 from collections.abc import Callable
 
 from bench.core.cluster import Cluster, WaitTimeoutError
-from bench.core.operations import Put
 from bench.core.workload import OpGenerator
+from bench.workloads.key_value.requests import Put
 
 LARGE_KEYS, LARGE_BYTES = 64, 2000
 """The first writes are large and random, so that a snapshot needs several messages."""

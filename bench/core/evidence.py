@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from functools import cached_property
 from typing import Any, NamedTuple
 
 from bench.core.case import Settings
-from bench.core.operations import Operation, split_by_key
+from bench.core.operations import Operation
 
 ERROR = "error"
 """Timeline event: the scenario raised an exception, which heals the faults of its open ``with`` blocks."""
@@ -73,8 +72,3 @@ class Evidence:
     settings: Settings = field(default_factory=Settings)
     leases: bool = True
     """Whether a leader steps down before another can be elected."""
-
-    @cached_property
-    def single_key_operations(self) -> tuple[Operation, ...]:
-        """The history as single-key operations. Cached, because splitting costs as much as most checks."""
-        return tuple(part for operation in self.history for part in split_by_key(operation))

@@ -18,21 +18,7 @@ from typing import Any
 from bench.core.case import Case
 from bench.core.cluster import Cluster, ViolationError, Workers, divergence, leader_among
 from bench.core.compaction import fill_log
-from bench.core.operations import (
-    Freshness,
-    Get,
-    GetAll,
-    Join,
-    Leave,
-    Operation,
-    Outcome,
-    Put,
-    Request,
-    Transfer,
-    WriteRequest,
-    acknowledged_keys,
-    with_changes,
-)
+from bench.core.operations import Join, Leave, Operation, Outcome, Request, Transfer, with_changes
 from bench.core.phrases import describe_request, describe_target
 from bench.core.schedule import (
     ROLES,
@@ -59,7 +45,9 @@ from bench.core.schedule import (
     Step,
     Write,
 )
-from bench.core.workload import FULL_SPEED, OpGenerator, Rate, make_generator, until_done
+from bench.core.workload import FULL_SPEED, OpGenerator, Rate, until_done
+from bench.workloads import make_generator
+from bench.workloads.key_value.requests import Freshness, Get, GetAll, Put, WriteRequest, acknowledged_keys
 from faults.nodes import NodeKind, NodeState
 
 PAUSE_S = 0.25

@@ -1,23 +1,26 @@
-"""Requests, responses and operations, independent of any system's protocol (see `bench.systems`).
+"""Requests, responses and operations, independent of any workload and any system's protocol.
 
-A `Response` has one of three outcomes: OK (acknowledged),
-FAILED (did not and will not take effect) or UNKNOWN (may have taken effect, or still may). A timeout is always UNKNOWN,
-because the request may still be waiting in a socket. An `Operation` pairs a request with its response.
+A `Request` is a function name with JSON arguments. A `Response` has a JSON result and one of three outcomes: OK
+(acknowledged), FAILED (did not and will not take effect) or UNKNOWN (may have taken effect, or still may). A timeout is
+always UNKNOWN, because the request may still be waiting in a socket. An `Operation` pairs the two.
 """
 
 from __future__ import annotations
 
-import unicodedata
-from collections.abc import Iterable, Iterator, Mapping
+import json
+import reprlib
+from collections.abc import Collection, Iterable, Mapping
 from enum import StrEnum
-from typing import ClassVar, NamedTuple, TypeVar
+from typing import Any, ClassVar, NamedTuple, TypeVar
 
 import msgspec
 
 from faults.errors import UserError
 
-DECISIONS = ("cas mismatch", "key not found")
-"""Final rejections by the state machine. After any other rejection, a client may try another node."""
+REFUSED = "precondition failed"
+"""The reason of a FAILED response by which the state machine itself rejects a request."""
+MAX_REQUEST_BYTES = 512 * 1024
+"""In bytes of JSON. The bundled node accepts a body of 1 MiB, in which an argument may appear twice."""
 
 
 class Outcome(StrEnum):
@@ -26,126 +29,141 @@ class Outcome(StrEnum):
     UNKNOWN = "unknown"
 
 
-class Freshness(StrEnum):
-    """The consistency level of a read."""
+class Access(StrEnum):
+    """What a request does to the system's state. The checks of liveness need to know nothing else about it."""
 
-    STALE = "stale"
-    """A value that the key had at some time: any node answers from its own state."""
-    LEASE = "lease"
-    """Linearizable while clocks run at about the same rate: the leader answers under its lease."""
-    LINEARIZABLE = "linearizable"
-    """Sees every write that was acknowledged before the read was invoked."""
+    WRITE = "write"
+    FRESH_READ = "fresh read"
+    """A read that must reflect every write acknowledged before its invocation."""
+    STALE_READ = "stale read"
+    ADMIN = "admin"
 
 
-class _Request(
+class Request(
     msgspec.Struct,
     frozen=True,
-    tag_field="ask",
-    tag=str.lower,
+    kw_only=True,
     forbid_unknown_fields=True,
     omit_defaults=True,
     repr_omit_defaults=True,
     gc=False,
 ):
-    pass
-
-
-class _Write(_Request, frozen=True, kw_only=True, gc=False):
-    """A write that is retried with the same `client_id` and `sequence` takes effect once (thesis 6.3)."""
+    """A call of a client function. `Invoke` calls any function; a subclass declares one, with a field per argument."""
 
     client_id: str = ""
+    """A write that is retried with the same `client_id` and `sequence` takes effect once (thesis 6.3)."""
     sequence: int = 0
     """Counts the writes of `client_id` from 1; 0 means that the write is never retried."""
 
+    REFUSALS: ClassVar[tuple[str, ...]] = (REFUSED,)
+    """Final rejections by the state machine. After any other rejection, a client may try another node."""
 
-class Put(_Write, frozen=True, gc=False):
-    key: str
-    value: str
+    @property
+    def function(self) -> str:
+        raise NotImplementedError
 
+    @property
+    def access(self) -> Access:
+        return Access.WRITE
 
-class Cas(_Write, frozen=True, gc=False):
-    """A compare-and-set: a put that requires the key's modify_index to be `expected_index` (0 for absent)."""
+    @property
+    def arguments(self) -> tuple[Any, ...]:
+        return msgspec.structs.astuple(self)[:-2]
 
-    key: str
-    value: str
-    expected_index: int
+    @property
+    def objects(self) -> tuple[str, ...]:
+        """The names of the objects that the request touches, for explanations."""
+        return ()
 
+    def describe(self) -> str:
+        """Return the request as a short phrase."""
+        return " ".join([self.function, *map(reprlib.repr, self.arguments)])
 
-class Delete(_Write, frozen=True, gc=False):
-    """A delete, conditional on the key's modify_index if `expected_index` is set."""
+    def validate(self) -> None:
+        """Raise UserError for arguments that some systems would reject or misread."""
+        try:
+            size = len(msgspec.json.encode(self))
+        except UnicodeEncodeError as error:
+            raise UserError(f"{error.object[error.start : error.end]!r} in a value is not valid UTF-8") from None
+        except TypeError as error:
+            raise UserError(f"an argument of {self.function} is not JSON: {error}") from None
+        if size > MAX_REQUEST_BYTES:
+            raise UserError(f"a request of {size} bytes is too large; write at most {MAX_REQUEST_BYTES} at once")
 
-    key: str
-    expected_index: int | None = None
+    def client_arguments(self) -> Iterable[Any]:
+        """Return the arguments for the client function, which takes the connection before them."""
+        arguments: Iterable[Any] = msgspec.to_builtins(self.arguments)
+        return arguments
 
-
-class Item(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One key of a batch of writes."""
-
-    key: str
-    value: str | None = None
-    """None deletes the key."""
-    expected_index: int | None = None
-    """The modify_index that the key must have; None for any."""
-
-
-class SetAll(_Write, frozen=True, gc=False):
-    """An atomic batch of puts. Has no effect if any expected index does not match."""
-
-    items: tuple[Item, ...]
-
-
-class DeleteAll(_Write, frozen=True, gc=False):
-    items: tuple[Item, ...]
-
-
-class Get(_Request, frozen=True, gc=False):
-    key: str
-    freshness: Freshness = Freshness.STALE
-
-
-class GetAll(_Request, frozen=True, gc=False):
-    """An atomic, possibly stale read of several keys."""
-
-    keys: tuple[str, ...]
+    def response_to(self, result: Any, functions: Collection[str]) -> Response:
+        """Convert the result of the client function, one of `functions`. Raises ValueError, with what to return."""
+        try:
+            return Response(Outcome.OK, result=json.loads(json.dumps(result, default=_as_text)))
+        except (TypeError, ValueError):
+            raise ValueError("None, a number, text, or a list or dict of these") from None
 
 
-class Join(_Request, frozen=True, gc=False):
+def _as_text(value: Any) -> str:
+    return bytes.decode(value, errors="replace")
+
+
+class Invoke(Request, frozen=True, gc=False):
+    """A request for any function, such as ``Invoke("add", (1,))``. A history stores every request in this form."""
+
+    function: str
+    arguments: tuple[Any, ...] = ()
+    access: Access = Access.WRITE
+
+    def __hash__(self) -> int:
+        return hash((self.function, self.client_id, self.sequence))  # The arguments may contain lists.
+
+
+class _Admin(Request, frozen=True, tag_field="ask", tag=str.lower, gc=False):
+    """A request of an operator. It needs the capability that has its function's name."""
+
+    access: ClassVar[Access] = Access.ADMIN
+
+    def describe(self) -> str:
+        return f"{self.function} {' at '.join(filter(None, self.arguments))}".rstrip()
+
+    def response_to(self, result: Any, functions: Collection[str]) -> Response:
+        return Response(Outcome.OK)
+
+
+class Join(_Admin, frozen=True, gc=False):
     """A request to add a member. Succeeds once the node is a voter."""
 
     node: str
     address: str = ""
     """The address to register; empty for the node's real one."""
 
-    NEED: ClassVar[str] = "join"
+    function: ClassVar[str] = "join"
 
 
-class Leave(_Request, frozen=True, gc=False):
+class Leave(_Admin, frozen=True, gc=False):
     """A request to remove a member."""
 
     node: str
 
-    NEED: ClassVar[str] = "leave"
+    function: ClassVar[str] = "leave"
 
 
-class Transfer(_Request, frozen=True, gc=False):
+class Transfer(_Admin, frozen=True, gc=False):
     """A leadership transfer. Succeeds once there is a new leader."""
 
     to: str = ""
     """The target node; empty for any."""
 
-    NEED: ClassVar[str] = "transfer"
+    function: ClassVar[str] = "transfer"
 
 
-class TakeSnapshot(_Request, frozen=True, gc=False):
+class TakeSnapshot(_Admin, frozen=True, gc=False):
     """A request for the receiving node to take a snapshot."""
 
-    NEED: ClassVar[str] = "snapshot"
+    function: ClassVar[str] = "snapshot"
 
 
-WriteRequest = Put | Cas | Delete | SetAll | DeleteAll
-ReadRequest = Get | GetAll
 AdminRequest = Join | Leave | Transfer | TakeSnapshot
-Request = WriteRequest | ReadRequest | AdminRequest
 
 
 class Response(NamedTuple):
@@ -154,19 +172,14 @@ class Response(NamedTuple):
     outcome: Outcome
     reason: str = ""
     """A short error code from the node or the client; empty if OK."""
-    result: str | Mapping[str, str] | None = None
-    """`Get`: the value, or None if absent. `GetAll`: the existing keys and their values. `Transfer`: the new leader."""
+    result: Any = None
+    """The function's result, as JSON. For `Transfer`, the new leader."""
     modify_index: int | None = None
-    """The log index of the write, or of the value read. After a CAS mismatch, the key's index. None if unreported."""
+    """The log index of the write, of the value read, or of the value that caused a refusal. None if unreported."""
     message: str = ""
     """The node's human-readable error message."""
     redirect_to: str = ""
     """The node that the client was redirected to."""
-
-    @property
-    def decided(self) -> bool:
-        """Whether the request succeeded or the state machine rejected it, so that a retry is pointless."""
-        return self.outcome is Outcome.OK or self.reason in DECISIONS
 
 
 NO_RESPONSE = Response(Outcome.UNKNOWN, "no response yet")
@@ -210,14 +223,13 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
         return self.response.reason
 
     @property
-    def value(self) -> str | None:
-        """The result of a single-key read."""
-        assert not isinstance(self.response.result, Mapping), "a multi-key read has no single value; use .values"
+    def value(self) -> Any:
+        """The result, such as the value that a read returned."""
         return self.response.result
 
     @property
-    def values(self) -> Mapping[str, str]:
-        """The result of a multi-key read."""
+    def values(self) -> Mapping[str, Any]:
+        """The result if it is a mapping; otherwise empty."""
         return self.response.result if isinstance(self.response.result, Mapping) else {}
 
     @property
@@ -225,88 +237,14 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
         return self.response.modify_index
 
     @property
-    def decided(self) -> bool:
-        return self.response.decided
+    def is_final(self) -> bool:
+        """Whether the request succeeded or the state machine rejected it, so that a retry is pointless."""
+        return self.outcome is Outcome.OK or self.reason in self.request.REFUSALS
 
     @property
     def attempts(self) -> tuple[Try, ...]:
         """The node and time of each attempt; never empty."""
         return self.tries or (Try(self.node, self.invoked_s),)
-
-
-def split_by_key(operation: Operation) -> Iterator[Operation]:
-    """Split an operation into single-key operations. Yields nothing for an admin request.
-
-    Batches are atomic, so per-key checks can treat their parts as ordinary operations.
-    """
-    match operation.request:
-        case Put() | Cas() | Delete() | Get():
-            yield operation
-        case SetAll(items=items) | DeleteAll(items=items):
-            response = operation.response
-            for item in items:
-                yield msgspec.structs.replace(operation, request=_single_key_write(item), response=response)
-        case GetAll(keys=keys):
-            for key in keys:
-                response = operation.response._replace(result=operation.values.get(key))
-                yield msgspec.structs.replace(operation, request=Get(key), response=response)
-
-
-def _single_key_write(item: Item) -> Put | Cas | Delete:
-    if item.value is None:
-        return Delete(item.key, item.expected_index)
-    if item.expected_index is None:
-        return Put(item.key, item.value)
-    return Cas(item.key, item.value, item.expected_index)
-
-
-def acknowledged_keys(operations: Iterable[Operation]) -> list[str]:
-    """Return the distinct keys of all acknowledged writes."""
-    parts = (part for operation in operations if operation.outcome is Outcome.OK for part in split_by_key(operation))
-    return list(dict.fromkeys(part.request.key for part in parts if isinstance(part.request, Put | Cas | Delete)))
-
-
-RESERVED_KEYS = (".", "..")
-"""Path segments that URL normalization removes."""
-NON_TEXT_CATEGORIES = ("Cc", "Cs", "Zl", "Zp")
-"""Unicode categories of control characters, surrogates and line separators."""
-MAX_KEY_BYTES = 4096
-"""In bytes of UTF-8. Percent-encoding can triple the size, and servers accept URLs of about 16 KiB."""
-MAX_REQUEST_BYTES = 512 * 1024
-"""In bytes of JSON. The bundled node accepts a body of 1 MiB, in which a key may appear twice."""
-
-
-def check_key(key: str) -> str:
-    """Return the key. Raises UserError if it cannot be used in a URL or printed on one line."""
-    # isprintable() is a fast path: checking each character is slow.
-    if not key or key in RESERVED_KEYS or not (key.isprintable() or all(map(_is_text, key))):
-        raise UserError(f"invalid key {key!r}: must not be empty, . or .., or contain control characters")
-    if len(key) * 4 > MAX_KEY_BYTES and (size := len(key.encode())) > MAX_KEY_BYTES:
-        raise UserError(f"invalid key {key[:20]!r}...: it has {size} bytes; use at most {MAX_KEY_BYTES}")
-    return key
-
-
-def _is_text(char: str) -> bool:
-    return unicodedata.category(char) not in NON_TEXT_CATEGORIES
-
-
-def check(request: Request) -> None:
-    """Raise UserError for keys or values that some systems would reject or misread."""
-    match request:
-        case Put(key=key) | Cas(key=key) | Delete(key=key) | Get(key=key):
-            check_key(key)
-        case SetAll(items=items) | DeleteAll(items=items):
-            for item in items:
-                check_key(item.key)
-        case GetAll(keys=keys):
-            for key in keys:
-                check_key(key)
-    try:
-        size = len(msgspec.json.encode(request))
-    except UnicodeEncodeError as error:
-        raise UserError(f"{error.object[error.start : error.end]!r} in a value is not valid UTF-8") from None
-    if size > MAX_REQUEST_BYTES:
-        raise UserError(f"a request of {size} bytes is too large; write at most {MAX_REQUEST_BYTES} at once")
 
 
 Q = TypeVar("Q", bound=msgspec.Struct)

@@ -4,28 +4,10 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from bench.core.operations import (
-    Cas,
-    Delete,
-    DeleteAll,
-    Freshness,
-    Get,
-    GetAll,
-    Item,
-    Join,
-    Leave,
-    Operation,
-    Outcome,
-    Put,
-    Request,
-    Response,
-    SetAll,
-    TakeSnapshot,
-    Transfer,
-)
+from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.schedule import (
     ROLES,
     AnyFault,
@@ -53,7 +35,6 @@ from faults.links import Link
 
 SLOW_S = 0.05
 """Operations that take at least this long are shown with their latency."""
-MAX_KEYS_SHOWN = 4
 MAX_VALUE_CHARS = 20
 NOT_IN_XML = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 """Characters that XML 1.0 does not allow (production 2)."""
@@ -74,39 +55,7 @@ def in_term(term: int | None) -> str:
 
 def describe_request(request: Request) -> str:
     """Describe a request, including a write's sequence number."""
-    sequence = getattr(request, "sequence", 0)
-    return f"{_describe_action(request)}{f' (write {sequence})' if sequence else ''}"
-
-
-def _describe_action(request: Request) -> str:
-    match request:
-        case Get(key=key, freshness=freshness):
-            return f"get {key}" if freshness is Freshness.STALE else f"{freshness.value} get {key}"
-        case GetAll(keys=keys):
-            return f"get {_join_truncated(keys)}"
-        case Put(key=key, value=value):
-            return _put(Item(key, value))
-        case Cas(key=key, value=value, expected_index=expected):
-            return _put(Item(key, value, expected))
-        case Delete(key=key, expected_index=expected):
-            return f"delete {key}{_if_at(expected)}"
-        case SetAll(items=items):
-            return _join_truncated([_put(item) for item in items], "; ")
-        case DeleteAll(items=items):
-            return f"delete {_join_truncated([f'{item.key}{_if_at(item.expected_index)}' for item in items])}"
-        case Join(node=node, address=address):
-            return f"join {node}{f' at {address}' if address else ''}"
-        case Leave(node=node):
-            return f"leave {node}"
-        case Transfer(to=to):
-            return f"transfer {to}".rstrip()
-        case TakeSnapshot():
-            return "snapshot"
-
-
-def _join_truncated(parts: Sequence[str], separator: str = ", ") -> str:
-    more = f" and {len(parts) - MAX_KEYS_SHOWN} more" if len(parts) > MAX_KEYS_SHOWN else ""
-    return f"{separator.join(parts[:MAX_KEYS_SHOWN])}{more}"
+    return f"{request.describe()}{f' (write {request.sequence})' if request.sequence else ''}"
 
 
 def operation(op: Operation) -> str:
@@ -114,8 +63,8 @@ def operation(op: Operation) -> str:
     tries = f", in {len(op.tries)} tries" if op.tries else ""
     took_s = op.completed_s - op.invoked_s
     took = f" after {took_s:.4f} s" if math.isfinite(took_s) and took_s >= SLOW_S else ""
-    missing = isinstance(op.request, Get) and op.outcome is Outcome.OK and op.response.result is None
-    result = "ok, no such key" if missing else outcome(op.response, with_result=True)
+    missing = op.request.access in (Access.FRESH_READ, Access.STALE_READ) and op.ok and op.value is None
+    result = "ok, no value" if missing else outcome(op.response, with_result=True)
     return f"to {op.node}: {describe_request(op.request)}: {result}{took}{tries}"
 
 
@@ -125,36 +74,10 @@ def outcome(response: Response, *, with_result: bool = False) -> str:
         return f"{response.outcome.value}{f' ({response.reason})' if response.reason else ''}"
     if not with_result:
         return "ok"
-    values = (
-        [f"{key} = {value}" for key, value in response.result.items()] if isinstance(response.result, Mapping) else []
-    )
-    text = response.result if isinstance(response.result, str) else ", ".join(values)
+    result = "" if response.result is None else response.result
+    text = ", ".join(f"{name} = {item}" for name, item in result.items()) if isinstance(result, dict) else str(result)
     at_index = f", at index {response.modify_index}" if response.modify_index is not None else ""
     return f"ok{f', {short(text)}' if text else ''}{at_index}"
-
-
-NO_KEY = "key not found"
-"""The response reason for deleting a missing key."""
-
-
-def no_key(key: str) -> str:
-    return f"there is no key {key}"
-
-
-def not_served(op: Operation, blockers: str) -> str:
-    """Return the error message for an unsuccessful get, put or delete. `blockers` describes the active faults."""
-    assert isinstance(op.request, Get | Put | Delete)
-    key, is_read = op.request.key, isinstance(op.request, Get)
-    detail = f"{(op.response.message or op.reason).rstrip('.')}{blockers and f' ({blockers})'}"
-    if op.reason == NO_KEY:
-        return no_key(key)
-    if op.outcome is Outcome.FAILED:
-        hint = "--consistency default needs no leader" if is_read else "retry once there is a leader"
-        return f"{op.node} refused: {detail}; nothing was {'read' if is_read else 'changed'}, {hint}"
-    if is_read:
-        return f"{op.node} did not respond: {detail}; nothing was read, try another node with --node"
-    hint = f"check with: python -m bench get {key} --consistency consistent"
-    return f"{op.node} did not confirm: {detail}; {_describe_action(op.request)} may or may not have happened, {hint}"
 
 
 def links(names: Iterable[str]) -> str:
@@ -170,14 +93,6 @@ def links(names: Iterable[str]) -> str:
         merged.append(f"{source}<->{target}" if arrow and back in remaining else name)
         remaining.pop(back, None)
     return ", ".join(merged)
-
-
-def _put(item: Item) -> str:
-    return f"put {item.key} = {short(item.value or '')}{_if_at(item.expected_index)}"
-
-
-def _if_at(expected_index: int | None) -> str:
-    return "" if expected_index is None else f" if its index is {expected_index}"
 
 
 def short(value: str) -> str:

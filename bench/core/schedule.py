@@ -225,7 +225,7 @@ class Ask(Fault, frozen=True, kw_only=True):
 
     @property
     def needs(self) -> tuple[str, ...]:
-        return (self.what.NEED,)
+        return (self.what.function,)
 
 
 class JoinAtWrongAddress(Fault, frozen=True, kw_only=True):

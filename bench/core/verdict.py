@@ -8,7 +8,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from bench.core.evidence import Evidence
-from bench.core.operations import Cas, Delete, Get, Operation, Put, split_by_key
+from bench.core.operations import Operation
 
 
 class Verdict(StrEnum):
@@ -90,8 +90,8 @@ class Finding:
     terms: tuple[int, ...] = field(default=(), compare=False)
     indexes: tuple[int, ...] = field(default=(), compare=False)
     """Log indexes."""
-    keys: tuple[str, ...] = field(default=(), compare=False)
-    """The keys for which `nodes[0]` gave a wrong response."""
+    objects: tuple[str, ...] = field(default=(), compare=False)
+    """The objects (`Request.objects`) for which `nodes[0]` gave a wrong response."""
     since_s: float | None = field(default=None, compare=False)
     """For a liveness violation, the time from which progress was due."""
     operations: tuple[Cited, ...] = field(default=(), compare=False)
@@ -103,15 +103,14 @@ class Finding:
             return self
         return replace(self, verdict=Verdict.UNKNOWN, reason=f"{self.reason}; but {excuse}")
 
-    def about(self, *operations: Operation) -> Finding:
-        """Return a copy that cites these operations. Pass the wrong response last: `keys` comes from it alone."""
-        parts = (part.request for last in operations[-1:] for part in split_by_key(last))
+    def citing(self, *operations: Operation) -> Finding:
+        """Return a copy that cites these operations. Pass the wrong response last: `objects` comes from it."""
         return replace(
             self,
             operations=cite(operations),
             nodes=tuple(dict.fromkeys(operation.node for operation in reversed(operations))),
             indexes=tuple(operation.modify_index for operation in operations if operation.modify_index),
-            keys=tuple(part.key for part in parts if isinstance(part, Get | Put | Cas | Delete)),
+            objects=operations[-1].request.objects if operations else (),
         )
 
     @property

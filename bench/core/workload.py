@@ -1,45 +1,51 @@
-"""Seeded client workloads, driven by threads on a live cluster and by events in simulation.
+"""Workloads and their clients, driven by threads on a live cluster and by events in simulation.
 
 An `OpGenerator` yields a client's next request and is sent the completed operation. `retrying` adds retries to one.
-`ClientState` pairs a generator with the client's current node, and `Rate` paces it. `WORKLOADS` lists the generators
-that a case can name.
+`ClientState` pairs a generator with the client's current node, and `Rate` paces it. `bench.workloads` lists the
+`Workload` objects that a case can name.
 """
 
 from __future__ import annotations
 
 import itertools
 import random
-from collections.abc import Callable, Collection, Generator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Sequence
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from bench.core.history import merge_attempts
-from bench.core.operations import (
-    Cas,
-    Delete,
-    DeleteAll,
-    Freshness,
-    Get,
-    GetAll,
-    Item,
-    Operation,
-    Outcome,
-    Put,
-    ReadRequest,
-    Request,
-    SetAll,
-    WriteRequest,
-    with_changes,
-)
-
-MISMATCH = "cas mismatch"
+from bench.core.operations import Access, Operation, Outcome, Request, with_changes
+from bench.core.verdict import Check
 
 OpGenerator = Generator[Request, Operation, None]
+Reads = Callable[[Iterable[Operation]], Sequence[Request]]
+"""A function from the history so far to the reads that show what has become of its writes."""
 
 
-def distinct_writes(series: int, client: int) -> OpGenerator:
-    """Write each key only once, so that every write can be verified afterwards."""
-    for count in itertools.count():
-        yield Put(f"w{series}-{client}-{count}", f"{client}-{count}")
+@dataclass(frozen=True, kw_only=True)
+class Workload:
+    """What clients send to a system, and how its responses are checked."""
+
+    name: str
+    generator: Callable[[int, random.Random], OpGenerator]
+    """Returns the requests of one client, given its unique number and its own random generator."""
+    needs: tuple[str, ...]
+    """The client functions that the requests call."""
+    final_reads: Reads
+    """Fresh reads, sent once all faults are healed and retried until they succeed."""
+    checks: tuple[Check, ...]
+    final_checks: tuple[Check, ...] = ()
+    """Further checks, which cannot decide without the final reads."""
+    replica_reads: Reads | None = None
+    """Stale reads that replace the final reads if nodes report their progress. Every converged member gets them."""
+    probes: tuple[Request, ...] = ()
+    """Requests that a healthy cluster must serve, in this order."""
+    request_types: tuple[type[Request], ...] = ()
+    """The classes of its requests, which a stored history is read back into. `Invoke` needs no entry."""
+
+    @property
+    def all_checks(self) -> tuple[Check, ...]:
+        return (*self.final_checks, *self.checks)
 
 
 def retrying(generator: OpGenerator, client_id: str) -> OpGenerator:
@@ -50,12 +56,12 @@ def retrying(generator: OpGenerator, client_id: str) -> OpGenerator:
     """
     sequence, request = 0, next(generator)
     while True:
-        is_write = isinstance(request, WriteRequest)
+        is_write = request.access is Access.WRITE
         if is_write:
             sequence += 1
             request = with_changes(request, client_id=client_id, sequence=sequence)
         operation = yield request
-        while not operation.decided:
+        while not operation.is_final:
             retry = yield request
             operation = merge_attempts(operation, retry) if is_write else retry
         request = generator.send(operation)
@@ -102,8 +108,8 @@ class ClientState:
     def on_response(self, operation: Operation) -> None:
         """Process the completed operation, and choose the next request and node."""
         if operation.outcome is Outcome.OK:
-            self.acknowledged += not isinstance(operation.request, ReadRequest)
-        elif not operation.decided:
+            self.acknowledged += operation.request.access in (Access.WRITE, Access.ADMIN)
+        elif not operation.is_final:
             self.switch_node()
         try:
             self.next_request = self._generator.send(operation)
@@ -112,204 +118,3 @@ class ClientState:
 
     def switch_node(self) -> None:
         self.node = next(self._nodes)
-
-
-# Named workloads
-
-PADDING_BYTES = (0,) * 17 + (300, 1500, 6000)
-"""Most values are far smaller than the message and link limits; a few exceed them."""
-PER_KEY = 40
-"""The number of steps after which a client moves to a new list, counter or set, to bound their size."""
-GROUPS, KEYS_PER_GROUP = 8, 16
-"""Each `bulk` client cycles through its groups of keys, writing one group per batch."""
-LIST, COUNTER, SET = "work.list", "work.counter", "work.set"
-"""Key prefixes by which `bench.checkers.totals` recognizes lists, counters and sets."""
-
-
-class Work(NamedTuple):
-    """A client's number and random generator. `value` returns values that no other client writes."""
-
-    client: int
-    rng: random.Random
-
-    def value(self, count: int) -> str:
-        return f"{self.client}.{count}{'.' * self.rng.choice(PADDING_BYTES)}"
-
-
-def register(work: Work) -> OpGenerator:
-    """Read, write and compare-and-set two keys. Using so few keeps contention high."""
-    rng = work.rng
-    seen: dict[str, int] = {}
-    for count in itertools.count(1):
-        chance, key = rng.random(), f"r{rng.randrange(2)}"
-        if chance < 0.3:
-            seen[key] = (yield Put(key, work.value(count))).modify_index or 0
-        elif chance < 0.5:
-            seen[key] = (yield Cas(key, work.value(count), seen.get(key, 0))).modify_index or 0
-        else:
-            yield Get(key, _strong_freshness(rng))
-
-
-def plain(work: Work) -> OpGenerator:
-    """Read and write four keys unconditionally, which any store supports."""
-    for count in itertools.count(1):
-        key = f"p{work.rng.randrange(4)}"
-        yield Put(key, work.value(count)) if work.rng.random() < 0.5 else Get(key, _strong_freshness(work.rng))
-
-
-def keys(work: Work) -> OpGenerator:
-    """Write each key only once."""
-    return distinct_writes(work.client, 0)
-
-
-def lists(work: Work) -> OpGenerator:
-    """Append unique elements to lists."""
-    return _read_modify_write(work, LIST, lambda old, new: f"{old} {new}".strip())
-
-
-def counters(work: Work) -> OpGenerator:
-    return _read_modify_write(work, COUNTER, lambda old, _: str(int(old or "0") + 1))
-
-
-def sets(work: Work) -> OpGenerator:
-    """Add unique elements to sets."""
-    return _read_modify_write(work, SET, lambda old, new: " ".join([*sorted(old.split()), new]))
-
-
-def _read_modify_write(work: Work, kind: str, change: Callable[[str, str], str]) -> OpGenerator:
-    """Apply `change` to shared keys with compare-and-set.
-
-    After a mismatch, the client reads the value and takes the index from the mismatch or the read. If the next CAS at
-    that index succeeds, the value it read was still current.
-    """
-    rng = work.rng
-    known: dict[str, tuple[str, int]] = {}
-    for count in itertools.count(1):
-        key = f"{kind}-{count // PER_KEY}-{rng.randrange(2)}"
-        if rng.random() < 0.3:
-            yield Get(key, _strong_freshness(rng) if rng.random() < 0.8 else Freshness.STALE)
-            continue
-        value, index = known.pop(key, ("", 0))
-        written = yield Cas(key, change(value, f"{work.client}.{count}"), index)
-        if written.outcome is Outcome.OK and written.modify_index is not None:
-            assert isinstance(written.request, Cas)
-            known[key] = written.request.value, written.modify_index
-        elif written.reason == MISMATCH and written.modify_index != 0:
-            read = yield Get(key, Freshness.LINEARIZABLE)
-            current_index = written.modify_index or read.modify_index
-            if read.outcome is Outcome.OK and current_index:
-                known[key] = read.value or "", current_index
-
-
-def batches(work: Work) -> OpGenerator:
-    """Write two of three keys atomically, and read all three atomically."""
-    rng = work.rng
-    seen: dict[str, int] = {}
-    for count in itertools.count(1):
-        chance, pair = rng.random(), rng.sample(("b0", "b1", "b2"), 2)
-        if chance < 0.5:
-            yield from _set_batch(pair, work.value(count), seen, conditional=rng.random() < 0.5)
-        elif chance < 0.6:
-            yield DeleteAll(tuple(map(Item, pair)))
-            seen |= dict.fromkeys(pair, 0)
-        elif chance < 0.8:
-            yield GetAll(("b0", "b1", "b2"))
-        else:
-            yield Get(pair[0], _strong_freshness(rng))
-
-
-def bulk(work: Work) -> OpGenerator:
-    """Load the disks with large conditional batches on the client's own keys, with occasional reads."""
-    indexes: dict[int, int] = {}
-    """The log index of each group's last write, if known."""
-    for count in itertools.count():
-        group = count % GROUPS
-        keys = [f"bulk-{work.client}-{group}-{number}" for number in range(KEYS_PER_GROUP)]
-        expected = indexes.pop(group, None)
-        written = yield SetAll(tuple(Item(key, f"{count}".ljust(200, "."), expected) for key in keys))
-        if written.outcome is Outcome.OK and written.modify_index is not None:
-            indexes[group] = written.modify_index
-        if work.rng.random() < 0.05:
-            yield Get(work.rng.choice(keys), _strong_freshness(work.rng))
-
-
-def mixed(work: Work) -> OpGenerator:
-    """Send every kind of write and read to a few keys. All batches share one key."""
-    rng = work.rng
-    seen: dict[str, int] = {}
-    """The last modify_index seen for each key; 0 if absent."""
-    for count in itertools.count(1):
-        chance, key = rng.random(), f"k{rng.randrange(4)}"
-        value = work.value(count)
-        if chance < 0.25:
-            seen[key] = (yield Put(key, value)).modify_index or 0
-        elif chance < 0.45:
-            seen[key] = (yield Cas(key, value, seen.get(key, 0))).modify_index or 0
-        elif chance < 0.5:
-            yield Delete(key)
-            seen[key] = 0
-        elif chance < 0.55:
-            yield Delete(key, seen.get(key, 0))
-        elif chance < 0.6:
-            yield from _set_batch((key, "both"), value, seen, conditional=rng.random() < 0.5)
-        elif chance < 0.62:
-            yield DeleteAll((Item(key), Item("both")))
-            seen |= {key: 0, "both": 0}
-        elif chance < 0.65:
-            yield GetAll((key, "both"))
-        elif chance < 0.95:
-            yield Get(key, _strong_freshness(rng))
-        else:
-            yield Get(key)
-
-
-def _set_batch(batch: Sequence[str], value: str, seen: dict[str, int], *, conditional: bool) -> OpGenerator:
-    items = tuple(Item(key, value, seen.get(key, 0) if conditional else None) for key in batch)
-    operation = yield SetAll(items)
-    seen.update(dict.fromkeys(batch, operation.modify_index or 0))
-
-
-def _strong_freshness(rng: random.Random) -> Freshness:
-    return rng.choice((Freshness.LINEARIZABLE, Freshness.LEASE))
-
-
-WORKLOADS: Mapping[str, Callable[[Work], OpGenerator]] = {
-    "keys": keys,
-    "plain": plain,
-    "register": register,
-    "append": lists,
-    "counter": counters,
-    "set": sets,
-    "batches": batches,
-    "bulk": bulk,
-    "mixed": mixed,
-}
-"""Generators without retries, simplest first."""
-
-
-NEEDS: Mapping[str, tuple[str, ...]] = {
-    "keys": (),
-    "plain": (),
-    "batches": ("batches",),
-    "bulk": ("batches",),
-    "mixed": ("cas", "batches"),
-}
-"""Capabilities required in addition to "keys". Unlisted workloads require "cas"."""
-
-
-def needs_of(workload: str, *, retries: bool = True) -> tuple[str, ...]:
-    """Return the capabilities (`bench.core.cluster.NEEDS`) that a workload requires."""
-    return ("keys", *NEEDS.get(workload, ("cas",)), *(("deduplication",) if retries else ()))
-
-
-def workloads(without: Collection[str]) -> list[str]:
-    """Return the workloads that require none of the capabilities in `without`."""
-    return [name for name in WORKLOADS if not {*without}.intersection(needs_of(name, retries=False))]
-
-
-def make_generator(workload: str, client: int, rng: random.Random, *, retries: bool = True) -> OpGenerator:
-    """Return one client's operation generator. Raises LookupError for an unknown workload."""
-    if workload not in WORKLOADS:
-        raise LookupError(f"there is no workload {workload!r}; there are {', '.join(WORKLOADS)}")
-    generator = WORKLOADS[workload](Work(client, rng))
-    return retrying(generator, f"client-{client}") if retries else generator

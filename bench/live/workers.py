@@ -106,4 +106,4 @@ class LiveWorkers:
             client.switch_node()
             return False
         client.on_response(operation)
-        return operation.decided
+        return operation.is_final

@@ -12,13 +12,12 @@ from typing import Self
 import msgspec
 import pytest
 
-from bench.checkers import CLIENTS, SAFETY, acknowledged_writes_survive
+from bench.checkers import SAFETY
 from bench.commands.keep import keep_cluster
 from bench.commands.prerequisites import fetch_programs
 from bench.core.case import PROFILES, Settings
 from bench.core.cluster import NEEDS, Cluster, UnsupportedError
 from bench.core.evidence import SCENARIO_END
-from bench.core.operations import acknowledged_keys
 from bench.core.verdict import Check, Finding, Verdict, first_violation
 from bench.corpus import BUGS
 from bench.pytest_plugin import reporting
@@ -30,6 +29,9 @@ from bench.scenarios import Scenario, read_back
 from bench.scenarios.registry import validate
 from bench.simulated.cluster import SimulatedCluster
 from bench.systems import BUILT_IN, find_system, forkserver, is_shipped
+from bench.workloads.key_value import CLIENTS
+from bench.workloads.key_value.durability import acknowledged_writes_survive
+from bench.workloads.key_value.requests import acknowledged_keys
 from faults.errors import UserError, require_known
 from faults.syscall_probe import why_unavailable
 from faults.unpatched import existing_folder

@@ -18,7 +18,7 @@ import msgspec
 from bench.checkers.availability import gaps_of
 from bench.core import phrases
 from bench.core.evidence import Evidence
-from bench.core.operations import Operation, Outcome, Response
+from bench.core.operations import Operation, Outcome
 from bench.core.timeline import MAX_LISTED
 from bench.core.verdict import Cited, Finding
 from bench.report.shapes import Column, Group, Lane, Level, Span
@@ -69,8 +69,8 @@ class Clients:
             yield Lane(group=group, spans=(note_bar,))
 
     def _bars(self, row: Iterable[Operation], chosen: Collection[int]) -> Iterator[Span]:
-        """Yield a row's bars. Adjacent operations not in `chosen` share a bar while `decided` stays the same."""
-        for (alone, _), group in itertools.groupby(row, key=lambda op: (id(op) in chosen, op.decided)):
+        """Yield a row's bars. Adjacent operations not in `chosen` share a bar while `is_final` stays the same."""
+        for (alone, _), group in itertools.groupby(row, key=lambda op: (id(op) in chosen, op.is_final)):
             if alone:
                 yield from map(self._bar, group)
             else:
@@ -78,14 +78,14 @@ class Clients:
 
     def _bar(self, op: Operation) -> Span:
         text = f"client {op.client} {phrases.operation(op)}, {op.invoked_s:.4f} to {op.completed_s:.4f}"
-        return Span(op.invoked_s, min(op.completed_s, self._to_s), _style(op.response), text)
+        return Span(op.invoked_s, min(op.completed_s, self._to_s), _style(op), text)
 
     def _aggregate(self, operations: Sequence[Operation]) -> Span:
         outcomes = Counter(phrases.outcome(op.response) for op in operations)
         summary = ", ".join(f"{count} {outcome}" for outcome, count in outcomes.most_common())
         until_s = min(max(op.completed_s for op in operations), self._to_s)
         text = f"{phrases.counted(len(operations), 'operation')}: {summary}"
-        ((style, _),) = Counter(_style(op.response) for op in operations).most_common(1)
+        ((style, _),) = Counter(_style(op) for op in operations).most_common(1)
         return Span(operations[0].invoked_s, until_s, f"{style} many", text)
 
     def _charts(self) -> Iterator[Lane]:
@@ -162,9 +162,9 @@ def _key(op: Operation | Cited) -> tuple[int, float]:
     return op.client, round(op.invoked_s, 4)
 
 
-def _style(response: Response) -> str:
-    """Return the CSS class for a response. A refusal by the state machine is not drawn as a failure."""
-    return "refused" if response.outcome is Outcome.FAILED and response.decided else response.outcome.value
+def _style(op: Operation) -> str:
+    """Return the CSS class for an operation. A refusal by the state machine is not drawn as a failure."""
+    return "refused" if op.outcome is Outcome.FAILED and op.is_final else op.outcome.value
 
 
 def _row_label(row: Iterable[Operation]) -> str:

@@ -38,8 +38,8 @@ def replay_with_causes(case: Case, visibility: Visibility = Visibility.WHITE_BOX
             finding = replace(finding, indexes=recorder.first_divergence())
         if finding.check == "no_node_crashes":
             recorder.add_unprocessed(cluster.world.run_digest.recent)
-        if finding.keys:
-            recorder.add_state(finding.nodes[0], finding.keys, at_s)
+        if finding.objects:
+            recorder.add_state(finding.nodes[0], finding.objects, at_s)
         explanation = select_causes(finding, cluster.evidence(), recorder.events(cluster.timeline), at_s)
     return Replay(explanation, tuple(recorder.messages.values()), recorder.traces)
 

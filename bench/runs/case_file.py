@@ -6,10 +6,10 @@ from pathlib import Path
 
 from bench.core.case import Case
 from bench.core.verdict import Visibility
-from bench.core.workload import WORKLOADS
 from bench.corpus import BUGS
 from bench.runs import store
 from bench.systems import find_system, is_path, is_shipped
+from bench.workloads import WORKLOADS
 from faults.errors import UserError, require_known
 
 

@@ -13,8 +13,6 @@ from dataclasses import dataclass, replace
 
 from bench import checkers
 from bench.checkers import (
-    CLIENTS,
-    CONSISTENCY,
     SAFETY,
     availability,
     faults_touched_traffic,
@@ -31,32 +29,28 @@ from bench.checkers.hung_clients import hung_client_reason
 from bench.checkers.liveness import liveness_deadline_s, outage_excuse
 from bench.checkers.logs import errors_in_logs, operator_reason
 from bench.checkers.starvation import needed_to_serve, starvation_reason
+from bench.core.case import Case
 from bench.core.cluster import ViolationError
 from bench.core.evidence import Evidence
 from bench.core.nemesis import RECOVERY_CHECKS
 from bench.core.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Check, Finding, Verdict, Visibility, combined
+from bench.core.workload import Workload
 from bench.runs.store import Findings, StoredRun
 from bench.user_code.tracebacks import user_traceback
+from bench.workloads import WORKLOADS
 
-BUILT_IN_CHECKS: dict[str, Check] = {
+WORKLOAD_CHECKS = {check.__name__: check for workload in WORKLOADS.values() for check in workload.all_checks}
+BUILT_IN_CHECKS: dict[str, Check] = WORKLOAD_CHECKS | {
     name: function
     for name, function in inspect.getmembers(checkers, inspect.isfunction)
     if inspect.get_annotations(function).get("return") == Finding.__name__
 }
-CASE_CHECKS: tuple[Check, ...] = (
-    *SAFETY,
-    *CLIENTS,
-    statuses_are_consistent,
-    healthy_majority_is_available,
-    some_fault_touched_traffic,
-    no_bench_failure,
-    availability,
-)
 TRACE_CHECKS: tuple[Check, ...] = (*SAFETY, leadership_transfer_is_prompt, no_disruptive_elections)
 CHECK_VISIBILITY: Mapping[Check, Visibility] = {
     **dict.fromkeys(TRACE_CHECKS, Visibility.TRACES),
-    **dict.fromkeys((*CLIENTS, healthy_majority_is_available, statuses_are_consistent), Visibility.BLACK_BOX),
+    **dict.fromkeys(WORKLOAD_CHECKS.values(), Visibility.BLACK_BOX),
+    **dict.fromkeys((healthy_majority_is_available, statuses_are_consistent), Visibility.BLACK_BOX),
 }
 """The visibility that each built-in check needs to detect a violation."""
 JUST_BEFORE_S = 0.5
@@ -72,20 +66,23 @@ CRASHED = "crashed"
 DID_NOT_END = Finding(OUTCOME, Verdict.UNKNOWN, "the run did not end")
 
 
-def checks_for_case(visibility: Visibility) -> tuple[Check, ...]:
+def checks_for_case(case: Case, visibility: Visibility) -> tuple[Check, ...]:
     """Return the checks for a case. Black-box checks use traces only for the nodes' start and stop times."""
-    return tuple(check for check in CASE_CHECKS if visibility is not Visibility.BLACK_BOX or check not in TRACE_CHECKS)
+    traced = () if visibility is Visibility.BLACK_BOX else SAFETY
+    common = (statuses_are_consistent, healthy_majority_is_available, some_fault_touched_traffic, no_bench_failure)
+    return (*traced, *WORKLOADS[case.workload].all_checks, *common, availability)
 
 
-def checks_for_scenario(own: Iterable[Check], visibility: Visibility = Visibility.WHITE_BOX) -> tuple[Check, ...]:
+def checks_for_scenario(own: Iterable[Check], visibility: Visibility, workload: Workload) -> tuple[Check, ...]:
     """Return the scenario's own checks plus the common ones.
 
     Every fault must affect traffic, unless `own` has the weaker `some_fault_touched_traffic`. In black-box mode,
-    consistency checks replace those that read traces.
+    a workload's checks replace those that read traces: `workload`'s, unless `own` has a check of another one.
     """
     own = tuple(own)
     if visibility is Visibility.BLACK_BOX:
-        own = tuple(dict.fromkeys((*(check for check in own if check not in TRACE_CHECKS), *CONSISTENCY)))
+        workload = next((other for other in WORKLOADS.values() if {*own} & {*other.all_checks}), workload)
+        own = tuple(dict.fromkeys((*(check for check in own if check not in TRACE_CHECKS), *workload.checks)))
     coverage = () if some_fault_touched_traffic in own else (faults_touched_traffic,)
     return (*own, healthy_majority_is_available, *coverage, no_bench_failure, availability)
 
@@ -143,7 +140,7 @@ def _starvation_reason(finding: Finding, evidence: Evidence) -> str | None:
     else:
         # An assertion can be about slowness only if no request just before it was served.
         recent = [each for each in evidence.history if until_s - JUST_BEFORE_S < each.completed_s <= until_s]
-        if not recent or any(operation.decided for operation in recent):
+        if not recent or any(operation.is_final for operation in recent):
             return None
         since_s, nodes = min(each.invoked_s for each in recent), {each.node for each in recent}
     return starvation_reason(evidence, max(since_s, 0.0), until_s, needed_to_serve(evidence, nodes, until_s))

@@ -26,12 +26,12 @@ def play(cluster: SimulatedCluster, case: Case, visibility: Visibility) -> Findi
         # As in `bench.runs.runner`, prefer the original violation to one raised during cleanup.
         cluster.violation = cluster.violation or error
         return checking.finding_of(cluster.violation, cluster.now_s)
-    return _check_evidence(cluster, visibility)
+    return _check_evidence(cluster, case, visibility)
 
 
-def _check_evidence(cluster: SimulatedCluster, visibility: Visibility) -> Finding | None:
+def _check_evidence(cluster: SimulatedCluster, case: Case, visibility: Visibility) -> Finding | None:
     evidence = cluster.black_box_evidence() if visibility is Visibility.BLACK_BOX else cluster.evidence()
-    checks = [check for check in checking.checks_for_case(visibility) if check in checking.CHECK_VISIBILITY]
+    checks = [check for check in checking.checks_for_case(case, visibility) if check in checking.CHECK_VISIBILITY]
     if visibility is Visibility.WHITE_BOX:
         checks.remove(traces_follow_raft)  # Its rules were checked during the run.
     findings = (replace(check(evidence), detected_by=checking.CHECK_VISIBILITY[check]) for check in checks)

@@ -17,7 +17,7 @@ from bench.core.case import Plan
 from bench.core.verdict import Verdict, Visibility
 from faults.unpatched import now
 
-FORMAT = 2
+FORMAT = 3
 """The version of a run's files and of the JSON output."""
 
 ROOT = Path(__file__).parents[2]

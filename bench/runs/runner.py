@@ -26,7 +26,6 @@ from bench.core.nemesis import Nemesis
 from bench.core.operations import Outcome
 from bench.core.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Finding, Fingerprint, Verdict, Visibility, cite, combined, first_violation
-from bench.core.workload import needs_of
 from bench.live.cluster import LiveCluster
 from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
@@ -36,6 +35,7 @@ from bench.scenarios.registry import LIMIT_S, Scenario
 from bench.simulated.cluster import SimulatedCluster, observer_for
 from bench.systems import BUILT_IN, find_system
 from bench.user_code.tracebacks import error_details, headline, line_of, user_traceback
+from bench.workloads import default_workload, needs_of
 from faults.errors import DISK_FULL_ERRNOS, UserError
 from faults.install import find_server
 from faults.signals import preserving_interrupt
@@ -109,7 +109,7 @@ def prepare(
     scenario = replace(scenario, settings=scenario.settings.with_patience(patience or adapter.patience))
     why_no_traces = adapter.why_unsupported("traces")
     visibility = Visibility.BLACK_BOX if why_no_traces else Visibility.WHITE_BOX
-    checks = checking.checks_for_scenario(scenario.checks, visibility)
+    checks = checking.checks_for_scenario(scenario.checks, visibility, default_workload(adapter.why_unsupported))
     manifest = Manifest(
         kind=RunKind.SCENARIO,
         name=scenario.name,
@@ -150,7 +150,7 @@ def run_case(
         name=name,
         world=world,
         plan=case.plan,
-        checks=tuple(map(checking.name_of, checking.checks_for_case(visibility))),
+        checks=tuple(map(checking.name_of, checking.checks_for_case(case, visibility))),
         visibility=visibility,
         leases=adapter.why_unsupported("lease") is None,
     )
@@ -301,7 +301,7 @@ def _as_scenario(case: Case, name: str, visibility: Visibility) -> Scenario:
         description="after all faults heal, the nodes converge and serve clients",
         play=play_case,
         nodes=len(case.plan.members),
-        checks=checking.checks_for_case(visibility),
+        checks=checking.checks_for_case(case, visibility),
         needs=tuple(needs_of(case.workload, retries=case.retries)),
         starts_nodes=False,
         # Real processes can fall behind the schedule.

@@ -38,13 +38,14 @@ from typing import Any, BinaryIO, NamedTuple, TypeVar
 import msgspec
 
 from bench import PROGRAM
-from bench.core import history
 from bench.core.case import Case
 from bench.core.evidence import Evidence, Record
+from bench.core.history import HistoryRecord
 from bench.core.schedule import Name
 from bench.core.verdict import Finding, combined
 from bench.runs.manifest import FORMAT, Manifest
 from bench.systems import BUILT_IN
+from bench.workloads import parse_history
 from faults.errors import UserError, error_at_line, require_utf8
 from faults.unpatched import now, time
 
@@ -111,7 +112,7 @@ class Recording:
     def store_case(self, case: Case) -> None:
         (self.folder / CASE).write_bytes(case.to_json())
 
-    def add_to_history(self, event: history.Event) -> None:
+    def add_to_history(self, event: HistoryRecord) -> None:
         """Append to the history. Raises RunOverError after `end_writes`."""
         self._append(self._history, event)
 
@@ -271,7 +272,7 @@ class StoredRun:
             for node in plan.nodes
             if (name := TRACE.format(node)) in self.manifest.checksums or (self.folder / name).exists()
         }
-        operations = self._parse_lines(HISTORY, history.parse_lines)
+        operations = self._parse_lines(HISTORY, parse_history)
         leases = plan.system == BUILT_IN if self.manifest.leases is None else self.manifest.leases
         return Evidence(operations, traces, self._parse_lines(TIMELINE, _records), plan.settings, leases)
 

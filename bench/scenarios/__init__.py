@@ -16,44 +16,22 @@ from dataclasses import replace
 from importlib import import_module
 
 from bench.checkers import (
-    CLIENTS,
-    CONSISTENCY,
     SAFETY,
-    acknowledged_writes_survive,
     leadership_transfer_is_prompt,
-    linearizable,
     no_disruptive_elections,
     one_leader_at_a_time,
-    stale_reads_were_written,
     statuses_are_consistent,
     traces_follow_raft,
 )
 from bench.core.case import Settings
 from bench.core.cluster import Client, Cluster, NodeStatus, Workers
 from bench.core.evidence import Evidence
-from bench.core.operations import (
-    Cas,
-    Delete,
-    DeleteAll,
-    Freshness,
-    Get,
-    GetAll,
-    Item,
-    Join,
-    Leave,
-    Operation,
-    Outcome,
-    Put,
-    SetAll,
-    TakeSnapshot,
-    Transfer,
-)
+from bench.core.operations import Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
 from bench.core.verdict import Finding, Verdict
-from bench.core.workload import OpGenerator, distinct_writes, retrying
+from bench.core.workload import OpGenerator, retrying
 from bench.scenarios.registry import Scenario, by_name, find, gather, scenario
 from bench.scenarios.steps import (
     add_member,
-    decide,
     followers,
     members,
     play_faults,
@@ -61,14 +39,21 @@ from bench.scenarios.steps import (
     read_back,
     read_newest,
     remove_member,
+    repeat_on_new_key,
     restart_and_catch_up,
-    retry_until_decided,
+    retry_until_final,
     transfer_leadership,
     write,
     write_more,
     write_then_restart,
 )
 from bench.user_code.asserts import rewrite_asserts_in
+from bench.workloads.key_value import CLIENTS, CONSISTENCY
+from bench.workloads.key_value.durability import acknowledged_writes_survive
+from bench.workloads.key_value.generators import distinct_writes
+from bench.workloads.key_value.linearizability import linearizable
+from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
+from bench.workloads.key_value.sessions import stale_reads_were_written
 from faults.links import CLIENT, Link, Mode, peer_links
 
 MODULES = (
@@ -143,7 +128,6 @@ __all__ = [
     "Workers",
     "acknowledged_writes_survive",
     "add_member",
-    "decide",
     "distinct_writes",
     "find",
     "followers",
@@ -158,8 +142,9 @@ __all__ = [
     "read_back",
     "read_newest",
     "remove_member",
+    "repeat_on_new_key",
     "restart_and_catch_up",
-    "retry_until_decided",
+    "retry_until_final",
     "retrying",
     "scenario",
     "stale_reads_were_written",

@@ -6,12 +6,14 @@ import itertools
 from collections import Counter
 from collections.abc import Sequence
 
-from bench.checkers import CLIENTS, CONSISTENCY, SAFETY
+from bench.checkers import SAFETY
 from bench.core.cluster import Client, Cluster
-from bench.core.operations import Item, Operation, Outcome, SetAll
+from bench.core.operations import Operation, Outcome
 from bench.core.workload import OpGenerator
 from bench.scenarios.registry import scenario
-from bench.scenarios.steps import read_back, retry_until_decided, write_more
+from bench.scenarios.steps import read_back, repeat_on_new_key, write_more
+from bench.workloads.key_value import CLIENTS, CONSISTENCY
+from bench.workloads.key_value.requests import Item, SetAll
 
 READ_ROUNDS = 100
 BATCH_SIZE = 5
@@ -35,7 +37,7 @@ def batches(cluster: Cluster) -> None:
         deleted = client.delete_all(keys)
         return created, refused, kept, replaced, stale, changed, deleted, client.get_all(keys)
 
-    created, refused, kept, replaced, stale, changed, deleted, gone = retry_until_decided(cluster, run_operations)
+    created, refused, kept, replaced, stale, changed, deleted, gone = repeat_on_new_key(cluster, run_operations)
     assert {operation.outcome for operation in (created, replaced, deleted)} == {Outcome.OK}
     assert {operation.reason for operation in (refused, stale)} == {"cas mismatch"}
     assert list(kept.values.values()) == ["a"] * BATCH_SIZE

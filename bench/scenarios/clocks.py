@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from bench.checkers import CLIENTS, SAFETY, traces_follow_raft
+from bench.checkers import SAFETY, traces_follow_raft
 from bench.core.cluster import Cluster, WaitTimeoutError
 from bench.core.operations import Outcome
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import followers, put, read_back, read_newest, verified_writes, write, write_more
+from bench.workloads.key_value import CLIENTS
 
 FAST, SLOW = 1.04, 0.96
 """Clock rates far beyond realistic drift, and just within the tolerance of leases."""

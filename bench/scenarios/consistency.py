@@ -6,22 +6,24 @@ import itertools
 from collections.abc import Sequence
 from functools import partial
 
-from bench.checkers import CONSISTENCY, SAFETY
+from bench.checkers import SAFETY
 from bench.core.cluster import Client, Cluster, Workers
-from bench.core.operations import Cas, Freshness, Get, Operation, Outcome, Put
+from bench.core.operations import Operation, Outcome
 from bench.core.workload import OpGenerator, retrying
 from bench.scenarios.registry import scenario
 from bench.scenarios.snapshots import FREQUENT_SNAPSHOTS, snapshot_index
 from bench.scenarios.steps import (
-    decide,
     followers,
     put,
     read_newest,
+    repeat_on_new_key,
     restart_and_catch_up,
-    retry_until_decided,
+    retry_until_final,
     transfer_leadership,
     write_more,
 )
+from bench.workloads.key_value import CONSISTENCY
+from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
 from faults.links import CLIENT, Link, Mode
 
 READ_ROUNDS = 10
@@ -123,7 +125,7 @@ def compare_and_set(cluster: Cluster) -> None:
         read = client.get(key, consistent=True)
         return created, duplicate, replaced, stale, read, client.delete(key), client.cas(key, "e", 0)
 
-    created, duplicate, replaced, stale, read, deleted, recreated = retry_until_decided(cluster, run_operations)
+    created, duplicate, replaced, stale, read, deleted, recreated = repeat_on_new_key(cluster, run_operations)
     assert {operation.outcome for operation in (created, replaced, deleted, recreated)} == {Outcome.OK}
     assert {operation.reason for operation in (duplicate, stale)} == {"cas mismatch"}
     assert read.value == "c"
@@ -152,7 +154,7 @@ def _racing_cas(key: str) -> OpGenerator:
     seen = 0
     while True:
         operation = yield Cas(key, str(seen), seen)
-        if operation.decided and operation.modify_index is None:  # Not every system reports the current version.
+        if operation.is_final and operation.modify_index is None:  # Not every system reports the current version.
             operation = yield Get(key, Freshness.LINEARIZABLE)
         if operation.modify_index is not None:
             seen = operation.modify_index
@@ -172,7 +174,7 @@ def retries_take_effect_once(cluster: Cluster, mode: Mode) -> None:
     This includes leaders that restarted from a snapshot or received one.
     """
     early = Put("x", "early", client_id="early", sequence=1)
-    created = decide(cluster, early)
+    created = retry_until_final(cluster, early)
     put(cluster, "x", "newer")
     keys = [f"own-{number}" for number in range(3)]
     with cluster.working([retrying(_uncontended_cas(key), key) for key in keys]) as load:
@@ -191,7 +193,8 @@ def retries_take_effect_once(cluster: Cluster, mode: Mode) -> None:
         _assert_once(cluster, key)
     for node in cluster.nodes:
         transfer_leadership(cluster, node)
-        assert decide(cluster, early).modify_index == created.modify_index, "a retried write took effect again"
+        retried = retry_until_final(cluster, early)
+        assert retried.modify_index == created.modify_index, "a retried write took effect again"
     assert read_newest(cluster, "x") == "newer", "a write was undone by the retry of an older one"
 
 

@@ -6,9 +6,9 @@ import itertools
 from collections.abc import Callable
 from functools import partial
 
-from bench.checkers import CLIENTS, CONSISTENCY, SAFETY
+from bench.checkers import SAFETY
 from bench.core.cluster import Cluster, DidNotStartError
-from bench.core.operations import Outcome, Put
+from bench.core.operations import Outcome
 from bench.core.workload import OpGenerator
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import (
@@ -20,6 +20,8 @@ from bench.scenarios.steps import (
     write_more,
     write_then_restart,
 )
+from bench.workloads.key_value import CLIENTS, CONSISTENCY
+from bench.workloads.key_value.requests import Put
 from faults.links import peer_links
 
 LARGE_VALUE = "x" * 10_000

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import itertools
 
-from bench.checkers import CLIENTS, SAFETY, no_disruptive_elections
+from bench.checkers import SAFETY, no_disruptive_elections
 from bench.core.cluster import Cluster
 from bench.core.operations import Outcome
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import read_back, transfer_leadership, write
+from bench.workloads.key_value import CLIENTS
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bench.checkers import CLIENTS, SAFETY, leadership_transfer_is_prompt, no_disruptive_elections
+from bench.checkers import SAFETY, leadership_transfer_is_prompt, no_disruptive_elections
 from bench.core.cluster import Cluster
 from bench.core.operations import Join, Leave
 from bench.core.workload import OpGenerator
@@ -19,6 +19,7 @@ from bench.scenarios.steps import (
     write_more,
     write_then_restart,
 )
+from bench.workloads.key_value import CLIENTS
 
 CHURN_CHANGES = 100
 

@@ -6,9 +6,9 @@ from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager
 from functools import partial
 
-from bench.checkers import CLIENTS, SAFETY
+from bench.checkers import SAFETY
 from bench.core.cluster import Cluster
-from bench.core.operations import Outcome, Put
+from bench.core.operations import Outcome
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import (
     DEFAULT_WRITES,
@@ -21,6 +21,8 @@ from bench.scenarios.steps import (
     write,
     write_more,
 )
+from bench.workloads.key_value import CLIENTS
+from bench.workloads.key_value.requests import Put
 from faults import cuts
 from faults.links import Link, Mode, peer_links
 

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import random
 
-from bench.checkers import CLIENTS, SAFETY, some_fault_touched_traffic, statuses_are_consistent
+from bench.checkers import SAFETY, some_fault_touched_traffic, statuses_are_consistent
 from bench.core.cluster import Cluster
 from bench.core.random_schedules import generate
-from bench.core.workload import WORKLOADS, needs_of
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import play_faults
+from bench.workloads import WORKLOADS, needs_of
 
+OTHER_CHECKS = (statuses_are_consistent, some_fault_touched_traffic)
 RATE_PER_S = 20.0
 """Requests per second for each client."""
 
@@ -18,7 +19,7 @@ RATE_PER_S = 20.0
 @scenario(
     nodes=5,
     minimum=3,
-    checks=[*SAFETY, *CLIENTS, statuses_are_consistent, some_fault_touched_traffic],
+    checks=lambda workload: [*SAFETY, *WORKLOADS[workload].all_checks, *OTHER_CHECKS],
     needs=lambda workload: needs_of(workload, retries=False),
     each={"workload": list(WORKLOADS)},
 )

@@ -82,7 +82,7 @@ class Scenario:
 def scenario(
     *,
     nodes: int | Callable[..., int],
-    checks: Sequence[Check],
+    checks: Sequence[Check] | Callable[..., Sequence[Check]],
     minimum: int | None = None,
     spare: int = 0,
     needs: Sequence[str] | Callable[..., Sequence[str]] = (),
@@ -94,8 +94,8 @@ def scenario(
 ) -> Callable[[ScenarioBody], ScenarioBody]:
     """Declare a function as a scenario. The first line of its docstring states the property under test.
 
-    `each` creates one scenario per combination of parameter values, and `nodes` and `needs` may be functions of those
-    parameters. See `Scenario` for the other arguments. Raises UserError.
+    `each` creates one scenario per combination of parameter values, and `nodes`, `checks` and `needs` may be functions
+    of those parameters. See `Scenario` for the other arguments. Raises UserError.
     """
 
     def mark(function: ScenarioBody) -> ScenarioBody:
@@ -117,7 +117,7 @@ def scenario(
                 nodes=size,
                 minimum=size if minimum is None else minimum,
                 spare=spare,
-                checks=tuple(checks),
+                checks=tuple(checks(**arguments) if callable(checks) else checks),
                 needs=tuple(needs(**arguments) if callable(needs) else needs),
                 settings=settings or Settings(),
                 limit_s=limit_s,

@@ -7,13 +7,14 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 
-from bench.checkers import CLIENTS, SAFETY
+from bench.checkers import SAFETY
 from bench.core.case import Settings
 from bench.core.cluster import Cluster
-from bench.core.operations import Item, SetAll
 from bench.core.workload import OpGenerator
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import add_member, followers, members, read_back, restart_and_catch_up, write, write_more
+from bench.workloads.key_value import CLIENTS
+from bench.workloads.key_value.requests import Item, SetAll
 
 FREQUENT_SNAPSHOTS = Settings(snapshot_threshold=60, trailing_logs=10)
 MANUAL_SNAPSHOTS = Settings(trailing_logs=1)

@@ -10,9 +10,11 @@ from functools import partial
 from bench.core.case import Case
 from bench.core.cluster import Client, Cluster, UnsupportedError, Workers
 from bench.core.nemesis import Nemesis
-from bench.core.operations import Operation, Outcome, Request, WriteRequest, acknowledged_keys
+from bench.core.operations import Operation, Outcome, Request
 from bench.core.schedule import AnyFault, Schedule
-from bench.core.workload import OpGenerator, needs_of
+from bench.core.workload import OpGenerator
+from bench.workloads import needs_of
+from bench.workloads.key_value.requests import WriteRequest, acknowledged_keys
 
 DEFAULT_WRITES = 30
 """Default for `write_more`: enough that several writes are in flight when a fault starts."""
@@ -44,14 +46,14 @@ def put(cluster: Cluster, key: str, value: str, among: Sequence[str] | None = No
     return cluster.wait_until(acknowledged, f"a leader acknowledges {key} = {value}") or ""
 
 
-def decide(cluster: Cluster, write: WriteRequest) -> Operation:
+def retry_until_final(cluster: Cluster, write: WriteRequest) -> Operation:
     """Retry a write until its outcome is known. It needs a client ID and sequence number for safe retries."""
 
-    def decided() -> Operation | None:
+    def send() -> Operation | None:
         operation = cluster.client(cluster.wait_for_leader()).call(write)
-        return operation if operation.decided else None
+        return operation if operation.is_final else None
 
-    return cluster.wait_until(decided, f"a leader decides {write}")
+    return cluster.wait_until(send, f"a leader gives a final response to {write.describe()}")
 
 
 @contextmanager
@@ -82,7 +84,8 @@ def read_newest(cluster: Cluster, key: str, among: Sequence[str] | None = None) 
         return reads[-1].outcome is Outcome.OK
 
     cluster.wait_until(try_read, f"a leader reads {key}")
-    return reads[-1].value
+    value: str | None = reads[-1].value
+    return value
 
 
 def read_back(cluster: Cluster) -> None:
@@ -143,13 +146,13 @@ def write_then_restart(cluster: Cluster, load: Workers, node: str) -> None:
     restart_and_catch_up(cluster, node)
 
 
-def retry_until_decided(cluster: Cluster, steps: Callable[[Client, str], Sequence[Operation]]) -> list[Operation]:
+def repeat_on_new_key(cluster: Cluster, steps: Callable[[Client, str], Sequence[Operation]]) -> list[Operation]:
     """Call `steps` with a client of the leader and a new key, repeating until every outcome is known."""
-    keys = (f"story-{number}" for number in itertools.count())
+    keys = (f"key-{number}" for number in itertools.count())
 
     def attempt() -> list[Operation]:
         operations = list(steps(cluster.client(cluster.wait_for_leader()), next(keys)))
-        return operations if all(operation.decided for operation in operations) else []
+        return operations if all(operation.is_final for operation in operations) else []
 
     return cluster.wait_until(attempt, "a leader completes all operations")
 

@@ -12,11 +12,11 @@ from bench.core.case import PROFILES, Case, Settings
 from bench.core.random_schedules import DEFAULT_LENGTH_S, generate
 from bench.core.schedule import AnyFault, Schedule
 from bench.core.verdict import Visibility
-from bench.core.workload import workloads
 from bench.live.capabilities import unsupported_here, unsupported_live
 from bench.search.kill_loops import CLIENTS, kill_loop_case
 from bench.search.sequences import SEQUENCES, extra_faults
 from bench.systems import BUILT_IN, find_system
+from bench.workloads import workloads
 from faults.errors import UserError
 
 LENGTHS_S = (9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 24.0)

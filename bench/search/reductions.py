@@ -16,7 +16,7 @@ import msgspec
 
 from bench.core.case import Case, Settings
 from bench.core.schedule import AnyFault, Ask, Clients
-from bench.core.workload import WORKLOADS
+from bench.workloads import WORKLOADS
 from faults.errors import UserError
 
 S = TypeVar("S", bound=msgspec.Struct)
@@ -155,7 +155,8 @@ def _simpler_workload(case: Case) -> Iterator[Case]:
     yield msgspec.structs.replace(case, rate_per_s=None)
     yield msgspec.structs.replace(case, retries=True)
     for workload in SIMPLEST_FIRST:
-        yield msgspec.structs.replace(case, workload=workload)
+        if WORKLOADS[workload].checks == WORKLOADS[case.workload].checks:
+            yield msgspec.structs.replace(case, workload=workload)
 
 
 def _default_fault_fields(case: Case) -> Iterator[Case]:

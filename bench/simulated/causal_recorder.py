@@ -14,13 +14,14 @@ import msgspec
 
 from bench.core.events import Event, Kind, event_of, of_traces
 from bench.core.evidence import Record
-from bench.core.operations import Outcome, WriteRequest
+from bench.core.operations import Outcome
 from bench.core.phrases import describe_request, listed, short
 from bench.simulated.clock import DriftingClock
 from bench.simulated.digest import DigestEvent
 from bench.simulated.invariants.ledger import Disk
 from bench.simulated.observer import Observer, PeerItem
 from bench.simulated.requests import Replied
+from bench.workloads.key_value.requests import WriteRequest
 from node.machine.kv import Batch, Command, Decision, DeleteKey, KeyValueStore, Result, SetKey
 from node.machine.state_machine import FrozenState
 from node.raft import (

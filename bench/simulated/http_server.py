@@ -14,12 +14,13 @@ import math
 from collections.abc import Callable
 from typing import Any
 
-from bench.core.operations import Freshness, Get, GetAll, Response
+from bench.core.operations import Response
 from bench.simulated import requests
 from bench.simulated.clock import DriftingClock
 from bench.simulated.environment import Environment
 from bench.simulated.process import Process
 from bench.simulated.requests import ClientCall, Replied, parse_request
+from bench.workloads.key_value.requests import Freshness, Get, GetAll
 from node.raft import LogPosition
 from node.server import REQUEST_TIMEOUTS_S, ClientResponse, IncomingRequest, Read
 from node.web.endpoints import is_local_read, reply_to

@@ -25,13 +25,13 @@ from pathlib import Path
 
 from bench.core.case import Plan, Settings
 from bench.core.cluster import NodeStatus
-from bench.core.operations import Put
 from bench.systems.etcd_api import Api, EtcdConnection
 from bench.systems.etcd_http import Status, build_request, parse_log_line
 from bench.systems.http_request import as_bytes
 from bench.systems.program import ProgramProcess
 from bench.systems.protocol import NodePlan, System
 from bench.systems.sessions import TIMEOUT_S
+from bench.workloads.key_value.requests import Put
 from faults.errors import UserError
 from faults.go_build import (
     Installer,

@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from bench.core.operations import Freshness, Get, Leave, Outcome, ReadRequest, Request, Response, Transfer, WriteRequest
+from bench.core.operations import Leave, Outcome, Request, Response, Transfer
 from bench.systems.etcd_http import (
     HASH,
     MEMBER_LIST,
@@ -26,6 +26,7 @@ from bench.systems.etcd_http import (
 )
 from bench.systems.protocol import NodePlan
 from bench.systems.sessions import TIMEOUT_S, ThreadLocalSession, decode
+from bench.workloads.key_value.requests import Freshness, Get, ReadRequest, WriteRequest
 from faults.links import Address
 from faults.unpatched import time
 

@@ -14,7 +14,10 @@ from typing import Annotated, Any
 
 import msgspec
 
-from bench.core.operations import (
+from bench.core.operations import Outcome, Response
+from bench.systems.http_request import HttpRequest
+from bench.systems.program import Line
+from bench.workloads.key_value.requests import (
     Cas,
     Delete,
     DeleteAll,
@@ -22,15 +25,11 @@ from bench.core.operations import (
     Get,
     GetAll,
     Item,
-    Outcome,
     Put,
     ReadRequest,
-    Response,
     SetAll,
     WriteRequest,
 )
-from bench.systems.http_request import HttpRequest
-from bench.systems.program import Line
 
 MISMATCH, NO_KEY = "cas mismatch", "key not found"
 DEFINITE_FAILURE_CODES = (3, 5, 6, 7, 9, 11, 12, 16)
@@ -59,10 +58,8 @@ def build_request(request: WriteRequest | ReadRequest) -> HttpRequest:
         case Get(key=key, freshness=freshness):
             # etcd has no lease reads, so they are sent as linearizable reads.
             return HttpRequest("POST", "/v3/kv/range", _range(key, serializable=freshness is Freshness.STALE))
-        case GetAll(keys=keys):
-            return HttpRequest(
-                "POST", "/v3/kv/txn", {"success": [{"request_range": _range(key, serializable=True)} for key in keys]}
-            )
+    reads = [{"request_range": _range(key, serializable=True)} for key in request.objects]
+    return HttpRequest("POST", "/v3/kv/txn", {"success": reads})
 
 
 def _transaction(items: Sequence[Item]) -> HttpRequest:

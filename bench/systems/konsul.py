@@ -11,13 +11,14 @@ import requests
 
 from bench.core.case import Plan, Settings
 from bench.core.cluster import NodeStatus
-from bench.core.operations import Put, Request, Response
+from bench.core.operations import Request, Response
 from bench.systems import forkserver
 from bench.systems.http_request import HttpRequest, as_bytes
 from bench.systems.konsul_http import STATUS, StatusBody, build_request, parse_response, redirect_target
 from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan, System
 from bench.systems.sessions import HttpConnection, ThreadLocalSession, decode
+from bench.workloads.key_value.requests import Put
 from faults import syscall_probe
 from faults.errors import UserError
 from faults.links import Address

@@ -25,32 +25,19 @@ from pathlib import Path
 import requests
 
 from bench.core.case import Plan
-from bench.core.operations import (
-    DECISIONS,
-    Delete,
-    DeleteAll,
-    Freshness,
-    Get,
-    Join,
-    Leave,
-    Outcome,
-    Request,
-    Response,
-    SetAll,
-    with_changes,
-)
+from bench.core.operations import Join, Leave, Outcome, Request, Response, with_changes
 from bench.systems import konsul_http
 from bench.systems.konsul import KonsulApiSystem, KonsulConnection, environment
 from bench.systems.konsul_http import build_request
 from bench.systems.program import Line, ProgramProcess
 from bench.systems.protocol import NodePlan
+from bench.workloads.key_value.requests import MISMATCH, NO_KEY, Delete, DeleteAll, Freshness, Get, SetAll
 from faults.errors import UserError
 from faults.go_build import Progress
 from faults.links import Address
 from faults.syscall_probe import why_unavailable
 from faults.unpatched import time
 
-MISMATCH, NO_KEY = DECISIONS
 JOIN_DEADLINE_S = 10.0
 """The bootstrap node needs up to two heartbeat timeouts to become leader."""
 JOIN_TIMEOUT_S = 2.0

@@ -12,25 +12,10 @@ from urllib.parse import quote, urlencode, urlsplit
 
 import msgspec
 
-from bench.core.operations import (
-    Cas,
-    Delete,
-    DeleteAll,
-    Freshness,
-    Get,
-    GetAll,
-    Join,
-    Leave,
-    Outcome,
-    Put,
-    Request,
-    Response,
-    SetAll,
-    TakeSnapshot,
-    Transfer,
-    WriteRequest,
-)
+from bench.core.cluster import UnsupportedError
+from bench.core.operations import Join, Leave, Outcome, Request, Response, TakeSnapshot, Transfer
 from bench.systems.http_request import HttpRequest
+from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Put, SetAll, WriteRequest
 from faults.links import Address
 
 T = TypeVar("T")
@@ -83,6 +68,7 @@ def build_request(request: Request, addresses: Mapping[str, Address]) -> HttpReq
             return HttpRequest("POST", "/cluster/transfer-leadership", {"to": to} if to else None)
         case TakeSnapshot():
             return HttpRequest("POST", "/cluster/snapshot")
+    raise UnsupportedError(f"the node has no function {request.function}")
 
 
 def _path(key: str) -> str:

@@ -12,7 +12,8 @@ run ``python -m bench up 3 --system my_system.py``::
     import requests
 
     from bench.core.cluster import NodeStatus
-    from bench.core.operations import Get, Outcome, Put, Response
+    from bench.core.operations import Outcome, Response
+    from bench.workloads.key_value.requests import Get, Put
     from bench.systems.program import ProgramProcess
     from bench.systems.protocol import System
 

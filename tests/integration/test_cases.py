@@ -12,10 +12,10 @@ from bench.commands.replay import print_run
 from bench.core.case import Case, Settings
 from bench.core.operations import Join
 from bench.core.schedule import AnyFault, Ask, Clients, Crash, Cut, Delay, FullDisk, Noise, Pause, Schedule, Write
-from bench.core.verdict import Verdict
+from bench.core.verdict import Verdict, Visibility
 from bench.report.terminal import explain
 from bench.runs import case_file
-from bench.runs.checking import CASE_CHECKS, run_check
+from bench.runs.checking import checks_for_case, run_check
 from bench.runs.runner import Run, run_case
 from bench.runs.store import CASE, read
 from tests.marks import long_except
@@ -45,7 +45,8 @@ def run_from_file(case: Case, world: str, folder: Path) -> Run:
 
 @pytest.mark.parametrize("world", ["live", "simulated"])
 def test_faults_start_in_order_and_all_end(world: str, tmp_path: Path) -> None:
-    run = run_from_file(case_of(*FAULTS, length_s=4.5), world, tmp_path)
+    case = case_of(*FAULTS, length_s=4.5)
+    run = run_from_file(case, world, tmp_path)
     assert run.verdict is Verdict.VALID, explain(run.stored)
     evidence = read(run.folder).evidence()
     events = [
@@ -61,7 +62,7 @@ def test_faults_start_in_order_and_all_end(world: str, tmp_path: Path) -> None:
     started_s = next(record["at_s"] for record in evidence.traces["n3"] if record["event"] == "start")
     assert started_s >= over_s, "n3 started before its initial crash ended"
     assert any("n4" in record.get("voters", ()) for record in evidence.traces["n1"]), "n4 did not join"
-    rechecked = tuple(run_check(check, evidence) for check in CASE_CHECKS)
+    rechecked = tuple(run_check(check, evidence) for check in checks_for_case(case, Visibility.TRACES))
     assert rechecked == run.findings[1:], "the stored evidence gives the same findings"
 
 

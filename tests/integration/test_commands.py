@@ -20,10 +20,11 @@ import requests
 from click.testing import CliRunner
 
 from bench.cli import cli
-from bench.core.operations import Get, Outcome, Put
+from bench.core.operations import Outcome
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until
 from bench.runs.store import RunState, StoredRun, read
+from bench.workloads.key_value.requests import Get, Put
 
 ROOT = Path(__file__).parents[2]
 FIRST_WRITE = Put("bench-first", "write")

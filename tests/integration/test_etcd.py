@@ -12,7 +12,7 @@ import pytest
 from bench.control.commands import Commands
 from bench.core.case import Case, Settings, plan
 from bench.core.evidence import STATE_DIGEST
-from bench.core.operations import Freshness, Get, Outcome, WriteRequest
+from bench.core.operations import Outcome
 from bench.core.schedule import AnyFault, Clients, Crash, Cut, FullDisk, Pause, Schedule, SlowDisk
 from bench.core.verdict import Verdict
 from bench.live.cluster import LiveCluster
@@ -21,6 +21,7 @@ from bench.runs.runner import run_case, run_scenario
 from bench.scenarios import SCENARIOS
 from bench.scenarios.steps import write_more
 from bench.systems import find_system
+from bench.workloads.key_value.requests import Freshness, Get, WriteRequest
 from faults.errors import UserError
 from faults.links import Mode
 from tests.integration.live import count_resources, unopened

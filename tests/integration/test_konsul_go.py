@@ -9,13 +9,14 @@ from pathlib import Path
 import pytest
 
 from bench.core.case import plan
-from bench.core.operations import Freshness, Get, Outcome
+from bench.core.operations import Outcome
 from bench.core.verdict import Verdict
 from bench.live.cluster import LiveCluster
 from bench.report.terminal import explain
 from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
 from bench.systems import find_system
+from bench.workloads.key_value.requests import Freshness, Get
 from faults.errors import UserError
 from tests.integration.live import unopened
 

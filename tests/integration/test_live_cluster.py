@@ -15,16 +15,19 @@ from pathlib import Path
 import psutil
 import pytest
 
-from bench.checkers import acknowledged_writes_survive, leadership_transfer_is_prompt, no_bench_failure
+from bench.checkers import leadership_transfer_is_prompt, no_bench_failure
 from bench.core.case import Plan, plan
 from bench.core.cluster import DidNotStartError, NoSuchNodeError, UnsupportedError, WaitTimeoutError
 from bench.core.evidence import Evidence
-from bench.core.operations import Freshness, Get, Operation, Outcome, Put
+from bench.core.operations import Operation, Outcome
 from bench.core.verdict import Verdict
-from bench.core.workload import OpGenerator, distinct_writes
+from bench.core.workload import OpGenerator
 from bench.live.cluster import LiveCluster
 from bench.scenarios.steps import read_back, write
 from bench.systems.protocol import NodePlan
+from bench.workloads.key_value.durability import acknowledged_writes_survive
+from bench.workloads.key_value.generators import distinct_writes
+from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults import syscall_probe
 from faults.errors import UserError
 from faults.links import CLIENT, RESTARTED, UP, Address, Link, peer_links

@@ -12,13 +12,13 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
 from selenium.webdriver.support.wait import WebDriverWait
 
-from bench.core.operations import Put
 from bench.core.verdict import Visibility
 from bench.corpus import BUGS
 from bench.report.writer import write
 from bench.runs import case_file
 from bench.runs.runner import run_case, run_scenario
 from bench.scenarios import SCENARIOS, Cluster
+from bench.workloads.key_value.requests import Put
 from tests.integration.browser import errors
 
 DEADLINE_S = 20

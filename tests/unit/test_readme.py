@@ -10,10 +10,10 @@ from click.testing import CliRunner
 
 from bench.cli import COMMANDS, cli
 from bench.core.case import PROFILES
-from bench.core.workload import WORKLOADS
 from bench.corpus import THIRD_PARTY_BUGS
 from bench.runs import case_file
 from bench.systems import find_system
+from bench.workloads import WORKLOADS
 from tests.docs import PAGES, ROOT, commands, missing_lines, pages_with, write_files
 
 ALL_TEXT = "\n".join(PAGES.values())

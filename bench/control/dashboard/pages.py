@@ -21,7 +21,7 @@ from flask import Blueprint, Response, render_template, request, send_from_direc
 
 from bench import report
 from bench.control.dashboard.cache import Cache
-from bench.core.workload import WORKLOADS
+from bench.workloads import WORKLOADS
 
 PAGE = "page"
 REPORT_STATIC = Path(report.__file__).with_name("static")

@@ -1,17 +1,15 @@
 """Invariants of state machines, client sessions and responses.
 
-The values that clients receive are checked after the run, by `bench.checkers.CLIENTS`.
+The values that clients receive are checked after the run, by the workload's checks.
 """
 
 from __future__ import annotations
 
 import math
 
-from bench.core.operations import (
-    Freshness,
-)
 from bench.simulated.invariants.ledger import AppliedCommand, Ledger
 from bench.simulated.invariants.violation import violated
+from bench.workloads.key_value.requests import Freshness
 from node.machine.kv import Decision, KeyValueStore, Result
 from node.server import ClientResponse
 

@@ -8,7 +8,6 @@ from collections.abc import Sequence
 from bench.checkers.traces import finding_of
 from bench.core.cluster import ViolationError
 from bench.core.evidence import Record
-from bench.core.operations import Freshness, Get, GetAll
 from bench.simulated.clock import DriftingClock
 from bench.simulated.invariants import admin_requests, clients, commits, elections, liveness, logs, membership
 from bench.simulated.invariants.ledger import (
@@ -33,6 +32,7 @@ from bench.simulated.invariants.ledger import (
 from bench.simulated.invariants.status import status_matches_trace
 from bench.simulated.observer import Observer, PeerItem
 from bench.simulated.requests import ClientCall
+from bench.workloads.key_value.requests import Freshness, Get, GetAll
 from node.machine.kv import KeyValueStore, Result
 from node.machine.state_machine import FrozenState
 from node.raft import Effects, Entry, HardState, PreVoteResponse, Raft, RequestVoteResponse, Snapshot, TimeoutNow

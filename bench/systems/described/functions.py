@@ -1,4 +1,4 @@
-"""Clients made of a user's plain functions: `connect`, `put`, `get` and others.
+"""Clients made of a user's plain functions: `connect`, and one with the name of each request.
 
 The bench enforces the timeouts, because many client libraries have none. Each call runs in a thread. After an exception
 or a timeout, the connection is closed and the next call opens a new one.
@@ -18,8 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.core.cluster import UnsupportedError
-from bench.core.operations import Cas, Freshness, Get, Outcome, Put, Request, Response
-from bench.core.workload import MISMATCH
+from bench.core.operations import Outcome, Request, Response
 from faults.errors import UserCodeError, UserError
 from faults.links import Address
 
@@ -92,32 +91,18 @@ class FunctionConnection:
         self._connected: Future[Any] | None = None
 
     def call(self, request: Request) -> Response:
-        has_cas = "cas" in self._client.functions
+        """Call the function that has the request's name. It may return a `Response` in place of a result."""
+        client, function = self._client, request.function
+        if function not in client.functions:
+            raise UnsupportedError(f"{client.file.name} has no function {function}, for {request.describe()}")
         try:
-            match request:
-                case Get(key=key, freshness=freshness):
-                    return self._read(key, freshness is not Freshness.STALE)
-                case Put(key=key, value=value):
-                    index = self.invoke("put", key, value)
-                    return Response(Outcome.OK, modify_index=self._require("put", index, int) if has_cas else None)
-                case Cas(key=key, value=value, expected_index=expected) if has_cas:
-                    index = self._require("cas", self.invoke("cas", key, value, expected), int)
-                    return Response(Outcome.OK, modify_index=index) if index else Response(Outcome.FAILED, MISMATCH)
+            result = self.invoke(function, *request.client_arguments())
         except CallError as error:
             return error.response
-        raise UnsupportedError(f"{self._client.file.name} has no function for {request}")
-
-    def _read(self, key: str, linearizable: bool) -> Response:
-        result = self.invoke("get", key, linearizable)
-        value, index = result if "cas" in self._client.functions and isinstance(result, tuple) else (result, None)
-        text = value.decode(errors="replace") if isinstance(value, bytes) else self._require("get", value, str)
-        return Response(Outcome.OK, result=text, modify_index=self._require("get", index, int))
-
-    def _require(self, function: str, result: Any, kind: type) -> Any:
-        if result is not None and (not isinstance(result, kind) or isinstance(result, bool)):
-            problem = f"{function} returned {result!r:.40}; return {kind.__name__} or None"
-            raise UserError(f"{self._client.locate(function)}: {problem}")
-        return result
+        try:
+            return result if isinstance(result, Response) else request.response_to(result, client.functions)
+        except ValueError as error:
+            raise UserError(f"{client.locate(function)}: {function} returned {result!r:.40}; return {error}") from None
 
     def invoke(self, function: str, *arguments: object) -> Any:
         """Connect if necessary, and call the function. Raises CallError, or UserError for a bug in the function."""

@@ -13,11 +13,12 @@ import msgspec
 import requests
 
 from bench.core.cluster import UnsupportedError
-from bench.core.operations import Cas, Get, Outcome, Put, Request, Response
+from bench.core.operations import Outcome, Request, Response
 from bench.systems.described.schema import CasRequest, Description, GetRequest, RequestSpec
 from bench.systems.described.templates import fill, fill_table
 from bench.systems.http_request import HttpRequest
 from bench.systems.sessions import HttpConnection
+from bench.workloads.key_value.requests import Cas, Get, Put
 from faults.links import Address
 
 MISMATCH = "cas mismatch"

@@ -22,7 +22,7 @@ import msgspec
 from bench.core.case import Plan
 from bench.core.cluster import UP_DEADLINE_S, NodeStatus, UnsupportedError, leader_among
 from bench.core.evidence import UNKNOWN_ROLE
-from bench.core.operations import Freshness, Get, Join, Leave, Outcome, Put, Request, Response, Transfer
+from bench.core.operations import Join, Leave, Outcome, Request, Response, Transfer
 from bench.systems.described import releases
 from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
 from bench.systems.described.http import TemplateConnection, build_request, extract
@@ -31,6 +31,7 @@ from bench.systems.described.schema import ACTIONS, Action, Description, decode_
 from bench.systems.described.templates import fields_in, fill, fill_command
 from bench.systems.http_request import as_bytes
 from bench.systems.protocol import Connection, NodePlan, System
+from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.errors import UserError, require_known
 from faults.go_build import Progress, UnavailableError, run
 from faults.links import Address
@@ -295,13 +296,13 @@ class DescribedSystem(System):
         return _WithAdmin(TemplateConnection(self._description, node.client, timeout_s), administer)
 
     def _administer(self, node: str, timeout_s: float, request: Join | Leave | Transfer) -> Response:
-        if (reason := self.why_unsupported(request.NEED)) is not None:
+        if (reason := self.why_unsupported(request.function)) is not None:
             raise UnsupportedError(reason)
         any_other = next((other for other in self._plan.members if other != node), node)
         target = (request.to or any_other) if isinstance(request, Transfer) else request.node
         fields = node_fields(self._peers[require_known("node", target, self._peers)], self._peers)
         try:
-            self._nodes[node].perform(self._actions[request.NEED], timeout_s, fields)
+            self._nodes[node].perform(self._actions[request.function], timeout_s, fields)
         except CallError as error:
             return error.response
         return Response(Outcome.OK, result=target if isinstance(request, Transfer) else None)

@@ -12,10 +12,11 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from bench.checkers.log_order import linearizes_in_log_order
-from bench.checkers.models import MODELS, Call, Refused
+from bench.checkers.models import Call
 from bench.checkers.order_search import Part, Stuck, breadth_first, depth_first
-from bench.core.operations import Item
+from bench.workloads.key_value.linearizability import MODELS
+from bench.workloads.key_value.log_order import linearizes_in_log_order
+from bench.workloads.key_value.requests import Item
 from tests.unit.bench.checkers.generated_histories import Invocation, Shape, generate
 
 Outcomes = Iterator[tuple[Any, Any]]
@@ -53,6 +54,7 @@ def of_set(state: Any, call: Call) -> Outcomes:
 
 
 EPSILON = 1e-9
+KV_WRITES = ("put", "cas_index", "delete", "set_all", "delete_all")
 
 
 class ReadResult(NamedTuple):
@@ -60,6 +62,19 @@ class ReadResult(NamedTuple):
 
     value: Any
     at: Any
+
+
+class Refused(NamedTuple):
+    """The store's response to a write whose condition was false, with the key's index."""
+
+    at: int | None = None
+
+
+def with_response(call: Call, response: Any) -> Call:
+    """Record the store's response to a write, which is its index or a refusal."""
+    if isinstance(response, Refused):
+        return call._replace(response=False, version=response.at)
+    return call._replace(response=None, version=response)
 
 
 def items_of(call: Call) -> Sequence[Item]:
@@ -96,8 +111,8 @@ def of_kv(state: Any, call: Call) -> Outcomes:
         yield state, Refused(0)
     else:
         free: list[float]
-        if call.known and isinstance(call.response, int):
-            free = [call.response] if call.response > last else []
+        if call.known and call.response is None and call.version is not None:
+            free = [call.version] if call.version > last else []
         else:
             free = [*range(math.floor(last) + 1, 13), last + EPSILON]
         for at in free:
@@ -108,12 +123,11 @@ def of_kv(state: Any, call: Call) -> Outcomes:
 def fits(call: Call, response: Any) -> bool:
     """Return whether the call's recorded response matches the object's. The record may omit the index."""
     if isinstance(response, ReadResult):
-        return not call.known or (call.response == response.value and call.read_index in (None, response.at))
-    if not call.known or response == call.response:
-        return True
-    left_out = {None: int | float, Refused(): Refused}
-    is_write = call.function in ("put", "cas_index", "delete", "set_all", "delete_all")
-    return is_write and call.response in left_out and isinstance(response, left_out[call.response])
+        return not call.known or (call.response == response.value and call.version in (None, response.at))
+    if call.known and call.function in KV_WRITES:
+        expected = with_response(call, response)
+        return call.response is expected.response and call.version in (None, expected.version)
+    return not call.known or response == call.response
 
 
 REFERENCE: dict[str, Callable[[Any, Call], Outcomes]] = {
@@ -199,13 +213,14 @@ def history(kind: str, rng: random.Random, count: int, *, clients: int = 3, cras
         return response
 
     calls = generate(rng, Shape(count, clients, crashes), lambda rng: _random_call(kind, rng), do)
+    calls = [with_response(call, call.response) if call.function in KV_WRITES else call for call in calls]
     return [_unpack_read(call, rng) if isinstance(call.response, ReadResult) else call for call in calls]
 
 
 def _unpack_read(read: Call, rng: random.Random) -> Call:
     """Unpack a read's result, and sometimes keep its log index."""
     value, at = read.response
-    return read._replace(response=value, read_index=at if isinstance(at, int) and rng.random() < 0.7 else None)
+    return read._replace(response=value, version=at if isinstance(at, int) and rng.random() < 0.7 else None)
 
 
 def mutated(kind: str, rng: random.Random, calls: list[Call]) -> list[Call]:
@@ -221,11 +236,13 @@ def mutated(kind: str, rng: random.Random, calls: list[Call]) -> list[Call]:
     if kind in OF_KV and not call.function.startswith("get") and call.known:
         refused = Refused(None if call.function.endswith("_all") else rng.randrange(5))
         response = rng.choice([None, Refused()] if kind == "guesses" else [1, 2, 3, 4, 5, None, refused, Refused()])
-    crashed: dict[str, Any] = {"known": False, "response": None, "read_index": None}
-    changed: dict[str, Any] = {"response": response, "read_index": None if response is None else call.read_index}
+    crashed: dict[str, Any] = {"known": False, "response": None, "version": None}
+    changed: dict[str, Any] = {"response": response, "version": None if response is None else call.version}
+    if call.function in KV_WRITES and call.known:
+        changed = with_response(call, response)._asdict()
     changes = [changed, changed, {"completed_s": call.invoked_s}, crashed]
     if call.function == "get" and call.known and call.response is not None:
-        changes.append({"read_index": rng.randrange(1, 8)})
+        changes.append({"version": rng.randrange(1, 8)})
     return [*calls[:number], call._replace(**rng.choice(changes)), *calls[number + 1 :]]
 
 
@@ -245,11 +262,11 @@ def cross_check(kind: str, calls: list[Call]) -> bool:
     expected = has_an_order(name, [call for call in calls if call.known], [call for call in calls if not call.known])
     settled = Part(MODELS[name], MODELS[name].resolve_unknown(calls))
     assert (run_search(breadth_first(settled)) is None) == expected, (name, calls)
-    assert expected or not linearizes_in_log_order(settled, MODELS[name]), (name, calls)
+    assert expected or name != "kv" or not linearizes_in_log_order(settled), (name, calls)
     part = Part(MODELS[name], calls)
     depth, breadth = (run_search(search(part)) for search in (depth_first, breadth_first))
     assert [depth is None, breadth is None] == [expected, expected], (name, calls)
-    assert expected or not linearizes_in_log_order(part, MODELS[name]), (name, calls)
+    assert expected or name != "kv" or not linearizes_in_log_order(part), (name, calls)
     if depth is not None and breadth is not None:
         assert depth.position == breadth.position, (name, calls)
         must, may = part.calls[: depth.position + 1], part.calls[depth.position + 1 :]

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from bench.core.evidence import Evidence, Record
-from bench.core.operations import Freshness, Get, GetAll, Operation, Outcome, Request, Response, Try
+from bench.core.operations import Operation, Outcome, Request, Response, Try
+from bench.workloads.key_value.requests import Freshness, Get, GetAll
 
 LOST = Response(Outcome.UNKNOWN, "ReadTimeout")
 MISMATCH = Response(Outcome.FAILED, "cas mismatch", modify_index=1)

@@ -8,8 +8,9 @@ import pytest
 
 from bench.checkers import availability
 from bench.core.evidence import SCENARIO_END, Evidence, Record
-from bench.core.operations import DECISIONS, Get, Operation, Outcome, Put, Response, Try
+from bench.core.operations import Operation, Outcome, Response, Try
 from bench.core.verdict import Finding, Verdict
+from bench.workloads.key_value.requests import Get, Put
 
 OK = Response(Outcome.OK)
 REFUSED = Response(Outcome.FAILED, "not leader")
@@ -80,7 +81,7 @@ def test_pending_write_counts_until_the_scenario_ends() -> None:
     assert "; longest 5.00 s without an acknowledgement, from 4.000" in finding.reason
 
 
-@pytest.mark.parametrize("reason", DECISIONS)
+@pytest.mark.parametrize("reason", Put.REFUSALS)
 def test_state_machine_refusal_ends_an_outage(reason: str) -> None:
     finding = check(write(1.0, 2.0, Response(Outcome.FAILED, reason)), write(1.5, 3.0))
     assert finding.reason.startswith("longest 1.00 s")

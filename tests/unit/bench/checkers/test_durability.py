@@ -7,26 +7,11 @@ from collections.abc import Sequence
 
 import pytest
 
-from bench.checkers import acknowledged_writes_survive
 from bench.core.evidence import Evidence, Record
-from bench.core.operations import (
-    NO_RESPONSE,
-    Cas,
-    Delete,
-    DeleteAll,
-    Freshness,
-    Get,
-    GetAll,
-    Item,
-    Operation,
-    Outcome,
-    Put,
-    Request,
-    Response,
-    SetAll,
-    Try,
-)
+from bench.core.operations import NO_RESPONSE, Operation, Outcome, Request, Response, Try
 from bench.core.verdict import Finding, Verdict
+from bench.workloads.key_value.durability import acknowledged_writes_survive
+from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
 
 NOT_KNOWN = Response(Outcome.UNKNOWN, "ReadTimeout")
 MISMATCH = Response(Outcome.FAILED, "cas mismatch")

@@ -5,7 +5,6 @@ from typing import Any
 import pytest
 
 from bench.checkers import (
-    acknowledged_writes_survive,
     faults_touched_traffic,
     leadership_transfer_is_prompt,
     no_disruptive_elections,
@@ -14,8 +13,10 @@ from bench.checkers import (
 from bench.checkers.clocks import MAX_RATIO, drift_is_bounded, find_excessive_drift
 from bench.core.case import Settings
 from bench.core.evidence import Evidence, Record
-from bench.core.operations import Get, Operation, Outcome, Put, Request, Response, Try
+from bench.core.operations import Operation, Outcome, Request, Response, Try
 from bench.core.verdict import Finding, Verdict, combined, worst
+from bench.workloads.key_value.durability import acknowledged_writes_survive
+from bench.workloads.key_value.requests import Get, Put
 from faults.links import KEPT
 from node.raft.settings import CLOCK_RATIO
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from bench.checkers import check_linearizable
+from bench.checkers.linearizability import check_linearizable
 from bench.checkers.models import register
 from bench.core.verdict import Verdict
 from tests.unit.bench.checkers.brute_force import cross_check

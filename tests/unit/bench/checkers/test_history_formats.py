@@ -11,13 +11,14 @@ from typing import Any
 
 import pytest
 
-from bench.checkers import check_linearizable
-from bench.checkers.history_formats import jepsen, parse_edn, porcupine, read
-from bench.checkers.models import ILLEGAL, MODELS, Call, Model, Refused, kv, register
-from bench.checkers.values import Boolean, Double, Symbol
-from bench.checkers.values import text as edn_text
-from bench.core.operations import Item
+from bench.checkers.edn import Boolean, Double, Symbol, parse_edn
+from bench.checkers.edn import text as edn_text
+from bench.checkers.linearizability import check_linearizable
+from bench.checkers.models import ILLEGAL, Call, Model, register
 from bench.core.verdict import Verdict
+from bench.workloads.key_value.history_formats import jepsen, porcupine, read
+from bench.workloads.key_value.linearizability import MODELS, kv
+from bench.workloads.key_value.requests import Item
 from faults.errors import UserError
 from tests.unit.bench.checkers.brute_force import FUNCTIONS, MODEL_OF, history, mutated
 
@@ -223,12 +224,12 @@ def test_keys_of_different_kinds_are_different_keys() -> None:
 def test_round_trip_keeps_every_kind_of_call() -> None:
     items = (Item("a", 'quo"ted\n'), Item("b", None, 3))
     calls = [
-        Call(0, "set_all", items, 3, 1, 2),
-        Call(0, "set_all", items, Refused(), 3, 4),
-        Call(0, "cas_index", ("v", 3), Refused(4), 5, 6, "k"),
-        Call(0, "delete", None, 7, 7, 8, "k"),
+        Call(0, "set_all", items, None, 1, 2, version=3),
+        Call(0, "set_all", items, False, 3, 4),
+        Call(0, "cas_index", ("v", 3), False, 5, 6, "k", version=4),
+        Call(0, "delete", None, None, 7, 8, "k", version=7),
         Call(0, "get", None, None, 9, 10, "k"),
-        Call(0, "get", None, "v", 10.25, 10.5, "k", read_index=7),
+        Call(0, "get", None, "v", 10.25, 10.5, "k", version=7),
         Call(0, "cas", (1, None), False, 11, 12, "k"),
         Call(0, "put", "", None, 13, 14, "k", known=False),
         Call(1, "put", "", None, 15, math.inf, "k", known=False),
@@ -249,7 +250,7 @@ def test_porcupine_writer_accepts_only_supported_operations() -> None:
     assert written[0] == KEY_VALUE.splitlines()[0]
     assert [call[1:] for call in parse("\n".join(written))] == [call[1:] for call in calls]
     with pytest.raises(UserError, match="cannot write delete"):
-        list(porcupine([Call(0, "delete", None, 7, 7, 8, "k")]))
+        list(porcupine([Call(0, "delete", None, None, 7, 8, "k", version=7)]))
 
 
 def test_client_becomes_a_new_process_after_info() -> None:
@@ -319,15 +320,16 @@ def test_malformed_history_error_names_the_line(name: str) -> None:
 
 OURS_ASKED = '{"event":"invoked","at_s":%s,"number":%d,"client":0,"node":"n1","request":%s}\n'
 OURS_TOLD = '{"event":"completed","at_s":%s,"number":%d,"outcome":"ok","result":%s,"modify_index":%s}\n'
-PUT, GET = '{"ask":"put","key":"k","value":"a"}', '{"ask":"get","key":"k","freshness":"linearizable"}'
+PUT = '{"function":"put","arguments":["k","a"]}'
+GET = '{"function":"get","arguments":["k","linearizable"],"access":"fresh read"}'
 WROTE = OURS_ASKED % (1, 0, PUT) + OURS_TOLD % (2, 0, "null", 5)
 OURS = WROTE + OURS_ASKED % (3, 1, GET) + OURS_TOLD % (4, 1, '"a"', "null")
 
 
 def test_reads_native_history() -> None:
-    assert [(call.function, call.value, call.response, call.invoked_s) for call in parse(OURS)] == [
-        ("put", "a", 5, 1.0),
-        ("get", None, "a", 3.0),
+    assert [(call.function, call.value, call.response, call.version) for call in parse(OURS)] == [
+        ("put", "a", None, 5),
+        ("get", None, "a", None),
     ]
     for model in (kv, register):
         assert check_linearizable(parse(OURS), model).verdict is Verdict.VALID

@@ -12,32 +12,19 @@ from typing import Any
 import msgspec
 import pytest
 
-from bench.checkers import Budget, check_linearizable, linearizability, linearizable, stale_reads_were_written
-from bench.checkers.calls import calls_of
-from bench.checkers.linearizability import LinearizabilityResult
-from bench.checkers.log_order import linearizes_in_log_order
-from bench.checkers.models import ILLEGAL, MODELS, Call, Model, Refused, append, counter, kv, register, set_model
+from bench.checkers.linearizability import Budget, LinearizabilityResult, check_linearizable
+from bench.checkers.models import ILLEGAL, Call, Model, append, counter, register, set_model
 from bench.checkers.order_search import Part
 from bench.core.evidence import Evidence, Record
 from bench.core.nemesis import Nemesis
-from bench.core.operations import (
-    Cas,
-    Delete,
-    DeleteAll,
-    Freshness,
-    Get,
-    GetAll,
-    Item,
-    Operation,
-    Outcome,
-    Put,
-    Request,
-    Response,
-    SetAll,
-)
+from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.verdict import Finding, Verdict
 from bench.search.cases import case_of
 from bench.simulated.cluster import SimulatedCluster
+from bench.workloads.key_value.linearizability import MODELS, calls_of, kv, linearizable
+from bench.workloads.key_value.log_order import linearizes_in_log_order
+from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
+from bench.workloads.key_value.sessions import stale_reads_were_written
 from tests.marks import long_except
 from tests.unit.bench.checkers.brute_force import FUNCTIONS, MODEL_OF, compare, cross_check, history
 
@@ -47,7 +34,9 @@ clients = itertools.count()
 def call(
     function: str, value: Any = None, response: Any = None, *, at: tuple[float, float], key: str | None = None
 ) -> Call:
-    """Return a call by a new client."""
+    """Return a call by a new client. For a write to the store, `response` is its index."""
+    if function in ("put", "cas_index"):
+        return Call(next(clients), function, value, None, *at, key, version=response)
     return Call(next(clients), function, value, response, *at, key)
 
 
@@ -97,7 +86,7 @@ def test_read_may_observe_either_of_two_equal_writes() -> None:
     """The first write was overwritten, so the read observes the slower second one."""
     puts = [call("put", "a", at=(0, 1), key="k"), call("put", "a", at=(0, 5), key="k")]
     other, gave_up = call("put", "b", 6, at=(2, 3), key="k"), crashed("delete", None, 0)._replace(key="k")
-    shown = call("get", None, "a", at=(6, 7), key="k")._replace(read_index=7)
+    shown = call("get", None, "a", at=(6, 7), key="k")._replace(version=7)
     assert cross_check("kv", [*puts, other, gave_up, shown])
 
 
@@ -500,7 +489,7 @@ def test_duplicate_of_a_rejected_request_may_apply() -> None:
 
 
 def test_budget_grows_with_the_history(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(linearizability, "BUDGET", Budget(steps=10))
+    monkeypatch.setattr("bench.checkers.calls.BUDGET", Budget(steps=10))
     assert check_run(*(done(at_s, Put("k", "v"), at_s) for at_s in range(1, 100))).verdict is Verdict.VALID
 
 
@@ -517,10 +506,10 @@ def test_outcome_decides_how_an_operation_becomes_a_call() -> None:
         refused(4, Put("k", "c"), None, "no leader"),
     ]
     calls = list(calls_of(kinds))
-    assert [(call.function, call.known, call.response) for call in calls] == [
-        ("put", True, 5),
-        ("put", False, None),
-        ("delete", True, Refused(0)),
+    assert [(call.function, call.known, call.response, call.version) for call in calls] == [
+        ("put", True, None, 5),
+        ("put", False, None, None),
+        ("delete", True, False, 0),
     ]
 
 
@@ -588,8 +577,8 @@ def test_string_is_not_a_list_or_set_of_characters() -> None:
         assert not is_legal(*written, call("read", None, "ab", at=(4, 5)), model=model)
 
 
-def test_unsupported_operation_suggests_a_model() -> None:
-    assert check(call("add", 1, at=(0, 1))).reason.endswith("has no operation add: use the model counter or set")
+def test_unsupported_operation_is_named() -> None:
+    assert check(call("add", 1, at=(0, 1))).reason.endswith("has no operation add")
 
 
 def test_empty_history_is_unknown() -> None:
@@ -615,7 +604,7 @@ def test_heuristic_never_places_a_write_before_its_invocation() -> None:
         call("cas_index", ("x", 2), 3, at=(0, 10), key="k"),
         call("put", "w", 4, at=(1, 2), key="k"),
     ]
-    assert not linearizes_in_log_order(Part(kv, history), kv)
+    assert not linearizes_in_log_order(Part(kv, history))
 
 
 def test_heuristic_never_places_a_write_before_an_earlier_read() -> None:
@@ -627,16 +616,16 @@ def test_heuristic_never_places_a_write_before_an_earlier_read() -> None:
         call("get", None, "h", at=(0, 10), key="k"),
         call("get", None, "w", at=(11, 12), key="k"),
     ]
-    assert not linearizes_in_log_order(Part(kv, history), kv)
+    assert not linearizes_in_log_order(Part(kv, history))
 
 
 # Resolving unknown writes from reads
 
 
 def settled(*operations: Operation, twice: bool = False) -> list[tuple[Any, float]]:
-    """Return each write's response and completion time after resolution."""
+    """Return each write's index and completion time after resolution."""
     calls = kv.resolve_unknown(tuple(calls_of(operations, duplicated=lambda _: twice)))
-    return [(call.response, call.completed_s) for call in calls if call.function != "get"]
+    return [(call.version, call.completed_s) for call in calls if call.function != "get"]
 
 
 def test_read_with_an_index_resolves_an_unknown_write() -> None:
@@ -662,7 +651,7 @@ def test_duplicated_write_resolves_to_each_observed_index() -> None:
 
 def test_heuristic_never_places_a_cas_before_the_write_it_expects() -> None:
     history = [call("cas_index", ("x", 1), None, at=(0, 4), key="k"), call("put", "w", 1, at=(14, 19), key="k")]
-    assert not linearizes_in_log_order(Part(kv, history), kv)
+    assert not linearizes_in_log_order(Part(kv, history))
 
 
 def test_heuristic_respects_the_time_a_write_was_first_observed() -> None:
@@ -670,6 +659,6 @@ def test_heuristic_respects_the_time_a_write_was_first_observed() -> None:
         crashed("delete", None, 5)._replace(key="k"),
         call("put", "v", 1, at=(0, 1), key="k"),
         call("cas_index", ("w", 0), 3, at=(0, 10), key="k"),
-        call("get", None, "w", at=(2, 4), key="k")._replace(read_index=3),
+        call("get", None, "w", at=(2, 4), key="k")._replace(version=3),
     ]
-    assert not linearizes_in_log_order(Part(kv, history), kv)
+    assert not linearizes_in_log_order(Part(kv, history))

@@ -14,15 +14,17 @@ from bench.core.case import Case, Settings, plan
 from bench.core.cluster import ViolationError
 from bench.core.evidence import NEEDS_OPERATOR, SCENARIO_END, Evidence, Record
 from bench.core.nemesis import Nemesis
-from bench.core.operations import Freshness, Get, Operation, Outcome, Put, Request, Response, Try
+from bench.core.operations import Operation, Outcome, Request, Response, Try
 from bench.core.schedule import Cut, Fault, FullDisk, JoinAtWrongAddress, Move, Schedule, SlowDisk
 from bench.core.verdict import Finding, Verdict
-from bench.core.workload import OpGenerator, Rate, distinct_writes
+from bench.core.workload import OpGenerator, Rate
 from bench.scenarios import write
 from bench.search.cases import case_of
 from bench.search.trial import run_trial
 from bench.simulated.cluster import SimulatedCluster
 from bench.simulated.observer import Observer
+from bench.workloads.key_value.generators import distinct_writes
+from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.links import BYPASS, CLIENT, RESTARTED, Link, peer_links
 from node.flaws import Parts, load
 from node.raft import Raft

@@ -5,14 +5,19 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from bench.checkers import batch_reads_are_atomic, reads_never_go_back, retried_writes_take_effect_once
 from bench.core.evidence import Evidence
 from bench.core.nemesis import Nemesis
-from bench.core.operations import Cas, Delete, DeleteAll, Freshness, Item, Operation, Outcome, Put, Response, SetAll
+from bench.core.operations import Operation, Outcome, Response
 from bench.core.verdict import Verdict
 from bench.scenarios import SCENARIOS
 from bench.search.cases import case_of
 from bench.simulated.cluster import SimulatedCluster
+from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Item, Put, SetAll
+from bench.workloads.key_value.sessions import (
+    batch_reads_are_atomic,
+    reads_never_go_back,
+    retried_writes_take_effect_once,
+)
 from node.machine.kv import Batch, Command, KeyValueStore, Result
 from tests.unit.bench.checkers.operations import LOST, MISMATCH, as_evidence, done, fresh, operation, read, read_all
 

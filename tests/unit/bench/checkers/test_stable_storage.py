@@ -7,18 +7,20 @@ from typing import Any
 
 import pytest
 
-from bench.checkers import acknowledged_writes_survive, one_leader_at_a_time
+from bench.checkers import one_leader_at_a_time
 from bench.checkers.stable_storage import excused
 from bench.core.case import plan
 from bench.core.cluster import Cluster, ViolationError
 from bench.core.evidence import Evidence, Record
-from bench.core.operations import Freshness, Get, Operation, Outcome, Put, Response
+from bench.core.operations import Operation, Outcome, Response
 from bench.core.verdict import Check, Finding, Verdict
 from bench.runs.runner import run_scenario
 from bench.scenarios import SAFETY, scenario, write
 from bench.scenarios.registry import scenarios_of
 from bench.simulated.cluster import SimulatedCluster
 from bench.simulated.invariants import Invariants
+from bench.workloads.key_value.durability import acknowledged_writes_survive
+from bench.workloads.key_value.requests import Freshness, Get, Put
 
 TRACES: dict[str, tuple[Record, ...]] = {
     node: (

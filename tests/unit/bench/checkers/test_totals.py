@@ -4,19 +4,17 @@ from __future__ import annotations
 
 import pytest
 
-from bench.checkers import (
-    availability,
-    no_bench_failure,
-    some_fault_touched_traffic,
-    totals_add_up,
-)
+from bench.checkers import availability, no_bench_failure, some_fault_touched_traffic
 from bench.core.evidence import Evidence
-from bench.core.operations import Cas, Freshness, Operation, Outcome, Put, Response
-from bench.core.verdict import Verdict
-from bench.core.workload import COUNTER, LIST, SET
+from bench.core.operations import Operation, Outcome, Response
+from bench.core.verdict import Verdict, Visibility
 from bench.runs import checking
 from bench.scenarios import SCENARIOS
+from bench.search.cases import case_of
 from bench.simulated.cluster import SimulatedCluster
+from bench.workloads.key_value.generators import COUNTER, LIST, SET
+from bench.workloads.key_value.requests import Cas, Freshness, Put
+from bench.workloads.key_value.totals import totals_add_up
 from node.machine.kv import Command, KeyValueStore, Result, SetKey
 from tests.unit.bench.checkers.operations import LOST, MISMATCH, as_evidence, done, fresh, operation, read
 
@@ -135,4 +133,7 @@ def test_request_in_flight_when_noise_starts_may_be_duplicated() -> None:
 
 def test_every_case_check_that_can_fail_has_a_visibility() -> None:
     informational = {availability, some_fault_touched_traffic, no_bench_failure}
-    assert set(checking.CASE_CHECKS) - set(checking.CHECK_VISIBILITY) == informational
+    assert (
+        set(checking.checks_for_case(case_of(0, 3), Visibility.WHITE_BOX)) - set(checking.CHECK_VISIBILITY)
+        == informational
+    )

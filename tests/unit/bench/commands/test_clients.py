@@ -7,7 +7,7 @@ from click.testing import CliRunner
 
 from bench.cli import cli
 from bench.commands import clients
-from bench.core.operations import check_key
+from bench.workloads.key_value.requests import check_key
 
 INVALID_KEYS = ["", ".", "..", "x" * 5000, "a\n", "\t", "a\x00b", "\x7f", "\x9b", "\u2028", "\udcff"]
 

@@ -16,8 +16,8 @@ from bench.control.dashboard.cache import Cache
 from bench.control.dashboard.pages import MAX_STREAMS, cluster_blueprint
 from bench.control.dashboard.recent import TAIL_BYTES, WINDOW_S, RecentActivity
 from bench.core.case import plan
-from bench.core.operations import Put
 from bench.simulated.cluster import SimulatedCluster
+from bench.workloads.key_value.requests import Put
 
 TOKEN = {"Authorization": "Bearer secret"}
 DAY_S = 86_400.0

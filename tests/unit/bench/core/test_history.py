@@ -5,27 +5,24 @@ from __future__ import annotations
 import math
 
 import pytest
+from msgspec.json import encode
 
-from bench.core.history import Event, History, decode, encode, operations
+from bench.core.history import History, HistoryRecord
 from bench.core.operations import (
     NO_RESPONSE,
-    Cas,
-    Delete,
-    DeleteAll,
-    Freshness,
-    Get,
-    GetAll,
-    Item,
+    Access,
+    Invoke,
     Join,
     Leave,
     Outcome,
-    Put,
     Request,
     Response,
-    SetAll,
     TakeSnapshot,
     Transfer,
 )
+from bench.workloads import parse_history
+from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
+from faults.errors import UserError
 
 EXCHANGES: list[tuple[Request, Response]] = [
     (Put("k", "v"), Response(Outcome.OK, modify_index=3)),
@@ -47,11 +44,14 @@ EXCHANGES: list[tuple[Request, Response]] = [
     (Transfer(), Response(Outcome.OK, result="n2")),
     (Transfer("n3"), Response(Outcome.UNKNOWN, "not in time")),
     (TakeSnapshot(), Response(Outcome.OK)),
+    (Invoke("transact", ([["append", "x", 1]],), sequence=1), Response(Outcome.OK, result=[{"x": [1]}])),
+    (Invoke("get", ("k", "stale"), Access.FRESH_READ), Response(Outcome.OK, result=0)),
+    (Invoke("put", (1, 2)), Response(Outcome.OK)),
 ]
 
 
-def recording_history() -> tuple[History, list[Event]]:
-    events: list[Event] = []
+def recording_history() -> tuple[History, list[HistoryRecord]]:
+    events: list[HistoryRecord] = []
     return History(events.append), events
 
 
@@ -61,8 +61,7 @@ def test_history_round_trips_through_json_lines() -> None:
         number = history.invoked(at_s % 3, "n1", request, at_s)
         history.completed(number, response, at_s + 0.5)
     lines = [encode(event) for event in events]
-    assert [decode(line) for line in lines] == events
-    assert operations(map(decode, lines)) == tuple(history)
+    assert parse_history(lines) == tuple(history)
     assert [(operation.request, operation.response) for operation in history] == EXCHANGES
 
 
@@ -78,7 +77,7 @@ def test_operation_in_flight_has_unknown_outcome() -> None:
     history, events = recording_history()
     first, second = (history.invoked(client, "n1", Put("k", str(client)), 1.0) for client in (0, 1))
     history.completed(second, Response(Outcome.OK, modify_index=3), 2.0)
-    for ops in (tuple(history), operations(events)):
+    for ops in (tuple(history), parse_history(map(encode, events))):
         assert [operation.client for operation in ops] == [1, 0]
         assert (ops[-1].response, ops[-1].completed_s) == (NO_RESPONSE, math.inf)
     history.completed(first, Response(Outcome.UNKNOWN, "ReadTimeout"), 9.0)
@@ -100,8 +99,8 @@ def test_unpaired_events_are_rejected() -> None:
     history.completed(number, Response(Outcome.OK), 2.0)
     invoked, completed = events
     for wrong in ([completed], [invoked, completed, completed], [invoked, invoked]):
-        with pytest.raises(ValueError, match="request 0"):
-            operations(wrong)
+        with pytest.raises(UserError, match="request 0"):
+            parse_history(map(encode, wrong))
 
 
 def test_json_lines_omit_defaults() -> None:
@@ -109,6 +108,6 @@ def test_json_lines_omit_defaults() -> None:
     number = history.invoked(0, "n1", Put("k", "v"), 1.0)
     history.completed(number, Response(Outcome.OK, modify_index=3), 2.0)
     assert [encode(event) for event in events] == [
-        b'{"event":"invoked","at_s":1.0,"number":0,"client":0,"node":"n1","request":{"ask":"put","key":"k","value":"v"}}',
+        b'{"event":"invoked","at_s":1.0,"number":0,"client":0,"node":"n1","request":{"function":"put","arguments":["k","v"]}}',
         b'{"event":"completed","at_s":2.0,"number":0,"outcome":"ok","modify_index":3}',
     ]

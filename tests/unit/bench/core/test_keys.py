@@ -8,26 +8,14 @@ import pytest
 
 from bench.core.case import plan
 from bench.core.history import History
-from bench.core.operations import (
-    Cas,
-    Delete,
-    DeleteAll,
-    Freshness,
-    Get,
-    GetAll,
-    Item,
-    Operation,
-    Put,
-    Request,
-    Response,
-    SetAll,
-)
+from bench.core.operations import Operation, Request, Response
 from bench.core.workload import FULL_SPEED, OpGenerator
 from bench.live.workers import LiveWorkers
 from bench.scenarios.steps import write_more
 from bench.simulated.cluster import SimulatedCluster
 from bench.systems.http_request import as_bytes
 from bench.systems.konsul_http import build_request, parse_response
+from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
 from node.config import Address
 from node.machine.kv import KeyValueStore
 from node.standalone import Standalone

@@ -7,9 +7,10 @@ import pytest
 from bench.core.case import Case, Settings
 from bench.core.cluster import ViolationError
 from bench.core.nemesis import Nemesis
-from bench.core.operations import AdminRequest, Get, Join, Leave, TakeSnapshot, Transfer, WriteRequest
+from bench.core.operations import AdminRequest, Join, Leave, TakeSnapshot, Transfer
 from bench.core.schedule import AnyFault, Ask, Clients, Crash, Schedule
 from bench.simulated.cluster import SimulatedCluster
+from bench.workloads.key_value.requests import Get, WriteRequest
 
 THREE = ("n1", "n2", "n3")
 BEFORE_S = 3.0

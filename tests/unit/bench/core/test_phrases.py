@@ -6,9 +6,10 @@ import pytest
 
 from bench.core.case import plan
 from bench.core.cluster import NoSuchNodeError, WaitTimeoutError
-from bench.core.operations import Delete, Get, Operation, Outcome, Put, Request, Response
-from bench.core.phrases import Blockers, describe_blockers, no_node_has_role, not_served
+from bench.core.operations import Operation, Outcome, Request, Response
+from bench.core.phrases import Blockers, describe_blockers, no_node_has_role
 from bench.simulated.cluster import SimulatedCluster
+from bench.workloads.key_value.requests import Delete, Get, Put, not_served
 from faults.cuts import between, isolate, split
 from faults.links import Link
 

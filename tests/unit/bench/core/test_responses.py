@@ -6,8 +6,9 @@ import json
 
 import pytest
 
-from bench.core.operations import DECISIONS, Outcome, Put
+from bench.core.operations import Outcome
 from bench.systems.konsul_http import parse_response
+from bench.workloads.key_value.requests import Put
 from node.client_requests import ERROR_CODES, NOT_LEADER, REFUSALS, ErrorCode
 
 
@@ -23,4 +24,4 @@ def test_definite_errors_are_failed_and_others_unknown(meaning: ErrorCode) -> No
 
 
 def test_state_machine_rejections_are_decisions() -> None:
-    assert {meaning.name for meaning in REFUSALS.values() if meaning.certain} == set(DECISIONS)
+    assert {meaning.name for meaning in REFUSALS.values() if meaning.certain} == set(Put.REFUSALS)

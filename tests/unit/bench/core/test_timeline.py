@@ -10,8 +10,9 @@ import pytest
 
 from bench.core import timeline
 from bench.core.evidence import ERROR, SCENARIO_END, Evidence, Record
-from bench.core.operations import Get, Operation, Outcome, Put, Response
+from bench.core.operations import Operation, Outcome, Response
 from bench.core.schedule import Crash, SlowDisk
+from bench.workloads.key_value.requests import Get, Put
 from faults.links import BYPASS, KEPT, RESTARTED
 
 

@@ -14,36 +14,22 @@ from bench.core.case import plan
 from bench.core.cluster import Client
 from bench.core.history import History, merge_attempts
 from bench.core.operations import (
-    Cas,
-    Delete,
-    Get,
-    Item,
     Join,
     Leave,
     Operation,
     Outcome,
-    Put,
     Request,
     Response,
-    SetAll,
     TakeSnapshot,
     Transfer,
     Try,
-    split_by_key,
     with_changes,
 )
-from bench.core.workload import (
-    COUNTER,
-    LIST,
-    WORKLOADS,
-    ClientState,
-    OpGenerator,
-    Rate,
-    make_generator,
-    retrying,
-    until_done,
-)
+from bench.core.workload import ClientState, OpGenerator, Rate, retrying, until_done
 from bench.simulated.cluster import SimulatedCluster
+from bench.workloads import WORKLOADS, make_generator
+from bench.workloads.key_value.generators import COUNTER, LIST
+from bench.workloads.key_value.requests import Cas, Delete, Get, Item, Put, SetAll, split_by_key
 
 DONE = Response(Outcome.OK, modify_index=7)
 LOST = Response(Outcome.UNKNOWN, "ReadTimeout")

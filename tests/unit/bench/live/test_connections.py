@@ -10,11 +10,13 @@ from dataclasses import dataclass, field
 import pytest
 
 from bench.core.cluster import ClusterStoppedError, NoSuchNodeError, UnsupportedError
-from bench.core.operations import Get, Operation, Outcome, Put, Request, Response
-from bench.core.workload import OpGenerator, Rate, distinct_writes
+from bench.core.operations import Operation, Outcome, Request, Response
+from bench.core.workload import OpGenerator, Rate
 from bench.live.connections import MAX_IDLE, Connections
 from bench.live.waiting import wait_until
 from bench.live.workers import LiveWorkers
+from bench.workloads.key_value.generators import distinct_writes
+from bench.workloads.key_value.requests import Get, Put
 
 REQUEST = Put("k", "v")
 

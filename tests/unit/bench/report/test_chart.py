@@ -9,12 +9,13 @@ import xml.etree.ElementTree as ET
 import pytest
 
 from bench.core.evidence import SCENARIO_END, STATUS, Evidence, Record
-from bench.core.operations import Get, Operation, Outcome, Put, Response
+from bench.core.operations import Operation, Outcome, Response
 from bench.core.verdict import Cited, Finding, Verdict
 from bench.report.chart import MAX_OPERATIONS, chart_of
 from bench.report.drawing import svg as drawn
 from bench.report.drawing import ticks
 from bench.report.shapes import Chart, Group, Lane, Message, Span
+from bench.workloads.key_value.requests import Get, Put
 
 OK = Response(Outcome.OK)
 SVG = "{http://www.w3.org/2000/svg}"
@@ -145,7 +146,7 @@ def test_cited_operations_get_own_lanes_with_notes() -> None:
     violation = Finding("linearizable", Verdict.INVALID, "it cannot be linearized", 2.01, operations=cited)
     result = chart(record(9.0, SCENARIO_END), history=(write, read, *busy(4, 3.0)), findings=(violation,))
     shown = [lane.spans[0].label for lane in result.lanes if lane.group is Group.EVIDENCE]
-    assert shown == ["to n1: put k = v: ok", "to n2: get k: ok, no such key", "it could have returned 'v'"]
+    assert shown == ["to n1: put k = v: ok", "to n2: get k: ok, no value", "it could have returned 'v'"]
     assert list(lanes(result, Group.CLIENTS)) == ["client 4"]
     assert result.violation_window is not None
     assert result.violation_window[0] < 1.0 < 2.01 < result.violation_window[1], (

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from bench.core.events import Event, Kind, of_traces
 from bench.core.evidence import Evidence, Record
-from bench.core.operations import Freshness, Get, Outcome, Response
+from bench.core.operations import Outcome, Response
 from bench.core.verdict import Finding, Verdict
 from bench.report.causes import select_causes
+from bench.workloads.key_value.requests import Freshness, Get
 from tests.unit.bench.checkers.operations import operation
 
 

@@ -16,7 +16,6 @@ from click.testing import CliRunner, Result
 from bench.cli import cli
 from bench.core.case import Case, plan
 from bench.core.cluster import Cluster
-from bench.core.operations import Put
 from bench.core.verdict import Verdict
 from bench.corpus import BUGS
 from bench.report.page import describe_check
@@ -25,6 +24,7 @@ from bench.runs import case_file, store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios import SCENARIOS
+from bench.workloads.key_value.requests import Put
 
 
 @pytest.fixture(autouse=True)

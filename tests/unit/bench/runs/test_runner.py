@@ -33,6 +33,7 @@ from bench.search.cases import case_of
 from bench.search.trial import run_trial
 from bench.simulated.clients import SimulatedWorkers
 from bench.simulated.cluster import SimulatedCluster
+from bench.workloads import WORKLOADS
 from faults.errors import UserError
 from faults.links import CLIENT, Link
 
@@ -74,7 +75,10 @@ def test_manifest_records_parameters(tmp_path: Path) -> None:
     manifest = store.read(result.folder).manifest
     assert (manifest.name, manifest.file, manifest.world) == ("three_nodes", str(scenario.file), "simulated")
     assert (manifest.profile, manifest.plan) == ("default", scenario.plan(5, profile="default", seed=9))
-    assert manifest.checks == tuple(check.__name__ for check in checking.checks_for_scenario(scenario.checks))
+    assert manifest.checks == tuple(
+        check.__name__
+        for check in checking.checks_for_scenario(scenario.checks, Visibility.WHITE_BOX, WORKLOADS["keys"])
+    )
     assert (manifest.verdict, manifest.digest) == (result.verdict, result.digest)
 
 

@@ -15,12 +15,13 @@ import pytest
 from bench.core.case import Case
 from bench.core.evidence import Record
 from bench.core.history import Completed, History, Invoked
-from bench.core.operations import Get, Outcome, Put, Response
+from bench.core.operations import Invoke, Outcome, Response
 from bench.core.schedule import Crash, Schedule
 from bench.core.verdict import Finding, Verdict
 from bench.runs import store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import Findings, Recording, RunState, StoredRun
+from bench.workloads.key_value.requests import Get, Put
 from faults.errors import UserError
 
 CASE = Case(
@@ -149,7 +150,7 @@ def test_evidence_that_changed_after_the_run_is_refused(file: str, change: str, 
         read_all(folder)
 
 
-@pytest.mark.parametrize("content", [b"", b"\xff", b"[]", b'{"a":' * 9999, b'{"format": 2, "kind": "x"}'], ids=range(5))
+@pytest.mark.parametrize("content", [b"", b"\xff", b"[]", b'{"a":' * 9999, b'{"format": 3, "kind": "x"}'], ids=range(5))
 @pytest.mark.parametrize("file", ["manifest.json", "case.json", "verdict.json"])
 def test_a_damaged_file_is_named(file: str, content: bytes, tmp_path: Path) -> None:
     folder = finished_run(tmp_path)
@@ -180,7 +181,7 @@ def test_log_may_change_after_the_run(tmp_path: Path) -> None:
 def test_other_format_version_is_refused(tmp_path: Path) -> None:
     folder = finished_run(tmp_path)
     edit(folder / "manifest.json", lambda lines: [b'{"format": 1, "whatever": "else"}'])
-    with pytest.raises(UserError, match=r"manifest.json: unsupported run format 1; this program reads format 2"):
+    with pytest.raises(UserError, match=r"manifest.json: unsupported run format 1; this program reads format 3"):
         store.read(folder)
 
 
@@ -197,7 +198,8 @@ ENDLESS_WRITER = """
 import sys
 from pathlib import Path
 from bench.core.history import History
-from bench.core.operations import Outcome, Put, Response
+from bench.core.operations import Outcome, Response
+from bench.workloads.key_value.requests import Put
 from tests.unit.bench.runs.test_store import new
 recording = new(Path(sys.argv[1]))
 history = History(recording.add_to_history)
@@ -258,7 +260,7 @@ def test_damaged_line_is_reported_by_number(file: str, damage: bytes, tmp_path: 
 
 def test_duplicate_completion_is_reported_by_line(tmp_path: Path) -> None:
     with new(tmp_path) as recording:
-        recording.add_to_history(Invoked(1.0, 0, 1, "n1", Get("k")))
+        recording.add_to_history(Invoked(1.0, 0, 1, "n1", Invoke("read")))
         recording.add_to_history(Completed(1.5, 0, Outcome.OK))
         recording.add_to_history(Completed(1.5, 0, Outcome.OK))
     with pytest.raises(UserError, match=r"history.jsonl: line 3: request 0 completes"):
@@ -367,7 +369,7 @@ def test_pruning_skips_running_runs_and_unrelated_folders(tmp_path: Path) -> Non
         unrelated, newer, other = tmp_path / "mine" / "letters", finished_run(tmp_path), finished_run(tmp_path)
         unrelated.mkdir(parents=True)
         (unrelated / "manifest.json").write_text('{"dear": "reader"}')
-        (newer / "manifest.json").write_text('{"format": 2}')
+        (newer / "manifest.json").write_text('{"format": 3}')
         assert [gone.folder for gone, _ in store.prune(tmp_path, 0)] == [other]
         assert [path.exists() for path in (running.folder, unrelated, newer)] == [True, True, True]
     assert [gone.folder for gone, _ in store.prune(tmp_path, 0)] == [running.folder]

@@ -9,9 +9,10 @@ import msgspec
 import pytest
 
 from bench.core.cluster import NodeStatus
-from bench.core.operations import Freshness, Get, Operation, Outcome, Request, Response
+from bench.core.operations import Operation, Outcome, Request, Response
 from bench.scenarios import SCENARIOS
 from bench.simulated.cluster import SimulatedCluster
+from bench.workloads.key_value.requests import Freshness, Get
 
 
 def names(*families: str) -> list[str]:

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from bench.checkers import SAFETY, acknowledged_writes_survive
+from bench.checkers import SAFETY
 from bench.core.case import Case, Settings, plan
 from bench.core.cluster import ViolationError
 from bench.core.schedule import Clients, Cut, Drift, Schedule
@@ -26,6 +26,7 @@ from bench.scenarios.steps import write_more
 from bench.simulated import cluster as simulated
 from bench.simulated.cluster import SimulatedCluster
 from bench.simulated.invariants import Invariants
+from bench.workloads.key_value.durability import acknowledged_writes_survive
 from node import flaws
 from node.machine.kv import KeyValueStore, Result
 from node.raft import Entry

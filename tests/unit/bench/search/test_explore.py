@@ -14,11 +14,10 @@ import msgspec
 import pytest
 from click import testing
 
-from bench.checkers import CLIENTS
 from bench.cli import cli
 from bench.core.case import Case, Settings
 from bench.core.nemesis import Nemesis
-from bench.core.operations import Cas, Delete, Leave, Outcome, Put, SetAll, WriteRequest
+from bench.core.operations import Leave, Outcome
 from bench.core.schedule import (
     Ask,
     Clients,
@@ -36,7 +35,6 @@ from bench.core.schedule import (
 )
 from bench.core.seeds import ranges_of
 from bench.core.verdict import Fingerprint, Visibility
-from bench.core.workload import WORKLOADS
 from bench.live.capabilities import UNSUPPORTED
 from bench.runs import case_file
 from bench.search.campaign import Exploration
@@ -50,6 +48,9 @@ from bench.simulated.cluster import SimulatedCluster
 from bench.simulated.invariants import Invariants
 from bench.simulated.process import Process
 from bench.simulated.world import VirtualWorld
+from bench.workloads import WORKLOADS
+from bench.workloads.key_value import CLIENTS
+from bench.workloads.key_value.requests import Cas, Delete, Put, SetAll, WriteRequest
 from faults.links import Link, Mode
 from node.machine.kv import Command, Decision, KeyValueStore, Result, Session
 from node.machine.state_machine import FrozenState, StateMachine
@@ -283,13 +284,13 @@ def test_snapshot_without_sessions_is_detected(monkeypatch: pytest.MonkeyPatch) 
 def test_every_kind_of_write_is_retried_until_decided() -> None:
     crashes = [Crash(at_s=at_s, for_s=0.5, node="leader") for at_s in range(2, 40, 4)]
     world, _ = run_faults(Clients(at_s=0, for_s=40, number=5), *crashes, length_s=40)
-    retried = {type(write.request) for write in world.history if write.tries and write.decided}
+    retried = {type(write.request) for write in world.history if write.tries and write.is_final}
     assert retried >= {Put, Cas, Delete, SetAll}
     writes = [
         (op, op.request.client_id, op.request.sequence) for op in world.history if isinstance(op.request, WriteRequest)
     ]
     latest = {client_id: sequence for _, client_id, sequence in writes}
-    assert all(write.decided for write, client_id, sequence in writes if sequence != latest[client_id])
+    assert all(write.is_final for write, client_id, sequence in writes if sequence != latest[client_id])
 
 
 def as_node_code(function: Callable[..., Any]) -> FunctionType:

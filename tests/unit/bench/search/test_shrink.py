@@ -12,12 +12,12 @@ from bench.core.case import Case, Settings
 from bench.core.operations import Leave, Transfer
 from bench.core.schedule import Ask, Clients, Crash, Cut, Noise, Pause, Schedule
 from bench.core.verdict import Finding, Verdict
-from bench.core.workload import WORKLOADS
 from bench.search.cases import case_of
 from bench.search.reductions import Size, remove_one, size
 from bench.search.shrink import CaseRunner, shrink
 from bench.search.trial import Trial, run_trial
 from bench.search.worlds import Simulated
+from bench.workloads import WORKLOADS
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
 LARGE = Case(

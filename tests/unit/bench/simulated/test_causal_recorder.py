@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from bench.core.events import EVENTS
-from bench.core.operations import Outcome, Put, Response
+from bench.core.operations import Outcome, Response
 from bench.core.verdict import Visibility
 from bench.corpus import BUGS
 from bench.report.explain import explain_case
@@ -15,6 +15,7 @@ from bench.runs import case_file
 from bench.search.trial import detect, run_trial
 from bench.simulated.causal_recorder import CausalRecorder
 from bench.simulated.requests import ClientCall, Replied
+from bench.workloads.key_value.requests import Put
 from node.raft import Entry, EntryKind
 
 

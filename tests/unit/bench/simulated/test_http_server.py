@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from bench.core.operations import Freshness, Get, GetAll, Item, Operation, Outcome, Put, Request, SetAll, Transfer
+from bench.core.operations import Operation, Outcome, Request, Transfer
 from bench.simulated.observer import Observer
 from bench.simulated.requests import ClientCall, Replied, parse_request
 from bench.simulated.world import VirtualWorld
+from bench.workloads.key_value.requests import Freshness, Get, GetAll, Item, Put, SetAll
 from node.machine.kv import Command, SetKey
 from node.server import RESPONSE_TIMEOUT_S, ClientResponse, Consistency, Read, Write
 from node.web.replies import Reply

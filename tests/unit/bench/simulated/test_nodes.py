@@ -9,11 +9,12 @@ from typing import TypeVar
 import msgspec
 import pytest
 
-from bench.core.operations import Cas, Freshness, Get, Join, Leave, Outcome, Put, TakeSnapshot, Transfer
+from bench.core.operations import Join, Leave, Outcome, TakeSnapshot, Transfer
 from bench.simulated.network import initial_address
 from bench.simulated.observer import Observer
 from bench.simulated.settings import WorldSettings
 from bench.simulated.world import VirtualWorld
+from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
 from faults import cuts
 from faults.links import Mode
 from node.raft import Configuration, Entry, HardState, Role, Snapshot
@@ -371,7 +372,7 @@ def test_later_join_with_another_address_wins() -> None:
     for address in ("nowhere:1", initial_address("n2")):
         world.call(0, "n1", Join("n2", address), lambda _: None)
     pass_time(world, 2.0)
-    assert next((o.request.address, o.outcome) for o in world.history) == ("nowhere:1", Outcome.FAILED)  # type: ignore[union-attr]
+    assert next((o.request.address, o.outcome) for o in world.history) == ("nowhere:1", Outcome.FAILED)  # type: ignore[attr-defined]
     assert last_synced(world, "n1") == 4
     world.nodes["n2"].start()
     pass_time(world, 2.0)

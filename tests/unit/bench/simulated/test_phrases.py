@@ -3,22 +3,7 @@ from __future__ import annotations
 import pytest
 
 from bench.core import phrases
-from bench.core.operations import (
-    Cas,
-    Delete,
-    DeleteAll,
-    Freshness,
-    Get,
-    GetAll,
-    Item,
-    Join,
-    Leave,
-    Put,
-    Request,
-    SetAll,
-    TakeSnapshot,
-    Transfer,
-)
+from bench.core.operations import Join, Leave, Request, TakeSnapshot, Transfer
 from bench.core.schedule import (
     AnyFault,
     Ask,
@@ -35,6 +20,7 @@ from bench.core.schedule import (
     Pause,
     SlowDisk,
 )
+from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
 from faults.links import Mode
 
 

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from bench.core.operations import Operation, Put, Request
+from bench.core.operations import Operation, Request
 from bench.simulated.observer import Observer
 from bench.simulated.settings import WorldSettings
 from bench.simulated.world import VirtualWorld
+from bench.workloads.key_value.requests import Put
 from node.raft import Role
 
 LEADER_S = 3.0

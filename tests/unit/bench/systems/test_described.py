@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from bench.core.cluster import UnsupportedError
-from bench.core.operations import Cas, Delete, Get, Outcome, Put, Request, Response
+from bench.core.operations import Outcome, Request, Response
 from bench.runs.case_file import load
 from bench.runs.runner import prepare
 from bench.scenarios import SCENARIOS
@@ -22,6 +22,7 @@ from bench.systems.described.http import TemplateConnection, build_request, pars
 from bench.systems.described.schema import ACTIONS, Description, read
 from bench.systems.described.templates import fill, fill_command, fill_table
 from bench.systems.http_request import as_bytes
+from bench.workloads.key_value.requests import Cas, Delete, Get, Put
 from faults.errors import UserError
 from faults.links import Address
 

@@ -9,7 +9,12 @@ from pathlib import Path
 import pytest
 
 from bench.core.case import Settings
-from bench.core.operations import (
+from bench.core.operations import Outcome, Response
+from bench.systems import find_system
+from bench.systems.etcd import build_options
+from bench.systems.etcd_http import build_request, parse_log_line, parse_response
+from bench.systems.protocol import NodePlan
+from bench.workloads.key_value.requests import (
     Cas,
     Delete,
     DeleteAll,
@@ -17,17 +22,11 @@ from bench.core.operations import (
     Get,
     GetAll,
     Item,
-    Outcome,
     Put,
     ReadRequest,
-    Response,
     SetAll,
     WriteRequest,
 )
-from bench.systems import find_system
-from bench.systems.etcd import build_options
-from bench.systems.etcd_http import build_request, parse_log_line, parse_response
-from bench.systems.protocol import NodePlan
 from faults.errors import UserError
 from faults.links import Address
 

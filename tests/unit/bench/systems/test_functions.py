@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from bench.core.operations import Cas, Get, Outcome, Put, Response
+from bench.core.operations import Outcome, Response
 from bench.live.waiting import wait_until
 from bench.systems.described.functions import ClientFile, FunctionConnection
+from bench.workloads.key_value.requests import Cas, Get, Put
 from faults.errors import UserError
 from faults.links import Address
 

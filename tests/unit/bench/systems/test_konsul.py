@@ -16,7 +16,14 @@ import msgspec
 import pytest
 
 from bench.core.case import Plan, Settings, plan
-from bench.core.operations import (
+from bench.core.operations import Join, Leave, Operation, Outcome, Request, Response, TakeSnapshot, Transfer
+from bench.systems import SYSTEMS, find_system
+from bench.systems.http_request import HttpRequest
+from bench.systems.konsul import KonsulSystem, environment
+from bench.systems.konsul_http import build_request, parse_response
+from bench.systems.protocol import NodePlan
+from bench.workloads import WORKLOADS
+from bench.workloads.key_value.requests import (
     Cas,
     Delete,
     DeleteAll,
@@ -24,24 +31,10 @@ from bench.core.operations import (
     Get,
     GetAll,
     Item,
-    Join,
-    Leave,
-    Operation,
-    Outcome,
     Put,
-    Request,
-    Response,
     SetAll,
-    TakeSnapshot,
-    Transfer,
     WriteRequest,
 )
-from bench.core.workload import WORKLOADS, Work
-from bench.systems import SYSTEMS, find_system
-from bench.systems.http_request import HttpRequest
-from bench.systems.konsul import KonsulSystem, environment
-from bench.systems.konsul_http import build_request, parse_response
-from bench.systems.protocol import NodePlan
 from faults.errors import UserError
 from faults.links import Address
 from node.config import RaftConfig, TransportLimits, read_config
@@ -229,7 +222,7 @@ BODIES: dict[str, msgspec.json.Decoder[Any]] = {
 @pytest.mark.parametrize("name", WORKLOADS)
 def test_node_accepts_all_workload_requests(name: str) -> None:
     """Clients retry until they get a definite outcome, so a malformed request would loop forever."""
-    workload = WORKLOADS[name](Work(1, random.Random(1)))
+    workload = WORKLOADS[name].generator(1, random.Random(1))
     request = next(workload)
     for number in range(500):
         http = build_request(request, ADDRESSES)

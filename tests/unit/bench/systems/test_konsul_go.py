@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from bench.core.operations import Cas, Delete, Get, Outcome, Put, Request, Response
+from bench.core.operations import Outcome, Request, Response
 from bench.systems import find_system
 from bench.systems.konsul_go import KonsulGoSystem, parse_log_line, parse_response
+from bench.workloads.key_value.requests import Cas, Delete, Get, Put
 from faults.errors import UserError
 from tests.unit.bench.systems.test_konsul import node_plan
 

@@ -7,10 +7,8 @@ import math
 import pytest
 
 from bench.core.cluster import ViolationError
-from bench.core.operations import (
-    Freshness,
-)
 from bench.simulated.invariants import Invariants, Ledger, clients
+from bench.workloads.key_value.requests import Freshness
 from node.machine.kv import Command, Decision, DeleteKey, KeyValueStore, Result, SetKey
 from node.server import ClientResponse
 from tests.unit.bench.simulated.invariants.steps import assert_violated, entry, server

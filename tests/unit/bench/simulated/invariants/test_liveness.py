@@ -8,10 +8,10 @@ import msgspec
 import pytest
 
 from bench.core.cluster import ViolationError
-from bench.core.operations import Get
 from bench.simulated.invariants import Invariants, Ledger, liveness
 from bench.simulated.invariants.ledger import note_send
 from bench.simulated.requests import ClientCall
+from bench.workloads.key_value.requests import Get
 from node.raft import Entry, Role, TimeoutNow
 from node.server import AddServer, ClientRequest, Consistency, MakeSnapshot, Read, TransferLeadership, Write
 from tests.unit.bench.simulated.invariants.steps import (

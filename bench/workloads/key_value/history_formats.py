@@ -17,21 +17,19 @@ If writes complete with a map or vector around their value, such as `{:value 1 :
 from __future__ import annotations
 
 import itertools
-import json
 import math
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from decimal import Context, Decimal
 from typing import Any, NamedTuple
 
-from bench.checkers.calls import calls_of
-from bench.checkers.models import MODELS, READS, Call, Refused
-from bench.checkers.values import Boolean, Double, Map, Symbol, text
+from bench.checkers.edn import Map, Symbol, is_keyword, parse_edn, text
+from bench.checkers.models import Call
 from bench.core import history
-from bench.core.operations import Item
+from bench.workloads.key_value.linearizability import MODELS, calls_of
+from bench.workloads.key_value.model import READS
+from bench.workloads.key_value.requests import REQUEST_TYPES, Item
 from faults.errors import UserError, error_at_line
 
-MAX_DEPTH = 32
 MAX_CLOCK_LAG_NS = 10**9
 """How far `:time` may go backwards. A Jepsen client can pause between reading the clock and writing the event."""
 REFUSED = Symbol(":refused")
@@ -41,7 +39,7 @@ WRITES = frozenset().union(*(model.operations for model in MODELS.values())) - s
 Numbered = Iterator[tuple[int, str]]
 
 
-class Event(NamedTuple):
+class JepsenOp(NamedTuple):
     """The invocation or completion of a call."""
 
     line: int
@@ -63,97 +61,11 @@ def read(lines: Iterable[str]) -> list[Call]:
         raise UserError("the history is empty")
     rest = itertools.chain([first], numbered)
     if re.match(r'\s*\{\s*"', first[1]):
-        calls = calls_of(history.parse_lines(line.encode(errors="replace") for _, line in rest))
+        calls = calls_of(history.parse_lines((line.encode(errors="replace") for _, line in rest), REQUEST_TYPES))
     else:
         events = _edn_events(rest) if re.match(r"\s*[\[({#;^]", first[1]) else _log_events(rest)
         calls = _calls(_drop_versions(list(_split_keys(list(events)))))
     return sorted(calls, key=lambda call: call.invoked_s)
-
-
-# EDN (https://github.com/edn-format/edn), with the extensions that Clojure's printer uses
-
-_TOKEN = re.compile(r"""[\s,]+|;.*|(\#?"(?:[^"\\]|\\.)*+"?|\\(?:\w+|.)|\#[{_]|\#<[^>]*>|[^\s,;()\[\]{}"^\\]+|.)""")
-_CLOSING = {"{": "}", "[": "]", "(": ")", "#{": "}"}
-_CONSTANTS = {"nil": None, "true": Boolean(True), "false": Boolean(False)}
-_INTEGER = re.compile(r"[+-]?\d{1,999}N?")
-_DECIMAL = re.compile(r"[+-]?\d{1,99}(\.\d{0,99})?([eE][+-]?\d{1,4})?M?")
-_TAG = re.compile(r"#:?[A-Za-z].*")
-_SYMBOL = re.compile(r"""[:\\].+|\#["<'#].+|\d+/\d+|0x[\da-f]+|[^\d:#@`~)\]}][^@`~]*""")
-
-
-def parse_edn(lines: Iterable[tuple[int, str]], *, unwrap: bool = False) -> Iterator[tuple[int, Any]]:
-    """Yield each value with its line number; with `unwrap`, the items of a top-level vector. Raises UserError."""
-    tokens = ((number, token) for number, line in lines for token in _TOKEN.findall(line) if token)
-    return _values(tokens, 0, "", depth=0 if unwrap else 1)
-
-
-def _values(tokens: Numbered, opened_at: int, bracket: str, depth: int) -> Iterator[tuple[int, Any]]:
-    """Yield the values until `bracket` is closed or, if it is "", until the text ends."""
-    if depth > MAX_DEPTH:
-        raise error_at_line(opened_at, f"more than {MAX_DEPTH} brackets are open")
-    for line, token in tokens:
-        if token == _CLOSING.get(bracket):
-            return
-        if token in ("#_", "^"):  # A discarded value, or metadata.
-            _operand(tokens, line, token, depth)
-        elif depth == 0 and token in ("[", "("):
-            yield from _values(tokens, line, token, depth + 1)
-        elif token in _CLOSING:
-            yield line, _collection(line, token, [item for _, item in _values(tokens, line, token, depth + 1)])
-        elif _TAG.fullmatch(token):
-            yield line, _tagged(token, _operand(tokens, line, token, depth))
-        else:
-            yield line, _atom(line, token)
-    if bracket:
-        raise error_at_line(opened_at, f"{bracket} is not closed")
-
-
-def _operand(tokens: Numbered, line: int, prefix: str, depth: int) -> Any:
-    for _, value in _values(tokens, line, "", depth + 1):
-        return value
-    raise error_at_line(line, f"the history ends after {prefix}")
-
-
-def _collection(line: int, bracket: str, items: list[Any]) -> Any:
-    if bracket != "{":
-        return frozenset(items) if bracket == "#{" else tuple(items)
-    pairs = Map(zip(items[::2], items[1::2], strict=False))
-    if 2 * len(pairs) != len(items):
-        raise error_at_line(line, "a map has a duplicate key or a key without a value")
-    return pairs
-
-
-def _tagged(tag: str, value: Any) -> Any:
-    """Expand `#:a{:b 1}` to `{:a/b 1}` and unwrap Jepsen's records. Other tagged values compare by their text."""
-
-    def qualified(key: Any) -> Any:
-        return Symbol(f"{tag[1:]}/{key[1:]}") if _is_keyword(key) and "/" not in key else key
-
-    if tag.startswith("#:") and isinstance(value, Map):
-        return Map({qualified(key): item for key, item in value.items()})
-    return value if tag.startswith("#jepsen.") else Symbol(f"{tag} {text(value)}")
-
-
-def _atom(line: int, token: str) -> Any:
-    if token in _CONSTANTS:
-        return _CONSTANTS[token]
-    if token.startswith('"'):
-        try:
-            return json.loads(token, strict=False)
-        except ValueError:
-            raise error_at_line(line, f"invalid string: {token}") from None
-    if _INTEGER.fullmatch(token):
-        return int(token.rstrip("N"))
-    if _DECIMAL.fullmatch(token):
-        exact = token.endswith("M")
-        return Symbol(f"{Decimal(token[:-1]).normalize(Context(prec=200))}M") if exact else Double(token)
-    if _SYMBOL.fullmatch(token):
-        return Symbol(token)
-    raise error_at_line(line, f"unexpected {token}")
-
-
-def _is_keyword(value: Any) -> bool:
-    return isinstance(value, Symbol) and value.startswith(":")
 
 
 # From lines to events
@@ -162,7 +74,7 @@ _LOGGED = re.compile(r"(?:^|\bjepsen\.(?:util|print)(?: -|:)? )(\d{1,18}\s+:.*)"
 _LOG_EVENT = re.compile(r"(\d+)\s+:(invoke|ok|fail|info)\s+:([\w./*+!?-]+)\s+(.+)")
 
 
-def _log_events(lines: Numbered) -> Iterator[Event]:
+def _log_events(lines: Numbered) -> Iterator[JepsenOp]:
     logged = [(number, match[1]) for number, line in lines if (match := _LOGGED.search(line))]
     if not logged:
         raise error_at_line(1, "this is neither EDN nor a line of Jepsen's log")
@@ -173,10 +85,10 @@ def _log_events(lines: Numbered) -> Iterator[Event]:
         process, kind, function, rest = match.groups()
         # An error message can follow the value, or replace it if the call did not succeed.
         value = next(parse_edn([(number, rest)]), (number, None))[1] if kind in ("invoke", "ok") else None
-        yield Event(number, kind, int(process), function, value)
+        yield JepsenOp(number, kind, int(process), function, value)
 
 
-def _edn_events(lines: Numbered) -> Iterator[Event]:
+def _edn_events(lines: Numbered) -> Iterator[JepsenOp]:
     last_index, last_ns = -1, -math.inf
     for line, value in parse_edn(lines, unwrap=True):
         fields = {str(name): item for name, item in value.items()} if isinstance(value, Map) else {}
@@ -196,11 +108,11 @@ def _edn_events(lines: Numbered) -> Iterator[Event]:
         yield event
 
 
-def _event(line: int, fields: Mapping[str, Any]) -> Event:
+def _event(line: int, fields: Mapping[str, Any]) -> JepsenOp:
     key, value, time_ns, index = map(fields.get, (":key", ":value", ":time", ":modify-index"))
     valid = {
         ":type": str(fields.get(":type")) in (":invoke", ":ok", ":fail", ":info"),
-        ":f": _is_keyword(fields.get(":f")),
+        ":f": is_keyword(fields.get(":f")),
         ":time": isinstance(time_ns, float | int | None),
         ":modify-index": isinstance(index, int | None),
     }
@@ -209,7 +121,7 @@ def _event(line: int, fields: Mapping[str, Any]) -> Event:
             raise error_at_line(line, f"invalid {name} {text(fields.get(name))}")
     if key is not None and ":index" not in fields and value == "":
         value = None
-    event = Event(line, fields[":type"][1:], fields[":process"], fields[":f"][1:], value, _key(key))
+    event = JepsenOp(line, fields[":type"][1:], fields[":process"], fields[":f"][1:], value, _key(key))
     return event._replace(time_ns=None if time_ns == -1 else time_ns, error=fields.get(":error"), modify_index=index)
 
 
@@ -218,7 +130,7 @@ def _key(value: Any) -> str | None:
     return value if value is None or type(value) is str else Symbol(text(value))
 
 
-def _split_keys(events: list[Event]) -> Iterator[Event]:
+def _split_keys(events: list[JepsenOp]) -> Iterator[JepsenOp]:
     """Split the `[key value]` pairs of jepsen.independent, if the first read is invoked with `[key nil]`."""
     first = next((event for event in events if event.type == "invoke" and event.function in READS), None)
     paired = first is not None and first.key is None and _is_pair(first.value) and first.value[1] is None
@@ -235,7 +147,7 @@ def _is_pair(value: Any) -> bool:
     return isinstance(value, tuple) and len(value) == 2
 
 
-def _drop_versions(events: list[Event]) -> Iterator[Event]:
+def _drop_versions(events: list[JepsenOp]) -> Iterator[JepsenOp]:
     """Unwrap the results, if writes complete with their value inside a map or a vector, at one key or position."""
     arguments: dict[Any, Any] = {}
     places: list[list[Any]] = []
@@ -263,8 +175,8 @@ def _parts(value: Any) -> Mapping[Any, Any]:
 # From events to calls
 
 
-def _calls(events: Iterable[Event]) -> Iterator[Call]:
-    pending: dict[Any, tuple[Event, float]] = {}
+def _calls(events: Iterable[JepsenOp]) -> Iterator[Call]:
+    pending: dict[Any, tuple[JepsenOp, float]] = {}
     now_s = -1.0
     for event in events:
         now_s = now_s + 1 if event.time_ns is None else max(math.nextafter(now_s, math.inf), event.time_ns / 1e9)
@@ -281,27 +193,25 @@ def _calls(events: Iterable[Event]) -> Iterator[Call]:
         yield _call(start, start._replace(type="info"), invoked_s, math.inf)
 
 
-def _completes(end: Event, start: Event) -> bool:
+def _completes(end: JepsenOp, start: JepsenOp) -> bool:
     if end.type == "invoke" or end.function != start.function:
         return False
     same_argument = end.function not in WRITES or end.value in (None, start.value)
     return end.type != "ok" or (end.key == start.key and same_argument)
 
 
-def _call(start: Event, end: Event, invoked_s: float, completed_s: float) -> Call:
+def _call(start: JepsenOp, end: JepsenOp, invoked_s: float, completed_s: float) -> Call:
     is_read, known = start.function in ("read", "get"), end.type != "info"
     argument = None if is_read else _argument(start)
-    result = _result(end) if known else None
-    if _has_java_object((argument, result)):
+    response = _response(end) if known else None
+    if _has_java_object((argument, response)):
         raise error_at_line(end.line, "cannot compare a Java object by its address; convert it in the test's client")
     # For a missing key, some stores report the index of the whole store.
-    index = end.modify_index if is_read and result is not None else None
-    return Call(
-        start.process, start.function, argument, result, invoked_s, completed_s, start.key, known, read_index=index
-    )
+    version = None if not known or (is_read and response is None) else end.modify_index
+    return Call(start.process, start.function, argument, response, invoked_s, completed_s, start.key, known, version)
 
 
-def _argument(start: Event) -> Any:
+def _argument(start: JepsenOp) -> Any:
     if start.function not in ("set_all", "delete_all"):
         return start.value
     try:
@@ -310,12 +220,10 @@ def _argument(start: Event) -> Any:
         raise error_at_line(start.line, "a batch must be a vector of [key value expected-index]") from None
 
 
-def _result(end: Event) -> Any:
-    if end.function == "cas":
+def _response(end: JepsenOp) -> Any:
+    if end.function == "cas" or end.type == "fail":
         return end.type == "ok"
-    if end.type == "fail":
-        return Refused(end.modify_index)
-    return end.modify_index if end.function in WRITES else end.value
+    return None if end.function in WRITES else end.value
 
 
 def _has_java_object(value: Any) -> bool:
@@ -338,15 +246,8 @@ def jepsen(calls: Iterable[Call]) -> Iterator[str]:
         fields["value"] = call.response if kind == "ok" and call.function not in WRITES else call.value
         if kind == "fail":
             fields["error"] = REFUSED
-        modify_index = (
-            call.read_index
-            if call.function not in WRITES
-            else call.response.actual_index
-            if isinstance(call.response, Refused)
-            else call.response
-        )
-        if kind in ("ok", "fail") and call.function != "cas" and modify_index is not None:
-            fields["modify-index"] = modify_index
+        if kind in ("ok", "fail") and call.version is not None:
+            fields["modify-index"] = call.version
         yield _line(fields)
 
 
@@ -358,13 +259,8 @@ def porcupine(calls: Iterable[Call]) -> Iterator[str]:
         if kind == "info":
             continue
         value = (call.response or "") if kind == "ok" and call.function == "get" else call.value
-        fields = {
-            "process": process,
-            "type": Symbol(f":{kind}"),
-            "f": Symbol(f":{call.function}"),
-            "key": call.key or "",
-        }
-        yield _line(fields | {"value": value})
+        fields = {"process": process, "type": Symbol(f":{kind}"), "f": Symbol(f":{call.function}")}
+        yield _line(fields | {"key": call.key or "", "value": value})
 
 
 WRITERS = {"jepsen": jepsen, "porcupine": porcupine}
@@ -388,7 +284,7 @@ def _events_in_order(calls: Iterable[Call]) -> Iterator[tuple[float, str, int, C
             kind = "invoke"
         elif call.known:
             idle.setdefault(call.client, process_of[number])
-            kind = "fail" if call.response is False or isinstance(call.response, Refused) else "ok"
+            kind = "fail" if call.response is False else "ok"
         else:
             kind = "info"
         yield time_s, kind, process_of[number], call

@@ -12,21 +12,23 @@ from __future__ import annotations
 
 import bisect
 import heapq
+import itertools
 import math
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from bench.checkers.models import ILLEGAL, Call, Model
+from bench.checkers.models import ILLEGAL, Call
 from bench.checkers.order_search import Part
+from bench.workloads.key_value.model import enabling_kinds, kinds_of, observed_indexes, write_index
 
 
-def linearizes_in_log_order(part: Part, model: Model) -> bool:
+def linearizes_in_log_order(part: Part) -> bool:
     """Return whether the heuristic finds a legal order that respects the log indexes. Raises ModelFailedError."""
-    writes = _writes(part, model)
+    writes = _writes(part)
     if not any(write.acknowledged for write in writes.values()) or not _respects_real_time(tuple(writes.values())):
         return False
-    return _OrderBuilder(part, writes, model).succeeds()
+    return _OrderBuilder(part, writes).succeeds()
 
 
 class _Write(NamedTuple):
@@ -40,19 +42,19 @@ class _Write(NamedTuple):
     """When the write was first acknowledged or observed."""
 
 
-def _writes(part: Part, model: Model) -> Mapping[int, _Write]:
+def _writes(part: Part) -> Mapping[int, _Write]:
     """Return the writes by log index, in ascending order."""
     known = part.calls[: part.end]
     writes = {
-        rank: _Write(number, True, call.invoked_s, call.completed_s)
+        index: _Write(number, True, call.invoked_s, call.completed_s)
         for number, call in enumerate(known)
-        if (rank := model.rank(call)) is not None
+        if (index := write_index(call)) is not None
     }
     for number, call in enumerate(known):
-        for rank in model.seen(call):
-            write = writes.setdefault(rank, _Write(number, False, -math.inf, call.completed_s))
-            writes[rank] = write._replace(completed_s=min(write.completed_s, call.completed_s))
-    return {rank: writes[rank] for rank in sorted(writes)}
+        for index in observed_indexes(call):
+            write = writes.setdefault(index, _Write(number, False, -math.inf, call.completed_s))
+            writes[index] = write._replace(completed_s=min(write.completed_s, call.completed_s))
+    return {index: writes[index] for index in sorted(writes)}
 
 
 def _respects_real_time(order: Sequence[_Write]) -> bool:
@@ -97,20 +99,19 @@ class _OrderBuilder:
     Early placement can make another call illegal, so at a dead end the builder backtracks and places such writes late.
     """
 
-    def __init__(self, part: Part, writes: Mapping[int, _Write], model: Model) -> None:
+    def __init__(self, part: Part, writes: Mapping[int, _Write]) -> None:
         self._part = part
         self._writes = tuple(writes.values())
-        self._needed_labels = model.needed_labels
         self._eager = True
         positions = _Positions(self._writes)
-        ranked = {write.number for write in self._writes if write.acknowledged}
-        reads = (number for number in range(part.end) if number not in ranked)
-        self._read_windows = _read_windows(part, model, tuple(writes), reads, positions)
+        placed_by_index = {write.number for write in self._writes if write.acknowledged}
+        reads = (number for number in range(part.end) if number not in placed_by_index)
+        self._read_windows = _read_windows(part, tuple(writes), reads, positions)
         self._unknown: dict[Hashable, list[_Window]] = defaultdict(list)
-        """Writes of unknown outcome by `Model.write_labels`, in order of invocation."""
+        """Writes of unknown outcome by `kinds_of`, in order of invocation."""
         for number in range(part.end, len(part.calls)):
-            for label in model.write_labels(part.calls[number]):
-                self._unknown[label].append(_Window(number, *positions.of(part.calls[number])))
+            for kind in kinds_of(part.calls[number]):
+                self._unknown[kind].append(_Window(number, *positions.of(part.calls[number])))
         self._progress = _Progress(part.initial)
 
     def succeeds(self) -> bool:
@@ -186,20 +187,18 @@ class _OrderBuilder:
         return False
 
     def _candidate_writes(self, before: int, done: int) -> Iterator[int]:
-        """Yield writes of unknown outcome that may precede call `before`. The earliest per label is enough."""
+        """Yield writes of unknown outcome that may precede call `before`. The earliest per kind is enough."""
         progress, calls, bits = self._progress, self._part.calls, self._part.bits
         others = (read.number for read in progress.waiting if read.number != before)
         until_s = min(calls[number].completed_s for number in (before, *others))
-        for label in self._needed_labels(progress.state, calls[before]):
-            unused = (write for write in self._unknown.get(label, ()) if not progress.used & bits[write.number])
+        for kind in enabling_kinds(progress.state, calls[before]):
+            unused = (write for write in self._unknown.get(kind, ()) if not progress.used & bits[write.number])
             first = next(unused, None)
             if first is not None and first.after <= done and calls[first.number].invoked_s <= until_s:
                 yield first.number
 
 
-def _read_windows(
-    part: Part, model: Model, ranks: Sequence[int], numbers: Iterable[int], place: _Positions
-) -> Sequence[_Window]:
+def _read_windows(part: Part, indexes: Sequence[int], numbers: Iterable[int], place: _Positions) -> Sequence[_Window]:
     """Return the windows of the read-only calls, earliest first.
 
     A call follows the writes that it observed, and those observed by calls that completed before its invocation.
@@ -213,7 +212,7 @@ def _read_windows(
         while ended and ended[0][0] < call.invoked_s:
             min_after = max(min_after, heapq.heappop(ended)[1])
         after, until = place.of(call)
-        seen = [bisect.bisect(ranks, rank) for rank in model.seen(call)]
+        seen = [bisect.bisect(indexes, index) for index in observed_indexes(call)]
         windows.append(_Window(number, max(after, min_after, *seen), until))
         heapq.heappush(ended, (call.completed_s, windows[-1].after))
     return sorted(windows, key=lambda read: read.after)
@@ -226,18 +225,11 @@ class _Positions:
         completed = sorted((write.completed_s, place) for place, write in enumerate(writes))
         invoked = sorted((write.invoked_s, place) for place, write in enumerate(writes))
         self._completed_s = [at_s for at_s, _ in completed]
-        self._last = list(_running(max, [place + 1 for _, place in completed], 0))
+        self._last = list(itertools.accumulate((place + 1 for _, place in completed), max, initial=0))
         self._invoked_s = [at_s for at_s, _ in invoked]
-        self._first = list(_running(min, [place for _, place in reversed(invoked)], len(writes)))[::-1]
+        self._first = list(itertools.accumulate((place for _, place in invoked[::-1]), min, initial=len(writes)))[::-1]
 
     def of(self, call: Call) -> tuple[int, int]:
         """Return how many writes must precede the call, and how many may."""
         after = self._last[bisect.bisect_left(self._completed_s, call.invoked_s)]
         return after, self._first[bisect.bisect_right(self._invoked_s, call.completed_s)]
-
-
-def _running(best: Callable[[int, int], int], values: Sequence[int], result: int) -> Iterator[int]:
-    yield result
-    for value in values:
-        result = best(result, value)
-        yield result

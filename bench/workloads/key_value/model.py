@@ -1,4 +1,7 @@
-"""The model of a key-value store whose writes return their log index."""
+"""The model of a key-value store that reports log indexes as `Call.version`.
+
+The version of a refused write is the key's index: 0 if the key was absent, None if not reported (as for batches).
+"""
 
 from __future__ import annotations
 
@@ -8,18 +11,13 @@ from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from bench.checkers.models.model import ILLEGAL, READS, Call, Parts, expected_and_new, model_from_rules
-from bench.checkers.values import Symbol, text
-from bench.core.operations import Item
+from bench.checkers import models
+from bench.checkers.edn import Symbol, text
+from bench.checkers.models import ILLEGAL, Call, Model, Parts, Rule
+from bench.workloads.key_value.requests import Item
 
 MAX_VALUE_CHARS = 20
-
-
-class Refused(NamedTuple):
-    """The response to a conditional write whose condition was false."""
-
-    actual_index: int | None = None
-    """The key's modify_index: 0 if the key was absent, None if not reported (as for batches)."""
+READS = (*models.READS, "get_all")
 
 
 class VisibleWrite(NamedTuple):
@@ -161,13 +159,13 @@ def _or_illegal(log: StoreState | None) -> Any:
 def _write(log: StoreState, call: Call) -> Any:
     """Apply all items of a write, or none if a condition fails."""
     items = ITEMS[call.function](call)
-    if call.known and isinstance(call.response, Refused):
-        return _or_illegal(_refused(log, call, items, call.response.actual_index))
+    if _is_refused(call):
+        return _or_illegal(_refused(log, call, items, call.version))
     before = log.assume_match(items)
     if before is None or (call.function == "delete" and log.last_write_to(items[0].key) is None):
         return ILLEGAL
     narrowed = before.with_exclusions(log.exclusions)
-    return _or_illegal(narrowed and narrowed.after_write(items, call.response if call.known else None))
+    return _or_illegal(narrowed and narrowed.after_write(items, call.version if call.known else None))
 
 
 def _refused(log: StoreState, call: Call, items: Sequence[Item], actual_index: int | None) -> StoreState | None:
@@ -185,7 +183,7 @@ def _refused(log: StoreState, call: Call, items: Sequence[Item], actual_index: i
 def _get(log: StoreState, call: Call) -> Any:
     if not call.known:
         return log
-    narrowed = log.assuming_index(_key_of(call), call.read_index) if call.response == log.value(_key_of(call)) else None
+    narrowed = log.assuming_index(_key_of(call), call.version) if call.response == log.value(_key_of(call)) else None
     return _or_illegal(narrowed if narrowed is None or narrowed == log else narrowed.with_exclusions(log.exclusions))
 
 
@@ -205,17 +203,14 @@ def _append(log: StoreState, call: Call) -> Any:
 
 def _cas(log: StoreState, call: Call) -> Any:
     """Compare and set by value, like a register."""
-    expected, new = expected_and_new(call)
-    matches = log.value(_key_of(call)) == expected
-    if call.known and call.response is False:
-        return ILLEGAL if matches else log
-    return _write(log, call._replace(function="put", value=new, response=None)) if matches else ILLEGAL
+    new = models.compare_and_set(log.value(_key_of(call)), call)
+    if new is ILLEGAL or _is_refused(call):
+        return ILLEGAL if new is ILLEGAL else log
+    return _write(log, call._replace(function="put", value=new, response=None, version=None))
 
 
-def _is_read_only(call: Call) -> bool:
-    return call.function in READS or (
-        call.known and (isinstance(call.response, Refused) or (call.function == "cas" and call.response is False))
-    )
+def _is_refused(call: Call) -> bool:
+    return call.known and call.response is False
 
 
 def _legal_response(log: StoreState, call: Call) -> Any:
@@ -231,26 +226,24 @@ def _describe_key(log: StoreState, key: str) -> str:
     return f"no {key}" if write is None else f"{key} {write}".rstrip()
 
 
-def _index_of(call: Call) -> int | None:
-    return call.response if call.function in ITEMS and isinstance(call.response, int) else None
+def write_index(call: Call) -> int | None:
+    """Return the log index of an acknowledged write, if it was reported."""
+    return call.version if call.known and call.function in ITEMS and not _is_refused(call) else None
 
 
-def _indexes_seen(call: Call) -> Iterator[int]:
-    if call.read_index is not None:
-        yield call.read_index
-    if not call.known or call.function not in ITEMS:
-        return
-    if not isinstance(call.response, Refused):
+def observed_indexes(call: Call) -> Iterator[int]:
+    """Yield the log indexes of the writes that a call of known outcome has observed."""
+    if call.function in ITEMS and not _is_refused(call):
         yield from (item.expected_index for item in ITEMS[call.function](call) if item.expected_index)
-    elif call.response.actual_index and call.function not in BATCHES:
-        yield call.response.actual_index
+    elif call.version and call.function not in BATCHES and call.function in (*ITEMS, *models.READS):
+        yield call.version
 
 
 ANY = type("Any", (), {"__repr__": lambda _: "ANY"})()
 """A wildcard for a value."""
 
 
-def _kinds(call: Call) -> Iterator[Hashable]:
+def kinds_of(call: Call) -> Iterator[Hashable]:
     """Classify a write by function, key, expected index and value."""
     for item in ITEMS[call.function](call) if call.function in ITEMS else ():
         yield call.function, item.key, item.expected_index, item.value
@@ -258,7 +251,7 @@ def _kinds(call: Call) -> Iterator[Hashable]:
             yield call.function, item.key, item.expected_index, ANY
 
 
-def _enabling_kinds(log: StoreState, call: Call) -> Iterator[Hashable]:
+def enabling_kinds(log: StoreState, call: Call) -> Iterator[Hashable]:
     """Yield the kinds of write that could make the call legal. Single-key writes come before batches."""
     values = (call.response,) if call.function in ("get", "read") else (ANY, None)
     for key, value, function in itertools.product(keys_of(call), values, ITEMS):
@@ -289,12 +282,12 @@ def _resolve_from_reads(calls: Sequence[Call]) -> Sequence[Call]:
         return calls
     observed: dict[tuple[str, Any, int], float] = {}
     for call in calls:
-        if call.known and call.read_index is not None:
-            version = _key_of(call), call.response, call.read_index
+        if call.known and call.function in models.READS and call.version is not None:
+            version = _key_of(call), call.response, call.version
             observed[version] = min(call.completed_s, observed.get(version, math.inf))
     writers: dict[tuple[str, Any], list[int]] = defaultdict(list)
     for number, call in enumerate(calls):
-        if call.function in ITEMS and not isinstance(call.response, Refused):
+        if call.function in ITEMS and not _is_refused(call):
             for item in ITEMS[call.function](call):
                 writers[item.key, item.value].append(number)
     resolved = list(calls)
@@ -303,12 +296,12 @@ def _resolve_from_reads(calls: Sequence[Call]) -> Sequence[Call]:
         candidates = [
             (number, call)
             for number, call in candidates
-            if call.response in (None, index) and call.invoked_s <= read_completed_s
+            if call.version in (None, index) and call.invoked_s <= read_completed_s
         ]
         if len({_anonymize(call) for _, call in candidates}) == 1:
             number, call = candidates[0]
             ended_s = min(read_completed_s, call.completed_s) if call.known else read_completed_s
-            resolved[number] = call._replace(response=index, completed_s=ended_s, known=True)
+            resolved[number] = call._replace(version=index, completed_s=ended_s, known=True)
     return resolved
 
 
@@ -353,24 +346,21 @@ def keys_of(call: Call) -> tuple[str, ...]:
     return (_key_of(call),)
 
 
-kv = model_from_rules(
+RULES: Mapping[str, Rule] = {
+    **dict.fromkeys(ITEMS, _write),
+    **dict.fromkeys(models.READS, _get),
+    "get_all": _get_all,
+    "append": _append,
+    "cas": _cas,
+}
+store = Model(
     "kv",
     StoreState(),
-    {
-        **dict.fromkeys(ITEMS, _write),
-        "get": _get,
-        "read": _get,
-        "get_all": _get_all,
-        "append": _append,
-        "cas": _cas,
-    },
-    _is_read_only,
+    lambda state, call: RULES[call.function](state, call),
     _partition,
-    rank=_index_of,
-    expected_response=_legal_response,
-    seen=_indexes_seen,
-    write_labels=_kinds,
-    needed_labels=_enabling_kinds,
-    resolve_unknown=lambda calls: _resolve_from_reads(_without_unread_puts(calls)),
+    lambda call: call.function in READS or _is_refused(call),
+    frozenset(RULES),
+    _legal_response,
+    lambda calls: _resolve_from_reads(_without_unread_puts(calls)),
 )
-"""An initially empty key-value store. A write returns its log index or `Refused`."""
+"""An initially empty key-value store."""

@@ -1,0 +1,177 @@
+"""Sequential specifications that histories are checked against, and the calls that they accept.
+
+A model has an initial state and a `step` function, which returns the state after a call, or ILLEGAL if the call's
+response is impossible. For example:
+
+    def step(state, call):
+        match call.function:
+            case "push":
+                return (*state, call.value)
+            case "pop" if state and call.response == state[-1]:
+                return state[:-1]
+        return ILLEGAL
+
+    stack = Model("stack", (), step)
+
+States must be hashable and immutable. If `call.known` is false, the outcome is unknown: `step` must ignore
+`call.response` and return the effect that the call would have, or ILLEGAL if it could have none.
+
+Types must match: `1` equals neither `1.0` nor `true`. An EDN keyword is `bench.checkers.edn.Symbol(":a")`.
+EDN's `true` equals `True` but is not the same object.
+
+A history is linearizable if each object's subhistory is linearizable (Herlihy and Wing, 1990). A model's `partition`
+splits the calls by object, which makes the check much faster.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from bench.checkers.edn import text
+
+ILLEGAL: Any = type("Illegal", (), {"__repr__": lambda _: "ILLEGAL"})()
+"""The result of `step` for a call that is impossible in the given state."""
+READS = ("read", "get")
+MAX_VALUE_CHARS = 200
+
+
+class Call(NamedTuple):
+    """A client's call and its outcome."""
+
+    client: Hashable
+    function: str
+    value: Any = None
+    """The argument."""
+    response: Any = None
+    """The result; False if the call's condition did not hold."""
+    invoked_s: float = 0.0
+    completed_s: float = math.inf
+    """For an unknown outcome, when the client gave up; infinity if it is still waiting."""
+    key: str | None = None
+    """The object that the call addresses, if there are several."""
+    known: bool = True
+    """If false, the call may take effect at any time after its invocation, or never. Calls that definitely did not
+    happen are left out of a history."""
+    version: int | None = None
+    """The version, such as a log index, of the value that the call wrote or found. None if it was not reported."""
+    source: Any = None
+    """The record that the call was converted from."""
+
+    def __str__(self) -> str:
+        target = "" if self.key is None else f" {self.key}"
+        has_value = self.value is not None or self.function in ("write", "put")
+        value = f"{target and ' ='} {format_value(self.value)}" if has_value else ""
+        return f"{self.invoked_s:9.4f}  client {self.client} {self.function}{target}{value}: {self._outcome()}"
+
+    def _outcome(self) -> str:
+        if not self.known:
+            return "unknown"
+        outcome = f"returned {format_value(self.response)}"
+        if self.function not in READS and isinstance(self.response, bool | None):
+            outcome = "refused" if self.response is False else "ok"
+        at_index = "" if self.version is None else f" at index {self.version}"
+        return f"{outcome}{at_index}, completed at {self.completed_s:.4f}"
+
+
+def format_value(value: Any) -> str:
+    try:
+        shown = text(value)
+        return shown if len(shown) <= MAX_VALUE_CHARS else f"{shown[:MAX_VALUE_CHARS]}... ({len(shown)} characters)"
+    except Exception as error:  # noqa: BLE001  A user's state can raise anything.
+        return f"unprintable: {type(error).__name__}"
+
+
+Parts = Mapping[str, Sequence[Call]]
+Rule = Callable[[Any, Call], Any]
+"""A function that returns the state after a call, or ILLEGAL."""
+
+
+def by_key(calls: Sequence[Call]) -> Parts:
+    """Treat each key as a separate object."""
+    parts: dict[str, list[Call]] = defaultdict(list)
+    for call in calls:
+        parts["" if call.key is None else call.key].append(call)
+    return parts
+
+
+@dataclass(frozen=True)
+class Model:
+    """A sequential specification. All fields after `step` only make a check faster or its report clearer."""
+
+    name: str
+    initial: Hashable
+    step: Rule
+    partition: Callable[[Sequence[Call]], Parts] = lambda calls: {"": calls}
+    read_only: Callable[[Call], bool] = lambda _: False
+    """Returns whether the call never changes the state."""
+    operations: frozenset[str] = frozenset()
+    """The supported functions. If empty, `step` decides."""
+    expected_response: Callable[[Any, Call], Any] | None = None
+    """Returns the response that a read-only call would get in a state. Used in counterexamples."""
+    resolve_unknown: Callable[[Sequence[Call]], Sequence[Call]] = lambda calls: calls
+    """Resolves unknown outcomes from other calls, such as a read that saw the write."""
+    shortcut: Callable[[Any], bool] = lambda _: False
+    """Returns whether it has found a legal order for a `bench.checkers.order_search.Part`, which spares the search."""
+
+    def supports(self, call: Call) -> bool:
+        return not self.operations or call.function in self.operations
+
+
+# Simple objects, one per key
+
+
+def _simple(name: str, initial: Hashable, as_state: Callable[[Any], Any], **writes: Rule) -> Model:
+    """Return the model of an object that is read as a whole. `as_state` converts the response of a read."""
+
+    def step(state: Any, call: Call) -> Any:
+        if call.function not in READS:
+            return writes[call.function](state, call)
+        return state if not call.known or as_state(call.response) == state else ILLEGAL
+
+    def read_only(call: Call) -> bool:
+        return call.function in READS or (call.function == "cas" and call.known and call.response is False)
+
+    return Model(name, initial, step, by_key, read_only, frozenset((*READS, *writes)), lambda state, _: state)
+
+
+def _write(state: Any, call: Call) -> Any:
+    return call.value
+
+
+def compare_and_set(state: Any, call: Call) -> Any:
+    """Return the new value. The argument is (expected, new), and the response is whether it succeeded."""
+    if not isinstance(call.value, tuple | list) or len(call.value) != 2:
+        raise ValueError(f"a cas takes [expected new], not {text(call.value)}")
+    expected, new = call.value
+    if call.known and call.response is False:
+        return state if state != expected else ILLEGAL
+    return new if state == expected else ILLEGAL
+
+
+def _add(state: int, call: Call, sign: int = 1) -> Any:
+    """Add to the counter. A response, if there is one, must equal the new value."""
+    new = state + sign * (1 if call.value is None else call.value)
+    return new if not call.known or call.response is None or call.response == new else ILLEGAL
+
+
+register = _simple("register", None, lambda read: read, write=_write, put=_write, cas=compare_and_set)
+append = _simple(
+    "append",
+    (),
+    lambda read: isinstance(read, tuple | list | None) and tuple(read or ()),
+    append=lambda state, call: (*state, call.value),
+)
+counter = _simple(
+    "counter", 0, lambda read: 0 if read is None else read, add=_add, dec=lambda state, call: _add(state, call, -1)
+)
+set_model = _simple(
+    "set",
+    frozenset(),
+    lambda read: isinstance(read, tuple | list | frozenset | set | None) and frozenset(read or ()),
+    add=lambda state, call: state | {call.value},
+    remove=lambda state, call: state - {call.value},
+)

@@ -1,0 +1,68 @@
+"""The key-value workloads. They differ in their generators, and share their requests, final reads and checks.
+
+* `requests`, `generators`: what clients send.
+* `durability`: acknowledged writes survive.
+* `sessions`: stale reads return written values and never go back, batch reads are atomic, retries apply once.
+* `totals`: lists, counters and sets reflect the writes made to them.
+* `linearizability`: the history is linearizable. Uses `model` and `log_order`.
+* `histories`: the history by key. `history_formats`: the files of Jepsen and Porcupine.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import partial
+
+from bench.core.operations import Operation
+from bench.core.workload import Workload
+from bench.workloads.key_value import generators, sessions
+from bench.workloads.key_value.durability import acknowledged_writes_survive
+from bench.workloads.key_value.linearizability import linearizable
+from bench.workloads.key_value.requests import REQUEST_TYPES, Freshness, Get, GetAll, Put, acknowledged_keys
+from bench.workloads.key_value.totals import totals_add_up
+
+KEYS_PER_READ = 500
+CONSISTENCY = (
+    linearizable,
+    sessions.stale_reads_were_written,
+    sessions.reads_never_go_back,
+    sessions.batch_reads_are_atomic,
+    sessions.retried_writes_take_effect_once,
+    totals_add_up,
+)
+"""Checks that the responses to clients are consistent with each other."""
+CLIENTS = (acknowledged_writes_survive, *CONSISTENCY)
+"""Consistency plus durability, which needs the keys to be read back."""
+
+
+def _replica_reads(history: Iterable[Operation]) -> list[GetAll]:
+    keys = tuple(acknowledged_keys(history))
+    return [GetAll(keys[start : start + KEYS_PER_READ]) for start in range(0, len(keys), KEYS_PER_READ)]
+
+
+_workload = partial(
+    Workload,
+    final_reads=lambda history: [Get(key, Freshness.LINEARIZABLE) for key in acknowledged_keys(history)],
+    replica_reads=_replica_reads,
+    checks=CONSISTENCY,
+    final_checks=(acknowledged_writes_survive,),
+    probes=(
+        Put("end", "1", client_id="last wishes", sequence=1),
+        Get("end", Freshness.LINEARIZABLE),
+        Get("end", Freshness.LEASE),
+    ),
+    request_types=REQUEST_TYPES,
+)
+PLAIN, CAS, BATCHES = ("keys",), ("cas",), ("batches",)
+KEY_VALUE = (
+    _workload(name="keys", generator=lambda client, _: generators.distinct_writes(client, 0), needs=PLAIN),
+    _workload(name="plain", generator=generators.plain, needs=PLAIN),
+    _workload(name="register", generator=generators.register, needs=PLAIN + CAS),
+    _workload(name="append", generator=generators.lists, needs=PLAIN + CAS),
+    _workload(name="counter", generator=generators.counters, needs=PLAIN + CAS),
+    _workload(name="set", generator=generators.sets, needs=PLAIN + CAS),
+    _workload(name="batches", generator=generators.batches, needs=PLAIN + BATCHES),
+    _workload(name="bulk", generator=generators.bulk, needs=PLAIN + BATCHES),
+    _workload(name="mixed", generator=generators.mixed, needs=PLAIN + CAS + BATCHES),
+)
+"""Simplest first."""

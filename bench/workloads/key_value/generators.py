@@ -1,0 +1,169 @@
+"""The request generators of the key-value workloads. Each takes a client's number and its random generator."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Sequence
+from random import Random
+
+from bench.core.operations import Outcome
+from bench.core.workload import OpGenerator
+from bench.workloads.key_value.requests import (
+    MISMATCH,
+    Cas,
+    Delete,
+    DeleteAll,
+    Freshness,
+    Get,
+    GetAll,
+    Item,
+    Put,
+    SetAll,
+)
+
+PADDING_BYTES = (0,) * 17 + (300, 1500, 6000)
+"""Most values are far smaller than the message and link limits; a few exceed them."""
+PER_KEY = 40
+"""The number of steps after which a client moves to a new list, counter or set, to bound their size."""
+GROUPS, KEYS_PER_GROUP = 8, 16
+"""Each `bulk` client cycles through its groups of keys, writing one group per batch."""
+LIST, COUNTER, SET = "work.list", "work.counter", "work.set"
+"""Key prefixes by which `bench.workloads.key_value.totals` recognizes lists, counters and sets."""
+
+
+def _unique_value(client: int, count: int, rng: Random) -> str:
+    return f"{client}.{count}{'.' * rng.choice(PADDING_BYTES)}"
+
+
+def register(client: int, rng: Random) -> OpGenerator:
+    """Read, write and compare-and-set two keys. Using so few keeps contention high."""
+    seen: dict[str, int] = {}
+    for count in itertools.count(1):
+        chance, key = rng.random(), f"r{rng.randrange(2)}"
+        if chance < 0.3:
+            seen[key] = (yield Put(key, _unique_value(client, count, rng))).modify_index or 0
+        elif chance < 0.5:
+            seen[key] = (yield Cas(key, _unique_value(client, count, rng), seen.get(key, 0))).modify_index or 0
+        else:
+            yield Get(key, _strong_freshness(rng))
+
+
+def plain(client: int, rng: Random) -> OpGenerator:
+    """Read and write four keys unconditionally, which any store supports."""
+    for count in itertools.count(1):
+        key = f"p{rng.randrange(4)}"
+        yield Put(key, _unique_value(client, count, rng)) if rng.random() < 0.5 else Get(key, _strong_freshness(rng))
+
+
+def distinct_writes(series: int, client: int) -> OpGenerator:
+    """Write each key only once, so that every write can be verified afterwards."""
+    for count in itertools.count():
+        yield Put(f"w{series}-{client}-{count}", f"{client}-{count}")
+
+
+def lists(client: int, rng: Random) -> OpGenerator:
+    """Append unique elements to lists."""
+    return _read_modify_write(client, rng, LIST, lambda old, new: f"{old} {new}".strip())
+
+
+def counters(client: int, rng: Random) -> OpGenerator:
+    return _read_modify_write(client, rng, COUNTER, lambda old, _: str(int(old or "0") + 1))
+
+
+def sets(client: int, rng: Random) -> OpGenerator:
+    """Add unique elements to sets."""
+    return _read_modify_write(client, rng, SET, lambda old, new: " ".join([*sorted(old.split()), new]))
+
+
+def _read_modify_write(client: int, rng: Random, kind: str, change: Callable[[str, str], str]) -> OpGenerator:
+    """Apply `change` to shared keys with compare-and-set.
+
+    After a mismatch, the client reads the value and takes the index from the mismatch or the read. If the next CAS at
+    that index succeeds, the value it read was still current.
+    """
+    known: dict[str, tuple[str, int]] = {}
+    for count in itertools.count(1):
+        key = f"{kind}-{count // PER_KEY}-{rng.randrange(2)}"
+        if rng.random() < 0.3:
+            yield Get(key, _strong_freshness(rng) if rng.random() < 0.8 else Freshness.STALE)
+            continue
+        value, index = known.pop(key, ("", 0))
+        written = yield Cas(key, change(value, f"{client}.{count}"), index)
+        if written.outcome is Outcome.OK and written.modify_index is not None:
+            assert isinstance(written.request, Cas)
+            known[key] = written.request.value, written.modify_index
+        elif written.reason == MISMATCH and written.modify_index != 0:
+            read = yield Get(key, Freshness.LINEARIZABLE)
+            current_index = written.modify_index or read.modify_index
+            if read.outcome is Outcome.OK and current_index:
+                known[key] = read.value or "", current_index
+
+
+def batches(client: int, rng: Random) -> OpGenerator:
+    """Write two of three keys atomically, and read all three atomically."""
+    seen: dict[str, int] = {}
+    for count in itertools.count(1):
+        chance, pair = rng.random(), rng.sample(("b0", "b1", "b2"), 2)
+        if chance < 0.5:
+            yield from _set_batch(pair, _unique_value(client, count, rng), seen, conditional=rng.random() < 0.5)
+        elif chance < 0.6:
+            yield DeleteAll(tuple(map(Item, pair)))
+            seen |= dict.fromkeys(pair, 0)
+        elif chance < 0.8:
+            yield GetAll(("b0", "b1", "b2"))
+        else:
+            yield Get(pair[0], _strong_freshness(rng))
+
+
+def bulk(client: int, rng: Random) -> OpGenerator:
+    """Load the disks with large conditional batches on the client's own keys, with occasional reads."""
+    indexes: dict[int, int] = {}
+    """The log index of each group's last write, if known."""
+    for count in itertools.count():
+        group = count % GROUPS
+        keys = [f"bulk-{client}-{group}-{number}" for number in range(KEYS_PER_GROUP)]
+        expected = indexes.pop(group, None)
+        written = yield SetAll(tuple(Item(key, f"{count}".ljust(200, "."), expected) for key in keys))
+        if written.outcome is Outcome.OK and written.modify_index is not None:
+            indexes[group] = written.modify_index
+        if rng.random() < 0.05:
+            yield Get(rng.choice(keys), _strong_freshness(rng))
+
+
+def mixed(client: int, rng: Random) -> OpGenerator:
+    """Send every kind of write and read to a few keys. All batches share one key."""
+    seen: dict[str, int] = {}
+    """The last modify_index seen for each key; 0 if absent."""
+    for count in itertools.count(1):
+        chance, key = rng.random(), f"k{rng.randrange(4)}"
+        value = _unique_value(client, count, rng)
+        if chance < 0.25:
+            seen[key] = (yield Put(key, value)).modify_index or 0
+        elif chance < 0.45:
+            seen[key] = (yield Cas(key, value, seen.get(key, 0))).modify_index or 0
+        elif chance < 0.5:
+            yield Delete(key)
+            seen[key] = 0
+        elif chance < 0.55:
+            yield Delete(key, seen.get(key, 0))
+        elif chance < 0.6:
+            yield from _set_batch((key, "both"), value, seen, conditional=rng.random() < 0.5)
+        elif chance < 0.62:
+            yield DeleteAll((Item(key), Item("both")))
+            seen |= {key: 0, "both": 0}
+        elif chance < 0.65:
+            yield GetAll((key, "both"))
+        elif chance < 0.95:
+            yield Get(key, _strong_freshness(rng))
+        else:
+            yield Get(key)
+
+
+def _set_batch(batch: Sequence[str], value: str, seen: dict[str, int], *, conditional: bool) -> OpGenerator:
+    items = tuple(Item(key, value, seen.get(key, 0) if conditional else None) for key in batch)
+    operation = yield SetAll(items)
+    seen.update(dict.fromkeys(batch, operation.modify_index or 0))
+
+
+def _strong_freshness(rng: Random) -> Freshness:
+    return rng.choice((Freshness.LINEARIZABLE, Freshness.LEASE))

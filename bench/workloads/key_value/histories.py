@@ -1,0 +1,112 @@
+"""The history of a run by key, which the checks of durability, sessions and totals share."""
+
+from __future__ import annotations
+
+import bisect
+import math
+from collections import defaultdict
+from collections.abc import Callable, Mapping
+from typing import NamedTuple
+
+from bench.checkers.clocks import drift_bounded_until_s
+from bench.checkers.fault_coverage import duplicated_writes
+from bench.core.evidence import STARTS, Evidence
+from bench.core.operations import Operation, Outcome
+from bench.workloads.key_value.requests import Freshness, Get, WriteRequest, split_by_key
+
+RESTART_EVENTS = ("kill", "died", "shut_down", "restart", "start")
+
+
+class Effect(NamedTuple):
+    """A change of one key that a write has made, or may have made."""
+
+    write: Operation
+    value: str | None
+    """None for a deletion."""
+    acknowledged: bool
+    log_index: int | None = None
+
+
+class Read(NamedTuple):
+    """A successful read of one key."""
+
+    operation: Operation
+    value: str | None
+    is_fresh: bool
+    """Whether it must reflect all writes acknowledged before its invocation."""
+
+
+class KeyHistory:
+    """The single-key operations on one key, in order of completion."""
+
+    def __init__(self, key: str) -> None:
+        self.key = key
+        self.reads: list[Read] = []
+        self.writes: list[tuple[Operation, str | None]] = []
+        """Every write with its value, even if it failed."""
+        self.acknowledged: list[Effect] = []
+        self.effects: dict[str | None, list[Effect]] = {}
+        """The certain and possible effects, by value."""
+
+    def add_write(self, write: Operation, value: str | None, *, duplicated: bool) -> None:
+        self.writes.append((write, value))
+        if write.ok:
+            self.acknowledged.append(Effect(write, value, True, write.modify_index))
+            self.effects.setdefault(value, []).append(self.acknowledged[-1])
+        if write.outcome is Outcome.UNKNOWN or duplicated:
+            self.effects.setdefault(value, []).append(Effect(write, value, False))
+
+
+def key_histories(evidence: Evidence) -> Mapping[str, KeyHistory]:
+    """Return each key's history. Cached on the evidence, because splitting costs as much as most checks."""
+    histories: dict[str, KeyHistory] | None = vars(evidence).get(__name__)
+    if histories is None:
+        histories, is_fresh, duplicated = {}, fresh_reads(evidence), duplicated_writes(evidence)
+        for part in (part for operation in evidence.history for part in split_by_key(operation)):
+            (key,) = part.request.objects
+            history = histories.get(key) or histories.setdefault(key, KeyHistory(key))
+            if isinstance(part.request, WriteRequest):
+                history.add_write(part, part.request.items[0].value, duplicated=duplicated(part))
+            elif part.ok:
+                history.reads.append(Read(part, part.value, is_fresh(part)))
+        vars(evidence)[__name__] = histories
+    return histories
+
+
+def fresh_reads(evidence: Evidence) -> Callable[[Operation], bool]:
+    """Return a predicate for reads that must reflect all earlier acknowledged writes.
+
+    A lease read qualifies only if it completed while clock drift was bounded.
+    """
+    until_s = {Freshness.STALE: -math.inf, Freshness.LEASE: drift_bounded_until_s(evidence)}
+    return lambda op: isinstance(op.request, Get) and op.completed_s < until_s.get(op.request.freshness, math.inf)
+
+
+class Replicas:
+    """The times at which each node restarted, after which it may serve older data, and at which it had converged."""
+
+    def __init__(self, evidence: Evidence) -> None:
+        self._restarts_s: dict[str, list[float]] = defaultdict(list)
+        self._converged: dict[str, list[tuple[float, float]]] = defaultdict(list)
+        for record in evidence.timeline:
+            if record["event"] in RESTART_EVENTS:
+                self._restarts_s[record["node"]].append(record["at_s"])
+            for node in record["nodes"] if record["event"] == "agreed" else ():
+                self._converged[node].append((record["at_s"], record["since_s"]))
+        for node, trace in evidence.traces.items():
+            self._restarts_s[node] += [record["at_s"] for record in trace if record["event"] in STARTS]
+        for times in self._restarts_s.values():
+            times.sort()
+
+    def incarnation(self, operation: Operation) -> tuple[str, int] | None:
+        """Return the incarnation that served the operation, or None if the node may have restarted during it."""
+        restarts_s = self._restarts_s[operation.node]
+        before = bisect.bisect_right(restarts_s, operation.invoked_s)
+        return (operation.node, before) if before == bisect.bisect_right(restarts_s, operation.completed_s) else None
+
+    def converged_since(self, read: Operation) -> float:
+        """Return the time by which the read's node had all acknowledged writes, or -infinity if it restarted since."""
+        earlier = [times for times in self._converged[read.node] if times[0] <= read.invoked_s]
+        if not earlier or any(earlier[-1][0] <= at_s <= read.completed_s for at_s in self._restarts_s[read.node]):
+            return -math.inf
+        return earlier[-1][1]

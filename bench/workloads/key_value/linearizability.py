@@ -1,0 +1,71 @@
+"""The check that a key-value history is linearizable. Stale reads and batch reads are left to `sessions`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from bench.checkers import models
+from bench.checkers.calls import as_calls, check_calls, violation
+from bench.checkers.fault_coverage import duplicated_writes
+from bench.checkers.models import Call, Model
+from bench.checkers.stable_storage import assumes_stable_storage
+from bench.core.evidence import Evidence
+from bench.core.operations import Operation
+from bench.core.verdict import Finding
+from bench.workloads.key_value.histories import fresh_reads
+from bench.workloads.key_value.log_order import linearizes_in_log_order
+from bench.workloads.key_value.model import store, write_index
+from bench.workloads.key_value.requests import NO_KEY, Cas, Delete, Get, Put, WriteRequest
+
+CHECK = "linearizable"
+
+kv = replace(store, shortcut=linearizes_in_log_order)
+MODELS: Mapping[str, Model] = {
+    model.name: model for model in (models.register, kv, models.append, models.counter, models.set_model)
+}
+"""The models by their name on the command line."""
+
+
+@assumes_stable_storage
+def linearizable(evidence: Evidence) -> Finding:
+    """Check that writes and fresh reads are linearizable, with the writes in log order."""
+    is_fresh = fresh_reads(evidence)
+    operations = (op for op in evidence.history if isinstance(op.request, WriteRequest) or is_fresh(op))
+    calls = list(calls_of(operations, duplicated_writes(evidence)))
+    for higher, lower in _out_of_log_order(kv.resolve_unknown(calls)):
+        reason = f"index {higher.version} was acknowledged at {higher.completed_s:.4f}, and index {lower.version} "
+        reason += f"belongs to a write invoked at {lower.invoked_s:.4f}"
+        return replace(violation(CHECK, reason, higher.source, lower.source), at_s=lower.completed_s)
+    return check_calls(CHECK, calls, kv)
+
+
+def calls_of(
+    operations: Iterable[Operation], duplicated: Callable[[Operation], bool] = lambda _: False
+) -> Iterator[Call]:
+    """Yield the calls of `as_calls`, with the key taken out of the arguments as the `kv` model expects."""
+    for call in as_calls(operations, duplicated):
+        if call.known and call.source.reason == NO_KEY:
+            call = call._replace(version=0)
+        match call.source.request:
+            case Get(key=key):
+                yield call._replace(key=key, value=None, version=None if call.response is None else call.version)
+            case Put(key=key, value=value) | Delete(key=key, expected_index=value):
+                yield call._replace(key=key, value=value)
+            case Cas(key=key):
+                yield call._replace(function="cas_index", key=key, value=call.value[1:])
+            case _:
+                yield call
+
+
+def _out_of_log_order(calls: Sequence[Call]) -> Iterator[tuple[Call, Call]]:
+    """Yield pairs of writes, of any keys, in which the first completed before the second but has no lower index."""
+    writes = [(call, index) for call in calls if (index := write_index(call)) is not None]
+    waiting = sorted(writes, key=lambda write: write[0].completed_s)[::-1]
+    highest = None
+    for call, index in sorted(writes, key=lambda write: write[0].invoked_s):
+        while waiting and waiting[-1][0].completed_s < call.invoked_s:
+            done = waiting.pop()
+            highest = done if highest is None or done[1] > highest[1] else highest
+        if highest is not None and index <= highest[1]:
+            yield highest[0], call

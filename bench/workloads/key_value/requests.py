@@ -1,0 +1,239 @@
+"""The requests of a key-value store. A key's *index* is the log index of its last write, or 0 if it is absent."""
+
+from __future__ import annotations
+
+import unicodedata
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from enum import StrEnum
+from typing import Any, ClassVar
+
+import msgspec
+
+from bench.core.operations import Access, Operation, Outcome, Request, Response
+from bench.core.phrases import short
+from faults.errors import UserError
+
+MISMATCH, NO_KEY = "cas mismatch", "key not found"
+"""The reasons for which the store refuses a write."""
+MAX_KEYS_SHOWN = 4
+RESERVED_KEYS = (".", "..")
+"""Path segments that URL normalization removes."""
+NON_TEXT_CATEGORIES = ("Cc", "Cs", "Zl", "Zp")
+"""Unicode categories of control characters, surrogates and line separators."""
+MAX_KEY_BYTES = 4096
+"""In bytes of UTF-8. Percent-encoding can triple the size, and servers accept URLs of about 16 KiB."""
+
+
+class Freshness(StrEnum):
+    """The consistency level of a read."""
+
+    STALE = "stale"
+    """A value that the key had at some time: any node answers from its own state."""
+    LEASE = "lease"
+    """Linearizable while clocks run at about the same rate: the leader answers under its lease."""
+    LINEARIZABLE = "linearizable"
+    """Sees every write that was acknowledged before the read was invoked."""
+
+
+class Item(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The change of one key by a write."""
+
+    key: str
+    value: str | None = None
+    """None deletes the key."""
+    expected_index: int | None = None
+    """The index that the key must have; None for any."""
+
+    def describe(self) -> str:
+        condition = "" if self.expected_index is None else f" if its index is {self.expected_index}"
+        return f"{self.key if self.value is None else f'put {self.key} = {short(self.value)}'}{condition}"
+
+
+class _OnKeys(Request, frozen=True, tag_field="ask", tag=str.lower, gc=False):
+    REFUSALS: ClassVar[tuple[str, ...]] = (MISMATCH, NO_KEY)
+
+    def validate(self) -> None:
+        for key in self.objects:
+            check_key(key)
+        Request.validate(self)
+
+
+class WriteRequest(_OnKeys, frozen=True, gc=False):
+    """An atomic change of one or more keys. It has no effect if any expected index does not match.
+
+    The client function returns the write's index or True, or else a false value if the store refused the write.
+    """
+
+    @property
+    def items(self) -> tuple[Item, ...]:
+        return (Item(*self.arguments),)
+
+    @property
+    def objects(self) -> tuple[str, ...]:
+        return tuple(item.key for item in self.items)
+
+    def describe(self) -> str:
+        changes = [item.describe() for item in self.items]
+        return f"delete {_listed(changes)}" if isinstance(self, Delete | DeleteAll) else _listed(changes, "; ")
+
+    def response_to(self, result: Any, functions: Collection[str]) -> Response:
+        if result:
+            return Response(Outcome.OK, modify_index=None if result is True else _require(result, int))
+        is_conditional = any(item.expected_index is not None for item in self.items)
+        return Response(Outcome.FAILED, MISMATCH if is_conditional else NO_KEY)
+
+
+class Put(WriteRequest, frozen=True, gc=False):
+    function: ClassVar[str] = "put"
+    key: str
+    value: str
+
+    def response_to(self, result: Any, functions: Collection[str]) -> Response:
+        return Response(Outcome.OK, modify_index=_require(result, int) if "cas" in functions else None)
+
+
+class Cas(WriteRequest, frozen=True, gc=False):
+    """A compare-and-set: a put that requires the key's index to be `expected_index`."""
+
+    function: ClassVar[str] = "cas"
+    key: str
+    value: str
+    expected_index: int
+
+
+class Delete(WriteRequest, frozen=True, gc=False):
+    """A delete, conditional on the key's index if `expected_index` is set. The store refuses it for an absent key."""
+
+    function: ClassVar[str] = "delete"
+    key: str
+    expected_index: int | None = None
+
+    @property
+    def items(self) -> tuple[Item, ...]:
+        return (Item(self.key, None, self.expected_index),)
+
+
+class SetAll(WriteRequest, frozen=True, gc=False):
+    function: ClassVar[str] = "set_all"
+    items: tuple[Item, ...]
+
+
+class DeleteAll(WriteRequest, frozen=True, gc=False):
+    function: ClassVar[str] = "delete_all"
+    items: tuple[Item, ...]
+
+
+class Get(_OnKeys, frozen=True, gc=False):
+    """A read of one key. Its result is the value, or None if the key is absent."""
+
+    function: ClassVar[str] = "get"
+    key: str
+    freshness: Freshness = Freshness.STALE
+
+    @property
+    def access(self) -> Access:
+        return Access.STALE_READ if self.freshness is Freshness.STALE else Access.FRESH_READ
+
+    @property
+    def objects(self) -> tuple[str, ...]:
+        return (self.key,)
+
+    def describe(self) -> str:
+        return f"{self.freshness} get {self.key}".removeprefix("stale ")
+
+    def client_arguments(self) -> Iterable[Any]:
+        return self.key, self.access is Access.FRESH_READ
+
+    def response_to(self, result: Any, functions: Collection[str]) -> Response:
+        value, index = result if "cas" in functions and isinstance(result, tuple) else (result, None)
+        return Response(Outcome.OK, result=_require(value, str), modify_index=_require(index, int))
+
+
+class GetAll(_OnKeys, frozen=True, gc=False):
+    """An atomic, possibly stale read of several keys. Its result maps the existing ones to their values."""
+
+    function: ClassVar[str] = "get_all"
+    access: ClassVar[Access] = Access.STALE_READ
+    keys: tuple[str, ...]
+
+    @property
+    def objects(self) -> tuple[str, ...]:
+        return self.keys
+
+    def describe(self) -> str:
+        return f"get {_listed(self.keys)}"
+
+    def response_to(self, result: Any, functions: Collection[str]) -> Response:
+        pairs = (_require(result, dict) or {}).items()
+        return Response(Outcome.OK, result={_require(key, str): _require(value, str) for key, value in pairs})
+
+
+ReadRequest = Get | GetAll
+REQUEST_TYPES = (Put, Get, Cas, Delete, SetAll, DeleteAll, GetAll)
+
+
+def _listed(parts: Sequence[str], separator: str = ", ") -> str:
+    more = f" and {len(parts) - MAX_KEYS_SHOWN} more" if len(parts) > MAX_KEYS_SHOWN else ""
+    return f"{separator.join(parts[:MAX_KEYS_SHOWN])}{more}"
+
+
+def _require(result: Any, kind: type) -> Any:
+    result = result.decode(errors="replace") if isinstance(result, bytes) else result
+    if result is not None and (not isinstance(result, kind) or isinstance(result, bool)):
+        raise ValueError(f"{kind.__name__} or None")
+    return result
+
+
+def check_key(key: str) -> str:
+    """Return the key. Raises UserError if it cannot be used in a URL or printed on one line."""
+    # isprintable() is a fast path: checking each character is slow.
+    is_text = key.isprintable() or all(unicodedata.category(char) not in NON_TEXT_CATEGORIES for char in key)
+    if not key or key in RESERVED_KEYS or not is_text:
+        raise UserError(f"invalid key {key!r}: must not be empty, . or .., or contain control characters")
+    if len(key) * 4 > MAX_KEY_BYTES and (size := len(key.encode())) > MAX_KEY_BYTES:
+        raise UserError(f"invalid key {key[:20]!r}...: it has {size} bytes; use at most {MAX_KEY_BYTES}")
+    return key
+
+
+def split_by_key(operation: Operation) -> Iterator[Operation]:
+    """Split an operation into single-key operations. Yields nothing for a request of another workload.
+
+    Batches are atomic, so per-key checks can treat their parts as ordinary operations.
+    """
+    match operation.request:
+        case Put() | Cas() | Delete() | Get():
+            yield operation
+        case WriteRequest(items=items):
+            for item in items:
+                yield msgspec.structs.replace(operation, request=_single_key_write(item))
+        case GetAll(keys=keys):
+            for key in keys:
+                response = operation.response._replace(result=operation.values.get(key))
+                yield msgspec.structs.replace(operation, request=Get(key), response=response)
+
+
+def _single_key_write(item: Item) -> WriteRequest:
+    if item.value is None:
+        return Delete(item.key, item.expected_index)
+    return Put(item.key, item.value) if item.expected_index is None else Cas(item.key, item.value, item.expected_index)
+
+
+def acknowledged_keys(history: Iterable[Operation]) -> list[str]:
+    """Return the distinct keys of all acknowledged writes."""
+    writes = (op.request for op in history if op.ok and isinstance(op.request, WriteRequest))
+    return list(dict.fromkeys(key for write in writes for key in write.objects))
+
+
+def not_served(op: Operation, blockers: str) -> str:
+    """Return the error message for a get, put or delete that failed or found no key. `blockers` names the faults."""
+    (key,), is_read = op.request.objects, isinstance(op.request, Get)
+    detail = f"{(op.response.message or op.reason).rstrip('.')}{blockers and f' ({blockers})'}"
+    if op.ok or op.reason == NO_KEY:
+        return f"there is no key {key}"
+    if op.outcome is Outcome.FAILED:
+        hint = "--consistency default needs no leader" if is_read else "retry once there is a leader"
+        return f"{op.node} refused: {detail}; nothing was {'read' if is_read else 'changed'}, {hint}"
+    if is_read:
+        return f"{op.node} did not respond: {detail}; nothing was read, try another node with --node"
+    hint = f"check with: python -m bench get {key} --consistency consistent"
+    return f"{op.node} did not confirm: {detail}; {op.request.describe()} may or may not have happened, {hint}"

@@ -1,0 +1,159 @@
+"""Guarantees that hold even with stale reads: written values, monotonic and atomic reads, exactly-once retries.
+
+A stale read returns the state that its node has applied. That state never goes back within one incarnation, and a
+batch read sees it at a single instant.
+
+The value that a read returns bounds the log index it was served at: from the index of that value's write until the
+next acknowledged write of the key. A value that was written twice gives no bound. Neither does a missing key, if it may
+have been deleted.
+"""
+
+from __future__ import annotations
+
+import bisect
+import math
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
+
+from bench.checkers.calls import violation
+from bench.checkers.stable_storage import assumes_stable_storage
+from bench.core.evidence import Evidence
+from bench.core.operations import Access, Operation
+from bench.core.phrases import counted, short
+from bench.core.verdict import Finding, Verdict
+from bench.workloads.key_value.histories import KeyHistory, Read, Replicas, key_histories
+from bench.workloads.key_value.requests import Get, GetAll
+
+
+class Span(NamedTuple):
+    """The inclusive range of log indexes at which a key may have had a value."""
+
+    first: int
+    last: float
+
+
+UNBOUNDED = Span(0, math.inf)
+
+
+class BoundedRead(NamedTuple):
+    """A successful read, with the bounds that each key puts on the node's applied index."""
+
+    operation: Operation
+    spans: Mapping[str, Span]
+
+    @property
+    def first(self) -> int:
+        return max((span.first for span in self.spans.values()), default=0)
+
+    @property
+    def last(self) -> float:
+        return min((span.last for span in self.spans.values()), default=math.inf)
+
+
+def stale_reads_were_written(evidence: Evidence) -> Finding:
+    """Check that each stale read returns the value of a write that was invoked before the read completed."""
+    check = "stale_reads_were_written"
+    reads = [pair for pair in _in_order(evidence) if pair[1].operation.request.access is Access.STALE_READ]
+    for history, (read, value, _) in reads:
+        invoked_s = [effect.write.invoked_s for effect in history.effects.get(value, ())]
+        if value is not None and not any(at_s <= read.completed_s for at_s in invoked_s):
+            why = f"was not written until {min(invoked_s):.4f}" if invoked_s else "no client wrote"
+            observation = f"{read.node} read {history.key} = {short(value)!r} at {read.completed_s:.4f}"
+            return violation(check, f"{observation}, which {why}", read)
+    return Finding(check, Verdict.VALID, f"{counted(len(reads), 'stale read')}, none of an unwritten value")
+
+
+@assumes_stable_storage
+def reads_never_go_back(evidence: Evidence) -> Finding:
+    """Check that successive reads from one incarnation of a node never return an older state."""
+    check = "reads_never_go_back"
+    reads, replicas = list(_bounded_reads(evidence, Get, GetAll)), Replicas(evidence)
+    by_completion = iter(sorted(reads, key=lambda read: read.operation.completed_s))
+    newest: dict[tuple[str, int] | None, BoundedRead] = {}
+    earlier = next(by_completion, None)
+    for read in sorted(reads, key=lambda read: read.operation.invoked_s):
+        while earlier is not None and earlier.operation.completed_s < read.operation.invoked_s:
+            incarnation = replicas.incarnation(earlier.operation)
+            if incarnation is not None and newest.setdefault(incarnation, earlier).first < earlier.first:
+                newest[incarnation] = earlier
+            earlier = next(by_completion, None)
+        former = newest.get(replicas.incarnation(read.operation))
+        if former is not None and read.last < former.first:
+            reason = f"{read.operation.node} returned a value written at index {former.first}, then one last valid "
+            return violation(check, f"{reason}at index {read.last:g}", former.operation, read.operation)
+    return Finding(check, Verdict.VALID, f"{counted(len(reads), 'read')}, monotonic on each node")
+
+
+@assumes_stable_storage
+def batch_reads_are_atomic(evidence: Evidence) -> Finding:
+    """Check that each batch read returns values that existed together at one instant."""
+    check = "batch_reads_are_atomic"
+    reads = list(_bounded_reads(evidence, GetAll))
+    for read in reads:
+        if read.first > read.last:
+            newer = max(read.spans, key=lambda key: read.spans[key].first)
+            older = min(read.spans, key=lambda key: read.spans[key].last)
+            reason = f"{read.operation.node} returned {newer} as written at index {read.first}, but {older} as "
+            return violation(check, f"{reason}last valid at index {read.last:g}", read.operation)
+    return Finding(check, Verdict.VALID, f"{counted(len(reads), 'read')} of several keys, all atomic")
+
+
+@assumes_stable_storage
+def retried_writes_take_effect_once(evidence: Evidence) -> Finding:
+    """Check that a retried write with a request ID takes effect at most once (thesis 6.3).
+
+    Its value must not reappear after being overwritten, and must never appear if the write was refused.
+    """
+    check = "retried_writes_take_effect_once"
+    retried: dict[tuple[str, str | None], Operation] = {}
+    for key, history in key_histories(evidence).items():
+        writers = Counter(value for _, value in history.writes)
+        unique = ((write, value) for write, value in history.writes if writers[value] == 1)
+        retried |= {(key, value): write for write, value in unique if len(write.tries) > 1 and write.is_final}
+    for history, read in _in_order(evidence) if retried else ():
+        write = None if read.value is None else retried.get((history.key, read.value))
+        if write is not None and (why := _why_invisible(write, read, history)):
+            reason = f"{history.key} = {read.value!r} was sent {len(write.tries)} times, {why}, but was read at "
+            return violation(check, f"{reason}{read.operation.completed_s:.4f}", write, read.operation)
+    return Finding(check, Verdict.VALID, f"{counted(len(retried), 'retried write')}, none applied twice")
+
+
+def _in_order(evidence: Evidence) -> list[tuple[KeyHistory, Read]]:
+    """Return the reads of all keys in order of completion."""
+    reads = ((history, read) for history in key_histories(evidence).values() for read in history.reads)
+    return sorted(reads, key=lambda pair: pair[1].operation.completed_s)
+
+
+def _why_invisible(write: Operation, read: Read, history: KeyHistory) -> str:
+    """Return why the read must not see the write's value, or an empty string."""
+    if not write.ok:
+        return f"was refused ({write.reason})"
+    for other, _, _, index in history.acknowledged if read.is_fresh else ():
+        if (index or 0) > (write.modify_index or math.inf) and other.completed_s < read.operation.invoked_s:
+            return f"was overwritten at index {index}"
+    return ""
+
+
+def _bounded_reads(evidence: Evidence, *kinds: type[Get | GetAll]) -> Iterator[BoundedRead]:
+    spans = {key: _spans(history) for key, history in key_histories(evidence).items() if history.reads}
+    for read in evidence.history:
+        if read.ok and isinstance(read.request, kinds):
+            values = {read.request.key: read.value} if isinstance(read.request, Get) else read.values
+            yield BoundedRead(read, {key: spans[key].get(values.get(key), UNBOUNDED) for key in read.request.objects})
+
+
+def _spans(history: KeyHistory) -> dict[str | None, Span]:
+    """Return the span of each value that has bounds. None stands for the missing key."""
+    written = sorted(effect.log_index for effect in history.acknowledged if effect.log_index is not None)
+
+    def span_from(index: int) -> Span:
+        place = bisect.bisect_right(written, index)
+        return Span(index, written[place] - 1 if place < len(written) else math.inf)
+
+    spans: dict[str | None, Span] = {} if None in history.effects else {None: span_from(0)}
+    for value, effects in history.effects.items():
+        index, *others = {effect.log_index for effect in effects}
+        if value is not None and index is not None and not others:
+            spans[value] = span_from(index)
+    return spans
