@@ -26,7 +26,6 @@ from bench.core.verdict import Fingerprint, Verdict, Visibility
 from bench.report import terminal
 from bench.runs.store import CASE, SMALLEST
 from bench.search.cases import SearchSpace
-from bench.search.dask_cluster import dask_runner, dask_workers
 from bench.search.explore import Search
 from bench.systems import BUILT_IN
 from faults.errors import UserError
@@ -117,28 +116,22 @@ def _describe_cases(space: SearchSpace, seeds: Sequence[int]) -> str:
 
 def _explore(out: Console, search: Search, dask: str | None, limit_s: float) -> None:
     """Run the search and show its progress. Prints the totals even after Ctrl-C."""
-    world, campaign, printed_s, reported = search.world, search.campaign, time.monotonic(), set[Fingerprint]()
+    campaign, printed_s, reported = search.campaign, time.monotonic(), set[Fingerprint]()
     if campaign:
-        folder = campaign.folder(world.runs)
+        folder = campaign.folder(search.world.runs)
         _progress(f"{counted(count(search.seeds), 'seed')} to run; the same command resumes from {folder}")
     with ExitStack() as stack:
-        if dask is None or not search.seeds:
-            results = search.run(stack.enter_context(world.workers(world.TASKS_PER_WORKER)), world.run, limit_s)
-        else:
-            results = search.run(
-                stack.enter_context(dask_workers(dask, world, _progress)), dask_runner(search), limit_s
-            )
         stack.callback(_print_total, out, search)
+        workers = stack.enter_context(search.workers(dask, _progress))
         status = stack.enter_context(out.status("exploring"))
-        for trials in stack.enter_context(closing(results)):
+        for trials in stack.enter_context(closing(search.run(workers, limit_s))):
             for trial in trials:
                 print_trial(out, trial)
             for failure in search.total.failures:
                 if campaign and failure.finding.fingerprint not in reported:
                     reported.add(failure.finding.fingerprint)
-                    print_lines(
-                        out, f"{next(terminal.finding(failure.finding))}\n  {replay_command(campaign, failure)}"
-                    )
+                    headline = next(terminal.finding(failure.finding))
+                    print_lines(out, f"{headline}\n  {replay_command(campaign, failure)}")
             status.update(progress := f"exploring: {count(search.total.seeds)} of {count(search.seeds)} seeds")
             if not out.is_terminal and time.monotonic() > printed_s + PIPED_PROGRESS_EVERY_S:
                 _progress(progress)
@@ -159,9 +152,7 @@ def _print_total(out: Console, search: Search) -> None:
 def _shrink_each(out: Console, search: Search, limit_ms: int | None) -> None:
     for failure in (failure for failure in search.result.failures if not failure.is_shrunk):
         if (failed := search.stored_trial(failure, partial(follow, out))) is None:
-            print_lines(
-                out, f"not shrinking {failure.finding.fingerprint}: it did not recur when its case was replayed"
-            )
+            print_lines(out, f"not shrinking {failure.finding.fingerprint}: it did not recur in a replay")
             continue
         with preserving_interrupt():  # Ctrl-C saves the smallest case so far, and then ends the loop.
             search.add_shrunk(shrink_and_print(out, search.world, failed, limit_ms))

@@ -12,10 +12,7 @@ from urllib.parse import urlsplit
 
 from bench.core.phrases import counted
 from bench.runs.manifest import code_digest
-from bench.search.explore import UPDATE_HINT, Search, why_incompatible
 from bench.search.pool import Workers
-from bench.search.remote import RemoteRunner
-from bench.search.trial import RunCase
 from bench.search.worlds import World
 from faults.errors import UserError
 from faults.signals import handled
@@ -26,6 +23,7 @@ LOCAL = "local"
 LOOPBACK = ("127.0.0.1", "::1", "localhost")
 RESPONSE_TIMEOUT_S = 20.0
 MAX_PARALLEL_CHECKS = 64
+UPDATE_HINT = "install the same version of the bench there, and restart it"
 DASK_SETTINGS = {
     "distributed.scheduler.worker-ttl": "30s",
     "distributed.worker.profile.enabled": False,
@@ -62,15 +60,9 @@ def dask_workers(address: str, world: World, report: Callable[[str], None]) -> I
         _check_scheduler(client)
         executor = _CompatibleWorkers(client, report)
         try:
-            yield Workers(executor, lambda: executor.poll() * world.TASKS_PER_WORKER)
+            yield Workers(executor, lambda: executor.poll() * world.TASKS_PER_WORKER, _scratch)
         except KilledWorker as error:
             raise UserError("several workers died on the same seeds; see their logs, then run again") from error
-
-
-def dask_runner(search: Search) -> RunCase:
-    """Return the function that runs the search's cases on a Dask worker."""
-    world = search.world
-    return world.run if world.IS_DETERMINISTIC else RemoteRunner(world, search.bundle, search.space.without, _scratch)
 
 
 def _scratch() -> str:
@@ -93,6 +85,11 @@ def _local_cluster(jobs: int) -> Iterator[Any]:
             client = Client(**addresses, n_workers=jobs, threads_per_worker=1, silence_logs=logging.CRITICAL)
         with client:
             yield client
+
+
+def why_incompatible(code: str) -> str | None:
+    """Compare this process's sources with a digest. Other sources would give other results for the same seed."""
+    return None if code_digest() == code else f"its sources have the digest {code_digest()}, not {code}; {UPDATE_HINT}"
 
 
 def _check_scheduler(client: Any) -> None:

@@ -6,6 +6,7 @@ import math
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, wait
+from contextlib import AbstractContextManager
 
 import msgspec
 
@@ -15,9 +16,10 @@ from bench.runs import case_file
 from bench.runs.manifest import code_digest
 from bench.search.campaign import Campaign, Exploration, Failure
 from bench.search.cases import SearchSpace
+from bench.search.dask_cluster import dask_workers, why_incompatible
 from bench.search.pool import Workers
 from bench.search.reductions import size
-from bench.search.remote import receive
+from bench.search.remote import RemoteRunner, receive
 from bench.search.trial import RunCase, Trial
 from bench.search.worlds import World
 from bench.systems.bundle import Bundle
@@ -27,7 +29,6 @@ CHUNK_CPU_S = 2.0
 POLL_S = 1.0
 SAVE_EVERY_S = 5.0
 MAX_UNKNOWN_AT_START = 10
-UPDATE_HINT = "install the same version of the bench there, and restart it"
 
 
 class Search:
@@ -40,13 +41,13 @@ class Search:
         self, space: SearchSpace, world: World, seeds: Ranges, *, shard: Ranges = (), keep_going: bool = False
     ) -> None:
         self.space, self.world, self._shard = space, world, shard or seeds
-        self.bundle = Bundle.of(space.system)
+        self._bundle = Bundle.of(space.system)
         self.total = Exploration()
         """The result of this search, without a campaign's earlier ones."""
         self.stored: list[Trial] = []
         """The failed trials that have a stored run."""
         self.campaign = (
-            Campaign(code_digest(), self.bundle.digest, space, seeds).save(world.runs) if keep_going else None
+            Campaign(code_digest(), self._bundle.digest, space, seeds).save(world.runs) if keep_going else None
         )
         self.seeds = difference(self._shard, self.result.seeds)
         """The seeds to run."""
@@ -65,11 +66,20 @@ class Search:
         """Whether a seed of this shard is done, now or earlier."""
         return difference(self._shard, self.result.seeds) != self._shard
 
-    def run(self, workers: Workers, run_case: RunCase, limit_s: float = math.inf) -> Generator[list[Trial], None, None]:
+    def workers(self, dask: str | None, report: Callable[[str], None]) -> AbstractContextManager[Workers]:
+        """Start workers on this machine, or use the Dask cluster at this address (`dask_workers`)."""
+        if dask is None or not self.seeds:
+            return self.world.workers(self.world.TASKS_PER_WORKER)
+        return dask_workers(dask, self.world, report)
+
+    def run(self, workers: Workers, limit_s: float = math.inf) -> Generator[list[Trial], None, None]:
         """Run the seeds for about `limit_s`, and yield the new trials at least every `POLL_S`.
 
         A campaign is saved now and then, at each new kind of violation, and when the generator is closed.
         """
+        run_case: RunCase = self.world.run
+        if workers.scratch and not self.world.IS_DETERMINISTIC:  # A simulated case needs no files, and leaves none.
+            run_case = RemoteRunner(self.world, self._bundle, self.space.without, workers.scratch)
         saved_s = time.monotonic()
         try:
             for trials in self._results(workers, run_case, time.monotonic() + limit_s):
@@ -167,8 +177,3 @@ def run_chunk(code: str, seeds: Iterable[int], space: SearchSpace, run_case: Run
         if trials[-1].violation and not keep_going:
             break
     return trials
-
-
-def why_incompatible(code: str) -> str | None:
-    """Compare this process's sources with a digest. Other sources would give other results for the same seed."""
-    return None if code_digest() == code else f"its sources have the digest {code_digest()}, not {code}; {UPDATE_HINT}"

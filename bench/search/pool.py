@@ -19,6 +19,8 @@ class Workers(NamedTuple):
     executor: Executor
     capacity: Callable[[], int]
     """Returns the number of tasks to keep in flight. It may change, as when workers come and go."""
+    scratch: Callable[[], str] | None = None
+    """For workers that may lack this machine's files: a function that returns their folder for temporary ones."""
 
     def map(self, run: Callable[[Case], T], cases: Iterable[Case], *, in_order: bool = False) -> Iterator[T]:
         """Run the cases, at most `capacity` ahead of the consumer. Yield each result when it is ready, or in order."""

@@ -28,7 +28,6 @@ class RemoteRunner:
     without: frozenset[str]
     """The capabilities that the search does not use. The worker must have all others."""
     scratch: Callable[[], str]
-    """Returns the worker's folder for temporary files."""
 
     def __call__(self, case: Case) -> Trial:
         multiprocessing.current_process().daemon = False  # A daemon, such as Dask's worker, may not have children.

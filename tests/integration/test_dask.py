@@ -19,7 +19,7 @@ from bench.live.waiting import wait_until
 from bench.runs import store
 from bench.runs.manifest import ROOT, SOURCES
 from bench.search.cases import SearchSpace
-from bench.search.dask_cluster import dask_runner, dask_workers
+from bench.search.dask_cluster import dask_workers
 from bench.search.explore import Search
 from bench.search.pool import THIS_PROCESS
 from bench.search.worlds import Live, Simulated
@@ -62,13 +62,13 @@ def test_campaign_survives_a_lost_worker_and_skips_one_with_other_sources(
     search, expected = (Search(SEARCH, Simulated(tmp_path / runs), ((0, 99),), keep_going=True) for runs in "ab")
     with dask_workers(address, search.world, reports.append) as workers:
         wait_until(lambda: workers.capacity() and "install the same version" in str(reports), "both workers", 60)
-        trials = search.run(workers, dask_runner(search))
+        trials = search.run(workers)
         first.send_signal(signal.SIGSTOP)
         assert not next(trials)
         first.kill()
         python(worker, ROOT)
         list(trials)
-    list(expected.run(THIS_PROCESS, expected.world.run))
+    list(expected.run(THIS_PROCESS))
     assert search.result == expected.result
 
 
@@ -84,7 +84,7 @@ def test_description_reaches_a_worker_by_content_and_the_failing_run_comes_back(
     search = Search(space, Live(tmp_path / "runs", jobs=1), ((1, 1),), keep_going=True)
     shutil.rmtree(toys)
     with dask_workers("local", search.world, lambda _: None) as workers:
-        list(search.run(workers, dask_runner(search)))
+        list(search.run(workers))
     (run,) = store.runs_in(tmp_path / "runs").runs
     assert ("panic: at every start" in search.result.failures[0].finding.reason, run.manifest.verdict) == (
         True,

@@ -74,7 +74,7 @@ def explore(seeds: range, space: SearchSpace, jobs: int = 1) -> Exploration:
     world = Simulated(visibility=space.visibility, jobs=jobs)
     search = Search(space, world, ranges_of(seeds))
     with world.workers() as workers:
-        list(search.run(workers, world.run))
+        list(search.run(workers))
     return search.total
 
 
