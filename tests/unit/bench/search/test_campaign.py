@@ -117,7 +117,8 @@ def test_other_options_or_sources_start_another_campaign(tmp_path: Path, monkeyp
     command = f"{EXPLORE} --seeds 1 --shard 1/1"
     bench(tmp_path, command)
     assert output(tmp_path, f"{command} --live-faults")["schedules"] == 1
-    monkeypatch.setattr("bench.search.explore.code_digest", lambda: "changed")
+    for module in ("explore", "dask_cluster"):
+        monkeypatch.setattr(f"bench.search.{module}.code_digest", lambda: "changed")
     assert output(tmp_path, command)["schedules"] == 1
     assert "form 3 campaigns" in bench(tmp_path, f"runs merge {tmp_path}").output
 
