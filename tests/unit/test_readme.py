@@ -16,7 +16,7 @@ from bench.systems import find_system
 from bench.workloads import WORKLOADS
 from tests.docs import PAGES, ROOT, commands, missing_lines, pages_with, write_files
 
-ALL_TEXT = "\n".join(PAGES.values())
+ALL_TEXT = "\n".join(text for page, text in PAGES.items() if "CHANGELOG" not in str(page))
 
 
 def test_exactly_the_variables_in_the_code_are_documented() -> None:
