@@ -96,7 +96,9 @@ def test_times_are_relative_to_zero_and_keep_raw_clock(tmp_path: Path) -> None:
     ]
 
 
-def test_without_a_file_nothing_is_written() -> None:
+def test_without_a_file_records_are_not_even_read() -> None:
+    records = iter([FIRST])
     trace = Trace(None)
-    trace.write([FIRST])
+    trace.write(records)
     trace.close()
+    assert list(records) == [FIRST]
