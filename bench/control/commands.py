@@ -8,7 +8,7 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
-from bench.control.background import BackgroundScenario, BackgroundWorkload
+from bench.control.background import BackgroundWorkload
 from bench.control.event_feed import EventFeed
 from bench.core.cluster import NodeStatus, leader_among, members_of
 from bench.core.operations import AdminRequest, Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
@@ -25,10 +25,8 @@ from faults.nodes import NodeKind, NodeState
 VALID_STATES = {"kill": ("running", "paused"), "stop": ("running",), "pause": ("running",), "resume": ("paused",)}
 """The node states in which each command has an effect. It is rejected in any other state."""
 
-HARMLESS = ("status", "resolve", "get", "workload", "scenario", "scenarios")
-"""Commands that cannot make a running scenario fail. `put` and `delete` can: they may change a key that it reads."""
 NAMES = (
-    *HARMLESS,
+    *("status", "resolve", "get", "workload"),
     *("kill", "stop", "power-off", "restart", "pause", "resume", "disk", "clock"),
     *("isolate", "split", "cut", "delay", "limit", "heal"),
     *("put", "delete", "member", "down"),
@@ -53,7 +51,6 @@ class Commands:
         self._on_down = on_down
         self._on_change = on_change
         self._workload = BackgroundWorkload(cluster)
-        self._scenario = BackgroundScenario(cluster)
         self.feed = EventFeed(cluster.recording.log, cluster.timeline)
         self.table = {name: self._command(name) for name in NAMES}
 
@@ -65,8 +62,6 @@ class Commands:
 
         def perform(request: msgspec.Struct) -> dict[str, Any]:
             n_warnings, n_records = len(self._cluster.warnings), len(self._cluster.timeline)
-            if name not in HARMLESS:
-                self._scenario.record_interference(name)
             try:
                 return {**method(**msgspec.structs.asdict(request)), "warnings": self._cluster.warnings[n_warnings:]}
             finally:
@@ -117,7 +112,6 @@ class Commands:
             "groups": groups_of(cluster.nodes, [link for link in state if state[link].cut]),
             **cluster.monitoring_status(),
             "clients": self._workload.state(),
-            "scenario": self._scenario.state(),
             "events": [(event.at_s, event.source, event.message) for event in self.feed.after(0)[-STATUS_EVENTS:]],
             "folder": str(recording.folder),
             "log": str(recording.log),
@@ -134,13 +128,6 @@ class Commands:
         else:
             self._workload.start(require_known("workload", workload, WORKLOADS), clients, rate_per_s)
         return self._workload.state()
-
-    def scenario(self, scenario: str) -> dict[str, Any]:
-        self._scenario.start(scenario)
-        return self._scenario.state()
-
-    def scenarios(self) -> dict[str, Any]:
-        return {"descriptions": self._scenario.descriptions()}
 
     def resolve(self, node: str) -> dict[str, Any]:
         return {"node": self._cluster.resolve(node)}

@@ -45,7 +45,7 @@ def batches(cluster: Cluster) -> None:
     assert not gone.values
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["batches"], fresh=True)
+@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["batches"])
 def batches_across_leaders(cluster: Cluster) -> None:
     """Batches stay atomic when leaders are killed: each node has either all keys of a batch or none."""
     with cluster.working([_distinct_batches(client) for client in range(3)]) as load:

@@ -113,7 +113,7 @@ def _assert_monotonic_reads(cluster: Cluster, load: Workers, seen: dict[str, int
         )
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], needs=["cas", "delete"], fresh=True)
+@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], needs=["cas", "delete"])
 def compare_and_set(cluster: Cluster) -> None:
     """A compare-and-set takes effect if the expected version matches, and changes nothing otherwise."""
 
@@ -131,7 +131,7 @@ def compare_and_set(cluster: Cluster) -> None:
     assert read.value == "c"
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], needs=["cas"], fresh=True)
+@scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], needs=["cas"])
 def cas_race(cluster: Cluster) -> None:
     """Only one of several concurrent compare-and-sets on a version succeeds, even across a leader change."""
     with cluster.working([_racing_cas("x") for _ in range(3)]) as load:
@@ -166,7 +166,6 @@ def _racing_cas(key: str) -> OpGenerator:
     each={"mode": list(Mode)},
     needs=["deduplication", "transfer"],
     settings=FREQUENT_SNAPSHOTS,
-    fresh=True,
 )
 def retries_take_effect_once(cluster: Cluster, mode: Mode) -> None:
     """A write retried after a lost response takes effect once, on any leader (thesis 6.3).

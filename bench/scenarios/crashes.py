@@ -236,7 +236,6 @@ def killed_afterwards(cluster: Cluster, node: str) -> None:
     checks=[*SAFETY, *CONSISTENCY],
     each={"then": [stays_hung, killed_afterwards]},
     needs=["slow_disk", "lease"],
-    fresh=True,
 )
 def hung_disk(cluster: Cluster, then: Callable[[Cluster, str], None]) -> None:
     """A leader with a hung disk stops reporting itself leader when its lease expires, and another takes over."""

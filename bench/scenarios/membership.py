@@ -122,7 +122,7 @@ def graceful_rolling_restart(cluster: Cluster) -> None:
             write_then_restart(cluster, load, node)
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["upgrades"], fresh=True)
+@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["upgrades"])
 def rolling_upgrade(cluster: Cluster) -> None:
     """Upgrading each node in turn under load, with a kill of the leader after each, loses no acknowledged write."""
     with verified_writes(cluster) as load:
@@ -133,7 +133,7 @@ def rolling_upgrade(cluster: Cluster) -> None:
             write_then_restart(cluster, load, cluster.kill(cluster.wait_for_leader()))
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["leave"], fresh=True)
+@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["leave"])
 def leave_during_partition(cluster: Cluster) -> None:
     """Removing a follower while it is cut off loses no acknowledged write."""
     with verified_writes(cluster) as load:

@@ -53,8 +53,6 @@ class Scenario:
     """Wall-clock time limit, for simulated runs too."""
     starts_nodes: bool = True
     """Whether the bench starts the nodes. If False the scenario does, for example through `play_faults`."""
-    fresh: bool = False
-    """Whether the scenario needs its own cluster, because it requires an empty one or leaves it broken."""
     file: Path | None = None
     """The user's file, or None for a built-in scenario."""
 
@@ -89,7 +87,6 @@ def scenario(
     settings: Settings | None = None,
     limit_s: float = LIMIT_S,
     starts_nodes: bool = True,
-    fresh: bool = False,
     each: Mapping[str, Sequence[Any]] | None = None,
 ) -> Callable[[ScenarioBody], ScenarioBody]:
     """Declare a function as a scenario. The first line of its docstring states the property under test.
@@ -122,7 +119,6 @@ def scenario(
                 settings=settings or Settings(),
                 limit_s=limit_s,
                 starts_nodes=starts_nodes,
-                fresh=fresh,
             )
             validate(variant)
             variants.append(variant)

@@ -133,8 +133,7 @@ def test_log_scrolls_to_new_lines_until_the_user_scrolls_up(page: Page) -> None:
     below = "log.scrollHeight - log.scrollTop - log.clientHeight"
     while evaluate("log.scrollHeight - log.clientHeight") < 100:
         add_events()
-    page.find("#scenarios summary").click()
-    page.until(lambda: page.browser.find_elements(By.CSS_SELECTOR, "#scenario option"), "the box of the log is smaller")
+    page.browser.execute_script("document.querySelector('#log').style.maxHeight = '80px'")  # The box shrinks.
     add_events()
     page.until(lambda: evaluate(below) < 2, "the newest line is visible")
     page.browser.execute_script("document.querySelector('#log').scrollTop = 0")
@@ -166,14 +165,6 @@ def test_workload_form_starts_and_stops_clients(page: Page) -> None:
     page.until(lambda: not page.find("#rate").text.startswith("0 "), "writes are acknowledged")
     page.find("#stop-workload").click()
     page.until(lambda: status()["clients"]["workload"] is None, "they have stopped")
-
-
-def test_scenario_form_runs_a_scenario(page: Page) -> None:
-    page.find("#scenarios summary").click()
-    page.until(lambda: page.browser.find_elements(By.CSS_SELECTOR, "#scenario option"), "there are scenarios")
-    Select(page.find("#scenario select")).select_by_visible_text("three_nodes")
-    page.find("#scenario button").click()
-    page.until(lambda: page.find("#verdict").text == "three_nodes: VALID", "the scenario passes")
 
 
 @pytest.mark.long

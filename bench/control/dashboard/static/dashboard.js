@@ -45,7 +45,7 @@ function show(newer) {
   if (first) build();
   $("#leader").textContent = headline();
   document.title = `${$("#leader").textContent} · Raft bench`;
-  showActivity(cluster.clients, cluster.scenario);
+  showActivity(cluster.clients);
   showAlerts(cluster);
   cluster.nodes.forEach(showNode);
   for (const button of $("#matrix").querySelectorAll("button")) showLink(button);
@@ -103,11 +103,9 @@ function shape(name, attributes, ...inside) {
   return element;
 }
 
-function showActivity({ workload, clients, acknowledged_per_s: rate }, { scenario, verdict, reason }) {
+function showActivity({ workload, clients, acknowledged_per_s: rate }) {
   const work = workload ? ` · ${clients} clients running: ${workload}` : "";
   $("#rate").textContent = `${rate} writes acknowledged in the last second${work}`;
-  const outcome = verdict ? `: ${verdict}${verdict === "VALID" ? "" : `, ${reason}`}` : " is running";
-  $("#verdict").textContent = scenario ? `${scenario}${outcome}` : "";
 }
 
 /** Show the firing alerts. `prometheus` is a URL, the reason why it exited, or null. */
@@ -276,12 +274,6 @@ function drop({ node, x, y }) {
   partition(left.filter((group) => group.length));
 }
 
-async function offerScenarios() {
-  const choice = $("#scenario select"), result = choice.length ? null : await command("scenarios");
-  for (const [name, title] of Object.entries(result?.descriptions ?? {})) choice.append(create("option", { text: name, title }));
-  $("#description").textContent = choice.selectedOptions[0]?.title ?? "";
-}
-
 function onSubmit(selector, act) {
   $(selector).addEventListener("submit", (event) => {
     event.preventDefault();
@@ -297,13 +289,10 @@ $("#stop-workload").addEventListener("click", () => command("workload"));
 $("#source").addEventListener("change", filterLog);
 $("#log").addEventListener("scroll", onScroll);
 new ResizeObserver(scrollToNewest).observe($("#log"));
-$("#scenarios").addEventListener("toggle", offerScenarios);
-$("#scenario").addEventListener("change", offerScenarios);
 $("#nodes").addEventListener("click", ({ target }) => {
   if (target.matches("button")) command(target.textContent, { node: target.closest("tr").dataset.node });
 });
 onSubmit("#split", ({ groups }) => partition(groups.trim().split(/\s+/).map((group) => group.split(","))));
-onSubmit("#scenario", (args) => command("scenario", args));
 onSubmit("#workload", ({ workload, clients, rate_per_s }) =>
   command("workload", { workload, clients: Number(clients), rate_per_s: Number(rate_per_s) }));
 

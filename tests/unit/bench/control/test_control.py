@@ -14,12 +14,10 @@ from flask.testing import FlaskClient
 
 from bench.control import registry
 from bench.control.api import LoopbackServer, control_app
-from bench.control.background import BackgroundScenario
 from bench.control.client import send_command
 from bench.control.commands import Command, Commands
 from bench.control.dashboard.cache import Cache
 from bench.control.dashboard.pages import MAX_STREAMS, cluster_blueprint
-from bench.core.operations import Outcome
 from bench.live.cluster import LiveCluster
 from faults.links import Kind, Link, Mode
 
@@ -167,28 +165,6 @@ def test_only_commands_that_change_the_cluster_notify_pages() -> None:
     cluster.copy_disk.side_effect = lambda node: cluster.timeline.append({"event": "copied"}) or node
     perform(kind(node="n1", action="copy"))
     assert changes == [1]
-
-
-@pytest.mark.parametrize(
-    ("command", "arguments", "interferes"),
-    [
-        ("kill", {"node": "n1"}, True),
-        ("put", {"key": "x", "value": "1"}, True),
-        ("delete", {"key": "x"}, True),
-        ("get", {"key": "x"}, False),
-    ],
-)
-def test_faults_and_writes_interfere_with_a_scenario_but_reads_do_not(
-    monkeypatch: pytest.MonkeyPatch, command: str, arguments: dict[str, str], interferes: bool
-) -> None:
-    recorded: list[str] = []
-    monkeypatch.setattr(BackgroundScenario, "record_interference", lambda _, command: recorded.append(command))
-    cluster = mock_cluster(nodes=["n1"])
-    cluster.state.return_value = "running"
-    cluster.redirecting_client.return_value.call.return_value.outcome = Outcome.OK
-    kind, perform = Commands(cluster, lambda _: None).table[command]
-    perform(kind(**arguments))
-    assert recorded == [command] * interferes
 
 
 @pytest.mark.parametrize(

@@ -11,18 +11,15 @@ from typing import Any
 import pytest
 
 from bench.checkers import SAFETY
-from bench.core.case import Case, Settings, plan
+from bench.core.case import Case, plan
 from bench.core.cluster import ViolationError
 from bench.core.schedule import Clients, Cut, Drift, Schedule
 from bench.core.verdict import Verdict
-from bench.live import capabilities as live
 from bench.report.terminal import explain
-from bench.runs import runner
 from bench.runs.checking import recheck
 from bench.runs.runner import run_case, run_scenario
 from bench.runs.store import read
 from bench.scenarios import SCENARIOS, Scenario
-from bench.scenarios.steps import write_more
 from bench.simulated import cluster as simulated
 from bench.simulated.cluster import SimulatedCluster
 from bench.simulated.invariants import Invariants
@@ -40,30 +37,6 @@ def test_scenario_is_valid(scenario: Scenario, tmp_path: Path) -> None:
     finished = run_scenario(scenario, runs=tmp_path, world="simulated", seed=SEED)
     assert finished.verdict in (Verdict.VALID, Verdict.SKIPPED), explain(finished.stored)
     assert recheck(read(finished.folder)).agrees
-
-
-def can_reuse_cluster(scenario: Scenario) -> bool:
-    """Return whether the scenario can run on a reused simulated cluster."""
-    cannot = {*live.UNSUPPORTED, *simulated.UNSUPPORTED}
-    return not (scenario.fresh or scenario.spare or cannot.intersection(scenario.needs)) and scenario.starts_nodes
-
-
-REUSABLE = {
-    member.family: member
-    for member in SCENARIOS.values()
-    if can_reuse_cluster(member) and member.settings == Settings()
-}
-
-
-@pytest.mark.parametrize("scenario", REUSABLE.values(), ids=REUSABLE.keys())
-@pytest.mark.long
-def test_scenario_is_valid_on_a_reused_cluster(scenario: Scenario) -> None:
-    with SimulatedCluster(scenario.plan(seed=SEED)) as cluster:
-        with cluster.workload("mixed") as load:
-            write_more(cluster, load)
-        cluster.wait_until_converged()
-        findings = [runner.play(scenario, cluster) for _ in range(2)]
-    assert {finding.verdict for finding in findings} == {Verdict.VALID}, findings
 
 
 def make_scenario(play: Callable[..., None], **more: Any) -> Scenario:
