@@ -15,7 +15,7 @@ from bench.commands.options import runs_folder, state_folder, system_option
 from bench.commands.output import console
 from bench.monitoring.prometheus import find_prometheus
 from bench.runs.manifest import code_digest
-from bench.systems import BUILT_IN, SHIPPED, SYSTEMS, find_system, versions_of
+from bench.systems import NAMES, find_system, versions_of
 from faults import syscall_probe, wall_clock
 from faults.errors import UserError
 from faults.install import VARIABLE, configured_server, describe_sources
@@ -32,7 +32,7 @@ def doctor_command(system: str | None) -> None:
     for heading in ("item", "", "detail"):
         table.add_column(heading, overflow="fold")
     rows = [*_environment(), *map(_system, versions_of(system) if system else ())]
-    systems = map(_system, () if system else (*SYSTEMS, *SHIPPED))
+    systems = map(_system, () if system else NAMES)
     sources = [(f"toxiproxy-server: {name}", found, detail) for name, found, detail in describe_sources()]
     for group, missing_colour in (
         (rows, "red"),
@@ -51,7 +51,7 @@ def doctor_command(system: str | None) -> None:
 def _system(name: str) -> tuple[str, bool, str]:
     try:
         with console(stderr=True).status(escape(f"looking for {name}")):
-            detail = "built in" if name == BUILT_IN else find_system(name).installation(lambda _: None)
+            detail = find_system(name).installation(lambda _: None)
     except UserError as error:
         return f"system {name}", False, str(error)
     return f"system {name}", True, detail

@@ -15,7 +15,7 @@ from bench.control import registry
 from bench.core.case import PROFILES
 from bench.core.verdict import Visibility
 from bench.corpus import BUGS
-from bench.systems import BUILT_IN, CANNOT_SIMULATE, SHIPPED, SYSTEMS, find_system
+from bench.systems import BUILT_IN, CANNOT_SIMULATE, NAMES, find_system
 from faults.errors import UserError, require_known, require_utf8
 from faults.links import Mode
 
@@ -70,7 +70,7 @@ def profile_option(default: str) -> Callable[[F], F]:
 system_option = click.option(
     "--system",
     callback=lambda _context, _option, name: name and find_system(name).name,
-    help=f"The system under test: {', '.join((*SYSTEMS, *SHIPPED))}, or your own (mydb.toml, mydb/, mydb.py). "
+    help=f"The system under test: {', '.join(NAMES)}, or your own (mydb.toml, mydb/). "
     "A version or an option follows after @: etcd@3.5.2, nats@sync=always.",
 )
 flaw_option = click.option(

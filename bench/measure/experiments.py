@@ -7,6 +7,7 @@ import tempfile
 import time
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager
+from http import HTTPStatus
 from pathlib import Path
 from typing import NamedTuple
 
@@ -135,7 +136,7 @@ def _lose_leader(cluster: LiveCluster, fault: Fault) -> list[float]:
 
 def _writer(cluster: LiveCluster) -> Writer:
     addresses = {node: cluster.node_plan(node).client for node in cluster.nodes}
-    return Writer(addresses, _puts(cluster), cluster.system.is_acknowledged)
+    return Writer(addresses, _puts(cluster))
 
 
 def _responses(cluster: LiveCluster, clients: int) -> Generator[TimedResponse, None, None]:
@@ -143,7 +144,7 @@ def _responses(cluster: LiveCluster, clients: int) -> Generator[TimedResponse, N
     with closing(drive(leader, _puts(cluster), connections=clients)) as responses:
         for response in itertools.islice(responses, WARM_UP_WRITES, None):
             # Rejections are fast and would skew the result.
-            if not cluster.system.is_acknowledged(response.status):
+            if response.status != HTTPStatus.OK:
                 raise UserError(f"a write failed with status {response.status}; measure again on a less busy machine")
             yield response
 

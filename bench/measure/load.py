@@ -16,7 +16,8 @@ import selectors
 import socket
 import threading
 import time
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from collections.abc import Generator, Iterable, Iterator, Mapping
+from http import HTTPStatus
 from typing import NamedTuple, Self
 
 from faults.links import Address
@@ -102,16 +103,13 @@ class Writer:
     If that node stops responding, the client tries all nodes in turn without waiting for pending writes.
     """
 
-    def __init__(
-        self, nodes: Mapping[str, Address], requests: Iterator[bytes], is_acknowledged: Callable[[int], bool]
-    ) -> None:
+    def __init__(self, nodes: Mapping[str, Address], requests: Iterator[bytes]) -> None:
         self.acknowledged: list[Acknowledged] = []
         """In response order."""
         self._nodes = nodes
         self._rotation = dict.fromkeys(nodes)
         """The nodes, least recently tried first."""
         self._requests = requests
-        self._is_acknowledged = is_acknowledged
         self._selector = selectors.DefaultSelector()
         self._idle: dict[str, list[Connection]] = {node: [] for node in nodes}
         self._pending: dict[Connection, str] = {}
@@ -185,7 +183,7 @@ class Writer:
             node = self._pending.pop(connection)
             self._pending_since_s[node] = -math.inf
             self._idle[node].append(connection)
-            if self._is_acknowledged(response.status):
+            if response.status == HTTPStatus.OK:
                 self.acknowledged.append(Acknowledged(response.sent_s, response.received_s, node))
                 self._served_by = node
                 self._mean_latency_s += (response.latency_ms / 1000 - self._mean_latency_s) / 8

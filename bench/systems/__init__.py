@@ -3,10 +3,7 @@
 Code that drives live clusters depends only on `protocol.System`.
 
 * `konsul`, `konsul_http`: the bundled node, the only one that can be simulated.
-* `konsul_go`: the original Konsul binary, which the bundled node imitates.
-* `etcd`, `etcd_api`, `etcd_http`: unmodified etcd.
-* `described`: any program, described by a TOML file or `--command`.
-* `user_class`: a `System` subclass in a user's Python file.
+* `described`: any other program, described by a TOML file or `--command`.
 * `program`, `module`, `forkserver`: node processes. `http_request`, `sessions`: shared HTTP code.
 
 A case stores only the system's name: ``etcd`` (on PATH), ``etcd@3.5.2`` (a release), ``etcd@/path/to/etcd`` (a binary),
@@ -32,25 +29,24 @@ COMMAND = "command"
 """The name of a system that was described on the command line."""
 CANNOT_SIMULATE = "cannot simulate {}: only the bundled node can be simulated; add --world live"
 
-SYSTEMS = {BUILT_IN: "konsul:KonsulSystem", "konsul-go": "konsul_go:KonsulGoSystem", "etcd": "etcd:EtcdSystem"}
-"""Adapters, which take the part of the name after "@"."""
 SHIPPED = {file.parent.name: file.parent for file in sorted(Path(__file__).parents[1].glob("databases/*/system.toml"))}
 """The folders of the descriptions that come with the bench."""
+NAMES = (BUILT_IN, *SHIPPED)
 RELEASE = r"[0-9]+(\.[0-9]+){1,3}(-?(alpha|beta|rc|RC)\.?[0-9]+)?"
 """A published version. It excludes Go's pseudo-versions, which can name a commit of anybody's fork."""
 
 
 def is_shipped(name: str) -> bool:
     """Return whether the name has only a shipped system and its releases: no path, command or option."""
-    kinds = "|".join((*SYSTEMS, *SHIPPED))
+    kinds = "|".join(NAMES)
     return all(re.fullmatch(f"({kinds})(@{RELEASE})?", version) for version in versions_of(name))
 
 
 def is_path(name: str) -> bool:
     """Return whether the system name is the path of a file or folder, which need not exist."""
     kind = versions_of(name)[0].partition("@")[0]
-    looks_like_one = "/" in kind or Path(kind).suffix in (".toml", ".py") or Path(kind, "system.toml").exists()
-    return looks_like_one and kind not in (COMMAND, *SYSTEMS, *SHIPPED)
+    looks_like_one = "/" in kind or Path(kind).suffix == ".toml" or Path(kind, "system.toml").exists()
+    return looks_like_one and kind not in (COMMAND, *NAMES)
 
 
 def find_system(name: str) -> System:
@@ -58,15 +54,12 @@ def find_system(name: str) -> System:
     kind, variants = _parse(versions_of(name)[0])
     if kind == COMMAND:
         system = _create("described.system:inline_system", "@".join(variants))
-    elif kind in SYSTEMS:
-        system = _create(SYSTEMS[kind], "@".join(variants))
-    elif kind.endswith(".py"):
-        system = _create("user_class:load_system", Path("@".join((kind, *variants))))
+    elif kind == BUILT_IN:
+        system = _create("konsul:KonsulSystem", "@".join(variants))
     elif kind in SHIPPED or is_path(kind):
         system = _create("described.system:load_system", SHIPPED.get(kind, Path(kind)), *variants)
     else:
-        known = ", ".join((*SYSTEMS, *SHIPPED))
-        raise UserError(f"there is no system {kind!r}; use {known}, a *.toml or *.py file, or a folder")
+        raise UserError(f"there is no system {kind!r}; use {', '.join(NAMES)}, a *.toml file, or a folder")
     system.name = absolute_name(name)
     return system
 

@@ -14,10 +14,10 @@ from bench.core.cluster import NodeStatus
 from bench.core.operations import Request, Response
 from bench.systems import forkserver
 from bench.systems.http_request import HttpRequest, as_bytes
-from bench.systems.konsul_http import STATUS, StatusBody, build_request, parse_response, redirect_target
+from bench.systems.konsul_http import STATUS, UNREADABLE, StatusBody, build_request, parse_response, redirect_target
 from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan, System
-from bench.systems.sessions import HttpConnection, ThreadLocalSession, decode
+from bench.systems.sessions import HttpConnection, ThreadLocalSession
 from bench.workloads.key_value.requests import Put
 from faults import syscall_probe
 from faults.errors import UserError
@@ -25,49 +25,11 @@ from faults.links import Address
 from faults.syscalls import SyscallInterceptor
 
 MODULE = "node"
-
+STATUS_TIMEOUT_S = 1.0
 INTERCEPTED = "intercepted"
 
 
-class KonsulApiSystem(System):
-    """The HTTP API and data layout that Konsul and the bundled node share."""
-
-    speaks_http = True
-
-    def __init__(self) -> None:
-        self._session = ThreadLocalSession()
-
-    def put_request(self, key: str, value: str) -> bytes:
-        return as_bytes(build_request(Put(key, value), {}))
-
-    def status(self, node: NodePlan) -> NodeStatus | None:
-        body = self._read_status(node)
-        if body is None:
-            return None
-        return NodeStatus(
-            name=node.name,
-            role=body.state,
-            term=body.stats.term,
-            leader=body.leader_id or None,
-            last_index=body.last_index,
-            commit_index=body.commit_index,
-            applied_index=body.applied_index,
-            log_digest=body.stats.log_digest,
-            addresses={peer.id: peer.address for peer in body.peers},
-            learners=tuple(peer.id for peer in body.peers if peer.state != "Voter"),
-            snapshot_index=body.stats.last_snapshot_index,
-        )
-
-    def _read_status(self, node: NodePlan) -> StatusBody | None:
-        return decode(STATUS, self._session.query("GET", f"http://{node.http}/cluster/status"))
-
-    def data_files(self, node: NodePlan) -> Mapping[str, list[Path]]:
-        """Return the data files by kind. The log is the database and its journal."""
-        paths_by_kind = {"log": node.data.glob("*"), "snapshots": (node.data / "snapshots").rglob("*")}
-        return {kind: [path for path in paths if path.is_file()] for kind, paths in paths_by_kind.items()}
-
-
-class KonsulSystem(KonsulApiSystem):
+class KonsulSystem(System):
     """The bundled node, which by default dials its links directly.
 
     In variant ``intercepted``, the syscall interceptor redirects its connections. An unknown variant raises UserError.
@@ -75,9 +37,10 @@ class KonsulSystem(KonsulApiSystem):
 
     name = "konsul"
     both_ways = False
+    speaks_http = True
 
     def __init__(self, variant: str = "") -> None:
-        super().__init__()
+        self._session = ThreadLocalSession()
         if variant not in ("", INTERCEPTED):
             raise UserError(f"konsul has no variant {variant}; use {INTERCEPTED}")
         self._redirected = variant == INTERCEPTED
@@ -122,7 +85,35 @@ class KonsulSystem(KonsulApiSystem):
             f"curl -L {url}/cluster/leader",
         )
 
+    def put_request(self, key: str, value: str) -> bytes:
+        return as_bytes(build_request(Put(key, value), {}))
+
     # Node status
+
+    def status(self, node: NodePlan) -> NodeStatus | None:
+        body = self._read_status(node)
+        if body is None:
+            return None
+        return NodeStatus(
+            name=node.name,
+            role=body.state,
+            term=body.stats.term,
+            leader=body.leader_id or None,
+            last_index=body.last_index,
+            commit_index=body.commit_index,
+            applied_index=body.applied_index,
+            log_digest=body.stats.log_digest,
+            addresses={peer.id: peer.address for peer in body.peers},
+            learners=tuple(peer.id for peer in body.peers if peer.state != "Voter"),
+            snapshot_index=body.stats.last_snapshot_index,
+        )
+
+    def _read_status(self, node: NodePlan) -> StatusBody | None:
+        try:
+            response = self._session.requests.get(f"http://{node.http}/cluster/status", timeout=STATUS_TIMEOUT_S)
+            return STATUS.decode(response.content)
+        except (requests.RequestException, *UNREADABLE):
+            return None
 
     def messages_sent(self, node: NodePlan) -> Mapping[Address, int] | None:
         body = self._read_status(node)
@@ -139,6 +130,11 @@ class KonsulSystem(KonsulApiSystem):
         return counts
 
     # Data files
+
+    def data_files(self, node: NodePlan) -> Mapping[str, list[Path]]:
+        """Return the data files by kind. The log is the database and its journal."""
+        paths_by_kind = {"log": node.data.glob("*"), "snapshots": (node.data / "snapshots").rglob("*")}
+        return {kind: [path for path in paths if path.is_file()] for kind, paths in paths_by_kind.items()}
 
     def snapshot_files(self, node: NodePlan) -> list[Path]:
         return sorted((node.data / "snapshots").glob("*.snap"), key=lambda path: int(path.stem.partition("-")[2]))

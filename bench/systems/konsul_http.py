@@ -126,8 +126,6 @@ class PeerBody(msgspec.Struct):
 
 
 class StatsBody(msgspec.Struct):
-    """Raft statistics. The original Konsul omits the fields that have defaults."""
-
     term: int
     last_snapshot_index: int
     log_digest: str = ""

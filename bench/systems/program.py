@@ -13,9 +13,8 @@ import logging
 import os
 import shlex
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import NamedTuple
 
 import msgspec
 
@@ -38,20 +37,11 @@ BUSY_BYTES = 1 << 16
 """The amount of output after which the next poll follows at once."""
 
 
-class Line(NamedTuple):
-    """A parsed log line."""
-
-    text: str
-    level: int = logging.INFO
-    at_s: float | None = None
-    """Wall-clock time. None means the time of reading."""
-
-
 class ProgramProcess:
     """A `bench.systems.protocol.RunningNode` that runs a program.
 
-    `read` parses its log lines. The files in `synced` keep their present content at a power loss. `log_files` are
-    wildcards for further logs, whose new lines count as output.
+    The files in `synced` keep their present content at a power loss. `log_files` are wildcards for further logs, whose
+    new lines count as output.
     """
 
     def __init__(
@@ -61,7 +51,6 @@ class ProgramProcess:
         node: NodePlan,
         stream: logging.Handler,
         env: Mapping[str, str] | None = None,
-        read: Callable[[str], Line] = Line,
         folder: Path | None = None,
         synced: Sequence[Path] = (),
         log_files: Sequence[str] = (),
@@ -73,11 +62,11 @@ class ProgramProcess:
         """The unfinished last line of each source, by file descriptor."""
         self._log_files = LogFiles(log_files, node.folder, self._output)
         self._pipe_lock = threading.Lock()
-        self._node, self._stream, self._parse_line = node.name, stream, read
+        self.name, self._stream = node.name, stream
         self._listeners = tuple(node.dial.values())
         self._sent = SentBytesCounter(self._listeners)
         self._trace, self._zero_s = node.trace, node.zero_s
-        self._log(Line(f"runs as: {shlex.join(argv)}"))
+        self._log(f"runs as: {shlex.join(argv)}")
         interceptor = SyscallInterceptor(node.dial, node.data)
         for path in synced:
             with path.open("rb") as file:
@@ -95,7 +84,7 @@ class ProgramProcess:
         """Write the launch event, which the checkers need, since the program writes no trace itself."""
         now_s = time.monotonic()
         with self._trace.open("ab") as trace:
-            record = {"event": LAUNCHED, "at_s": now_s - self._zero_s, "node": self._node, "monotonic_s": now_s}
+            record = {"event": LAUNCHED, "at_s": now_s - self._zero_s, "node": self.name, "monotonic_s": now_s}
             trace.write(msgspec.json.encode(record) + b"\n")
 
     def dump_stacks(self) -> None:
@@ -125,9 +114,9 @@ class ProgramProcess:
             self._pipe.close()
             self._log_files.close()
         for line in filter(None, self._partial_lines.values()):
-            self._log_printed(line)
+            self._on_line(line.decode(errors="replace").rstrip())
         for pattern in self._log_files.unmatched:
-            self._log(Line(f"wrote no log file {pattern}; check log.files in the description", logging.WARNING))
+            self._log(f"wrote no log file {pattern}; check log.files in the description", logging.WARNING)
 
     def _forward_available(self) -> int:
         """Copy what the pipe has to the node's file and the cluster log, and return the number of bytes."""
@@ -151,19 +140,16 @@ class ProgramProcess:
             lines, partial = [*lines, partial], partial[-MAX_LINE_CHARS:]
         self._partial_lines[source] = partial
         for line in lines:
-            self._log_printed(line)
+            self._on_line(line.decode(errors="replace").rstrip())
 
-    def _log_printed(self, line: bytes) -> None:
-        text = line.decode(errors="replace").rstrip()
-        self._log(self._parse_line(text), text)
+    def _on_line(self, line: str) -> None:
+        self._log(line, printed=line)
 
-    def _log(self, line: Line, printed: str = "") -> None:
+    def _log(self, text: str, level: int = logging.INFO, printed: str = "") -> None:
         """Write to the cluster log. `printed` is the program's whole line, which is searched for errors."""
-        record = logging.LogRecord("log", line.level, __file__, 0, line.text[:MAX_LINE_CHARS], None, None)
+        record = logging.LogRecord("log", level, __file__, 0, text[:MAX_LINE_CHARS], None, None)
         record.created = time.time()  # A test may have frozen the clock that `logging` reads.
-        if line.at_s is not None and abs(line.at_s - record.created) < 1:  # The node's clock may have jumped.
-            record.created = line.at_s
-        record.node, record.printed = self._node, printed
+        record.node, record.printed = self.name, printed
         self._stream.handle(record)
 
 

@@ -1,70 +1,7 @@
 """The interface between the bench and a system under test.
 
 `bench.live` and `bench.measure` start and query nodes only through this interface.
-
-Most databases need only a short file like ``mydb.toml`` (docs/your-database.md). For more control, subclass
-`System`. This complete example adapts a database that runs as ``mydb.py``. Save it as `my_system.py` and
-run ``python -m bench up 3 --system my_system.py``::
-
-    import sys
-    from pathlib import Path
-
-    import requests
-
-    from bench.core.cluster import NodeStatus
-    from bench.core.operations import Outcome, Response
-    from bench.workloads.key_value.requests import Get, Put
-    from bench.systems.program import ProgramProcess
-    from bench.systems.protocol import System
-
-    PROGRAM = Path(__file__).with_name("mydb.py")
-    SUPPORTED = ("keys", "slow_disk", "full_disk", "failed_fsync", "older_disk")
-
-
-    class MyDb(System):
-        def __init__(self):
-            self.running = {}
-
-        def why_unsupported(self, need):
-            return None if need in SUPPORTED else "mydb does not support this"
-
-        def start(self, node, cluster, *, peers, bootstrap, stream):
-            node.data.mkdir(exist_ok=True)
-            others = ",".join(str(peer.raft) for peer in peers.values() if peer is not node)
-            argv = [sys.executable, PROGRAM, node.http, node.raft, others, node.data, "2"]
-            self.running[node.name] = ProgramProcess([*map(str, argv)], node=node, stream=stream)
-            return self.running[node.name]
-
-        def status(self, node):
-            try:
-                requests.get(f"http://{node.http}/any", timeout=1)
-            except requests.RequestException:
-                return None
-            return NodeStatus(node.name)
-
-        def messages_sent(self, node):
-            return self.running[node.name].sent()
-
-        def connect(self, node, peers, timeout_s):
-            return Client(f"http://{node.client}", timeout_s)
-
-
-    class Client:
-        def __init__(self, url, timeout_s):
-            self.url, self.timeout_s = url, timeout_s
-
-        def call(self, request):
-            method, value = ("PUT", request.value) if isinstance(request, Put) else ("GET", None)
-            try:
-                response = requests.request(method, f"{self.url}/{request.key}", data=value, timeout=self.timeout_s)
-            except requests.RequestException as error:
-                return Response(Outcome.UNKNOWN, type(error).__name__)
-            if response.status_code == 404 and isinstance(request, Get):
-                return Response(Outcome.OK)
-            return Response(Outcome.OK if response.ok else Outcome.UNKNOWN, result=response.text)
-
-        def close(self):
-            pass
+There are two adapters: one for the bundled node, and one for descriptions (docs/your-database.md).
 """
 
 from __future__ import annotations
@@ -73,13 +10,12 @@ import abc
 import logging
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from http import HTTPStatus
 from pathlib import Path
 from typing import Protocol
 
 from bench.checkers.logs import LogPatterns
 from bench.core.case import Plan
-from bench.core.cluster import NodeStatus, UnsupportedError
+from bench.core.cluster import NodeStatus
 from bench.core.operations import Request, Response
 from faults import processes
 from faults.go_build import Progress
@@ -160,6 +96,10 @@ class System(abc.ABC):
     """Whether clients use HTTP, so that their address is shown as a URL."""
     both_ways = True
     """Whether a node may also send on connections that its peer opened."""
+    joins_before_start = False
+    """Whether a node cannot run before it is a member, and needs an empty disk each time that it becomes one."""
+    traffic_unit = "message"
+    """The unit of `messages_sent`."""
 
     @abc.abstractmethod
     def why_unsupported(self, need: str) -> str | None:
@@ -167,13 +107,12 @@ class System(abc.ABC):
 
     # Processes
 
-    def fetch(self, progress: Progress) -> Path | None:
-        """Return the node binary, installing it if necessary, or None if the system needs none. Raises UserError."""
-        return None
+    def fetch(self, progress: Progress) -> None:  # noqa: B027
+        """Check that the node's programs exist, installing them if necessary. Raises UserError."""
 
     def installation(self, progress: Progress) -> str:
         """Fetch the system, and return what was found, for `doctor`. Raises UserError."""
-        return str(self.fetch(progress) or "not checked: the adapter's `fetch` names no program")
+        return "built in"
 
     def prepare(self) -> None:
         """Start the forkserver. Call this before starting any other process."""
@@ -214,31 +153,27 @@ class System(abc.ABC):
     def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> Connection:
         """Connect to the node's client link. `peers` contains all nodes, for join requests."""
 
+    @abc.abstractmethod
     def examples(self, node: NodePlan) -> Sequence[str]:
         """Return example shell commands for trying the node."""
-        return ()
+
+    @abc.abstractmethod
+    def put_request(self, key: str, value: str) -> bytes:
+        """Return a raw HTTP/1.1 write for the load generator, whose response has a Content-Length."""
 
     # Node status. These queries bypass the links.
 
     @abc.abstractmethod
     def status(self, node: NodePlan) -> NodeStatus | None:
-        """Return the node's status, or None if it does not respond within about a second. Called from many threads.
-
-        Only `name` is required. The capability "leader" also needs `role`, `leader`, and all members in `addresses`,
-        each with its `NodePlan.raft`. "terms" needs `term`. "progress" needs the three indexes, and a connection that
-        serves `GetAll`.
-        """
+        """Return the node's status, or None if it does not respond within about a second. Thread-safe."""
 
     def digest(self, node: NodePlan, index: int) -> str | None:
         """Return a digest of the node's state at this index, for comparison between nodes, or None if unavailable."""
         return None
 
-    traffic_unit = "message"
-    """The unit of `messages_sent`."""
-
+    @abc.abstractmethod
     def messages_sent(self, node: NodePlan) -> Mapping[Address, int] | None:
         """Return this incarnation's send count per dialled address, refused attempts included, or None if unknown."""
-        return None
 
     # Data files
 
@@ -246,18 +181,10 @@ class System(abc.ABC):
         """Return the number of writes between two compactions of the log, or None to have it measured."""
         return cluster.settings.snapshot_threshold
 
+    @abc.abstractmethod
     def snapshot_files(self, node: NodePlan) -> list[Path]:
         """Return the snapshot files, oldest first, except those that the node has marked as corrupt."""
-        return []
 
+    @abc.abstractmethod
     def data_files(self, node: NodePlan) -> Mapping[str, list[Path]]:
         """Return the data files by kind, such as ``log`` and ``snapshots``."""
-        return {}
-
-    # Load generator: raw HTTP/1.1 requests. Responses must have a Content-Length.
-
-    def put_request(self, key: str, value: str) -> bytes:
-        raise UnsupportedError(f"{self.name} defines no HTTP request for writes")
-
-    def is_acknowledged(self, status: int) -> bool:
-        return status == HTTPStatus.OK

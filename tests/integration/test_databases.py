@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 from pathlib import Path
 
 import pytest
@@ -18,10 +17,13 @@ from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
 from bench.systems import SHIPPED, find_system
 from faults.errors import UserError
+from tests.marks import long_except
 
 pytestmark = pytest.mark.usefixtures("toxiproxy")
 
-STARTED_BY_SCRIPTS = {"dqlite": ["dqlite-demo"], "galera": ["mariadbd"], "patroni": ["patroni", "initdb"]}
+IN_CI = ["dqlite", "etcd", "pysyncobj", "redis", "zookeeper"]
+"""The systems that .ci/run installs. .ci/databases installs the others."""
+RELEASES = {"kafka": "kafka@4.4.0", "nats": "nats@2.15.3"}
 
 
 def require(system: str) -> None:
@@ -29,18 +31,12 @@ def require(system: str) -> None:
         find_system(system).fetch(print)
     except UserError as error:
         pytest.skip(str(error))
-    if system.startswith("zookeeper") and not Path("/usr/share/java/zookeeper.jar").exists():
-        pytest.skip("libzookeeper-java is not installed")
-    name = system.partition("@")[0]
-    if missing := [program for program in STARTED_BY_SCRIPTS.get(name, ()) if not shutil.which(program)]:
-        pytest.skip(f"{missing[0]} is not on PATH")
-    if name in ("galera", "patroni") and not os.geteuid():
+    if system.partition("@")[0] in ("galera", "patroni") and not os.geteuid():
         pytest.skip("this needs a user other than root")
 
 
-@pytest.mark.parametrize(
-    "system", [*sorted(SHIPPED.keys() - {"kafka"}), pytest.param("kafka@4.4.0", marks=pytest.mark.long)]
-)
+@pytest.mark.parametrize("system", long_except(IN_CI, [RELEASES.get(name, name) for name in SHIPPED]))
+@pytest.mark.timeout(900)  # A release may have to be built.
 def test_a_shipped_system_serves_clients(system: str, tmp_path: Path) -> None:
     require(system)
     name = "power_loss" if find_system(system).why_unsupported("leader") else "three_nodes"

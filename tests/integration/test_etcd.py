@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from bench.checkers.statuses import statuses_are_consistent
 from bench.control.commands import Commands
 from bench.core.case import Case, Settings, plan
+from bench.core.cluster import Cluster
 from bench.core.evidence import STATE_DIGEST
 from bench.core.operations import Outcome
 from bench.core.schedule import AnyFault, Clients, Crash, Cut, FullDisk, Pause, Schedule, SlowDisk
@@ -19,7 +22,7 @@ from bench.live.cluster import LiveCluster
 from bench.report.terminal import explain
 from bench.runs.runner import run_case, run_scenario
 from bench.scenarios import SCENARIOS
-from bench.scenarios.steps import write_more
+from bench.scenarios.steps import put, write_more
 from bench.systems import find_system
 from bench.workloads.key_value.requests import Freshness, Get, WriteRequest
 from faults.errors import UserError
@@ -86,8 +89,26 @@ def test_members_are_compared_at_the_same_revision(cluster: LiveCluster) -> None
     assert len({(record["index"], record["digest"]) for record in held}) == 1
 
 
+def test_a_member_whose_data_differs_is_detected(tmp_path: Path, toxiproxy: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        assert isinstance(cluster, LiveCluster)
+        put(cluster, "k", "the original value")
+        cluster.wait_until_converged()
+        database = cluster.node_plan(cluster.shut_down("n2")).data / "member/snap/db"
+        database.write_bytes(database.read_bytes().replace(b"the original value", b"the replaced value"))
+        cluster.restart("n2")
+        put(cluster, "other", "v")
+        cluster.wait_until_converged()
+        cluster.poll_statuses()
+
+    scenario = replace(SCENARIOS["three_nodes"], play=play, checks=(statuses_are_consistent,))
+    run = run_scenario(scenario, runs=tmp_path, world="live", system=SYSTEM)
+    assert (run.verdict, run.decisive.check) == (Verdict.INVALID, "statuses_are_consistent"), explain(run.stored)
+    assert "n2" in run.decisive.nodes
+
+
 def test_an_unsupported_admin_request_gives_the_reason(cluster: LiveCluster) -> None:
-    with pytest.raises(ValueError, match="takes no snapshots on request"):
+    with pytest.raises(ValueError, match="does not cover taking snapshots"):
         Commands(cluster, lambda _: None).member("snapshot", "leader")
 
 
@@ -103,13 +124,6 @@ def test_scenarios_pass_black_box_checks(name: str, tmp_path: Path, toxiproxy: P
     assert done.verdict is Verdict.VALID, explain(done.stored)
     verdicts = {finding.check: finding.verdict for finding in done.findings}
     assert (verdicts["linearizable"], verdicts["traces_follow_raft"]) == (Verdict.VALID, Verdict.SKIPPED)
-
-
-def test_an_unsupported_scenario_is_skipped_with_the_reason(tmp_path: Path, toxiproxy: Path) -> None:
-    scenario = next(one for one in SCENARIOS.values() if "join" in one.needs)
-    done = run_scenario(scenario, runs=tmp_path, world="live", system=SYSTEM)
-    assert done.verdict is Verdict.SKIPPED
-    assert "an etcd node cannot run before it is a member" in done.decisive.reason
 
 
 AT_RANDOM: tuple[Callable[[random.Random, dict[str, Any]], AnyFault], ...] = (

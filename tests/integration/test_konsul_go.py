@@ -1,8 +1,7 @@
-"""Konsul itself, behind the real Toxiproxy. The variable KONSUL names its binary."""
+"""Konsul itself, behind the real Toxiproxy. Skipped unless `konsul` is on PATH."""
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -24,10 +23,7 @@ from tests.integration.live import unopened
 @pytest.fixture(scope="module")
 def konsul() -> str:
     """The name of the system."""
-    named = os.environ.get("KONSUL")
-    if not named:
-        pytest.skip("KONSUL names no binary of Konsul itself")
-    name = f"konsul-go@{Path(named).absolute()}"
+    name = "konsul-go"
     try:
         find_system(name).fetch(lambda _: None)
     except UserError as error:
@@ -72,5 +68,5 @@ def test_built_in_scenarios_pass(name: str, konsul: str, tmp_path: Path, toxipro
 
 
 def test_a_binary_that_is_not_there_is_named(interceptor: None) -> None:
-    with pytest.raises(UserError, match="there is no program /nowhere/konsul"):
+    with pytest.raises(UserError, match="/nowhere/konsul is not there"):
         find_system("konsul-go@/nowhere/konsul").fetch(lambda _: None)

@@ -1,4 +1,4 @@
-"""Third-party systems described by a file, a command or a class."""
+"""Third-party systems described by a file or a command."""
 
 from __future__ import annotations
 
@@ -14,7 +14,6 @@ import psutil
 import pytest
 import requests
 
-import bench.systems.protocol
 from bench.commands.ci_output import reasons
 from bench.control.commands import Commands
 from bench.core import cluster
@@ -91,16 +90,6 @@ def test_a_power_loss_discards_unsynced_writes_since_the_cluster_was_ready(tmp_p
     case = Case(schedule=schedule, workload="keys", retries=False, system=str(tmp_path))
     run = run_case(case, runs=tmp_path / "runs", world="live")
     assert (run.folder / "nodes/n1/data/log").read_text() == "started\n" * 2, "only the second of three lines is lost"
-
-
-def test_the_documented_example_class_works(tmp_path: Path, toxiproxy: Path) -> None:
-    docstring = str(bench.systems.protocol.__doc__)
-    source = textwrap.dedent(docstring.partition("::\n")[2]).strip()
-    assert len(source.splitlines()) < 60
-    (tmp_path / "my_system.py").write_text(source)
-    shutil.copy(TOYS / "register.py", tmp_path / "mydb.py")
-    done = played(str(tmp_path / "my_system.py"), toxiproxy, tmp_path / "runs")
-    assert done.verdict is Verdict.VALID, explain(done.stored)
 
 
 @pytest.mark.parametrize(

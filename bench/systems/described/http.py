@@ -9,6 +9,7 @@ from base64 import b64decode, b64encode
 from typing import Any
 from urllib.parse import quote
 
+import jmespath
 import msgspec
 import requests
 
@@ -25,9 +26,13 @@ MISMATCH = "cas mismatch"
 SUCCESSFUL, REDIRECTIONS = range(200, 300), range(300, 400)
 
 
+def _templates(description: Description) -> dict[type, RequestSpec | None]:
+    return {Get: description.get, Put: description.put, Cas: description.cas}
+
+
 def find_template(description: Description, request: Request) -> RequestSpec:
     """Return the request's template. Raises UnsupportedError if there is none."""
-    template = {Get: description.get, Put: description.put, Cas: description.cas}.get(type(request))
+    template = _templates(description).get(type(request))
     if template is None:
         raise UnsupportedError(f"the description has no template for {request}")
     return template
@@ -51,8 +56,8 @@ def parse_response(description: Description, request: Request, status: int, cont
         return Response(Outcome.OK)
     if isinstance(template, CasRequest) and status in template.mismatch:
         return Response(Outcome.FAILED, MISMATCH)
-    if status not in (template.done or SUCCESSFUL):
-        rejected = status in template.never or status in REDIRECTIONS
+    if status not in (template.ok_statuses or SUCCESSFUL):
+        rejected = status in template.failed_statuses or status in REDIRECTIONS
         return Response(Outcome.FAILED if rejected else Outcome.UNKNOWN, f"status {status}")
     if problem := error_in(content, template.error):
         return Response(Outcome.UNKNOWN, f"status {status}, {problem}")
@@ -88,21 +93,11 @@ def error_in(content: bytes, json_path: str) -> str:
 
 
 def extract(content: bytes, json_path: str) -> Any:
-    """Return the JSON value at a dotted path, or None if it is missing.
+    """Return the JSON value at a JMESPath expression, or None if it is missing.
 
     An empty path selects the whole body as text. Raises ValueError or a decoding error.
     """
-    if not json_path:
-        return content.decode()
-    element = msgspec.json.decode(content)
-    for step in json_path.split("."):
-        if isinstance(element, dict):
-            element = element.get(step)
-        elif isinstance(element, list) and step.isdigit():
-            element = element[int(step)] if int(step) < len(element) else None
-        else:
-            return None
-    return element
+    return jmespath.search(json_path, msgspec.json.decode(content)) if json_path else content.decode()
 
 
 class TemplateConnection(HttpConnection):
@@ -111,6 +106,9 @@ class TemplateConnection(HttpConnection):
     def __init__(self, description: Description, client: Address, timeout_s: float) -> None:
         super().__init__(client, timeout_s)
         self._description = description
+
+    def serves(self, request: Request) -> bool:
+        return _templates(self._description).get(type(request)) is not None
 
     def _build(self, request: Request) -> HttpRequest:
         return build_request(self._description, request)

@@ -18,11 +18,12 @@ from typing import Any
 import psutil
 import requests
 
+from bench.core.operations import Outcome
 from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
-from bench.systems.described.http import error_in
+from bench.systems.described.http import REDIRECTIONS, SUCCESSFUL, error_in
 from bench.systems.described.schema import Action, Description, LeaderAction
 from bench.systems.described.templates import fill, fill_command, fill_table
-from bench.systems.program import Line, ProgramProcess
+from bench.systems.program import ProgramProcess
 from bench.systems.protocol import NodePlan
 from bench.systems.sessions import ThreadLocalSession
 from faults import supervisor
@@ -92,6 +93,8 @@ class DescribedNode(ProgramProcess):
         self._started_sign, self._has_started = fill(_started_sign(description), fields), False
         self.last_query = ""
         """The result or error of the last status query, for error messages."""
+        self.reported_bytes: Mapping[str, int] = {}
+        """The last result of the function `sent_bytes`."""
         env = {name: fill(value, fields) for name, value in description.env.items()}
         self._env = {**os.environ, "PATH": search_path(fields), **env}
         commands = [self._argv(command, fields) for command in description.commands]
@@ -106,16 +109,7 @@ class DescribedNode(ProgramProcess):
             file.write_text(files[file])
         literal = {name: glob.escape(value) for name, value in fields.items()}
         logs = [fill(pattern, literal) for pattern in description.log.files]
-        super().__init__(
-            argv,
-            node=plan,
-            stream=stream,
-            env=self._env,
-            read=self._parse_line,
-            folder=folder,
-            synced=missing,
-            log_files=logs,
-        )
+        super().__init__(argv, node=plan, stream=stream, env=self._env, folder=folder, synced=missing, log_files=logs)
 
     def _argv(self, command: str, fields: Fields) -> list[str]:
         program, *arguments = fill_command(command, fields)
@@ -129,7 +123,7 @@ class DescribedNode(ProgramProcess):
         `target` has the fields of the node that joins, leaves or takes over. Omit `timeout_s` for a frequent query.
         """
         if action.client:
-            return self._invoke(action.client, [target] if target else [], timeout_s)
+            return self.invoke(action.client, [target] if target else [], timeout_s)
         fields = {**self._fields, **{f"{name}:target": value for name, value in (target or {}).items()}}
         return (self._run if action.command else self._request)(action, fields, timeout_s or QUERY_TIMEOUT_S)
 
@@ -138,7 +132,8 @@ class DescribedNode(ProgramProcess):
         assert self._client is not None
         return FunctionConnection(self._client, self._plan.http, self._fields, timeout_s)
 
-    def _invoke(self, function: str, arguments: Sequence[object], timeout_s: float | None) -> Any:
+    def invoke(self, function: str, arguments: Sequence[object] = (), timeout_s: float | None = None) -> Any:
+        """Call a function of the client file, as `perform` does."""
         if timeout_s is not None:
             with contextlib.closing(self._connect(timeout_s)) as connection:
                 return connection.invoke(function, *arguments)
@@ -170,18 +165,19 @@ class DescribedNode(ProgramProcess):
         except requests.RequestException as error:
             raise CallError(f"{url}: {type(error).__name__}") from error
         # Many systems report "no leader" with an error status.
-        if not response.ok and not isinstance(action, LeaderAction):
-            raise CallError(f"{url}: status {response.status_code}")
+        if response.status_code not in SUCCESSFUL and type(action) is not LeaderAction:
+            outcome = Outcome.FAILED if response.status_code in REDIRECTIONS else Outcome.UNKNOWN
+            raise CallError(f"{url}: status {response.status_code}", outcome)
         if problem := error_in(response.content, action.error):
             raise CallError(f"{url}: {problem}")
         return response.content
 
     # Startup and exit
 
-    def _parse_line(self, line: str) -> Line:
+    def _on_line(self, line: str) -> None:
         if self._started_sign in line and not self._is_polled:
             self._has_started = True
-        return Line(line)
+        super()._on_line(line)
 
     @property
     def _is_polled(self) -> bool:

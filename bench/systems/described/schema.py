@@ -1,42 +1,50 @@
 """The schema of a system's TOML file.
 
-Only `command` is required. JSON paths are dotted, as in ``kvs.0.value``.
+Only `command` is required. JSON paths are JMESPath expressions, as in ``kvs[0].value``.
 """
 
 from __future__ import annotations
 
+import itertools
 import re
 import shlex
 from collections.abc import Callable, Iterator
 from difflib import get_close_matches
+from inspect import get_annotations
 from operator import attrgetter
 from pathlib import Path
 from typing import Annotated, Any, Literal, TypeVar
 
+import jmespath
 import msgspec
 from msgspec import inspect
 
 from bench.checkers.logs import LogPatterns
 from bench.core import encodings
-from bench.core.case import Count, Patience
+from bench.core.case import Count, Patience, Settings
 from bench.core.cluster import NEEDS
 from bench.core.schedule import MAX_NODES
-from bench.systems.described.templates import fields_in
+from bench.systems.described.templates import fields_in, settings_fields
 from faults.errors import UserError
 
 D = TypeVar("D", bound="Description")
 
 MAX_FILE_BYTES = 1024 * 1024
-FIELDS = ("node", "n", "size", "data", "folder", "release", "python")
+FIELDS = ("node", "n", "size", "data", "folder", "release", "python", "bootstrap")
 """A node's template fields, besides its addresses and the options. docs/your-database.md explains them."""
 LISTS = ("nodes", "peers", "members", "peers...", "members...")
-ACTIONS = ("init", "ready", "leader", "members", "join", "leave", "transfer", "stop")
+ACTIONS = ("init", "ready", "leader", "members", "status", "join", "leave", "transfer", "snapshot", "stop")
 Word = Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z]\w*\Z")]
+JsonPath = str
 Statuses = tuple[Annotated[int, msgspec.Meta(ge=100, le=599)], ...]
 
 
 class _Table(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    pass
+    @property
+    def paths(self) -> dict[str, str]:
+        """The JSON paths of results that are set, by key."""
+        keys = (key for kind in type(self).__mro__ for key, hint in get_annotations(kind).items() if hint == "JsonPath")
+        return {key: getattr(self, key) for key in keys if getattr(self, key)}
 
 
 class RequestSpec(_Table, frozen=True, kw_only=True):
@@ -47,13 +55,13 @@ class RequestSpec(_Table, frozen=True, kw_only=True):
     body: str | dict[str, Any] | None = None
     """A string is sent verbatim, a table as JSON."""
     headers: dict[str, str] = {}
-    done: Statuses = ()
+    ok_statuses: Statuses = ()
     """Statuses that mean success. Default: 200 to 299."""
-    never: Statuses = ()
+    failed_statuses: Statuses = ()
     """Statuses that mean definite failure, in addition to redirects. All others mean UNKNOWN."""
     error: str = ""
     """The JSON path of an error. If it has a value, the outcome is UNKNOWN despite a successful status."""
-    index: str = ""
+    index: JsonPath = ""
     """The JSON path of the index or revision, which grows with each write to any key."""
 
 
@@ -68,14 +76,14 @@ class CasRequest(PutRequest, frozen=True, kw_only=True):
 
     mismatch: Statuses = (409, 412)
     """Statuses that mean the comparison failed."""
-    succeeded: str = ""
+    succeeded: JsonPath = ""
     """Alternatively, the JSON path of a success flag."""
 
 
 class GetRequest(RequestSpec, frozen=True, kw_only=True):
     """A linearizable read of {key}."""
 
-    value: str = ""
+    value: JsonPath = ""
     """The JSON path of the value. Default: the whole body."""
     base64: bool = False
     absent: Statuses = (404,)
@@ -104,12 +112,25 @@ class Action(_Table, frozen=True, kw_only=True):
 class LeaderAction(Action, frozen=True, kw_only=True):
     """The query for a node's leader."""
 
-    name: str = ""
-    """The JSON path of the leader's name, address or ID (see `me`)."""
-    me: str = ""
-    """The JSON path of the node's own ID, if the system assigns IDs."""
-    term: str = ""
-    """The JSON path of the term. Omit it if a node can report a new term together with an old leader."""
+    leader: JsonPath = msgspec.field(default="", name="name")
+    """The leader's name, address or ID (see `own_id`), or whether this node leads."""
+    own_id: JsonPath = ""
+    """The node's own ID, if the system assigns IDs."""
+    term: JsonPath = ""
+    """Omit the term if a node can report a new term together with an old leader."""
+
+
+class StatusAction(LeaderAction, frozen=True, kw_only=True):
+    """The query for a node's whole status. See `NodeStatus` for the fields."""
+
+    leader: JsonPath = msgspec.field(name="leader")
+    role: JsonPath = ""
+    members: JsonPath = ""
+    learners: JsonPath = ""
+    last_index: JsonPath = ""
+    commit_index: JsonPath = ""
+    applied_index: JsonPath = ""
+    snapshot_index: JsonPath = ""
 
 
 class Description(_Table, frozen=True, kw_only=True):
@@ -119,6 +140,8 @@ class Description(_Table, frozen=True, kw_only=True):
     """Split by shell rules, but not run by a shell. The programs of a list form one node."""
     nodes: Annotated[int, msgspec.Meta(ge=1, le=MAX_NODES)] = 1
     """The smallest cluster that scenarios and `explore` start, unless --nodes is given."""
+    join_arguments: str | None = None
+    """Set if a node cannot run before it is a member: the arguments that such a node's (first) program also gets."""
     env: dict[str, str] = {}
     """Added to the environment of the bench."""
     ports: dict[Word, Literal["clients", "peers", "clients and peers"]] = msgspec.field(
@@ -134,7 +157,13 @@ class Description(_Table, frozen=True, kw_only=True):
     patience: Patience | None = None
     compacts_after: Count | str = ""
     """A number of writes, or an option such as "{entries}"."""
+    data_files: dict[Word, str] = {}
+    """Glob patterns in {data} by kind, such as ``log``, for restarts without some files."""
+    snapshot_files: str = ""
+    """The glob pattern of the snapshots in {data}. The numbers in their paths must grow."""
     log: LogPatterns = LogPatterns()
+    konsul_metrics: bool = False
+    """Whether /metrics at the client port has the metrics that the bench's alerts need."""
     unsupported: tuple[str, ...] = ()
     """Capabilities whose faults and scenarios are left out."""
     requires: str = ""
@@ -143,6 +172,8 @@ class Description(_Table, frozen=True, kw_only=True):
     """A command that succeeds only if the system is installed, for a `command` that is a shell or an interpreter."""
     install: str = ""
     """The command that installs {version} into the folder {release}."""
+    go_package: str = ""
+    """Alternatively, the Go package from which a version of the program is built."""
 
     client: str = ""
     """The Python file with the client's functions."""
@@ -155,14 +186,20 @@ class Description(_Table, frozen=True, kw_only=True):
     """Must succeed on every node before the first fault. A string is an address, a URL or log text."""
     leader: LeaderAction | None = None
     members: Action | None = None
+    status: StatusAction | None = None
     join: Action | None = None
     leave: Action | None = None
     transfer: Action | None = None
+    snapshot: Action | None = None
     stop: Action | None = None
 
     @property
     def commands(self) -> list[str]:
         return [self.command] if isinstance(self.command, str) else self.command
+
+    @property
+    def program(self) -> str:
+        return shlex.split(self.commands[0])[0]
 
     @property
     def actions(self) -> dict[str, Action]:
@@ -178,13 +215,14 @@ class Description(_Table, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         self.first_port_for("clients")
         self.first_port_for("peers")
-        for location, problem in (*self._template_problems(), *self._command_problems(), *self._other_problems()):
+        problems = self._template_problems(), self._command_problems(), self._path_problems(), self._other_problems()
+        for location, problem in itertools.chain(*problems):
             raise UserError(f"at {location}: {problem}")
 
     def _template_problems(self) -> Iterator[tuple[str, str]]:
         addresses = [f"{name}{part}" for name in (*self.ports, "public") for part in ("", ".host", ".port")]
         own = [*FIELDS, *addresses, *self.options]
-        known = dict.fromkeys(("command", "env", "files", *ACTIONS), (*own, *LISTS)) | {
+        known = dict.fromkeys(("command", "join_arguments", "env", "files", *ACTIONS), (*own, *LISTS)) | {
             "each": own,
             "log.files": own,
             "install": ["version", "release", "python"],
@@ -195,8 +233,9 @@ class Description(_Table, frozen=True, kw_only=True):
         }
         for location, names in known.items():
             for field in sorted(fields_in(msgspec.to_builtins(attrgetter(location)(self)))):
-                if field.partition(":")[0] not in names:
-                    choices = ", ".join(f"{{{name}}}" for name in get_close_matches(field, names) or names)
+                valid = [*names, *(settings_fields(Settings()) if "node" in names else ())]
+                if field.partition(":")[0] not in valid:
+                    choices = ", ".join(f"{{{name}}}" for name in get_close_matches(field, valid) or names)
                     yield location, f"there is no field {{{field}}}; try {choices}, or double the braces"
         for table in ("options", "ports"):
             for name in getattr(self, table):
@@ -205,7 +244,8 @@ class Description(_Table, frozen=True, kw_only=True):
 
     def _command_problems(self) -> Iterator[tuple[str, str]]:
         optional = {f"{name}.command": action.command for name, action in self.actions.items()}
-        commands = [item for item in (*optional.items(), ("install", self.install), ("probe", self.probe)) if item[1]]
+        optional |= {"install": self.install, "probe": self.probe, "join_arguments": self.join_arguments or ""}
+        commands = [item for item in optional.items() if item[1]]
         for location, command in (*(("command", command) for command in self.commands), *commands):
             try:
                 if not shlex.split(command):
@@ -213,9 +253,22 @@ class Description(_Table, frozen=True, kw_only=True):
             except ValueError as error:
                 yield location, str(error)
 
+    def _path_problems(self) -> Iterator[tuple[str, str]]:
+        for name, table in {"put": self.put, "get": self.get, "cas": self.cas, **self.actions}.items():
+            for path in filter(None, (table.error, *table.paths.values())) if table else ():
+                try:
+                    jmespath.compile(path)
+                except jmespath.exceptions.JMESPathError:
+                    yield name, f'`{path}` is not a JMESPath expression; write a[0].b, and quote odd names: a."b-c"'
+        patterns = {"data_files": self.data_files.values(), "snapshot_files": [self.snapshot_files]}
+        for key, paths in {"files": self.files, **patterns}.items():
+            for file in map(Path, paths):
+                if file.is_absolute() or ".." in file.parts:
+                    yield key, f"`{file}` is outside the node's folder; use a relative path"
+
     def _other_problems(self) -> Iterator[tuple[str, str]]:
         for first, other in (("put", "get"), ("get", "put"), ("cas", "get")):
-            if getattr(self, first) is not None and getattr(self, other) is None:
+            if getattr(self, first) and not getattr(self, other) and (first == "cas" or not self.client):
                 yield first, f"there is no [{other}], which the checks need; add it"
         if self.cas is not None and self.get is not None and not self.get.index:
             yield "get", "a [cas] needs the index of a key; set index to its JSON path"
@@ -224,11 +277,10 @@ class Description(_Table, frozen=True, kw_only=True):
                 yield name, "set one of path, command and client"
             if action.client and not self.client:
                 yield name, 'there is no client file; add client = "client.py" at the top'
+        if self.join_arguments is not None and not (self.client or (self.join and self.leave)):
+            yield "join_arguments", "such a node needs [join] and [leave]; add them, or such functions"
         for need in set(self.unsupported) - NEEDS.keys():
             yield "unsupported", f"there is no capability {need!r}; there are {', '.join(NEEDS)}"
-        for path in map(Path, self.files):
-            if path.is_absolute() or ".." in path.parts:
-                yield "files", f"`{path}` is outside the node's folder; use a relative path"
 
 
 class InlineDescription(Description, frozen=True, kw_only=True):

@@ -7,33 +7,31 @@ connect through the client link at {public}. Scenarios that need something the d
 from __future__ import annotations
 
 import contextlib
+import itertools
 import logging
-import os
 import re
 import shlex
-import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import cached_property, partial
 from pathlib import Path
-from typing import Any
 
-import msgspec
+from msgspec.structs import asdict, replace
 
 from bench.core.case import Plan
-from bench.core.cluster import UP_DEADLINE_S, NodeStatus, UnsupportedError, leader_among
-from bench.core.evidence import UNKNOWN_ROLE
-from bench.core.operations import Join, Leave, Outcome, Request, Response, Transfer
-from bench.systems.described import releases
+from bench.core.cluster import UP_DEADLINE_S, NodeStatus, UnsupportedError, leader_among, members_of
+from bench.core.operations import AdminRequest, Outcome, Request, Response, TakeSnapshot, Transfer
 from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
-from bench.systems.described.http import TemplateConnection, build_request, extract
-from bench.systems.described.node import DescribedNode, Fields, find_program, node_fields, search_path, template_fields
+from bench.systems.described.http import TemplateConnection, build_request
+from bench.systems.described.node import DescribedNode, Fields, node_fields, template_fields
+from bench.systems.described.releases import Release
 from bench.systems.described.schema import ACTIONS, Action, Description, decode_inline, locate, read
-from bench.systems.described.templates import fields_in, fill, fill_command
+from bench.systems.described.status import NUMBERS, StatusReader
+from bench.systems.described.templates import fill, settings_fields
 from bench.systems.http_request import as_bytes
 from bench.systems.protocol import Connection, NodePlan, System
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.errors import UserError, require_known
-from faults.go_build import Progress, UnavailableError, run
+from faults.go_build import Progress, UnavailableError
 from faults.links import Address
 from faults.syscall_probe import why_unavailable
 from faults.unpatched import time
@@ -49,32 +47,36 @@ UNSUPPORTED = {
     "lease": "the description does not cover leader leases",
     "flaws": "it has no seeded bugs",
     "deduplication": "the description does not cover idempotent retries",
-    "progress": "the description does not cover the applied index",
-    "delete": "the description does not cover deleting keys",
-    "batches": "the description does not cover multi-key writes",
-    "snapshot": "the description does not cover taking snapshots",
-    "snapshot_files": "the description does not cover snapshot files",
-    "lost_files": "the description does not cover data files",
     "redirects": "the description does not cover redirects to the leader",
-    "candidates": "the description does not cover the candidate role",
-    "snapshot_index": "the description does not cover the snapshot index",
-    "prometheus": "the alerts need Konsul's metrics",
 }
-HINTS = {
-    "keys": "reads and writes; add [put] and [get] for HTTP, or a client file for other protocols",
-    "cas": "compare-and-set; add [cas] or a function cas, or use the workload plain",
-    "leader": "finding the leader; add [leader] or a function leader",
-    "terms": "terms; add term to [leader]",
-    "join": "adding nodes; add [join], [members] and [leader], or such functions",
-    "leave": "removing nodes; add [leave], [members] and [leader], or such functions",
-    "transfer": "leadership transfer; add [transfer] and [leader], or such functions",
+REQUIRED = {
+    "keys": ("put get", "reads and writes; add [put] and [get] for HTTP, or a client file for other protocols"),
+    "cas": ("cas", "compare-and-set; add [cas] or a function cas, or use the workload plain"),
+    "delete": ("delete", "deleting keys; add a function delete"),
+    "batches": ("set_all delete_all get_all", "multi-key writes; add the functions set_all, delete_all and get_all"),
+    "leader": ("leader", "finding the leader; add [leader] or a function leader"),
+    "terms": ("term", "terms; add term to [leader]"),
+    "candidates": ("role", "the candidate role; add role to [status]"),
+    "progress": (
+        "last_index commit_index applied_index get_all",
+        "the applied index; add the three indexes to [status], and a function get_all",
+    ),
+    "snapshot_index": ("snapshot_index", "the snapshot index; add snapshot_index to [status]"),
+    "join": ("join members leader", "adding nodes; add [join], [members] and [leader], or such functions"),
+    "leave": ("leave members leader", "removing nodes; add [leave], [members] and [leader], or such functions"),
+    "transfer": ("transfer leader", "leadership transfer; add [transfer] and [leader], or such functions"),
+    "snapshot": ("snapshot", "taking snapshots; add [snapshot] or such a function"),
+    "snapshot_files": ("snapshot_files", "snapshot files; add snapshot_files"),
+    "prometheus": ("konsul_metrics", "Konsul's metrics, which the alerts need"),
+    "lost_files": ("data_files", "data files; add data_files"),
 }
+"""By capability: the keys, functions or status fields that it takes, and the advice if one is missing."""
 
 
 class DescribedSystem(System):
     """The system that `source` describes. That is a TOML file, or the working folder of a `--command`.
 
-    Each of `variants` is a version, a folder with the programs, or ``option=value``. Raises UserError.
+    `variants` select the `Release`. Raises UserError.
     """
 
     traffic_unit = "byte"
@@ -84,20 +86,12 @@ class DescribedSystem(System):
         self.peer_ports = list(dict.fromkeys((description.first_port_for("peers"), *description.ports)))
         self.patience, self.log_patterns = description.patience, description.log
         self.nodes, self.speaks_http = description.nodes, description.put is not None
+        self.joins_before_start = description.join_arguments is not None
         self._description, self._source = description, source
         self._folder = source.parent if source.is_file() else source
-        self._options, self._release = dict(description.options), str(self._folder)
-        for variant in variants:
-            if option := re.fullmatch(r"(\w+)=(.*)", variant):
-                self._options[require_known("option", option[1], description.options)] = option[2]
-            else:
-                self._release = variant
-        self._is_probed = False
+        self.release = Release(description, self._folder, variants)
         self._nodes: dict[str, DescribedNode] = {}
-        self._peers: Mapping[str, NodePlan] = {}
-        self._names_by_id: dict[str, str] = {}
-        """Node names by the ID that each node reports for itself."""
-        self._leader_since_s: dict[str, float] = {}
+        self._peers: dict[str, NodePlan] = {}
 
     @cached_property
     def _client(self) -> ClientFile | None:
@@ -111,7 +105,7 @@ class DescribedSystem(System):
         named = (
             action.client or name for name, action in description.actions.items() if not action.path + action.command
         )
-        for name in ("connect", *(() if description.put else ("put", "get")), *named):
+        for name in ("connect", *(name for name in ("put", "get") if not getattr(description, name)), *named):
             if name not in client.functions:
                 raise UserError(
                     self._at("client", f"{description.client} has no function {name}; define it in that file")
@@ -120,9 +114,24 @@ class DescribedSystem(System):
 
     @cached_property
     def _actions(self) -> Mapping[str, Action]:
-        functions = self._client.functions if self._client else {}
-        tables = {name: action for name, action in self._description.actions.items() if action.sources}
-        return {name: Action(client=name) for name in ACTIONS if name in functions} | tables
+        functions = {name: Action(client=name) for name in ACTIONS if name in self._functions and name != "status"}
+        tables = self._description.actions.items()
+        return functions | {name: table if table.sources else replace(table, client=name) for name, table in tables}
+
+    @property
+    def _functions(self) -> Collection[str]:
+        return self._client.functions if self._client else ()
+
+    @cached_property
+    def _covered(self) -> set[str]:
+        """The names of all keys that are set, functions and status fields."""
+        keys = {key for key, value in asdict(self._description).items() if value}
+        functions = set(self._functions) - {*NUMBERS, "role"}
+        return keys.union(functions, *(action.paths for action in self._actions.values()))
+
+    @cached_property
+    def _statuses(self) -> StatusReader:
+        return StatusReader(self._actions, self._peers, self._nodes)
 
     def _at(self, key: str, problem: str) -> str:
         """Prefix a problem with the position of the key in the description."""
@@ -136,19 +145,12 @@ class DescribedSystem(System):
             description.client or description.put or description.actions or description.ready
         ):
             return "no fault begins before the cluster is ready"
-        if need not in HINTS:
+        if need == "join" and self.joins_before_start:
+            return "a node cannot run before it is a member; `restart --wipe` adds a removed one again"
+        if need not in REQUIRED:
             return UNSUPPORTED.get(need)
-        actions = self._actions.keys()
-        covered = {
-            "keys": description.put or self._client,
-            "cas": description.cas if description.put else self._client and "cas" in self._client.functions,
-            "leader": "leader" in actions,
-            "terms": description.leader and description.leader.term,
-            "join": {"join", "members", "leader"} <= actions,
-            "leave": {"leave", "members", "leader"} <= actions,
-            "transfer": {"transfer", "leader"} <= actions,
-        }
-        return None if covered[need] else f"the description does not cover {HINTS[need]}"
+        names, advice = REQUIRED[need]
+        return None if self._covered.issuperset(names.split()) else f"the description does not cover {advice}"
 
     # Processes
 
@@ -156,69 +158,69 @@ class DescribedSystem(System):
         """Install the version, if one is named, and check that programs and libraries exist. Raises UserError."""
         if (reason := why_unavailable()) is not None:
             raise UserError(f"cannot intercept the command's system calls: {reason}")
-        description, _ = self._description, self._client
-        if "/" not in self._release:
-            if not description.install:
-                raise UserError(f"cannot install {self.name}: its description has no `install`; name a folder after @")
-            self._release = str(releases.install(description.install, self._release, progress))
-        if not Path(self._release).is_dir():
-            raise UserError(f"{self._release} is not a folder; after @, name the folder that has the programs")
-        for key, find in (("command", self._programs), ("probe", self._probe)):
+        _ = self._client
+        self.release.install(progress)
+        for key, find in (("command", self.release.programs), ("probe", self.release.probe)):
             try:
                 find()
             except (UserError, UnavailableError) as error:
-                raise UserError(self._at(key, f"{error}; {description.requires}".rstrip("; "))) from None
-
-    def _programs(self) -> list[str]:
-        """Return the paths of the programs that are the same for all nodes. Raises UserError."""
-        common, programs = self.common_fields, (shlex.split(command)[0] for command in self._description.commands)
-        known = (fill(program, common) for program in programs if fields_in(program) <= common.keys())
-        return [find_program(program, self._folder, common) for program in known]
-
-    def _probe(self) -> None:
-        """Run the description's probe, once. Raises UnavailableError."""
-        if self._description.probe and not self._is_probed:
-            common = self.common_fields
-            env = {
-                name: fill(text, common) for name, text in self._description.env.items() if fields_in(text) <= {*common}
-            }
-            run(
-                fill_command(self._description.probe, common),
-                {**os.environ, "PATH": search_path(common), **env},
-                self._folder,
-            )
-            self._is_probed = True
+                raise UserError(self._at(key, f"{error}; {self._description.requires}".rstrip("; "))) from None
 
     def installation(self, progress: Progress) -> str:
         self.fetch(progress)
         if self._description.probe:
             return "found by the description's probe"
-        programs = dict.fromkeys(self._programs())
+        programs = dict.fromkeys(self.release.programs())
         if programs and not any(LAUNCHER.fullmatch(Path(program).name) for program in programs):
             return ", ".join(programs)
         return "not checked: the command does not name the system's own program; add `probe` to the description"
 
-    @property
-    def common_fields(self) -> Fields:
-        """The template fields that depend only on the version."""
-        return {**self._options, "release": self._release, "python": sys.executable}
+    def _version_of(self, node: NodePlan) -> DescribedSystem:
+        return node.version if isinstance(node.version, DescribedSystem) else self
 
-    def _fields(self, node: NodePlan) -> Fields:
-        version = node.version if isinstance(node.version, DescribedSystem) else self
-        return template_fields(node, self._peers, self._plan.members, self._description, version.common_fields)
+    def _fields(self, node: NodePlan, members: Sequence[str] = (), *, bootstrap: bool = False) -> Fields:
+        is_first = bootstrap and node.name == self._plan.members[0]
+        common = {**self._version_of(node).release.fields, **settings_fields(self._plan.settings)}
+        common["bootstrap"] = str(is_first).lower()
+        return template_fields(node, self._peers, members or self._plan.members, self._description, common)
 
     def start(
         self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], bootstrap: bool, stream: logging.Handler
     ) -> DescribedNode:
-        (node.version or self).fetch(lambda _: None)
-        self._peers, self._plan = peers, cluster
-        self._leader_since_s.pop(node.name, None)
+        version = self._version_of(node)
+        version.fetch(lambda _: None)
+        self._plan = cluster
+        self._peers |= peers
+        (first, *others), members = version.release.commands, cluster.members
+        if self.joins_before_start and not bootstrap:
+            if not node.data.exists():
+                self._add_again(node)
+            first, members = f"{first} {self._description.join_arguments}", self._members_with(node)
+        description = replace(self._description, command=[first, *others])
+        fields = self._fields(node, members, bootstrap=bootstrap)
         try:
-            started = DescribedNode(self._description, self._folder, self._client, node, self._fields(node), stream)
+            self._nodes[node.name] = DescribedNode(description, self._folder, self._client, node, fields, stream)
         except UserError as error:
             raise UserError(self._at("command", str(error))) from None
-        self._nodes[node.name] = started
-        return started
+        return self._nodes[node.name]
+
+    def _add_again(self, node: NodePlan) -> None:
+        """Remove and add a member that lost its data. If that fails, the node's own output says why it cannot start."""
+        deadline_s = time.monotonic() + ACTION_TIMEOUT_S
+        for other in itertools.cycle(running for name, running in self._nodes.items() if name != node.name):
+            with contextlib.suppress(CallError):
+                for action in ("leave", "join"):
+                    other.perform(self._actions[action], PROBE_TIMEOUT_S, node_fields(node, self._peers))
+                return
+            if time.monotonic() > deadline_s:
+                return
+            time.sleep(0.2)
+
+    def _members_with(self, node: NodePlan) -> tuple[str, ...]:
+        """Return the current members for a node that has just joined. A node that has data does not need them."""
+        others = () if node.data.exists() else (peer for peer in self._peers.values() if peer.name != node.name)
+        members = members_of(status for status in map(self.status, others) if status and node.name in status.members)
+        return tuple(members or dict.fromkeys((*self._plan.members, node.name)))
 
     def stop(self, node: NodePlan) -> bool:
         if "stop" not in self._actions:
@@ -242,7 +244,7 @@ class DescribedSystem(System):
         # Without these probes, a mistake in the description would look like an outage or a loss of data.
         if self.why_unsupported("keys") is None:
             yield from iter(self._why_no_service, "")
-        if "leader" in self._actions:
+        if "leader" in self._covered:
             yield from iter(self._why_no_leader, "")
 
     def _why_fails(self, name: str, node: str, timeout_s: float) -> str:
@@ -278,7 +280,9 @@ class DescribedSystem(System):
         if all(statuses.values()) and leader_among(statuses.values()):
             return ""
         node = min(statuses, key=lambda node: statuses[node] is not None)
-        return self._at_action("leader", f"{self._nodes[node].last_query} (on {node})")
+        return self._at_action(
+            "status" if "status" in self._actions else "leader", f"{self._nodes[node].last_query} (on {node})"
+        )
 
     def _at_action(self, name: str, problem: str) -> str:
         """Prefix a problem with the position of the table or function, unless it has one."""
@@ -290,17 +294,21 @@ class DescribedSystem(System):
     # Client requests
 
     def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> Connection:
-        administer = partial(self._administer, node.name, timeout_s)
-        if self._client and not self._description.put:
-            return _WithAdmin(FunctionConnection(self._client, node.client, self._fields(node), timeout_s), administer)
-        return _WithAdmin(TemplateConnection(self._description, node.client, timeout_s), administer)
+        templates = TemplateConnection(self._description, node.client, timeout_s)
+        client = self._client
+        functions = FunctionConnection(client, node.client, self._fields(node), timeout_s) if client else None
+        return _Dispatcher(templates, functions, partial(self._administer, node.name, timeout_s))
 
-    def _administer(self, node: str, timeout_s: float, request: Join | Leave | Transfer) -> Response:
+    def _administer(self, node: str, timeout_s: float, request: AdminRequest) -> Response:
         if (reason := self.why_unsupported(request.function)) is not None:
             raise UnsupportedError(reason)
-        any_other = next((other for other in self._plan.members if other != node), node)
-        target = (request.to or any_other) if isinstance(request, Transfer) else request.node
-        fields = node_fields(self._peers[require_known("node", target, self._peers)], self._peers)
+        if node not in self._nodes:
+            return Response(Outcome.FAILED, f"{node} has not started")
+        target, fields = "", None
+        if not isinstance(request, TakeSnapshot):
+            any_other = next((other for other in self._plan.members if other != node), node)
+            target = (request.to or any_other) if isinstance(request, Transfer) else request.node
+            fields = node_fields(self._peers[require_known("node", target, self._peers)], self._peers)
         try:
             self._nodes[node].perform(self._actions[request.function], timeout_s, fields)
         except CallError as error:
@@ -308,9 +316,9 @@ class DescribedSystem(System):
         return Response(Outcome.OK, result=target if isinstance(request, Transfer) else None)
 
     def examples(self, node: NodePlan) -> Sequence[str]:
-        if self._description.put is None:
-            return (f"clients reach {node.name} at {node.client}",)
-        return tuple(self._curl(node, request) for request in (Put("greeting", "hello"), Get("greeting")))
+        commands = [self._curl(node, Put("greeting", "hello"))] if self._description.put else []
+        commands += [self._curl(node, Get("greeting"))] if self._description.get else []
+        return commands or [f"clients reach {node.name} at {node.client}"]
 
     def _curl(self, node: NodePlan, request: Request) -> str:
         http = build_request(self._description, request)
@@ -326,86 +334,63 @@ class DescribedSystem(System):
     # Node status
 
     def status(self, node: NodePlan) -> NodeStatus | None:
-        if not self.is_ready(node):
+        return self._statuses.read(node.name, self._plan.members) if self.is_ready(node) else None
+
+    def digest(self, node: NodePlan, index: int) -> str | None:
+        with contextlib.suppress(CallError):
+            if "digest" in self._functions and (digest := self._nodes[node.name].invoke("digest", [index])) is not None:
+                return str(digest)
+        return None
+
+    def messages_sent(self, node: NodePlan) -> Mapping[Address, int] | None:
+        """Return the bytes sent per link. The kernel counts only on connections that the node opened."""
+        if (running := self._nodes.get(node.name)) is None:
             return None
-        running, actions = self._nodes[node.name], self._actions
-        leader, term, members = None, 0, list(self._plan.members)
-        inferred = ["learners"] if "members" in actions else ["learners", "addresses"]
-        try:
-            if "leader" in actions:
-                result = running.perform(actions["leader"])
-                running.last_query = f"the query for the leader returned {result!r:.100}"
-                named, term = self._parse_leader(node.name, result)
-                if isinstance(named, bool):
-                    named, inferred = self._infer_leader(node.name, named), [*inferred, *(() if named else ["leader"])]
-                leader = named
-            if "members" in actions:
-                members = sorted(set(self._nodes_in(running.perform(actions["members"]))))
-        except UserError:
-            raise
-        except (CallError, msgspec.MsgspecError, ValueError) as error:
-            running.last_query = str(error)
-            self._leader_since_s.pop(node.name, None)
-            return None
-        return NodeStatus(
-            name=node.name,
-            role=UNKNOWN_ROLE if leader is None else "Leader" if leader == node.name else "Follower",
-            term=term,
-            leader=leader,
-            addresses={name: str(self._peers[name].raft) for name in members},
-            inferred=tuple(inferred),
-        )
+        if "sent_bytes" in self._functions:
+            with contextlib.suppress(CallError):  # The last counts remain a lower bound.
+                running.reported_bytes = running.invoke("sent_bytes")
+        sent = dict(running.sent())
+        for peer, count in running.reported_bytes.items():
+            name = next(self._statuses.nodes_in(peer), node.name)
+            if listener := node.dial.get(self._peers[name].raft):
+                sent[listener] = max(sent[listener], count)
+        return sent
 
-    def _parse_leader(self, node: str, result: Any) -> tuple[str | bool | None, int]:
-        """Return the leader's name, or whether this node leads, and the term. Raises ValueError or MsgspecError."""
-        query, term = self._description.leader, None
-        if query is not None and query.name:
-            content = result if isinstance(result, bytes) else msgspec.json.encode(result, enc_hook=str)
-            result, me, term = (extract(content, path) if path else None for path in (query.name, query.me, query.term))
-            if me is not None:
-                self._names_by_id[str(me)] = node
-        return result if isinstance(result, bool) else next(self._nodes_in(result), None), int(term or 0)
-
-    def _infer_leader(self, node: str, is_leader: bool) -> str | None:
-        """For nodes that report only their own role: assume that followers follow the newest running leader."""
-        if is_leader:
-            self._leader_since_s.setdefault(node, time.monotonic())
-            return node
-        self._leader_since_s.pop(node, None)
-        leaders = {name: at_s for name, at_s in self._leader_since_s.copy().items() if self._nodes[name].process.alive}
-        return max(leaders, key=leaders.__getitem__, default=None)
-
-    def _nodes_in(self, result: object) -> Iterator[str]:
-        """Yield the nodes whose ID, name or port number occurs in the result of a query."""
-        text = result.decode(errors="replace") if isinstance(result, bytes) else str(result)
-        peers = self._peers.values()
-        known = {str(address.port): peer.name for peer in peers for address in (*peer.ports.values(), peer.client)}
-        known |= {name: name for name in self._peers} | self._names_by_id
-        return (known[word] for word in (text.strip(), *re.findall(r"[\w.-]+", text)) if word in known)
+    # Data files
 
     def compacts_after(self, cluster: Plan) -> int | None:
-        writes = fill(str(self._description.compacts_after), self._options)
+        writes = fill(str(self._description.compacts_after), self.release.fields | settings_fields(cluster.settings))
         if writes and not writes.isdecimal():
             raise UserError(self._at("compacts_after", f"{writes!r} is not a number of writes"))
         return int(writes) if writes else None
 
-    def messages_sent(self, node: NodePlan) -> Mapping[Address, int] | None:
-        return self._nodes[node.name].sent() if node.name in self._nodes else None
+    def snapshot_files(self, node: NodePlan) -> list[Path]:
+        files = node.data.glob(self._description.snapshot_files)
+        return sorted(files, key=lambda file: [int(number) for number in re.findall(r"\d+", str(file))])
+
+    def data_files(self, node: NodePlan) -> Mapping[str, list[Path]]:
+        patterns = self._description.data_files.items()
+        return {kind: [path for path in node.data.glob(pattern) if path.is_file()] for kind, pattern in patterns}
 
 
-class _WithAdmin:
-    """A connection that passes admin requests to a function."""
+class _Dispatcher:
+    """A connection that passes each request to its action, or else to its HTTP template, or else to its function."""
 
-    def __init__(self, connection: Connection, administer: Callable[[Join | Leave | Transfer], Response]) -> None:
-        self._connection, self._administer = connection, administer
+    def __init__(
+        self, templates: TemplateConnection, functions: Connection | None, act: Callable[[AdminRequest], Response]
+    ) -> None:
+        self._templates, self._functions, self._act = templates, functions, act
 
     def call(self, request: Request) -> Response:
-        if isinstance(request, Join | Leave | Transfer):
-            return self._administer(request)
-        return self._connection.call(request)
+        if isinstance(request, AdminRequest):
+            return self._act(request)
+        if self._functions is None or self._templates.serves(request):
+            return self._templates.call(request)
+        return self._functions.call(request)
 
     def close(self) -> None:
-        self._connection.close()
+        for connection in filter(None, (self._templates, self._functions)):
+            connection.close()
 
 
 def load_system(path: Path, *variants: str) -> System:

@@ -11,6 +11,9 @@ import shlex
 from collections.abc import Mapping
 from typing import Any
 
+import msgspec
+
+from bench.core.case import Settings
 from faults.errors import UserError
 
 NAME = r"\w[\w.-]*(?::[\w.-]+)?"
@@ -30,6 +33,13 @@ def fields_in(template: object) -> set[str]:
             return set().union(*map(fields_in, template))
         case _:
             return set()
+
+
+def settings_fields(settings: Settings) -> dict[str, str]:
+    """Return the fields such as ``settings.snapshot_threshold``, for programs that follow the bench's profiles."""
+    timeout_ms = round(settings.heartbeat_timeout_s * 1000)
+    derived = {"heartbeat_timeout_ms": timeout_ms, "heartbeat_interval_ms": max(1, timeout_ms // 10)}
+    return {f"settings.{name}": str(value) for name, value in (msgspec.structs.asdict(settings) | derived).items()}
 
 
 def fill(template: str, fields: Mapping[str, object]) -> str:

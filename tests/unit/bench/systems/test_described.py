@@ -1,4 +1,4 @@
-"""Tests for systems defined by a TOML or Python file."""
+"""Tests for systems defined by a TOML file."""
 
 from __future__ import annotations
 
@@ -17,14 +17,15 @@ from bench.runs.case_file import load
 from bench.runs.runner import prepare
 from bench.scenarios import SCENARIOS
 from bench.systems import SHIPPED, find_system
-from bench.systems.described import releases
 from bench.systems.described.http import TemplateConnection, build_request, parse_response
+from bench.systems.described.releases import Release
 from bench.systems.described.schema import ACTIONS, Description, read
 from bench.systems.described.templates import fill, fill_command, fill_table
 from bench.systems.http_request import as_bytes
 from bench.workloads.key_value.requests import Cas, Delete, Get, Put
 from faults.errors import UserError
 from faults.links import Address
+from tests.unit.bench.systems.test_konsul import node_plan
 
 CONSUL_LIKE = """
 command = "./mydb --id {node} --peers {peers}"
@@ -34,12 +35,12 @@ each = "{node}=http://{peer}"
 path = "/kv/{key}"
 body = { value = "{value}", note = ["for {key}"] }
 index = "index"
-never = [503]
+failed_statuses = [503]
 
 [get]
 path = "/kv/{key}?fresh"
-value = "found.0.value"
-index = "found.0.index"
+value = "found[0].value"
+index = "found[0].index"
 
 [cas]
 path = "/kv/{key}"
@@ -66,14 +67,14 @@ def load_description(tmp_path: Path, text: str = CONSUL_LIKE) -> Description:
         ("command = ''", "at command: the command is empty"),
         ("command = 'mydb \"'", "at command: No closing quotation"),
         ("command = 'mydb {dta}'", r"at command: there is no field \{dta\}; try \{data\}"),
-        ("command = 'mydb'\nport = 1", "unknown field `port`; the keys are command, nodes, env, ports, .*, stop$"),
+        ("command = 'mydb'\nport = 1", "unknown field `port`; the keys are command, nodes, .*env, ports, .*, stop$"),
         ("command = 'mydb'\n[started]", "unknown field `started`; the keys are command, "),
         *(
             (f"command = 'mydb'\n[{table}]\nwrong = 1", f"at {table}: .*`wrong`; the keys are {keys}")
             for table, keys in {
                 **dict.fromkeys(ACTIONS, "path, .*command, client"),
-                "leader": ".*name, me, term",
-                "put": "path, .*never",
+                "leader": ".*name, own_id, term",
+                "put": "path, .*failed_statuses",
                 "get": ".*absent",
                 "cas": ".*mismatch",
                 "log": ".*needs_operator",
@@ -86,6 +87,9 @@ def load_description(tmp_path: Path, text: str = CONSUL_LIKE) -> Description:
         ("command = 'mydb'\n[put]\npath = '/{kee}'", r"at put: there is no field \{kee\}; try \{key\}"),
         ("command = 'mydb'\n[put]\npath = '/{key}'", r"at put: there is no \[get\]"),
         ("command = 'mydb'\n[get]\npath = '/'\nabsent = [4]", "at get.absent.*Expected `int` >= 100"),
+        ("command = 'mydb'\n[leader]\npath = '/'\nname = 'a.0'", "at leader: `a.0` is not a JMESPath expression"),
+        ("command = 'mydb'\njoin_arguments = '--join'", r"at join_arguments: .* needs \[join\] and \[leave\]"),
+        ("command = 'mydb'\nsnapshot_files = '../*'", "at snapshot_files: .* is outside"),
         ("command = 'mydb'\n[leader]\nname = 'x'", "at leader: set one of path, command"),
         ("command = 'mydb'\n[leader]\npath = '/'\ncommand = 'x'", "at leader: set one of path, command"),
     ],
@@ -128,8 +132,8 @@ def test_lists_become_several_arguments_or_lines() -> None:
     assert fill("{each:server.{n}={data}}\n${{HOME}}", fields) == "server.1=my data\nserver.2=my data\n${HOME}"
 
 
-@pytest.mark.parametrize("name", SHIPPED)
-def test_a_shipped_description_has_at_most_fifty_lines(name: str) -> None:
+@pytest.mark.parametrize("name", sorted(SHIPPED.keys() - {"etcd", "konsul-go"}))
+def test_a_shipped_description_of_puts_and_gets_has_at_most_fifty_lines(name: str) -> None:
     assert find_system(name).name == name
     assert sum(bool(line) for file in SHIPPED[name].glob("*.*") for line in file.read_text().splitlines()) <= 50
 
@@ -145,13 +149,26 @@ def test_a_name_keeps_its_options_and_makes_paths_absolute(tmp_path: Path, monke
         find_system("mydb@snyc=yes")
 
 
+def install(command: str, version: str) -> Path:
+    release = Release(Description(command="db", install=command), Path(), [version])
+    release.install(print)
+    return Path(release.fields["release"])
+
+
+def test_a_path_after_the_name_replaces_the_program(tmp_path: Path) -> None:
+    (program := tmp_path / "my db-2").touch(mode=0o700)
+    release = Release(Description(command="db --data {data}"), Path(), [str(program)])
+    assert release.programs() == [str(program)]
+    assert fill_command(release.commands[0], {"data": "d"}) == [str(program), "--data", "d"]
+
+
 def test_a_version_is_installed_once_and_only_if_complete(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     command = f"mv {tmp_path}/db-{{version}} {{release}}/db"
     with pytest.raises(UserError, match="version 2 could not be installed: mv failed"):
-        releases.install(command, "2", print)
+        install(command, "2")
     (tmp_path / "db-2").touch()
-    assert [(releases.install(command, "2", print) / "db").exists() for _ in range(2)] == [True, True]
+    assert [(install(command, "2") / "db").exists() for _ in range(2)] == [True, True]
 
 
 @pytest.mark.parametrize(
@@ -160,7 +177,7 @@ def test_a_version_is_installed_once_and_only_if_complete(tmp_path: Path, monkey
 )
 def test_install_runs_in_its_final_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str) -> None:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    release = releases.install(f"sh -ec '{script}' {{release}}", "1", print)
+    release = install(f"sh -ec '{script}' {{release}}", "1")
     assert (release / "prefix").read_text() == f"{release}\n"
 
 
@@ -168,10 +185,10 @@ def test_unfinished_or_deleted_version_is_installed_afresh(tmp_path: Path, monke
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     command = f"sh -ec 'mkdir bin; test -e {tmp_path}/online || kill -KILL $$'"
     with pytest.raises(UserError, match="sh was killed"):
-        releases.install(command, "1", print)
+        install(command, "1")
     (tmp_path / "online").touch()
-    shutil.rmtree(releases.install(command, "1", print))
-    assert (releases.install(command, "1", print) / "bin").is_dir()
+    shutil.rmtree(install(command, "1"))
+    assert (install(command, "1") / "bin").is_dir()
 
 
 @pytest.mark.parametrize(("described", "option", "size"), [(6, None, 6), (2, None, 3), (6, 4, 4)])
@@ -241,7 +258,7 @@ def test_unparsable_response_is_unknown(tmp_path: Path) -> None:
         ("error", b'{"error": "no majority"}', Outcome.UNKNOWN),
         ("error", b'{"error": {"code": 14}}', Outcome.UNKNOWN),
         ("error", b'{"error": "no maj', Outcome.UNKNOWN),
-        ("results.0.error", b'{"results": [{"error": "not leader"}]}', Outcome.UNKNOWN),
+        ("results[0].error", b'{"results": [{"error": "not leader"}]}', Outcome.UNKNOWN),
         ("code", b'{"code": 7}', Outcome.UNKNOWN),
         ("code", b'{"code": 0}', Outcome.OK),
         ("errors", b'{"errors": []}', Outcome.OK),
@@ -283,24 +300,24 @@ def test_case_loads_after_system_file_has_moved(tmp_path: Path) -> None:
         load(case)
 
 
-# Python files
+def test_status_fields_and_functions_give_capabilities(tmp_path: Path) -> None:
+    (tmp_path / "client.py").write_text(
+        "".join(f"def {name}(): pass\n" for name in ("connect", "put", "get", "status"))
+    )
+    paths = "leader = 'l', last_index = 'i', commit_index = 'i', applied_index = 'i', snapshot_index = 's'"
+    (tmp_path / "system.toml").write_text(f"command = 'db'\nclient = 'client.py'\nstatus = {{ {paths} }}")
+    system = find_system(str(tmp_path))
+    needs = ("leader", "snapshot_index", "terms", "progress", "batches")
+    assert [need for need in needs if system.why_unsupported(need) is None] == ["leader", "snapshot_index"]
+    assert "a function get_all" in str(system.why_unsupported("progress"))
 
 
-@pytest.mark.parametrize(
-    ("source", "reason"),
-    [
-        ("x = 1", "has 0 subclasses of .*System"),
-        (
-            "from bench.systems.protocol import System\nclass A(System): pass",
-            "A does not implement connect, start, status, why_unsupported",
-        ),
-    ],
-)
-def test_missing_or_incomplete_system_class_is_rejected(tmp_path: Path, source: str, reason: str) -> None:
-    file = tmp_path / "mine.py"
-    file.write_text(source)
-    with pytest.raises(UserError, match=reason):
-        find_system(str(file))
+def test_snapshot_files_are_sorted_by_their_numbers(tmp_path: Path) -> None:
+    node, names = node_plan(tmp_path), ["2-900-1766079000000", "2-1000-1766079100000", "10-1200-1766079200000"]
+    for name in (*reversed(names), "10-1300-1766079300000.tmp"):
+        (node.data / "snapshots" / name).mkdir(parents=True)
+        (node.data / "snapshots" / name / "state.bin").touch()
+    assert [path.parent.name for path in find_system("konsul-go").snapshot_files(node)] == names
 
 
 def test_header_accepts_unicode_value(tmp_path: Path) -> None:

@@ -17,7 +17,7 @@ import pytest
 
 from bench.core.case import Plan, Settings, plan
 from bench.core.operations import Join, Leave, Operation, Outcome, Request, Response, TakeSnapshot, Transfer
-from bench.systems import SYSTEMS, find_system
+from bench.systems import NAMES, find_system
 from bench.systems.http_request import HttpRequest
 from bench.systems.konsul import KonsulSystem, environment
 from bench.systems.konsul_http import build_request, parse_response
@@ -45,7 +45,7 @@ from node.web.bodies import BATCH_GET, BATCHES, PUT
 # Systems
 
 
-@pytest.mark.parametrize("name", SYSTEMS)
+@pytest.mark.parametrize("name", NAMES)
 def test_system_name_matches_lookup_name(name: str) -> None:
     assert find_system(name).name == name
 
@@ -210,7 +210,6 @@ def test_put_request_is_valid_http() -> None:
     content_type, length = b"Content-Type: application/json", b"Content-Length: %d" % len(body)
     assert head.split(b"\r\n") == [b"PUT /kv/k HTTP/1.1", b"Host: localhost", content_type, length]
     assert json.loads(body) == {"value": 'v"'}
-    assert [system.is_acknowledged(status) for status in (200, 307, 409, 503)] == [True, False, False, False]
 
 
 BODIES: dict[str, msgspec.json.Decoder[Any]] = {

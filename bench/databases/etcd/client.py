@@ -1,0 +1,166 @@
+"""A client of etcd's HTTP gateway, which omits zero, false and empty fields, and sends 64-bit integers as strings."""
+
+import contextlib
+import json
+import re
+from base64 import b64decode, b64encode
+from collections import Counter
+from http.client import HTTPConnection, HTTPException
+from typing import Any
+
+from bench.core.operations import Outcome, Response
+
+Fields = dict[str, str]
+Items = list[tuple[str, str | None, int | None]]
+
+NO_EFFECT = (3, 5, 6, 7, 9, 11, 12, 16)
+"""gRPC codes of requests without effect. Not 8: etcd can return "database space exceeded" for an applied write."""
+SENT_METRIC = re.compile(r'^etcd_network_peer_sent_(?:bytes|failures)_total\{To="(\w+)"\} (\S+)$', re.MULTILINE)
+confirmed_terms: dict[str, int] = {}
+"""The last term in which a node was confirmed as leader, by its folder."""
+
+
+class RejectedError(Exception):
+    pass
+
+
+DEFINITELY_FAILED = (RejectedError,)
+
+
+def connect(host: str, port: int, timeout_s: float) -> HTTPConnection:
+    return HTTPConnection(host, port, timeout_s)
+
+
+def send(http: HTTPConnection, path: str, body: object = None, method: str = "POST") -> Any:
+    http.request(method, path, json.dumps(body or {}))
+    response = http.getresponse()
+    result = json.load(response)
+    if response.status != 200:
+        raise (RejectedError if result.get("code") in NO_EFFECT else HTTPException)(result.get("message"))
+    return result
+
+
+def send_to(address: str, path: str, body: object = None, method: str = "GET", timeout_s: float = 1) -> Any:
+    with contextlib.closing(HTTPConnection(address, timeout=timeout_s)) as http:
+        return send(http, path, body, method)
+
+
+def encode(text: str) -> str:
+    return b64encode(text.encode()).decode()
+
+
+def value_and_revision(found: dict[str, Any]) -> tuple[str | None, int | None]:
+    for pair in found.get("kvs", ()):
+        return b64decode(pair.get("value", "")).decode(), int(pair["mod_revision"])
+    return None, None
+
+
+def get(http: HTTPConnection, key: str, linearizable: bool) -> tuple[str | None, int | None]:
+    return value_and_revision(send(http, "/v3/kv/range", {"key": encode(key), "serializable": not linearizable}))
+
+
+def get_all(http: HTTPConnection, keys: list[str]) -> dict[str, str]:
+    reads = [{"request_range": {"key": encode(key), "serializable": True}} for key in keys]
+    results = send(http, "/v3/kv/txn", {"success": reads}).get("responses", ())
+    values = (value_and_revision(result["response_range"])[0] for result in results)
+    return {key: value for key, value in zip(keys, values, strict=True) if value is not None}
+
+
+def set_all(http: HTTPConnection, items: Items, if_absent: str = "nothing to delete") -> int | Response:
+    """Write all items if their revisions match, and otherwise read the keys. A value of None deletes its key."""
+    compare, writes, reads = [], [], []
+    for key, value, expected in items:
+        pair = {"key": encode(key)} if value is None else {"key": encode(key), "value": encode(value)}
+        writes.append({"request_delete_range" if value is None else "request_put": pair})
+        if expected is not None:
+            compare.append({"key": pair["key"], "target": "MOD", "result": "EQUAL", "mod_revision": expected})
+            reads.append({"request_range": {"key": pair["key"]}})
+    body = send(http, "/v3/kv/txn", {"compare": compare, "success": writes, "failure": reads})
+    results = body.get("responses", ())
+    if not body.get("succeeded"):
+        current = value_and_revision(results[0]["response_range"])[1] or 0
+        return Response(Outcome.FAILED, "cas mismatch", modify_index=None if results[1:] else current)
+    # Deleting a missing key creates no revision, so the header's revision belongs to another write.
+    if not any("response_put" in result or "deleted" in result["response_delete_range"] for result in results):
+        return Response(Outcome.FAILED, if_absent)
+    return int(body["header"]["revision"])
+
+
+def delete_all(http: HTTPConnection, items: Items) -> int | Response:
+    return set_all(http, items)
+
+
+def cas(http: HTTPConnection, key: str, value: str, expected: int) -> int | Response:
+    return set_all(http, [(key, value, expected)])
+
+
+def delete(http: HTTPConnection, key: str, expected: int | None) -> int | Response:
+    return set_all(http, [(key, None, expected)], if_absent="key not found")
+
+
+def status(http: HTTPConnection, fields: Fields) -> dict[str, object]:
+    reported, members = send(http, "/v3/maintenance/status"), send_to(fields["peer"], "/members")
+    leader, term = leader_and_term(reported)
+    role = "Follower"
+    if leader == int(reported["header"]["member_id"]):
+        role = "Leader" if is_confirmed(http, fields, leader, term) else "Candidate"
+    # Entries that are not applied yet may raise the revision, and an unconfirmed leader may have uncommitted ones.
+    behind = int(reported.get("raftAppliedIndex", 0)) < int(reported.get("raftIndex", 0)) or role == "Candidate"
+    revision = int(reported["header"].get("revision", 0))
+    return {
+        "leader": [member["peerURLs"] for member in members if member["id"] == leader],
+        "role": role,
+        "term": term,
+        "members": members,
+        "revision": revision,
+        "last_revision": revision + behind,
+    }
+
+
+def leader_and_term(reported: dict[str, Any]) -> tuple[int, int]:
+    return int(reported.get("leader", 0)), int(reported["header"].get("raft_term", 0))
+
+
+def is_confirmed(http: HTTPConnection, fields: Fields, leader: int, term: int) -> bool:
+    """Return whether the node leads in this term. A new leader reports the old term until it has applied an entry."""
+    if confirmed_terms.get(fields["folder"]) != term:
+        with contextlib.suppress(OSError, HTTPException, RejectedError):
+            send_to(fields["client"], "/v3/kv/range", {"key": encode("any")}, "POST", timeout_s=0.3)
+            if leader_and_term(send(http, "/v3/maintenance/status")) == (leader, term):
+                confirmed_terms[fields["folder"]] = term
+    return confirmed_terms.get(fields["folder"]) == term
+
+
+def digest(http: HTTPConnection, revision: int, fields: Fields) -> str | None:
+    """Return the hash of the keys' history, or None after a compaction: members compact at different times."""
+    result = send_to(fields["peer"], "/members/hashkv", {"revision": revision})
+    return None if result.get("compact_revision", 0) > 0 else f"{result.get('hash', 0):08x}"
+
+
+def sent_bytes(http: HTTPConnection, fields: Fields) -> dict[str, int]:
+    """Return the bytes sent to each peer, mostly on streams that the peer opened. A failed send counts as one byte."""
+    http.request("GET", "/metrics")
+    urls = {member["id"]: member["peerURLs"][0] for member in send_to(fields["peer"], "/members")}
+    sent: Counter[str] = Counter()
+    for member, number in SENT_METRIC.findall(http.getresponse().read().decode()):
+        sent[urls.get(int(member, 16), "")] += int(float(number))
+    return sent
+
+
+def member_id(fields: Fields, target: Fields) -> int | None:
+    members = send_to(fields["peer"], "/members")
+    return next((member["id"] for member in members if member["peerURLs"] == [f"http://{target['peer']}"]), None)
+
+
+def join(http: HTTPConnection, target: Fields, fields: Fields) -> None:
+    if member_id(fields, target) is None:
+        send(http, "/v3/cluster/member/add", {"peerURLs": [f"http://{target['peer']}"]})
+
+
+def leave(http: HTTPConnection, target: Fields, fields: Fields) -> None:
+    if (member := member_id(fields, target)) is not None:
+        send(http, "/v3/cluster/member/remove", {"ID": str(member)})
+
+
+def transfer(http: HTTPConnection, target: Fields, fields: Fields) -> None:
+    send(http, "/v3/maintenance/transfer-leadership", {"targetID": str(member_id(fields, target) or 0)})

@@ -1,0 +1,53 @@
+import json
+from http.client import HTTPConnection, HTTPException
+from typing import Any
+from urllib.parse import quote
+
+from bench.core.operations import Outcome, Response
+
+
+def connect(host: str, port: int, timeout_s: float) -> HTTPConnection:
+    return HTTPConnection(host, port, timeout_s)
+
+
+def send(http: HTTPConnection, method: str, path: str, body: object = None) -> Any:
+    """Return the response's body, or None if the key is missing or has another index."""
+    http.request(method, path, json.dumps(body) if body else None, {"Content-Type": "application/json"})
+    response = http.getresponse()
+    result = json.load(response)
+    if response.status not in (200, 404, 409):
+        raise HTTPException(result["error"])
+    return result if response.status == 200 else None
+
+
+def init(http: HTTPConnection, fields: dict[str, str]) -> None:
+    for node in fields["nodes"].split(",")[1:]:
+        send(http, "POST", "/cluster/join", {"node_id": node, "address": fields[f"peer:{node}"]})
+
+
+def get(http: HTTPConnection, key: str, linearizable: bool) -> tuple[str | None, int | None]:
+    found = send(http, "GET", f"/kv/{quote(key, safe='')}?metadata=true{'&consistent=true' * linearizable}")
+    return (found["value"], found["modify_index"]) if found else (None, None)
+
+
+def cas(http: HTTPConnection, key: str, value: str, expected: int) -> object:
+    stored = send(http, "PUT", f"/kv/{quote(key, safe='')}", {"value": value, "cas": expected})
+    return stored and stored["modify_index"]
+
+
+def delete(http: HTTPConnection, key: str, expected: int | None) -> bool | Response:
+    """Delete only at a known index, because Konsul does not report whether the key existed."""
+    while (index := get(http, key, True)[1] if expected is None else expected) is not None:
+        deleted = send(http, "DELETE", f"/kv/{quote(key, safe='')}?cas={index}") is not None
+        if deleted or expected is not None:
+            return deleted
+    return Response(Outcome.FAILED, "key not found")
+
+
+def set_all(http: HTTPConnection, items: list[tuple[str, str, int | None]]) -> bool:
+    assert all(expected is None for _, _, expected in items), "this client sends no conditional batches"
+    return bool(send(http, "POST", "/batch/kv/set", {"items": {key: value for key, value, _ in items}}))
+
+
+def get_all(http: HTTPConnection, keys: list[str]) -> object:
+    return send(http, "POST", "/batch/kv/get", {"keys": keys})["found"]

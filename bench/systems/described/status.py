@@ -1,0 +1,97 @@
+"""The status of a described node, from the results of its actions `leader`, `members` and `status`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import msgspec
+
+from bench.core.cluster import NodeStatus
+from bench.core.evidence import UNKNOWN_ROLE
+from bench.systems.described.functions import CallError
+from bench.systems.described.http import extract
+from bench.systems.described.node import DescribedNode
+from bench.systems.described.schema import Action
+from bench.systems.protocol import NodePlan
+from faults.errors import UserError
+from faults.unpatched import time
+
+QUERIES = ("leader", "members", "status")
+NUMBERS = ("term", "last_index", "commit_index", "applied_index", "snapshot_index")
+
+
+class StatusReader:
+    """Queries the nodes in `running`, and translates the IDs and addresses in their responses into node names."""
+
+    def __init__(
+        self, actions: Mapping[str, Action], peers: Mapping[str, NodePlan], running: Mapping[str, DescribedNode]
+    ) -> None:
+        self._actions, self._peers, self._running = actions, peers, running
+        self._names_by_id: dict[str, str] = {}
+        """Node names by the ID that each node reports for itself."""
+        self._leader_since_s: dict[DescribedNode, float] = {}
+
+    def read(self, node: str, default_members: tuple[str, ...]) -> NodeStatus | None:
+        """Return the node's status, or None if a query fails. Raises UserError for a bug in the description."""
+        running = self._running[node]
+        try:
+            reported = self._query(running)
+            numbers: dict[str, Any] = {name: int(reported.get(name) or 0) for name in NUMBERS}
+        except UserError:
+            raise
+        except (CallError, msgspec.MsgspecError, ValueError, TypeError) as error:
+            running.last_query = str(error)
+            self._leader_since_s.pop(running, None)
+            return None
+        if reported.get("own_id") is not None:
+            self._names_by_id[str(reported["own_id"])] = node
+        leader = self._leader_in(reported.get("leader"), node)
+        role = UNKNOWN_ROLE if leader is None else "Leader" if leader == node else "Follower"
+        members = sorted(set(self.nodes_in(reported["members"]))) if "members" in reported else default_members
+        is_inferred = {"leader": reported.get("leader") is False, "addresses": "members" not in reported}
+        is_inferred["learners"] = "learners" not in reported
+        return NodeStatus(
+            name=node,
+            role=str(reported.get("role") or role).capitalize() if "role" in reported else role,
+            leader=leader,
+            addresses={name: str(self._peers[name].raft) for name in members},
+            learners=tuple(sorted(set(self.nodes_in(reported.get("learners"))))),
+            inferred=tuple(filter(is_inferred.__getitem__, is_inferred)),
+            **numbers,
+        )
+
+    def _query(self, running: DescribedNode) -> dict[str, Any]:
+        """Return the reported values by field. An action without JSON paths gives the field of its own name."""
+        reported = {}
+        for name in filter(self._actions.__contains__, QUERIES):
+            action = self._actions[name]
+            result = running.perform(action)
+            if name != "members":
+                running.last_query = f"the query for the {name} returned {result!r:.100}"
+            if not action.paths:
+                reported[name] = result
+                continue
+            content = result if isinstance(result, bytes) else msgspec.json.encode(result, enc_hook=str)
+            reported |= {field: extract(content, path) for field, path in action.paths.items()}
+        return reported
+
+    def _leader_in(self, reported: object, node: str) -> str | None:
+        """Return the leader's name. If nodes report only whether they lead, followers follow the newest leader."""
+        if not isinstance(reported, bool):
+            return next(self.nodes_in(reported), None)
+        if reported:
+            self._leader_since_s.setdefault(self._running[node], time.monotonic())
+            return node
+        self._leader_since_s.pop(self._running[node], None)
+        leaders = {running: at_s for running, at_s in self._leader_since_s.copy().items() if running.process.alive}
+        return max(leaders, key=leaders.__getitem__).name if leaders else None
+
+    def nodes_in(self, result: object) -> Iterator[str]:
+        """Yield the nodes whose ID, name or port number occurs in the result of a query."""
+        text = result.decode(errors="replace") if isinstance(result, bytes) else str(result)
+        peers = self._peers.values()
+        known = {str(address.port): peer.name for peer in peers for address in (*peer.ports.values(), peer.client)}
+        known |= {name: name for name in self._peers} | self._names_by_id
+        return (known[word] for word in (text.strip(), *re.findall(r"[\w.-]+", text)) if word in known)

@@ -1,0 +1,62 @@
+"""How the clients of etcd and the original Konsul interpret responses. Needs neither program."""
+
+from __future__ import annotations
+
+import json
+import threading
+from contextlib import closing
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+import pytest
+
+from bench.core.operations import Outcome, Request, Response
+from bench.systems import SHIPPED
+from bench.systems.described.functions import ClientFile, FunctionConnection
+from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Get, Item
+from faults.links import Address
+
+NOTHING_DELETED = {"header": {"revision": "7"}, "succeeded": True, "responses": [{"response_delete_range": {}}]}
+
+
+def response_to(system: str, request: Request, status: int, body: object) -> Response:
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            self.send_response_only(status)
+            self.end_headers()
+            self.wfile.write(json.dumps(body).encode())
+
+        do_GET = do_PUT = do_POST  # noqa: N815
+
+    client = ClientFile(SHIPPED[system] / "client.py")
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        threading.Thread(target=server.handle_request, daemon=True).start()
+        with closing(FunctionConnection(client, Address("127.0.0.1", server.server_port), {}, 30)) as connection:
+            return connection.call(request)
+
+
+@pytest.mark.parametrize(
+    ("system", "status", "body", "outcome"),
+    [
+        ("etcd", 400, {"code": 3, "message": "key is not provided"}, Outcome.FAILED),
+        ("etcd", 503, {"code": 14, "message": "request timed out"}, Outcome.UNKNOWN),
+        ("etcd", 429, {"code": 8, "message": "database space exceeded"}, Outcome.UNKNOWN),  # It may be applied.
+        ("etcd", 200, {}, Outcome.UNKNOWN),
+        ("konsul-go", 409, {"error": "CAS conflict"}, Outcome.FAILED),
+        ("konsul-go", 503, {"error": "not leader"}, Outcome.UNKNOWN),  # A deposed leader responds so too.
+    ],
+)
+def test_only_definite_errors_count_as_failed(system: str, status: int, body: object, outcome: Outcome) -> None:
+    assert response_to(system, Cas("k", "v", 4), status, body).outcome is outcome
+
+
+@pytest.mark.parametrize(
+    ("request_", "reason"), [(Delete("k"), "key not found"), (DeleteAll((Item("k"),)), "nothing to delete")]
+)
+def test_etcd_gives_no_revision_to_a_delete_without_effect(request_: Request, reason: str) -> None:
+    assert response_to("etcd", request_, 200, NOTHING_DELETED) == Response(Outcome.FAILED, reason)
+
+
+@pytest.mark.parametrize(("system", "status"), [("etcd", 200), ("konsul-go", 404)])
+def test_a_missing_key_is_a_successful_read(system: str, status: int) -> None:
+    assert response_to(system, Get("k"), status, {"header": {"revision": "7"}}) == Response(Outcome.OK)
