@@ -90,7 +90,7 @@ def test_large_values_survive_a_partition_and_a_crash_of_all_nodes(cluster: Clus
 @pytest.mark.cluster(system="pysyncobj@compact=1000000")
 def test_the_history_stays_linearizable_under_random_partitions(cluster: Cluster) -> None:
     """After test_randomTest1, and likewise without compaction."""
-    with cluster.workload("plain", clients=6) as load:
+    with cluster.run_clients("plain", clients=6) as load:
         for node in random.Random(0).choices(cluster.nodes, k=4):
             with cluster.network.isolated(node):
                 write_more(cluster, load, count=10)

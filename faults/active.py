@@ -1,21 +1,15 @@
-"""Bookkeeping for overlapping faults. No I/O.
+"""Bookkeeping for overlapping faults.
 
-Each link and node has a list of active faults, oldest first, and its state is their sum. Ending a fault recomputes the
-sum, so it never undoes another fault, even an identical one.
+Each link and node has a list of the effects of its active faults, oldest first, and its state is their sum. Ending a
+fault recomputes the sum, so it never undoes another fault, even an identical one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+import contextlib
+import threading
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Generic, Protocol, TypeVar
-
-# Phrases that follow a node's name, as in "n1 fails its next fsync".
-SLOW_DISK = "fsyncs {:g} ms slower"
-CLOCK_OFFSET = "has a wall clock off by {:+d} s"
-FULL_DISK = "has a full disk"
-NO_MEMORY = "cannot allocate memory"
-FAILED_FSYNC = "fails its next fsync"
 
 
 class Summable(Protocol):
@@ -25,40 +19,52 @@ class Summable(Protocol):
 
 
 S = TypeVar("S", bound=Summable)
+T = TypeVar("T")
 
 
-@dataclass(frozen=True, eq=False)
-class ActiveFault(Generic[S]):
-    """An injected fault, compared by identity."""
+class ActiveFaults(Generic[T, S]):
+    """The effects of the active faults on some nodes or links. Thread-safe.
 
-    kind: str
-    effect: S
-    by_command: bool = False
-    """Whether it lasts until a command ends it or replaces it with another of its kind."""
+    `enforce` applies a change. It gets the previous states of the changed targets, and never runs concurrently.
+    """
 
+    def __init__(self, targets: Iterable[T], healthy: S, enforce: Callable[[Mapping[T, S]], None]) -> None:
+        self.states: Mapping[T, S] = dict.fromkeys(targets, healthy)
+        """The combined effect on each target. A change replaces the mapping, so readers need no lock."""
+        self.lock = threading.RLock()
+        """Held while a change is applied."""
+        self._effects: dict[T, list[S]] = {target: [] for target in self.states}
+        self._healthy = healthy
+        self._enforce = enforce
 
-Change = Callable[[tuple[ActiveFault[S], ...]], tuple[ActiveFault[S], ...]]
-"""An update to the active faults of a link or node."""
+    def add(self, targets: Sequence[T], effect: S) -> None:
+        """Add an effect to the targets. If it cannot be enforced, it is removed again."""
+        try:
+            self._change(targets, lambda effects: effects.append(effect))
+        except BaseException:
+            self.remove(targets, effect)
+            raise
 
+    def remove(self, targets: Sequence[T], effect: S) -> None:
+        """Remove an effect that `add` has added."""
+        self._change(targets, lambda effects: effects.remove(effect))
 
-def total(faults: Iterable[ActiveFault[S]], healthy: S) -> S:
-    return sum((fault.effect for fault in faults), healthy)
+    @contextlib.contextmanager
+    def applied(self, targets: Sequence[T], effect: S) -> Iterator[None]:
+        """Add an effect until the block ends."""
+        self.add(targets, effect)
+        with contextlib.ExitStack() as end:
+            end.callback(self.remove, targets, effect)
+            try:
+                yield
+            except GeneratorExit:  # The garbage collector must not end a fault: that could start a node.
+                end.pop_all()
+                raise
 
-
-def with_fault(fault: ActiveFault[S]) -> Change[S]:
-    """Return a change that adds the fault. Among `by_command` faults, it replaces any of the same kind."""
-
-    def change(faults: tuple[ActiveFault[S], ...]) -> tuple[ActiveFault[S], ...]:
-        kept = (other for other in faults if not (fault.by_command and other.by_command and other.kind == fault.kind))
-        return (*kept, fault)
-
-    return change
-
-
-def without(ended: ActiveFault[S]) -> Change[S]:
-    return lambda faults: tuple(fault for fault in faults if fault is not ended)
-
-
-def without_kinds(kinds: Iterable[str]) -> Change[S]:
-    ended = frozenset(kinds)
-    return lambda faults: tuple(fault for fault in faults if fault.kind not in ended)
+    def _change(self, targets: Sequence[T], change: Callable[[list[S]], None]) -> None:
+        with self.lock:
+            previous = {target: self.states[target] for target in targets}
+            for target in targets:
+                change(self._effects[target])
+            self.states = {**self.states, **{target: sum(self._effects[target], self._healthy) for target in targets}}
+            self._enforce(previous)

@@ -29,8 +29,8 @@ class KeepOnFailure:
         self._thread = threading.get_ident()
 
     @contextlib.contextmanager
-    def guard_block(self, end: Callback, keep: Callback) -> Iterator[None]:
-        """Call `end` after the block, or `keep` if the cleanup is deferred."""
+    def guard_block(self, end: Callback) -> Iterator[None]:
+        """Call `end` after the block, unless the cleanup is deferred."""
         try:
             yield
         except BaseException as error:
@@ -42,7 +42,6 @@ class KeepOnFailure:
                 raise
             self._thread = threading.get_ident()
             self._deferred.append((error, end))
-            keep()
             raise
         else:
             end()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import StrEnum
@@ -29,8 +28,7 @@ class Address(NamedTuple):
         return f"{self.host}:{self.port}"
 
 
-@dataclass(frozen=True, order=True)
-class Link:
+class Link(NamedTuple):
     """A directed network link."""
 
     source: str
@@ -68,24 +66,6 @@ class Mode(StrEnum):
 
 STRICTNESS = (None, Mode.HOLD, Mode.BLACKHOLE, Mode.REFUSE)
 """Cut modes, from least to most strict."""
-
-
-class Kind(StrEnum):
-    CUT = "cut"
-    DELAY = "delay"
-    LIMIT = "limit"
-    NOISE = "noise"
-
-
-KEPT = "keep"
-"""Event: a fault stays active after an exception ended its `with` block."""
-OVERLAP_ENDED = "one_over"
-"""Event: a fault ended, but another of the same kind is still active on the link."""
-RESTARTED = "toxiproxy_restarted"
-"""Event: Toxiproxy stopped responding and was restarted, which broke every connection."""
-
-BYPASS = "bypass"
-"""Event: traffic bypassed a link, and therefore its faults."""
 
 
 @dataclass(frozen=True)
@@ -136,11 +116,6 @@ class LinkState:
         if self.noisy:
             parts.append(f"loss {self.loss:g} duplication {self.duplication:g} reordering {self.reordering:g}")
         return ", ".join(parts) or "up"
-
-    @staticmethod
-    def max_delay_s(description: str) -> float:
-        """Return the maximum delay in seconds, given a state formatted by `__str__`."""
-        return sum(int(ms) for ms in re.findall(r"(\d+)ms", description)) / 1000
 
 
 def _either(p: float, q: float) -> float:

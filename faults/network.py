@@ -1,4 +1,4 @@
-"""Network faults: the scenario interface (`NetworkFaults`) and its Toxiproxy implementation.
+"""Link faults on Toxiproxy.
 
 A directed link is one proxy per port. Cutting A->B drops A's requests and the responses on the same connections, but
 nothing on connections that B opened. Some systems, such as etcd, also send on connections that the peer opened. For
@@ -10,21 +10,16 @@ state is read back from Toxiproxy, which may have failed to apply a change.
 
 from __future__ import annotations
 
-import abc
 import contextlib
-import threading
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from contextlib import AbstractContextManager
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import replace
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import TypeVar
 
 from toxiproxy.proxy import Proxy
 
-from faults import cuts
-from faults.active import ActiveFault, Change, total, with_fault, without, without_kinds
-from faults.keep_on_failure import KeepOnFailure
-from faults.links import CLIENT, KEPT, OVERLAP_ENDED, RESTARTED, UP, Kind, Link, LinkState, Mode, Route
+from faults.active import ActiveFaults
+from faults.links import UP, Link, LinkState, Mode, Route
 from faults.listening import is_listening
 from faults.toxics import (
     CLEAR,
@@ -48,229 +43,27 @@ T = TypeVar("T")
 DELIVERY_S = 0.05
 """Time allowed for held bytes to drain. An idle machine needs under a millisecond."""
 
-Meter = Callable[[Collection[Link]], Mapping[Link, int]]
-"""A function that returns the total number of messages sent on each link, delivered or not."""
 
-
-@dataclass(frozen=True)
-class FaultEvent:
-    """The start or end of a fault, with the monotonic time at which it took effect."""
-
-    at_s: float
-    action: str
-    """A `Kind` when a fault starts. When it ends: ``heal`` if the links are up, ``end`` if faults of other kinds
-    remain, `OVERLAP_ENDED` if one of the same kind remains. Otherwise `KEPT` or `RESTARTED`."""
-    links: tuple[Link, ...]
-    detail: str
-    attempted: int | None = None
-    """For ``heal`` and `KEPT`: the number of messages sent while the links were faulty."""
-
-
-class NetworkFaults(Protocol):
-    """The network faults available to a scenario.
-
-    A command (`cut`, `delay`, `limit`) replaces the previous command of its kind. A context manager injects an
-    independent fault and ends it on exit. Unknown node names raise ValueError.
-    """
-
-    def cut(self, links: Collection[Link], mode: Mode = Mode.BLACKHOLE) -> None: ...
-    def delay(self, links: Collection[Link], latency_ms: int, jitter_ms: int = 0) -> None: ...
-    def limit(self, links: Collection[Link], rate_kib_s: int) -> None: ...
-    def heal(self, links: Collection[Link] | None = None, only: Kind | None = None) -> None:
-        """End the faults on `links` (default: all), even those of open `with` blocks. `only` selects one kind."""
-        ...
-
-    def state(self) -> Mapping[Link, LinkState]:
-        """Return the actual state of each link."""
-        ...
-
-    def wanted(self) -> Mapping[Link, LinkState]:
-        """Return the desired state of each link. Does no I/O and cannot fail."""
-        ...
-
-    def affected_counts(self, links: Collection[Link] | None = None) -> Mapping[Link, int]:
-        """Return the number of messages sent on each faulty peer link since it became faulty."""
-        ...
-
-    def cutting(self, links: Collection[Link], mode: Mode = Mode.BLACKHOLE) -> AbstractContextManager[None]: ...
-    def isolated(self, node: str, mode: Mode = Mode.BLACKHOLE) -> AbstractContextManager[None]: ...
-    def partitioned(self, *groups: Collection[str], mode: Mode = Mode.BLACKHOLE) -> AbstractContextManager[None]: ...
-    def delayed(self, links: Collection[Link], latency_ms: int, jitter_ms: int = 0) -> AbstractContextManager[None]: ...
-    def limited(self, links: Collection[Link], rate_kib_s: int) -> AbstractContextManager[None]: ...
-    def noisy(
-        self, *, loss: float = 0.0, duplication: float = 0.0, reordering: float = 0.0
-    ) -> AbstractContextManager[None]:
-        """Drop, duplicate and reorder peer messages with these probabilities during the block.
-
-        Client requests are duplicated too, as by a retrying proxy or library.
-        """
-        ...
-
-
-class LinkFaults(abc.ABC):
-    """A thread-safe base for `NetworkFaults` that tracks active faults. Subclasses apply them."""
-
-    def __init__(self, links: Collection[Link], meter: Meter, keep_on_failure: KeepOnFailure | None = None) -> None:
-        self._active: dict[Link, tuple[ActiveFault[LinkState], ...]] = dict.fromkeys(links, ())
-        self._wanted = dict.fromkeys(links, UP)
-        self._meter = meter
-        self._sent_before_fault: dict[Link, int] = {}
-        self.keep_on_failure = keep_on_failure or KeepOnFailure()
-        self._kept: set[ActiveFault[LinkState]] = set()
-        self._lock = threading.RLock()
-
-    @abc.abstractmethod
-    def _enforce(self, links: tuple[Link, ...]) -> None:
-        """Apply `self._wanted` after a change to `links`."""
-
-    @abc.abstractmethod
-    def _changed(self, action: str, links: tuple[Link, ...], detail: str, attempted: int | None) -> None:
-        """Report an applied change. See `FaultEvent` for the arguments."""
-
-    def wanted(self) -> Mapping[Link, LinkState]:
-        with self._lock:
-            return dict(self._wanted)
-
-    def cut(self, links: Collection[Link], mode: Mode = Mode.BLACKHOLE) -> None:
-        self._command(Kind.CUT, links, LinkState(cut=mode))
-
-    def delay(self, links: Collection[Link], latency_ms: int, jitter_ms: int = 0) -> None:
-        self._command(Kind.DELAY, links, LinkState(latency_ms=latency_ms, jitter_ms=jitter_ms))
-
-    def limit(self, links: Collection[Link], rate_kib_s: int) -> None:
-        self._command(Kind.LIMIT, links, LinkState(rate_kib_s=rate_kib_s))
-
-    def heal(self, links: Collection[Link] | None = None, only: Kind | None = None) -> None:
-        kinds = tuple(Kind) if only is None else (only,)
-        self._end(tuple(self._wanted) if links is None else links, without_kinds(kinds), ", ".join(kinds))
-
-    def affected_counts(self, links: Collection[Link] | None = None) -> Mapping[Link, int]:
-        with self._lock:
-            selected = self._validate(tuple(self._wanted) if links is None else links)
-            sent = self._meter([link for link in selected if self._wanted[link] != UP])
-            return {link: count - self._sent_before_fault.get(link, count) for link, count in sent.items()}
-
-    def cutting(self, links: Collection[Link], mode: Mode = Mode.BLACKHOLE) -> AbstractContextManager[None]:
-        return self._inject_during(Kind.CUT, links, LinkState(cut=mode))
-
-    def isolated(self, node: str, mode: Mode = Mode.BLACKHOLE) -> AbstractContextManager[None]:
-        return self.cutting(cuts.isolate(node, self._nodes()), mode)
-
-    def partitioned(self, *groups: Collection[str], mode: Mode = Mode.BLACKHOLE) -> AbstractContextManager[None]:
-        return self.cutting(cuts.split(*groups), mode)
-
-    def delayed(self, links: Collection[Link], latency_ms: int, jitter_ms: int = 0) -> AbstractContextManager[None]:
-        return self._inject_during(Kind.DELAY, links, LinkState(latency_ms=latency_ms, jitter_ms=jitter_ms))
-
-    def limited(self, links: Collection[Link], rate_kib_s: int) -> AbstractContextManager[None]:
-        return self._inject_during(Kind.LIMIT, links, LinkState(rate_kib_s=rate_kib_s))
-
-    def noisy(
-        self, *, loss: float = 0.0, duplication: float = 0.0, reordering: float = 0.0
-    ) -> AbstractContextManager[None]:
-        effect = LinkState(loss=loss, duplication=duplication, reordering=reordering)
-        return self._inject_during(Kind.NOISE, tuple(self._wanted), effect)
-
-    def _command(self, kind: Kind, links: Collection[Link], effect: LinkState) -> None:
-        self._begin(ActiveFault(kind, effect, by_command=True), links)
-
-    @contextlib.contextmanager
-    def _inject_during(self, kind: Kind, links: Collection[Link], effect: LinkState) -> Iterator[None]:
-        fault = ActiveFault(kind, effect)
-        with self.keep_on_failure.guard_block(partial(self._end_fault, fault), partial(self._keep, fault)):
-            self._begin(fault, links)
-            yield
-
-    def _end_fault(self, fault: ActiveFault[LinkState]) -> None:
-        self._end(self._links_with(fault), without(fault), fault.kind)
-
-    def _keep(self, fault: ActiveFault[LinkState]) -> None:
-        """Leave a fault active after its `with` block, and report how many messages it has affected."""
-        with self._lock:
-            self._kept.add(fault)
-            links = tuple(link for link in self._links_with(fault) if self._kept.issuperset(self._active[link]))
-            if links:
-                self._changed(KEPT, links, fault.kind, self._attempted(links))
-
-    def _links_with(self, fault: ActiveFault[LinkState]) -> list[Link]:
-        return [link for link, faults in self._active.items() if fault in faults]
-
-    def _begin(self, fault: ActiveFault[LinkState], links: Collection[Link]) -> None:
-        self.keep_on_failure.run_deferred()
-        with self._lock:
-            ordered = self._validate(links)
-            attempted = self._change(ordered, with_fault(fault))
-            self._changed(fault.kind, ordered, str(fault.effect.cut or fault.effect), attempted)
-
-    def _end(self, links: Collection[Link], change: Change[LinkState], kinds: str) -> None:
-        self.keep_on_failure.run_deferred()
-        with self._lock:
-            ordered, previous, previous_states = self._validate(links), self._active, self._wanted
-            attempted = self._change(ordered, change)
-            up = tuple(link for link in ordered if previous_states[link] != UP == self._wanted[link])
-            still_faulty = [link for link in ordered if link not in up and self._active[link] != previous[link]]
-            same_kinds = tuple(link for link in still_faulty if _kinds(self._active[link]) == _kinds(previous[link]))
-            if up:
-                self._changed("heal", up, "", attempted)
-            if ended := tuple(link for link in still_faulty if link not in same_kinds):
-                self._changed("end", ended, kinds, None)
-            if same_kinds:
-                self._changed(OVERLAP_ENDED, same_kinds, kinds, None)
-
-    def _nodes(self) -> list[str]:
-        return sorted({link.target for link in self._wanted})
-
-    def _validate(self, links: Collection[Link]) -> tuple[Link, ...]:
-        """Return the links sorted. Raises ValueError for an unknown link."""
-        names = {name for link in set(links) - set(self._wanted) for name in (link.source, link.target)}
-        unknown = sorted(names - {*self._nodes(), CLIENT}) or sorted(names)
-        if unknown:
-            known = ", ".join([*self._nodes(), CLIENT])
-            raise ValueError(f"no link leads to or from {' or '.join(unknown)}; choose from {known}")
-        return tuple(sorted(links))
-
-    def _change(self, links: tuple[Link, ...], change: Change[LinkState]) -> int | None:
-        """Update and apply the active faults of these links. Return `FaultEvent.attempted`."""
-        previous = self._wanted
-        self._active = self._active | {link: change(self._active[link]) for link in links}
-        self._wanted = previous | {link: total(self._active[link], UP) for link in links}
-        attempted = self._attempted([link for link in links if previous[link] != UP == self._wanted[link]])
-        self._enforce(links)
-        self._sent_before_fault |= self._meter([link for link in links if previous[link] == UP != self._wanted[link]])
-        return attempted
-
-    def _attempted(self, healed: Collection[Link]) -> int | None:
-        """Count the messages sent during the fault. Call this before healing, so that no later message counts."""
-        if not healed:
-            return None
-        return sum(sent - self._sent_before_fault.pop(link, sent) for link, sent in self._meter(healed).items())
-
-
-def _kinds(faults: Iterable[ActiveFault[LinkState]]) -> set[str]:
-    return {fault.kind for fault in faults}
-
-
-class ToxiproxyNetwork(LinkFaults):
-    """`NetworkFaults` on the proxies of a running server.
+class ToxiproxyNetwork:
+    """The proxies of a running server, kept in the state of the links' active `faults`.
 
     Toxiproxy accepts connections to a dead node, but a real network refuses them. Links are therefore closed while
     their target does not listen (`sync_with_nodes`). `down` returns the nodes that have no process now.
+    `on_restart` gets the reason whenever Toxiproxy had to be restarted.
     """
 
     def __init__(
         self,
         server: ToxiproxyServer,
         routes: Collection[Route],
-        on_change: Callable[[FaultEvent], None],
-        meter: Meter = lambda _: {},
-        keep_on_failure: KeepOnFailure | None = None,
+        on_restart: Callable[[str], None],
         down: Callable[[], Iterable[str]] = tuple,
         both_ways: bool = False,
     ) -> None:
-        super().__init__([route.link for route in routes], meter, keep_on_failure)
+        self.faults = ActiveFaults([route.link for route in routes], UP, self._enforce)
         self._server = server
         self._routes = tuple(routes)
-        self._on_change = on_change
+        self._on_restart = on_restart
         self._get_down_nodes = down
         self._both_ways = both_ways
         self._down = frozenset[str]()
@@ -287,16 +80,22 @@ class ToxiproxyNetwork(LinkFaults):
 
         Toxics that wait for a cut to end (`defer_while_cut`) count as applied, because the cut hides them.
         """
-        with self._lock:
+        with self.faults.lock:
             proxies = self._call_with_restart(self._server.proxies)
             actual = {route: parse_link_state(proxies[route.name]) for route in self._routes}
-            return self._wanted | {route.link: new for route, new in actual.items() if new != self._applied[route].up}
+            return {
+                **self.faults.states,
+                **{route.link: new for route, new in actual.items() if new != self._applied[route].up},
+            }
 
     def _streams(self) -> dict[Route, Streams]:
         """Return the desired state of both streams of each proxy."""
         streams = {}
         for route in self._routes:
-            state, reverse = self._wanted[route.link], self._wanted.get(Link(route.link.target, route.link.source))
+            state, reverse = (
+                self.faults.states[route.link],
+                self.faults.states.get(Link(route.link.target, route.link.source)),
+            )
             streams[route] = duplex_streams(state, reverse) if self._both_ways and reverse else request_streams(state)
         return streams | {route: REFUSED for route in self._closed if not is_silent(streams[route])}
 
@@ -305,7 +104,7 @@ class ToxiproxyNetwork(LinkFaults):
 
         Call this periodically and whenever a process exits.
         """
-        with self._lock:
+        with self.faults.lock:
             if self._server.has_crashed:
                 self._call_with_restart(self._server.proxies)
             if not self._server.is_stopped and self._poll_nodes():
@@ -337,12 +136,9 @@ class ToxiproxyNetwork(LinkFaults):
         )
         return previous != (self._down, self._closed)
 
-    def _enforce(self, links: tuple[Link, ...]) -> None:
+    def _enforce(self, previous: Mapping[Link, LinkState]) -> None:
         self._poll_nodes()
         self._call_with_restart(self._apply)
-
-    def _changed(self, action: str, links: tuple[Link, ...], detail: str, attempted: int | None) -> None:
-        self._on_change(FaultEvent(time.monotonic(), action, links, detail, attempted))
 
     def _call_with_restart(self, request: Callable[[], T]) -> T:
         """Make the request. On failure, restart Toxiproxy, restore the faults and retry once."""
@@ -352,7 +148,7 @@ class ToxiproxyNetwork(LinkFaults):
             self._server.restart()
             self._applied, self._discarded = dict.fromkeys(self._routes, CLEAR), frozenset()
             self._apply()
-            self._changed(RESTARTED, tuple(self._wanted), str(error).partition(": ")[0], None)
+            self._on_restart(str(error).partition(": ")[0])
             return request()
 
     def _apply(self) -> None:

@@ -12,12 +12,12 @@ VALID covers only what was examined. INVALID cites the records that contradict e
 * `availability`: the longest write outage. A measurement that never fails.
 * `logs`: no node logged a panic, a failed assertion or corruption.
 * `fault_coverage`: link faults affected some traffic.
-* `clocks`, `stable_storage`, `hung_clients`, `interference`: assumptions that the other checks depend on.
-* `starvation`: the excuse for slow nodes that waited for a core.
+* `assumptions`, `clocks`, `starvation`: what the other checks assume, and the one place that excuses their findings.
 
 The checks of what clients read and write belong to their workload: see `bench.workloads`.
 """
 
+from bench.checkers.assumptions import no_bench_failure
 from bench.checkers.availability import availability
 from bench.checkers.elections import (
     leadership_transfer_is_prompt,
@@ -25,7 +25,6 @@ from bench.checkers.elections import (
     one_leader_at_a_time,
 )
 from bench.checkers.fault_coverage import faults_touched_traffic, some_fault_touched_traffic
-from bench.checkers.interference import no_bench_failure
 from bench.checkers.liveness import healthy_majority_is_available
 from bench.checkers.statuses import statuses_are_consistent
 from bench.checkers.traces import traces_follow_raft

@@ -8,11 +8,10 @@ import math
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from bench.checkers.majorities import end_of
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
+from bench.core.periods import active_faults
 from bench.core.phrases import SLOW_S, counted
-from bench.core.timeline import active_faults_between
 from bench.core.verdict import Finding, Verdict
 
 CHECK = "availability"
@@ -50,7 +49,7 @@ def availability(evidence: Evidence) -> Finding:
 
 def gaps_of(evidence: Evidence) -> list[Gap]:
     """Return the gaps between acknowledgements, longest first."""
-    end_s = end_of(evidence)
+    end_s = evidence.end_s
     writes = [
         operation
         for operation in evidence.history
@@ -60,10 +59,10 @@ def gaps_of(evidence: Evidence) -> list[Gap]:
 
 
 def _describe(gap: Gap, evidence: Evidence) -> str:
-    faults = active_faults_between(evidence, gap.since_s, gap.until_s)
+    faults = active_faults(evidence, gap.since_s, gap.until_s)
     more = [f"and {counted(len(faults) - MAX_FAULTS_SHOWN, 'more fault')}"] if len(faults) > MAX_FAULTS_SHOWN else []
-    active_faults = ", ".join([*faults[:MAX_FAULTS_SHOWN], *more]) or "with no active fault"
-    return f"{gap.lasted_s:.2f} s without an acknowledgement, from {gap.since_s:.3f}, {active_faults}"
+    active = ", ".join([*faults[:MAX_FAULTS_SHOWN], *more]) or "with no active fault"
+    return f"{gap.lasted_s:.2f} s without an acknowledgement, from {gap.since_s:.3f}, {active}"
 
 
 def _gaps(writes: list[Operation], end_s: float) -> Iterator[Gap]:

@@ -7,8 +7,8 @@ from dataclasses import replace
 
 from bench.checkers.linearizability import Budget, check_linearizable
 from bench.checkers.models import Call, Model
+from bench.core.listing import line
 from bench.core.operations import Access, Operation, Outcome
-from bench.core.timeline import line
 from bench.core.verdict import Cited, Finding, Verdict
 
 BUDGET = Budget(steps=500_000, in_memory=300_000)

@@ -6,31 +6,16 @@ import itertools
 import math
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 
-from bench.checkers.clocks import assumes_bounded_drift
-from bench.checkers.interference import assumes_no_bench_failure
-from bench.checkers.stable_storage import assumes_stable_storage
-from bench.core.evidence import STATUS, Evidence, Record
+from bench.checkers.assumptions import assumes
+from bench.checkers.leaderships import leaderships
+from bench.core.evidence import Evidence, TraceRecord
+from bench.core.faults import Assumption
 from bench.core.phrases import counted
 from bench.core.verdict import Finding, Verdict
 
 
-@dataclass(frozen=True, order=True)
-class Leadership:
-    """An interval in which a node reported itself leader. `until_s` is exclusive."""
-
-    since_s: float
-    until_s: float
-    node: str
-    term: int
-
-    def __str__(self) -> str:
-        return f"{self.node} in term {self.term} from {self.since_s:.4f} to {self.until_s:.4f}"
-
-
-@assumes_stable_storage
-@assumes_bounded_drift
+@assumes(Assumption.STABLE_STORAGE, Assumption.BOUNDED_DRIFT)
 def one_leader_at_a_time(evidence: Evidence) -> Finding:
     """Check that two nodes never report themselves leader at once: `sum(konsul_raft_is_leader) <= 1`."""
     # A lease starts with the vote requests, so a slow candidate can win with an expired lease and never lead.
@@ -49,7 +34,7 @@ def one_leader_at_a_time(evidence: Evidence) -> Finding:
     )
 
 
-@assumes_no_bench_failure
+@assumes(Assumption.WORKING_BENCH)
 def leadership_transfer_is_prompt(evidence: Evidence) -> Finding:
     """Check that the target of each transfer leads the next term without an election timeout (thesis 3.10).
 
@@ -79,7 +64,7 @@ def leadership_transfer_is_prompt(evidence: Evidence) -> Finding:
     )
 
 
-@assumes_bounded_drift
+@assumes(Assumption.BOUNDED_DRIFT)
 def no_disruptive_elections(evidence: Evidence) -> Finding:
     """Check that no higher term deposed a leader while its lease was valid (thesis 4.2.3, 9.6).
 
@@ -103,11 +88,11 @@ def no_disruptive_elections(evidence: Evidence) -> Finding:
     return _valid_if_leader_seen(check, elections, f"{counted(elections, 'leadership')}, none disrupted{ended}")
 
 
-def _count_elections_won(trace: Iterable[Record]) -> int:
+def _count_elections_won(trace: Iterable[TraceRecord]) -> int:
     return sum(record["event"] == "role" and record["role"] == "Leader" for record in trace)
 
 
-def _step_downs(trace: Iterable[Record]) -> Iterator[Record]:
+def _step_downs(trace: Iterable[TraceRecord]) -> Iterator[TraceRecord]:
     """Yield the records in which a leader steps down. A crash does not count."""
     transitions = (record for record in trace if record["event"] in ("role", "start"))
     for previous, current in itertools.pairwise(transitions):
@@ -115,65 +100,13 @@ def _step_downs(trace: Iterable[Record]) -> Iterator[Record]:
             yield current
 
 
-def _is_transfer(record: Record) -> bool:
+def _is_transfer(record: TraceRecord) -> bool:
     return bool(record["event"] == "transfer")
 
 
-def _started_pre_vote(trace: Iterable[Record], since_s: float, until_s: float) -> bool:
+def _started_pre_vote(trace: Iterable[TraceRecord], since_s: float, until_s: float) -> bool:
     roles = [record for record in trace if record["event"] == "role" and since_s <= record["at_s"] <= until_s]
     return any(record["role"] == "PreCandidate" for record in roles)
-
-
-def leaderships(evidence: Evidence) -> Iterator[Leadership]:
-    """Yield every leadership in the traces.
-
-    A leadership starts with its first lease, because a new leader may have to wait for its predecessor's to expire.
-    It ends when its last lease expires, unless the trace or the timeline shows an earlier end: a leader that hangs
-    or is killed cannot record that it stepped down.
-    """
-    for node, trace in evidence.traces.items():
-        kills = [record["at_s"] for record in evidence.timeline if record["event"] == "kill" and record["node"] == node]
-        for start, records in _leadership_records(trace):
-            ends = [record["at_s"] for record in records if record["event"] != "lease"]
-            ends += [_leased_until(start, records), *(at_s for at_s in kills if at_s >= start["at_s"])]
-            began_s = next((record["at_s"] for record in records if record["event"] == "lease"), start["at_s"])
-            yield Leadership(began_s, min(ends), node, start["term"])
-
-
-def reported_leaderships(timeline: Iterable[Record]) -> Iterator[Leadership]:
-    """Yield the leaderships in polled statuses, each from a node's first to its last report as leader of a term."""
-    periods: dict[tuple[str, int], Leadership] = {}
-    for record in timeline:
-        if record["event"] == STATUS and record["role"] == "Leader":
-            key = record["node"], record["term"]
-            since_s = periods[key].since_s if key in periods else record["at_s"]
-            periods[key] = Leadership(since_s, max(since_s, record["since_s"]), *key)
-    yield from periods.values()
-
-
-def _leadership_records(trace: Iterable[Record]) -> Iterator[tuple[Record, list[Record]]]:
-    """Yield the first record of each leadership, with its lease records and its end record, if any."""
-    start: Record | None = None
-    records: list[Record] = []
-    for record in trace:
-        if record["event"] not in ("role", "start", "stop", "lease"):
-            continue
-        records.append(record)
-        if record["event"] == "lease":
-            continue
-        if start is not None:
-            yield start, records
-        start, records = (record if record.get("role") == "Leader" else None), []
-    if start is not None:
-        yield start, records
-
-
-def _leased_until(start: Record, records: Iterable[Record]) -> float:
-    """Return when the last lease expires. A leadership without a lease ends as soon as it starts."""
-    leases = [record["until_s"] for record in records if record["event"] == "lease"]
-    if not leases:
-        return float(start["at_s"])
-    return math.inf if leases[-1] is None else float(leases[-1])
 
 
 def _valid_if_leader_seen(check: str, count: int, reason: str) -> Finding:

@@ -5,56 +5,49 @@ from __future__ import annotations
 import math
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Iterator, Sequence
+from typing import NamedTuple, cast
 
-from bench.core.evidence import Evidence, Record
+from bench.core.evidence import Evidence
+from bench.core.faults import LinkFault, MessageFaults
 from bench.core.operations import Operation, Outcome
-from bench.core.phrases import counted
+from bench.core.periods import Period, fault_periods
+from bench.core.phrases import counted, links
+from bench.core.timeline import Bypassed
 from bench.core.verdict import Finding, Verdict
-from faults.links import BYPASS, CLIENT, KEPT, Kind
+from faults.links import CLIENT, Link
 
 CHECK = "faults_touched_traffic"
 
 
 class _Traffic(NamedTuple):
-    links: tuple[str, ...]
-    """Faulty links that were healed together."""
-    messages: int
-    """The traffic while they were faulty, in messages or bytes."""
-    unit: str
+    """The traffic on the links of one fault while it was active."""
 
-
-LINK_FAULTS = ("cut", "delay", "limit", "noise")
+    links: str
+    amount: int | None
+    """None if the fault never ended, so that nothing was counted."""
+    unit: str = "message"
 
 
 def faults_touched_traffic(evidence: Evidence) -> Finding:
-    """Check that traffic was sent over the links of every fault while it was active.
-
-    The `heal` event counts messages between nodes in `attempted`, including dropped and refused ones. Client traffic
-    comes from the history. Faults that are healed together, or overlap on a link, are counted together. A fault that
-    was never healed has no count and makes the verdict UNKNOWN.
-    """
-    traffic, unhealed = _count_traffic(evidence)
-    bypass = bypass_reason(evidence)
-    if bypass is not None:
+    """Check that traffic was sent over the links of every fault while it was active, delivered or not."""
+    traffic = list(_count_traffic(evidence))
+    if bypass := bypass_reason(evidence):
         return Finding(CHECK, Verdict.UNKNOWN, bypass)
-    for links, messages, _ in traffic:
-        if not messages:
-            return Finding(CHECK, Verdict.UNKNOWN, f"nothing was sent over {', '.join(links)} while it was faulty")
-    if unhealed:
-        return Finding(CHECK, Verdict.UNKNOWN, f"{', '.join(unhealed)} never healed, so its traffic was not counted")
+    for faulty, amount, _ in traffic:
+        if amount is None:
+            return Finding(CHECK, Verdict.UNKNOWN, f"{faulty} never healed, so its traffic was not counted")
+        if not amount:
+            return Finding(CHECK, Verdict.UNKNOWN, f"nothing was sent over {faulty} while it was faulty")
     return _valid(CHECK, traffic)
 
 
 def some_fault_touched_traffic(evidence: Evidence) -> Finding:
     """Check that at least one link fault, if there was any, affected traffic. Meant for random schedules."""
-    check = "some_fault_touched_traffic"
-    traffic, unhealed = _count_traffic(evidence)
-    bypass = bypass_reason(evidence)
-    if bypass is not None:
+    check, traffic = "some_fault_touched_traffic", list(_count_traffic(evidence))
+    if bypass := bypass_reason(evidence):
         return Finding(check, Verdict.UNKNOWN, bypass)
-    if (traffic or unhealed) and not any(group.messages for group in traffic):
+    if traffic and not any(fault.amount for fault in traffic):
         return Finding(check, Verdict.UNKNOWN, "no link fault is known to have affected traffic")
     return _valid(check, traffic)
 
@@ -64,57 +57,42 @@ def bypass_reason(evidence: Evidence) -> str | None:
 
     One bypass puts all link faults in doubt, because any information could have travelled that way.
     """
-    traffic, unhealed = _count_traffic(evidence)
-    bypasses = [record for record in evidence.timeline if record["event"] == BYPASS]
-    faulty = {link for links, *_ in traffic for link in links}.union(unhealed)
-    if not bypasses or not faulty:
+    bypasses = list(evidence.records(Bypassed))
+    if not bypasses or not (faulty := {period.target for period in _link_periods(evidence, LinkFault)}):
         return None
-    bypass = next((record for record in bypasses if record["links"] in faulty), bypasses[0])
-    return f"{bypass['links']} was bypassed ({bypass['detail']}), so the link faults may have had no effect"
+    bypass = next((record for record in bypasses if record.link in faulty), bypasses[0])
+    return f"{bypass.link} was bypassed ({bypass.detail}), so the link faults may have had no effect"
 
 
 def _valid(check: str, traffic: Sequence[_Traffic]) -> Finding:
     if not traffic:
         return Finding(check, Verdict.VALID, "no link fault was injected")
-    amount = counted(sum(group.messages for group in traffic), traffic[0].unit)
+    amount = counted(sum(fault.amount or 0 for fault in traffic), traffic[0].unit)
     return Finding(check, Verdict.VALID, f"{counted(len(traffic), 'link fault')} affected {amount}")
 
 
-def _count_traffic(evidence: Evidence) -> tuple[list[_Traffic], list[str]]:
-    """Return the traffic of each healed group of links, and the links that were never healed."""
-    since: dict[str, float] = {}
-    traffic: list[_Traffic] = []
-    attempts_s = _attempt_times(evidence)
-    for record in evidence.timeline:
-        if record["event"] in LINK_FAULTS:
-            for link in _links(record):
-                since.setdefault(link, record["at_s"])
-        elif record["event"] in ("heal", KEPT):
-            faulty = {link: since.pop(link) for link in _links(record) if link in since}
-            if faulty:
-                messages = record.get("attempted", 0) + _count_attempts(attempts_s, faulty, record["at_s"])
-                traffic.append(_Traffic(tuple(faulty), messages, record.get("counted", "message")))
-    return traffic, list(since)
+def _link_periods(evidence: Evidence, kind: type[LinkFault]) -> list[Period]:
+    return [period for period in fault_periods(evidence.timeline) if isinstance(period.fault, kind)]
 
 
-def _links(record: Record) -> list[str]:
-    return [link for link in record["links"].split(",") if link]
-
-
-def _attempt_times(evidence: Evidence) -> Mapping[str, Sequence[float]]:
-    """Return the sorted times of all attempts on each client link."""
-    by_link: dict[str, list[float]] = defaultdict(list)
-    for operation in evidence.history:
-        for node, invoked_s in operation.attempts:
-            by_link[f"{CLIENT}->{node}"].append(invoked_s)
-    return {link: sorted(times_s) for link, times_s in by_link.items()}
-
-
-def _count_attempts(attempts_s: Mapping[str, Sequence[float]], faulty: Mapping[str, float], until_s: float) -> int:
-    return sum(
-        bisect_left(attempts_s.get(link, ()), until_s) - bisect_left(attempts_s.get(link, ()), since_s)
-        for link, since_s in faulty.items()
-    )
+def _count_traffic(evidence: Evidence) -> Iterator[_Traffic]:
+    """Yield the traffic of each link fault: its hits between nodes, and the history's attempts on client links."""
+    attempts_s: dict[object, list[float]] = defaultdict(list)
+    for node, at_s in sorted(attempt for operation in evidence.history for attempt in operation.attempts):
+        attempts_s[Link(CLIENT, node)].append(at_s)
+    by_fault: dict[object, list[Period]] = defaultdict(list)
+    for period in _link_periods(evidence, LinkFault):
+        by_fault[period.since_s, period.fault].append(period)
+    for periods in by_fault.values():
+        faulty, ends = links(cast("Link", it.target) for it in periods), {it.until_s: it.hits for it in periods}
+        hits = [each for each in ends.values() if each]
+        attempts = sum(
+            bisect_left(attempts_s[link], until_s) - bisect_left(attempts_s[link], since_s)
+            for since_s, until_s, link, _, _ in periods
+        )
+        yield (
+            _Traffic(faulty, attempts + sum(it.amount for it in hits), hits[0].unit) if hits else _Traffic(faulty, None)
+        )
 
 
 def duplicated_writes(evidence: Evidence) -> Callable[[Operation], bool]:
@@ -122,44 +100,14 @@ def duplicated_writes(evidence: Evidence) -> Callable[[Operation], bool]:
 
     The duplicate of a rejected write may be accepted, and a write without a sequence number may be applied twice.
     """
-    is_exposed = _exposed_to_noise(evidence)
+    spans = {(period.since_s, period.until_s) for period in _link_periods(evidence, MessageFaults)}
 
     def may_take_effect(write: Operation) -> bool:
         was_turned_away = write.outcome is Outcome.FAILED and not write.is_final
-        return (was_turned_away or not write.request.sequence) and is_exposed(write)
+        if not spans or (write.request.sequence and not was_turned_away):
+            return False
+        # A retried or unknown operation stays in flight forever.
+        ended_s = math.inf if write.outcome is Outcome.UNKNOWN or write.tries else write.completed_s
+        return any(write.invoked_s <= until_s and since_s <= ended_s for since_s, until_s in spans)
 
     return may_take_effect
-
-
-def _exposed_to_noise(evidence: Evidence) -> Callable[[Operation], bool]:
-    """Return a predicate for operations that were in flight on a client link while it had noise.
-
-    This includes requests sent before the noise began. A retried or unknown operation stays in flight forever.
-    """
-    since: dict[str, float] = {}
-    spans: dict[str, list[tuple[float, float]]] = defaultdict(list)
-    for record in evidence.timeline:
-        for node in _client_link_targets(record):
-            if record["event"] == Kind.NOISE:
-                since.setdefault(node, record["at_s"])
-            elif node in since and (record["event"] == "heal" or Kind.NOISE in record["detail"].split(", ")):
-                spans[node].append((since.pop(node), record["at_s"]))
-    for node, began_s in since.items():
-        spans[node].append((began_s, math.inf))
-
-    def is_exposed(operation: Operation) -> bool:
-        ended_s = math.inf if operation.outcome is Outcome.UNKNOWN or operation.tries else operation.completed_s
-        return bool(spans) and any(
-            at_s <= until_s and since_s <= ended_s
-            for node, at_s in operation.attempts
-            for since_s, until_s in spans[node]
-        )
-
-    return is_exposed
-
-
-def _client_link_targets(record: Record) -> list[str]:
-    """Return the nodes on whose client links this record may start or end noise."""
-    if record["event"] not in (Kind.NOISE, "heal", "end"):
-        return []
-    return [link.partition("->")[2] for link in _links(record) if link.startswith(f"{CLIENT}->")]

@@ -13,19 +13,16 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from bench.checkers.clocks import clock_jump_reason
-from bench.checkers.elections import Leadership, leaderships, reported_leaderships
-from bench.checkers.hung_clients import hung_client_reason
-from bench.checkers.interference import interference_reason
-from bench.checkers.logs import operator_reason
+from bench.checkers.assumptions import PROGRESS, excused
+from bench.checkers.leaderships import Leadership, leaderships, reported_leaderships
 from bench.checkers.majorities import Majority, majorities
-from bench.checkers.stable_storage import assumes_stable_storage
-from bench.checkers.starvation import starvation_reason
 from bench.core.case import Settings
 from bench.core.evidence import Evidence
+from bench.core.faults import Assumption
+from bench.core.listing import line
 from bench.core.operations import Access, Operation, Outcome
 from bench.core.phrases import counted
-from bench.core.timeline import line
+from bench.core.timeline import Status
 from bench.core.verdict import Finding, Verdict, cite
 
 CHECK = "healthy_majority_is_available"
@@ -37,9 +34,12 @@ MIN_UNSERVED = 3
 MAX_SHOWN = 5
 KINDS = (Access.WRITE, Access.FRESH_READ)
 """The kinds of request that must make progress."""
+ASSUMES = (*PROGRESS, Assumption.STABLE_STORAGE)
+
+Outage = tuple[Finding, float]
+"""The finding for the first missed deadline, and the end of the outage."""
 
 
-@assumes_stable_storage
 def healthy_majority_is_available(evidence: Evidence) -> Finding:
     """Check that a healthy majority has a leader that serves some writes and fresh reads within the deadline."""
     deadline_s = liveness_deadline_s(evidence.settings)
@@ -49,19 +49,19 @@ def healthy_majority_is_available(evidence: Evidence) -> Finding:
             CHECK, Verdict.VALID, f"nothing to check: no majority was healthy for more than {deadline_s:g} s"
         )
     traced = sorted(part for leadership in leaderships(evidence) for part in _leased_intervals(leadership, evidence))
-    leaders = traced or sorted(reported_leaderships(evidence.timeline))
+    leaders = traced or sorted(reported_leaderships(evidence.records(Status)))
     requests = [_collect_requests(kind, evidence.history, leaders) for kind in KINDS]
     # A busy leader may miss status polls, but a served request proves that there is a leader.
     served = [] if traced else [Leadership(at_s, at_s, "", 0) for group in requests for at_s in group.served_s]
-    findings: list[Finding] = []
+    findings = []
     for majority in healthy:
-        findings += _find_leaderless(evidence, majority, sorted([*leaders, *served]), deadline_s)
-        for finding in _find_outages(evidence, majority, requests, deadline_s):
-            findings.append(finding.unless(hung_client_reason(evidence) or _short_timeout_reason(evidence.settings)))
+        leaderless = _find_leaderless(majority, sorted([*leaders, *served]), deadline_s)
+        for outage, until_s in itertools.chain(leaderless, _find_outages(majority, requests, deadline_s)):
+            findings.append(_excused_throughout(outage, until_s, evidence))
+            if findings[-1].verdict is Verdict.INVALID:
+                return findings[-1]
     if findings:
-        # An outage with an excuse must not hide a later one without.
-        first = next((finding for finding in findings if finding.verdict is Verdict.INVALID), findings[0])
-        return first.unless(outage_excuse(evidence))
+        return findings[0]
     lasted_s = sum(majority.lasted_s for majority in healthy)
     operations = [operation for operation in evidence.history if operation.request.access in KINDS]
     had_requests = any(
@@ -74,9 +74,12 @@ def healthy_majority_is_available(evidence: Evidence) -> Finding:
     return Finding(CHECK, Verdict.VALID, reason)
 
 
-def outage_excuse(evidence: Evidence) -> str | None:
-    """Return why an outage in this run is no proof of a bug, or None."""
-    return interference_reason(evidence) or operator_reason(evidence) or clock_jump_reason(evidence)
+def _excused_throughout(outage: Finding, until_s: float, evidence: Evidence) -> Finding:
+    """Return the first missed deadline of an outage that has no excuse, or else the first excused one."""
+    first_s, deadline_s = outage.since_s or 0.0, liveness_deadline_s(evidence.settings)
+    starts_s = (first_s + number * deadline_s for number in range(max(1, int((until_s - first_s) / deadline_s))))
+    missed = [excused(replace(outage, since_s=at_s, at_s=at_s + deadline_s), evidence, ASSUMES) for at_s in starts_s]
+    return next((finding for finding in missed if finding.verdict is Verdict.INVALID), missed[0])
 
 
 def liveness_deadline_s(settings: Settings) -> float:
@@ -101,16 +104,7 @@ def _leased_intervals(leadership: Leadership, evidence: Evidence) -> Iterator[Le
         yield leadership
 
 
-def _short_timeout_reason(settings: Settings) -> str | None:
-    """Return a reason for UNKNOWN if the client timeout is so short that a busy machine looks like an outage."""
-    if settings.client_timeout_s >= settings.election_timeout_s:
-        return None
-    return f"the client timeout was only {settings.client_timeout_s:g} s"
-
-
-def _find_leaderless(
-    evidence: Evidence, majority: Majority, leaders: Iterable[Leadership], deadline_s: float
-) -> Iterator[Finding]:
+def _find_leaderless(majority: Majority, leaders: Iterable[Leadership], deadline_s: float) -> Iterator[Outage]:
     """Find the leaderless intervals longer than the deadline. A leaseholder outside the majority counts as a leader."""
     since_s = majority.since_s
     for leadership in (*leaders, None):
@@ -119,8 +113,7 @@ def _find_leaderless(
             outage = f"there was no leader from {since_s:.4f} to {until_s:.4f}"
             reason = f"{_describe(majority)} since {majority.since_s:.4f}, but {outage}"
             nodes = tuple(sorted(majority.nodes))
-            finding = Finding(CHECK, Verdict.INVALID, reason, since_s + deadline_s, nodes=nodes, since_s=since_s)
-            yield finding.unless(starvation_reason(evidence, since_s, until_s, needed=()))
+            yield Finding(CHECK, Verdict.INVALID, reason, since_s + deadline_s, nodes=nodes, since_s=since_s), until_s
         since_s = since_s if leadership is None else max(since_s, leadership.until_s)
 
 
@@ -160,9 +153,7 @@ def _unserved_attempts(operation: Operation, leaders: Sequence[Leadership]) -> I
             yield Unserved(at_s, node, operation)
 
 
-def _find_outages(
-    evidence: Evidence, majority: Majority, requests: Iterable[Requests], deadline_s: float
-) -> Iterator[Finding]:
+def _find_outages(majority: Majority, requests: Iterable[Requests], deadline_s: float) -> Iterator[Outage]:
     for kind, served_s, unserved in requests:
         relevant = [
             attempt
@@ -173,9 +164,7 @@ def _find_outages(
             streak = list(group)
             lasted_s = streak[-1].at_s - streak[0].at_s
             if len(streak) >= MIN_UNSERVED and lasted_s > deadline_s:
-                leaders = {attempt.node for attempt in streak}
-                excuse = starvation_reason(evidence, streak[0].at_s, streak[-1].at_s, leaders)
-                yield _outage_finding(majority, kind, streak, streak[0].at_s + deadline_s).unless(excuse)
+                yield _outage_finding(majority, kind, streak, streak[0].at_s + deadline_s), streak[-1].at_s
 
 
 def _outage_finding(majority: Majority, kind: Access, streak: Sequence[Unserved], at_s: float) -> Finding:

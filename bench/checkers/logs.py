@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from typing import NamedTuple
 
 import msgspec
 
-from bench.checkers import interference, stable_storage
-from bench.core.events import fault_of
-from bench.core.evidence import LOG_ERROR, NEEDS_OPERATOR, Evidence, Record
-from bench.core.operations import removed_nodes
-from bench.core.schedule import FullDisk
+from bench.checkers.assumptions import excused, find_lapse
+from bench.core.evidence import Evidence
+from bench.core.faults import Assumption
+from bench.core.timeline import LoggedError
 from bench.core.verdict import Finding, Verdict
 from faults.errors import UserError
 
@@ -46,8 +45,8 @@ ESCAPES = {r"\"": '"', r"\n": "\n", r"\t": "\t"}
 VOLATILE = re.compile(r"0x[\da-f]+|\d+(?:[-:.,/T]\d+)+|\d{3,}")
 """The parts of a line that differ each time it is logged: addresses, times and process IDs."""
 MAX_SHOWN_CHARS = 300
-DAMAGE = ("full_disk", "failed_fsync", "no_memory", "damage_snapshot", "power_off")
-"""Events after which a correct node may panic or report corruption."""
+EXPECTED_WITHOUT = (Assumption.WORKING_RESOURCES, Assumption.STABLE_STORAGE, Assumption.MEMBERSHIP)
+"""While one of these does not hold, a correct node may panic or report corruption."""
 
 
 class LogMatch(NamedTuple):
@@ -117,37 +116,15 @@ def _search(patterns: Iterable[str], *texts: str) -> re.Match[str] | None:
 
 
 def errors_in_logs(evidence: Evidence) -> list[Finding]:
-    """Report each node's first error of each verdict that its damage or removal, or a data loss, does not excuse."""
-    findings: dict[tuple[str, str], Finding] = {}
-    for record in evidence.timeline:
-        if record["event"] == LOG_ERROR and not _is_expected(record, evidence):
-            reason = f"{record['node']} logged: {record['line']}"
-            if record.get("ignore"):
-                entry = json.dumps([record["ignore"]], ensure_ascii=False)
-                reason += f"; if that is harmless, add to the description: log.ignore = {entry}"
-            finding = Finding(CHECK, Verdict(record["verdict"]), reason, record["at_s"], nodes=(record["node"],))
-            findings.setdefault((record["node"], record["verdict"]), interference.excused(finding, evidence))
+    """Report each node's first unexpected error of each verdict."""
+    findings: dict[tuple[str, Verdict], Finding] = {}
+    for error in evidence.records(LoggedError):
+        reason = f"{error.node} logged: {error.line}"
+        if error.ignore:
+            entry = json.dumps([error.ignore], ensure_ascii=False)
+            reason += f"; if that is harmless, add to the description: log.ignore = {entry}"
+        verdict = Verdict.INVALID if error.is_violation else Verdict.UNKNOWN
+        finding = Finding(CHECK, verdict, reason, error.at_s, nodes=(error.node,))
+        if error.is_memory_bug or not find_lapse(finding, evidence, EXPECTED_WITHOUT):
+            findings.setdefault((error.node, verdict), excused(finding, evidence, [Assumption.WORKING_BENCH]))
     return list(findings.values())
-
-
-def operator_reason(evidence: Evidence, nodes: Collection[str] | None = None) -> str | None:
-    """Return a reason for UNKNOWN if any node, or one of `nodes`, logged a line of `LogPatterns.needs_operator`."""
-    for record in evidence.timeline:
-        if record["event"] == NEEDS_OPERATOR and (nodes is None or record["node"] in nodes):
-            return f"{record['node']} may need an operator: it logged {record['line']!r}"
-    return None
-
-
-def _is_expected(error: Record, evidence: Evidence) -> bool:
-    node, at_s = error["node"], error["at_s"]
-    return not re.search(MEMORY_BUGS, error["line"]) and (
-        any(record["at_s"] <= at_s and _damages(record, node) for record in evidence.timeline)
-        or any(loss.down_s <= at_s for loss in stable_storage.losses(evidence))
-        or node in removed_nodes(evidence.history, at_s)
-    )
-
-
-def _damages(record: Record, node: str) -> bool:
-    if "fault" in record and isinstance(fault := fault_of(record["fault"]), FullDisk):
-        return fault.node in (node, "leader", "follower")
-    return record["event"] in DAMAGE and record["node"] == node and record.get("lost_bytes") != 0

@@ -12,17 +12,17 @@ from __future__ import annotations
 
 import itertools
 import math
-from collections.abc import Iterable, Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from bench.core.evidence import LAUNCHED, SCENARIO_END, STATUS, Evidence
-from bench.core.timeline import ALL, DOWN, Change, changes
-from faults.links import CLIENT
+from bench.core.evidence import Evidence
+from bench.core.faults import Move, Target
+from bench.core.periods import DECIMALS, Period, disturbances
+from bench.core.timeline import Exited, Started, Status
+from faults.links import CLIENT, Link
 
 Nodes = frozenset[str]
-STARTING = "starting"
-MOVED = "moved"
-"""A fault that never heals, because no record shows when a moved node is reachable again."""
 
 
 class Majority(NamedTuple):
@@ -47,9 +47,19 @@ class Members(NamedTuple):
     others: Nodes
 
 
+class Change(NamedTuple):
+    """The start or end of a period in which a node or link is not healthy."""
+
+    at_s: float
+    target: Target
+    begins: bool
+    delay_s: float = 0.0
+    """The delay that the fault adds."""
+
+
 def majorities(evidence: Evidence) -> Iterator[Majority]:
     """Yield the healthy majorities in time order, up to the end of the scenario."""
-    end_s, cluster, current = end_of(evidence), _ClusterState(evidence.traces), None
+    end_s, cluster, current = evidence.end_s, _ClusterState(start.node for start in evidence.records(Started)), None
     events = sorted(_events(evidence), key=lambda event: event.at_s)
     for at_s, group in itertools.groupby(events, key=lambda event: event.at_s):
         if at_s > end_s:
@@ -57,7 +67,7 @@ def majorities(evidence: Evidence) -> Iterator[Majority]:
         simultaneous = list(group)
         changed = sum(map(cluster.apply, simultaneous)) > 0
         # A node that is killed and restarts at the same instant still counts as disturbed.
-        disturbed = {event.target for event in simultaneous if isinstance(event, Change) and event.what}
+        disturbed = {event.target for event in simultaneous if isinstance(event, Change) and event.begins}
         remaining = cluster.majority_of(current.nodes - disturbed) if current is not None and not changed else Nodes()
         if current is not None and remaining:
             current = current._replace(
@@ -74,52 +84,45 @@ def majorities(evidence: Evidence) -> Iterator[Majority]:
         yield current
 
 
-def end_of(evidence: Evidence) -> float:
-    """Return when the scenario ended, or else the time of the last evidence."""
-    ends = (record["at_s"] for record in evidence.timeline if record["event"] == SCENARIO_END)
-    last = (records[-1]["at_s"] for records in (evidence.timeline, *evidence.traces.values()) if records)
-    completions = (operation.completed_s for operation in evidence.history if math.isfinite(operation.completed_s))
-    return next(ends, max(itertools.chain(last, completions), default=0.0))
-
-
 def _events(evidence: Evidence) -> Iterator[Change | Members]:
-    yield from changes(evidence)
-    for record in evidence.timeline:
-        if record["event"] == "move":
-            yield Change(record["at_s"], record["node"], MOVED, MOVED)
-        elif record["event"] == "died":
-            # The node may have been dead since its last trace record.
-            traced_s = [
-                traced["at_s"] for traced in evidence.traces.get(record["node"], ()) if traced["at_s"] <= record["at_s"]
-            ]
-            yield Change(traced_s[-1] if traced_s else 0.0, record["node"], DOWN, DOWN)
-    if not any(record["event"] == "membership" for trace in evidence.traces.values() for record in trace):
-        yield from _reported_members(evidence)
-        yield from _startups(evidence)
-    for node, trace in evidence.traces.items():
-        for record in trace:
-            if record["event"] == "membership":
-                yield Members(record["at_s"], node, Nodes(record["voters"]), Nodes(record["others"]))
-            elif record["event"] == "stop":
-                yield Change(record["at_s"], node, DOWN, DOWN)
+    traced = [
+        Members(record["at_s"], node, Nodes(record["voters"]), Nodes(record["others"]))
+        for node, trace in evidence.traces.items()
+        for record in trace
+        if record["event"] == "membership"
+    ]
+    statuses = [] if traced else list(evidence.records(Status))
+    for period in (*disturbances(evidence), *_startups(evidence, statuses), *_unnoticed_exits(evidence)):
+        yield Change(period.since_s, period.target, True, period.fault.delay_s if period.fault else 0.0)
+        if not isinstance(period.fault, Move):  # No record shows when a moved node is reachable again.
+            yield Change(period.until_s, period.target, False)
+    yield from traced
+    yield from (Members(status.at_s, status.node, Nodes(status.voters), Nodes(status.learners)) for status in statuses)
 
 
-def _reported_members(evidence: Evidence) -> Iterator[Members]:
-    """Yield the configurations in polled statuses, for systems without traces."""
-    for record in evidence.timeline:
-        if record["event"] == STATUS:
-            yield Members(record["at_s"], record["node"], Nodes(record["voters"]), Nodes(record["others"]))
+def _startups(evidence: Evidence, statuses: Sequence[Status]) -> Iterator[Period]:
+    """Yield the time before each node's first start, and from each start until it is ready. A JVM can take 10 s.
+
+    A node is ready once it has traced its start or, without traces, reported its status.
+    """
+    first_s: dict[str, float] = {}
+    traced_s = {node: [it["at_s"] for it in trace if it["event"] == "start"] for node, trace in evidence.traces.items()}
+    for start in evidence.records(Started):
+        first_s.setdefault(start.node, start.at_s)
+        if traced_s.get(start.node):
+            later_s = (at_s for at_s in traced_s[start.node] if round(at_s - start.at_s, DECIMALS) >= 0)
+            yield Period(start.at_s, max(start.at_s, next(later_s, math.inf)), start.node)
+        elif ready_s := next((it.at_s for it in statuses if it.node == start.node and it.at_s > start.at_s), None):
+            yield Period(start.at_s, ready_s, start.node)
+    yield from (Period(0.0, at_s, node) for node, at_s in first_s.items())
 
 
-def _startups(evidence: Evidence) -> Iterator[Change]:
-    """Count a process as unhealthy until its first status, if it reports one. A JVM can take ten seconds to start."""
-    for node, trace in evidence.traces.items():
-        statuses_s = [
-            record["at_s"] for record in evidence.timeline if record["event"] == STATUS and record["node"] == node
-        ]
-        for start_s in (record["at_s"] for record in trace if record["event"] == LAUNCHED):
-            if ready_s := next((at_s for at_s in statuses_s if at_s > start_s), None):
-                yield from (Change(start_s, node, STARTING, STARTING), Change(ready_s, node, STARTING, ""))
+def _unnoticed_exits(evidence: Evidence) -> Iterator[Period]:
+    """Yield the time from a node's last sign of life until the bench noticed its exit."""
+    for exited in evidence.records(Exited):
+        alive_s = [it.at_s for it in evidence.timeline if isinstance(it, Started | Status) and it.node == exited.node]
+        alive_s += [record["at_s"] for record in evidence.traces.get(exited.node, ())]
+        yield Period(max((at_s for at_s in alive_s if at_s <= exited.at_s), default=0.0), exited.at_s, exited.node)
 
 
 class _ClusterState:
@@ -127,11 +130,11 @@ class _ClusterState:
 
     def __init__(self, nodes: Iterable[str]) -> None:
         self.names = Nodes(nodes)
-        self._faults: dict[str, dict[str, str]] = {node: {DOWN: DOWN} for node in self.names}
-        """Active faults by node or link, then by kind."""
-        self._delay_s: dict[str, float] = {}
+        self._faults = Counter[Target]()
+        """The number of active faults by node or link."""
+        self._delay_s: dict[Target, float] = {}
         """The total delay that overlapping faults may have caused."""
-        self._settled_s: dict[str, float] = {}
+        self._settled_s: dict[Target, float] = {}
         """The time of healing plus `_delay_s`, by node or link."""
         self._members: dict[str, Members] = {}
 
@@ -140,14 +143,10 @@ class _ClusterState:
         if isinstance(event, Members):
             previous, self._members[event.node] = self._members.get(event.node), event
             return previous is None or previous[2:] != event[2:]
-        faults = self._faults.setdefault(event.target, {})
-        if event.what:
-            faults[event.kind] = event.what
-            self._delay_s[event.target] = self._delay_s.get(event.target, 0.0) + event.added_delay_s
-            return False
-        for kind in [kind for kind in faults if event.kind in (kind, ALL)]:
-            del faults[kind]
-        if not faults:
+        self._faults[event.target] += 1 if event.begins else -1
+        if event.begins:
+            self._delay_s[event.target] = self._delay_s.get(event.target, 0.0) + event.delay_s
+        elif not self._faults[event.target]:
             self._settled_s[event.target] = event.at_s + self._delay_s.pop(event.target, 0.0)
         return False
 
@@ -158,28 +157,23 @@ class _ClusterState:
         """
         faulty = {target for target, faults in self._faults.items() if faults}
         voter_sets = {members.voters for members in self._members.values()}
-        if not voter_sets or any(self._is_unknown_node(target) for target in faulty):
+        if not voter_sets:
             return Nodes()
         # Only voters of every configuration are considered, so size alone decides whether they are a majority.
         quorum = max(map(len, voter_sets)) // 2 + 1
-        disconnected = [Nodes(target.split("->")) for target in sorted(faulty) if "->" in target]
+        disconnected = [Nodes(link) for link in sorted(target for target in faulty if isinstance(target, Link))]
         group = _connected((names & Nodes.intersection(*voter_sets)) - faulty, disconnected, quorum)
         return group if group & self._members.keys() else Nodes()
 
     def settled_s(self, nodes: Nodes, at_s: float) -> float:
         """Return the first time from `at_s` on when no delay remains on or between these nodes."""
         within = [
-            target
-            for target in self._settled_s
-            if self._is_unknown_node(target) or nodes.issuperset(target.split("->"))
+            target for target in self._settled_s if nodes >= {*(target if isinstance(target, Link) else [target])}
         ]
         return max([at_s, *(self._settled_s[target] for target in within)])
 
     def client_reachable(self, nodes: Nodes) -> Nodes:
-        return Nodes(node for node in nodes if not self._faults.get(f"{CLIENT}->{node}"))
-
-    def _is_unknown_node(self, target: str) -> bool:
-        return "->" not in target and target not in self.names
+        return Nodes(node for node in nodes if not self._faults[Link(CLIENT, node)])
 
 
 def _connected(nodes: Nodes, disconnected: Iterable[Nodes], quorum: int) -> Nodes:

@@ -20,7 +20,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from bench.core.evidence import Record
+from bench.core.evidence import TraceRecord
 from bench.core.phrases import listed
 
 FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER = "Follower", "PreCandidate", "Candidate", "Leader"
@@ -110,7 +110,7 @@ class Rule(NamedTuple):
     paper: str
     risk: str
     """The possible consequence of a violation, as a sentence. Empty if there is no direct one."""
-    why_not: Callable[[NodeState, Record, ClusterState], str]
+    why_not: Callable[[NodeState, TraceRecord, ClusterState], str]
 
 
 TWO_LEADERS = "One term may have two leaders, which commit different entries at one index."
@@ -120,7 +120,7 @@ DIVERGENCE = "Nodes may apply different entries at one index, and hold different
 STALE_READS = "A leader that was replaced may answer reads with old values."
 
 
-def rule(paper: str, risk: str = "") -> Callable[[Callable[[NodeState, Record, ClusterState], str]], Rule]:
+def rule(paper: str, risk: str = "") -> Callable[[Callable[[NodeState, TraceRecord, ClusterState], str]], Rule]:
     """Turn a function into a `Rule`, given its source in the paper and the consequence of violating it."""
     return lambda why_not: Rule(why_not.__name__, paper, risk, why_not)
 
@@ -129,13 +129,13 @@ def rule(paper: str, risk: str = "") -> Callable[[Callable[[NodeState, Record, C
 
 
 @rule("§5.1", TWO_LEADERS)
-def term_increases(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def term_increases(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """currentTerm increases monotonically."""
     return f"its term was {state.term} before" if record["term"] <= state.term else ""
 
 
 @rule("§5.1", TWO_LEADERS)
-def acts_in_current_term(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def acts_in_current_term(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """Every record carries the node's current term."""
     return f"its term is {state.term}" if record["term"] != state.term else ""
 
@@ -144,13 +144,13 @@ def acts_in_current_term(state: NodeState, record: Record, cluster: ClusterState
 
 
 @rule("Figure 2, persistent state", TWO_LEADERS)
-def term_is_persistent(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def term_is_persistent(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """currentTerm survives a crash."""
     return f"it was in term {state.term} before it was down" if record["term"] < state.term else ""
 
 
 @rule("Figure 2, persistent state", TWO_LEADERS)
-def vote_is_persistent(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def vote_is_persistent(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """votedFor survives a crash. A node may also restart with a vote that it persisted but never traced."""
     if record["term"] != state.term or state.voted_for in (None, record["voted_for"]):
         return ""
@@ -158,7 +158,7 @@ def vote_is_persistent(state: NodeState, record: Record, cluster: ClusterState) 
 
 
 @rule("Figure 2, persistent state", LOST_WRITE)
-def log_is_persistent(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def log_is_persistent(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """Committed entries survive a crash, in the log or in a snapshot."""
     if record["last_index"] >= state.max_committed:
         return ""
@@ -170,7 +170,7 @@ def log_is_persistent(state: NodeState, record: Record, cluster: ClusterState) -
 
 
 @rule("§5.2", TWO_LEADERS)
-def one_vote_per_term(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def one_vote_per_term(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """A node votes for at most one candidate per term."""
     if state.voted_for in (None, record["candidate"]):
         return ""
@@ -178,7 +178,7 @@ def one_vote_per_term(state: NodeState, record: Record, cluster: ClusterState) -
 
 
 @rule("§5.2", TWO_LEADERS)
-def vote_requires_candidate(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def vote_requires_candidate(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """A vote goes only to a candidate that has already voted for itself."""
     term, candidate = record["term"], record["candidate"]
     if candidate == state.node or candidate in cluster.votes.get((term, candidate), ()):
@@ -190,13 +190,13 @@ def vote_requires_candidate(state: NodeState, record: Record, cluster: ClusterSt
 
 
 @rule("Figure 4")
-def role_transition_is_legal(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def role_transition_is_legal(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """Only a candidate becomes leader, and a leader can only become a follower."""
     return "" if record["role"] in NEXT_ROLES[state.role] else f"it was {state.role} before"
 
 
 @rule("§5.2", TWO_LEADERS)
-def candidates_vote_for_themselves(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def candidates_vote_for_themselves(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """A candidate or leader has voted for itself in its term."""
     if record["role"] not in (CANDIDATE, LEADER) or state.voted_for == state.node:
         return ""
@@ -204,21 +204,21 @@ def candidates_vote_for_themselves(state: NodeState, record: Record, cluster: Cl
 
 
 @rule("§5.2", TWO_LEADERS)
-def election_increments_term(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def election_increments_term(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """To begin an election, a follower increments its current term."""
     again = record["role"] == CANDIDATE and state.candidate_term == record["term"]
     return "it was already a candidate in this term" if again else ""
 
 
 @rule("§5.2, Election Safety", TWO_LEADERS)
-def election_safety(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def election_safety(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """At most one leader can be elected in a given term."""
     leader = cluster.leaders.get(record["term"], state.node)
     return f"{leader} leads in this term" if record["role"] == LEADER and leader != state.node else ""
 
 
 @rule("§5.2", TWO_LEADERS)
-def election_requires_majority(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def election_requires_majority(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """A leader has the votes of a majority. A voter whose trace ends before the election counts as a yes."""
     if record["role"] != LEADER or state.configuration is None:
         return ""
@@ -230,7 +230,7 @@ def election_requires_majority(state: NodeState, record: Record, cluster: Cluste
 
 
 @rule("thesis 4.2.2", TWO_MAJORITIES)
-def leader_is_voter(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def leader_is_voter(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """A non-voter may be elected only while its removal is uncommitted."""
     known = state.configuration
     if record["role"] != LEADER or known is None or state.node in known.voters or known.index > state.commit_index:
@@ -239,12 +239,12 @@ def leader_is_voter(state: NodeState, record: Record, cluster: ClusterState) -> 
 
 
 @rule("thesis 6.4.1", STALE_READS)
-def only_leader_holds_lease(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def only_leader_holds_lease(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     return "" if state.leads else "it does not lead in this term"
 
 
 @rule("thesis 3.10")
-def only_leader_transfers(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def only_leader_transfers(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """Only the leader of a term may transfer leadership."""
     return "" if state.leader_term == record["term"] else "it has not led in this term"
 
@@ -253,26 +253,26 @@ def only_leader_transfers(state: NodeState, record: Record, cluster: ClusterStat
 
 
 @rule("Figure 2, volatile state")
-def commit_index_is_monotonic(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def commit_index_is_monotonic(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """commitIndex increases monotonically."""
     return f"it had committed up to {state.commit_index}" if record["commit_index"] < state.commit_index else ""
 
 
 @rule("§5.3")
-def no_entry_from_future_term(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def no_entry_from_future_term(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """An entry's term is at most the node's current term."""
     return "the entry is from a later term" if record["entry_term"] > record["term"] else ""
 
 
 @rule("§5.4.2, Figure 8", LOST_WRITE)
-def leader_commits_current_term(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def leader_commits_current_term(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """A leader commits only entries of its own term by counting replicas."""
     from_other_term = state.leads and record["entry_term"] != record["term"]
     return "it is the leader, and the entry is from another term" if from_other_term else ""
 
 
 @rule("Figure 2, AppendEntries step 5", DIVERGENCE)
-def follower_commit_trails_leader(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def follower_commit_trails_leader(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """A follower's commit index never exceeds its leader's."""
     term, index = record["term"], record["commit_index"]
     leader, leader_commit = cluster.leaders.get(term), cluster.leader_commits.get(term, 0)
@@ -282,7 +282,7 @@ def follower_commit_trails_leader(state: NodeState, record: Record, cluster: Clu
 
 
 @rule("§5.4.3, State Machine Safety, Leader Completeness", DIVERGENCE)
-def committed_entries_agree(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def committed_entries_agree(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """All committed entries form one log whose terms never decrease.
 
     So each index has one term, and a leader's entries follow everything committed in earlier terms.
@@ -301,37 +301,37 @@ def committed_entries_agree(state: NodeState, record: Record, cluster: ClusterSt
 
 
 @rule("§5.3", DIVERGENCE)
-def applies_only_committed(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def applies_only_committed(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """lastApplied never exceeds commitIndex, except that a starting node applies its snapshot without a commit."""
     beyond = record["index"] > state.commit_index > 0
     return f"it has committed only up to {state.commit_index}" if beyond else ""
 
 
 @rule("Figure 2, volatile state", DIVERGENCE)
-def last_applied_is_monotonic(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def last_applied_is_monotonic(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """lastApplied increases monotonically."""
     return f"it had applied up to {state.applied}" if record["index"] < state.applied else ""
 
 
 @rule("§5.4.3, State Machine Safety", DIVERGENCE)
-def state_machine_safety(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def state_machine_safety(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """Nodes that have applied the log up to the same index have the same digest, which chains all those entries."""
     node, digest = cluster.digests.get(record["index"], (state.node, record["digest"]))
     return f"{node} had applied a different log up to there" if digest != record["digest"] else ""
 
 
 @rule("§7", DIVERGENCE)
-def snapshots_only_applied(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def snapshots_only_applied(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     return f"it has applied only up to {state.applied}" if record["index"] > state.applied else ""
 
 
 @rule("§7")
-def snapshot_index_is_monotonic(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def snapshot_index_is_monotonic(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     return f"it had a snapshot at index {state.snapshot}" if record["index"] < state.snapshot else ""
 
 
 @rule("Figure 13, step 6", LOST_WRITE)
-def old_snapshots_are_not_installed(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def old_snapshots_are_not_installed(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """Installing a snapshot behind the commit index would discard committed entries."""
     return f"it had committed up to {state.commit_index}" if record["index"] < state.commit_index else ""
 
@@ -340,7 +340,7 @@ def old_snapshots_are_not_installed(state: NodeState, record: Record, cluster: C
 
 
 @rule("§5.3, Leader Append-Only", LOST_WRITE)
-def leader_append_only(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def leader_append_only(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """A leader never takes a configuration out of its log."""
     known = state.configuration
     truncated = state.leads and known is not None and record["index"] <= known.index
@@ -348,7 +348,7 @@ def leader_append_only(state: NodeState, record: Record, cluster: ClusterState) 
 
 
 @rule("thesis 4.1", TWO_MAJORITIES)
-def single_server_change(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def single_server_change(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """A leader adds or removes one voter, so that any two majorities share a member."""
     if not state.leads or state.configuration is None:
         return ""
@@ -357,7 +357,7 @@ def single_server_change(state: NodeState, record: Record, cluster: ClusterState
 
 
 @rule("thesis 4.1", TWO_MAJORITIES)
-def one_config_change_at_a_time(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def one_config_change_at_a_time(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """A leader starts a membership change only after the previous one is committed."""
     known = state.configuration
     early = state.leads and known is not None and known.index > state.commit_index
@@ -365,14 +365,14 @@ def one_config_change_at_a_time(state: NodeState, record: Record, cluster: Clust
 
 
 @rule("thesis 4.1, as corrected in 2015", TWO_MAJORITIES)
-def config_change_needs_commit_in_term(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def config_change_needs_commit_in_term(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """A leader starts a membership change only after committing an entry of its own term."""
     early = state.leads and state.commit_term != state.term
     return "it had not committed anything in this term yet" if early else ""
 
 
 @rule("thesis 4.1, State Machine Safety", TWO_MAJORITIES)
-def configurations_agree(state: NodeState, record: Record, cluster: ClusterState) -> str:
+def configurations_agree(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """All nodes have the same committed configuration at the same index."""
     current = _configuration(state, record)
     if current is None or current.index > record.get("commit_index", state.commit_index):
@@ -383,7 +383,7 @@ def configurations_agree(state: NodeState, record: Record, cluster: ClusterState
     return f"entry {known.index} lists the voters {_names(current.voters)} here, but {_names(known.voters)} elsewhere"
 
 
-def _configuration(state: NodeState, record: Record) -> Configuration | None:
+def _configuration(state: NodeState, record: TraceRecord) -> Configuration | None:
     """Return the node's configuration after this record."""
     if record["event"] != "membership":
         return state.configuration
@@ -433,7 +433,7 @@ BY_NAME: Mapping[str, Rule] = {rule.name: rule for rules in RULES.values() for r
 # State updates
 
 
-def _on_start(state: NodeState, record: Record, cluster: ClusterState) -> None:
+def _on_start(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
     """Load the persistent state and reset the volatile state (Figure 2)."""
     state.term, state.voted_for, state.role = record["term"], record["voted_for"], FOLLOWER
     state.commit_index = state.commit_term = state.applied = state.snapshot = 0
@@ -442,16 +442,16 @@ def _on_start(state: NodeState, record: Record, cluster: ClusterState) -> None:
         cluster.votes.setdefault((state.term, state.voted_for), set()).add(state.node)
 
 
-def _on_term(state: NodeState, record: Record, cluster: ClusterState) -> None:
+def _on_term(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
     state.term, state.voted_for = record["term"], None
 
 
-def _on_vote(state: NodeState, record: Record, cluster: ClusterState) -> None:
+def _on_vote(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
     state.voted_for = record["candidate"]
     cluster.votes.setdefault((state.term, record["candidate"]), set()).add(state.node)
 
 
-def _on_role(state: NodeState, record: Record, cluster: ClusterState) -> None:
+def _on_role(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
     state.role = record["role"]
     if state.role == CANDIDATE:
         state.candidate_term = state.term
@@ -461,7 +461,7 @@ def _on_role(state: NodeState, record: Record, cluster: ClusterState) -> None:
         cluster.leader_commits[state.term] = state.commit_index
 
 
-def _on_commit(state: NodeState, record: Record, cluster: ClusterState) -> None:
+def _on_commit(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
     index, term = record["commit_index"], record["entry_term"]
     state.commit_index, state.commit_term, state.max_committed = index, term, max(state.max_committed, index)
     first, last = cluster.spans.get(term, (index, index))
@@ -471,7 +471,7 @@ def _on_commit(state: NodeState, record: Record, cluster: ClusterState) -> None:
     _record_configuration(state, cluster)
 
 
-def _on_applied(state: NodeState, record: Record, cluster: ClusterState) -> None:
+def _on_applied(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
     """An `applied` record before this incarnation's first `commit` gives the index of the restored snapshot."""
     state.applied = record["index"]
     cluster.digests.setdefault(state.applied, (state.node, record["digest"]))
@@ -480,7 +480,7 @@ def _on_applied(state: NodeState, record: Record, cluster: ClusterState) -> None
         state.max_committed = max(state.max_committed, state.commit_index)
 
 
-def _on_membership(state: NodeState, record: Record, cluster: ClusterState) -> None:
+def _on_membership(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
     state.configuration = _configuration(state, record)
     _record_configuration(state, cluster)
 
@@ -491,11 +491,11 @@ def _record_configuration(state: NodeState, cluster: ClusterState) -> None:
         cluster.configurations[current.index] = current
 
 
-def _on_snapshot(state: NodeState, record: Record, cluster: ClusterState) -> None:
+def _on_snapshot(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
     state.snapshot = record["index"]
 
 
-UPDATES: Mapping[str, Callable[[NodeState, Record, ClusterState], None]] = {
+UPDATES: Mapping[str, Callable[[NodeState, TraceRecord, ClusterState], None]] = {
     "start": _on_start,
     START_AFTER_LOSS: _on_start,
     "term": _on_term,

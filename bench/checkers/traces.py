@@ -11,11 +11,13 @@ from dataclasses import replace
 from operator import itemgetter
 from typing import NamedTuple
 
-from bench.checkers.stable_storage import assumes_stable_storage, losses
+from bench.checkers.assumptions import assumes
 from bench.checkers.trace_rules import LEADER, RULES, START_AFTER_LOSS, UPDATES, ClusterState, NodeState, Rule
 from bench.core.events import phrase, raw
-from bench.core.evidence import Evidence, Record
+from bench.core.evidence import Evidence, TraceRecord
+from bench.core.faults import Assumption, ClockDrift
 from bench.core.phrases import counted
+from bench.core.timeline import FaultBegan
 from bench.core.verdict import Finding, Verdict
 
 CHECK = "traces_follow_raft"
@@ -36,7 +38,7 @@ RELATED: Mapping[str, tuple[str, tuple[str, ...]]] = {
     "snapshot_installed": ("index", ("snapshot_taken", "snapshot_installed")),
 }
 """Selects other nodes' records to show with a violation: event -> (field that must match, events to show)."""
-COMPARED_INDEXES: Mapping[str, Callable[[NodeState, Record], tuple[int, ...]]] = {
+COMPARED_INDEXES: Mapping[str, Callable[[NodeState, TraceRecord], tuple[int, ...]]] = {
     "log_is_persistent": lambda _, record: (record["last_index"], record["last_index"] + 1),
     "leader_is_voter": lambda state, _: (state.configuration.index,) if state.configuration else (),
     "one_config_change_at_a_time": lambda state, _: (state.configuration.index,) if state.configuration else (),
@@ -55,7 +57,7 @@ class TimedRecord(NamedTuple):
 
     at_s: float
     node: str
-    record: Record
+    record: TraceRecord
 
 
 class RuleViolation(NamedTuple):
@@ -77,7 +79,7 @@ class TraceChecker:
         self.cluster = ClusterState(last_s)
         self.states: dict[str, NodeState] = {}
 
-    def check(self, node: str, record: Record) -> RuleViolation | None:
+    def check(self, node: str, record: TraceRecord) -> RuleViolation | None:
         """Return the first rule that the record violates; if there is none, advance the node's state."""
         event, cluster = record["event"], self.cluster
         if (state := self.states.get(node)) is None:
@@ -94,7 +96,7 @@ class TraceChecker:
         self.states.pop(node, None)
 
 
-@assumes_stable_storage
+@assumes(Assumption.STABLE_STORAGE)
 def traces_follow_raft(evidence: Evidence) -> Finding:
     """Check that Raft allows every traced transition (Figures 2 and 4, thesis 4), and report the first violation."""
     for node, trace in evidence.traces.items():
@@ -122,7 +124,7 @@ def finding_of(violation: RuleViolation, details: tuple[str, ...]) -> Finding:
     return replace(finding, nodes=(node, *electors), terms=terms, indexes=indexes)
 
 
-def in_order(traces: Mapping[str, tuple[Record, ...]]) -> list[TimedRecord]:
+def in_order(traces: Mapping[str, tuple[TraceRecord, ...]]) -> list[TimedRecord]:
     """Merge the traces in the order of the nodes' shared clock."""
     records = []
     for node, trace in traces.items():
@@ -134,10 +136,11 @@ def in_order(traces: Mapping[str, tuple[Record, ...]]) -> list[TimedRecord]:
     return sorted(records, key=itemgetter(0))
 
 
-def _mark_data_losses(evidence: Evidence) -> Mapping[str, tuple[Record, ...]]:
+def _mark_data_losses(evidence: Evidence) -> Mapping[str, tuple[TraceRecord, ...]]:
     """Mark each start that follows a loss of persisted state, so that the checker treats the node as new."""
     traces = dict(evidence.traces)
-    for node, _, down_s, _ in losses(evidence):
+    losses = (began for began in evidence.records(FaultBegan) if began.fault.REMOVES is Assumption.STABLE_STORAGE)
+    for node, down_s in ((str(node), loss.at_s) for loss in losses for node in loss.targets):
         trace = traces.get(node, ())
         position = next((i for i, record in enumerate(trace) if _starts_after(record, down_s)), None)
         if position is not None:
@@ -145,7 +148,7 @@ def _mark_data_losses(evidence: Evidence) -> Mapping[str, tuple[Record, ...]]:
     return traces
 
 
-def _starts_after(record: Record, down_s: float) -> bool:
+def _starts_after(record: TraceRecord, down_s: float) -> bool:
     return bool(record["event"] in ("start", START_AFTER_LOSS) and record["at_s"] > down_s - ROUNDING_S)
 
 
@@ -162,7 +165,7 @@ def first_violation(records: list[TimedRecord], last_s: Mapping[str, float]) -> 
 
 def _last_record_times(evidence: Evidence) -> Mapping[str, float]:
     """Return the time of each node's last record, or {} if a clock fault makes timestamps incomparable."""
-    if any(record["event"] == "clock_rate" for record in evidence.timeline):
+    if any(isinstance(began.fault, ClockDrift) for began in evidence.records(FaultBegan)):
         return {}
     return {node: trace[-1]["at_s"] for node, trace in evidence.traces.items() if trace}
 
@@ -181,7 +184,7 @@ def _details(violation: RuleViolation, records: list[TimedRecord]) -> Iterator[s
     yield from (f"others: {_line(timed)}" for timed in others[:MAX_CONTEXT])
 
 
-def _is_related(other: Record, record: Record) -> bool:
+def _is_related(other: TraceRecord, record: TraceRecord) -> bool:
     field, events = RELATED.get(record["event"], ("", ()))
     return other["event"] in events and bool(other.get(field) == record[field])
 

@@ -2,16 +2,53 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Collection
+from typing import Any
+
 import click
+import msgspec
 
 from bench import PROGRAM
 from bench.commands.options import Milliseconds, mode_option, name_option
 from bench.control.client import send_command
-from bench.core.phrases import counted
+from bench.core.faults import (
+    AnyFault,
+    Bandwidth,
+    ClockJump,
+    Crash,
+    Cut,
+    Delay,
+    FailedFsync,
+    Fault,
+    FullDisk,
+    LinkFault,
+    Pause,
+    PowerLoss,
+    Shutdown,
+    SlowDisk,
+)
+from bench.core.phrases import counted, listed
 from bench.systems import absolute_name
-from faults.links import Kind
+from faults import cuts
+from faults.errors import UserError
+from faults.links import Link, Mode
 
-HEALABLE_KINDS = [Kind.CUT.value, Kind.DELAY.value, Kind.LIMIT.value]
+HEALABLE = {"cut": Cut, "delay": Delay, "limit": Bandwidth}
+
+
+def _inject(cluster: str, fault: AnyFault) -> dict[str, Any]:
+    """Send a fault to the running cluster, and print where it has taken effect."""
+    response = send_command(cluster, "inject", fault=msgspec.to_builtins(fault))
+    targets = response["targets"]
+    if isinstance(fault, LinkFault):
+        click.echo(f"{fault.state}: {', '.join(targets)}")
+    else:
+        click.echo(f"{listed(targets)} {'are' if targets[1:] else 'is'} {fault.state}")
+    return response
+
+
+def _heal_node(cluster: str, node: str, kind: type[Fault]) -> str:
+    return str(send_command(cluster, "heal", a=node, only=kind.__name__)["node"])
 
 
 @click.command("kill", epilog=f"Example: {PROGRAM} kill leader --during-fsync")
@@ -20,8 +57,7 @@ HEALABLE_KINDS = [Kind.CUT.value, Kind.DELAY.value, Kind.LIMIT.value]
 @name_option
 def kill_command(node: str, during_fsync: bool, name: str) -> None:
     """Kill NODE (a name, leader or follower) with SIGKILL."""
-    target = send_command(name, "kill", node=node, during_fsync=during_fsync)["node"]
-    click.echo(f"{target} will be killed during its next fsync" if during_fsync else f"{target} is dead")
+    _inject(name, Crash(node, during_fsync))
 
 
 @click.command("stop", epilog=f"Example: {PROGRAM} stop leader")
@@ -32,7 +68,7 @@ def stop_command(node: str, name: str) -> None:
 
     It gets SIGTERM or its description's `stop`, and is killed if it has not exited after 5 s, times --patience.
     """
-    click.echo(f"{send_command(name, 'stop', node=node)['node']} is stopped")
+    _inject(name, Shutdown(node))
 
 
 @click.command("power-off", epilog=f"Example: {PROGRAM} power-off n1 n2 n3")
@@ -44,12 +80,11 @@ def power_off_command(nodes: tuple[str, ...], name: str) -> None:
     The nodes are killed and lose all appended data that they had not fsynced. Files written in place or with O_SYNC
     stay unchanged, and are listed. `restart` starts a node again.
     """
-    named = [node for group in nodes for node in group.split(",")]
-    for node, loss in send_command(name, "power-off", nodes=named)["nodes"].items():
-        click.echo(f"{node} is powered off; it lost {counted(sum(loss['lost'].values()), 'unsynced byte')}")
-        for path, size in loss["lost"].items():
+    for loss in _inject(name, PowerLoss(tuple(node for group in nodes for node in group.split(","))))["losses"]:
+        click.echo(f"{loss['node']} lost {counted(sum(loss['lost_bytes'].values()), 'unsynced byte')}")
+        for path, size in loss["lost_bytes"].items():
             click.echo(f"  {path}: {counted(size, 'byte')}")
-        for path in loss["skipped"]:
+        for path in loss.get("skipped", ()):
             click.echo(f"  {path}: unchanged (written in place or with O_SYNC)")
 
 
@@ -58,7 +93,7 @@ def power_off_command(nodes: tuple[str, ...], name: str) -> None:
 @name_option
 def pause_command(node: str, name: str) -> None:
     """Freeze NODE with SIGSTOP."""
-    click.echo(f"{send_command(name, 'pause', node=node)['node']} is paused")
+    _inject(name, Pause(node))
 
 
 @click.command("resume", epilog=f"Example: {PROGRAM} resume")
@@ -110,14 +145,12 @@ def disk_command(node: str, action: str, latency: int | None, name: str) -> None
     """
     if (action == "slow") != (latency is not None):
         raise click.UsageError("slow takes a latency such as 100ms, and the other actions take none")
-    node = send_command(name, "disk", node=node, action=action, latency_ms=latency or 0)["node"]
-    messages = {
-        "slow": f"each fsync of {node} takes {latency} ms longer" if latency else f"the disk of {node} is fast again",
-        "fail": f"the next fsync of {node} will fail",
-        "full": f"the disk of {node} is full",
-        "copy": f"the disk of {node} is copied",
-    }
-    click.echo(messages[action])
+    if action == "copy":
+        click.echo(f"the disk of {send_command(name, 'copy-disk', node=node)['node']} is copied")
+    elif latency == 0:
+        click.echo(f"the disk of {_heal_node(name, node, SlowDisk)} is fast again")
+    else:
+        _inject(name, SlowDisk(node, latency) if latency else FullDisk(node) if action == "full" else FailedFsync(node))
 
 
 @click.command("clock", context_settings={"ignore_unknown_options": True}, epilog=f"Example: {PROGRAM} clock n2 +1h")
@@ -132,8 +165,10 @@ def clock_command(node: str, offset: int, name: str) -> None:
     offset_s, milliseconds = divmod(offset, 1000)
     if milliseconds:
         raise click.UsageError("a clock moves by whole seconds")
-    node = send_command(name, "clock", node=node, offset_s=offset_s)["node"]
-    click.echo(f"the wall clock of {node} is {f'off by {offset_s:+d} s' if offset_s else 'right again'}")
+    if offset_s:
+        _inject(name, ClockJump(node, offset_s))
+    else:
+        click.echo(f"the wall clock of {_heal_node(name, node, ClockJump)} is right again")
 
 
 @click.command("isolate", epilog=f"Example: {PROGRAM} isolate leader --mode hold")
@@ -142,7 +177,7 @@ def clock_command(node: str, offset: int, name: str) -> None:
 @name_option
 def isolate_command(node: str, mode: str, name: str) -> None:
     """Cut NODE off from all other nodes; clients still reach it."""
-    _print_cut(send_command(name, "isolate", node=node, mode=mode), mode)
+    _inject(name, Cut(sources=(node,), mode=Mode(mode)))
 
 
 @click.command("split", epilog=f"Example: {PROGRAM} split n1,n2 n3")
@@ -157,7 +192,7 @@ def split_command(groups: tuple[str, ...], mode: str, name: str) -> None:
     for group, names in zip(groups, named, strict=True):
         if not all(names):
             raise click.UsageError(f"{group!r} has an empty node name; write a group as n1,n2")
-    _print_cut(send_command(name, "split", groups=named, mode=mode), mode)
+    _inject(name, Cut(links=_links(cuts.split, *named), mode=Mode(mode)))
 
 
 @click.command("cut", epilog=f"Example: {PROGRAM} cut n1 n2 --one-way --mode refuse")
@@ -172,7 +207,7 @@ def cut_command(a: str, b: str, one_way: bool, mode: str, name: str) -> None:
     A or B may be `client`, which means all client connections. A new cut replaces an earlier one on the same link.
     Cuts and delays are independent, and can be healed separately.
     """
-    _print_cut(send_command(name, "cut", a=a, b=b, one_way=one_way, mode=mode), mode)
+    _inject(name, Cut(links=(Link(a, b),) if one_way else _links(cuts.between, a, b), mode=Mode(mode)))
 
 
 # Unknown options are ignored, so that -5ms is refused as a negative duration and not as an unknown option.
@@ -193,8 +228,7 @@ def delay_command(a: str, b: str, latency: int, jitter: int, name: str) -> None:
     """
     if jitter > latency:
         raise click.UsageError(f"a jitter of {jitter} ms is more than the latency of {latency} ms")
-    links = send_command(name, "delay", a=a, b=b, latency_ms=latency, jitter_ms=jitter)["links"]
-    click.echo(f"delayed by {latency} ms{f' ± {jitter} ms' if jitter else ''}: {', '.join(links)}")
+    _inject(name, Delay(links=_links(cuts.between, a, b), latency_ms=latency, jitter_ms=jitter))
 
 
 @click.command("limit", epilog=f"Example: {PROGRAM} limit n1 n2 16")
@@ -207,8 +241,7 @@ def limit_command(a: str, b: str, rate: int, name: str) -> None:
 
     This replaces an earlier limit between them.
     """
-    links = send_command(name, "limit", a=a, b=b, rate_kib_s=rate)["links"]
-    click.echo(f"limited to {rate} KiB/s: {', '.join(links)}")
+    _inject(name, Bandwidth(links=_links(cuts.between, a, b), rate_kib_s=rate))
 
 
 NOTHING_TO_HEAL = "nothing to heal there; to heal a node, use restart, resume or disk NODE slow 0s"
@@ -217,14 +250,16 @@ NOTHING_TO_HEAL = "nothing to heal there; to heal a node, use restart, resume or
 @click.command("heal", epilog=f"Example: {PROGRAM} heal n1 n2 --only delay")
 @click.argument("a", required=False)
 @click.argument("b", required=False)
-@click.option("--only", type=click.Choice(HEALABLE_KINDS), help="Heal only this kind of fault.")
+@click.option("--only", type=click.Choice(list(HEALABLE)), help="Heal only this kind of fault.")
 @name_option
 def heal_command(a: str | None, b: str | None, only: str | None, name: str) -> None:
     """Heal all link faults, or those between A and B.
 
     Both directions are healed. A or B may be `client`, as for `cut`.
     """
-    response = send_command(name, "heal", a=a, b=b, only=only)
+    if a is not None and b is None:
+        raise UserError(f"cannot heal {a}: a link has two ends; name both, or neither to heal all links")
+    response = send_command(name, "heal", a=a, b=b, only=only and HEALABLE[only].__name__)
     healed = [f"{link}{' (bypassed)' * (link in response['bypassed'])}" for link in response["links"]]
     click.echo(f"healed: {', '.join(healed)}" if healed else NOTHING_TO_HEAL)
     if response["affected"]:
@@ -233,5 +268,9 @@ def heal_command(a: str | None, b: str | None, only: str | None, name: str) -> N
         click.echo(f"still on {link}: {state}")
 
 
-def _print_cut(response: dict[str, list[str]], mode: str) -> None:
-    click.echo(f"cut ({mode}): {', '.join(response['links'])}")
+def _links(shape: Callable[..., Collection[Link]], *sides: object) -> tuple[Link, ...]:
+    """Return the links of a function of `faults.cuts`. Raises UserError."""
+    try:
+        return tuple(sorted(shape(*sides)))
+    except ValueError as error:
+        raise UserError(str(error)) from error

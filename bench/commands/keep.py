@@ -12,15 +12,15 @@ from typing import Any
 from rich.status import Status
 
 from bench import PROGRAM
+from bench.cluster import Cluster
 from bench.commands.errors import SIGNAL_EXIT_BASE
 from bench.commands.options import state_folder
 from bench.commands.output import cluster_table, console, print_last, print_lines, write_report
 from bench.control import registry
 from bench.control.api import Control
 from bench.control.serving import SIGNALS, Shutdown, serving
-from bench.core.cluster import Cluster
 from bench.core.verdict import Finding
-from bench.live.cluster import LiveCluster
+from bench.live.backend import LiveCluster
 from bench.report import terminal
 from bench.runs import store
 from bench.runs.runner import Run, run_scenario
@@ -58,7 +58,8 @@ def keeping_runner(progress: Status) -> Callable[..., Run]:
 def keep_cluster(cluster: Cluster, finding: Finding) -> list[int]:
     """Serve the cluster until the user stops it. Return the signals that should also end the program."""
     assert isinstance(cluster, LiveCluster)
-    cluster.keep_faults()
+    cluster.injector.keep_on_failure.keep_faults()
+    cluster.backend.stop_recording()
     name, shutdown = f"kept-{os.getpid()}", Shutdown()
     with handled(SIGNALS, shutdown.on_signal), registry.reserved(name), serving(name, cluster, shutdown) as control:
         _print_instructions(name, control, finding, cluster)
@@ -78,7 +79,9 @@ def _paused(progress: Status) -> Iterator[None]:
 
 def _print_instructions(name: str, control: Control, finding: Finding, cluster: LiveCluster) -> None:
     out = console()
-    print_lines(out, f"{store.read(cluster.recording.folder).manifest.name} failed; its cluster is still running:")
+    print_lines(
+        out, f"{store.read(cluster.backend.recording.folder).manifest.name} failed; its cluster is still running:"
+    )
     for line in terminal.finding(finding):
         print_lines(out, f"  {line}")
     out.print(cluster_table(control.commands.status()), soft_wrap=not out.is_terminal)
@@ -86,6 +89,6 @@ def _print_instructions(name: str, control: Control, finding: Finding, cluster: 
     for command in SUGGESTED_COMMANDS:
         print_lines(out, f"  {PROGRAM} {command} --name {name}")
     print_lines(out, "logs and data:")
-    print_lines(out, f"  {cluster.recording.folder}")
+    print_lines(out, f"  {cluster.backend.recording.folder}")
     print_lines(out, "stop it with Ctrl-C or down; the run records nothing from here on")
     sys.stdout.flush()

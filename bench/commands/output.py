@@ -114,9 +114,9 @@ def cluster_table(status: Mapping[str, Any], *, with_events: bool = False) -> Re
     alerts = (Text.assemble((item["alert"], ALERT), f": {item['words']}") for item in status.get("alerts", ()))
     prometheus = [f"Prometheus: {status['prometheus']}"] if status.get("prometheus") else []
     events = [_event_line(*item) for item in status["events"][-EVENTS_SHOWN:]] if with_events else []
-    resource_faults = [f"{row['node']} {fault}" for row in status["nodes"] for fault in row.get("resource_faults", ())]
+    faults = [f"{row['node']} is {fault}" for row in status["nodes"] for fault in row.get("faults", ())]
     versions = [f"{row['node']} runs {row['version']}" for row in status["nodes"] if row.get("version")]
-    return Group(table, *map(Text, versions), *resource_faults, _Links(status), *prometheus, *alerts, *events)
+    return Group(table, *map(Text, versions), *faults, _Links(status), *prometheus, *alerts, *events)
 
 
 def watch(out: Console, statuses: Iterable[Mapping[str, Any]]) -> None:

@@ -70,8 +70,8 @@ def shrink_and_print(out: Console, world: World, failed: Trial, limit_ms: int | 
         print_lines(out, f"shrunk to {_describe_size(best.case)} in {counted(best.tries, 'try', 'tries')}; {end}")
     print_run(out, best.trial.run or world.record(best.case), best.case)
     rounds = [] if world.IS_DETERMINISTIC else ["--rounds", str(rounds_of(best.case))]
-    print_lines(out, f"the smallest case, to edit or to keep as a test\n  {terminal.relative_path(file)}")
-    print_lines(out, f"to reproduce the smallest case\n  {terminal.replay_command_for(file, stored.manifest, *rounds)}")
+    command = terminal.replay_command_for(file, stored.manifest, *rounds)
+    print_lines(out, f"to reproduce the smallest case, whose file you can edit or keep as a test\n  {command}")
     return best.trial
 
 

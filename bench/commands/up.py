@@ -35,10 +35,11 @@ from bench.control.api import Control
 from bench.control.client import send_command
 from bench.control.serving import SIGNALS, Shutdown, serving
 from bench.core.case import Plan, Settings, plan
-from bench.core.cluster import WaitTimeoutError
+from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Outcome
+from bench.core.timeline import Bypassed, select
+from bench.live.backend import LiveCluster
 from bench.live.capabilities import why_no_prometheus
-from bench.live.cluster import LiveCluster
 from bench.monitoring.files import MAX_SPEEDUP
 from bench.report.terminal import storage_summary
 from bench.runs import store
@@ -47,7 +48,6 @@ from bench.runs.manifest import Manifest, RunKind
 from bench.systems import BUILT_IN, command_system_name, find_system
 from bench.workloads import default_workload
 from faults.errors import UserError
-from faults.links import BYPASS
 from faults.processes import redirect_output
 
 OUTPUT_CLOSED = "ended because its output was closed"
@@ -177,7 +177,7 @@ def _serve(cluster: LiveCluster, options: UpOptions, shutdown: Shutdown, out: Co
         click.echo(f"bench: warning: {problem}", err=True)
     if options.detached:
         # Until now, errors went to the parent process.
-        redirect_output(cluster.recording.folder / store.OUTPUT)
+        redirect_output(cluster.backend.recording.folder / store.OUTPUT)
     if options.alerts_faster is not None:
         _start_prometheus(cluster, options.alerts_faster, out)
     with serving(options.name, cluster, shutdown) as control:
@@ -228,20 +228,20 @@ def _setup_problems(cluster: LiveCluster, writer: str) -> Iterator[str]:
             elif not read.value:
                 problem = f"the cluster does not replicate: {read.node} lacks the write that {writer} acknowledged"
                 yield f"{problem}; check how nodes get their peers ({{peers}} is one argument, {{peers...}} several)"
-    cluster.scan_bypasses()
-    bypasses = {record["links"]: record["detail"] for record in cluster.timeline if record["event"] == BYPASS}
+    cluster.backend.scan_bypasses()
+    bypasses = {str(bypass.link): bypass.detail for bypass in select(cluster.timeline, Bypassed)}
     yield from (f"a connection bypasses the link {link}: {detail}" for link, detail in bypasses.items())
 
 
 def _print_instructions(cluster: LiveCluster, name: str, leader: str, seconds: float, out: Console) -> None:
     milestone = "first write acknowledged" if cluster.why_unsupported("keys") is None else "all of them ready"
     out.print(f"[bold]{len(cluster.nodes)} nodes, {milestone} after {seconds:.2f} s[/]")
-    for example in cluster.system.examples(cluster.node_plan(leader)):
+    for example in cluster.backend.system.examples(cluster.backend.node_plan(leader)):
         out.print(f"  {example}", soft_wrap=True)
     target = "leader" if cluster.why_unsupported("leader") is None else leader
     print_lines(out, "from another terminal (also: split, cut, delay, limit, heal, member, status --open, down)")
     print_lines(out, f"  {PROGRAM} kill {target}{name_suffix(name)}")
-    out.print(f"logs and data: {cluster.recording.folder}", soft_wrap=True)
+    out.print(f"logs and data: {cluster.backend.recording.folder}", soft_wrap=True)
 
 
 def _statuses_until(shutdown: Shutdown, control: Control) -> Iterator[dict[str, Any]]:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import threading
 from typing import Any
 
-from bench.core.cluster import Cluster, Workers
+from bench.cluster import Cluster
+from bench.core.backend import Workers
 from bench.core.operations import Access
 from bench.core.phrases import counted
 from bench.core.workload import Rate
@@ -24,19 +25,18 @@ class BackgroundWorkload:
 
     def start(self, workload: str, clients: int, rate_per_s: float) -> None:
         """Start the clients; `rate_per_s` is per client. Raises LookupError for an unknown workload."""
-        generators = self._cluster.generators(workload, clients)
+        workers = self._cluster.start_clients(workload, clients=clients, rate=Rate(rate_per_s=rate_per_s))
         with self._lock:
             self._stop()
-            self._workers = self._cluster.workers(generators, self._cluster.nodes, Rate(rate_per_s=rate_per_s))
-            self._workers.start()
+            self._workers = workers
             self._state = {"workload": workload, "clients": clients}
-        self._cluster.remark(f"started {counted(clients, 'client')}: {workload}")
+        self._cluster.annotate(f"started {counted(clients, 'client')}: {workload}")
 
     def stop(self) -> None:
         """Stop the clients without waiting for pending requests."""
         with self._lock:
             if self._workers is not None:
-                self._cluster.remark("stopped the clients")
+                self._cluster.annotate("stopped the clients")
             self._stop()
 
     def _stop(self) -> None:

@@ -11,8 +11,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.core.events import actions
-from bench.core.evidence import Record
+from bench.core.events import of_timeline
+from bench.core.timeline import FaultBegan, Record, select
 
 LINE = re.compile(r"(\S+) +(\d+\.\d+) ([A-Z]+) +\S+: (.*)")
 """The first line of a `bench.live.log` record: node, time, level, message."""
@@ -38,6 +38,7 @@ class EventFeed:
         self._read_bytes = 0
         self._timeline = timeline
         self._read_records = 0
+        self._faults: dict[int, FaultBegan] = {}
         self._events: deque[FeedEvent] = deque(maxlen=MAX_EVENTS)
         self._numbers = itertools.count(1)
         self._lock = threading.Lock()
@@ -50,8 +51,10 @@ class EventFeed:
 
     def _read_timeline(self) -> Iterator[tuple[float, str, str]]:
         first, self._read_records = self._read_records, len(self._timeline)
-        for event in actions(self._timeline[max(first, self._read_records - MAX_EVENTS) : self._read_records]):
-            yield event.at_s, event.who[0], event.text
+        records = self._timeline[first : self._read_records]
+        self._faults |= {began.number: began for began in select(records, FaultBegan)}
+        for event in of_timeline(records[-MAX_EVENTS:], self._faults):
+            yield event.at_s, ",".join(event.who), event.text
 
     def _read_log(self) -> Iterator[tuple[float, str, str]]:
         with self._log.open("rb") as log:

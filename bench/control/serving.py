@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from bench.control import registry
 from bench.control.api import Control
-from bench.live.cluster import LiveCluster
+from bench.live.backend import LiveCluster
 
 SIGNALS = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "SIGHUP"}
 """The signals that stop the cluster gracefully."""
@@ -43,7 +43,7 @@ def serving(name: str, cluster: LiveCluster, shutdown: Shutdown) -> Iterator[Con
     control = Control(cluster, lambda by: shutdown.put(f"taken down by: {by}"))
     control.start()
     try:
-        folder = str(cluster.recording.folder)
+        folder = str(cluster.backend.recording.folder)
         registry.register(name, registry.RegistryEntry(control.url, control.token, os.getpid(), folder))
         yield control
     finally:

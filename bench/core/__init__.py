@@ -1,6 +1,6 @@
-"""The building blocks of a test, shared by live and simulated clusters.
+"""The data of a test, shared by live and simulated clusters.
 
-A scenario drives a `cluster`. A `case` is data instead of code: a `schedule` of faults, which the `nemesis` injects,
-and a `workload` of client `operations`. Both leave `evidence` (the `history`, the `timeline` and the nodes' traces),
-which checkers turn into a `verdict`.
+A `case` has a `schedule` of `faults`, and a `workload` of client `operations`. A `backend` runs the nodes. A run leaves
+`evidence`: the `history`, the `timeline` and the nodes' traces. Checkers turn it into a `verdict`, and `periods`,
+`events`, `listing` and `phrases` prepare it for them and for people.
 """

@@ -1,6 +1,6 @@
 """Cases: all the inputs of a run, in one editable JSON file.
 
-A case combines a fault schedule, a workload and a cluster `Plan`. `bench.core.nemesis` runs it on any cluster. A
+A case combines a fault schedule, a workload and a cluster `Plan`. `bench.cluster.nemesis` runs it on any cluster. A
 simulated run is reproducible to the byte; a live run repeats the schedule as closely as the machine allows.
 """
 
@@ -11,15 +11,16 @@ from typing import Annotated, NamedTuple, get_args
 import msgspec
 
 from bench.core.encodings import decode
+from bench.core.faults.base import Name
 from bench.core.operations import AdminRequest
-from bench.core.schedule import AnyFault, Name, Schedule
+from bench.core.schedule import AnyAction, Schedule
 from faults.errors import UserError
 from faults.links import Mode
 
 VERSION = 1
 
 VALID_VALUES = {
-    "fault": [kind.__name__ for kind in get_args(AnyFault)],
+    "fault": [kind.__name__ for kind in get_args(AnyAction)],
     "ask": [kind.__name__.lower() for kind in get_args(AdminRequest)],
     "mode": list(Mode),
 }

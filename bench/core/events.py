@@ -1,6 +1,6 @@
-"""The events of a run, and the one table that turns a record into an event and a phrase. Pure.
+"""The events of a run, as people read them. Pure.
 
-The terminal, the simulator's log, explanations, the live feed and the HTML page all use `EVENTS`. Phrases are for
+The terminal, the simulator's log, explanations, the live feed and the HTML page all show these events. Phrases are for
 display only: code selects events by their kind, nodes, terms and indexes.
 """
 
@@ -10,27 +10,15 @@ import itertools
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum
-from typing import NamedTuple, cast
+from typing import NamedTuple
 
 import msgspec
 
-from bench.core import phrases
-from bench.core.evidence import (
-    ERROR,
-    FAILURE,
-    LAUNCHED,
-    LOG_ERROR,
-    NEEDS_OPERATOR,
-    PORT_TAKEN,
-    SCENARIO_END,
-    STARVED,
-    STATE_DIGEST,
-    STATUS,
-    Evidence,
-    Record,
-)
-from bench.core.schedule import AnyFault, Clients, Fault, FullDisk, Move, SlowDisk
-from faults.links import BYPASS, CLIENT, KEPT, OVERLAP_ENDED, RESTARTED
+from bench.core import phrases, timeline
+from bench.core.evidence import Evidence, TraceRecord
+from bench.core.faults import Cut, LinkFault, Stop
+from bench.core.timeline import FaultBegan, FaultEnded, NodeRecord, Record, select
+from faults.links import CLIENT, Link
 
 
 class Kind(StrEnum):
@@ -90,8 +78,6 @@ class Row(NamedTuple):
 
 
 EVENTS: Mapping[str, Row] = {
-    # Traces
-    LAUNCHED: Row("started"),
     "start": Row("started in term {term} with entries up to {last_index} and a vote for {voted_for}", Kind.UP),
     "stop": Row("stopped", Kind.DOWN),
     "term": Row("entered term {term}"),
@@ -104,64 +90,12 @@ EVENTS: Mapping[str, Row] = {
     "membership": Row("adopted the configuration of entry {index} (voters: {voters})"),
     "snapshot_taken": Row("took a snapshot of entries up to {index}"),
     "snapshot_installed": Row("installed a snapshot of entries up to {index}", Kind.LOG_WRITE),
-    # Timeline: nodes
-    "kill": Row("was killed", Kind.DOWN),
-    "died": Row("exited with status {exit_code}", Kind.DOWN),
-    "shut_down": Row("was shut down", Kind.DOWN),
-    "restart": Row("was restarted"),
-    "pause": Row("was paused", Kind.DOWN),
-    "resume": Row("was resumed", Kind.UP),
-    "power_off": Row("lost {lost_bytes} unsynced bytes"),
-    "full_disk": Row("ran out of disk space"),
-    "failed_fsync": Row("was set to fail its next fsync"),
-    "no_memory": Row("ran out of memory"),
-    "slow_disk": Row("had its fsync delay set to {latency_ms:g} ms"),
-    "clock_rate": Row("had its clock rate set to {rate:g}", Kind.FAULT),
-    "clock_offset": Row("had its wall clock set to {offset_s:+d} s", Kind.FAULT),
-    "version": Row("was set to run {system}", Kind.FAULT),
-    "damage_snapshot": Row("had its newest snapshot damaged"),
-    "move": Row("moved to {address}"),
-    STARVED: Row("waited for a core"),
-    PORT_TAKEN: Row("lost its port {address} to {detail}"),
-    LOG_ERROR: Row("logged: {line}", Kind.SUMMARY),
-    NEEDS_OPERATOR: Row("logged: {line}", Kind.SUMMARY),
-    STATUS: Row("reported the role {role}"),
-    STATE_DIGEST: Row("reported the digest {digest} at index {index}"),
-    # Timeline: links and the bench itself
-    "cut": Row("cut {links} ({detail})"),
-    "delay": Row("delayed {links} by {detail}"),
-    "limit": Row("limited {links} to {detail}"),
-    "noise": Row("disturbed {links}: {detail}"),
-    "heal": Row("healed {links}"),
-    "end": Row("ended the {detail} on {links}"),
-    OVERLAP_ENDED: Row("ended one {detail} on {links}, where another remains"),
-    KEPT: Row("kept the fault on {links}"),
-    BYPASS: Row("saw traffic bypass {links}: {detail}"),
-    RESTARTED: Row("restarted Toxiproxy ({detail}), which broke every connection"),
-    FAILURE: Row("failed: {detail}"),
-    ERROR: Row("ended all faults after an error in the scenario"),
-    "agreed": Row("saw {nodes} converge"),
-    "begins": Row("began: {fault}"),
-    "over": Row("ended: {fault}"),
-    "remark": Row("{words}"),
     # Derived from several records
     "stands": Row("stood for election in term {term}", Kind.CAMPAIGN),
     "diverged": Row("had applied a different log up to entry {index} than {nodes}", Kind.DIVERGED),
-    "links_cut": Row("lost the links {peers}", Kind.FAULT),
-    "links_delay": Row("had slow links {peers}", Kind.FAULT),
-    "links_limit": Row("had limited links {peers}", Kind.FAULT),
-    "links_noise": Row("had noisy links {peers}", Kind.FAULT),
-    "links_reset": Row("lost the messages in flight {peers}", Kind.HEALED),
-    "links_back": Row("regained the links {peers}", Kind.HEALED),
-    "links_healthy": Row("had healthy links {peers} again", Kind.HEALED),
 }
+"""The events of the nodes' traces."""
 CLAUSES: Mapping[str, str] = {
-    "torn": " during an fsync",
-    "forced": " by SIGKILL, because it did not exit in time",
-    "wipe": " on an empty data folder",
-    "older": " with an older copy of its data",
-    "without": " without its {without}",
-    "attempted": " ({counted}s affected: {attempted})",
     "cause": " ({cause})",
     "by": " because of {by}",
     "snapshot_index": ", from a snapshot up to {snapshot_index}",
@@ -174,15 +108,18 @@ CLAUSES: Mapping[str, str] = {
     "earlier_commit": ", although it had committed up to {earlier_commit}",
 }
 """Clauses appended to a phrase, keyed by the optional field that enables them."""
-LINK_FAULTS = ("cut", "delay", "limit", "noise")
-RESOURCE_FAULTS = ("power_off", "slow_disk", "full_disk", "failed_fsync", "no_memory")
-Link = tuple[str, str]
-"""Source and target."""
+KINDS: Mapping[type[Record], Kind] = {
+    timeline.Stopped: Kind.DOWN,
+    timeline.VersionSet: Kind.FAULT,
+    timeline.UnsyncedDataLost: Kind.FAULT,
+    timeline.Logged: Kind.SUMMARY,
+}
+"""The timeline's records that explanations show."""
 
 
-def phrase(record: Record) -> str:
+def phrase(record: TraceRecord) -> str:
     """Return a record's phrase. An unknown or incomplete record is shown field by field."""
-    fields = {"counted": "message"} | {name: _display(name, value) for name, value in record.items()}
+    fields = {name: _display(value) for name, value in record.items()}
     clauses = "".join(clause for name, clause in CLAUSES.items() if record.get(name))
     try:
         return (EVENTS[record["event"]].phrase + clauses).format_map(fields)
@@ -190,55 +127,61 @@ def phrase(record: Record) -> str:
         return raw(record)
 
 
-def raw(record: Record) -> str:
+def raw(record: TraceRecord) -> str:
     """Return a record as ``event field=value ...``."""
     hidden = ("at_s", "event", "monotonic_s", "digest", "pid", "node")
-    fields = {name: _display(name, value) for name, value in record.items() if name not in hidden}
+    fields = {name: _display(value) for name, value in record.items() if name not in hidden}
     return " ".join([record["event"], *(f"{name}={value}" for name, value in fields.items())])
 
 
-def _display(name: str, value: object) -> object:
-    if name == "links":
-        return phrases.links(filter(None, str(value).split(",")))
-    if name == "fault" and (fault := fault_of(value)) is not None:
-        return phrases.fault(fault)
+def _display(value: object) -> object:
     if isinstance(value, list | tuple | None):
         return phrases.listed([str(item) for item in value or ["nobody"]])
     return value
 
 
-def fault_of(value: object) -> AnyFault | None:
-    """Return the fault in a record's `fault` field, or None if the stored value is damaged."""
-    try:
-        return cast("AnyFault", value if isinstance(value, Fault) else msgspec.convert(value, AnyFault))
-    except msgspec.ValidationError:
-        return None
-
-
-def event_of(record: Record, **fields: object) -> Event:
-    """Return the event of a record, with `fields` added to it. The subject is its `node`, or else the bench."""
+def event_of(record: TraceRecord, **fields: object) -> Event:
+    """Return the event of a trace record, with `fields` added to it. The subject is its `node`."""
     record = {**record, **fields}
     kind = EVENTS[record["event"]].kind if record["event"] in EVENTS else Kind.OTHER
     terms = (record["term"],) if kind in (Kind.CAMPAIGN, Kind.VOTE, Kind.ELECTED) else ()
-    return Event(record["at_s"], (record.get("node", "bench"),), phrase(record), kind, terms)
+    return Event(record["at_s"], (record["node"],), phrase(record), kind, terms)
 
 
-def actions(timeline: Iterable[Record]) -> Iterator[Event]:
-    """Yield the events of a timeline, omitting status polls, the end marker and duplicate records of faults."""
-    for record in timeline:
-        fault = fault_of(record["fault"]) if "fault" in record else None
-        is_duplicate = fault is not None and not isinstance(fault, Clients | FullDisk | Move | SlowDisk)
-        if not is_duplicate and record["event"] not in (STATUS, SCENARIO_END):
-            yield event_of(record)
+def of_timeline(records: Iterable[Record], faults: Mapping[int, FaultBegan] | None = None) -> Iterator[Event]:
+    """Yield the events of timeline records. `faults` has the faults that began before these records, by number."""
+    began = dict(faults or {})
+    for record in records:
+        if isinstance(record, FaultBegan):
+            began[record.number] = record
+            for role, node in record.roles.items():
+                yield Event(record.at_s, (node,), f"was {phrases.describe_target(role)}")
+        if isinstance(record, FaultBegan | FaultEnded):
+            yield from _of_fault(record, began[record.number]) if record.number in began else ()
+        elif record.phrase:
+            kind = next((kind for parent, kind in KINDS.items() if isinstance(record, parent)), Kind.OTHER)
+            yield Event(record.at_s, (record.node if isinstance(record, NodeRecord) else "bench",), record.phrase, kind)
+
+
+def _of_fault(record: FaultBegan | FaultEnded, began: FaultBegan) -> Iterator[Event]:
+    """Yield the start or end of a fault, unless the stops and starts of its nodes show it."""
+    fault, hits = began.fault, record.hits if isinstance(record, FaultEnded) else None
+    text = f"was {'' if record is began else 'no longer '}{fault.state}"
+    text += f"; that had affected {phrases.counted(*hits)}" if hits else ""
+    if isinstance(fault, LinkFault):
+        links = phrases.links(link for link in record.targets if isinstance(link, Link))
+        yield Event(record.at_s, ("links",), f"{links} {'were' if record.targets[1:] else 'was'}{text[3:]}")
+    elif not isinstance(fault, Stop) or (record is began and fault.REMOVES):
+        yield Event(record.at_s, tuple(map(str, record.targets)), text, Kind.FAULT if record is began else Kind.HEALED)
 
 
 # Events for explanations, which need the context of other records
 
 
-def of_traces(traces: Mapping[str, Sequence[Record]]) -> Iterator[Event]:
+def of_traces(traces: Mapping[str, Sequence[TraceRecord]]) -> Iterator[Event]:
     """Yield the restarts, elections and leaders' commits in the nodes' traces."""
     records = [{**record, "node": node} for node, trace in traces.items() for record in trace]
-    votes: dict[int, list[Record]] = defaultdict(list)
+    votes: dict[int, list[TraceRecord]] = defaultdict(list)
     for record in records:
         if record["event"] == "vote":
             votes[record["term"]].append(record)
@@ -248,7 +191,7 @@ def of_traces(traces: Mapping[str, Sequence[Record]]) -> Iterator[Event]:
 
 
 def _of_trace(
-    trace: Iterable[Record], votes: Mapping[int, Sequence[Record]], winners: Collection[tuple[str, int]]
+    trace: Iterable[TraceRecord], votes: Mapping[int, Sequence[TraceRecord]], winners: Collection[tuple[str, int]]
 ) -> Iterator[Event]:
     voted: dict[int, str] = {}
     voters: Sequence[str] = ()
@@ -283,7 +226,7 @@ def _of_trace(
                 committed = index
 
 
-def _restart(record: Record, term: int, vote: str | None, committed: int) -> Event:
+def _restart(record: TraceRecord, term: int, vote: str | None, committed: int) -> Event:
     """Return the event of a restart, with the persistent state that the node lost."""
     return event_of(
         record,
@@ -293,10 +236,10 @@ def _restart(record: Record, term: int, vote: str | None, committed: int) -> Eve
     )
 
 
-def of_states(traces: Mapping[str, Iterable[Record]], timeline: Iterable[Record] = ()) -> Iterator[Event]:
+def of_states(traces: Mapping[str, Iterable[TraceRecord]], records: Iterable[Record] = ()) -> Iterator[Event]:
     """Yield the first divergence between the nodes' digests, if there is one."""
     applied = [{**step, "node": node} for node, trace in traces.items() for step in trace if step["event"] == "applied"]
-    reported = [record for record in timeline if record["event"] == STATE_DIGEST]
+    reported = [msgspec.structs.asdict(record) for record in select(records, timeline.StateDigest)]
     digests: dict[int, dict[str, str]] = defaultdict(dict)
     for record in sorted([*applied, *reported], key=lambda record: (record["at_s"], record["node"])):
         known = digests[record["index"]]
@@ -306,63 +249,57 @@ def of_states(traces: Mapping[str, Iterable[Record]], timeline: Iterable[Record]
             return
 
 
-def of_faults(timeline: Iterable[Record]) -> Iterator[Event]:
+def of_faults(records: Iterable[Record]) -> Iterator[Event]:
     """Yield the faults on nodes, and the net changes of links, until the scenario ends or fails."""
-    active: dict[Link, frozenset[str]] = defaultdict(frozenset)
-    during_scenario = itertools.takewhile(lambda record: record["event"] not in (SCENARIO_END, ERROR), timeline)
-    for at_s, group in itertools.groupby(during_scenario, key=lambda record: float(record["at_s"])):
-        records = list(group)
-        yield from (event for event in actions(records) if event.kind is not Kind.OTHER)
-        for name, links in _update_links(active, records).items():
-            for nodes, peers in _by_node(links):
-                yield event_of({"at_s": at_s, "event": name, "peers": peers})._replace(who=nodes)
+    ends = timeline.ScenarioEnded | timeline.ScenarioFailed
+    records = list(itertools.takewhile(lambda record: not isinstance(record, ends), records))
+    yield from (event for event in of_timeline(records) if event.kind is not Kind.OTHER)
+    active: dict[Link, dict[int, type[LinkFault]]] = defaultdict(dict)
+    changes = (record for record in records if isinstance(record, FaultBegan | FaultEnded))
+    for at_s, group in itertools.groupby(changes, key=lambda record: record.at_s):
+        for (words, kind), links in _update_links(active, group).items():
+            yield from (Event(at_s, nodes, f"{words} {peers}", kind) for nodes, peers in _by_node(links))
 
 
 def of_black_box(evidence: Evidence) -> Iterator[Event]:
     """Yield the events of nodes that write no trace: faults, restarts, reported leaders and diverged states."""
     yield from of_faults(evidence.timeline)
     yield from of_states({}, evidence.timeline)
-    yield from (event_of(record, node=node) for node, trace in evidence.traces.items() for record in trace[1:])
-    terms = set()
+    started, terms = set(), set()
     for record in evidence.timeline:
-        if record["event"] == STATUS and record["role"] == "Leader" and record["term"] not in terms:
-            terms.add(record["term"])
-            yield event_of(record, others=None)
-        elif record["event"] == "remark":
-            yield event_of(record, words=f"noted: {record['words']}")
-        elif record["event"] in RESOURCE_FAULTS or isinstance(fault_of(record.get("fault")), FullDisk | SlowDisk):
-            yield event_of(record)
+        if isinstance(record, timeline.Started):
+            yield from of_timeline([record] if record.node in started else [])
+            started.add(record.node)
+        elif isinstance(record, timeline.Status) and record.role == "Leader" and record.term not in terms:
+            terms.add(record.term)
+            yield Event(record.at_s, (record.node,), "reported the role Leader")
+        elif isinstance(record, timeline.Remark):
+            yield Event(record.at_s, ("bench",), f"noted: {record.words}")
 
 
-def _update_links(active: dict[Link, frozenset[str]], records: Iterable[Record]) -> dict[str, set[Link]]:
-    """Apply the records of one instant to the links' `active` faults. Return the changed links by event name."""
-    touched = [
-        (record, link)
-        for record in records
-        if record["event"] in (*LINK_FAULTS, "end", "heal")
-        for link in _links(record)
-    ]
-    before = {link: active[link] for _, link in touched}
-    for record, link in touched:
-        if record["event"] in LINK_FAULTS:
-            active[link] |= {record["event"]}
-        else:
-            active[link] -= set(LINK_FAULTS if record["event"] == "heal" else record["detail"].split(", "))
-    restored = {link for link in before if "cut" in before[link] - active[link]}
-    return {
-        **{f"links_{kind}": {link for link in before if kind in active[link] - before[link]} for kind in LINK_FAULTS},
-        "links_reset": {link for record, link in touched if record["event"] == "cut" and "cut" not in active[link]}
-        - restored,
-        "links_back": restored,
-        "links_healthy": {link for link in before if before[link] and not active[link]} - restored,
-    }
-
-
-def _links(record: Record) -> Iterator[Link]:
-    for name in record["links"].split(","):
-        source, _, target = name.partition("->")
-        if source and target and CLIENT not in (source, target):
-            yield source, target
+def _update_links(
+    active: dict[Link, dict[int, type[LinkFault]]], records: Iterable[FaultBegan | FaultEnded]
+) -> dict[tuple[str, Kind], set[Link]]:
+    """Apply the records of one instant to the links' `active` faults. Return the changed links by phrase and kind."""
+    before: dict[Link, set[type[LinkFault]]] = {}
+    was_cut = set()
+    for record in records:
+        for link in (target for target in record.targets if isinstance(target, Link) and CLIENT not in target):
+            before.setdefault(link, set(active[link].values()))
+            if isinstance(record, FaultBegan) and isinstance(record.fault, LinkFault):
+                active[link][record.number] = type(record.fault)
+            elif active[link].pop(record.number, None) is Cut:
+                was_cut.add(link)
+    changed: dict[tuple[str, Kind], set[Link]] = defaultdict(set)
+    for link, earlier in before.items():
+        now = set(active[link].values())
+        for kind in now - earlier:
+            changed[kind.BEGAN, Kind.FAULT].add(link)
+        if link in was_cut and Cut not in now:
+            changed["regained the links" if Cut in earlier else "lost the messages in flight", Kind.HEALED].add(link)
+        elif earlier and not now:
+            changed["regained healthy links", Kind.HEALED].add(link)
+    return dict(sorted(changed.items()))
 
 
 def _by_node(links: set[Link]) -> Iterator[tuple[tuple[str, ...], str]]:
@@ -379,5 +316,5 @@ def _by_node(links: set[Link]) -> Iterator[tuple[tuple[str, ...], str]]:
             peers[source, both if mutual else outgoing].add(target)
             peers[target, both if mutual else incoming].add(source)
         (node, direction), others = min(peers.items(), key=lambda item: (-len(item[1]), item[0]))
-        links = links - {link for other in others for link in ((node, other), (other, node))}
+        links = links - {link for other in others for link in (Link(node, other), Link(other, node))}
         yield (node,), f"{('with', 'to', 'from')[direction]} {phrases.listed(sorted(others))}"

@@ -8,8 +8,9 @@ always UNKNOWN, because the request may still be waiting in a socket. An `Operat
 from __future__ import annotations
 
 import json
+import math
 import reprlib
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from enum import StrEnum
 from typing import Any, ClassVar, NamedTuple, TypeVar
 
@@ -254,13 +255,11 @@ def with_changes(request: Q, **changes: object) -> Q:
     return msgspec.structs.replace(request, **changes)
 
 
-def removed_nodes(history: Iterable[Operation], at_s: float) -> set[str]:
-    """Return the nodes that may have been removed by `at_s`, and have not certainly joined again since."""
-    left_s: dict[str, float] = {}
-    joined_s: dict[str, float] = {}
-    for op in history:
-        if isinstance(op.request, Leave) and op.outcome is not Outcome.FAILED and op.invoked_s <= at_s:
-            left_s[op.request.node] = max(op.completed_s, left_s.get(op.request.node, 0.0))
-        elif isinstance(op.request, Join) and op.ok and op.completed_s <= at_s:
-            joined_s[op.request.node] = max(op.invoked_s, joined_s.get(op.request.node, 0.0))
-    return {node for node in left_s if node not in joined_s or joined_s[node] < left_s[node]}
+def removals(history: Iterable[Operation]) -> Iterator[tuple[str, float, float]]:
+    """Yield each node that may have been removed, with the times of that request and of its next certain join."""
+    changes = [(op, op.request) for op in history if isinstance(op.request, Join | Leave)]
+    for leave, request in changes:
+        if isinstance(request, Leave) and leave.outcome is not Outcome.FAILED:
+            joins = (op for op, other in changes if isinstance(other, Join) and other.node == request.node and op.ok)
+            joined_s = (join.completed_s for join in joins if join.invoked_s >= leave.completed_s)
+            yield request.node, leave.invoked_s, min(joined_s, default=math.inf)

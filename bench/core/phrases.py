@@ -1,4 +1,4 @@
-"""Short descriptions of requests, operations and faults, for display."""
+"""Short descriptions of requests, operations, nodes and links, for display."""
 
 from __future__ import annotations
 
@@ -8,29 +8,6 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from bench.core.operations import Access, Operation, Outcome, Request, Response
-from bench.core.schedule import (
-    ROLES,
-    AnyFault,
-    Ask,
-    Clients,
-    ClockJump,
-    Crash,
-    Cut,
-    Delay,
-    Drift,
-    FillLog,
-    FullDisk,
-    JoinAtWrongAddress,
-    Limit,
-    Move,
-    Noise,
-    Pause,
-    PowerLoss,
-    Read,
-    Shutdown,
-    SlowDisk,
-    Write,
-)
 from faults.links import Link
 
 SLOW_S = 0.05
@@ -80,19 +57,15 @@ def outcome(response: Response, *, with_result: bool = False) -> str:
     return f"ok{f', {short(text)}' if text else ''}{at_index}"
 
 
-def links(names: Iterable[str]) -> str:
-    """Join link names, merging opposite directions: ``n1<->n2, n3->n1``. Node names pass through."""
-    remaining = dict.fromkeys(names)
-    merged = []
-    for name in tuple(remaining):
-        source, arrow, target = name.partition("->")
-        back = f"{target}->{source}"
-        if name not in remaining:
-            continue
-        del remaining[name]
-        merged.append(f"{source}<->{target}" if arrow and back in remaining else name)
-        remaining.pop(back, None)
-    return ", ".join(merged)
+def links(directed: Iterable[Link]) -> str:
+    """Join link names, merging opposite directions: ``n1<->n2, n3->n1``."""
+    merged: dict[Link, str] = {}
+    for link in directed:
+        if (back := Link(link.target, link.source)) in merged:
+            merged[back] = f"{back.source}<->{back.target}"
+        else:
+            merged[link] = str(link)
+    return ", ".join(merged.values())
 
 
 def short(value: str) -> str:
@@ -102,68 +75,6 @@ def short(value: str) -> str:
 def xml_safe(text: str) -> str:
     """Replace characters that XML does not allow with Python escapes."""
     return NOT_IN_XML.sub(lambda match: match[0].encode("unicode_escape").decode(), text)
-
-
-def describe_scheduled_fault(scheduled: AnyFault) -> str:
-    return f"at {scheduled.at_s:g} s {fault(scheduled)}"
-
-
-def fault(scheduled: AnyFault) -> str:
-    duration = f" for {scheduled.for_s:g} s" if scheduled.for_s else ""
-    return f"{_fault(scheduled)}{duration}"
-
-
-def _fault(scheduled: AnyFault) -> str:
-    match scheduled:
-        case Crash(node=node, torn=torn):
-            return f"{describe_target(node)} is killed{' during its next fsync (torn write)' if torn else ''}"
-        case PowerLoss(nodes=nodes):
-            return f"the power of {listed([describe_target(node) for node in nodes])} is off"
-        case Shutdown(node=node, upgrade=upgrade):
-            return f"{describe_target(node)} is {'upgraded and ' if upgrade else ''}shut down"
-        case Pause(node=node):
-            return f"{describe_target(node)} is paused"
-        case SlowDisk(node=node, latency_ms=latency_ms):
-            return f"each fsync of {describe_target(node)} takes {latency_ms} ms longer"
-        case FullDisk(node=node):
-            return f"the disk of {describe_target(node)} is full"
-        case Drift(node=node, rate=rate):
-            return f"the clock of {describe_target(node)} runs at {rate:g}x speed"
-        case ClockJump(node=node, offset_s=offset_s):
-            return f"the wall clock of {describe_target(node)} is off by {offset_s:+d} s"
-        case Cut(mode=mode):
-            return f"links {_links(scheduled)} are cut ({mode.value})"
-        case Delay(latency_ms=latency_ms, jitter_ms=jitter_ms):
-            jitter = f" with {jitter_ms} ms jitter" if jitter_ms else ""
-            return f"links {_links(scheduled)} are delayed by {latency_ms} ms{jitter}"
-        case Limit(rate_kib_s=rate_kib_s):
-            return f"links {_links(scheduled)} are limited to {rate_kib_s} KiB/s"
-        case Noise(loss=loss, duplication=duplication, reordering=reordering):
-            rates = {"lost": loss, "duplicated": duplication, "reordered": reordering}
-            return (
-                f"messages are {listed([f'{what} ({rate:.0%})' for what, rate in rates.items() if rate] or ['safe'])}"
-            )
-        case Clients(number=number):
-            return f"{number} client{'s write and read' if number > 1 else ' writes and reads'}"
-        case Write():
-            return "the schedule waits for one write"
-        case Read():
-            return "the schedule waits for a read on every node"
-        case FillLog(margin=margin):
-            return f"the log is filled until {counted(margin, 'write')} before a compaction"
-        case Ask(node=node, what=what):
-            return f"{describe_target(node)} gets the request: {describe_request(what)}"
-        case JoinAtWrongAddress(node=node):
-            return f"the leader gets the request: join {describe_target(node)} at a wrong address"
-        case Move(node=node):
-            return f"{describe_target(node)} moves to another address and tries to rejoin"
-
-
-def _links(on: Cut | Delay | Limit) -> str:
-    sources, targets = (
-        ", ".join(map(describe_target, names)) or "all other nodes" for names in (on.sources, on.targets)
-    )
-    return f"between {sources} and {targets}" if on.both_ways else f"from {sources} to {targets}"
 
 
 class Blockers(NamedTuple):
@@ -211,4 +122,4 @@ def listed(names: Sequence[str], conjunction: str = "and") -> str:
 
 
 def describe_target(name: str) -> str:
-    return {"leader": "the leader", "follower": "a follower"}[name] if name in ROLES else name
+    return {"leader": "the leader", "follower": "a follower"}.get(name, name)

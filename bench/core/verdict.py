@@ -97,12 +97,6 @@ class Finding:
     operations: tuple[Cited, ...] = field(default=(), compare=False)
     """The operations that show the violation; the HTML page gives each a lane."""
 
-    def unless(self, excuse: str | None) -> Finding:
-        """Return this finding, with INVALID turned into UNKNOWN if there is an excuse."""
-        if excuse is None or self.verdict is not Verdict.INVALID:
-            return self
-        return replace(self, verdict=Verdict.UNKNOWN, reason=f"{self.reason}; but {excuse}")
-
     def citing(self, *operations: Operation) -> Finding:
         """Return a copy that cites these operations. Pass the wrong response last: `objects` comes from it."""
         return replace(

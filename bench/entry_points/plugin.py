@@ -20,7 +20,7 @@ import pytest
 from . import PACKAGES, conflict
 
 if TYPE_CHECKING:
-    from bench.core.cluster import Cluster
+    from bench.cluster import Cluster
     from bench.pytest_plugin.options import Options
     from bench.pytest_plugin.runs import ClusterRun
 

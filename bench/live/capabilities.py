@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bench.core.cluster import NEEDS, NEEDS_INTERCEPTOR
+from bench.core.capabilities import CAPABILITIES, NEEDS_INTERCEPTOR
 from bench.live import rlimits
 from bench.monitoring.prometheus import find_prometheus
 from bench.systems import find_system, versions_of
@@ -10,8 +10,8 @@ from faults import syscall_probe, wall_clock
 from faults.errors import UserError
 
 UNSUPPORTED = {
-    "clocks": "all processes of a machine have one monotonic clock",
-    "noise": "Toxiproxy forwards bytes and cannot see message boundaries",
+    "clock_drift": "all processes of a machine have one monotonic clock",
+    "message_faults": "Toxiproxy forwards bytes and cannot see message boundaries",
     "moves": "all ports are assigned before the first node starts",
 }
 """Capabilities that real processes lack, with the reason for each."""
@@ -22,11 +22,11 @@ if not rlimits.AVAILABLE:
 
 
 def why_unsupported_here(need: str, system: str) -> str | None:
-    """Return why this machine or the system's name rules out `need` (see `bench.core.cluster.NEEDS`), or None if it is
+    """Return why this machine or the system's name rules out `need` (see `bench.core.capabilities`), or None if it is
     supported."""
     if need == "upgrades" and len(set(versions_of(system))) < 2:
         return "there is only one version; name two, as in --system etcd@3.5.17,etcd@3.6.14"
-    if need == "clock_jumps":
+    if need == "clock_jump":
         return wall_clock.why_unavailable()
     return UNSUPPORTED.get(need) or why_no_interceptor(need) or (why_no_prometheus() if need == "prometheus" else None)
 
@@ -34,13 +34,13 @@ def why_unsupported_here(need: str, system: str) -> str | None:
 def unsupported_live(system: str) -> frozenset[str]:
     """Return the capabilities that live clusters of `system` lack on every machine. Raises UserError."""
     adapter = find_system(system)
-    return frozenset(UNSUPPORTED) | {need for need in NEEDS if adapter.why_unsupported(need) is not None}
+    return frozenset(UNSUPPORTED) | {need for need in CAPABILITIES if adapter.why_unsupported(need) is not None}
 
 
 def unsupported_here(system: str) -> frozenset[str]:
     """Return `unsupported_live`, plus the faults that this machine cannot inject."""
     return unsupported_live(system) | {
-        need for need in (*NEEDS_INTERCEPTOR, "clock_jumps", "upgrades") if why_unsupported_here(need, system)
+        need for need in (*NEEDS_INTERCEPTOR, "clock_jump", "upgrades") if why_unsupported_here(need, system)
     }
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 
-from bench.core.cluster import ClusterStoppedError
+from bench.core.errors import ClusterStoppedError
 from bench.core.operations import Request, Response
 from bench.systems.protocol import Connection
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Protocol
 
-from bench.core.cluster import Recorder
+from bench.core.backend import Recorder
 from bench.core.evidence import Evidence
 
 

@@ -3,52 +3,48 @@
 from __future__ import annotations
 
 import logging
+import math
 import re
-from collections.abc import Callable
 from pathlib import Path
 
 from bench.checkers.logs import MEMORY_BUGS, LogPatterns
-from bench.core.evidence import LOG_ERROR
+from bench.core.backend import Backend
+from bench.core.timeline import FaultBegan, LoggedError, select
 from bench.core.verdict import Verdict
 from bench.systems.log_format import RunFormatter
 from faults.unpatched import time
 
 LAST_LINES = 5
+REPEAT_S = 0.1
+"""Errors of one kind that are this close together get the same verdict, so a flood of them is thinned out."""
 
 
 class ErrorScanner:
-    """Finds errors in the nodes' log lines, and passes them to `note` as timeline events.
+    """Finds errors in the nodes' log lines, and records them in the backend's timeline.
 
     A message that means UNKNOWN is routine if its node logs it before the first fault, such as a warning at each start.
-    With `suggests`, events have the pattern that would silence the line.
+    With `suggests`, records have the pattern that would silence the line.
     """
 
-    def __init__(
-        self, patterns: LogPatterns, note: Callable[..., None], has_had_fault: Callable[[], bool], *, suggests: bool
-    ) -> None:
-        self._patterns, self._note, self._has_had_fault, self._suggests = patterns, note, has_had_fault, suggests
+    def __init__(self, patterns: LogPatterns, backend: Backend, *, suggests: bool) -> None:
+        self._patterns, self._backend, self._suggests = patterns, backend, suggests
         self._routine: set[tuple[str, str]] = set()
-        self._noted: dict[str, set[tuple[Verdict, bool]]] = {}
+        self._recorded_s: dict[tuple[str, bool, bool], float] = {}
 
     def scan(self, node: str, line: str) -> None:
-        """Note the line if it is the node's first error of its kind since `reset`."""
+        """Record the line if it reports an error, unless the node has logged one of its kind within `REPEAT_S`."""
         found = self._patterns.search(line)
-        if found is None:
+        if found is None or (found.verdict is Verdict.UNKNOWN and self._is_routine(node, found.message)):
             return
-        kind = found.verdict, re.search(MEMORY_BUGS, found.excerpt) is not None
-        noted = self._noted.setdefault(node, set())
-        if kind in noted or (found.verdict is Verdict.UNKNOWN and self._is_routine(node, found.message)):
-            return
-        noted.add(kind)
-        ignore = found.ignore if self._suggests else ""
-        self._note(LOG_ERROR, node=node, line=found.excerpt, verdict=found.verdict, ignore=ignore)
-
-    def reset(self, node: str) -> None:
-        """Note the node's next errors again, because the excuse for its earlier ones may have ended."""
-        self._noted.pop(node, None)
+        now_s, is_violation = self._backend.now_s, found.verdict is Verdict.INVALID
+        is_memory_bug = re.search(MEMORY_BUGS, found.excerpt) is not None
+        if now_s - self._recorded_s.get((node, is_violation, is_memory_bug), -math.inf) >= REPEAT_S:
+            self._recorded_s[node, is_violation, is_memory_bug] = now_s
+            ignore = found.ignore if self._suggests else ""
+            self._backend.record(LoggedError(now_s, node, found.excerpt, is_violation, is_memory_bug, ignore))
 
     def _is_routine(self, node: str, message: str) -> bool:
-        if (node, message) not in self._routine and not self._has_had_fault():
+        if (node, message) not in self._routine and not any(select(self._backend.timeline, FaultBegan)):
             self._routine.add((node, message))
         return (node, message) in self._routine
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypeVar
 
-from bench.core.cluster import WaitTimeoutError
+from bench.core.errors import WaitTimeoutError
 from faults.unpatched import time
 
 T = TypeVar("T")

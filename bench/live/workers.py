@@ -7,7 +7,7 @@ import random
 import threading
 from collections.abc import Callable, Sequence
 
-from bench.core.cluster import ClusterStoppedError, NoSuchNodeError
+from bench.core.errors import ClusterStoppedError, NoSuchNodeError
 from bench.core.operations import Operation, Request
 from bench.core.workload import ClientState, OpGenerator, Rate
 from faults.unpatched import time

@@ -12,14 +12,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 from bench.core.case import Plan
-from bench.live.cluster import LiveCluster
+from bench.core.faults import Crash, Pause
+from bench.live.backend import LiveCluster
 from bench.measure.load import TimedResponse, Writer, drive
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import Recording
 from bench.systems import find_system
 from faults.errors import UserError
 from faults.links import Mode
-from faults.nodes import NodeKind, NodeState
 
 WARM_UP_WRITES = 50
 DEADLINE_S = 60.0
@@ -28,8 +28,8 @@ Fault = Callable[[LiveCluster, str], AbstractContextManager[object]]
 Samples = Generator[float, None, None]
 
 FAULTS: dict[str, Fault] = {
-    "kill": lambda cluster, node: cluster.node_faults.injected(node, NodeKind.DOWN, NodeState(down=True)),
-    "pause": lambda cluster, node: cluster.node_faults.injected(node, NodeKind.PAUSE, NodeState(paused=True)),
+    "kill": lambda cluster, node: cluster.inject(Crash(node)),
+    "pause": lambda cluster, node: cluster.inject(Pause(node)),
     "blackhole": lambda cluster, node: cluster.network.isolated(node, Mode.BLACKHOLE),
     "refuse": lambda cluster, node: cluster.network.isolated(node, Mode.REFUSE),
 }
@@ -52,8 +52,8 @@ def election(cluster: LiveCluster, fault: Fault) -> Samples:
         while True:
             cluster.wait_until_converged()
             old = cluster.wait_for_leader()
-            since_s = _lose_leader(cluster, fault)[0] - cluster.recording.zero_s
-            traces = cluster.recording.evidence().traces
+            since_s = _lose_leader(cluster, fault)[0] - cluster.backend.recording.zero_s
+            traces = cluster.backend.recording.evidence().traces
             records = [event for node in traces if node != old for event in traces[node] if event["at_s"] >= since_s]
             new_terms = {event["term"] for event in records if event.get("role") == "Leader"}
             campaign_s = min(event["at_s"] for event in records if event.get("role") in ("PreCandidate", "Candidate"))
@@ -135,12 +135,12 @@ def _lose_leader(cluster: LiveCluster, fault: Fault) -> list[float]:
 
 
 def _writer(cluster: LiveCluster) -> Writer:
-    addresses = {node: cluster.node_plan(node).client for node in cluster.nodes}
+    addresses = {node: cluster.backend.node_plan(node).client for node in cluster.nodes}
     return Writer(addresses, _puts(cluster))
 
 
 def _responses(cluster: LiveCluster, clients: int) -> Generator[TimedResponse, None, None]:
-    leader = cluster.node_plan(cluster.wait_for_leader()).client
+    leader = cluster.backend.node_plan(cluster.wait_for_leader()).client
     with closing(drive(leader, _puts(cluster), connections=clients)) as responses:
         for response in itertools.islice(responses, WARM_UP_WRITES, None):
             # Rejections are fast and would skew the result.
@@ -150,4 +150,4 @@ def _responses(cluster: LiveCluster, clients: int) -> Generator[TimedResponse, N
 
 
 def _puts(cluster: LiveCluster) -> Iterator[bytes]:
-    return (cluster.system.put_request(f"k{number % 1000}", "x" * 100) for number in itertools.count())
+    return (cluster.backend.system.put_request(f"k{number % 1000}", "x" * 100) for number in itertools.count())

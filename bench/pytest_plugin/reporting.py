@@ -12,7 +12,6 @@ from pathlib import Path
 
 import pytest
 
-from bench.checkers.majorities import end_of
 from bench.core.verdict import Finding, Verdict
 from bench.pytest_plugin.options import OPTIONS
 from bench.report import terminal
@@ -50,7 +49,7 @@ def _section(run: store.StoredRun, finding: Finding) -> Iterator[str]:
     yield from (next(terminal.finding(other)) for other in violations)
     if view.explanation is not None:
         yield terminal.explanation(view.explanation)
-    end_s = end_of(view.evidence)  # Later lines are about the shutdown.
+    end_s = view.evidence.end_s  # Later lines are about the shutdown.
     for node in run.manifest.plan.nodes if (run.folder / store.LOG).exists() else ():
         with (run.folder / store.LOG).open(errors="replace") as log:
             lines = deque((line for line in log if _is_logged_by(line, node, end_s)), LOG_LINES)

@@ -13,11 +13,13 @@ import msgspec
 import pytest
 
 from bench.checkers import SAFETY
+from bench.cluster import Cluster
 from bench.commands.keep import keep_cluster
 from bench.commands.prerequisites import fetch_programs
+from bench.core.capabilities import CAPABILITIES
 from bench.core.case import PROFILES, Settings
-from bench.core.cluster import NEEDS, Cluster, UnsupportedError
-from bench.core.evidence import SCENARIO_END
+from bench.core.errors import UnsupportedError
+from bench.core.timeline import ScenarioEnded
 from bench.core.verdict import Check, Finding, Verdict, first_violation
 from bench.corpus import BUGS
 from bench.pytest_plugin import reporting
@@ -25,13 +27,12 @@ from bench.pytest_plugin.options import OPTIONS
 from bench.report.writer import try_write_report
 from bench.runs import case_file, checking, runner, store
 from bench.runs.runner import Run
-from bench.scenarios import Scenario, read_back
+from bench.scenarios import Scenario
 from bench.scenarios.registry import validate
-from bench.simulated.cluster import SimulatedCluster
+from bench.simulated.backend import SimulatedCluster
 from bench.systems import BUILT_IN, find_system, forkserver, is_shipped
 from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.durability import acknowledged_writes_survive
-from bench.workloads.key_value.requests import acknowledged_keys
 from faults.errors import UserError, require_known
 from faults.syscall_probe import why_unavailable
 from faults.unpatched import existing_folder
@@ -102,7 +103,7 @@ class ClusterRun:
         """Start the cluster, and stop it when the block ends at the latest. Raises UserError."""
         with store.Recording(self._options.runs, self._manifest) as self._recording:
             self.cluster = runner.new_cluster(self._recording)
-            self.cluster.keep_on_failure.enabled = self._options.keep
+            self.cluster.injector.keep_on_failure.enabled = self._options.keep
             try:
                 self._require(self._scenario.needs)
             except UnsupportedError as error:
@@ -120,7 +121,7 @@ class ClusterRun:
                         pytest.fail(f"{violation.check}: {violation.reason}; see {run.folder}", pytrace=False)
 
     def _require(self, needs: Sequence[str]) -> None:
-        known = [require_known("capability", need, NEEDS) for need in needs]
+        known = [require_known("capability", need, CAPABILITIES) for need in needs]
         if unmet := runner.unmet_needs(self.cluster, known):
             raise UnsupportedError("; ".join(unmet.values()))
 
@@ -166,17 +167,8 @@ class ClusterRun:
         if self._error is not None:
             raise self._error
         cluster.network.heal()
-        reads_back = acknowledged_writes_survive in self._scenario.checks
-        if reads_back or self._is_shared:
-            cluster.heal_all()
-            cluster.check_all_running()
-            cluster.wait_until_converged()
-        if reads_back and cluster.why_unsupported("keys") is None:
-            if not acknowledged_keys(cluster.history):  # The check needs at least one write.
-                clients = [cluster.client(node) for node in cluster.nodes]
-                cluster.wait_until(lambda: any(client.put("end", "1").ok for client in clients), "a write succeeds")
-                cluster.wait_until_converged()
-            read_back(cluster)
+        if acknowledged_writes_survive in self._scenario.checks or self._is_shared:
+            cluster.recover()
 
     def _why_unusable(self, outcome: Finding) -> Finding | None:
         """Heal the shared cluster. Return the outcome that ends it, or None; a failed assertion alone does not."""
@@ -185,7 +177,7 @@ class ClusterRun:
         return None if outcome.verdict is Verdict.VALID and self._violation_so_far() is None else outcome
 
     def _violation_so_far(self) -> Finding | None:
-        evidence = (self.cluster if isinstance(self.cluster, SimulatedCluster) else self._recording).evidence()
+        evidence = (self.cluster.backend if isinstance(self.cluster, SimulatedCluster) else self._recording).evidence()
         return first_violation(checking.run_check(check, evidence) for check in self._scenario.checks)
 
     def _end(self, outcome: Finding) -> Run:
@@ -199,7 +191,7 @@ class ClusterRun:
         return run
 
     def _conclude(self) -> Run:
-        self.cluster.note(SCENARIO_END)
+        self.cluster.backend.record(ScenarioEnded(self.cluster.now_s))
         self.cluster.stop()
         self._result = runner.conclude(self._scenario, self.cluster, self._recording, self._skipped, self._outcome)
         return self._result

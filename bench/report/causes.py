@@ -17,10 +17,11 @@ from dataclasses import dataclass
 
 from bench.core import phrases
 from bench.core.events import Event, Kind, of_black_box, of_faults
-from bench.core.evidence import LAUNCHED, Evidence, Record
+from bench.core.evidence import Evidence, TraceRecord
+from bench.core.faults import Pause
 from bench.core.operations import Operation, Outcome
+from bench.core.periods import DECIMALS, disturbances
 from bench.core.phrases import counted, describe_request, times
-from bench.core.timeline import DECIMALS, DOWN, intervals
 from bench.core.verdict import Finding
 
 WIDTH = 100
@@ -92,7 +93,7 @@ def black_box_causes(finding: Finding, evidence: Evidence, at_s: float) -> Expla
         if (op.client, op.invoked_s) in cited
     ]
     anchor_s = min((event.at_s for event in events), default=at_s)
-    begun = [(start.at_s, end_s) for start, end_s in intervals(evidence, anchor_s)]
+    begun = [(period.since_s, period.until_s) for period in disturbances(evidence) if period.since_s <= anchor_s]
     # A liveness violation shows long after its cause, so count back from the last change.
     last_s = max((min(end_s, anchor_s) for _, end_s in begun), default=anchor_s)
     since_s = min((start_s for start_s, end_s in begun if end_s >= last_s - LOOK_BACK_S), default=anchor_s)
@@ -172,19 +173,17 @@ def _with_summary(events: Iterable[Event], evidence: Evidence, due_s: float, now
         summarised = event.kind in ELECTIONS and since_s < event.at_s <= until_s
         if not summarised or term <= first_terms.setdefault(node, term):
             yield event
-    traced = {
-        node: trace for node, trace in evidence.traces.items() if any(item["event"] != LAUNCHED for item in trace)
-    }
-    summaries = {node: _activity(trace, since_s, until_s, leaders) for node, trace in traced.items()}
-    for kind, state in (("pause", "paused"), (DOWN, "down")):
-        for start, end_s in intervals(evidence, until_s):
-            if start.kind == kind and start.at_s < until_s <= end_s:
-                summaries[start.target] = f"had been {state} for {until_s - max(since_s, start.at_s):.1f} s"
+    summaries = {node: _activity(trace, since_s, until_s, leaders) for node, trace in evidence.traces.items() if trace}
+    for period in disturbances(evidence):
+        if isinstance(period.fault, Pause | None) and period.since_s < until_s <= period.until_s:
+            summaries[str(period.target)] = (
+                f"had been {period.state} for {until_s - max(since_s, period.since_s):.1f} s"
+            )
     yield from (Event(until_s, (node,), summaries[node], Kind.SUMMARY) for node in sorted(summaries))
     yield from _unserved_request([item for item in evidence.history if since_s <= item.invoked_s <= now_s])
 
 
-def _activity(trace: Iterable[Record], since_s: float, until_s: float, leaders: Mapping[int, str]) -> str:
+def _activity(trace: Iterable[TraceRecord], since_s: float, until_s: float, leaders: Mapping[int, str]) -> str:
     """Describe the role that a node held for most of the period, or else its repeated elections."""
     role, term, stable_since_s = "Follower", 0, since_s
     counts: dict[str, int] = defaultdict(int)

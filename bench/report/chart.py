@@ -13,7 +13,6 @@ from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
-from bench.checkers.majorities import end_of
 from bench.core.evidence import Evidence
 from bench.core.verdict import Finding, Verdict
 from bench.report import node_lanes
@@ -47,7 +46,7 @@ def chart_of(
     pins = [
         Pin(finding.at_s, f"{finding.check}: {finding.reason}") for finding in violations if finding.at_s is not None
     ]
-    to_s = now_s if now_s is not None else max([end_of(evidence), *(pin.at_s for pin in pins)]) or 1.0
+    to_s = now_s if now_s is not None else max([evidence.end_s, *(pin.at_s for pin in pins)]) or 1.0
     faults = node_lanes.faults(evidence, to_s)
     member_lanes = [node_lanes.lane(node, evidence, faults.get(node, ()), from_s, to_s) for node in members]
     spans = itertools.chain(*faults.values(), *(lane.spans for lane in member_lanes))
@@ -56,7 +55,7 @@ def chart_of(
     selected = closest([op.invoked_s for op in clients.background], instants, max_operations)
     sent = messages or tuple(node_lanes.votes(evidence.traces))
     drawn = closest([message.sent_s for message in sent], instants, MAX_MESSAGES)
-    lanes = (*member_lanes, *node_lanes.link_lanes(faults, members), *clients.lanes(selected))
+    lanes = (*member_lanes, *node_lanes.link_lanes(faults), *clients.lanes(selected))
     return Chart(
         from_s=from_s,
         to_s=to_s,

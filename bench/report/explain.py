@@ -6,16 +6,17 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
+from bench.cluster.recovery import RECOVERY_CHECKS
 from bench.core.case import Case
 from bench.core.events import Event, Kind, of_states, of_traces
-from bench.core.evidence import Evidence, Record
-from bench.core.nemesis import RECOVERY_CHECKS
+from bench.core.evidence import Evidence, TraceRecord
+from bench.core.timeline import Exited, Started
 from bench.core.verdict import Finding, Visibility
 from bench.report.causes import Explanation, black_box_causes, select_causes
 from bench.runs.in_memory import play
 from bench.runs.manifest import Manifest
+from bench.simulated.backend import SimulatedCluster, observer_for
 from bench.simulated.causal_recorder import CausalRecorder, ObserverGroup, Sent
-from bench.simulated.cluster import SimulatedCluster, observer_for
 from bench.systems import BUILT_IN
 
 
@@ -25,7 +26,7 @@ class Replay(NamedTuple):
     explanation: Explanation | None
     """The explanation of its first violation, if any."""
     messages: tuple[Sent, ...] = ()
-    traces: Mapping[str, Sequence[Record]] = {}
+    traces: Mapping[str, Sequence[TraceRecord]] = {}
 
 
 def replay_with_causes(case: Case, visibility: Visibility = Visibility.WHITE_BOX) -> Replay:
@@ -37,10 +38,10 @@ def replay_with_causes(case: Case, visibility: Visibility = Visibility.WHITE_BOX
         if finding.check in RECOVERY_CHECKS:
             finding = replace(finding, indexes=recorder.first_divergence())
         if finding.check == "no_node_crashes":
-            recorder.add_unprocessed(cluster.world.run_digest.recent)
+            recorder.add_unprocessed(cluster.backend.world.run_digest.recent)
         if finding.objects:
             recorder.add_state(finding.nodes[0], finding.objects, at_s)
-        explanation = select_causes(finding, cluster.evidence(), recorder.events(cluster.timeline), at_s)
+        explanation = select_causes(finding, cluster.backend.evidence(), recorder.events(cluster.timeline), at_s)
     return Replay(explanation, tuple(recorder.messages.values()), recorder.traces)
 
 
@@ -62,7 +63,11 @@ def explain_stored_run(evidence: Evidence, manifest: Manifest, finding: Finding)
 
 def _failed_starts(evidence: Evidence) -> Iterator[Event]:
     """Yield the starts of nodes that exited before they could trace them."""
-    for died in (record for record in evidence.timeline if record["event"] == "died" and "started_s" in record):
-        node, started_s = died["node"], died["started_s"]
-        if not any(started_s <= record["at_s"] <= died["at_s"] for record in evidence.traces.get(node, ())):
-            yield Event(started_s, (node,), "started", Kind.UP)
+    started_s: dict[str, float] = {}
+    for record in evidence.timeline:
+        if isinstance(record, Started):
+            started_s[record.node] = record.at_s
+        elif isinstance(record, Exited) and (at_s := started_s.get(record.node)) is not None:
+            trace = evidence.traces.get(record.node, ())
+            if not any(at_s <= traced["at_s"] <= record.at_s for traced in trace):
+                yield Event(at_s, (record.node,), "started", Kind.UP)

@@ -3,22 +3,25 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from bench.checkers import elections
+from bench.checkers import leaderships
 from bench.core.events import phrase
-from bench.core.evidence import LAUNCHED, STATUS, UNKNOWN_ROLE, Evidence, Record
+from bench.core.evidence import Evidence, TraceRecord
+from bench.core.faults import Cut, Pause, Target
+from bench.core.periods import disturbances
 from bench.core.phrases import links
-from bench.core.timeline import DOWN, Change, intervals
+from bench.core.status import UNKNOWN_ROLE
+from bench.core.timeline import ShutDown, Status, VersionSet
 from bench.report.shapes import Group, Lane, Mark, Message, Span, Step
-from faults.links import Kind
+from faults.links import Link
 
 COMMIT_BUCKETS = 400
-FAULT_STYLES = {DOWN: "down", "pause": "pause", Kind.CUT: "cut"}
+FAULT_STYLES: Mapping[type, str] = {type(None): "down", Pause: "pause", Cut: "cut"}
 """The CSS class for each kind of fault; the default is "fault"."""
-Faults = Mapping[str, Sequence[Span]]
+Faults = Mapping[Target, Sequence[Span]]
 """Fault spans by node or link."""
 
 
@@ -27,25 +30,23 @@ Faults = Mapping[str, Sequence[Span]]
 
 def faults(evidence: Evidence, to_s: float) -> Faults:
     """Return the span of each fault, cut off at `to_s`."""
-    spans: dict[str, list[Span]] = {}
-    for start, end_s in intervals(evidence, to_s):
-        if start.at_s < min(end_s, to_s):
-            spans.setdefault(start.target, []).append(_fault_span(start, min(end_s, to_s)))
+    spans: dict[Target, list[Span]] = {}
+    for period in sorted(disturbances(evidence), key=lambda period: period.since_s):
+        if period.since_s < (until_s := min(period.until_s, to_s)):
+            style, text = FAULT_STYLES.get(type(period.fault), "fault"), f"{period.target} is {period.state}"
+            spans.setdefault(period.target, []).append(Span(period.since_s, until_s, style, text, period.state))
     return spans
 
 
-def _fault_span(start: Change, until_s: float) -> Span:
-    text = f"{start.target} {start.what}" if "->" not in start.target else f"{start.target} is {start.what}"
-    return Span(start.at_s, until_s, FAULT_STYLES.get(start.kind, "fault"), text, start.what)
-
-
-def link_lanes(faults: Faults, members: Collection[str]) -> Iterator[Lane]:
+def link_lanes(faults: Faults) -> Iterator[Lane]:
     """Yield a lane for each faulty link, or several if faults overlap. Directions with equal faults share a lane."""
-    groups: dict[object, list[tuple[str, Sequence[Span]]]] = defaultdict(list)
+    groups: dict[object, list[tuple[Link, Sequence[Span]]]] = defaultdict(list)
     for target, spans in faults.items():
-        for layer in _layers(spans) if target not in members else ():
+        if not isinstance(target, Link):
+            continue
+        for layer in _layers(spans):
             signature = tuple((span.from_s, span.to_s, span.label) for span in layer)
-            groups[frozenset(target.split("->")), signature].append((target, layer))
+            groups[frozenset(target), signature].append((target, layer))
     for shared in groups.values():
         yield Lane(group=Group.FAULTS, name=links(target for target, _ in shared), spans=tuple(shared[0][1]))
 
@@ -68,21 +69,24 @@ def _layers(spans: Iterable[Span]) -> list[list[Span]]:
 def lane(node: str, evidence: Evidence, faults: Sequence[Span], from_s: float, to_s: float) -> Lane:
     """Build a node's lane from its faults and its trace, or its status responses if it has no trace."""
     trace = [record for record in evidence.traces.get(node, ()) if record["at_s"] <= to_s]
-    traced = [record for record in trace if record["event"] != LAUNCHED]
-    records = traced or [record for record in evidence.timeline if record["event"] == STATUS and record["node"] == node]
+    reported = [
+        _RoleChange(status.at_s, status.role, status.term or 0, f"reported the role {status.role}")
+        for status in evidence.records(Status)
+        if status.node == node and not trace
+    ]
     # A hung or paused leader cannot trace the end of its leadership, so use the expiry of its last lease.
-    leaderships = elections.leaderships(replace(evidence, traces={node: tuple(trace)}))
+    led = leaderships.leaderships(replace(evidence, traces={node: tuple(trace)}))
     expired = [
         _RoleChange(leadership.until_s, "Former", leadership.term, LEASE_EXPIRED)
-        for leadership in leaderships
+        for leadership in led
         if leadership.until_s > leadership.since_s
     ]
     down = [_RoleChange(fault.from_s) for fault in faults if fault.kind == "down"]
     return Lane(
         group=Group.NODES,
         name=node,
-        spans=(*_role_spans(node, [*expired, *_role_changes(records), *down], to_s), *faults),
-        marks=(*_marks(trace), *_operator_marks(node, evidence.timeline, to_s)),
+        spans=(*_role_spans(node, [*expired, *_role_changes(trace), *reported, *down], to_s), *faults),
+        marks=(*_marks(trace), *_operator_marks(node, evidence, to_s)),
         steps=tuple(_commit_steps(trace, from_s, to_s)),
     )
 
@@ -123,15 +127,15 @@ def _role_spans(node: str, changes: Iterable[_RoleChange], to_s: float) -> Itera
         current = change
 
 
-def _role_changes(records: Iterable[Record]) -> Iterator[_RoleChange]:
+def _role_changes(records: Iterable[TraceRecord]) -> Iterator[_RoleChange]:
     role = ""
     for record in records:
-        if record["event"] in ("start", "stop", "term", "role", STATUS):
+        if record["event"] in ("start", "stop", "term", "role"):
             role = {"start": "Follower", "stop": ""}.get(record["event"], str(record.get("role", role)))
             yield _RoleChange(record["at_s"], role, record["term"] if role else 0, phrase(record))
 
 
-def _marks(trace: Sequence[Record]) -> Iterator[Mark]:
+def _marks(trace: Sequence[TraceRecord]) -> Iterator[Mark]:
     """Yield the marks, skipping the initial start."""
     for record in trace[1:]:
         # A starting node traces its initial configuration again.
@@ -139,11 +143,11 @@ def _marks(trace: Sequence[Record]) -> Iterator[Mark]:
             yield Mark(record["at_s"], MARKS[record["event"]], phrase(record))
 
 
-def _operator_marks(node: str, timeline: Iterable[Record], to_s: float) -> Iterator[Mark]:
+def _operator_marks(node: str, evidence: Evidence, to_s: float) -> Iterator[Mark]:
     """Yield the graceful stops and version changes, which would otherwise look like kills."""
-    for record in timeline:
-        if record["event"] in ("shut_down", "version") and record["node"] == node and record["at_s"] <= to_s:
-            yield Mark(record["at_s"], "order", phrase(record))
+    for record in evidence.timeline:
+        if isinstance(record, ShutDown | VersionSet) and record.node == node and record.at_s <= to_s:
+            yield Mark(record.at_s, "order", record.phrase)
 
 
 MARKS = {"start": "start", "vote": "vote"}
@@ -151,7 +155,7 @@ MARKS |= dict.fromkeys(("transfer", "membership", "snapshot_taken", "snapshot_in
 """The style of each record that is drawn as a mark."""
 
 
-def _commit_steps(trace: Iterable[Record], from_s: float, to_s: float) -> Iterator[Step]:
+def _commit_steps(trace: Iterable[TraceRecord], from_s: float, to_s: float) -> Iterator[Step]:
     """Yield the last commit in each time bucket. Commits before `from_s` fall into the first."""
     last: dict[int, Step] = {}
     for record in trace:
@@ -161,7 +165,7 @@ def _commit_steps(trace: Iterable[Record], from_s: float, to_s: float) -> Iterat
     yield from last.values()
 
 
-def votes(traces: Mapping[str, Iterable[Record]]) -> Iterator[Message]:
+def votes(traces: Mapping[str, Iterable[TraceRecord]]) -> Iterator[Message]:
     """Yield the votes that elected a leader. Traces have no arrival times, so each is drawn as arriving at the win."""
     cast = [
         (node, record)

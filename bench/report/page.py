@@ -19,7 +19,7 @@ from markupsafe import Markup
 
 from bench.checkers import traces
 from bench.checkers.trace_rules import BY_NAME
-from bench.core import timeline
+from bench.core import periods
 from bench.core.verdict import Finding, Verdict
 from bench.corpus import BUGS
 from bench.report import terminal
@@ -110,7 +110,7 @@ def _next_commands(view: RunView, attached: EmbeddedCase | None) -> Iterator[tup
 
 def _finding_view(finding: Finding, view: RunView) -> FindingView:
     violation_s = finding.at_s if finding.verdict is Verdict.INVALID else None
-    active_faults = timeline.active_faults(view.evidence, violation_s) if violation_s is not None else []
+    active_faults = periods.active_faults(view.evidence, violation_s) if violation_s is not None else []
     rule = BY_NAME.get(finding.rule) if finding.check == traces.CHECK else None
     return FindingView(finding, describe_check(finding.check), rule.risk if rule is not None else "", active_faults)
 

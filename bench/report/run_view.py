@@ -9,7 +9,7 @@ import msgspec
 
 from bench.core.case import Case
 from bench.core.events import raw
-from bench.core.evidence import Evidence, Record
+from bench.core.evidence import Evidence, TraceRecord
 from bench.core.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Finding, first_violation
 from bench.report.causes import Explanation
@@ -24,7 +24,7 @@ MAX_REPLAY_OPERATIONS = 10_000
 REPLAY_LIMIT_S = 30.0
 """Time limit for a replay: the original run may have been stuck in an endless loop."""
 
-Traces = Mapping[str, Sequence[Record]]
+Traces = Mapping[str, Sequence[TraceRecord]]
 
 
 @dataclass(frozen=True)
@@ -74,7 +74,7 @@ def _replay(case: Case | None, manifest: Manifest, operations: int) -> Replay:
         return Replay(None)
 
 
-def _complete_traces(stored: Traces, replay: Traces) -> Iterator[tuple[str, tuple[Record, ...]]]:
+def _complete_traces(stored: Traces, replay: Traces) -> Iterator[tuple[str, tuple[TraceRecord, ...]]]:
     """Add the records of the step that caused the violation, which only the replay has."""
     for node, trace in replay.items():
         original = stored.get(node, ())

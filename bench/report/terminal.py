@@ -9,9 +9,10 @@ from pathlib import Path
 from rich.filesize import decimal
 
 from bench import PROGRAM
-from bench.core import timeline
+from bench.core import listing
 from bench.core.evidence import Evidence
-from bench.core.phrases import counted, describe_scheduled_fault, listed
+from bench.core.periods import active_faults
+from bench.core.phrases import counted, listed
 from bench.core.schedule import Schedule
 from bench.core.verdict import Finding, Verdict, Visibility
 from bench.report.causes import Explanation
@@ -35,7 +36,7 @@ HEAD_LINES = 10
 def explain(run: StoredRun, *, whole: bool = False) -> str:
     """Describe the run; with `whole`, include the full timeline. Raises UserError."""
     stored, evidence = run.findings(), run.evidence()
-    events = timeline.lines(evidence)
+    events = listing.lines(evidence)
     title = f"{run.manifest.name}: {outcome(run)}"
     sections = {
         title: findings(stored.all if stored is not None else (), evidence),
@@ -73,7 +74,7 @@ def faults(schedule: Schedule) -> str:
     if not schedule.faults:
         return f"no fault is needed: it fails as soon as the cluster of {nodes} starts"
     title = f"{counted(len(schedule.faults), 'fault')} in {schedule.length_s:g} s of {nodes}"
-    return _section(title, map(describe_scheduled_fault, schedule.faults))
+    return _section(title, map(str, schedule.faults))
 
 
 def _section(heading: str, lines: Iterable[str]) -> str:
@@ -104,7 +105,7 @@ def finding(finding: Finding, evidence: Evidence | None = None) -> Iterator[str]
     yield from (f"{indent}{line}" for line in finding.details)
     if evidence is None or finding.at_s is None or finding.verdict is not Verdict.INVALID:
         return
-    yield from (f"{indent}active fault: {line}" for line in timeline.active_faults(evidence, finding.at_s))
+    yield from (f"{indent}active fault: {line}" for line in active_faults(evidence, finding.at_s))
 
 
 def repeat_command(run: StoredRun) -> str:

@@ -7,7 +7,6 @@ only in a file that the user passes, so a stored run can never cause code to be 
 from __future__ import annotations
 
 import inspect
-import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 
@@ -17,22 +16,19 @@ from bench.checkers import (
     availability,
     faults_touched_traffic,
     healthy_majority_is_available,
-    interference,
     leadership_transfer_is_prompt,
     no_bench_failure,
     no_disruptive_elections,
     some_fault_touched_traffic,
-    stable_storage,
     statuses_are_consistent,
 )
-from bench.checkers.hung_clients import hung_client_reason
-from bench.checkers.liveness import liveness_deadline_s, outage_excuse
-from bench.checkers.logs import errors_in_logs, operator_reason
-from bench.checkers.starvation import needed_to_serve, starvation_reason
+from bench.checkers.assumptions import NO_INTERFERENCE, PROGRESS, excused
+from bench.checkers.logs import errors_in_logs
+from bench.cluster.recovery import RECOVERY_CHECKS
 from bench.core.case import Case
-from bench.core.cluster import ViolationError
+from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence
-from bench.core.nemesis import RECOVERY_CHECKS
+from bench.core.faults import Assumption
 from bench.core.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Check, Finding, Verdict, Visibility, combined
 from bench.core.workload import Workload
@@ -53,14 +49,11 @@ CHECK_VISIBILITY: Mapping[Check, Visibility] = {
     **dict.fromkeys((healthy_majority_is_available, statuses_are_consistent), Visibility.BLACK_BOX),
 }
 """The visibility that each built-in check needs to detect a violation."""
-JUST_BEFORE_S = 0.5
 LIMIT_S = 120.0
 """The time limit for one check."""
 USER_PREFIX = "own:"
 OUTCOME = "outcome"
 """The name of the finding for the scenario's own result."""
-TIMED_OUT = re.compile(r"(\d[\d.e+-]*) s waiting until: ")
-"""A part of the reason for every expired wait, with its length."""
 CRASHED = "crashed"
 """The `rule` of the finding for a check that has a bug."""
 DID_NOT_END = Finding(OUTCOME, Verdict.UNKNOWN, "the run did not end")
@@ -109,41 +102,14 @@ def finding_of(error: ViolationError, now_s: float) -> Finding:
     return replace(finding, at_s=now_s if finding.at_s is None else finding.at_s, detected_by=detected_by)
 
 
-def excused(finding: Finding, evidence: Evidence) -> Finding:
-    """Downgrade a violation to UNKNOWN if the nodes may not be its cause.
-
-    The bench may have failed, traffic may have bypassed a faulty link, a client may have hung, a disk may have lost
-    fsynced data, the system may be waiting for an operator, or the nodes may have waited for a core.
-    """
-    if finding.check != OUTCOME:
-        finding = stable_storage.excused(finding, evidence)
+def excused_online(finding: Finding, evidence: Evidence) -> Finding:
+    """Apply the assumptions of a finding that arose during the run: a crash, a missed deadline or an invariant."""
+    assumed = [] if finding.check == OUTCOME else [Assumption.STABLE_STORAGE]
     if finding.check == "no_node_crashes":
-        return interference.excused(finding, evidence).unless(operator_reason(evidence, finding.nodes))
-    if finding.check not in (OUTCOME, *RECOVERY_CHECKS):
-        return finding
-    other_cause = interference.interference_reason(evidence) or hung_client_reason(evidence)
-    if finding.check in RECOVERY_CHECKS or TIMED_OUT.search(finding.reason):
-        other_cause = other_cause or outage_excuse(evidence)
-    return finding.unless(other_cause or _starvation_reason(finding, evidence))
-
-
-def _starvation_reason(finding: Finding, evidence: Evidence) -> str | None:
-    """Return a reason for UNKNOWN if nodes waited for a core during the wait or request that failed."""
-    if (until_s := finding.at_s) is None:
-        return None
-    # A wait that names no node may be a wait for all of them. So is the wait for convergence.
-    nodes = set(re.findall(r"\w+", finding.reason)) & set(evidence.traces) or set(evidence.traces)
-    if finding.check in RECOVERY_CHECKS:
-        since_s, nodes = until_s - liveness_deadline_s(evidence.settings), set(evidence.traces)
-    elif wait := TIMED_OUT.search(finding.reason):
-        since_s = until_s - float(wait[1])
-    else:
-        # An assertion can be about slowness only if no request just before it was served.
-        recent = [each for each in evidence.history if until_s - JUST_BEFORE_S < each.completed_s <= until_s]
-        if not recent or any(operation.is_final for operation in recent):
-            return None
-        since_s, nodes = min(each.invoked_s for each in recent), {each.node for each in recent}
-    return starvation_reason(evidence, max(since_s, 0.0), until_s, needed_to_serve(evidence, nodes, until_s))
+        assumed += [Assumption.WORKING_BENCH, Assumption.NO_OPERATOR]
+    elif finding.check in (OUTCOME, *RECOVERY_CHECKS):
+        assumed += NO_INTERFERENCE if finding.since_s is None else (*PROGRESS, Assumption.CPU_FOR_ALL)
+    return excused(finding, evidence, assumed)
 
 
 def run_check(check: Check, evidence: Evidence) -> Finding:
@@ -163,7 +129,7 @@ def run_check(check: Check, evidence: Evidence) -> Finding:
         return Finding(name, Verdict.UNKNOWN, f"the check returned {finding!r}, which is not a Finding", rule=CRASHED)
     if name_of(check).startswith(USER_PREFIX):
         # A user check's assumptions are unknown, so any interference by the bench may have caused its violation.
-        finding = interference.excused(finding, evidence)
+        finding = excused(finding, evidence, [Assumption.WORKING_BENCH])
     return replace(finding, detected_by=CHECK_VISIBILITY.get(check))
 
 

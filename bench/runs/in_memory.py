@@ -5,32 +5,34 @@ from __future__ import annotations
 from dataclasses import replace
 
 from bench.checkers import traces_follow_raft
+from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case
-from bench.core.cluster import ViolationError
-from bench.core.nemesis import Nemesis
+from bench.core.errors import ViolationError
 from bench.core.verdict import Finding, Verdict, Visibility
 from bench.runs import checking
-from bench.simulated.cluster import SimulatedCluster
+from bench.simulated.backend import SimulatedCluster
 from faults.signals import preserving_interrupt
 
 
 def play(cluster: SimulatedCluster, case: Case, visibility: Visibility) -> Finding | None:
     """Run the case on a cluster built from its plan, and return the first violation, if any.
 
-    A violation raised during the run is also stored in `cluster.violation`.
+    A violation raised during the run is also stored in `cluster.backend.violation`.
     """
     try:
         with preserving_interrupt(), cluster.opened():
             Nemesis(cluster, case).play()
     except ViolationError as error:
         # As in `bench.runs.runner`, prefer the original violation to one raised during cleanup.
-        cluster.violation = cluster.violation or error
-        return checking.finding_of(cluster.violation, cluster.now_s)
+        cluster.backend.violation = cluster.backend.violation or error
+        return checking.finding_of(cluster.backend.violation, cluster.now_s)
     return _check_evidence(cluster, case, visibility)
 
 
 def _check_evidence(cluster: SimulatedCluster, case: Case, visibility: Visibility) -> Finding | None:
-    evidence = cluster.black_box_evidence() if visibility is Visibility.BLACK_BOX else cluster.evidence()
+    evidence = (
+        cluster.backend.black_box_evidence() if visibility is Visibility.BLACK_BOX else cluster.backend.evidence()
+    )
     checks = [check for check in checking.checks_for_case(case, visibility) if check in checking.CHECK_VISIBILITY]
     if visibility is Visibility.WHITE_BOX:
         checks.remove(traces_follow_raft)  # Its rules were checked during the run.

@@ -2,7 +2,7 @@
 
     start the cluster -> play the scenario -> stop the cluster -> collect evidence -> check -> store
 
-`_run` implements these steps. A case is wrapped in a scenario that runs `bench.core.nemesis`. Errors, such as a node
+`_run` implements these steps. A case is wrapped in a scenario that runs `bench.cluster.nemesis`. Errors, such as a node
 that does not start, make the run UNKNOWN, so that later runs continue. Only Ctrl-C and a full disk raise exceptions.
 """
 
@@ -16,23 +16,24 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from bench.checkers import interference
+from bench.checkers import no_bench_failure
 from bench.checkers.logs import errors_in_logs
-from bench.core import phrases, timeline
+from bench.cluster import Cluster
+from bench.cluster.nemesis import Nemesis
+from bench.core import listing
 from bench.core.case import Case
-from bench.core.cluster import Cluster, UnsupportedError, ViolationError, WaitTimeoutError
-from bench.core.evidence import SCENARIO_END
-from bench.core.nemesis import Nemesis
+from bench.core.errors import UnsupportedError, ViolationError, WaitTimeoutError
 from bench.core.operations import Outcome
+from bench.core.timeline import ScenarioEnded, ScenarioFailed, select
 from bench.core.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Finding, Fingerprint, Verdict, Visibility, cite, combined, first_violation
-from bench.live.cluster import LiveCluster
+from bench.live.backend import LiveCluster
 from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import Findings, Recording, StoredRun
 from bench.scenarios.registry import LIMIT_S, Scenario
-from bench.simulated.cluster import SimulatedCluster, observer_for
+from bench.simulated.backend import SimulatedCluster, observer_for
 from bench.systems import BUILT_IN, find_system
 from bench.user_code.tracebacks import error_details, headline, line_of, user_traceback
 from bench.workloads import default_workload, needs_of
@@ -66,7 +67,7 @@ class Run:
     def decisive(self) -> Finding:
         """The finding that best explains the verdict. A bench failure takes priority, as the likely root cause."""
         candidates = [finding for finding in self.findings if finding.verdict is self.verdict]
-        return next((finding for finding in candidates if finding.check == interference.CHECK), candidates[0])
+        return next((finding for finding in candidates if finding.check == no_bench_failure.__name__), candidates[0])
 
     @property
     def fingerprint(self) -> Fingerprint | None:
@@ -198,7 +199,7 @@ def conclude(
     checks = () if outcome.verdict is Verdict.SKIPPED else scenario.checks
     checked = tuple(checking.run_check(check, evidence) for check in checks)
     findings = Findings(
-        online=(*skipped, checking.excused(outcome, evidence), *errors_in_logs(evidence)), offline=checked
+        online=(*skipped, checking.excused_online(outcome, evidence), *errors_in_logs(evidence)), offline=checked
     )
 
     return _store(recording, findings, digest)
@@ -215,7 +216,7 @@ def _start_play_stop(scenario: Scenario, cluster: Cluster, on_failure: OnFailure
     """Return the scenario's outcome. Each phase has a time limit, and no process is left running."""
     outcome: Finding | None = None
     limit_s = START_STOP_LIMIT_S * max(1, cluster.plan.settings.patience)
-    cluster.keep_on_failure.enabled = on_failure is not None
+    cluster.injector.keep_on_failure.enabled = on_failure is not None
     try:
         with ExitStack() as stop_limit, ExitStack() as running:
             with time_limit(limit_s):
@@ -223,7 +224,7 @@ def _start_play_stop(scenario: Scenario, cluster: Cluster, on_failure: OnFailure
             # This callback starts the time limit just before the cluster stops; `stop_limit` cancels it afterwards.
             running.callback(lambda: stop_limit.enter_context(time_limit(limit_s)))
             outcome = play(scenario, cluster)
-            cluster.note(SCENARIO_END)
+            cluster.backend.record(ScenarioEnded(cluster.now_s))
             if on_failure and outcome.verdict in (Verdict.INVALID, Verdict.UNKNOWN):
                 on_failure(cluster, outcome)
             return outcome
@@ -248,14 +249,16 @@ def play(scenario: Scenario, cluster: Cluster) -> Finding:
     try:
         with time_limit(scenario.limit_s):
             scenario.play(cluster)
-            cluster.check_clients()
+            cluster.backend.check_clients()
     except ViolationError as error:
         return _violation(cluster, error)
     except (AssertionError, WaitTimeoutError) as error:
         # Report when the failure happened, not when the enclosing `with` blocks finished healing.
-        failed_s = cluster.failed_s if cluster.keep_on_failure.last is error else None
-        at_s = cluster.now_s if failed_s is None else failed_s
-        return Finding(OUTCOME, Verdict.INVALID, headline(error), at_s, error_details(error))
+        at_s = cluster.now_s
+        if cluster.injector.keep_on_failure.last is error:
+            at_s = max(failure.at_s for failure in select(cluster.timeline, ScenarioFailed))
+        since_s = error.since_s if isinstance(error, WaitTimeoutError) else None
+        return Finding(OUTCOME, Verdict.INVALID, headline(error), at_s, error_details(error), since_s=since_s)
     except UnsupportedError as error:
         return Finding(OUTCOME, Verdict.SKIPPED, str(error))
     except TimeLimitError as error:
@@ -264,8 +267,8 @@ def play(scenario: Scenario, cluster: Cluster) -> Finding:
         if _ends_all_runs(error):
             raise
         return _crashed(cluster, error)
-    if cluster.violation is not None:  # The scenario caught the violation.
-        return _violation(cluster, cluster.violation)
+    if cluster.backend.violation is not None:  # The scenario caught the violation.
+        return _violation(cluster, cluster.backend.violation)
     return Finding(OUTCOME, Verdict.VALID, scenario.description)
 
 
@@ -274,10 +277,12 @@ def _collect(cluster: Cluster, recording: Recording) -> str | None:
     recording.end_writes()
     if not isinstance(cluster, SimulatedCluster):
         return None
-    for node, trace in cluster.evidence().traces.items():
+    for node, trace in cluster.backend.evidence().traces.items():
         recording.trace(node, trace)
-    recording.log.write_text("".join(f"{line}\n" for line in timeline.log(cluster.evidence(), cluster.world.log)))
-    return cluster.world.run_digest.digest()
+    recording.log.write_text(
+        "".join(f"{line}\n" for line in listing.log(cluster.backend.evidence(), cluster.backend.world.log))
+    )
+    return cluster.backend.world.run_digest.digest()
 
 
 def _store(recording: Recording, findings: Findings, digest: str | None = None) -> Run:
@@ -314,9 +319,7 @@ def unmet_needs(cluster: Cluster, needs: Iterable[str]) -> dict[str, str]:
 
 
 def _skipped_faults(case: Case, need: str, reason: str) -> Finding:
-    faults = [
-        f"left out: {phrases.describe_scheduled_fault(fault)}" for fault in case.schedule.faults if need in fault.needs
-    ]
+    faults = [f"left out: {fault}" for fault in case.schedule.faults if need in fault.needs]
     return Finding(f"without {need}", Verdict.SKIPPED, reason, details=tuple(faults))
 
 
@@ -342,13 +345,13 @@ def _crashed(cluster: Cluster, error: BaseException) -> Finding:
 
 def _violation(cluster: Cluster, error: ViolationError) -> Finding:
     """Return a finding for the first violation, citing related operations. Later violations usually follow from it."""
-    first = cluster.violation or error
+    first = cluster.backend.violation or error
     finding = checking.finding_of(first, cluster.now_s)
     acknowledged = [op for op in cluster.history if op.outcome is Outcome.OK and op.modify_index in finding.indexes]
     pending = [op for op in cluster.history if math.isinf(op.completed_s)][-MAX_PENDING_SHOWN:]
     details = (
         *finding.details,
-        *(f"acknowledged: {timeline.line(op).strip()}" for op in acknowledged),
-        *(f"under way: {timeline.line(op).strip()}" for op in pending),
+        *(f"acknowledged: {listing.line(op).strip()}" for op in acknowledged),
+        *(f"under way: {listing.line(op).strip()}" for op in pending),
     )
     return replace(finding, details=details, operations=cite([*acknowledged, *pending]))

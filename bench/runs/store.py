@@ -39,9 +39,10 @@ import msgspec
 
 from bench import PROGRAM
 from bench.core.case import Case
-from bench.core.evidence import Evidence, Record
+from bench.core.evidence import Evidence, TraceRecord
+from bench.core.faults.base import Name
 from bench.core.history import HistoryRecord
-from bench.core.schedule import Name
+from bench.core.timeline import AnyRecord, Record
 from bench.core.verdict import Finding, combined
 from bench.runs.manifest import FORMAT, Manifest
 from bench.systems import BUILT_IN
@@ -131,7 +132,7 @@ class Recording:
         self.node_folder(node)
         return self.folder / TRACE.format(node)
 
-    def trace(self, node: str, records: Iterable[Record]) -> None:
+    def trace(self, node: str, records: Iterable[TraceRecord]) -> None:
         """Write the trace of a simulated node."""
         self.trace_file(node).write_bytes(msgspec.json.Encoder().encode_lines(records))
 
@@ -268,13 +269,13 @@ class StoredRun:
     def evidence(self) -> Evidence:
         plan = self.manifest.plan
         traces = {
-            node: self._parse_lines(name, _records)
+            node: self._parse_lines(name, _trace)
             for node in plan.nodes
             if (name := TRACE.format(node)) in self.manifest.checksums or (self.folder / name).exists()
         }
         operations = self._parse_lines(HISTORY, parse_history)
         leases = plan.system == BUILT_IN if self.manifest.leases is None else self.manifest.leases
-        return Evidence(operations, traces, self._parse_lines(TIMELINE, _records), plan.settings, leases)
+        return Evidence(operations, traces, self._parse_lines(TIMELINE, _timeline), plan.settings, leases)
 
     def log_tail(self, lines: int) -> list[str]:
         # A link in a run from elsewhere would copy any file into the report.
@@ -303,10 +304,20 @@ def _load(file: Path, parse: Callable[[bytes], T]) -> T:
         raise UserError(f"{file}: {error}") from error
 
 
-def _records(lines: list[bytes]) -> tuple[Record, ...]:
-    """Decode a trace or the timeline. Skip bad lines only where a crash leaves them: last, or before a `start`."""
+def _timeline(lines: list[bytes]) -> tuple[Record, ...]:
+    decode, records = msgspec.json.Decoder(AnyRecord).decode, []
+    for number, line in enumerate(lines, 1):
+        try:
+            records.append(decode(line))
+        except DECODE_ERRORS as error:
+            raise error_at_line(number, str(error)) from error
+    return tuple(records)
+
+
+def _trace(lines: list[bytes]) -> tuple[TraceRecord, ...]:
+    """Decode a trace. Skip bad lines only where a crash leaves them: last, or before a `start`."""
     decode = msgspec.json.Decoder(dict[str, Any]).decode
-    records: list[Record] = []
+    records: list[TraceRecord] = []
     torn: UserError | None = None
     for number, line in enumerate(lines, 1):
         try:

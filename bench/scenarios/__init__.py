@@ -1,4 +1,4 @@
-"""The built-in scenarios, and the public API for writing your own.
+"""The built-in scenarios, and the public API: everything that a test of your own imports is in `__all__`.
 
 A scenario is a function that takes a `Cluster` and is decorated with `@scenario`. The first line of its docstring
 states the property under test. A failed assertion, a wait that times out or a violation found by a check makes the run
@@ -23,16 +23,22 @@ from bench.checkers import (
     statuses_are_consistent,
     traces_follow_raft,
 )
+from bench.cluster import Client, Cluster
+from bench.core import faults
+from bench.core.backend import Workers
 from bench.core.case import Settings
-from bench.core.cluster import Client, Cluster, NodeStatus, Workers
+from bench.core.errors import WaitTimeoutError
 from bench.core.evidence import Evidence
-from bench.core.operations import Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
+from bench.core.faults import *  # noqa: F403
+from bench.core.operations import Access, Invoke, Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
+from bench.core.status import NodeStatus
 from bench.core.verdict import Finding, Verdict
-from bench.core.workload import OpGenerator, retrying
+from bench.core.workload import OpGenerator, Rate, Workload, retrying
 from bench.scenarios.registry import Scenario, by_name, find, gather, scenario
 from bench.scenarios.steps import (
     add_member,
     followers,
+    inject_until_exit,
     members,
     play_faults,
     put,
@@ -43,6 +49,7 @@ from bench.scenarios.steps import (
     restart_and_catch_up,
     retry_until_final,
     transfer_leadership,
+    verified_writes,
     write,
     write_more,
     write_then_restart,
@@ -54,6 +61,7 @@ from bench.workloads.key_value.generators import distinct_writes
 from bench.workloads.key_value.linearizability import linearizable
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
 from bench.workloads.key_value.sessions import stale_reads_were_written
+from faults import cuts
 from faults.links import CLIENT, Link, Mode, peer_links
 
 MODULES = (
@@ -99,6 +107,7 @@ __all__ = [
     "CONSISTENCY",
     "SAFETY",
     "SCENARIOS",
+    "Access",
     "Cas",
     "Client",
     "Cluster",
@@ -109,6 +118,7 @@ __all__ = [
     "Freshness",
     "Get",
     "GetAll",
+    "Invoke",
     "Item",
     "Join",
     "Leave",
@@ -119,18 +129,23 @@ __all__ = [
     "Operation",
     "Outcome",
     "Put",
+    "Rate",
     "Scenario",
     "SetAll",
     "Settings",
     "TakeSnapshot",
     "Transfer",
     "Verdict",
+    "WaitTimeoutError",
     "Workers",
+    "Workload",
     "acknowledged_writes_survive",
     "add_member",
+    "cuts",
     "distinct_writes",
     "find",
     "followers",
+    "inject_until_exit",
     "leadership_transfer_is_prompt",
     "linearizable",
     "members",
@@ -151,7 +166,9 @@ __all__ = [
     "statuses_are_consistent",
     "traces_follow_raft",
     "transfer_leadership",
+    "verified_writes",
     "write",
     "write_more",
     "write_then_restart",
 ]
+__all__ += faults.__all__

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bench.checkers import SAFETY
-from bench.core.cluster import Cluster
+from bench.cluster import Cluster
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import followers
 

@@ -7,11 +7,11 @@ from collections import Counter
 from collections.abc import Sequence
 
 from bench.checkers import SAFETY
-from bench.core.cluster import Client, Cluster
+from bench.cluster import Client, Cluster
 from bench.core.operations import Operation, Outcome
 from bench.core.workload import OpGenerator
 from bench.scenarios.registry import scenario
-from bench.scenarios.steps import read_back, repeat_on_new_key, write_more
+from bench.scenarios.steps import repeat_on_new_key, write_more
 from bench.workloads.key_value import CLIENTS, CONSISTENCY
 from bench.workloads.key_value.requests import Item, SetAll
 
@@ -48,15 +48,14 @@ def batches(cluster: Cluster) -> None:
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["batches"])
 def batches_across_leaders(cluster: Cluster) -> None:
     """Batches stay atomic when leaders are killed: each node has either all keys of a batch or none."""
-    with cluster.working([_distinct_batches(client) for client in range(3)]) as load:
+    with cluster.run_clients([_distinct_batches(client) for client in range(3)]) as load:
         for _ in range(2):
             write_more(cluster, load)
             old = cluster.kill(cluster.wait_for_leader())
             cluster.wait_for_leader(other_than=old)
             write_more(cluster, load)
             cluster.restart(old)
-    cluster.wait_until_converged()
-    read_back(cluster)
+    cluster.recover()
     requests = [operation.request for operation in cluster.history if isinstance(operation.request, SetAll)]
     keys = [item.key for batch in requests for item in batch.items]
     for node in cluster.nodes:
@@ -76,7 +75,7 @@ def _distinct_batches(client: int) -> OpGenerator:
 def atomic_batch_reads(cluster: Cluster) -> None:
     """A multi-key read returns the values of a single batch while those keys are being overwritten."""
     clients = {node: cluster.client(node) for node in cluster.nodes}
-    with cluster.working([_overwriting_batches()]) as load:
+    with cluster.run_clients([_overwriting_batches()]) as load:
         write_more(cluster, load, 1)
         for _ in range(READ_ROUNDS):
             for node, client in clients.items():

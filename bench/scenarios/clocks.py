@@ -5,7 +5,9 @@ from __future__ import annotations
 from contextlib import suppress
 
 from bench.checkers import SAFETY, traces_follow_raft
-from bench.core.cluster import Cluster, WaitTimeoutError
+from bench.cluster import Cluster
+from bench.core.errors import WaitTimeoutError
+from bench.core.faults import ClockDrift
 from bench.core.operations import Outcome
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import followers, put, read_back, read_newest, verified_writes, write, write_more
@@ -19,15 +21,15 @@ FAST, SLOW = 1.04, 0.96
     nodes=3,
     checks=[*SAFETY, *CLIENTS],
     each={"leader_rate": [FAST, SLOW]},
-    needs=["clocks"],
+    needs=["clock_drift"],
 )
 def clock_skew(cluster: Cluster, leader_rate: float) -> None:
     """Clock drift never produces two leaders, whether the leader is partitioned or paused."""
     old = write(cluster, "before")
     others = followers(cluster, old)
-    cluster.set_clock_rate(old, leader_rate)
+    cluster.begin(ClockDrift(old, leader_rate))
     for node in others:
-        cluster.set_clock_rate(node, FAST + SLOW - leader_rate)
+        cluster.begin(ClockDrift(node, FAST + SLOW - leader_rate))
     with verified_writes(cluster) as load:
         write_more(cluster, load)
         with cluster.network.partitioned([old], others):
@@ -39,25 +41,25 @@ def clock_skew(cluster: Cluster, leader_rate: float) -> None:
         cluster.resume(new)
 
 
-@scenario(nodes=3, checks=[traces_follow_raft, *CLIENTS], needs=["clocks"])
+@scenario(nodes=3, checks=[traces_follow_raft, *CLIENTS], needs=["clock_drift"])
 def frozen_clock(cluster: Cluster) -> None:
     """A partitioned leader with a frozen clock acknowledges no write and serves no stale linearizable read."""
     old = put(cluster, "x", "old")
     others = followers(cluster, old)
-    cluster.set_clock_rate(old, 0)
+    cluster.begin(ClockDrift(old, 0))
     with cluster.network.partitioned([old], others):
         put(cluster, "x", "new", among=others)
         assert cluster.client(old).put("x", "lost").outcome is not Outcome.OK, "the old leader acknowledged a write"
         assert cluster.client(old).get("x", consistent=True).outcome is not Outcome.OK, (
             "the old leader served a stale read"
         )
-    cluster.set_clock_rate(old, 1)
+    cluster.heal(old)
     cluster.wait_until_converged()
     assert read_newest(cluster, "x") == "new"
     read_back(cluster)
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["clock_jumps"])
+@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["clock_jump"])
 def clock_jumps(cluster: Cluster) -> None:
     """No acknowledged write is lost when the leader's wall clock jumps an hour ahead or back, and returns."""
     with verified_writes(cluster) as load:

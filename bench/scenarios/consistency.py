@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from functools import partial
 
 from bench.checkers import SAFETY
-from bench.core.cluster import Client, Cluster, Workers
+from bench.cluster import Client, Cluster
+from bench.core.backend import Workers
 from bench.core.operations import Operation, Outcome
 from bench.core.workload import OpGenerator, retrying
 from bench.scenarios.registry import scenario
@@ -43,7 +44,7 @@ def stale_and_linearizable_reads(cluster: Cluster) -> None:
         assert read_newest(cluster, "x", among=others) == "new"
     cluster.wait_until_converged()
     assert read_newest(cluster, "x") == "new"
-    if cluster.why_unsupported("progress") is None:
+    if cluster.why_unsupported("applied_index") is None:
         for node in cluster.nodes:
             _assert_not_stale(cluster.client(node).get("x"))
 
@@ -75,7 +76,7 @@ def reads_never_go_back(cluster: Cluster) -> None:
     """
     cluster.wait_until_converged()
     seen = dict.fromkeys(cluster.nodes, 0)
-    with cluster.working([_counter_writes("x")]) as load:
+    with cluster.run_clients([_counter_writes("x")]) as load:
         write_more(cluster, load)
         _assert_monotonic_reads(cluster, load, seen)
         leader = cluster.wait_for_leader()
@@ -134,7 +135,7 @@ def compare_and_set(cluster: Cluster) -> None:
 @scenario(nodes=3, checks=[*SAFETY, *CONSISTENCY], needs=["cas"])
 def cas_race(cluster: Cluster) -> None:
     """Only one of several concurrent compare-and-sets on a version succeeds, even across a leader change."""
-    with cluster.working([_racing_cas("x") for _ in range(3)]) as load:
+    with cluster.run_clients([_racing_cas("x") for _ in range(3)]) as load:
         write_more(cluster, load)
         old = cluster.kill(cluster.wait_for_leader())
         cluster.wait_for_leader(other_than=old)
@@ -176,7 +177,7 @@ def retries_take_effect_once(cluster: Cluster, mode: Mode) -> None:
     created = retry_until_final(cluster, early)
     put(cluster, "x", "newer")
     keys = [f"own-{number}" for number in range(3)]
-    with cluster.working([retrying(_uncontended_cas(key), key) for key in keys]) as load:
+    with cluster.run_clients([retrying(_uncontended_cas(key), key) for key in keys]) as load:
         write_more(cluster, load)
         leader = cluster.wait_for_leader()
         with cluster.network.cutting([Link(CLIENT, leader)], mode):

@@ -7,13 +7,15 @@ from collections.abc import Callable
 from functools import partial
 
 from bench.checkers import SAFETY
-from bench.core.cluster import Cluster, DidNotStartError
+from bench.cluster import Cluster
+from bench.core.errors import DidNotStartError
+from bench.core.faults import FailedFsync, FullDisk, NoMemory
 from bench.core.operations import Outcome
 from bench.core.workload import OpGenerator
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import (
     followers,
-    read_back,
+    inject_until_exit,
     restart_and_catch_up,
     verified_writes,
     write,
@@ -141,7 +143,7 @@ def full_disk(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
     """A full disk on one node loses no acknowledged write, and the others continue when that node exits."""
     with verified_writes(cluster) as load:
         write_more(cluster, load)
-        write_then_restart(cluster, load, cluster.fill_disk(victim_of(cluster)))
+        write_then_restart(cluster, load, inject_until_exit(cluster, FullDisk(victim_of(cluster))))
 
 
 @each_victim(needs=["failed_fsync"])
@@ -149,7 +151,7 @@ def failed_fsync(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
     """A failed fsync on one node loses no acknowledged write, and the others continue when that node exits."""
     with verified_writes(cluster) as load:
         write_more(cluster, load)
-        write_then_restart(cluster, load, cluster.fail_fsync(victim_of(cluster)))
+        write_then_restart(cluster, load, inject_until_exit(cluster, FailedFsync(victim_of(cluster))))
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["older_disk"])
@@ -169,7 +171,7 @@ def older_disk(cluster: Cluster) -> None:
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["lost_files", "snapshot"])
 def lost_log(cluster: Cluster) -> None:
     """A node that kept its snapshots but lost its log and vote refuses to start. The others continue."""
-    with cluster.writing() as load:
+    with cluster.run_clients() as load:
         write_more(cluster, load)
         victim = follower(cluster)
         cluster.client(victim).snapshot()
@@ -181,16 +183,15 @@ def lost_log(cluster: Cluster) -> None:
             raise AssertionError(f"{victim} has started without its log")
         write_more(cluster, load)
     cluster.restart(victim, wipe=True)
-    cluster.wait_until_converged()
-    read_back(cluster)
+    cluster.recover()
 
 
 @each_victim(needs=["memory_limit"])
 def memory_pressure(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
     """A node that runs out of memory loses no acknowledged write, and the others continue when it exits."""
-    with verified_writes(cluster) as load, cluster.working([large_values(client) for client in range(2)]):
+    with verified_writes(cluster) as load, cluster.run_clients([large_values(client) for client in range(2)]):
         write_more(cluster, load)
-        victim = cluster.exhaust_memory(victim_of(cluster))
+        victim = inject_until_exit(cluster, NoMemory(victim_of(cluster)))
         write_then_restart(cluster, load, victim)
 
 

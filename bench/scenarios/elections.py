@@ -5,10 +5,10 @@ from __future__ import annotations
 import itertools
 
 from bench.checkers import SAFETY, no_disruptive_elections
-from bench.core.cluster import Cluster
+from bench.cluster import Cluster
 from bench.core.operations import Outcome
 from bench.scenarios.registry import scenario
-from bench.scenarios.steps import read_back, transfer_leadership, write
+from bench.scenarios.steps import transfer_leadership, write
 from bench.workloads.key_value import CLIENTS
 
 
@@ -17,8 +17,7 @@ def three_nodes(cluster: Cluster) -> None:
     """Three nodes elect exactly one leader and replicate its acknowledged writes."""
     write(cluster, "x")
     cluster.wait_until(lambda: sum(map(cluster.leads, cluster.nodes)) == 1, "exactly one node leads")
-    cluster.wait_until_converged()
-    read_back(cluster)
+    cluster.recover()
 
 
 @scenario(nodes=5, minimum=3, checks=[*SAFETY, no_disruptive_elections], needs=["candidates"])
@@ -29,7 +28,7 @@ def minority_never_elects(cluster: Cluster) -> None:
     cluster.wait_until_converged()
     minority = [node for node in cluster.nodes if node != leader][: (len(cluster.nodes) - 1) // 2]
     majority = [node for node in cluster.nodes if node not in minority]
-    with cluster.network.partitioned(minority, majority), cluster.writing(nodes=majority) as load:
+    with cluster.network.partitioned(minority, majority), cluster.run_clients(nodes=majority) as load:
         cluster.wait_until(
             lambda: all(cluster.role(node) == "Candidate" for node in minority), f"{minority} stand for election"
         )
@@ -54,8 +53,7 @@ def redirected_clients(cluster: Cluster) -> None:
     assert redirects, "no client was redirected"
     invalid = [f"{node} to {target}" for node, target in redirects if target == node or target not in cluster.nodes]
     assert not invalid, f"invalid redirects: {invalid}"
-    cluster.wait_until_converged()
-    read_back(cluster)
+    cluster.recover()
 
 
 def put_via(cluster: Cluster, node: str, key: str) -> None:
@@ -63,6 +61,6 @@ def put_via(cluster: Cluster, node: str, key: str) -> None:
     keys = (f"{key}-{number}" for number in itertools.count())
 
     def acknowledged() -> bool:
-        return cluster.redirecting_client(node).put(next(keys), "kept").outcome is Outcome.OK
+        return cluster.client(node, follow_redirects=True).put(next(keys), "kept").outcome is Outcome.OK
 
     cluster.wait_until(acknowledged, f"a write is acknowledged via {node}")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bench.checkers import SAFETY, leadership_transfer_is_prompt, no_disruptive_elections
-from bench.core.cluster import Cluster
+from bench.cluster import Cluster
 from bench.core.operations import Join, Leave
 from bench.core.workload import OpGenerator
 from bench.scenarios.registry import scenario
@@ -29,14 +29,14 @@ def join_and_leave(cluster: Cluster) -> None:
     """A node joins, catches up and leaves again under load."""
     write(cluster, "before")
     (newcomer,) = (node for node in cluster.nodes if node not in members(cluster))
-    with cluster.writing() as load:
+    with cluster.run_clients() as load:
         write_more(cluster, load)
         add_member(cluster, newcomer)
         write_more(cluster, load)
     cluster.wait_until_converged()
     assert newcomer in members(cluster)
     read_back(cluster)
-    with cluster.writing() as load:
+    with cluster.run_clients() as load:
         write_more(cluster, load)
         remove_member(cluster, newcomer)
         write_more(cluster, load)
@@ -54,18 +54,17 @@ def removed_node(cluster: Cluster) -> None:
     with cluster.network.isolated(removed):
         remove_member(cluster, removed)
         cluster.wait_until(lambda: cluster.role(removed) == "Candidate", f"{removed} stands for election")
-    with cluster.writing(nodes=[leader, *remaining]) as load:
+    with cluster.run_clients(nodes=[leader, *remaining]) as load:
         write_more(cluster, load, 300)
     # The removed node may forward this write. If it acknowledges it on its own, the final read detects the loss.
     cluster.client(removed).put("outside", "kept")
-    cluster.wait_until_converged()
-    read_back(cluster)
+    cluster.recover()
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["join", "leave"])
 def leader_leaves(cluster: Cluster) -> None:
     """A removed leader hands over once its removal is committed, and can rejoin (thesis 4.2.2)."""
-    with cluster.writing() as load:
+    with cluster.run_clients() as load:
         write_more(cluster, load)
         old = cluster.wait_for_leader()
         remove_member(cluster, old)
@@ -92,7 +91,7 @@ def membership_churn(cluster: Cluster) -> None:
     initial_members = members(cluster)
     spare = [node for node in cluster.nodes if node not in initial_members]
     # Clients must use all nodes: a new member may become leader, and the others would redirect to it forever.
-    with cluster.writing(), cluster.working(list(map(joins_and_leaves, spare))) as changes:
+    with cluster.run_clients(), cluster.run_clients(list(map(joins_and_leaves, spare))) as changes:
         write_more(cluster, changes, CHURN_CHANGES)
     for node in spare:
         add_member(cluster, node)

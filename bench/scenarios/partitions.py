@@ -7,14 +7,14 @@ from contextlib import AbstractContextManager
 from functools import partial
 
 from bench.checkers import SAFETY
-from bench.core.cluster import Cluster
+from bench.cluster import Cluster
+from bench.core.faults import MessageFaults
 from bench.core.operations import Outcome
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import (
     DEFAULT_WRITES,
     background_requests,
     followers,
-    read_back,
     restart_and_catch_up,
     verified_writes,
     wait_until_deposed,
@@ -85,8 +85,7 @@ def split_brain(
         assert not acknowledged, "a write was acknowledged without a majority"
     cluster.wait_until_converged()
     write(cluster, "after")
-    cluster.wait_until_converged()
-    read_back(cluster)
+    cluster.recover()
 
 
 def _without_majority(cluster: Cluster, leader_side: Side, other_side: Side) -> list[str]:
@@ -97,13 +96,12 @@ def _without_majority(cluster: Cluster, leader_side: Side, other_side: Side) -> 
 def majorities_ring(cluster: Cluster) -> None:
     """When every node reaches a different majority, a leader is elected, writes continue and none is lost."""
     write(cluster, "before")
-    with cluster.network.cutting(cuts.majorities_ring(cluster.nodes)), cluster.writing() as load:
+    with cluster.network.cutting(cuts.majorities_ring(cluster.nodes)), cluster.run_clients() as load:
         write_more(cluster, load)
         old = cluster.kill(cluster.wait_for_leader())
         cluster.restart(old)
         write_more(cluster, load)
-    cluster.wait_until_converged()
-    read_back(cluster)
+    cluster.recover()
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS])
@@ -116,10 +114,10 @@ def flapping_network(cluster: Cluster) -> None:
             write_more(cluster, load, 10)
 
 
-@scenario(nodes=5, checks=[*SAFETY, *CLIENTS], needs=["noise"])
+@scenario(nodes=5, checks=[*SAFETY, *CLIENTS], needs=["message_faults"])
 def noisy_network(cluster: Cluster) -> None:
     """Acknowledged writes survive a leader crash with 10% message loss, duplication and reordering."""
-    with verified_writes(cluster) as load, cluster.noise(loss=0.1, duplication=0.1, reordering=0.1):
+    with verified_writes(cluster) as load, cluster.inject(MessageFaults(loss=0.1, duplication=0.1, reordering=0.1)):
         write_more(cluster, load)
         old = cluster.kill(cluster.wait_for_leader())
         cluster.wait_for_leader(other_than=old)
@@ -128,26 +126,26 @@ def noisy_network(cluster: Cluster) -> None:
         write_more(cluster, load)
 
 
-def delayed(cluster: Cluster, links: Collection[Link]) -> AbstractContextManager[None]:
+def delayed(cluster: Cluster, links: Collection[Link]) -> AbstractContextManager[object]:
     return cluster.network.delayed(links, latency_ms=100, jitter_ms=50)
 
 
-def throttled(cluster: Cluster, links: Collection[Link]) -> AbstractContextManager[None]:
+def throttled(cluster: Cluster, links: Collection[Link]) -> AbstractContextManager[object]:
     """Limit the links to about a tenth of their normal traffic."""
     return cluster.network.limited(links, rate_kib_s=16)
 
 
-def held(cluster: Cluster, links: Collection[Link]) -> AbstractContextManager[None]:
+def held(cluster: Cluster, links: Collection[Link]) -> AbstractContextManager[object]:
     return cluster.network.cutting(links, Mode.HOLD)
 
 
-def blackholed(cluster: Cluster, links: Collection[Link]) -> AbstractContextManager[None]:
+def blackholed(cluster: Cluster, links: Collection[Link]) -> AbstractContextManager[object]:
     return cluster.network.cutting(links, Mode.BLACKHOLE)
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], each={"degrade": [delayed, throttled, held, blackholed]})
 def lagging_follower(
-    cluster: Cluster, degrade: Callable[[Cluster, Collection[Link]], AbstractContextManager[None]]
+    cluster: Cluster, degrade: Callable[[Cluster, Collection[Link]], AbstractContextManager[object]]
 ) -> None:
     """A follower behind slow or cut links does not block writes, and catches up after they heal."""
     leader = write(cluster, "before")
@@ -172,11 +170,10 @@ def conflicting_tails(cluster: Cluster) -> None:
     old = write(cluster, "before")
     others = followers(cluster, old)
     with cluster.network.partitioned([old], others):
-        with cluster.writing(TAIL_CLIENTS, nodes=[old]):
+        with cluster.run_clients(clients=TAIL_CLIENTS, nodes=[old]):
             wait_until_deposed(cluster, old)
         new = write(cluster, "meanwhile", among=others)
         cluster.kill(new)
     cluster.wait_for_leader(other_than=new)
     cluster.restart(new)
-    cluster.wait_until_converged()
-    read_back(cluster)
+    cluster.recover()

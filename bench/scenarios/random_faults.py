@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 from bench.checkers import SAFETY, some_fault_touched_traffic, statuses_are_consistent
-from bench.core.cluster import Cluster
+from bench.cluster import Cluster
 from bench.core.random_schedules import generate
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import play_faults

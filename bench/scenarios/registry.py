@@ -15,8 +15,8 @@ from typing import Any, TypeVar
 
 from bench import PROGRAM
 from bench.core import case
+from bench.core.capabilities import CAPABILITIES
 from bench.core.case import Plan, Settings
-from bench.core.cluster import NEEDS
 from bench.core.schedule import MAX_NODES
 from bench.core.verdict import Check
 from faults.errors import UserError
@@ -46,7 +46,7 @@ class Scenario:
     """Number of extra nodes that run outside the cluster until they join."""
     checks: tuple[Check, ...] = ()
     needs: tuple[str, ...] = ()
-    """Required capabilities (`bench.core.cluster.NEEDS`). The scenario is SKIPPED if one is missing."""
+    """Required capabilities (`bench.core.capabilities`). The scenario is SKIPPED if one is missing."""
     settings: Settings = field(default_factory=Settings)
     """Node and client settings. Timeouts come from the profile."""
     limit_s: float = LIMIT_S
@@ -141,9 +141,11 @@ def validate(scenario: Scenario) -> None:
         raise UserError(f"{scenario.name}: limit_s must be more than 0, not {scenario.limit_s:g}")
     if not all(map(callable, scenario.checks)):
         raise UserError(f"{scenario.name}: each check must be a function; combine groups as in [*SAFETY, *CLIENTS]")
-    unknown = [need for need in scenario.needs if need not in NEEDS]
+    unknown = [need for need in scenario.needs if need not in CAPABILITIES]
     if unknown:
-        raise UserError(f"{scenario.name}: unknown capability {', '.join(unknown)}; choose from {', '.join(NEEDS)}")
+        raise UserError(
+            f"{scenario.name}: unknown capability {', '.join(unknown)}; choose from {', '.join(CAPABILITIES)}"
+        )
 
 
 def gather(module: ModuleType) -> dict[str, Scenario]:

@@ -8,8 +8,9 @@ from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 
 from bench.checkers import SAFETY
+from bench.cluster import Cluster
 from bench.core.case import Settings
-from bench.core.cluster import Cluster
+from bench.core.faults import DamagedSnapshot
 from bench.core.workload import OpGenerator
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import add_member, followers, members, read_back, restart_and_catch_up, write, write_more
@@ -26,19 +27,18 @@ RETAINED = 2
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["snapshot_index"], settings=FREQUENT_SNAPSHOTS)
 def snapshots_under_writes(cluster: Cluster) -> None:
     """Nodes take snapshots automatically under load, and each restarts from its snapshot and log."""
-    with cluster.writing() as load:
+    with cluster.run_clients() as load:
         for node in cluster.nodes:
             cluster.wait_until(partial(snapshot_index, cluster, node), f"{node} takes a snapshot")
             write_more(cluster, load)
             restart_and_catch_up(cluster, node)
-    cluster.wait_until_converged()
-    read_back(cluster)
+    cluster.recover()
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["snapshot"])
 def manual_snapshot(cluster: Cluster) -> None:
     """Nodes take snapshots on request under load, and lose no write when all are then killed at once."""
-    with cluster.writing() as load:
+    with cluster.run_clients() as load:
         write_more(cluster, load)
         for node in cluster.nodes:
             take_snapshot(cluster, node)
@@ -90,16 +90,15 @@ def snapshot_is_installed(cluster: Cluster, behind: Callable[[Cluster], Abstract
     with behind(cluster) as node:
         others = [other for other in members(cluster) if other != node]
         for series in range(RETAINED):
-            with cluster.working([batches(series, client) for client in range(2)], others) as load:
+            with cluster.run_clients([batches(series, client) for client in range(2)], nodes=others) as load:
                 write_more(cluster, load, 5)
             for other in others:
                 take_snapshot(cluster, other)
-    with cluster.writing(nodes=others) as load:
+    with cluster.run_clients(nodes=others) as load:
         cluster.wait_until(lambda: snapshot_index(cluster, node) > 0, f"{node} receives a snapshot")
         cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
         write_more(cluster, load)
-    cluster.wait_until_converged()
-    read_back(cluster)
+    cluster.recover()
 
 
 @scenario(
@@ -112,30 +111,28 @@ def damaged_snapshot(cluster: Cluster) -> None:
     """After a bit flip in its latest snapshot, a node restarts from the previous snapshot and its log."""
     victim = followers(cluster, cluster.wait_for_leader())[0]
     for _ in range(2 * RETAINED):
-        with cluster.writing() as load:
+        with cluster.run_clients() as load:
             write_more(cluster, load)
         take_snapshot(cluster, victim)
     assert cluster.snapshots(victim) == RETAINED
     cluster.kill(victim)
-    cluster.damage_snapshot(victim)
+    cluster.begin(DamagedSnapshot(victim))
     restart_and_catch_up(cluster, victim)
     assert cluster.snapshots(victim) == RETAINED - 1
-    cluster.wait_until_converged()
-    read_back(cluster)
+    cluster.recover()
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["batches", "snapshot_index"], settings=FREQUENT_SNAPSHOTS)
 def ten_thousand_keys(cluster: Cluster) -> None:
     """Ten thousand keys written while snapshots are taken survive a simultaneous crash of all nodes."""
-    with cluster.working([batches(0, client) for client in range(4)]) as load:
+    with cluster.run_clients([batches(0, client) for client in range(4)]) as load:
         write_more(cluster, load, 10_000 // BATCH_SIZE)
         cluster.wait_until(lambda: all(snapshot_index(cluster, node) for node in cluster.nodes), "snapshots everywhere")
     for node in cluster.nodes:
         cluster.kill(node)
     cluster.restart_killed()
     write(cluster, "after")
-    cluster.wait_until_converged()
-    read_back(cluster)
+    cluster.recover()
 
 
 def batches(series: int, client: int) -> OpGenerator:

@@ -7,18 +7,21 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
 
+from bench.cluster import Client, Cluster
+from bench.cluster.nemesis import Nemesis
+from bench.cluster.recovery import Recovery
+from bench.core.backend import Workers
 from bench.core.case import Case
-from bench.core.cluster import Client, Cluster, UnsupportedError, Workers
-from bench.core.nemesis import Nemesis
+from bench.core.errors import WaitTimeoutError
+from bench.core.faults import FailedFsync, FullDisk, NoMemory
 from bench.core.operations import Operation, Outcome, Request
-from bench.core.schedule import AnyFault, Schedule
+from bench.core.schedule import AnyAction, Schedule
 from bench.core.workload import OpGenerator
 from bench.workloads import needs_of
-from bench.workloads.key_value.requests import WriteRequest, acknowledged_keys
+from bench.workloads.key_value.requests import WriteRequest
 
 DEFAULT_WRITES = 30
 """Default for `write_more`: enough that several writes are in flight when a fault starts."""
-KEYS_PER_READ = 500
 
 
 def write(cluster: Cluster, key: str, among: Sequence[str] | None = None) -> str:
@@ -67,7 +70,7 @@ def background_requests(cluster: Cluster, requests: Mapping[str, Request]) -> It
     def send_once(request: Request) -> OpGenerator:
         operations.append((yield request))
 
-    workers = cluster.workers([send_once(request) for request in requests.values()], list(requests))
+    workers = cluster.backend.workers([send_once(request) for request in requests.values()], list(requests))
     workers.start(at_once=True)
     yield operations
     cluster.wait_until(lambda: workers.idle, "all background requests complete")
@@ -89,34 +92,16 @@ def read_newest(cluster: Cluster, key: str, among: Sequence[str] | None = None) 
 
 
 def read_back(cluster: Cluster) -> None:
-    """Read every acknowledged key from every member, for the checks to verify. Call this after convergence.
-
-    If the system does not report replication progress, the reads are linearizable.
-    """
-    keys = acknowledged_keys(cluster.history)
-    if cluster.why_unsupported("progress") is not None:
-        for key in cluster.read_everywhere(keys):
-            read_newest(cluster, key)
-        return
-    for node in members(cluster):
-        client = cluster.client(node)
-        for start in range(0, len(keys), KEYS_PER_READ):
-            cluster.wait_until(
-                partial(_try_read_all, client, keys[start : start + KEYS_PER_READ]), f"{node} answers a read"
-            )
+    """Take only the last step of `Cluster.recover`: read every acknowledged key. Call this after convergence."""
+    Recovery(cluster).read_back()
 
 
 @contextmanager
 def verified_writes(cluster: Cluster) -> Iterator[Workers]:
-    """Write during the block, then wait for convergence and read every acknowledged key back."""
-    with cluster.writing() as load:
+    """Write during the block, and then recover."""
+    with cluster.run_clients() as load:
         yield load
-    cluster.wait_until_converged()
-    read_back(cluster)
-
-
-def _try_read_all(client: Client, keys: Sequence[str]) -> bool:
-    return client.get_all(keys).outcome is Outcome.OK
+    cluster.recover()
 
 
 def wait_until_deposed(cluster: Cluster, leader: str) -> None:
@@ -137,6 +122,19 @@ def write_more(cluster: Cluster, load: Workers, count: int = DEFAULT_WRITES) -> 
 def restart_and_catch_up(cluster: Cluster, node: str) -> None:
     cluster.restart(node)
     cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
+
+
+def inject_until_exit(cluster: Cluster, fault: FullDisk | FailedFsync | NoMemory) -> str:
+    """Begin a fault that lasts until its node's restart, wait for the node to exit, and return its name.
+
+    A node that keeps running is killed. That is no violation: a correct node may serve reads and reject writes.
+    """
+    node = str(*cluster.begin(fault))
+    try:
+        cluster.wait_until(lambda: not cluster.is_running(node), f"{node} stops because it is {fault.state}")
+    except WaitTimeoutError:
+        cluster.annotate(f"{node} kept running although it was {fault.state}, and was killed")
+    return cluster.kill(node)
 
 
 def write_then_restart(cluster: Cluster, load: Workers, node: str) -> None:
@@ -162,7 +160,7 @@ def repeat_on_new_key(cluster: Cluster, steps: Callable[[Client, str], Sequence[
 
 def play_faults(
     cluster: Cluster,
-    faults: Sequence[AnyFault],
+    faults: Sequence[AnyAction],
     *,
     length_s: float | None = None,
     workload: str = "mixed",
@@ -174,9 +172,7 @@ def play_faults(
     Unsupported faults are skipped and noted in the timeline. Raises UnsupportedError for an unsupported workload.
     """
     plan, retries = cluster.plan, retries and cluster.why_unsupported("deduplication") is None
-    for need in needs_of(workload, retries=retries):
-        if (reason := cluster.why_unsupported(need)) is not None:
-            raise UnsupportedError(reason)
+    cluster.backend.require(*needs_of(workload, retries=retries))
     length_s = max((fault.at_s + fault.for_s for fault in faults), default=0.0) if length_s is None else length_s
     case = Case(
         schedule=Schedule(nodes=plan.nodes, members=plan.members, length_s=length_s, faults=tuple(faults)),
@@ -188,7 +184,7 @@ def play_faults(
     )
     unsupported = {need: reason for need in case.needs if (reason := cluster.why_unsupported(need)) is not None}
     for need, reason in unsupported.items():
-        cluster.remark(f"skipping the faults that need {need}: {reason}")
+        cluster.annotate(f"skipping the faults that need {need}: {reason}")
     Nemesis(cluster, case.without(frozenset(unsupported))).play()
 
 

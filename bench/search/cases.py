@@ -10,7 +10,7 @@ import msgspec
 
 from bench.core.case import PROFILES, Case, Settings
 from bench.core.random_schedules import DEFAULT_LENGTH_S, generate
-from bench.core.schedule import AnyFault, Schedule
+from bench.core.schedule import AnyAction, Schedule
 from bench.core.verdict import Visibility
 from bench.live.capabilities import unsupported_here, unsupported_live
 from bench.search.kill_loops import CLIENTS, kill_loop_case
@@ -41,7 +41,7 @@ class SearchSpace(NamedTuple):
     """The schedule length; None draws one from `LENGTHS_S`."""
     visibility: Visibility = Visibility.WHITE_BOX
     without: frozenset[str] = frozenset()
-    """Capabilities that cases must not require (`bench.core.cluster.NEEDS`)."""
+    """Capabilities that cases must not require (`bench.core.capabilities`)."""
     system: str = BUILT_IN
     clients: int | None = None
     """The most clients at once."""
@@ -101,7 +101,7 @@ class SearchSpace(NamedTuple):
         return _adapt_to_third_party(case.without(self.without), self.without).on(self.system)
 
 
-def _in_order(faults: Iterable[AnyFault]) -> tuple[AnyFault, ...]:
+def _in_order(faults: Iterable[AnyAction]) -> tuple[AnyAction, ...]:
     return tuple(sorted(faults, key=lambda fault: fault.at_s))
 
 

@@ -11,7 +11,8 @@ import random
 from collections.abc import Iterator
 
 from bench.core.case import Case
-from bench.core.schedule import AnyFault, Clients, Crash, Schedule, SlowDisk
+from bench.core.faults import Crash, SlowDisk
+from bench.core.schedule import AnyAction, Clients, Schedule
 
 LENGTH_S = 60.0
 CLIENTS = 24
@@ -27,7 +28,7 @@ def kill_loop_case(seed: int, nodes: int, length_s: float | None, *, workload: s
     rng = random.Random(f"{seed}/kill-loop")
     names = tuple(f"n{number}" for number in range(1, nodes + 1))
     length_s, victim = length_s or LENGTH_S, rng.choice(names)
-    faults: list[AnyFault] = [
+    faults: list[AnyAction] = [
         Clients(at_s=0.0, for_s=length_s, number=CLIENTS),
         SlowDisk(at_s=0.5, for_s=length_s - 0.5, node=victim, latency_ms=LATENCY_MS),
         *_crashes(rng, victim, length_s),
@@ -36,7 +37,7 @@ def kill_loop_case(seed: int, nodes: int, length_s: float | None, *, workload: s
     return Case(schedule=schedule, seed=seed, workload=workload, rate_per_s=RATE_PER_S, retries=False)
 
 
-def _crashes(rng: random.Random, node: str, length_s: float) -> Iterator[AnyFault]:
+def _crashes(rng: random.Random, node: str, length_s: float) -> Iterator[AnyAction]:
     at_s = 1.0
     while at_s + DOWN_S[1] < length_s:
         for_s = round(rng.uniform(*DOWN_S), 3)

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from bench.core.case import Case, Settings
-from bench.core.schedule import AnyFault, Ask, Clients
+from bench.core.schedule import Admin, AnyAction, Clients
 from bench.workloads import WORKLOADS
 from faults.errors import UserError
 
@@ -72,7 +72,9 @@ def _count_non_defaults(value: msgspec.Struct) -> int:
 @cache
 def _defaults(kind: type[msgspec.Struct]) -> dict[str, Any]:
     fields = msgspec.structs.fields(kind)
-    return {field.name: field.default for field in fields if field.default is not msgspec.NODEFAULT}
+    return {
+        field.name: field.default for field in fields if field.default is not msgspec.NODEFAULT and field.name != "at_s"
+    }
 
 
 def _decimal_places(seconds: float) -> int:
@@ -199,7 +201,7 @@ def _rounder_times(case: Case) -> Iterator[Case]:
         yield from _with_faults(case, faults, length_s=_round_up(case.schedule.length_s, digits))
 
 
-def _rounded(fault: AnyFault, field: str, rounding: Callable[[float, int], float], digits: int) -> AnyFault:
+def _rounded(fault: AnyAction, field: str, rounding: Callable[[float, int], float], digits: int) -> AnyAction:
     return msgspec.structs.replace(fault, **{field: rounding(getattr(fault, field), digits)})
 
 
@@ -248,7 +250,7 @@ LIVE_PASSES: Mapping[Reduce, bool] = dict.fromkeys(
 # Helpers
 
 
-def _with_faults(case: Case, faults: Iterable[AnyFault], **changes: Any) -> Iterator[Case]:
+def _with_faults(case: Case, faults: Iterable[AnyAction], **changes: Any) -> Iterator[Case]:
     """Yield the case with these faults and schedule changes, or nothing if the result is invalid."""
     in_order = tuple(sorted(faults, key=lambda fault: fault.at_s))
     end_s = max((fault.at_s + fault.for_s for fault in in_order), default=0.0)
@@ -260,23 +262,26 @@ def _with_faults(case: Case, faults: Iterable[AnyFault], **changes: Any) -> Iter
     yield msgspec.structs.replace(case, schedule=schedule)
 
 
-def _replace_fault(case: Case, fault: AnyFault, **changes: Any) -> Iterator[Case]:
-    replacement = msgspec.structs.replace(fault, **changes)
+def _replace_fault(case: Case, fault: AnyAction, **changes: Any) -> Iterator[Case]:
+    try:
+        replacement = msgspec.structs.replace(fault, **changes)
+    except UserError:  # For example, a cut without any link.
+        return iter(())
     return _with_faults(case, [replacement if other is fault else other for other in case.schedule.faults])
 
 
-def _with_duration(fault: AnyFault, for_s: float) -> AnyFault:
+def _with_duration(fault: AnyAction, for_s: float) -> AnyAction:
     return msgspec.structs.replace(fault, for_s=round(for_s, 3))
 
 
-def _renamed(fault: AnyFault, names: Mapping[str, str | None]) -> AnyFault | None:
+def _renamed(fault: AnyAction, names: Mapping[str, str | None]) -> AnyAction | None:
     """Return the fault with nodes renamed, or removed if mapped to None. Return None if that empties a field."""
     renamed = _fields_renamed(fault, fault.NAMES, names)
-    if not isinstance(renamed, Ask):
+    if not isinstance(renamed, Admin):
         return renamed
-    node_fields = [field for field in ("node", "to") if hasattr(renamed.what, field)]
-    what = _fields_renamed(renamed.what, node_fields, names)
-    return None if what is None else msgspec.structs.replace(renamed, what=what)
+    node_fields = [field for field in ("node", "to") if hasattr(renamed.request, field)]
+    request = _fields_renamed(renamed.request, node_fields, names)
+    return None if request is None else msgspec.structs.replace(renamed, request=request)
 
 
 def _fields_renamed(value: S, fields: Iterable[str], names: Mapping[str, str | None]) -> S | None:
@@ -289,4 +294,7 @@ def _fields_renamed(value: S, fields: Iterable[str], names: Mapping[str, str | N
             changes[field] = names.get(before, before)
         if before and not changes[field]:
             return None
-    return msgspec.structs.replace(value, **changes)
+    try:
+        return msgspec.structs.replace(value, **changes)
+    except UserError:  # For example, a cut with one node on both sides.
+        return None

@@ -9,25 +9,12 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterator, Sequence
 
+from bench.core.faults import Bandwidth, ClockJump, Crash, Cut, Pause, PowerLoss, Shutdown
+from bench.core.faults.base import ROLES
 from bench.core.operations import Leave
-from bench.core.schedule import (
-    ROLES,
-    AnyFault,
-    Ask,
-    Clients,
-    ClockJump,
-    Crash,
-    Cut,
-    FillLog,
-    Limit,
-    Pause,
-    PowerLoss,
-    Read,
-    Shutdown,
-    Write,
-)
+from bench.core.schedule import Admin, AnyAction, Clients, FillLog, Read, Write
 
-Faults = Iterator[AnyFault]
+Faults = Iterator[AnyAction]
 OFFSETS_S = (2, 30, 3600, 400 * 86_400)
 
 
@@ -94,7 +81,7 @@ def maintenance(rng: random.Random, nodes: Sequence[str]) -> Faults:
     yield Write(at_s=at_s)
     yield Cut(at_s=at_s + 0.5, for_s=3, sources=(removed,))
     yield Write(at_s=at_s + 1)
-    yield Ask(at_s=at_s + 1, for_s=3, node="leader", what=Leave(removed))
+    yield Admin(at_s=at_s + 1, for_s=3, node="leader", request=Leave(removed))
 
 
 def power_loss_during_pause(rng: random.Random, nodes: Sequence[str]) -> Faults:
@@ -115,7 +102,7 @@ def snapshot_on_slow_links(rng: random.Random, nodes: Sequence[str]) -> Faults:
     yield Write(at_s=0.1)
     yield FillLog(at_s=0.25, margin=0)
     yield Clients(at_s=0.5, for_s=7, number=4)
-    yield Limit(at_s=1.25, for_s=6, targets=(lagging,), rate_kib_s=rng.choice((32, 128)))
+    yield Bandwidth(at_s=1.25, for_s=6, targets=(lagging,), rate_kib_s=rng.choice((32, 128)))
     yield Crash(at_s=round(rng.uniform(3, 6), 3), for_s=1, node=rng.choice((lagging, "leader")))
 
 

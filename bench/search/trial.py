@@ -13,7 +13,7 @@ from bench.core.verdict import Finding, Fingerprint, Verdict, Visibility
 from bench.runs.checking import OUTCOME
 from bench.runs.in_memory import play
 from bench.runs.runner import Run
-from bench.simulated.cluster import SimulatedCluster, observer_for
+from bench.simulated.backend import SimulatedCluster, observer_for
 
 OTHER_SEEDS = range(101, 106)
 """Seeds for testing whether a violation reproduces reliably."""
@@ -58,7 +58,7 @@ def run_trial(case: Case, visibility: Visibility = Visibility.WHITE_BOX) -> Tria
     began_s = time.process_time()
     cluster = SimulatedCluster(case.plan, observer=observer_for(visibility))
     finding = play(cluster, case, visibility) or PASSED
-    digest = cluster.world.run_digest.digest()
+    digest = cluster.backend.world.run_digest.digest()
     return Trial(case, finding, digest, virtual_s=cluster.now_s, cpu_s=time.process_time() - began_s)
 
 

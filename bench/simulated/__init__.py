@@ -19,7 +19,7 @@ Modules
 * `process`: the counterpart of `node.driver`. `requests`, `http_server`: HTTP without sockets.
 * `node`, `environment`: one node, and the state that nodes share.
 * `world`, `settings`: the whole simulation and its configuration.
-* `cluster`, `clients`: the `Cluster` and the workload clients that scenarios use.
+* `backend`, `clients`: the `Backend` and the workload clients that scenarios use.
 * `observer`: hooks for every event. `invariants` checks events; `causal_recorder` collects them for explanations.
 * `digest`: the hash of a run. `flaws`: the seeded bugs.
 """

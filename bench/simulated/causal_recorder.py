@@ -13,9 +13,10 @@ from typing import Any, NamedTuple
 import msgspec
 
 from bench.core.events import Event, Kind, event_of, of_traces
-from bench.core.evidence import Record
+from bench.core.evidence import TraceRecord
 from bench.core.operations import Outcome
 from bench.core.phrases import describe_request, listed, short
+from bench.core.timeline import Killed, Record, select
 from bench.simulated.clock import DriftingClock
 from bench.simulated.digest import DigestEvent
 from bench.simulated.invariants.ledger import Disk
@@ -81,7 +82,7 @@ class CausalRecorder(Observer):
     """Collects the events of one run for its explanation."""
 
     def __init__(self) -> None:
-        self.traces: dict[str, list[Record]] = defaultdict(list)
+        self.traces: dict[str, list[TraceRecord]] = defaultdict(list)
         """Unlike the nodes' own traces, these include the step that violated an invariant."""
         self.messages: dict[int, Sent] = {}
         """Sent messages by object identity; the simulated network does not copy them."""
@@ -109,7 +110,7 @@ class CausalRecorder(Observer):
 
     def events(self, timeline: Iterable[Record] = ()) -> Iterator[Event]:
         """Yield the nodes' events, unordered, except for the kills that the timeline already has."""
-        kills = {(record["at_s"], record["node"]) for record in timeline if record["event"] == "kill"}
+        kills = {(kill.at_s, kill.node) for kill in select(timeline, Killed)}
         for at_s, node in self._crashes:
             if (at_s, node) not in kills:
                 yield event_of({"event": "stop", "at_s": at_s, "node": node})

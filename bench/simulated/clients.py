@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from bench.core.cluster import NoSuchNodeError
+from bench.core.errors import NoSuchNodeError
 from bench.core.operations import Operation
 from bench.core.workload import ClientState, OpGenerator, Rate
 from bench.simulated.world import VirtualWorld

@@ -19,8 +19,8 @@ from typing import Any, NamedTuple
 import msgspec
 
 from bench.simulated.engine import Engine
+from faults.active import ActiveFaults
 from faults.links import CLIENT, UP, Link, LinkState, Mode, client_links, peer_links
-from faults.network import LinkFaults
 from node.raft.messages import AnyMessage
 from node.server import ConnectionChanged, Origin, PeerUnreachable
 
@@ -43,8 +43,6 @@ NEGLIGIBLE_DELAY_MS = 20
 LOSSY_CUTS = (Mode.BLACKHOLE, Mode.REFUSE)
 
 Receive = Callable[[Any], None]
-OnChange = Callable[[str, tuple[Link, ...], str, int | None, Collection[str]], None]
-"""Arguments: action, links, detail, `FaultEvent.attempted`, and the nodes whose client connections broke."""
 
 
 class Envelope(msgspec.Struct, frozen=True, gc=False):
@@ -258,23 +256,25 @@ class SimulatedLink:
             resend(item)
 
 
-class SimulatedNetwork(LinkFaults):
-    """The simulated `faults.network.NetworkFaults`, which also supports noise."""
+class SimulatedNetwork:
+    """All links, kept in the state of their active `faults`."""
 
     def __init__(
         self,
         engine: Engine,
         nodes: Iterable[str],
-        on_change: OnChange,
+        on_change: Callable[[Collection[str]], None],
         bounds: Bounds | None = None,
     ) -> None:
-        """Create all links. `bounds` limits the peer links, which are unbounded by default."""
+        """Create all links. `bounds` limits the peer links, which are unbounded by default.
+
+        After each change of faults, `on_change` gets the nodes whose client connections it broke.
+        """
         names = tuple(nodes)
         self._engine = engine
         self._on_change = on_change
         links = (*client_links(names), *peer_links(names))
-        super().__init__(links, self._count)
-        self._broken: list[Link] = []
+        self.faults = ActiveFaults(links, UP, self._enforce)
         self.links = {
             link: SimulatedLink(
                 engine, link, engine.random(f"network/{link}"), bounds if link.source != CLIENT else None
@@ -300,9 +300,6 @@ class SimulatedNetwork(LinkFaults):
             for link in self.from_node[source].values():
                 link.notify_sender = receive
 
-    def state(self) -> Mapping[Link, LinkState]:
-        return {link: simulated.state for link, simulated in self.links.items()}
-
     def disconnect(self, node: str) -> None:
         """Reset every connection to `node`, dropping the messages in flight."""
         for link, simulated in self.links.items():
@@ -321,24 +318,17 @@ class SimulatedNetwork(LinkFaults):
             (simulated.settled_s for link, simulated in self.links.items() if link.source != CLIENT), default=0.0
         )
 
-    def _enforce(self, links: tuple[Link, ...]) -> None:
-        clients = [link for link in links if link.source == CLIENT]
-        self._broken = [
-            link for link in clients if _closes_connections(self.links[link].state.cut, self._wanted[link].cut)
-        ]
-        for link in links:
-            wanted = self._wanted[link]
+    def _enforce(self, previous: Mapping[Link, LinkState]) -> None:
+        broken = []
+        for link, former in previous.items():
+            wanted = self.faults.states[link]
             if link.source == CLIENT:
                 self.links[link].set_state(replace(wanted, loss=0.0, reordering=0.0))
                 self.responses[link.target].set_state(LinkState(cut=wanted.cut))
+                broken += [link.target] if _closes_connections(former.cut, wanted.cut) else []
             else:
                 self.links[link].set_state(wanted)
-
-    def _changed(self, action: str, links: tuple[Link, ...], detail: str, attempted: int | None) -> None:
-        self._on_change(action, links, detail, attempted, [link.target for link in self._broken if link in links])
-
-    def _count(self, links: Collection[Link]) -> dict[Link, int]:
-        return {link: self.links[link].attempted for link in links if link.source != CLIENT}
+        self._on_change(broken)
 
 
 def _closes_connections(former: Mode | None, wanted: Mode | None) -> bool:
@@ -367,7 +357,3 @@ def initial_address(node: str) -> str:
 def client_address(address: str) -> str:
     """Return the HTTP address that belongs to a Raft address."""
     return f"clients.{address}"
-
-
-def format_links(links: Collection[Link]) -> str:
-    return ",".join(map(str, links))

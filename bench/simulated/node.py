@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from bench.core.evidence import Record
+from bench.core.evidence import TraceRecord
 from bench.simulated import requests
 from bench.simulated.clock import DriftingClock
 from bench.simulated.disk import Content, Save, SimulatedDisk
@@ -111,7 +111,7 @@ class SimulatedNode:
         self.started = False
         self.at_next_fsync: Callable[[], None] | None = None
         """A callback to run during the next fsync, unless cleared first."""
-        self.records: list[Record] = []
+        self.records: list[TraceRecord] = []
         """The node's trace."""
         self._http_random = world.engine.random(f"http/{name}").random
         self._http: SimulatedHttpServer | None = None

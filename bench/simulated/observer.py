@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from bench.core.evidence import Record
+from bench.core.evidence import TraceRecord
 from bench.simulated.clock import DriftingClock
 from bench.simulated.requests import ClientCall, Replied
 from node.machine.kv import KeyValueStore, Result
@@ -61,7 +61,7 @@ class Observer:
     def compacted(self, name: str, first_kept: int, trailing_logs: int, at_s: float) -> None:
         """Handle the deletion of entries before `first_kept`. `trailing_logs` is the node's retention setting."""
 
-    def traced(self, name: str, record: Record, at_s: float) -> None:
+    def traced(self, name: str, record: TraceRecord, at_s: float) -> None:
         """Handle a new trace record."""
 
     def leased(self, name: str, lease: Leased, at_s: float) -> None:

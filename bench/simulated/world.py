@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from bench.core.history import History
 from bench.core.operations import Join, Operation, Request, Response, with_changes
 from bench.simulated import requests
-from bench.simulated.environment import Environment, OnEvent
+from bench.simulated.environment import Environment
 from bench.simulated.network import initial_address
 from bench.simulated.node import SimulatedNode
 from bench.simulated.observer import Observer
@@ -30,11 +30,10 @@ class VirtualWorld(Environment):
         *,
         settings: WorldSettings | None = None,
         observer: Observer | None = None,
-        on_event: OnEvent | None = None,
         history: History | None = None,
     ) -> None:
         names = tuple(names)
-        super().__init__(seed, names, settings or WorldSettings(), observer or Observer(), on_event)
+        super().__init__(seed, names, settings or WorldSettings(), observer or Observer())
         self.history = history or History()
         self.nodes = {name: SimulatedNode(name, self) for name in names}
         receivers = {name: node.receive for name, node in self.nodes.items()}

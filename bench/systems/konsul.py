@@ -10,8 +10,8 @@ from pathlib import Path
 import requests
 
 from bench.core.case import Plan, Settings
-from bench.core.cluster import NodeStatus
 from bench.core.operations import Request, Response
+from bench.core.status import NodeStatus
 from bench.systems import forkserver
 from bench.systems.http_request import HttpRequest, as_bytes
 from bench.systems.konsul_http import STATUS, UNREADABLE, StatusBody, build_request, parse_response, redirect_target

@@ -12,7 +12,7 @@ from urllib.parse import quote, urlencode, urlsplit
 
 import msgspec
 
-from bench.core.cluster import UnsupportedError
+from bench.core.errors import UnsupportedError
 from bench.core.operations import Join, Leave, Outcome, Request, Response, TakeSnapshot, Transfer
 from bench.systems.http_request import HttpRequest
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Put, SetAll, WriteRequest

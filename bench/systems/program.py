@@ -16,9 +16,6 @@ import threading
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-import msgspec
-
-from bench.core.evidence import LAUNCHED
 from bench.systems.log_files import LogFiles
 from bench.systems.protocol import NodePlan
 from faults.links import Address
@@ -65,7 +62,6 @@ class ProgramProcess:
         self.name, self._stream = node.name, stream
         self._listeners = tuple(node.dial.values())
         self._sent = SentBytesCounter(self._listeners)
-        self._trace, self._zero_s = node.trace, node.zero_s
         self._log(f"runs as: {shlex.join(argv)}")
         interceptor = SyscallInterceptor(node.dial, node.data)
         for path in synced:
@@ -75,17 +71,9 @@ class ProgramProcess:
         self.process: ManagedProcess = launch_program(
             argv, env=env or {}, output=pipe_path, name=node.name, interceptor=interceptor, folder=folder
         )
-        self._record_launch()
         self._exited = threading.Event()
         self._reader = threading.Thread(target=self._forward_output, name=f"log-of-{node.name}", daemon=True)
         self._reader.start()
-
-    def _record_launch(self) -> None:
-        """Write the launch event, which the checkers need, since the program writes no trace itself."""
-        now_s = time.monotonic()
-        with self._trace.open("ab") as trace:
-            record = {"event": LAUNCHED, "at_s": now_s - self._zero_s, "node": self.name, "monotonic_s": now_s}
-            trace.write(msgspec.json.encode(record) + b"\n")
 
     def dump_stacks(self) -> None:
         """Do nothing: there is no general way to dump a program's stacks without killing it."""

@@ -15,8 +15,8 @@ from typing import Protocol
 
 from bench.checkers.logs import LogPatterns
 from bench.core.case import Plan
-from bench.core.cluster import NodeStatus
 from bench.core.operations import Request, Response
+from bench.core.status import NodeStatus
 from faults import processes
 from faults.go_build import Progress
 from faults.links import Address
@@ -103,7 +103,7 @@ class System(abc.ABC):
 
     @abc.abstractmethod
     def why_unsupported(self, need: str) -> str | None:
-        """Return why live nodes lack `need` (see `bench.core.cluster.NEEDS`), or None if they support it."""
+        """Return why live nodes lack `need` (see `bench.core.capabilities`), or None if they support it."""
 
     # Processes
 

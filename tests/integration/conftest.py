@@ -12,7 +12,7 @@ from bench.live.ports import Ports
 from bench.monitoring.prometheus import find_prometheus
 from faults import syscall_probe
 from faults.errors import UserError
-from faults.toxiproxy import find_server
+from faults.install import find_server
 from tests.integration.browser import started, tab_of
 from tests.integration.shell import Shell
 

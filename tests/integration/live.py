@@ -11,7 +11,7 @@ from pathlib import Path
 import psutil
 
 from bench.core.case import Plan
-from bench.live.cluster import LiveCluster
+from bench.live.backend import LiveCluster
 from bench.runs import store
 from bench.runs.manifest import Manifest, RunKind
 from bench.systems import find_system

@@ -10,8 +10,10 @@ from rich.console import Console
 
 from bench.commands.replay import print_run
 from bench.core.case import Case, Settings
+from bench.core.faults import Crash, Cut, Delay, Fault, FullDisk, MessageFaults, Pause
 from bench.core.operations import Join
-from bench.core.schedule import AnyFault, Ask, Clients, Crash, Cut, Delay, FullDisk, Noise, Pause, Schedule, Write
+from bench.core.schedule import Admin, AnyAction, Clients, Schedule, Write
+from bench.core.timeline import FaultBegan, FaultEnded
 from bench.core.verdict import Verdict, Visibility
 from bench.report.terminal import explain
 from bench.runs import case_file
@@ -24,7 +26,7 @@ NODES = ("n1", "n2", "n3", "n4")
 FAULTS = (
     Clients(at_s=0, for_s=4.5, number=4),
     Crash(at_s=0, for_s=0.7, node="n3"),
-    Ask(at_s=0.8, for_s=3, node="leader", what=Join("n4")),
+    Admin(at_s=0.8, for_s=3, node="leader", request=Join("n4")),
     Cut(at_s=1.5, for_s=1, sources=("leader",)),
     Pause(at_s=2, for_s=0.6, node="follower"),
     FullDisk(at_s=2.8, for_s=0.8, node="n2"),
@@ -32,7 +34,7 @@ FAULTS = (
 )
 
 
-def case_of(*faults: AnyFault, length_s: float, flaw: str | None = None) -> Case:
+def case_of(*faults: AnyAction, length_s: float, flaw: str | None = None) -> Case:
     schedule = Schedule(nodes=NODES, members=NODES[:3], length_s=length_s, faults=faults)
     return Case(schedule=schedule, settings=Settings().with_profile("low-latency"), flaw=flaw)
 
@@ -49,16 +51,10 @@ def test_faults_start_in_order_and_all_end(world: str, tmp_path: Path) -> None:
     run = run_from_file(case, world, tmp_path)
     assert run.verdict is Verdict.VALID, explain(run.stored)
     evidence = read(run.folder).evidence()
-    events = [
-        (record["event"], record["fault"]) for record in evidence.timeline if record["event"] in ("begins", "over")
-    ]
-    assert [fault["fault"] for event, fault in events if event == "begins"] == [
-        type(fault).__name__ for fault in FAULTS
-    ]
-    assert sorted(str(fault) for event, fault in events if event == "over") == sorted(
-        str(fault) for event, fault in events if event == "begins"
-    )
-    over_s = next(record["at_s"] for record in evidence.timeline if record["event"] == "over")
+    began, ended = list(evidence.records(FaultBegan)), list(evidence.records(FaultEnded))
+    assert [record.fault for record in began] == [fault for fault in FAULTS if isinstance(fault, Fault)]
+    assert sorted((it.number, it.targets) for it in ended) == [(it.number, it.targets) for it in began]
+    over_s = ended[0].at_s
     started_s = next(record["at_s"] for record in evidence.traces["n3"] if record["event"] == "start")
     assert started_s >= over_s, "n3 started before its initial crash ended"
     assert any("n4" in record.get("voters", ()) for record in evidence.traces["n1"]), "n4 did not join"
@@ -76,11 +72,11 @@ def test_seeded_bug_in_case_file_is_detected(world: str, tmp_path: Path) -> None
 
 
 def test_live_run_drops_and_reports_unsupported_faults(toxiproxy: Path, tmp_path: Path) -> None:
-    case = case_of(Clients(at_s=0, for_s=1, number=1), Noise(at_s=0.2, for_s=0.5, loss=0.5), length_s=1)
+    case = case_of(Clients(at_s=0, for_s=1, number=1), MessageFaults(at_s=0.2, for_s=0.5, loss=0.5), length_s=1)
     run = run_from_file(case, "live", tmp_path)
     assert run.verdict is Verdict.VALID, explain(run.stored)
     (left_out,) = run.findings[0].details
-    assert "messages are lost (50%)" in left_out
+    assert "50% lost" in left_out
     stored = case_file.load(run.folder / CASE)
     assert stored.schedule.faults == case.schedule.faults[:1], "the stored case omits the dropped fault"
 

@@ -21,6 +21,7 @@ from click.testing import CliRunner
 
 from bench.cli import cli
 from bench.core.operations import Outcome
+from bench.core.timeline import Killed
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until
 from bench.runs.store import RunState, StoredRun, read
@@ -182,7 +183,7 @@ def test_client_commands_use_client_links_and_are_recorded(up: Terminal) -> None
 
 
 def test_full_disk_stops_node_until_restart(up: Terminal) -> None:
-    victim = up.run("disk", "follower", "full").stdout.split()[3]
+    victim = up.run("disk", "follower", "full").stdout.split()[0]
     leader = up.run("status", "--leader").stdout.strip()
     url = next(row["http"] for row in up.status()["nodes"] if row["node"] == leader)
 
@@ -200,8 +201,8 @@ def test_full_disk_stops_node_until_restart(up: Terminal) -> None:
 
 @pytest.mark.usefixtures("interceptor")
 def test_disk_can_be_slow_or_fail_or_kill_during_fsync(up: Terminal) -> None:
-    victim = up.run("disk", "follower", "slow", "20ms").stdout.split()[3]
-    assert up.run("status").stdout.endswith(f"\n{victim} fsyncs 20 ms slower\n")
+    victim = up.run("disk", "follower", "slow", "20ms").stdout.split()[0]
+    assert up.run("status").stdout.endswith(f"\n{victim} is slowed by 20 ms per fsync\n")
     assert up.run("disk", victim, "slow", "0s").stdout == f"the disk of {victim} is fast again\n"
 
     def row() -> dict[str, Any]:
@@ -213,11 +214,11 @@ def test_disk_can_be_slow_or_fail_or_kill_during_fsync(up: Terminal) -> None:
 
     for command in (["disk", victim, "fail"], ["kill", victim, "--during-fsync"]):
         assert up.run(*command).returncode == 0
-        assert row()["resource_faults"]
+        assert row()["faults"]
         wait_until(stopped, f"{victim} has stopped")
-        assert row()["resource_faults"] == []
+        assert row()["faults"] == []
         assert up.run("restart", victim).returncode == 0
-        assert (row()["state"], row()["resource_faults"]) == ("running", [])
+        assert (row()["state"], row()["faults"]) == ("running", [])
 
 
 def test_node_restarts_on_older_or_partial_data(up: Terminal) -> None:
@@ -253,7 +254,7 @@ def test_faults_are_injected_and_healed_from_another_terminal(up: Terminal) -> N
     killed = done.stdout.split()[0]
     assert {row["node"]: row["state"] for row in up.status()["nodes"]}[killed] == "down"
     again = up.run("kill", killed)
-    assert (again.returncode, f"cannot kill {killed}: it is down" in again.stderr) == (2, True)
+    assert (again.returncode, f"{killed} is down; start it with: restart" in again.stderr) == (2, True)
     up.run("restart", killed)
     up.run("pause", killed)
     assert {row["node"]: row["state"] for row in up.status()["nodes"]}[killed] == "paused"
@@ -262,7 +263,7 @@ def test_faults_are_injected_and_healed_from_another_terminal(up: Terminal) -> N
     assert up.status()["links"] == {"n1->n2": "200ms±20ms", "n2->n1": "200ms±20ms"}
     assert up.run("delay", "n1", "n2", "20ms").returncode == 0
     back_to_clients = up.run("cut", "n1", "client", "--one-way")
-    assert (back_to_clients.returncode, "cut client n1" in back_to_clients.stderr) == (2, True)
+    assert (back_to_clients.returncode, "links lead from client" in back_to_clients.stderr) == (2, True)
     assert up.run("cut", "n1", "n2", "--one-way", "--mode", "hold").returncode == 0
     assert up.run("cut", "client", "n3", "--mode", "refuse").returncode == 0
     lines = up.run("heal", "n1", "n2", "--only", "delay").stdout.splitlines()
@@ -384,7 +385,7 @@ def test_signal_stops_cluster_and_stores_run(terminal: Terminal, number: str, me
         os.killpg(bench.pid, signal.Signals[f"SIG{number}"])
         *_, why, stored = bench.communicate(timeout=60)[0].splitlines()
     assert (bench.returncode, why) == (0, message)
-    assert [record["event"] for record in terminal.stored_run().evidence().timeline][-3:] == ["kill"] * 3
+    assert [type(record) for record in terminal.stored_run().evidence().timeline][-3:] == [Killed] * 3
     assert stored.startswith(f"its run is kept in {terminal.stored_run().folder} (")
     assert terminal.stored_run().state is RunState.ENDED
     wait_until(lambda: not survivors(processes), f"{survivors(processes)} are gone")
@@ -467,7 +468,7 @@ def test_only_one_concurrent_up_gets_a_name(terminal: Terminal) -> None:
         (["heal", "n1", "n1"], "there is no link from n1 to itself"),
         (["heal", "n1", "n2", "--only", "cuts"], "'cuts'"),
         (["delay", "n1", "n2", "fast"], "not a duration"),
-        (["resume", "n1"], "cannot resume n1: it is running"),
+        (["resume", "n1"], "cannot resume: n1 is not paused"),
         (["resume"], "no node is paused"),
         (["logs", "n9"], "there is no node n9"),
         (["get", "k", "--node", "n9"], "there is no node n9"),

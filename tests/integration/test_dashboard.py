@@ -19,6 +19,7 @@ from tests.integration.browser import errors
 from tests.integration.test_commands import Terminal, terminal_in, with_cluster
 
 NONE: dict[str, str] = {}
+CUT = {"fault": "Cut", "sources": ["n1"], "targets": ["n3"]}
 
 
 @pytest.fixture(scope="module")
@@ -115,9 +116,9 @@ def test_dragging_a_node_isolates_and_rejoins_it(page: Page) -> None:
 def test_split_form_partitions_and_log_filters_by_source(page: Page) -> None:
     page.find("#split input").send_keys("n1,n2 n3\n")
     page.until(lambda: status()["groups"] == [["n1", "n2"], ["n3"]], "n3 is alone")
-    Select(page.find("#source")).select_by_visible_text("bench")
-    page.until(lambda: "cut n1<->n3, n2<->n3" in page.find("#log").text, "the log shows the cut")
-    assert {entry.get_attribute("data-source") for entry in shown(page, "#log li")} == {"bench"}
+    Select(page.find("#source")).select_by_visible_text("links")
+    page.until(lambda: "n1<->n3, n2<->n3 were cut" in page.find("#log").text, "the log shows the cut")
+    assert {entry.get_attribute("data-source") for entry in shown(page, "#log li")} == {"links"}
 
 
 def test_log_scrolls_to_new_lines_until_the_user_scrolls_up(page: Page) -> None:
@@ -126,7 +127,7 @@ def test_log_scrolls_to_new_lines_until_the_user_scrolls_up(page: Page) -> None:
 
     def add_events() -> None:
         before = evaluate("log.children.length")
-        send_command("default", "cut", a="n1", b="n3")
+        send_command("default", "inject", fault=CUT)
         send_command("default", "heal")
         page.until(lambda: evaluate("log.children.length") > before + 1, "the log shows both events")
 
@@ -174,7 +175,7 @@ def test_alert_is_shown_while_it_fires(up: Terminal, browser: Chrome, prometheus
     try:
         page = Page(browser, find("watched").page())
         assert page.find("#prometheus").get_attribute("href") == f"{send_command('watched', 'status')['prometheus']}/"
-        send_command("watched", "kill", node="n1")
+        send_command("watched", "inject", fault={"fault": "Crash", "node": "n1"})
         page.until(lambda: page.find("#alerts").text.startswith("KonsulNoLeader: "), "it fires")
         send_command("watched", "restart", node="n1")
         page.until(lambda: page.find("#alerts").text == "", "it is over")
@@ -200,7 +201,7 @@ def test_ten_open_pages_all_update_and_do_not_block_commands(page: Page) -> None
         page.browser.switch_to.new_window("window")
         page.browser.get(address)
         windows.append(page.browser.current_window_handle)
-    send_command("default", "cut", a="n1", b="n3")
+    send_command("default", "inject", fault=CUT)
     for window in windows:
         page.browser.switch_to.window(window)
         page.until(lambda: page.cut("n1", "n3"), f"{window} shows the cut")

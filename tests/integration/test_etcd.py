@@ -11,14 +11,15 @@ from typing import Any
 import pytest
 
 from bench.checkers.statuses import statuses_are_consistent
+from bench.cluster import Cluster
 from bench.control.commands import Commands
 from bench.core.case import Case, Settings, plan
-from bench.core.cluster import Cluster
-from bench.core.evidence import STATE_DIGEST
+from bench.core.faults import Crash, Cut, FullDisk, Pause, SlowDisk
 from bench.core.operations import Outcome
-from bench.core.schedule import AnyFault, Clients, Crash, Cut, FullDisk, Pause, Schedule, SlowDisk
+from bench.core.schedule import AnyAction, Clients, Schedule
+from bench.core.timeline import StateDigest, select
 from bench.core.verdict import Verdict
-from bench.live.cluster import LiveCluster
+from bench.live.backend import LiveCluster
 from bench.report.terminal import explain
 from bench.runs.runner import run_case, run_scenario
 from bench.scenarios import SCENARIOS
@@ -83,10 +84,10 @@ def test_members_are_compared_at_the_same_revision(cluster: LiveCluster) -> None
     client = cluster.client(cluster.wait_for_leader())
     client.put("k", "v")
     cluster.wait_until_converged()
-    cluster.poll_statuses()
-    held = [record for record in cluster.timeline if record["event"] == STATE_DIGEST]
-    assert {record["node"] for record in held} == set(cluster.nodes)
-    assert len({(record["index"], record["digest"]) for record in held}) == 1
+    cluster.backend.poll_statuses()
+    held = list(select(cluster.timeline, StateDigest))
+    assert {record.node for record in held} == set(cluster.nodes)
+    assert len({(record.index, record.digest) for record in held}) == 1
 
 
 def test_a_member_whose_data_differs_is_detected(tmp_path: Path, toxiproxy: Path) -> None:
@@ -94,12 +95,12 @@ def test_a_member_whose_data_differs_is_detected(tmp_path: Path, toxiproxy: Path
         assert isinstance(cluster, LiveCluster)
         put(cluster, "k", "the original value")
         cluster.wait_until_converged()
-        database = cluster.node_plan(cluster.shut_down("n2")).data / "member/snap/db"
+        database = cluster.backend.node_plan(cluster.shut_down("n2")).data / "member/snap/db"
         database.write_bytes(database.read_bytes().replace(b"the original value", b"the replaced value"))
         cluster.restart("n2")
         put(cluster, "other", "v")
         cluster.wait_until_converged()
-        cluster.poll_statuses()
+        cluster.backend.poll_statuses()
 
     scenario = replace(SCENARIOS["three_nodes"], play=play, checks=(statuses_are_consistent,))
     run = run_scenario(scenario, runs=tmp_path, world="live", system=SYSTEM)
@@ -113,7 +114,7 @@ def test_an_unsupported_admin_request_gives_the_reason(cluster: LiveCluster) -> 
 
 
 def test_clients_do_not_retry_writes(cluster: LiveCluster) -> None:
-    with cluster.workload("register") as load:
+    with cluster.run_clients("register") as load:
         write_more(cluster, load)
     assert {one.request.sequence for one in cluster.history if isinstance(one.request, WriteRequest)} == {0}
 
@@ -126,9 +127,9 @@ def test_scenarios_pass_black_box_checks(name: str, tmp_path: Path, toxiproxy: P
     assert (verdicts["linearizable"], verdicts["traces_follow_raft"]) == (Verdict.VALID, Verdict.SKIPPED)
 
 
-AT_RANDOM: tuple[Callable[[random.Random, dict[str, Any]], AnyFault], ...] = (
+AT_RANDOM: tuple[Callable[[random.Random, dict[str, Any]], AnyAction], ...] = (
     lambda rng, when: Crash(**when, node=rng.choice(NODES)),
-    lambda rng, when: Crash(**when, node=rng.choice(NODES), torn=True),
+    lambda rng, when: Crash(**when, node=rng.choice(NODES), during_fsync=True),
     lambda rng, when: Pause(**when, node=rng.choice(NODES)),
     lambda rng, when: Cut(**when, sources=(rng.choice(NODES),), mode=rng.choice(tuple(Mode))),
     lambda rng, when: Cut(**when, sources=(rng.choice(NODES),), both_ways=False),

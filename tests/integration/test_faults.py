@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import itertools
 import select
 import signal
 import socket
@@ -11,16 +10,23 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from pathlib import Path
+from types import SimpleNamespace
+from typing import cast
 
 import psutil
 import pytest
 
+from bench.cluster.injector import Injector
+from bench.cluster.network import Network
+from bench.core.backend import Backend
+from bench.core.faults import Bandwidth, Cut, Delay
+from bench.core.timeline import FaultBegan, FaultEnded, Record
 from bench.live.ports import Ports
-from faults.links import RESTARTED, Address, Kind, Link, LinkState, Mode, Route
-from faults.network import FaultEvent, ToxiproxyNetwork
+from faults.links import Address, Link, LinkState, Mode, Route
+from faults.network import ToxiproxyNetwork
 from faults.toxiproxy import ToxiproxyError, ToxiproxyServer
 from tests.marks import long_except
 
@@ -28,6 +34,42 @@ LINK = Link("a", "b")
 SILENCE_S = 0.3
 FULL_S = 1.0
 BASE = 21000
+
+
+class ProxiedNetwork(Network):
+    """The network of a cluster that has proxies but no nodes. Its `state` is read back from Toxiproxy."""
+
+    def __init__(self, server: ToxiproxyServer, routes: Collection[Route], *, both_ways: bool = False) -> None:
+        self.timeline: list[Record] = []
+        self.restarts: list[str] = []
+        self.down: list[str] = []
+        self.sent = 0
+        """The number of messages that each link has been given."""
+        self.proxies = ToxiproxyNetwork(server, routes, self.restarts.append, lambda: self.down, both_ways)
+        backend = SimpleNamespace(
+            nodes=("a", "b"),
+            now_s=0.0,
+            link_faults=self.proxies.faults,
+            record=self.timeline.append,
+            require=lambda: None,
+            resolve=str,
+            traffic=lambda links: dict.fromkeys(links, self.sent),
+            traffic_unit="message",
+        )
+        self.injector = Injector(cast("Backend", backend))
+        super().__init__(cast("Backend", backend), self.injector)
+
+    def state(self) -> Mapping[Link, LinkState]:
+        return self.proxies.state()
+
+    def delay(self, links: Collection[Link], latency_ms: int, jitter_ms: int = 0) -> None:
+        self.injector.begin(Delay(links=tuple(links), latency_ms=latency_ms, jitter_ms=jitter_ms))
+
+    def events(self) -> list[str]:
+        """Return each start and end of a fault, such as ``+Cut`` and ``-Cut``."""
+        kinds = {it.number: type(it.fault).__name__ for it in self.timeline if isinstance(it, FaultBegan)}
+        changes = (it for it in self.timeline if isinstance(it, FaultBegan | FaultEnded))
+        return [("+" if isinstance(it, FaultBegan) else "-") + kinds[it.number] for it in changes]
 
 
 class EchoProxy:
@@ -40,15 +82,7 @@ class EchoProxy:
         routes = [self.route, *others]
         self.server = ToxiproxyServer(toxiproxy, ports.first_free(BASE), routes, folder / "toxiproxy.log")
         self.server.start()
-        self.events: list[FaultEvent] = []
-        self.attempted = itertools.count()
-        self.down: list[str] = []
-        self.network = ToxiproxyNetwork(
-            self.server, routes, self.events.append, self._count_attempted, down=lambda: self.down
-        )
-
-    def _count_attempted(self, links: Collection[Link]) -> dict[Link, int]:
-        return {link: next(self.attempted) for link in links}
+        self.network = ProxiedNetwork(self.server, routes)
 
     def _serve(self) -> None:
         while True:
@@ -152,7 +186,7 @@ def test_cut_shows_in_the_state_and_heals_on_exception(proxy: EchoProxy, mode: M
     with pytest.raises(RuntimeError, match="on the way"):
         fail_during_cut()
     assert proxy.network.state() == {LINK: LinkState()}
-    assert [event.action for event in proxy.events] == ["cut", "heal"]
+    assert proxy.network.events() == ["+Cut", "-Cut"]
 
 
 @pytest.mark.parametrize("mode", list(Mode))
@@ -162,7 +196,7 @@ def test_cut_affects_one_direction_of_a_shared_connection(
     """b responds on a connection that a opened. Cutting b -> a must not affect a -> b."""
     back = Route(Link("b", "a"), ports.first_free(BASE + 50), Address("127.0.0.1", 9))
     with contextlib.closing(EchoProxy(toxiproxy, tmp_path, ports, back)) as proxy:
-        network = ToxiproxyNetwork(proxy.server, [proxy.route, back], proxy.events.append, both_ways=True)
+        network = ProxiedNetwork(proxy.server, [proxy.route, back], both_ways=True)
         with proxy.connect() as connection:
             assert echoes(connection)
             with network.cutting([back.link], mode):
@@ -189,30 +223,31 @@ def test_a_link_heals_while_another_stays_faulty(mode: Mode, toxiproxy: Path, tm
 
 def test_heal_reports_messages_attempted_during_the_fault(proxy: EchoProxy) -> None:
     """Healing a healthy link reports nothing."""
-    proxy.network.heal()
-    proxy.network.cut([LINK], Mode.HOLD)
-    proxy.network.delay([LINK], 10)
-    for _ in range(5):
-        next(proxy.attempted)
-    proxy.network.heal()
-    assert proxy.events[-1].links == (LINK,)
-    attempted = [(event.action, event.attempted) for event in proxy.events]
-    assert attempted == [("cut", None), ("delay", None), ("heal", 6)]
+    network = proxy.network
+    network.heal()
+    network.sent += 1
+    network.cut([LINK], Mode.HOLD)
+    network.sent += 2
+    network.delay([LINK], 10)
+    network.sent += 4
+    network.heal()
+    assert network.events() == ["+Cut", "+Delay", "-Cut", "-Delay"]
+    ended = [(it.targets, it.hits) for it in network.timeline if isinstance(it, FaultEnded)]
+    assert ended == [((LINK,), (6, "message")), ((LINK,), (4, "message"))]
 
 
 def test_attempted_messages_can_be_counted_during_a_fault(proxy: EchoProxy) -> None:
-    assert proxy.network.affected_counts() == {}
+    assert proxy.network.injector.hits([LINK]) == 0
     proxy.network.cut([LINK], Mode.HOLD)
-    for _ in range(5):
-        next(proxy.attempted)
-    assert proxy.network.affected_counts([LINK]) == {LINK: 6}
+    proxy.network.sent += 6
+    assert proxy.network.injector.hits([LINK]) == 6
     proxy.network.heal()
-    assert proxy.network.affected_counts() == {}
+    assert proxy.network.injector.hits([LINK]) == 0
 
 
 def test_faults_of_different_kinds_combine(proxy: EchoProxy) -> None:
     proxy.network.delay([LINK], 30, 5)
-    proxy.network.limit([LINK], 64)
+    proxy.network.injector.begin(Bandwidth(links=(LINK,), rate_kib_s=64))
     proxy.network.cut([LINK], Mode.HOLD)
     assert str(proxy.network.state()[LINK]) == "cut (hold), 30ms±5ms, 64 KiB/s"
     proxy.network.heal()
@@ -229,12 +264,12 @@ def test_repeated_command_replaces_and_block_adds(proxy: EchoProxy) -> None:
 
 def test_block_exit_does_nothing_after_heal(proxy: EchoProxy) -> None:
     with proxy.network.cutting([LINK]), proxy.network.limited([LINK], 64):
-        proxy.network.heal([LINK], Kind.CUT)
+        proxy.network.heal([LINK], Cut)
         assert proxy.network.state() == {LINK: LinkState(rate_kib_s=64)}
         proxy.network.heal([LINK])
         proxy.network.delay([LINK], 20)
     assert proxy.network.state() == {LINK: LinkState(latency_ms=20)}
-    assert [event.action for event in proxy.events] == ["cut", "limit", "end", "heal", "delay"]
+    assert proxy.network.events() == ["+Cut", "+Bandwidth", "-Cut", "-Bandwidth", "+Delay"]
 
 
 @pytest.fixture(scope="module")
@@ -245,7 +280,7 @@ def shared(toxiproxy: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterato
         yield exits.enter_context(contextlib.closing(EchoProxy(toxiproxy, tmp_path_factory.mktemp("pairs"), ports)))
 
 
-Begin = Callable[[ToxiproxyNetwork], AbstractContextManager[None]]
+Begin = Callable[[Network], AbstractContextManager[object]]
 
 FAULTS: dict[str, tuple[Begin, LinkState]] = {
     Mode.BLACKHOLE: (lambda network: network.cutting([LINK], Mode.BLACKHOLE), LinkState(cut=Mode.BLACKHOLE)),
@@ -334,7 +369,7 @@ def test_delayed_and_held_link_heals_without_a_restart(proxy: EchoProxy) -> None
         connection.sendall(bytes(256 * 1024))
         proxy.network.heal()
         assert connection.recv(1) == b"\0"
-    assert RESTARTED not in {event.action for event in proxy.events}
+    assert proxy.network.restarts == []
 
 
 CHUNKS = 6
@@ -348,7 +383,7 @@ def test_delayed_link_can_refuse_and_heal_with_data_in_flight(
     back = Route(Link("b", "a"), ports.first_free(BASE + 50), Address("127.0.0.1", 9))
     with contextlib.closing(EchoProxy(toxiproxy, tmp_path, ports, back)) as proxy, proxy.connect() as connection:
         links = [LINK, back.link]
-        network = ToxiproxyNetwork(proxy.server, [proxy.route, back], proxy.events.append, both_ways=both_ways)
+        network = ProxiedNetwork(proxy.server, [proxy.route, back], both_ways=both_ways)
         with network.delayed(links, 2000):
             connection.settimeout(0.1)
             for _ in range(CHUNKS):
@@ -357,7 +392,7 @@ def test_delayed_link_can_refuse_and_heal_with_data_in_flight(
                     connection.recv(1)
             network.cut(links, Mode.REFUSE)
         network.heal()
-        assert [event.action for event in proxy.events] == ["delay", "cut", "end", "heal"]
+        assert (network.events(), network.restarts) == (["+Delay", "+Cut", "-Delay", "-Cut"], [])
         with proxy.connect() as again:
             assert echoes(again)
 
@@ -371,10 +406,8 @@ def test_delay_can_change_after_the_receiver_dies(
     node = socket.create_server(("127.0.0.1", 0))
     route = Route(LINK, ports.first_free(BASE), Address("127.0.0.1", node.getsockname()[1]))
     server = ToxiproxyServer(toxiproxy, ports.first_free(BASE), [route], tmp_path / "toxiproxy.log")
-    events: list[FaultEvent] = []
     server.start()
-    down: list[str] = []
-    network = ToxiproxyNetwork(server, [route], events.append, down=lambda: down)
+    network = ProxiedNetwork(server, [route])
     network.delay([LINK], faults.latency_ms)
     with socket.create_connection(route.listen) as connection:
         accepted, _ = node.accept()
@@ -384,22 +417,22 @@ def test_delay_can_change_after_the_receiver_dies(
         accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, b"\1\0\0\0\0\0\0\0")
         accepted.close()
         node.close()
-        down.append("b")
+        network.down.append("b")
         if noticed:
-            network.sync_with_nodes()
+            network.proxies.sync_with_nodes()
         assert network.state() == {LINK: faults}
         network.delay([LINK], 5)
         network.heal()
     server.stop()
-    assert [event.action for event in events if event.action == RESTARTED] == []
+    assert network.restarts == []
 
 
 @pytest.mark.parametrize("faults", [LinkState(), LinkState(latency_ms=1), LinkState(cut=Mode.REFUSE)], ids=str)
 def test_link_refuses_while_its_node_is_down_and_keeps_its_faults(proxy: EchoProxy, faults: LinkState) -> None:
     with proxy.connect() as connection, contextlib.ExitStack() as active:
         assert echoes(connection)
-        proxy.down.append("b")
-        proxy.network.sync_with_nodes()
+        proxy.network.down.append("b")
+        proxy.network.proxies.sync_with_nodes()
         assert connection.recv(1) == b""
         if faults.latency_ms:
             proxy.network.delay([LINK], faults.latency_ms)
@@ -408,8 +441,8 @@ def test_link_refuses_while_its_node_is_down_and_keeps_its_faults(proxy: EchoPro
         assert proxy.network.state() == {LINK: faults}, "a node that is down is not a link fault"
         with pytest.raises(ConnectionRefusedError):
             proxy.connect()
-        proxy.down.clear()
-        proxy.network.sync_with_nodes()
+        proxy.network.down.clear()
+        proxy.network.proxies.sync_with_nodes()
         assert proxy.network.state() == {LINK: faults}
     with proxy.connect() as connection:
         assert echoes(connection)
@@ -419,12 +452,12 @@ def test_link_refuses_until_the_started_node_listens(toxiproxy: Path, tmp_path: 
     starting = Route(Link("a", "c"), ports.first_free(BASE + 50), ports.first_free(BASE + 50))
     with contextlib.closing(EchoProxy(toxiproxy, tmp_path, ports, starting)) as proxy:
         for down in (["c"], []):
-            proxy.down[:] = down
-            proxy.network.sync_with_nodes()
+            proxy.network.down[:] = down
+            proxy.network.proxies.sync_with_nodes()
             with pytest.raises(ConnectionRefusedError):
                 socket.create_connection(starting.listen)
         with socket.create_server(starting.upstream) as node:
-            proxy.network.sync_with_nodes()
+            proxy.network.proxies.sync_with_nodes()
             with socket.create_connection(starting.listen), node.accept()[0]:
                 pass
 
@@ -433,8 +466,8 @@ def test_link_refuses_until_the_started_node_listens(toxiproxy: Path, tmp_path: 
 @pytest.mark.parametrize("first", ["the cut", "the death"])
 def test_silent_cut_hides_that_the_node_is_down(proxy: EchoProxy, mode: Mode, first: str) -> None:
     def die() -> None:
-        proxy.down.append("b")
-        proxy.network.sync_with_nodes()
+        proxy.network.down.append("b")
+        proxy.network.proxies.sync_with_nodes()
 
     if first == "the death":
         die()
@@ -446,8 +479,8 @@ def test_silent_cut_hides_that_the_node_is_down(proxy: EchoProxy, mode: Mode, fi
             connection.settimeout(SILENCE_S)
             with pytest.raises(TimeoutError):
                 connection.recv(1)
-        proxy.down.clear()
-        proxy.network.sync_with_nodes()
+        proxy.network.down.clear()
+        proxy.network.proxies.sync_with_nodes()
         late = proxy.connect()
         late.sendall(b"?")
         late.settimeout(SILENCE_S)
@@ -459,11 +492,11 @@ def test_silent_cut_hides_that_the_node_is_down(proxy: EchoProxy, mode: Mode, fi
         assert late.recv(1) == (b"?" if mode is Mode.HOLD else b"")
     with proxy.connect() as connection:
         assert echoes(connection)
-    assert RESTARTED not in {event.action for event in proxy.events}
+    assert proxy.network.restarts == []
 
 
 def test_unknown_node_error_lists_the_known_nodes(proxy: EchoProxy) -> None:
-    with pytest.raises(ValueError, match="choose from b, client"):
+    with pytest.raises(ValueError, match="there is no link a->z; links lead from client or a node to another of a, b"):
         proxy.network.cut([Link("a", "z")])
 
 
@@ -552,7 +585,7 @@ def test_data_held_for_a_closed_connection_does_not_block_healing(
         reader.close()
         proxy.network.heal()
         assert connection.recv(4) == b"late"
-        assert [event.action for event in proxy.events] == ["cut", "heal"]
+        assert (proxy.network.events(), proxy.network.restarts) == (["+Cut", "-Cut"], [])
 
 
 def test_two_servers_are_independent(proxy: EchoProxy, toxiproxy: Path, tmp_path: Path, ports: Ports) -> None:

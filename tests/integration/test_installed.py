@@ -75,7 +75,7 @@ def test_a_module_named_like_one_of_the_bench_fails_only_the_tests_with_a_cluste
     (tmp_path / file).write_text("MINE = 1")
     name = file.partition("/")[0].removesuffix(".py")
     (tmp_path / "test_it.py").write_text(OWN_MODULE.format(name=name, packages=PACKAGES))
-    (tmp_path / "test_steps.py").write_text("import bench.simulated.cluster\ndef test_it(cluster): pass")
+    (tmp_path / "test_steps.py").write_text("import bench.simulated.backend\ndef test_it(cluster): pass")
     options = ("--disable-plugin-autoload", "--continue-on-collection-errors", "--cluster-seeds=1")
     output = run(tmp_path, ROOT, "-m", "pytest", "-p", "raft_bench.plugin", *options).stdout
     assert "1 passed, 2 errors" in output, output

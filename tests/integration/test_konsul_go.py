@@ -10,7 +10,7 @@ import pytest
 from bench.core.case import plan
 from bench.core.operations import Outcome
 from bench.core.verdict import Verdict
-from bench.live.cluster import LiveCluster
+from bench.live.backend import LiveCluster
 from bench.report.terminal import explain
 from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS

@@ -15,15 +15,16 @@ from bench.control.commands import Commands
 from bench.core.case import Plan
 from bench.core.evidence import Evidence
 from bench.core.operations import Join, Outcome
+from bench.core.timeline import Bypassed, FaultEnded, select
 from bench.core.verdict import Finding, Verdict
-from bench.live.cluster import LiveCluster
+from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.scenarios.steps import transfer_leadership, write
 from bench.systems.konsul import KonsulSystem
 from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan
 from faults import cuts
-from faults.links import BYPASS, Link, Mode
+from faults.links import Link, Mode
 from tests.integration.live import unopened
 
 PLAN = Plan(nodes=("ada", "bo", "cy"), members=("ada", "bo", "cy"))
@@ -57,7 +58,7 @@ def test_cut_isolates_a_member_that_rejoined_under_another_host_name(
 ) -> None:
     """Regression: links matched only one spelling of the address, so the node bypassed the cut."""
     victim = follower_of(cluster)
-    rejoin = Join(victim, f"{host}:{cluster.node_plan(victim).raft.port}")
+    rejoin = Join(victim, f"{host}:{cluster.backend.node_plan(victim).raft.port}")
     others = [node for node in cluster.nodes if node != victim]
     assert cluster.client(cluster.wait_for_leader()).call(rejoin).outcome is Outcome.OK
     cluster.wait_until_converged()
@@ -69,13 +70,13 @@ def test_cut_isolates_a_member_that_rejoined_under_another_host_name(
     cluster.wait_until_converged()
     assert applied(cluster, victim) > before
     assert check_coverage(cluster).verdict is Verdict.VALID, cluster.timeline
-    assert [record for record in cluster.timeline if record["event"] == BYPASS] == []
+    assert list(select(cluster.timeline, Bypassed)) == []
 
 
 def test_join_at_an_address_without_a_link_is_rejected(cluster: LiveCluster) -> None:
     """This includes the client port, which is reachable but has no link between nodes."""
     victim = follower_of(cluster)
-    for port in (cluster.node_plan(victim).http.port, 9):
+    for port in (cluster.backend.node_plan(victim).http.port, 9):
         refused = cluster.client(cluster.wait_for_leader()).call(Join(victim, f"localhost:{port}"))
         assert (refused.outcome, refused.reason) == (Outcome.FAILED, "unreachable")
 
@@ -97,7 +98,7 @@ class BypassingSystem(KonsulSystem):
 @pytest.fixture
 def bypassing(tmp_path: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
     with unopened(PLAN, tmp_path, toxiproxy) as live:
-        live.system = BypassingSystem("cy")
+        live.backend.system = BypassingSystem("cy")
         with live:
             yield live
 
@@ -117,12 +118,12 @@ def test_bypass_of_a_cut_is_reported_and_makes_the_verdict_unknown(bypassing: Li
         assert commands.status()["links"]["cy->bo"] == "cut (blackhole), bypassed"
         assert commands.status()["links"]["ada->bo"] == "cut (blackhole)"
         assert commands.heal("cy", "bo")["bypassed"] == ["cy->bo"]
-    bo = bypassing.node_plan("bo").raft
-    bypasses = [record for record in bypassing.timeline if record["event"] == BYPASS and record["links"] == "cy->bo"]
-    assert [record["detail"].partition(" to ")[2] for record in bypasses] == [str(bo)]
+    bo = bypassing.backend.node_plan("bo").raft
+    bypasses = [record for record in select(bypassing.timeline, Bypassed) if record.link == Link("cy", "bo")]
+    assert [record.detail.partition(" to ")[2] for record in bypasses] == [str(bo)]
     finding = check_coverage(bypassing)
     assert finding.verdict is Verdict.UNKNOWN
-    assert bypasses[0]["detail"] in finding.reason
+    assert bypasses[0].detail in finding.reason
 
 
 @pytest.mark.parametrize("end", ["heal", "kill", "kill the other", "stop", "down"])
@@ -140,7 +141,7 @@ def test_bypass_is_detected_on_heal_or_node_exit(bypassing: LiveCluster, end: st
     ends[end]()
 
     def recorded() -> bool:
-        return any(record["links"] == "cy->bo" for record in bypassing.timeline if record["event"] == BYPASS)
+        return any(record.link == Link("cy", "bo") for record in select(bypassing.timeline, Bypassed))
 
     # A heal scans in the background; stopping a node scans first.
     assert wait_until(recorded, "the bypass is recorded") if end == "heal" else recorded()
@@ -151,5 +152,5 @@ def test_bypassing_messages_do_not_count_as_affected_by_the_fault(bypassing: Liv
     make_leader(bypassing, "cy")
     with bypassing.network.cutting([Link("cy", "bo")]):
         write(bypassing, "heard", among=["cy", "ada"])
-    (healed,) = [record["attempted"] for record in bypassing.timeline if record["event"] == "heal"]
-    assert healed == 0
+    (healed,) = select(bypassing.timeline, FaultEnded)
+    assert healed.hits == (0, "message")

@@ -17,12 +17,14 @@ import pytest
 
 from bench.checkers import leadership_transfer_is_prompt, no_bench_failure
 from bench.core.case import Plan, plan
-from bench.core.cluster import DidNotStartError, NoSuchNodeError, UnsupportedError, WaitTimeoutError
+from bench.core.errors import DidNotStartError, NoSuchNodeError, UnsupportedError, WaitTimeoutError
 from bench.core.evidence import Evidence
+from bench.core.faults import ClockDrift, Crash, FailedFsync, FullDisk, Pause
 from bench.core.operations import Operation, Outcome
+from bench.core.timeline import BenchFailed, Exited, FaultBegan, FaultEnded, Killed, UnsyncedDataLost, select
 from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator
-from bench.live.cluster import LiveCluster
+from bench.live.backend import LiveCluster
 from bench.scenarios.steps import read_back, write
 from bench.systems.protocol import NodePlan
 from bench.workloads.key_value.durability import acknowledged_writes_survive
@@ -30,8 +32,7 @@ from bench.workloads.key_value.generators import distinct_writes
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults import syscall_probe
 from faults.errors import UserError
-from faults.links import CLIENT, RESTARTED, UP, Address, Link, peer_links
-from faults.nodes import NodeKind, NodeState
+from faults.links import CLIENT, UP, Address, Link, peer_links
 from faults.processes import launch
 from faults.toxiproxy import ToxiproxyError
 from tests.integration.live import unopened
@@ -52,7 +53,7 @@ def follower_of(cluster: LiveCluster) -> str:
 
 
 def test_killed_and_paused_nodes_do_not_block_the_merged_log(cluster: LiveCluster) -> None:
-    log = cluster.recording.log
+    log = cluster.backend.recording.log
     for _ in range(2):
         leader = cluster.wait_for_leader()
         elections = log.read_text().count("Leader in term")
@@ -70,10 +71,10 @@ def _has_new_election(log: Path, elections: int) -> bool:
 
 
 def test_each_node_has_its_own_process_and_files(cluster: LiveCluster) -> None:
-    pids = {cluster.pid(node) for node in cluster.nodes}
+    pids = {cluster.backend.processes[node].pid for node in cluster.nodes}
     assert len(pids) == 3
     for node in cluster.nodes:
-        files = {path.name for path in cluster.node_plan(node).folder.iterdir()}
+        files = {path.name for path in cluster.backend.node_plan(node).folder.iterdir()}
         assert {"data", "node.log", "stdout.log", "trace.jsonl"} <= files
 
 
@@ -93,8 +94,8 @@ def test_message_counts_survive_kill_and_pause_of_the_sender(cluster: LiveCluste
             silence(writer)
     with cluster.network.cutting([Link(CLIENT, target)]):
         cluster.resume(writer)
-    heals = [record for record in cluster.recording.evidence().timeline if record["event"] == "heal"]
-    restarted, paused, of_clients = (record["attempted"] for record in heals)
+    heals = cluster.backend.recording.evidence().records(FaultEnded)
+    restarted, paused, of_clients = (record.hits.amount for record in heals if record.hits is not None)
     assert min(restarted, paused) > 0
     assert of_clients == 0, "clients' operations are in the history, not here"
 
@@ -111,12 +112,13 @@ def test_wiped_node_catches_up(cluster: LiveCluster) -> None:
 def test_state_distinguishes_paused_from_down(cluster: LiveCluster) -> None:
     cluster.pause("n2")
     cluster.kill("n3")
-    assert [cluster.state(node) for node in cluster.nodes] == ["running", "paused", "down"]
+    assert [cluster.backend.processes[node].state for node in cluster.nodes] == ["running", "paused", "down"]
     with pytest.raises(NoSuchNodeError, match="n3 is down"):
         cluster.pause("n3")
     cluster.resume("n2")
-    events = [(record["event"], record["node"]) for record in cluster.timeline]
-    assert events == [("pause", "n2"), ("kill", "n3"), ("resume", "n2")]
+    assert [record.fault for record in select(cluster.timeline, FaultBegan)] == [Pause("n2"), Crash("n3")]
+    assert [record.node for record in select(cluster.timeline, Killed)] == ["n3"]
+    assert [record.targets for record in select(cluster.timeline, FaultEnded)] == [("n2",)]
 
 
 def test_wait_timeout_reports_the_condition_and_node_states(cluster: LiveCluster) -> None:
@@ -146,7 +148,7 @@ def test_nodes_use_planned_names_and_a_spare_waits_to_join(tmp_path: Path, toxip
         assert cluster.wait_until(lambda: cluster.status("C_3"), "a status").members == ()
         assert cluster.client(leader).join("C_3").outcome is Outcome.OK
         addresses = cluster.wait_until(lambda: cluster.status(leader), "a status").addresses
-        assert addresses == {node: cluster.address(node) for node in planned.nodes}
+        assert addresses == {node: cluster.backend.address(node) for node in planned.nodes}
 
 
 def test_start_failure_includes_the_node_output(tmp_path: Path, toxiproxy: Path) -> None:
@@ -159,20 +161,20 @@ def test_start_failure_includes_the_node_output(tmp_path: Path, toxiproxy: Path)
         ),
     ):
         cluster.__enter__()
-    assert cluster.pid("n1") is None
+    assert cluster.backend.processes["n1"].pid is None
 
 
 def test_node_logs_its_seeded_bug(tmp_path: Path, toxiproxy: Path) -> None:
     with unopened(plan(1, flaw="forget_vote"), tmp_path, toxiproxy) as cluster, cluster:
         write(cluster, "k")
-    assert "breaks a rule of Raft on purpose" in cluster.recording.log.read_text()
+    assert "breaks a rule of Raft on purpose" in cluster.backend.recording.log.read_text()
 
 
 def test_unsupported_faults_are_rejected_with_a_reason(tmp_path: Path, toxiproxy: Path) -> None:
     with unopened(plan(1), tmp_path, toxiproxy) as cluster:
         with pytest.raises(UnsupportedError, match="have one monotonic clock"):
-            cluster.set_clock_rate("n1", 2)
-        for need in ("clocks", "noise", "moves"):
+            cluster.begin(ClockDrift("n1", 2))
+        for need in ("clock_drift", "message_faults", "moves"):
             assert cluster.why_unsupported(need)
         for need in ("full_disk", "memory_limit", "snapshot_files", "flaws", "join", "batches", "identity"):
             assert cluster.why_unsupported(need) is None
@@ -189,132 +191,129 @@ def test_without_the_interceptor_only_features_that_need_it_are_rejected(
     with unopened(plan(1, system="konsul@intercepted"), tmp_path / "led", toxiproxy) as cluster:
         with pytest.raises(UserError, match=r"the kernel is too old; use konsul"), cluster:
             pytest.fail("it has started")
-        assert cluster.pid("n1") is None
+        assert cluster.backend.processes["n1"].pid is None
 
 
 # Node faults
 
 
-FULL = NodeState(disk_full=True)
-
-
 def test_node_restarts_when_its_full_disk_heals(cluster: LiveCluster) -> None:
     node = follower_of(cluster)
-    with cluster.writing():
-        with cluster.node_faults.injected(node, NodeKind.FULL_DISK, FULL):
-            cluster.wait_until(lambda: cluster.state(node) == "down", f"{node} stops because its disk is full")
-            with cluster.node_faults.injected(node, NodeKind.PAUSE, NodeState(paused=True)):
-                assert cluster.state(node) == "down"
+    with cluster.run_clients():
+        with cluster.inject(FullDisk(node)):
+            cluster.wait_until(
+                lambda: cluster.backend.processes[node].state == "down", f"{node} stops because its disk is full"
+            )
+            with cluster.inject(Pause(node)):
+                assert cluster.backend.processes[node].state == "down"
         cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
     cluster.wait_until_converged()
-    assert [(r["node"], r["exit_code"]) for r in cluster.timeline if r["event"] == "died"] == [(node, 1)]
-    assert cluster.violation is None
+    assert exits(cluster) == [(node, 1)]
+    assert cluster.backend.violation is None
 
 
 def test_node_that_exits_after_its_full_disk_healed_is_restarted(
     cluster: LiveCluster,
 ) -> None:
     node = cluster.wait_for_leader()
-    with cluster.node_faults.injected(node, NodeKind.FULL_DISK, FULL):
+    with cluster.inject(FullDisk(node)):
         assert cluster.client(node).put("k", "v").outcome is not Outcome.OK
     back = "it has died because its disk was full, and runs again"
-    cluster.wait_until(lambda: ("died", node) in ended(cluster) and cluster.is_running(node), back)
+    cluster.wait_until(lambda: node in dict(exits(cluster)) and cluster.is_running(node), back)
     cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
-    assert cluster.violation is None
+    assert cluster.backend.violation is None
 
 
-def ended(cluster: LiveCluster) -> list[tuple[str, str]]:
-    """Return (event, node) for each crash and kill."""
-    return [(record["event"], record["node"]) for record in cluster.timeline if record["event"] in ("died", "kill")]
+def exits(cluster: LiveCluster) -> list[tuple[str, int | None]]:
+    """Return the node and status of each exit that the bench did not cause."""
+    return [(record.node, record.exit_code) for record in select(cluster.timeline, Exited)]
 
 
 def test_crash_is_a_violation_even_after_a_restart(cluster: LiveCluster) -> None:
     node = follower_of(cluster)
-    pid = cluster.pid(node)
+    pid = cluster.backend.processes[node].pid
     assert pid is not None
     os.kill(pid, signal.SIGABRT)
-    cluster.wait_until(lambda: cluster.state(node) == "down", f"{node} is dead")
-    assert cluster.violation is None, "the crash has not been detected yet"
+    cluster.wait_until(lambda: cluster.backend.processes[node].state == "down", f"{node} is dead")
+    assert cluster.backend.violation is None, "the crash has not been detected yet"
     cluster.restart(node)
-    assert str(cluster.violation) == f"no_node_crashes: {node} exited unexpectedly with status -6"
+    assert str(cluster.backend.violation) == f"no_node_crashes: {node} exited unexpectedly with status -6"
 
 
 def test_idle_node_survives_a_full_disk(cluster: LiveCluster) -> None:
     node = follower_of(cluster)
     cluster.wait_until_converged()
-    before = cluster.pid(node)
-    with cluster.node_faults.injected(node, NodeKind.FULL_DISK, FULL):
+    before = cluster.backend.processes[node].pid
+    with cluster.inject(FullDisk(node)):
         pass
     write(cluster, "k")
     cluster.wait_until_converged()
-    assert cluster.pid(node) == before
+    assert cluster.backend.processes[node].pid == before
 
 
 @pytest.mark.usefixtures("interceptor")
 def test_node_killed_during_fsync_stays_down_until_healed(cluster: LiveCluster) -> None:
     node = follower_of(cluster)
-    with cluster.writing():
-        with cluster.killed_during_fsync(node):
-            cluster.wait_until(lambda: cluster.state(node) == "down", f"{node} dies during its next fsync")
-            with cluster.node_faults.injected(node, NodeKind.PAUSE, NodeState(paused=True)):
+    with cluster.run_clients():
+        with cluster.inject(Crash(node, during_fsync=True)):
+            cluster.wait_until(
+                lambda: cluster.backend.processes[node].state == "down", f"{node} dies during its next fsync"
+            )
+            with cluster.inject(Pause(node)):
                 pass
-            assert cluster.state(node) == "down"
+            assert cluster.backend.processes[node].state == "down"
         cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
     cluster.wait_until_converged()
-    assert cluster.violation is None
+    assert cluster.backend.violation is None
 
 
 @pytest.mark.usefixtures("interceptor")
 def test_healing_cancels_a_pending_kill_during_fsync(cluster: LiveCluster) -> None:
     node = follower_of(cluster)
     cluster.wait_until_converged()
-    before = cluster.pid(node)
-    with cluster.killed_during_fsync(node):
+    before = cluster.backend.processes[node].pid
+    with cluster.inject(Crash(node, during_fsync=True)):
         pass
     write(cluster, "k")
     cluster.wait_until_converged()
-    assert cluster.pid(node) == before
+    assert cluster.backend.processes[node].pid == before
 
 
 @pytest.mark.usefixtures("interceptor")
 def test_node_started_on_a_failing_disk_stops_at_its_first_fsync(cluster: LiveCluster) -> None:
     node = follower_of(cluster)
-    with ExitStack() as failing, cluster.writing():
-        with cluster.node_faults.injected(node, NodeKind.DOWN, NodeState(down=True)):
-            failing.enter_context(
-                cluster.node_faults.injected(node, NodeKind.FAILED_FSYNC, NodeState(fsync_fails=True))
-            )
-        cluster.wait_until(lambda: cluster.state(node) == "down", f"{node} stops")
+    with ExitStack() as failing, cluster.run_clients():
+        with cluster.inject(Crash(node)):
+            failing.enter_context(cluster.inject(FailedFsync(node)))
+        cluster.wait_until(lambda: cluster.backend.processes[node].state == "down", f"{node} stops")
     cluster.restart(node)
     cluster.wait_until_converged()
-    assert cluster.violation is None
+    assert cluster.backend.violation is None
 
 
 @pytest.mark.usefixtures("interceptor")
 def test_acknowledged_writes_survive_power_loss_on_all_nodes(cluster: LiveCluster) -> None:
-    with cluster.writing() as load:
+    with cluster.run_clients() as load:
         cluster.wait_until(lambda: load.acknowledged() > 20, "some writes")
-        lost = cluster.cut_power(cluster.nodes)
-        assert set(lost) == set(cluster.nodes)
-        for node in cluster.nodes:
-            cluster.node_faults.heal(node, [NodeKind.DOWN])
+        cluster.power_off(cluster.nodes)
+        assert {record.node for record in select(cluster.timeline, UnsyncedDataLost)} == set(cluster.nodes)
+        cluster.restart_killed()
         cluster.wait_for_leader()
     cluster.wait_until_converged()
     read_back(cluster)
-    assert acknowledged_writes_survive(cluster.recording.evidence()).verdict is Verdict.VALID
+    assert acknowledged_writes_survive(cluster.backend.recording.evidence()).verdict is Verdict.VALID
 
 
 def test_down_and_paused_node_starts_when_both_faults_heal(cluster: LiveCluster) -> None:
-    faults = cluster.node_faults
     for first_over in ("the crash", "the pause"):
         with ExitStack() as crash, ExitStack() as pause:
-            pause.enter_context(faults.injected("n3", NodeKind.PAUSE, NodeState(paused=True)))
-            assert cluster.state("n3") == "paused"
-            crash.enter_context(faults.injected("n3", NodeKind.DOWN, NodeState(down=True)))
-            assert cluster.state("n3") == "down"
+            pause.enter_context(cluster.inject(Pause("n3")))
+            assert cluster.backend.processes["n3"].state == "paused"
+            crash.enter_context(cluster.inject(Crash("n3")))
+            assert cluster.backend.processes["n3"].state == "down"
             (crash if first_over == "the crash" else pause).close()
-            assert cluster.state("n3") == "down"
-        assert cluster.state("n3") == "running"
+            assert cluster.backend.processes["n3"].state == "down"
+        assert cluster.backend.processes["n3"].state == "running"
         cluster.wait_until(partial(cluster.caught_up, "n3"), "n3 has caught up")
 
 
@@ -322,7 +321,7 @@ def test_node_that_dies_while_being_paused_restarts_on_heal(
     cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = follower_of(cluster)
-    pid = cluster.pid(node)
+    pid = cluster.backend.processes[node].pid
     assert pid is not None
 
     def dies(_: NodePlan) -> None:
@@ -330,19 +329,19 @@ def test_node_that_dies_while_being_paused_restarts_on_heal(
         os.kill(pid, signal.SIGKILL)
 
     with monkeypatch.context() as patch:
-        patch.setattr(cluster.system, "messages_sent", dies)
-        with cluster.node_faults.injected(node, NodeKind.PAUSE, NodeState(paused=True)):
-            assert cluster.state(node) == "down"
+        patch.setattr(cluster.backend.system, "messages_sent", dies)
+        with cluster.inject(Pause(node)):
+            assert cluster.backend.processes[node].state == "down"
     cluster.wait_until_converged()
     assert cluster.is_running(node)
 
 
 def test_cluster_forms_when_the_bootstrap_node_starts_last(tmp_path: Path, toxiproxy: Path) -> None:
     with unopened(plan(3, profile="low-latency"), tmp_path, toxiproxy) as cluster, cluster.opened():
-        with cluster.node_faults.injected("n1", NodeKind.DOWN, NodeState(down=True)):
+        with cluster.inject(Crash("n1")):
             for node in cluster.nodes:
-                cluster.start(node)
-            assert [cluster.state(node) for node in cluster.nodes] == ["down", "running", "running"]
+                cluster.backend.start(node)
+            assert [cluster.backend.processes[node].state for node in cluster.nodes] == ["down", "running", "running"]
             assert cluster.wait_until(lambda: cluster.status("n2"), "a status").members == ()
         write(cluster, "k")
 
@@ -354,11 +353,11 @@ def test_operation_is_recorded_before_its_response(cluster: LiveCluster) -> None
     """The history must include pending operations even if the bench is killed."""
     leader = cluster.wait_for_leader()
     cluster.pause(leader)
-    workers = cluster.workers([distinct_writes(0, 0)], cluster.nodes)
+    workers = cluster.backend.workers([distinct_writes(0, 0)], cluster.nodes)
     workers.start(at_once=True)
 
     def written() -> list[Operation]:
-        return [op for op in cluster.recording.evidence().history if op.node == leader]
+        return [op for op in cluster.backend.recording.evidence().history if op.node == leader]
 
     (pending,) = cluster.wait_until(written, "the operation is recorded")
     assert (pending.request, pending.outcome) == (Put("w0-0-0", "0-0"), Outcome.UNKNOWN)
@@ -383,7 +382,7 @@ def test_every_read_mode_returns_the_written_value(cluster: LiveCluster) -> None
 
 def test_client_retries_until_there_is_a_leader(cluster: LiveCluster) -> None:
     cluster.kill(cluster.wait_for_leader())
-    with cluster.working([distinct_writes(0, 0)], ["leader"]) as workers:
+    with cluster.run_clients([distinct_writes(0, 0)], nodes=["leader"]) as workers:
         cluster.wait_until(lambda: workers.acknowledged() > 3, "a leader is found, and takes writes")
 
 
@@ -392,7 +391,7 @@ def test_generator_error_is_raised_in_the_waiting_thread(cluster: LiveCluster) -
         yield Get("k")
         raise ValueError("a bug in the generator")
 
-    with pytest.raises(ValueError, match="a bug in the generator"), cluster.working([broken()]) as workers:
+    with pytest.raises(ValueError, match="a bug in the generator"), cluster.run_clients([broken()]) as workers:
         cluster.wait_until(lambda: workers.idle, "its end")
 
 
@@ -430,18 +429,18 @@ def test_leftover_clients_and_faults_end_with_the_cluster(tmp_path: Path, toxipr
     with unopened(plan(2), tmp_path, toxiproxy) as cluster, ExitStack() as pause, ExitStack() as cut:
         with cluster:
             leader = cluster.wait_for_leader()
-            workers = cluster.workers([distinct_writes(0, 0)], [leader])
+            workers = cluster.backend.workers([distinct_writes(0, 0)], [leader])
             workers.start()
             client = cluster.client(leader)
             client.put("k", "v")
             cluster.wait_until(workers.acknowledged, "a write")
             cut.enter_context(cluster.network.isolated("n2"))
-            pause.enter_context(cluster.node_faults.injected("n2", NodeKind.PAUSE, NodeState(paused=True)))
-            ours = {tuple(cluster.node_plan(node).client) for node in cluster.nodes}
+            pause.enter_context(cluster.inject(Pause("n2")))
+            ours = {tuple(cluster.backend.node_plan(node).client) for node in cluster.nodes}
         assert workers.idle
         assert [thread for thread in set(threading.enumerate()) - threads if thread.name.startswith("client-")] == []
         assert {remote for _, remote in connections() - earlier} & ours == set()
-        for late in (lambda: client.put("late", "1"), lambda: cluster.start("n1")):
+        for late in (lambda: client.put("late", "1"), lambda: cluster.backend.start("n1")):
             with pytest.raises(UnsupportedError, match="has been stopped"):
                 late()
         with pytest.raises(UnsupportedError, match="has been stopped"):
@@ -464,18 +463,20 @@ def test_a_suspended_toxiproxy_makes_the_run_unknown(cluster: LiveCluster) -> No
 def test_dead_toxiproxy_is_restarted_and_reported_without_a_link_change(cluster: LiveCluster) -> None:
     (server,) = (child for child in psutil.Process().children(recursive=True) if "toxiproxy" in child.name())
     server.kill()
-    cluster.wait_until(lambda: cluster.warnings, "the bench has noticed")
-    restarts = [record for record in cluster.timeline if record["event"] == RESTARTED]
-    assert len(restarts) == len(cluster.warnings) == 1
-    assert cluster.warnings[0] in cluster.recording.log.read_text()
+    cluster.wait_until(lambda: cluster.backend.warnings, "the bench has noticed")
+    restarts = [
+        record for record in select(cluster.timeline, BenchFailed) if "Toxiproxy was restarted" in record.detail
+    ]
+    assert len(restarts) == len(cluster.backend.warnings) == 1
+    assert cluster.backend.warnings[0] in cluster.backend.recording.log.read_text()
     assert no_bench_failure(Evidence((), {}, tuple(cluster.timeline))).verdict is Verdict.UNKNOWN
 
 
 @pytest.mark.parametrize("end", ["kill", "stop", "die"])
 def test_links_to_a_node_refuse_connections_until_it_listens_again(cluster: LiveCluster, end: str) -> None:
     victim, leader = follower_of(cluster), cluster.wait_for_leader()
-    node_plan = cluster.node_plan(victim)
-    listeners = [node_plan.client, cluster.node_plan(leader).dial[node_plan.raft]]
+    node_plan = cluster.backend.node_plan(victim)
+    listeners = [node_plan.client, cluster.backend.node_plan(leader).dial[node_plan.raft]]
 
     def refuses(listener: Address) -> bool:
         try:
@@ -485,7 +486,7 @@ def test_links_to_a_node_refuse_connections_until_it_listens_again(cluster: Live
         return False
 
     if end == "die":
-        pid = cluster.pid(victim)
+        pid = cluster.backend.processes[victim].pid
         assert pid is not None
         os.kill(pid, signal.SIGKILL)
         cluster.wait_until(lambda: all(map(refuses, listeners)), "its links refuse")
@@ -504,13 +505,13 @@ def test_a_leader_keeps_its_links_until_it_has_handed_over(cluster: LiveCluster)
         cluster.wait_until_converged()
         cluster.shut_down(leader)
         cluster.wait_for_leader()
-    assert leadership_transfer_is_prompt(cluster.recording.evidence()).verdict is Verdict.VALID
+    assert leadership_transfer_is_prompt(cluster.backend.recording.evidence()).verdict is Verdict.VALID
 
 
 def test_restart_raises_if_the_node_refuses_to_start(cluster: LiveCluster) -> None:
     victim = follower_of(cluster)
     cluster.kill(victim)
-    for file in cluster.node_plan(victim).data.glob("raft.db*"):
+    for file in cluster.backend.node_plan(victim).data.glob("raft.db*"):
         file.write_bytes(b"no database")
     with pytest.raises(DidNotStartError, match=f"{victim} did not start; last output: konsul: .*raft.db is damaged"):
         cluster.restart(victim)
@@ -529,13 +530,13 @@ def test_stolen_port_is_a_bench_failure_not_a_node_crash(cluster: LiveCluster) -
     victim = follower_of(cluster)
     cluster.kill(victim)
     with (
-        socket.create_server(cluster.node_plan(victim).http),
+        socket.create_server(cluster.backend.node_plan(victim).http),
         pytest.raises(DidNotStartError, match="cannot listen on"),
     ):
         cluster.restart(victim)
     cluster.restart(victim)
     cluster.wait_until_converged()
-    assert cluster.violation is None
+    assert cluster.backend.violation is None
     finding = no_bench_failure(Evidence((), {}, tuple(cluster.timeline)))
     assert (finding.verdict, f"(pid {os.getpid()})" in finding.reason) == (Verdict.UNKNOWN, True)
     assert "cannot listen on" in "".join(finding.details)

@@ -18,7 +18,7 @@ import pytest
 import requests
 
 from bench.core.case import plan
-from bench.live.cluster import LiveCluster
+from bench.live.backend import LiveCluster
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until
 from bench.monitoring.files import CONFIGURATION, FILES, contents, faster, write
@@ -69,8 +69,8 @@ def cluster(tmp_path_factory: pytest.TempPathFactory, toxiproxy: Path, prometheu
 
 
 def prometheus_of(cluster: LiveCluster) -> Prometheus:
-    assert cluster.prometheus is not None
-    return cluster.prometheus
+    assert cluster.backend.prometheus is not None
+    return cluster.backend.prometheus
 
 
 def run_query(cluster: LiveCluster, query: str) -> dict[str, float]:
@@ -84,7 +84,7 @@ def run_query(cluster: LiveCluster, query: str) -> dict[str, float]:
 
 
 def test_metrics_pass_promtool_except_for_one_konsul_name(promtool: str, cluster: LiveCluster) -> None:
-    stdin = requests.get(f"http://{cluster.node_plan('n1').http}/metrics", timeout=10).content
+    stdin = requests.get(f"http://{cluster.backend.node_plan('n1').http}/metrics", timeout=10).content
     result = run_promtool(promtool, "check", "metrics", stdin=stdin)
     warnings = (result.stdout + result.stderr).decode().splitlines()
     assert warnings == ['konsul_raft_peers_total non-counter metrics should not have "_total" suffix']
@@ -102,7 +102,7 @@ def panels() -> dict[str, list[str]]:
 def elections(cluster: LiveCluster) -> float:
     """Count the elections in the node logs since the first scrape."""
     before = "sum(min_over_time(ceil(konsul_raft_leader_changes_total / 2)[1h:15s]))"
-    return cluster.recording.log.read_text().count("Leader in term") - run_query(cluster, before).get("", 0)
+    return cluster.backend.recording.log.read_text().count("Leader in term") - run_query(cluster, before).get("", 0)
 
 
 def expected_panels(cluster: LiveCluster) -> dict[str, list[dict[str, float]]]:
@@ -172,11 +172,11 @@ def test_prometheus_exit_is_reported_and_the_cluster_keeps_running(cluster: Live
         child for child in psutil.Process().children(recursive=True) if child.name() == find_prometheus().name
     )
     process.kill()
-    cluster.wait_until(lambda: cluster.warnings, "the bench has noticed")
-    assert "monitoring stopped: Prometheus exited" in cluster.warnings[-1]
+    cluster.wait_until(lambda: cluster.backend.warnings, "the bench has noticed")
+    assert "monitoring stopped: Prometheus exited" in cluster.backend.warnings[-1]
     with pytest.raises(UserError, match="exited with status"):
         prometheus_of(cluster).fires("KonsulNoLeader")
-    with cluster.writing() as load:
+    with cluster.run_clients() as load:
         write_more(cluster, load)
 
 

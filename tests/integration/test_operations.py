@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 import requests
 
+from bench.cluster import Cluster
 from bench.core.case import plan
-from bench.core.cluster import Cluster
+from bench.core.faults import ClockJump, Shutdown
 from bench.runs.runner import run_scenario
 from bench.scenarios import Scenario
 from faults import wall_clock
@@ -58,11 +59,11 @@ def test_clock_offsets_add_up_survive_restarts_and_end(system: str, tmp_path: Pa
         pytest.skip(reason)
     with unopened(plan(2, system=system), tmp_path / "runs", toxiproxy) as cluster, cluster:
         cluster.pause("n1")
-        with cluster.clock_offset("n1", hours=2):
-            assert cluster.state("n1") == "paused"
+        with cluster.inject(ClockJump("n1", 2 * 3600)):
+            assert cluster.backend.processes["n1"].state == "paused"
             cluster.resume("n1")
             assert (hours_off(cluster, "n1"), hours_off(cluster, "n2")) == ({2}, {0})
-            with cluster.clock_offset("n1", days=-1):
+            with cluster.inject(ClockJump("n1", -24 * 3600)):
                 cluster.restart("n1")
                 assert hours_off(cluster, "n1") == {-22}
         assert hours_off(cluster, "n1") == {0}
@@ -75,7 +76,7 @@ def test_nodes_run_their_versions(
     planned = plan(2, system=",".join(f"{system}@v={version}" for version in listed))
     with unopened(planned, tmp_path / "runs", toxiproxy) as cluster, cluster:
         assert [query(cluster, node)["version"] for node in cluster.nodes] == initial
-        with cluster.stopped("n1"):
+        with cluster.inject(Shutdown("n1")):
             cluster.set_version("n1")
         cluster.wait_until_converged()
         assert query(cluster, "n1")["version"] == "2"
@@ -89,4 +90,4 @@ def test_a_panic_in_a_log_is_a_violation(system: str, tmp_path: Path) -> None:
 
     scenario = Scenario(name="panic", family="panic", description="nothing happens", play=play, nodes=1)
     run = run_scenario(scenario, runs=tmp_path / "runs", world="live", system=system)
-    assert (run.verdict, run.decisive.reason) == ("INVALID", "n1 logged: panic: oh")
+    assert (run.verdict, run.decisive.reason.partition(";")[0]) == ("INVALID", "n1 logged: panic: oh")

@@ -14,13 +14,16 @@ import psutil
 import pytest
 import requests
 
+from bench.cluster import Cluster
+from bench.cluster.recovery import Recovery
 from bench.commands.ci_output import reasons
 from bench.control.commands import Commands
-from bench.core import cluster
 from bench.core.case import Case, Settings, plan
-from bench.core.cluster import Cluster, DidNotStartError, ViolationError, WaitTimeoutError
+from bench.core.errors import DidNotStartError, ViolationError, WaitTimeoutError
+from bench.core.faults import Crash, FullDisk, PowerLoss
 from bench.core.operations import Operation, Outcome
-from bench.core.schedule import Clients, Crash, PowerLoss, Schedule, Write
+from bench.core.schedule import Clients, Schedule, Write
+from bench.core.timeline import LoggedError, select
 from bench.core.verdict import Verdict, Visibility, first_violation
 from bench.report.run_view import view_of
 from bench.report.terminal import explain
@@ -160,9 +163,9 @@ def web_servers(folder: Path, line_7: str = "") -> str:
 def test_files_and_actions_of_a_description(tmp_path: Path, toxiproxy: Path) -> None:
     planned = plan(2, system=web_servers(tmp_path), settings=Settings(patience=0.4))
     with unopened(planned, tmp_path / "runs", toxiproxy) as found, found:
-        n1, n2 = (found.node_plan(node).data for node in found.nodes)
+        n1, n2 = (found.backend.node_plan(node).data for node in found.nodes)
         assert [(data / "initialised").exists() for data in (n1, n2)] == [True, False]
-        found.power_off(["n2"])
+        found.power_loss(["n2"])
         found.restart("n2")
         assert found.wait_for_leader() == "n2"
         assert requests.get(f"http://{found.client_address('n2')}/members", timeout=10).text == "n1\nn2"
@@ -177,7 +180,7 @@ def test_files_and_actions_of_a_description(tmp_path: Path, toxiproxy: Path) -> 
 
 def test_a_cut_covers_every_port(tmp_path: Path, toxiproxy: Path) -> None:
     with unopened(plan(2, system=web_servers(tmp_path)), tmp_path / "runs", toxiproxy) as found, found:
-        n1, n2 = map(found.node_plan, found.nodes)
+        n1, n2 = map(found.backend.node_plan, found.nodes)
         urls = [f"http://{n1.dial[address]}" for address in (n2.ports["gossip"], n2.http, n2.client)]
         assert all(requests.get(url, timeout=10).ok for url in urls)
         with found.network.isolated("n1", Mode.REFUSE):
@@ -267,7 +270,7 @@ def test_a_failed_start_gives_the_reason_and_leaves_no_process(
     words: str,
 ) -> None:
     if error is WaitTimeoutError:
-        monkeypatch.setattr(cluster, "UP_DEADLINE_S", 4.0)
+        monkeypatch.setattr("bench.core.backend.UP_DEADLINE_S", 4.0)
     typed = typed.replace("mydb", "sh")
     planned = plan(2, system=command_system_name(typed))
     with unopened(planned, here, toxiproxy) as found, pytest.raises(error, match=f"(?s){words}"), found:
@@ -291,7 +294,7 @@ def test_nothing_starts_without_the_syscall_interceptor(
 def test_a_node_that_ignores_sigterm_is_killed(here: Path, toxiproxy: Path) -> None:
     with unopened(plan(1, system=command_system_name("sh stubborn.sh", "up")), here, toxiproxy) as found, found:
         assert found.shut_down("n1") == "n1"
-        assert found.state("n1") == "down"
+        assert found.backend.processes["n1"].state == "down"
     assert left_behind() == []
 
 
@@ -299,14 +302,15 @@ def test_last_output_without_a_newline_is_logged(here: Path, toxiproxy: Path) ->
     (here / "abrupt.sh").write_text("printf 'up\\nlast words'; exec sleep 60")
     with unopened(plan(1, system=command_system_name("sh abrupt.sh", "up")), here, toxiproxy) as found, found:
         found.kill("n1")
-    assert "last words" in found.recording.log.read_text()
+    assert "last words" in found.backend.recording.log.read_text()
 
 
 def test_output_is_logged_while_the_disk_is_full(here: Path, toxiproxy: Path) -> None:
     (here / "writer.sh").write_text("echo up; while echo x >> file; do sleep 0.01; done; echo it failed")
     with unopened(plan(1, system=command_system_name("sh writer.sh", "up")), here, toxiproxy) as found, found:
-        found.fill_disk("n1")
-    assert "it failed" in found.recording.log.read_text()
+        found.begin(FullDisk("n1"))
+        found.wait_until(lambda: not found.is_running("n1"), "n1 has exited")
+    assert "it failed" in found.backend.recording.log.read_text()
 
 
 @pytest.mark.parametrize(("pattern", "verdict"), [("call an operator", Verdict.UNKNOWN), ("other", Verdict.INVALID)])
@@ -330,12 +334,12 @@ def test_a_node_with_huge_output_does_not_block_the_start(here: Path, toxiproxy:
     system = command_system_name("{python} chatty.py {client}")
     with unopened(plan(1, system=system), here, toxiproxy) as found, found:
         assert found.is_running("n1")
-    assert found.recording.log.stat().st_size < 10_000_000
+    assert found.backend.recording.log.stat().st_size < 10_000_000
 
 
 @pytest.mark.usefixtures("toxiproxy")
 def test_a_case_is_unknown_if_a_node_never_reports_its_status(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bench.live.cluster.UP_DEADLINE_S", 6.0)
+    monkeypatch.setattr("bench.live.backend.UP_DEADLINE_S", 6.0)
     shutil.copy(TOYS / "register.py", tmp_path)
     system = tmp_path / "wrong.toml"
     system.write_text((TOYS / "register.toml").read_text() + '[leader]\ncommand = "false"\nname = "leader"\n')
@@ -360,22 +364,22 @@ def test_a_port_is_reachable_as_soon_as_it_listens(tmp_path: Path, toxiproxy: Pa
     with unopened(plan(2, system=str(tmp_path)), tmp_path / "runs", toxiproxy) as cluster, cluster:
 
         def errno_of_connect() -> int:
-            with socket.create_connection(cluster.node_plan("n1").http) as dialer:
+            with socket.create_connection(cluster.backend.node_plan("n1").http) as dialer:
                 dialer.sendall(b"?")
                 return dialer.recv(1)[0]
 
         assert errno_of_connect() == errno.ECONNREFUSED
-        with socket.create_server(cluster.node_plan("n2").raft):
+        with socket.create_server(cluster.backend.node_plan("n2").raft):
             assert errno_of_connect() == 0
 
 
 def test_files_of_the_first_start_survive_a_power_loss_of_a_bare_command(here: Path, toxiproxy: Path) -> None:
     (here / "first.sh").write_text('mkdir "$1/sub"; echo 1 | tee "$1/id" > "$1/sub/id"; echo up; exec sleep 60')
     with unopened(plan(1, system=command_system_name("sh first.sh {data}", "up")), here, toxiproxy) as found, found:
-        data = found.node_plan("n1").data
+        data = found.backend.node_plan("n1").data
         (data / "later").write_text("1\n")
-        found.await_started()
-        found.power_off(["n1"])
+        found.backend.await_started()
+        found.power_loss(["n1"])
         assert [(data / name).read_text() for name in ("id", "sub/id", "later")] == ["1\n", "1\n", ""]
 
 
@@ -383,20 +387,20 @@ def test_a_node_that_joins_again_is_read_back_and_must_keep_running(tmp_path: Pa
     with unopened(plan(2, system=web_servers(tmp_path)), tmp_path / "runs", toxiproxy) as found, found:
 
         def crash() -> None:
-            psutil.Process(found.pid("n1")).kill()
+            psutil.Process(found.backend.processes["n1"].pid).kill()
             found.wait_until(lambda: not found.is_running("n1"), "n1 has exited")
 
         client = found.client("n2")
         assert client.leave("n1").ok
         crash()
         assert client.join("n1").ok
-        found.check_all_running()
+        found.backend.check_all_running()
         found.restart("n1")
-        found.read_everywhere(["k"])
+        Recovery(found).read_everywhere(["k"])
         assert "n1" in {operation.node for operation in found.history}
         crash()
         with pytest.raises(ViolationError, match="n1 exited unexpectedly"):
-            found.check_all_running()
+            found.backend.check_all_running()
 
 
 def test_errors_are_found_in_log_files_and_long_lines(tmp_path: Path, toxiproxy: Path) -> None:
@@ -407,8 +411,8 @@ def test_errors_are_found_in_log_files_and_long_lines(tmp_path: Path, toxiproxy:
         echo up; exec sleep 60""")
     with unopened(plan(1, system=str(tmp_path)), tmp_path / "runs[1]", toxiproxy) as found, found:
         found.restart("n1")
-    (error,) = (record for record in found.timeline if record["event"] == "log_error")
-    assert error["line"].endswith("x panic: late")
+    (error,) = select(found.timeline, LoggedError)
+    assert error.line.endswith("x panic: late")
 
 
 # What the system reports
@@ -447,4 +451,4 @@ def test_several_leaders_before_any_fault_keep_the_cluster_from_forming(tmp_path
     )
     with unopened(plan(2, system=system), tmp_path, toxiproxy) as found, found:
         (tmp_path / "sharded").touch()
-        assert "n1, n2 all lead before any fault; if the system is sharded" in next(found.system.form_cluster())
+        assert "n1, n2 all lead before any fault; if the system is sharded" in next(found.backend.system.form_cluster())

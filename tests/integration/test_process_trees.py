@@ -15,6 +15,7 @@ import psutil
 import pytest
 
 from bench.core.case import plan
+from bench.core.faults import Crash
 from bench.live import rlimits
 from bench.live.bypasses import Bypasses
 from bench.live.waiting import wait_until
@@ -194,10 +195,10 @@ def test_kill_during_fsync_ends_all_processes(workdir: Path, toxiproxy: Path, ho
         unopened(plan(1, system=command_system_name("sh start.sh", "saved")), workdir, toxiproxy) as cluster,
         cluster,
     ):
-        folder, log = cluster.node_plan("n1").folder, workdir / "log"
+        folder, log = cluster.backend.node_plan("n1").folder, workdir / "log"
         pid = database(workdir).pid
-        cluster.kill_during_next_fsync("n1")
-        wait_until(lambda: cluster.state("n1") == "down", "n1 is down")
+        cluster.begin(Crash("n1", during_fsync=True))
+        wait_until(lambda: cluster.backend.processes["n1"].state == "down", "n1 is down")
         assert has_exited(pid)
         completed = (folder / "stdout.log").read_text().count("saved")
         assert completed == log.stat().st_size - 1, "the last fsync was reported as done"
@@ -210,8 +211,8 @@ def test_halt_stops_the_young_processes_of_all_nodes(workdir: Path, toxiproxy: P
         unopened(plan(2, system=command_system_name("sh start.sh", "saved")), workdir, toxiproxy) as cluster,
         cluster,
     ):
-        cluster.halt(cluster.nodes)
-        scripts = [psutil.Process(cluster.pid(node)) for node in cluster.nodes]
+        cluster.backend.halt(cluster.nodes)
+        scripts = [psutil.Process(cluster.backend.processes[node].pid) for node in cluster.nodes]
         assert [child.status() for script in scripts for child in script.children()] == [psutil.STATUS_STOPPED] * 2
 
 

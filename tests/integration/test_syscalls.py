@@ -19,7 +19,7 @@ import pytest
 
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until
-from faults.links import Address, Link, Mode, Route
+from faults.links import Address, Link, LinkState, Mode, Route
 from faults.network import ToxiproxyNetwork
 from faults.processes import ManagedProcess, launch_program
 from faults.syscalls import SyscallInterceptor
@@ -232,7 +232,7 @@ def proxied(toxiproxy: Path, tmp_path: Path, ports: Ports) -> Iterator[tuple[Tox
     routes = {link.source: Route(link, ports.first_free(BASE), raft[link.target]) for link in (AB, BA)}
     server = ToxiproxyServer(toxiproxy, ports.first_free(BASE), list(routes.values()), tmp_path / "toxiproxy.log")
     server.start()
-    yield ToxiproxyNetwork(server, list(routes.values()), lambda _: None, lambda links: dict.fromkeys(links, 0)), routes
+    yield ToxiproxyNetwork(server, list(routes.values()), lambda _: None), routes
     server.stop()
 
 
@@ -255,7 +255,7 @@ def test_one_way_cut_blocks_only_its_direction(
             )
         for _ in range(ROUNDS):
             wait_until(received["a"].new_bytes, "a is heard")
-            network.cut([AB], mode)
+            network.faults.add([AB], LinkState(cut=mode))
             sent["a"].new_bytes()
             # On a busy machine, Toxiproxy may still forward earlier bytes after it has confirmed the cut.
             sent["a"].wait_for(20)
@@ -263,7 +263,7 @@ def test_one_way_cut_blocks_only_its_direction(
             sent["a"].wait_for(20)
             wait_until(received["b"].new_bytes, "b is heard")
             assert received["a"].new_bytes() == 0
-            network.heal()
+            network.faults.remove([AB], LinkState(cut=mode))
 
 
 # fsync

@@ -14,7 +14,7 @@ from typing import Any
 import psutil
 import pytest
 
-from bench.core.evidence import SCENARIO_END
+from bench.core.timeline import FaultEnded, Killed, ScenarioEnded
 from bench.core.verdict import Verdict
 from bench.live.waiting import wait_until
 from bench.runs import store
@@ -27,7 +27,7 @@ CONTENT = """
 import threading
 import time
 
-from bench.scenarios import SAFETY, distinct_writes, scenario, write, write_more
+from bench.scenarios import SAFETY, scenario, write, write_more
 
 @scenario(nodes=3, checks=SAFETY)
 def kept(cluster):
@@ -38,14 +38,13 @@ def kept(cluster):
 @scenario(nodes=3, checks=SAFETY, limit_s=1)
 def hangs(cluster):
     "It ends."
-    with cluster.writing() as load, cluster.network.isolated(cluster.wait_for_leader()):
+    with cluster.run_clients() as load, cluster.network.isolated(cluster.wait_for_leader()):
         time.sleep(600)
 
 @scenario(nodes=3, checks=SAFETY)
 def leaves_clients(cluster):
     "They go with their cluster."
-    load = cluster.workers([distinct_writes(0, number) for number in range(3)], cluster.nodes)
-    load.start()
+    load = cluster.start_clients()
     write_more(cluster, load)
     cluster.client("n1").put("k", "v")
 
@@ -59,16 +58,17 @@ def leaves_a_thread(cluster):
 
 KEPT = """
 from bench.scenarios import SAFETY, Cluster, followers, put, scenario
-from faults.nodes import NodeKind, NodeState
+from bench.core.faults import Pause
+from faults.links import Link
 
 @scenario(nodes=3, checks=SAFETY)
 def Goes_Wrong(cluster: Cluster) -> None:
     "It does not."
     old = put(cluster, "k", "1")
     first, second = followers(cluster, old)
-    with cluster.network.partitioned([old], [first, second]), cluster.network.delayed([], 5):
+    with cluster.network.partitioned([old], [first, second]), cluster.network.delayed([Link(first, second)], 5):
         cluster.wait_until_faults_hit()
-        with cluster.node_faults.injected(second, NodeKind.PAUSE, NodeState(paused=True)):
+        with cluster.inject(Pause(second)):
             assert old == second, f"cut off is {old}, and paused {second}"
 
 @scenario(nodes=3, checks=SAFETY)
@@ -130,7 +130,7 @@ def kept(tmp_path: Path, toxiproxy: Path) -> Iterator[Kept]:
 
 def test_keep_leaves_failed_cluster_running_until_down(kept: Kept) -> None:
     output = kept.read_until("records nothing from here on")
-    assert "mine.py:13 cut off is n" in output
+    assert "mine.py:14 cut off is n" in output
     assert f"python -m bench status --name kept-{kept.program.pid}" in output
     old, second = output.partition("cut off is ")[2].partition("\n")[0].split(", and paused ")
     status = kept.status()
@@ -147,8 +147,8 @@ def test_keep_leaves_failed_cluster_running_until_down(kept: Kept) -> None:
     assert rest.startswith(f"taken down by: python -m bench down --name kept-{kept.program.pid} (pid ")
     assert "1 of 2 VALID" in rest
     assert kept.program.returncode == 1
-    events = [record["event"] for record in kept.run().evidence().timeline]
-    assert (events.count("heal"), events.count("kill"), events[-1]) == (0, 0, SCENARIO_END)
+    events = [type(record) for record in kept.run().evidence().timeline]
+    assert (events.count(FaultEnded), events.count(Killed), events[-1]) == (0, 0, ScenarioEnded)
     assert recheck(kept.run()).agrees
     assert not list((kept.folder / "state" / "clusters").glob("*.json"))
 

@@ -10,9 +10,10 @@ from typing import Any
 
 import msgspec
 
-from bench.core.cluster import Cluster
-from bench.core.evidence import SCENARIO_END, Evidence, Record
+from bench.cluster import Cluster
+from bench.core.evidence import Evidence, TraceRecord
 from bench.core.history import merge_retries
+from bench.core.timeline import ScenarioEnded
 
 WINDOW_S = 60.0
 TAIL_BYTES = 4 * 1024 * 1024
@@ -50,7 +51,7 @@ class RecentActivity:
             history=tuple(merge_retries([*history.completed_since(since_s), *history.in_flight()])),
             traces={node: trace.since(since_s) for node, trace in self._traces.items()},
             # Without an end, an outage would seem to stop at the last response.
-            timeline=(*cluster.timeline, {"event": SCENARIO_END, "at_s": cluster.now_s}),
+            timeline=(*cluster.timeline, ScenarioEnded(cluster.now_s)),
             settings=cluster.plan.settings,
         )
 
@@ -61,9 +62,9 @@ class _Trace:
     def __init__(self, file: Path) -> None:
         self._file = file
         self._read_bytes = 0
-        self._records: list[Record] = []
+        self._records: list[TraceRecord] = []
 
-    def since(self, at_s: float) -> tuple[Record, ...]:
+    def since(self, at_s: float) -> tuple[TraceRecord, ...]:
         """Return the records since `at_s`, plus earlier `STATE_EVENTS`."""
         self._records += [record for record in _records(self._new_lines()) if record["event"] not in IGNORED_EVENTS]
         self._records = [
@@ -83,7 +84,7 @@ class _Trace:
             return lines + trace[first : self._read_bytes].splitlines()
 
 
-def _records(lines: Iterable[bytes]) -> Iterator[Record]:
+def _records(lines: Iterable[bytes]) -> Iterator[TraceRecord]:
     """Decode the lines, skipping any that were truncated by a kill."""
     for line in lines:
         with contextlib.suppress(msgspec.MsgspecError):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import NoReturn
 
-from bench.core.cluster import ViolationError
+from bench.core.errors import ViolationError
 
 
 def violated(

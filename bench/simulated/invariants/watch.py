@@ -6,8 +6,8 @@ import math
 from collections.abc import Sequence
 
 from bench.checkers.traces import finding_of
-from bench.core.cluster import ViolationError
-from bench.core.evidence import Record
+from bench.core.errors import ViolationError
+from bench.core.evidence import TraceRecord
 from bench.simulated.clock import DriftingClock
 from bench.simulated.invariants import admin_requests, clients, commits, elections, liveness, logs, membership
 from bench.simulated.invariants.ledger import (
@@ -147,7 +147,7 @@ class Invariants(Observer):
         if (step := self._pending.pop(name, None)) is not None:
             check_step(self.ledger, step)
 
-    def traced(self, name: str, record: Record, at_s: float) -> None:
+    def traced(self, name: str, record: TraceRecord, at_s: float) -> None:
         if (breach := self.ledger.traces.check(name, record)) is not None:
             raise ViolationError(**vars(finding_of(breach, ())))
 

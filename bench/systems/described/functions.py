@@ -17,7 +17,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from bench.core.cluster import UnsupportedError
+from bench.core.errors import UnsupportedError
 from bench.core.operations import Outcome, Request, Response
 from faults.errors import UserCodeError, UserError
 from faults.links import Address

@@ -13,9 +13,9 @@ import jmespath
 import msgspec
 import requests
 
-from bench.core.cluster import UnsupportedError
+from bench.core.errors import UnsupportedError
 from bench.core.operations import Outcome, Request, Response
-from bench.systems.described.schema import CasRequest, Description, GetRequest, RequestSpec
+from bench.systems.described.schema import CasRequest, Description, GetRequest, RequestSpec, to_jmespath
 from bench.systems.described.templates import fill, fill_table
 from bench.systems.http_request import HttpRequest
 from bench.systems.sessions import HttpConnection
@@ -97,7 +97,7 @@ def extract(content: bytes, json_path: str) -> Any:
 
     An empty path selects the whole body as text. Raises ValueError or a decoding error.
     """
-    return jmespath.search(json_path, msgspec.json.decode(content)) if json_path else content.decode()
+    return jmespath.search(to_jmespath(json_path), msgspec.json.decode(content)) if json_path else content.decode()
 
 
 class TemplateConnection(HttpConnection):

@@ -1,6 +1,6 @@
 """The schema of a system's TOML file.
 
-Only `command` is required. JSON paths are JMESPath expressions, as in ``kvs[0].value``.
+Only `command` is required. JSON paths are plain, as in ``kvs.0.value``, or JMESPath expressions.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from msgspec import inspect
 
 from bench.checkers.logs import LogPatterns
 from bench.core import encodings
+from bench.core.capabilities import CAPABILITIES
 from bench.core.case import Count, Patience, Settings
-from bench.core.cluster import NEEDS
 from bench.core.schedule import MAX_NODES
 from bench.systems.described.templates import fields_in, settings_fields
 from faults.errors import UserError
@@ -257,7 +257,7 @@ class Description(_Table, frozen=True, kw_only=True):
         for name, table in {"put": self.put, "get": self.get, "cas": self.cas, **self.actions}.items():
             for path in filter(None, (table.error, *table.paths.values())) if table else ():
                 try:
-                    jmespath.compile(path)
+                    jmespath.compile(to_jmespath(path))
                 except jmespath.exceptions.JMESPathError:
                     yield name, f'`{path}` is not a JMESPath expression; write a[0].b, and quote odd names: a."b-c"'
         patterns = {"data_files": self.data_files.values(), "snapshot_files": [self.snapshot_files]}
@@ -279,8 +279,8 @@ class Description(_Table, frozen=True, kw_only=True):
                 yield name, 'there is no client file; add client = "client.py" at the top'
         if self.join_arguments is not None and not (self.client or (self.join and self.leave)):
             yield "join_arguments", "such a node needs [join] and [leave]; add them, or such functions"
-        for need in set(self.unsupported) - NEEDS.keys():
-            yield "unsupported", f"there is no capability {need!r}; there are {', '.join(NEEDS)}"
+        for need in set(self.unsupported) - CAPABILITIES.keys():
+            yield "unsupported", f"there is no capability {need!r}; there are {', '.join(CAPABILITIES)}"
 
 
 class InlineDescription(Description, frozen=True, kw_only=True):
@@ -356,3 +356,10 @@ def _choices(location: str, problem: str) -> str:
     if isinstance(kind, inspect.StructType) and problem.startswith(("Object contains", "Expected")):
         return f"; the keys are {', '.join(field.encode_name for field in kind.fields)}"
     return ""
+
+
+def to_jmespath(path: str) -> str:
+    """Convert a plain path such as ``kvs.0.mod-revision`` to JMESPath. Any other path is JMESPath already."""
+    if not re.fullmatch(r"[\w-]+(\.[\w-]+)*", path):
+        return path
+    return "".join(f"[{part}]" if part.isdigit() else f'."{part}"' for part in path.split(".")).removeprefix(".")

@@ -8,8 +8,7 @@ from typing import Any
 
 import msgspec
 
-from bench.core.cluster import NodeStatus
-from bench.core.evidence import UNKNOWN_ROLE
+from bench.core.status import UNKNOWN_ROLE, NodeStatus
 from bench.systems.described.functions import CallError
 from bench.systems.described.http import extract
 from bench.systems.described.node import DescribedNode

@@ -17,9 +17,11 @@ from pathlib import Path
 
 from msgspec.structs import asdict, replace
 
+from bench.core.backend import UP_DEADLINE_S
 from bench.core.case import Plan
-from bench.core.cluster import UP_DEADLINE_S, NodeStatus, UnsupportedError, leader_among, members_of
+from bench.core.errors import UnsupportedError
 from bench.core.operations import AdminRequest, Outcome, Request, Response, TakeSnapshot, Transfer
+from bench.core.status import NodeStatus, leader_among, members_of
 from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
 from bench.systems.described.http import TemplateConnection, build_request
 from bench.systems.described.node import DescribedNode, Fields, node_fields, template_fields
@@ -57,7 +59,7 @@ REQUIRED = {
     "leader": ("leader", "finding the leader; add [leader] or a function leader"),
     "terms": ("term", "terms; add term to [leader]"),
     "candidates": ("role", "the candidate role; add role to [status]"),
-    "progress": (
+    "applied_index": (
         "last_index commit_index applied_index get_all",
         "the applied index; add the three indexes to [status], and a function get_all",
     ),

@@ -15,9 +15,10 @@ import itertools
 from collections.abc import Iterator, Sequence
 from functools import partial
 
+from bench.checkers.assumptions import assumes
 from bench.checkers.calls import violation
-from bench.checkers.stable_storage import assumes_stable_storage
 from bench.core.evidence import Evidence
+from bench.core.faults import Assumption
 from bench.core.phrases import counted, short
 from bench.core.verdict import Finding, Verdict
 from bench.workloads.key_value.histories import Effect, KeyHistory, Read, Replicas, key_histories
@@ -25,7 +26,7 @@ from bench.workloads.key_value.histories import Effect, KeyHistory, Read, Replic
 CHECK = "acknowledged_writes_survive"
 
 
-@assumes_stable_storage
+@assumes(Assumption.STABLE_STORAGE)
 def acknowledged_writes_survive(evidence: Evidence) -> Finding:
     """Check that each fresh read returns the last acknowledged write of its key, or a possibly later one.
 

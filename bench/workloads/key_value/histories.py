@@ -10,11 +10,10 @@ from typing import NamedTuple
 
 from bench.checkers.clocks import drift_bounded_until_s
 from bench.checkers.fault_coverage import duplicated_writes
-from bench.core.evidence import STARTS, Evidence
+from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
+from bench.core.timeline import Converged, Started, Stopped
 from bench.workloads.key_value.requests import Freshness, Get, WriteRequest, split_by_key
-
-RESTART_EVENTS = ("kill", "died", "shut_down", "restart", "start")
 
 
 class Effect(NamedTuple):
@@ -89,12 +88,11 @@ class Replicas:
         self._restarts_s: dict[str, list[float]] = defaultdict(list)
         self._converged: dict[str, list[tuple[float, float]]] = defaultdict(list)
         for record in evidence.timeline:
-            if record["event"] in RESTART_EVENTS:
-                self._restarts_s[record["node"]].append(record["at_s"])
-            for node in record["nodes"] if record["event"] == "agreed" else ():
-                self._converged[node].append((record["at_s"], record["since_s"]))
-        for node, trace in evidence.traces.items():
-            self._restarts_s[node] += [record["at_s"] for record in trace if record["event"] in STARTS]
+            if isinstance(record, Started | Stopped):
+                self._restarts_s[record.node].append(record.at_s)
+            elif isinstance(record, Converged):
+                for node in record.nodes:
+                    self._converged[node].append((record.at_s, record.since_s))
         for times in self._restarts_s.values():
             times.sort()
 

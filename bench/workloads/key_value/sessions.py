@@ -16,9 +16,10 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
+from bench.checkers.assumptions import assumes
 from bench.checkers.calls import violation
-from bench.checkers.stable_storage import assumes_stable_storage
 from bench.core.evidence import Evidence
+from bench.core.faults import Assumption
 from bench.core.operations import Access, Operation
 from bench.core.phrases import counted, short
 from bench.core.verdict import Finding, Verdict
@@ -64,7 +65,7 @@ def stale_reads_were_written(evidence: Evidence) -> Finding:
     return Finding(check, Verdict.VALID, f"{counted(len(reads), 'stale read')}, none of an unwritten value")
 
 
-@assumes_stable_storage
+@assumes(Assumption.STABLE_STORAGE)
 def reads_never_go_back(evidence: Evidence) -> Finding:
     """Check that successive reads from one incarnation of a node never return an older state."""
     check = "reads_never_go_back"
@@ -85,7 +86,7 @@ def reads_never_go_back(evidence: Evidence) -> Finding:
     return Finding(check, Verdict.VALID, f"{counted(len(reads), 'read')}, monotonic on each node")
 
 
-@assumes_stable_storage
+@assumes(Assumption.STABLE_STORAGE)
 def batch_reads_are_atomic(evidence: Evidence) -> Finding:
     """Check that each batch read returns values that existed together at one instant."""
     check = "batch_reads_are_atomic"
@@ -99,7 +100,7 @@ def batch_reads_are_atomic(evidence: Evidence) -> Finding:
     return Finding(check, Verdict.VALID, f"{counted(len(reads), 'read')} of several keys, all atomic")
 
 
-@assumes_stable_storage
+@assumes(Assumption.STABLE_STORAGE)
 def retried_writes_take_effect_once(evidence: Evidence) -> Finding:
     """Check that a retried write with a request ID takes effect at most once (thesis 6.3).
 

@@ -12,9 +12,10 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from bench.checkers.assumptions import assumes
 from bench.checkers.calls import violation
-from bench.checkers.stable_storage import assumes_stable_storage
 from bench.core.evidence import Evidence
+from bench.core.faults import Assumption
 from bench.core.operations import Operation
 from bench.core.phrases import counted
 from bench.core.verdict import Finding, Verdict
@@ -28,7 +29,7 @@ Violations = Iterator[tuple[str, Sequence[Operation]]]
 """Each violation's reason, and the operations that show it."""
 
 
-@assumes_stable_storage
+@assumes(Assumption.STABLE_STORAGE)
 def totals_add_up(evidence: Evidence) -> Finding:
     """Check that lists, counters and sets have no lost, duplicate or unexpected updates, and lists keep their order."""
     histories = [

@@ -8,7 +8,7 @@ def leader_compacts_while_cut_off(cluster: Cluster) -> None:
         old = put(cluster, "filler", str(number))
     others = followers(cluster, old)
     pending = [(Put(key, "1") for key in ["pending"]) for _ in range(12)]
-    with cluster.network.isolated(old), cluster.working(pending, [old]):
+    with cluster.network.isolated(old), cluster.run_clients(pending, nodes=[old]):
         new = put(cluster, "filler", "after", among=others)
     for number in range(20):  # A longer log than the old leader's avoids the bug in voting.
         put(cluster, "filler", f"after-{number}", among=others)

@@ -15,6 +15,7 @@ from tests.docs import write_files
 PLUGIN = ("-p", "bench.pytest_plugin")
 PREAMBLE = """
 import pytest, unittest
+from bench.core.faults import NoMemory
 from bench.scenarios import *
 
 def no_bad_key(evidence):
@@ -60,7 +61,7 @@ def test_a_violation_fails_the_test_with_evidence_and_a_command_that_repeats_it(
         ("cluster(5)", "assert len(cluster.nodes) == 5", "passed", ""),
         ("cluster()", "assert cluster.nodes == ()", "failed", "E *assert ('n1'"),
         ("cluster(needs=['prometheus'])", "pass", "skipped", "needs wall-clock time"),
-        ("cluster()", "cluster.exhaust_memory('n1')", "skipped", "share the memory"),
+        ("cluster()", "cluster.begin(NoMemory('n1'))", "skipped", "share the memory"),
         ("cluster(system='etcd')", "pass", "skipped", "only the bundled node"),
         ("cluster(needs=['magic'])", "pass", "errors", "unknown capability magic"),
         ("cluster(checks=[SAFETY])", "pass", "errors", "each check must be a function"),
@@ -94,11 +95,11 @@ def test_a_shared_cluster_recovers_from_each_test_until_a_violation(pytester: py
 def test_leaves_a_mess(shared_cluster):
     shared_cluster.kill(put(shared_cluster, "x", "1"))
     shared_cluster.network.cut(peer_links(shared_cluster.nodes))
-    shared_cluster.workers([distinct_writes(0, 0)], ["n2"]).start()
+    shared_cluster.backend.workers([distinct_writes(0, 0)], ["n2"]).start()
     assert False
 def test_finds_it_healed_and_idle(shared_cluster):
     before = len(list(shared_cluster.history))
-    shared_cluster.pass_time(shared_cluster.now_s + 1)
+    shared_cluster.backend.pass_time(shared_cluster.now_s + 1)
     assert len(list(shared_cluster.history)) == before
     assert [shared_cluster.client(node).get("x").value for node in shared_cluster.nodes] == ["1"] * 3
 def test_violates(request):

@@ -162,8 +162,9 @@ def test_text_in_a_run_does_not_become_markup() -> None:
     markup = '"><injected onload="x"/>'
     run = forged_run({"system": markup}, name=markup, world=markup, checksums={})
     for file in (*run.rglob("*.jsonl"), run / store.VERDICT):
-        texts = r'("(?:key|value|result|reason|role|what|client|node|check)": ?")'
-        file.write_text(re.sub(texts, lambda found: found[1] + json.dumps(markup)[1:-1], file.read_text()))
+        # A fault with an invalid node name is refused, so the lines that begin a fault stay as they are.
+        texts = r'(?m)(^.*"FaultBegan".*$)|("(?:key|value|result|reason|role|words|client|node|check)": ?")'
+        file.write_text(re.sub(texts, lambda found: found[1] or found[2] + json.dumps(markup)[1:-1], file.read_text()))
     (run / store.LOG).write_text(markup)
     assert bench("show", run, "--svg", "run.svg").exit_code == 0
     assert "<injected" not in (run / store.REPORT).read_text()

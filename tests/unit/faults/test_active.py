@@ -3,25 +3,16 @@
 from __future__ import annotations
 
 import itertools
+from collections.abc import Mapping
 
 import pytest
 
-from faults.active import ActiveFault, Change, total, with_fault, without, without_kinds
+from faults.active import ActiveFaults
 from faults.links import UP, LinkState, Mode
+from faults.nodes import DOWN, HEALTHY, NodeState
 
 ONE = LinkState(cut=Mode.HOLD, latency_ms=40, jitter_ms=5, rate_kib_s=64, loss=0.5, duplication=0.1)
 OTHER = LinkState(cut=Mode.REFUSE, latency_ms=2, jitter_ms=1, rate_kib_s=16, loss=0.5, reordering=0.2)
-
-
-def inject(*faults: ActiveFault[LinkState]) -> tuple[ActiveFault[LinkState], ...]:
-    active: tuple[ActiveFault[LinkState], ...] = ()
-    for fault in faults:
-        active = with_fault(fault)(active)
-    return active
-
-
-def delay(latency_ms: int, *, by_command: bool = False) -> ActiveFault[LinkState]:
-    return ActiveFault("delay", LinkState(latency_ms=latency_ms), by_command)
 
 
 def test_latencies_and_jitters_add() -> None:
@@ -59,31 +50,30 @@ def test_fault_order_does_not_matter() -> None:
 
 def test_healthy_state_adds_nothing() -> None:
     assert ONE + UP == UP + ONE == ONE
-    assert total((), UP) == UP
 
 
 def test_identical_faults_end_independently() -> None:
-    first, second = delay(40), delay(40)
-    for ended in (first, second):
-        assert total(without(ended)(inject(first, second)), UP) == LinkState(latency_ms=40)
+    faults, delay = ActiveFaults("ab", UP, lambda _: None), LinkState(latency_ms=40)
+    with faults.applied("a", delay):
+        with faults.applied("ab", delay):
+            assert faults.states == {"a": LinkState(latency_ms=80), "b": delay}
+        assert faults.states == {"a": delay, "b": UP}
+    assert faults.states == {"a": UP, "b": UP}
 
 
-def test_ending_a_fault_is_idempotent() -> None:
-    first, second = delay(40), delay(2)
-    remaining = without(first)(inject(first, second))
-    assert without(first)(remaining) == remaining == (second,)
+def test_failed_injection_is_rolled_back() -> None:
+    changes: list[tuple[NodeState, NodeState]] = []
 
+    def enforce(previous: Mapping[str, NodeState]) -> None:
+        changes.append((previous["n1"], faults.states["n1"]))
+        if faults.states["n1"] == DOWN:
+            raise OSError("no way")
 
-def test_command_replaces_only_previous_command_of_same_kind() -> None:
-    cut = ActiveFault("cut", LinkState(cut=Mode.HOLD), by_command=True)
-    block, older, newer = delay(1), delay(40, by_command=True), delay(2, by_command=True)
-    assert inject(block, older, cut, newer) == (block, cut, newer)
-
-
-def test_healing_a_kind_keeps_other_kinds() -> None:
-    cut = ActiveFault("cut", LinkState(cut=Mode.HOLD))
-    no_delay: Change[LinkState] = without_kinds(["delay"])
-    assert no_delay(inject(delay(1), cut, delay(2, by_command=True))) == (cut,)
+    faults = ActiveFaults(["n1"], HEALTHY, enforce)
+    with pytest.raises(OSError, match="no way"), faults.applied(["n1"], DOWN):
+        pytest.fail("it never began")
+    assert faults.states["n1"] == HEALTHY
+    assert changes == [(HEALTHY, DOWN), (DOWN, HEALTHY)]
 
 
 @pytest.mark.parametrize(
@@ -98,9 +88,3 @@ def test_healing_a_kind_keeps_other_kinds() -> None:
 def test_invalid_link_state_is_rejected(state: dict[str, float], message: str) -> None:
     with pytest.raises(ValueError, match=message):
         LinkState(**state)  # type: ignore[arg-type]
-
-
-def test_max_delay_is_parsed_from_description() -> None:
-    assert LinkState.max_delay_s(str(ONE)) == 0.045
-    assert LinkState.max_delay_s(str(LinkState(latency_ms=200))) == 0.2
-    assert LinkState.max_delay_s(str(UP)) == LinkState.max_delay_s(str(LinkState(rate_kib_s=8))) == 0

@@ -18,7 +18,8 @@ import pytest
 
 from bench.live.waiting import wait_until
 from faults.errors import UserError
-from faults.install import CHUNK_BYTES, VERSION, Locations, Stage, Step, describe_sources, find_server
+from faults.go_build import Stage
+from faults.install import CHUNK_BYTES, VERSION, Locations, Step, describe_sources, find_server
 
 ASSET = f"toxiproxy-server-{platform.system().lower()}-"
 

@@ -121,7 +121,7 @@ function showNode(row, index) {
   const tr = $("#nodes tbody").rows[index], [kill, pause] = tr.querySelectorAll("button");
   tr.dataset.node = row.node;
   tr.className = nodeClass(row);
-  [row.node, [role(row), ...row.resource_faults].join(", "), row.term, row.commit_index, row.applied_index].forEach((value, column) => {
+  [row.node, [role(row), ...row.faults].join(", "), row.term, row.commit_index, row.applied_index].forEach((value, column) => {
     tr.cells[column].textContent = value ?? "–";
   });
   kill.textContent = row.state === "down" ? "restart" : "kill";
@@ -228,22 +228,25 @@ function filterLog() {
 
 // Controls
 
-const OTHER_FAULTS = { delay: { latency_ms: 200 }, limit: { rate_kib_s: 16 } };
+const OTHER_FAULTS = { delay: { fault: "Delay", latency_ms: 200 }, limit: { fault: "Bandwidth", rate_kib_s: 16 } };
+const NODE_FAULTS = { kill: "Crash", pause: "Pause" };
+const inject = (fault) => command("inject", { fault });
 
 function clickLink({ target }) {
   const { from: a, to: b } = target.closest("[data-from]")?.dataset ?? {}, fault = $("#fault").value;
   if (!a) return;
+  const isOneWay = a === "client" || ($("#one-way").checked && !(fault in OTHER_FAULTS));
   if (linkFaults(a, b)) command("heal", { a, b });
-  else if (fault in OTHER_FAULTS) command(fault, { a, b, ...OTHER_FAULTS[fault] });
-  else command("cut", { a, b, mode: fault, one_way: $("#one-way").checked });
+  else inject({ ...(OTHER_FAULTS[fault] ?? { fault: "Cut", mode: fault }), links: isOneWay ? [[a, b]] : [[a, b], [b, a]] });
 }
 
 /** Partition the cluster into these groups, and heal the cuts within each group. */
 async function partition(sides) {
   const fault = $("#fault").value, mode = fault in OTHER_FAULTS ? "blackhole" : fault;
-  if (sides.length > 1 && !(await command("split", { groups: sides, mode }))) return;
+  const links = sides.flatMap((near) => sides.filter((far) => far !== near).flat().flatMap((b) => near.map((a) => [a, b])));
+  if (links.length && !(await inject({ fault: "Cut", links, mode }))) return;
   const within = sides.flatMap((group) => group.flatMap((a, index) => group.slice(index + 1).map((b) => ({ a, b }))));
-  for (const { a, b } of within) if (linkFaults(a, b) || linkFaults(b, a)) await command("heal", { a, b, only: "cut" });
+  for (const { a, b } of within) if (linkFaults(a, b) || linkFaults(b, a)) await command("heal", { a, b, only: "Cut" });
 }
 
 function drag(event) {
@@ -290,7 +293,10 @@ $("#source").addEventListener("change", filterLog);
 $("#log").addEventListener("scroll", onScroll);
 new ResizeObserver(scrollToNewest).observe($("#log"));
 $("#nodes").addEventListener("click", ({ target }) => {
-  if (target.matches("button")) command(target.textContent, { node: target.closest("tr").dataset.node });
+  if (!target.matches("button")) return;
+  const action = target.textContent, node = target.closest("tr").dataset.node;
+  if (action in NODE_FAULTS) inject({ fault: NODE_FAULTS[action], node });
+  else command(action, { node });
 });
 onSubmit("#split", ({ groups }) => partition(groups.trim().split(/\s+/).map((group) => group.split(","))));
 onSubmit("#workload", ({ workload, clients, rate_per_s }) =>

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from bench.core.evidence import Evidence, Record
+from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Request, Response, Try
+from bench.core.timeline import Record
 from bench.workloads.key_value.requests import Freshness, Get, GetAll
 
 LOST = Response(Outcome.UNKNOWN, "ReadTimeout")

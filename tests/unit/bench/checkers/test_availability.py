@@ -7,10 +7,19 @@ import math
 import pytest
 
 from bench.checkers import availability
-from bench.core.evidence import SCENARIO_END, Evidence, Record
+from bench.core.evidence import Evidence, TraceRecord
+from bench.core.faults import (
+    Cut,
+)
 from bench.core.operations import Operation, Outcome, Response, Try
+from bench.core.timeline import (
+    Killed,
+    Record,
+    ScenarioEnded,
+)
 from bench.core.verdict import Finding, Verdict
 from bench.workloads.key_value.requests import Get, Put
+from tests.unit.bench.records import active, links
 
 OK = Response(Outcome.OK)
 REFUSED = Response(Outcome.FAILED, "not leader")
@@ -21,17 +30,13 @@ def write(since_s: float, until_s: float, response: Response = OK, *tries: Try) 
     return Operation(0, "n1", Put("k", "v"), response, since_s, until_s, tries)
 
 
-def record(at_s: float, event: str, **fields: object) -> Record:
-    return {"at_s": at_s, "event": event, **fields}
-
-
-def check(*history: Operation, timeline: tuple[Record, ...] = (), **traces: tuple[Record, ...]) -> Finding:
+def check(*history: Operation, timeline: tuple[Record, ...] = (), **traces: tuple[TraceRecord, ...]) -> Finding:
     finding = availability(Evidence(history, traces, timeline))
     assert finding.verdict is Verdict.VALID
     return finding
 
 
-KILLED = (record(3.1, "kill", node="n1"), record(9.0, SCENARIO_END))
+KILLED = (Killed(3.1, "n1"), ScenarioEnded(9.0))
 
 
 def test_longest_outage_is_reported_with_its_fault() -> None:
@@ -40,7 +45,7 @@ def test_longest_outage_is_reported_with_its_fault() -> None:
 
 
 def test_only_faults_that_overlap_the_outage_are_listed() -> None:
-    cut = record(2.0, "cut", links="n1->n2", detail="hold"), record(2.5, "heal", links="n1->n2", detail="", attempted=1)
+    cut = active(Cut(links=links("n1->n2")), 2.0, 2.5)
     finding = check(write(2.9, 3.0), write(2.95, 4.0), timeline=(*cut, *KILLED))
     assert finding.reason.endswith("from 3.000, since 3.1000 n1 is down")
 
@@ -94,7 +99,7 @@ def test_details_list_other_outages_except_short_ones() -> None:
 
 
 def test_long_fault_list_is_truncated() -> None:
-    down = tuple(record(at_s, "kill", node=node) for at_s, node in ((1.1, "n1"), (1.2, "n2"), (1.3, "n3"), (1.4, "n4")))
+    down = tuple(Killed(at_s, node) for at_s, node in ((1.1, "n1"), (1.2, "n2"), (1.3, "n3"), (1.4, "n4")))
     finding = check(write(1.0, 9.0), timeline=down)
     assert finding.reason.endswith("since 1.1000 n1 is down, since 1.2000 n2 is down, and 2 more faults")
 

@@ -3,15 +3,29 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 
 import pytest
 
-from bench.core.evidence import Evidence, Record
+from bench.core.evidence import Evidence
+from bench.core.faults import (
+    ClockDrift,
+    MessageFaults,
+)
 from bench.core.operations import NO_RESPONSE, Operation, Outcome, Request, Response, Try
+from bench.core.timeline import (
+    Converged,
+    Exited,
+    Killed,
+    Record,
+    ShutDown,
+    Started,
+)
 from bench.core.verdict import Finding, Verdict
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
+from tests.unit.bench.records import active
 
 NOT_KNOWN = Response(Outcome.UNKNOWN, "ReadTimeout")
 MISMATCH = Response(Outcome.FAILED, "cas mismatch")
@@ -37,11 +51,7 @@ def stale_read(at_s: float, value: str | None, node: str = "n2") -> Operation:
 
 
 def converged(at_s: float, *nodes: str) -> Record:
-    return {"event": "agreed", "at_s": at_s, "since_s": at_s - 0.01, "nodes": list(nodes or ("n1", "n2", "n3"))}
-
-
-def event(at_s: float, name: str, node: str, **fields: object) -> Record:
-    return {"event": name, "at_s": at_s, "node": node, **fields}
+    return Converged(at_s, at_s - 0.01, nodes or ("n1", "n2", "n3"))
 
 
 def check(*history: Operation, timeline: Sequence[Record] = ()) -> Finding:
@@ -158,13 +168,17 @@ def test_stale_read_may_miss_writes_after_convergence() -> None:
     assert check(*history, timeline=[converged(1.5)]).verdict is Verdict.VALID
 
 
-@pytest.mark.parametrize("name", ["kill", "restart", "died", "shut_down"])
-def test_restarted_node_may_return_an_old_value(name: str) -> None:
+@pytest.mark.parametrize(
+    "restart",
+    [Killed, Started, ShutDown, partial(Exited, exit_code=1)],
+    ids=["killed", "started", "shut down", "exited"],
+)
+def test_restarted_node_may_return_an_old_value(restart: Callable[[float, str], Record]) -> None:
     history = (PUT, stale_read(4, None), fresh_read(5, "a"))
     assert check(*history, timeline=[converged(3)]).verdict is Verdict.INVALID
-    assert check(*history, timeline=[converged(3), event(3.5, name, "n2")]).verdict is Verdict.VALID
-    assert check(*history, timeline=[converged(3), event(4.05, name, "n2")]).verdict is Verdict.VALID, "amid the read"
-    assert check(*history, timeline=[converged(3), event(3.5, name, "n3")]).verdict is Verdict.INVALID, "another node"
+    assert check(*history, timeline=[converged(3), restart(3.5, "n2")]).verdict is Verdict.VALID
+    assert check(*history, timeline=[converged(3), restart(4.05, "n2")]).verdict is Verdict.VALID, "amid the read"
+    assert check(*history, timeline=[converged(3), restart(3.5, "n3")]).verdict is Verdict.INVALID, "another node"
 
 
 def test_unconverged_node_may_return_an_old_value() -> None:
@@ -176,10 +190,10 @@ def test_unconverged_node_may_return_an_old_value() -> None:
 
 @pytest.mark.parametrize(("rate", "verdict"), [(0.95, Verdict.INVALID), (0.0, Verdict.VALID), (30.0, Verdict.VALID)])
 def test_lease_read_is_fresh_only_with_bounded_drift(rate: float, verdict: Verdict) -> None:
-    clock = event(0.5, "clock_rate", "n1", rate=rate)
+    clock = active(ClockDrift("n1", rate), 0.5)
     old = fresh_read(3, None, by=Freshness.LEASE)
-    assert check(PUT, old, fresh_read(4, "a"), timeline=[clock]).verdict is verdict
-    assert check(PUT, fresh_read(3, None), timeline=[clock]).verdict is Verdict.INVALID, "no clock matters to that read"
+    assert check(PUT, old, fresh_read(4, "a"), timeline=clock).verdict is verdict
+    assert check(PUT, fresh_read(3, None), timeline=clock).verdict is Verdict.INVALID, "no clock matters to that read"
 
 
 def test_failed_read_is_not_a_read_back() -> None:
@@ -198,7 +212,7 @@ def test_run_without_acknowledged_writes_is_unknown() -> None:
     assert check(at(1, Put("k", "a"), NOT_KNOWN), fresh_read(3, None)).verdict is Verdict.UNKNOWN
 
 
-NOISE: Record = {"event": "noise", "at_s": 0.5, "links": "client->n1,n1->n2", "detail": "duplication 0.5"}
+NOISE = tuple(active(MessageFaults(duplication=0.5), 0.5))
 
 
 @pytest.mark.parametrize(
@@ -210,10 +224,10 @@ def test_duplicated_request_may_have_an_unreported_effect(
     """The leader may apply the duplicate of a request that was rejected or already applied."""
     history = (twice, done(2, Put("k", "a"), 5), fresh_read(3, "b"))
     assert acknowledged_writes_survive(Evidence(history, {}, ())).verdict is Verdict.INVALID
-    assert acknowledged_writes_survive(Evidence(history, {}, (NOISE,))).verdict is Verdict.VALID
+    assert acknowledged_writes_survive(Evidence(history, {}, NOISE)).verdict is Verdict.VALID
 
 
 def test_write_with_a_sequence_number_applies_once() -> None:
     numbered = done(0.8, Put("k", "b", client_id="c", sequence=1), 3)
-    lost = Evidence((numbered, done(2, Put("k", "a"), 5), fresh_read(3, "b")), {}, (NOISE,))
+    lost = Evidence((numbered, done(2, Put("k", "a"), 5), fresh_read(3, "b")), {}, NOISE)
     assert acknowledged_writes_survive(lost).verdict is Verdict.INVALID

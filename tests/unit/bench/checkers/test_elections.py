@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import math
 from typing import Any
 
 import pytest
@@ -10,39 +11,50 @@ from bench.checkers import (
     no_disruptive_elections,
     one_leader_at_a_time,
 )
-from bench.checkers.clocks import MAX_RATIO, drift_is_bounded, find_excessive_drift
+from bench.checkers.clocks import MAX_RATIO, drift_bounded_until_s, drift_is_bounded
 from bench.core.case import Settings
-from bench.core.evidence import Evidence, Record
+from bench.core.evidence import Evidence, TraceRecord
+from bench.core.faults import (
+    AnyFault,
+    Bandwidth,
+    ClockDrift,
+    Crash,
+    Cut,
+    Delay,
+    MessageFaults,
+    Pause,
+)
+from bench.core.faults.base import Hits
 from bench.core.operations import Operation, Outcome, Request, Response, Try
+from bench.core.timeline import (
+    Killed,
+    Record,
+)
 from bench.core.verdict import Finding, Verdict, combined, worst
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import Get, Put
-from faults.links import KEPT
 from node.raft.settings import CLOCK_RATIO
+from tests.unit.bench.records import active, in_order, links
 
 
-def role(at_s: float, name: str, term: int) -> Record:
+def role(at_s: float, name: str, term: int) -> TraceRecord:
     return {"event": "role", "at_s": at_s, "role": name, "term": term}
 
 
-def lease(at_s: float, until_s: float | None, term: int = 2) -> Record:
+def lease(at_s: float, until_s: float | None, term: int = 2) -> TraceRecord:
     return {"event": "lease", "at_s": at_s, "until_s": until_s, "term": term}
 
 
-def leads(at_s: float, term: int, until_s: float | None = 100.0) -> list[Record]:
+def leads(at_s: float, term: int, until_s: float | None = 100.0) -> list[TraceRecord]:
     """Return the records of a won election. A lease until None never expires."""
     return [role(at_s, "Leader", term), lease(at_s, until_s, term)]
 
 
-def bench(at_s: float, event: str, node: str) -> Record:
-    return {"event": event, "at_s": at_s, "node": node}
+def cut(since_s: float, until_s: float, messages: int, *names: str) -> list[Record]:
+    return active(Cut(links=links(*names)), since_s, until_s, Hits(messages, "message"))
 
 
-def fault(at_s: float, event: str, links: str, **fields: int) -> Record:
-    return {"event": event, "at_s": at_s, "links": links, "detail": "", **fields}
-
-
-def evidence(*timeline: Record, history: tuple[Operation, ...] = (), **traces: list[Record]) -> Evidence:
+def evidence(*timeline: Record, history: tuple[Operation, ...] = (), **traces: list[TraceRecord]) -> Evidence:
     return Evidence(history, {node: tuple(trace) for node, trace in traces.items()}, timeline)
 
 
@@ -74,7 +86,9 @@ def test_overlapping_leaders_of_different_terms_are_detected() -> None:
         (leads(1, 2, None), leads(3, 3, None), "until the end: n1 in term 2"),
     ],
 )
-def test_finding_reports_the_length_of_the_overlap(first: list[Record], second: list[Record], lasted: str) -> None:
+def test_finding_reports_the_length_of_the_overlap(
+    first: list[TraceRecord], second: list[TraceRecord], lasted: str
+) -> None:
     finding = one_leader_at_a_time(evidence(n1=first, n2=second))
     assert (finding.verdict, finding.at_s) == (Verdict.INVALID, 3)
     assert finding.reason.startswith(f"two leaders at once {lasted}")
@@ -102,7 +116,7 @@ def test_nested_leadership_is_an_overlap() -> None:
 
 
 def test_kill_ends_a_leadership() -> None:
-    killed = bench(2, "kill", "n1")
+    killed = Killed(2, "n1")
     start = {"event": "start", "at_s": 8.0, "term": 2}
     for trace in (leads(1, 2), [*leads(1, 2), start]):
         run = evidence(killed, n1=trace, n2=leads(3, 3))
@@ -115,7 +129,7 @@ def test_leadership_lasts_while_the_lease_does(until_s: float | None) -> None:
     assert one_leader_at_a_time(run).verdict is Verdict.INVALID
 
 
-@pytest.mark.parametrize("events", [(), (bench(1.4, "pause", "n1"), bench(5, "kill", "n1")), (bench(5, "kill", "n1"),)])
+@pytest.mark.parametrize("events", [(), (*active(Pause("n1"), 1.4), Killed(5, "n1")), (Killed(5, "n1"),)])
 def test_silent_leader_leads_until_its_last_lease_expires(events: tuple[Record, ...]) -> None:
     """A leader that hangs in fsync, starves or is paused cannot record that it stepped down."""
     run = evidence(*events, n1=[*leads(1, 2, until_s=1.5), lease(1.2, 1.7)], n2=leads(1.7, 3))
@@ -129,14 +143,14 @@ def test_last_lease_record_wins_even_if_shorter() -> None:
     assert one_leader_at_a_time(run).verdict is Verdict.VALID
 
 
-def check_transfer(*successor: Record, n3: tuple[Record, ...] = ()) -> Finding:
+def check_transfer(*successor: TraceRecord, n3: tuple[TraceRecord, ...] = ()) -> Finding:
     """Check a transfer from n1 to n2 at 2 s, in term 2."""
     transfer = {"event": "transfer", "at_s": 2.0, "term": 2, "to": "n2"}
     old = [role(1, "Leader", 2), role(2, "Follower", 2), transfer]
     return leadership_transfer_is_prompt(evidence(n1=old, n2=list(successor), n3=list(n3)))
 
 
-def ended(at_s: float, cause: str, term: int = 2, **by: str) -> Record:
+def ended(at_s: float, cause: str, term: int = 2, **by: str) -> TraceRecord:
     return {**role(at_s, "Follower", term), "cause": cause, **by}
 
 
@@ -182,7 +196,9 @@ def test_immediate_transfer_is_valid() -> None:
     ],
     ids=["nobody led", "after a time-out", "in a later term", "after another"],
 )
-def test_slow_or_failed_transfer_is_detected(successor: tuple[Record, ...], other: tuple[Record, ...]) -> None:
+def test_slow_or_failed_transfer_is_detected(
+    successor: tuple[TraceRecord, ...], other: tuple[TraceRecord, ...]
+) -> None:
     assert check_transfer(*successor, n3=other).verdict is Verdict.INVALID
 
 
@@ -199,24 +215,22 @@ def test_empty_evidence_is_unknown(check: Any) -> None:
 
 
 def test_cut_that_dropped_messages_is_valid() -> None:
-    cut, heal = fault(1, "cut", "n1->n2,n2->n1"), fault(3, "heal", "n1->n2,n2->n1", attempted=7)
-    finding = faults_touched_traffic(evidence(cut, heal))
+    finding = faults_touched_traffic(evidence(*cut(1, 3, 7, "n1->n2", "n2->n1")))
     assert (finding.verdict, finding.reason) == (Verdict.VALID, "1 link fault affected 7 messages")
 
 
-@pytest.mark.parametrize(("messages", "verdict"), [(7, Verdict.VALID), (0, Verdict.UNKNOWN)])
-def test_fault_kept_past_the_scenario_counts_like_a_healed_one(messages: int, verdict: Verdict) -> None:
-    finding = faults_touched_traffic(evidence(fault(1, "cut", "n1->n2"), fault(3, KEPT, "n1->n2", attempted=messages)))
-    assert finding.verdict is verdict
+IDLE = links("n2->n3", "n3->n2")
 
 
-@pytest.mark.parametrize("event", ["cut", "delay", "limit", "noise"])
-def test_fault_on_idle_links_is_unknown(event: str) -> None:
-    busy = [fault(1, "cut", "n1->n2"), fault(2, "heal", "n1->n2", attempted=7)]
-    silent = [fault(3, event, "n2->n3,n3->n2"), fault(4, "heal", "n2->n3,n3->n2", attempted=0)]
-    finding = faults_touched_traffic(evidence(*busy, *silent))
+@pytest.mark.parametrize(
+    "fault",
+    [Cut(links=IDLE), Delay(links=IDLE, latency_ms=9), Bandwidth(links=IDLE, rate_kib_s=8), MessageFaults(loss=0.1)],
+    ids=lambda fault: type(fault).__name__,
+)
+def test_fault_on_idle_links_is_unknown(fault: AnyFault) -> None:
+    finding = faults_touched_traffic(evidence(*cut(1, 2, 7, "n1->n2"), *active(fault, 3, 4, Hits(0, "message"))))
     assert finding.verdict is Verdict.UNKNOWN
-    assert "n2->n3, n3->n2" in finding.reason
+    assert "n2<->n3" in finding.reason
 
 
 @pytest.mark.parametrize(
@@ -229,33 +243,27 @@ def test_fault_on_idle_links_is_unknown(event: str) -> None:
     ],
 )
 def test_client_cut_counts_only_requests_on_its_link_while_active(node: str, at_s: float, verdict: Verdict) -> None:
-    cut, heal = fault(1, "cut", "client->n1"), fault(3, "heal", "client->n1", attempted=0)
     write = operation(at_s, Put("k", "1"), NOT_KNOWN, node=node)
-    assert faults_touched_traffic(evidence(cut, heal, history=(write,))).verdict is verdict
+    assert faults_touched_traffic(evidence(*cut(1, 3, 0, "client->n1"), history=(write,))).verdict is verdict
 
 
-def test_overlapping_faults_are_counted_at_the_heal() -> None:
-    overlapping = [fault(1, "delay", "n1->n2"), fault(2, "cut", "n1->n2"), fault(3, "end", "n1->n2")]
-    findings = [
-        faults_touched_traffic(evidence(*overlapping, *more))
-        for more in ([], [fault(4, "heal", "n1->n2", attempted=7)])
-    ]
-    assert [finding.verdict for finding in findings] == [Verdict.UNKNOWN, Verdict.VALID]
+@pytest.mark.parametrize(("messages", "verdict"), [(2, Verdict.VALID), (0, Verdict.UNKNOWN)])
+def test_overlapping_faults_are_counted_separately(messages: int, verdict: Verdict) -> None:
+    delay = active(Delay(links=links("n1->n2"), latency_ms=9), 1, 4, Hits(7, "message"))
+    assert faults_touched_traffic(evidence(*in_order(*delay, *cut(2, 3, messages, "n1->n2")))).verdict is verdict
 
 
 def test_client_cut_counts_retries() -> None:
-    cut, heal = fault(1, "cut", "client->n1"), fault(3, "heal", "client->n1", attempted=0)
     write = operation(0.5, Put("k", "1"), node="n2", tries=(Try("n2", 0.5), Try("n1", 2.0), Try("n2", 4.0)))
-    assert faults_touched_traffic(evidence(cut, heal, history=(write,))).verdict is Verdict.VALID
+    assert faults_touched_traffic(evidence(*cut(1, 3, 0, "client->n1"), history=(write,))).verdict is Verdict.VALID
 
 
 def test_unhealed_fault_is_unknown() -> None:
-    assert faults_touched_traffic(evidence(fault(1, "cut", "n1->n2"))).verdict is Verdict.UNKNOWN
+    assert faults_touched_traffic(evidence(*cut(1, math.inf, 0, "n1->n2"))).verdict is Verdict.UNKNOWN
 
 
 def test_run_without_link_faults_is_valid() -> None:
-    healed_for_nothing = fault(2, "heal", "n1->n2,n2->n1")
-    finding = faults_touched_traffic(evidence(bench(1, "kill", "n1"), healed_for_nothing))
+    finding = faults_touched_traffic(evidence(*active(Crash("n1"), 1, 2), Killed(1, "n1")))
     assert (finding.verdict, finding.reason) == (Verdict.VALID, "no link fault was injected")
 
 
@@ -281,35 +289,35 @@ def test_a_verdict_has_its_exit_status() -> None:
 # Clock drift
 
 
-def clock(at_s: float, node: str, rate: float) -> Record:
-    return {"event": "clock_rate", "at_s": at_s, "node": node, "rate": rate}
+def clock(at_s: float, node: str, rate: float, until_s: float = math.inf) -> list[Record]:
+    return active(ClockDrift(node, rate), at_s, until_s)
 
 
 @pytest.mark.parametrize("check", [one_leader_at_a_time, no_disruptive_elections])
 @pytest.mark.parametrize("rate", [0.0, 0.4, 2.5])
 def test_excessive_drift_makes_lease_checks_unknown(check: Any, rate: float) -> None:
     disturbed = [*leads(1, 2), ended(3, "higher term", 3, by="n2")]
-    finding = check(evidence(clock(0.2, "n1", 1.05), clock(0.5, "n1", rate), n1=disturbed, n2=leads(2, 3)))
+    finding = check(evidence(*clock(0.2, "n1", 1.05, 0.5), *clock(0.5, "n1", rate), n1=disturbed, n2=leads(2, 3)))
     assert finding.verdict is Verdict.UNKNOWN
-    assert f"from 0.5000 the clock of n1 ran at {rate:g} of its rate" in finding.reason
+    assert f"from 0.5000 n1 was on a clock that runs at {rate:g}x speed" in finding.reason
 
 
 def test_violation_before_the_drift_stays_invalid() -> None:
     for at_s, verdict in ((2.0, Verdict.UNKNOWN), (2.5, Verdict.INVALID)):
-        run = evidence(clock(at_s, "n1", 0.0), n1=leads(1, 2), n2=leads(2, 3))
+        run = evidence(*clock(at_s, "n1", 0.0), n1=leads(1, 2), n2=leads(2, 3))
         assert one_leader_at_a_time(run).verdict is verdict
 
 
 @pytest.mark.parametrize("rate", [0.95, 1.0, 1.05])
 def test_bounded_drift_excuses_nothing(rate: float) -> None:
-    run = evidence(clock(0.5, "n1", rate), n1=leads(1, 2), n2=leads(2, 3))
+    run = evidence(*clock(0.5, "n1", rate), n1=leads(1, 2), n2=leads(2, 3))
     assert one_leader_at_a_time(run).verdict is Verdict.INVALID
 
 
 def test_drift_bound_includes_the_usual_clock_spread() -> None:
     for spread, is_excessive in ((0.0, False), (0.05, True)):
-        run = Evidence((), {}, (clock(0.5, "n1", 1.07),), settings=Settings(clock_spread=spread))
-        assert (find_excessive_drift(run) is not None) is is_excessive
+        run = Evidence((), {}, tuple(clock(0.5, "n1", 1.07)), settings=Settings(clock_spread=spread))
+        assert math.isfinite(drift_bounded_until_s(run)) is is_excessive
 
 
 def test_drift_bound_matches_the_node() -> None:

@@ -6,7 +6,7 @@ import itertools
 import math
 import random
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 import msgspec
@@ -15,18 +15,28 @@ import pytest
 from bench.checkers.linearizability import Budget, LinearizabilityResult, check_linearizable
 from bench.checkers.models import ILLEGAL, Call, Model, append, counter, register, set_model
 from bench.checkers.order_search import Part
-from bench.core.evidence import Evidence, Record
-from bench.core.nemesis import Nemesis
+from bench.cluster.nemesis import Nemesis
+from bench.core.evidence import Evidence
+from bench.core.faults import (
+    ClockDrift,
+    Cut,
+    DiskLoss,
+    MessageFaults,
+)
 from bench.core.operations import Operation, Outcome, Request, Response
+from bench.core.timeline import (
+    Record,
+)
 from bench.core.verdict import Finding, Verdict
 from bench.search.cases import case_of
-from bench.simulated.cluster import SimulatedCluster
+from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value.linearizability import MODELS, calls_of, kv, linearizable
 from bench.workloads.key_value.log_order import linearizes_in_log_order
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
 from bench.workloads.key_value.sessions import stale_reads_were_written
 from tests.marks import long_except
 from tests.unit.bench.checkers.brute_force import FUNCTIONS, MODEL_OF, compare, cross_check, history
+from tests.unit.bench.records import active
 
 clients = itertools.count()
 
@@ -346,8 +356,8 @@ def got(
     return op(at_s, Get(key, by), Response(Outcome.OK, result=value, modify_index=at), **more)
 
 
-def check_run(*operations: Operation, timeline: tuple[Record, ...] = ()) -> Finding:
-    return linearizable(Evidence(operations, {}, timeline))
+def check_run(*operations: Operation, timeline: Iterable[Record] = ()) -> Finding:
+    return linearizable(Evidence(operations, {}, tuple(timeline)))
 
 
 def batch(*items: tuple[str, int | None]) -> SetAll:
@@ -456,36 +466,30 @@ def test_illegal_store_history_is_invalid(name: str) -> None:
 
 
 def test_lease_read_is_fresh_only_with_bounded_drift() -> None:
-    clock = {"event": "clock_rate", "at_s": 0.5, "node": "n1", "rate": 0.0}
-    assert check_run(PUT, got(3, None, Freshness.LEASE), timeline=(clock,)).verdict is Verdict.VALID
-    assert check_run(PUT, got(3, None), timeline=(clock,)).verdict is Verdict.INVALID
-    later = clock | {"at_s": 4}
-    assert check_run(PUT, got(3, None, Freshness.LEASE), timeline=(later,)).verdict is Verdict.INVALID
+    clock = active(ClockDrift("n1", 0.0), 0.5)
+    assert check_run(PUT, got(3, None, Freshness.LEASE), timeline=clock).verdict is Verdict.VALID
+    assert check_run(PUT, got(3, None), timeline=clock).verdict is Verdict.INVALID
+    later = active(ClockDrift("n1", 0.0), 4)
+    assert check_run(PUT, got(3, None, Freshness.LEASE), timeline=later).verdict is Verdict.INVALID
 
 
 def test_disk_loss_makes_a_violation_unknown() -> None:
-    wiped = {"event": "restart", "at_s": 2, "node": "n1", "wipe": True}
-    assert check_run(PUT, got(3, None), timeline=(wiped,)).verdict is Verdict.UNKNOWN
+    wiped = active(DiskLoss("n1"), 2, 2)
+    assert check_run(PUT, got(3, None), timeline=wiped).verdict is Verdict.UNKNOWN
 
 
 def test_duplicate_of_a_rejected_request_may_apply() -> None:
-    noise = {
-        "event": "noise",
-        "at_s": 0.5,
-        "links": "client->n1,n1->n2",
-        "detail": "loss 0 duplication 0.5 reordering 0",
-    }
-    between_nodes = noise | {"links": "n1->n2"}
+    noise, cut = active(MessageFaults(duplication=0.5), 0.5), active(Cut(sources=("n1",)), 0.5)
     numbered = done(1, Put("k", "a", client_id="c", sequence=1), 5)
     history = (numbered, refused(2, Put("k", "b", client_id="d", sequence=1), None, "not leader"), got(3, "b"))
-    assert check_run(*history, timeline=(between_nodes,)).verdict is Verdict.INVALID
-    assert check_run(*history, timeline=(noise,)).verdict is Verdict.VALID
+    assert check_run(*history, timeline=cut).verdict is Verdict.INVALID
+    assert check_run(*history, timeline=noise).verdict is Verdict.VALID
     stale = (*history[:2], got(3, "b", Freshness.STALE))
-    for timeline, verdict in (((noise,), Verdict.VALID), ((between_nodes,), Verdict.INVALID)):
-        assert stale_reads_were_written(Evidence(stale, {}, timeline)).verdict is verdict
+    for timeline, verdict in ((noise, Verdict.VALID), (cut, Verdict.INVALID)):
+        assert stale_reads_were_written(Evidence(stale, {}, tuple(timeline))).verdict is verdict
     later = (done(2, Put("k", "b", client_id="d", sequence=1), 6), got(3, "a"))
-    assert check_run(numbered, *later, timeline=(noise,)).verdict is Verdict.INVALID
-    assert check_run(PUT, *later, timeline=(noise,)).verdict is Verdict.VALID, "PUT is not numbered"
+    assert check_run(numbered, *later, timeline=noise).verdict is Verdict.INVALID
+    assert check_run(PUT, *later, timeline=noise).verdict is Verdict.VALID, "PUT is not numbered"
 
 
 def test_budget_grows_with_the_history(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -591,7 +595,7 @@ def test_log_order_decides_despite_many_unknown_writes() -> None:
     cluster = SimulatedCluster(case.plan)
     with cluster.opened():
         Nemesis(cluster, case).play()
-    evidence = cluster.evidence()
+    evidence = cluster.backend.evidence()
     unknown = [operation for operation in evidence.history if operation.outcome is Outcome.UNKNOWN]
     assert len(unknown) > 100
     assert linearizable(evidence).verdict is Verdict.VALID

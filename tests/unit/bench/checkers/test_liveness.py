@@ -5,29 +5,59 @@ from __future__ import annotations
 import contextlib
 import math
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 
 import pytest
 
 from bench.checkers import healthy_majority_is_available
 from bench.checkers.majorities import majorities
+from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case, Settings, plan
-from bench.core.cluster import ViolationError
-from bench.core.evidence import NEEDS_OPERATOR, SCENARIO_END, Evidence, Record
-from bench.core.nemesis import Nemesis
+from bench.core.errors import ViolationError
+from bench.core.evidence import Evidence, TraceRecord
+from bench.core.faults import (
+    AnyFault,
+    Bandwidth,
+    ClockDrift,
+    Cut,
+    Delay,
+    DiskLoss,
+    FailedFsync,
+    FullDisk,
+    JoinAtWrongAddress,
+    MessageFaults,
+    Move,
+    NoMemory,
+    Pause,
+    SlowDisk,
+)
 from bench.core.operations import Operation, Outcome, Request, Response, Try
-from bench.core.schedule import Cut, Fault, FullDisk, JoinAtWrongAddress, Move, Schedule, SlowDisk
+from bench.core.schedule import Schedule
+from bench.core.timeline import (
+    BenchFailed,
+    Bypassed,
+    Exited,
+    Killed,
+    NeedsOperator,
+    Record,
+    ScenarioEnded,
+    ShutDown,
+    Started,
+    Status,
+)
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import OpGenerator, Rate
 from bench.scenarios import write
 from bench.search.cases import case_of
 from bench.search.trial import run_trial
-from bench.simulated.cluster import SimulatedCluster
+from bench.simulated.backend import SimulatedCluster
 from bench.simulated.observer import Observer
 from bench.workloads.key_value.generators import distinct_writes
 from bench.workloads.key_value.requests import Freshness, Get, Put
-from faults.links import BYPASS, CLIENT, RESTARTED, Link, peer_links
+from faults.links import CLIENT, Link, peer_links
 from node.flaws import Parts, load
 from node.raft import Raft
+from tests.unit.bench.records import active, in_order, links
 
 OK = Response(Outcome.OK)
 LOST = Response(Outcome.UNKNOWN, "no response")
@@ -36,26 +66,22 @@ PUT = Put("k", "v")
 FRESH = Get("k", Freshness.LINEARIZABLE)
 THREE, FIVE = ("n1", "n2", "n3"), ("n1", "n2", "n3", "n4", "n5")
 END_S = 30.0
-OVER = {"at_s": END_S, "event": SCENARIO_END}
+OVER = ScenarioEnded(END_S)
 
 
-def event_at(at_s: float, event: str, **fields: object) -> Record:
+def event_at(at_s: float, event: str, **fields: object) -> TraceRecord:
     return {"at_s": at_s, "event": event, **fields}
 
 
-def on_links(at_s: float, event: str, *links: str, detail: str = "") -> Record:
-    return event_at(at_s, event, links=",".join(links), detail=detail, attempted=1)
-
-
-def leads(since_s: float, until_s: float | None, term: int = 2) -> tuple[Record, ...]:
+def leads(since_s: float, until_s: float | None, term: int = 2) -> tuple[TraceRecord, ...]:
     return event_at(since_s, "role", role="Leader", term=term), event_at(since_s, "lease", until_s=until_s, term=term)
 
 
-def membership(at_s: float, nodes: Iterable[str] = THREE) -> Record:
+def membership(at_s: float, nodes: Iterable[str] = THREE) -> TraceRecord:
     return event_at(at_s, "membership", voters=tuple(nodes), others=(), index=1, term=1)
 
 
-def up(nodes: Iterable[str] = THREE, **more: Iterable[Record]) -> dict[str, tuple[Record, ...]]:
+def up(nodes: Iterable[str] = THREE, **more: Iterable[TraceRecord]) -> dict[str, tuple[TraceRecord, ...]]:
     """Return traces of nodes that start at time 0 with the configuration."""
     nodes = tuple(nodes)
     return {node: (event_at(0.0, "start"), membership(0.0, nodes), *more.get(node, ())) for node in nodes}
@@ -67,14 +93,22 @@ def operation(
     return Operation(0, node, request, response, at_s, at_s + 0.5, tries)
 
 
+def evidence_of(
+    traces: Mapping[str, tuple[TraceRecord, ...]], *timeline: Record, history: tuple[Operation, ...] = ()
+) -> Evidence:
+    """Return the evidence of a run in which the bench has recorded each traced start."""
+    starts = [Started(it["at_s"], node) for node, trace in traces.items() for it in trace if it["event"] == "start"]
+    return Evidence(history, traces, in_order(*timeline, *starts, OVER))
+
+
 def check(
     *history: Operation,
     timeline: Iterable[Record] = (),
-    traces: Mapping[str, tuple[Record, ...]] | None = None,
+    traces: Mapping[str, tuple[TraceRecord, ...]] | None = None,
     settings: Settings | None = None,
 ) -> Finding:
-    traces = up() if traces is None else traces
-    return healthy_majority_is_available(Evidence(history, traces, (*timeline, OVER), settings or Settings()))
+    evidence = evidence_of(up() if traces is None else traces, *timeline, history=history)
+    return healthy_majority_is_available(replace(evidence, settings=settings or Settings()))
 
 
 LED = up(n1=leads(1.0, None))
@@ -96,7 +130,7 @@ def test_expired_lease_ends_a_leadership() -> None:
 
 
 def test_served_request_proves_a_leader_without_traces() -> None:
-    status = event_at(1.0, "status", since_s=0.9, node="n1", role="Leader", term=2)
+    status = Status(1.0, "n1", 0.9, "Leader", 2)
     served = [Operation(0, "n1", PUT, OK, at_s, at_s + 0.1) for at_s in (9.0, 17.0, 25.0)]
     assert check(*served, timeline=[status]).verdict is Verdict.VALID
     assert check(*served[:2], timeline=[status]).reason.endswith("no leader from 17.1000 to 30.0000")
@@ -104,13 +138,9 @@ def test_served_request_proves_a_leader_without_traces() -> None:
 
 @pytest.mark.parametrize(("statuses_s", "verdict"), [((1, 21), "VALID"), ((1, 19), "INVALID"), ((1,), "INVALID")])
 def test_deadline_begins_when_restarted_processes_respond(statuses_s: tuple[float, ...], verdict: str) -> None:
-    traces = dict.fromkeys(THREE, (event_at(0.0, "launched"), event_at(3.0, "launched")))
-    timeline = [event_at(2.0, "kill", node=node) for node in THREE] + [
-        event_at(at_s, "status", since_s=at_s, node=node, role="Follower", term=1, voters=THREE, others=())
-        for at_s in statuses_s
-        for node in THREE
-    ]
-    assert check(timeline=timeline, traces=traces).verdict == verdict
+    restarts = [kind(at_s, node) for kind, at_s in ((Started, 0.0), (Killed, 2.0), (Started, 3.0)) for node in THREE]
+    statuses = [Status(at_s, node, at_s, "Follower", 1, voters=THREE) for at_s in statuses_s for node in THREE]
+    assert check(timeline=[*restarts, *statuses], traces={}).verdict == verdict
 
 
 def test_valid_finding_reports_the_healthy_time() -> None:
@@ -127,32 +157,30 @@ def test_deadline_grows_with_the_election_timeout() -> None:
     assert (check(traces=led).verdict, check(traces=led, settings=slow).verdict) == (Verdict.INVALID, Verdict.VALID)
 
 
-PAIRS = ("n1->n2", "n2->n3", "n3->n1")
-EXCUSES = {
-    "down": [event_at(1.0, "kill", node="n1"), event_at(1.0, "kill", node="n2")],
-    "dead": [event_at(29.0, "died", node="n1", exit_code=1), event_at(29.0, "died", node="n2", exit_code=1)],
-    "shut down": [event_at(1.0, "shut_down", node="n1"), event_at(1.0, "shut_down", node="n2")],
-    "never started again": [
-        *(event_at(1.0, "kill", node=node) for node in ("n1", "n2")),
-        *(event_at(2.0, "restart", node=node) for node in ("n1", "n2")),
-    ],
-    "paused": [event_at(1.0, "pause", node="n1"), event_at(1.0, "pause", node="n2")],
-    "full disk": [event_at(1.0, "full_disk", node="n1"), event_at(1.0, "full_disk", node="n2")],
-    "failed fsync": [event_at(1.0, "failed_fsync", node="n1"), event_at(1.0, "failed_fsync", node="n2")],
-    "memory": [event_at(1.0, "no_memory", node="n1"), event_at(1.0, "no_memory", node="n2")],
-    "slow disk": [event_at(1.0, "slow_disk", node=node, latency_ms=50.0) for node in ("n1", "n2")],
-    "clock": [event_at(1.0, "clock_rate", node=node, rate=0.2) for node in ("n1", "n2")],
-    "moved": [event_at(1.0, "move", node=node, address="x:1") for node in ("n1", "n2")],
-    "cut": [on_links(1.0, "cut", *PAIRS, detail="blackhole")],
-    "delay": [on_links(1.0, "delay", *PAIRS, detail="20ms±10ms")],
-    "limit": [on_links(1.0, "limit", *PAIRS, detail="8 KiB/s")],
-    "noise": [on_links(1.0, "noise", *PAIRS, detail="loss 0.1 duplication 0 reordering 0")],
-    "late": [on_links(1.0, "delay", *PAIRS, detail="20000ms±3000ms"), on_links(2.0, "heal", *PAIRS)],
-    "a slow disk's last fsync": [
-        event_at(at_s, "slow_disk", node=node, latency_ms=latency_ms)
-        for at_s, latency_ms in ((1.0, 25_000.0), (2.0, 0.0))
-        for node in ("n1", "n2")
-    ],
+def on_two(fault: Callable[[str], AnyFault], until_s: float = math.inf) -> list[Record]:
+    """Return the records of a fault that begins on n1 and n2 at 1 s. Only that of n1 ends at `until_s`."""
+    return [*active(fault("n1"), 1.0, until_s), *active(fault("n2"), 1.0)]
+
+
+PAIRS = links("n1->n2", "n2->n3", "n3->n1")
+EXCUSES: dict[str, list[Record]] = {
+    "down": [Killed(1.0, "n1"), Killed(1.0, "n2")],
+    "dead": [Exited(29.0, "n1", 1), Exited(29.0, "n2", 1)],
+    "shut down": [ShutDown(1.0, "n1"), ShutDown(1.0, "n2")],
+    "never started again": [Killed(1.0, "n1"), Killed(1.0, "n2"), Started(2.0, "n1"), Started(2.0, "n2")],
+    "paused": on_two(Pause),
+    "full disk": on_two(FullDisk),
+    "failed fsync": on_two(FailedFsync),
+    "memory": on_two(NoMemory),
+    "slow disk": on_two(lambda node: SlowDisk(node, 50)),
+    "clock": on_two(lambda node: ClockDrift(node, 0.2)),
+    "moved": on_two(Move, 2.0),
+    "cut": active(Cut(links=PAIRS), 1.0),
+    "delay": active(Delay(links=PAIRS, latency_ms=20, jitter_ms=10), 1.0),
+    "limit": active(Bandwidth(links=PAIRS, rate_kib_s=8), 1.0),
+    "noise": active(MessageFaults(loss=0.1), 1.0),
+    "late": active(Delay(links=PAIRS, latency_ms=20_000, jitter_ms=3000), 1.0, 2.0),
+    "a slow disk's last fsync": [*active(SlowDisk("n1", 25_000), 1.0, 2.0), *active(SlowDisk("n2", 25_000), 1.0, 2.0)],
 }
 
 
@@ -163,65 +191,59 @@ def test_faults_on_two_of_three_nodes_excuse_an_outage(why: str) -> None:
     assert finding.reason == "nothing to check: no majority was healthy for more than 10 s"
 
 
-HEALS = {
-    "down": event_at(2.0, "kill", node="n1"),
-    "paused": event_at(2.0, "resume", node="n1"),
-    "slow disk": event_at(2.0, "slow_disk", node="n1", latency_ms=0.0),
-    "clock": event_at(2.0, "clock_rate", node="n1", rate=1.01),
-    "cut": on_links(2.0, "heal", *PAIRS),
-    "delay": on_links(2.0, "end", *PAIRS, detail="delay"),
-    "failed fsync": event_at(2.0, "restart", node="n1"),
+HEALED: dict[str, list[Record]] = {
+    "down": EXCUSES["down"],
+    "paused": on_two(Pause, 2.0),
+    "slow disk": on_two(lambda node: SlowDisk(node, 50), 2.0),
+    "clock": on_two(lambda node: ClockDrift(node, 0.2), 2.0),
+    "cut": active(Cut(links=PAIRS), 1.0, 2.0),
+    "delay": active(Delay(links=PAIRS, latency_ms=20, jitter_ms=10), 1.0, 2.0),
+    "failed fsync": on_two(FailedFsync, 2.0),
 }
 
 
 def test_an_outage_is_unknown_if_a_node_asked_for_an_operator() -> None:
-    finding = check(timeline=[event_at(1.0, NEEDS_OPERATOR, node="n2", line="restart required")])
+    finding = check(timeline=[NeedsOperator(1.0, "n2", "restart required")])
     assert (check().verdict, finding.verdict) == (Verdict.INVALID, Verdict.UNKNOWN)
     assert "n2 may need an operator: it logged 'restart required'" in finding.reason
 
 
-@pytest.mark.parametrize("why", HEALS)
+@pytest.mark.parametrize("why", HEALED)
 def test_healed_fault_excuses_nothing(why: str) -> None:
     started = up(n1=[event_at(3.0, "start")])
-    finding = check(timeline=[*EXCUSES[why], HEALS[why]], traces=started)
+    finding = check(timeline=HEALED[why], traces=started)
     assert finding.verdict is Verdict.INVALID
 
 
-FAULTS: list[Fault] = [
-    FullDisk(at_s=1.0, for_s=25.0, node="leader"),
-    SlowDisk(at_s=1.0, for_s=25.0, node="leader", latency_ms=20),
-    Move(at_s=1.0, for_s=25.0, node="follower"),
-    JoinAtWrongAddress(at_s=1.0, for_s=25.0, node="follower"),
+FAULTS: list[AnyFault] = [
+    FullDisk(node="follower"),
+    SlowDisk(node="follower", latency_ms=20),
+    Move(node="follower"),
+    JoinAtWrongAddress(node="follower"),
 ]
 
 
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: type(fault).__name__)
-def test_fault_on_a_role_may_affect_any_node(fault: Fault) -> None:
-    begins, over = event_at(1.0, "begins", fault=fault), event_at(26.0, "over", fault=fault)
-    assert check(timeline=[begins, over], traces=up(FIVE)).reason.startswith("nothing to check")
-    assert check(timeline=[begins, event_at(2.0, "over", fault=fault)], traces=up(FIVE)).verdict is Verdict.INVALID
+def test_fault_on_a_role_affects_only_the_node_that_had_it(fault: AnyFault) -> None:
+    down = Killed(1.0, "n3")
+    assert check(timeline=[down, *active(fault, 1.0, 26.0, follower="n2")]).reason.startswith("nothing to check")
+    assert check(timeline=[down, *active(fault, 1.0, 26.0, follower="n3")]).verdict is Verdict.INVALID
 
 
 def test_faulty_minority_excuses_nothing() -> None:
-    finding = check(
-        timeline=[event_at(1.0, "kill", node="n5"), on_links(1.0, "cut", "n1->n4", detail="hold")], traces=up(FIVE)
-    )
+    finding = check(timeline=[Killed(1.0, "n5"), *active(Cut(links=links("n1->n4")), 1.0)], traces=up(FIVE))
     assert finding.verdict is Verdict.INVALID
     assert finding.reason.startswith("n1, n2, n3 were up")
 
 
 def test_flapping_minority_does_not_reset_the_interval() -> None:
-    comes_and_goes = [
-        event_at(at_s, event, node="n3") for at_s in (4.0, 8.0, 12.0, 16.0) for event in ("pause", "resume")
-    ]
+    comes_and_goes = [record for at_s in (4.0, 8.0, 12.0, 16.0) for record in active(Pause("n3"), at_s, at_s)]
     assert check(timeline=comes_and_goes).reason.startswith("n1, n2 were up and connected since 0.0000")
 
 
 def test_interval_restarts_when_too_few_original_nodes_remain() -> None:
-    pauses = [
-        event_at(at_s, event, node=node) for at_s, node in ((8.0, "n3"), (16.0, "n2")) for event in ("pause", "resume")
-    ]
-    intervals = list(majorities(Evidence((), up(), (*pauses, OVER))))
+    pauses = *active(Pause("n3"), 8.0, 8.0), *active(Pause("n2"), 16.0, 16.0)
+    intervals = list(majorities(evidence_of(up(), *pauses)))
     assert [(majority.since_s, majority.until_s, sorted(majority.nodes)) for majority in intervals] == [
         (0.0, 16.0, ["n1", "n2"]),
         (16.0, END_S, ["n1", "n2", "n3"]),
@@ -229,9 +251,9 @@ def test_interval_restarts_when_too_few_original_nodes_remain() -> None:
 
 
 def test_instant_restart_resets_the_interval() -> None:
-    restarts = [event_at(4.0, "kill", node=node) for node in ("n1", "n2")]
+    restarts = [Killed(4.0, node) for node in ("n1", "n2")]
     traces = up(n1=[event_at(4.0, "start")], n2=[event_at(4.0, "start")])
-    assert [majority.since_s for majority in majorities(Evidence((), traces, (*restarts, OVER)))] == [0.0, 4.0]
+    assert [majority.since_s for majority in majorities(evidence_of(traces, *restarts))] == [0.0, 4.0]
 
 
 def test_unknown_or_changing_membership_excuses_an_outage() -> None:
@@ -245,36 +267,36 @@ def test_unknown_or_changing_membership_excuses_an_outage() -> None:
 def test_majority_must_hold_in_every_configuration() -> None:
     larger = {**up(THREE), "n4": (event_at(0.0, "start"), membership(0.0, FIVE)), "n5": (event_at(0.0, "start"),)}
     assert check(traces=larger).reason.startswith("n1, n2, n3 were up")
-    assert check(traces=larger, timeline=[event_at(1.0, "kill", node="n3")]).verdict is Verdict.VALID
+    assert check(traces=larger, timeline=[Killed(1.0, "n3")]).verdict is Verdict.VALID
 
 
 def test_one_node_with_the_configuration_is_enough() -> None:
     founded = {node: trace[: 2 if node == "n1" else 1] for node, trace in up().items()}
     assert check(traces=founded).verdict is Verdict.INVALID
-    assert check(traces=founded, timeline=[event_at(1.0, "kill", node="n1")]).verdict is Verdict.VALID
+    assert check(traces=founded, timeline=[Killed(1.0, "n1")]).verdict is Verdict.VALID
 
 
 @pytest.mark.parametrize(
-    ("record", "expected"),
+    ("timeline", "expected"),
     [
-        (event_at(1.0, "restart", node="n3", wipe=True), "assumes stable storage"),
-        (on_links(1.0, RESTARTED, "n1->n2", detail="x"), "the bench had to restart Toxiproxy"),
+        (active(DiskLoss("n3"), 1.0, 1.0), "assumes stable storage"),
+        ([BenchFailed(1.0, "the bench had to restart Toxiproxy")], "the bench had to restart Toxiproxy"),
     ],
 )
-def test_disk_loss_or_bench_failure_is_unknown(record: Record, expected: str) -> None:
-    finding = check(timeline=[record])
+def test_disk_loss_or_bench_failure_is_unknown(timeline: list[Record], expected: str) -> None:
+    finding = check(timeline=timeline)
     assert finding.verdict is Verdict.UNKNOWN
     assert expected in finding.reason
 
 
 def test_bypassed_faulty_link_is_unknown() -> None:
-    past = on_links(1.0, "cut", "n1->n3", detail="hold"), on_links(2.0, BYPASS, "n1->n3", detail="x")
+    past = *active(Cut(links=links("n1->n3")), 1.0), Bypassed(2.0, Link("n1", "n3"), "x")
     assert check(timeline=past).verdict is Verdict.UNKNOWN
 
 
 def test_time_after_the_scenario_is_ignored() -> None:
-    ended = [event_at(20.0, SCENARIO_END), event_at(90.0, "kill", node="n1"), event_at(90.0, "kill", node="n2")]
-    finding = healthy_majority_is_available(Evidence((), up(n1=leads(1.0, 20.5)), tuple(ended)))
+    ended = [ScenarioEnded(20.0), Killed(90.0, "n1"), Killed(90.0, "n2")]
+    finding = healthy_majority_is_available(evidence_of(up(n1=leads(1.0, 20.5)), *ended))
     assert finding.verdict is Verdict.VALID
 
 
@@ -318,8 +340,8 @@ def test_stale_reads_are_ignored() -> None:
 
 
 def test_cut_client_link_excuses_an_outage() -> None:
-    cut = on_links(2.0, "cut", f"{CLIENT}->n1", detail="hold")
-    assert check(*UNSERVED, timeline=[cut], traces=LED).verdict is Verdict.VALID
+    cut = active(Cut(links=links(f"{CLIENT}->n1")), 2.0)
+    assert check(*UNSERVED, timeline=cut, traces=LED).verdict is Verdict.VALID
 
 
 def test_short_client_timeout_is_unknown() -> None:
@@ -365,11 +387,11 @@ def check_core(core: type[Raft], disturb: Callable[[SimulatedCluster, str], None
         leader = write(cluster, "before")
         cluster.wait_until_converged()
         disturb(cluster, leader)
-        workers = cluster.workers([distinct_writes(1, 0), fresh_reads()], cluster.nodes, Rate(0.25))
+        workers = cluster.backend.workers([distinct_writes(1, 0), fresh_reads()], cluster.nodes, Rate(0.25))
         workers.start()
-        cluster.pass_time(cluster.now_s + 25)
-    cluster.note(SCENARIO_END)
-    return healthy_majority_is_available(cluster.evidence())
+        cluster.backend.pass_time(cluster.now_s + 25)
+    cluster.backend.record(ScenarioEnded(cluster.now_s))
+    return healthy_majority_is_available(cluster.backend.evidence())
 
 
 def kill_leader(cluster: SimulatedCluster, leader: str) -> None:
@@ -405,10 +427,10 @@ def test_outer_cut_stays_active_after_a_nested_one_ends() -> None:
         cluster.wait_for_leader()
         with cluster.network.cutting(peer_links(cluster.nodes)):
             with cluster.network.cutting(peer_links(cluster.nodes)):
-                cluster.pass_time(cluster.now_s + 1)
-            cluster.pass_time(cluster.now_s + 20)
-    cluster.note(SCENARIO_END)
-    assert healthy_majority_is_available(cluster.evidence()).verdict is Verdict.VALID
+                cluster.backend.pass_time(cluster.now_s + 1)
+            cluster.backend.pass_time(cluster.now_s + 20)
+    cluster.backend.record(ScenarioEnded(cluster.now_s))
+    assert healthy_majority_is_available(cluster.backend.evidence()).verdict is Verdict.VALID
 
 
 def test_cluster_that_never_elects_is_detected() -> None:
@@ -425,7 +447,7 @@ def check_case(seed: int, flaw: str | None = None) -> Finding:
     cluster = SimulatedCluster(case.plan, observer=Observer())
     with contextlib.suppress(ViolationError), cluster.opened():
         Nemesis(cluster, case).play()
-    return healthy_majority_is_available(cluster.evidence())
+    return healthy_majority_is_available(cluster.backend.evidence())
 
 
 def test_gap_between_leases_of_one_term_is_leaderless() -> None:
@@ -438,19 +460,20 @@ def test_gap_between_leases_of_one_term_is_leaderless() -> None:
 
 
 @pytest.mark.parametrize(
-    ("kills_s", "starts_s", "verdict"),
+    ("steps", "verdict"),
     [
-        ((0.0,), (), Verdict.VALID),
-        ((1.0, 2.0), (2.0,), Verdict.VALID),
-        ((1.0, 2.0), (2.0 + 1e-13,), Verdict.VALID),
-        ((2.0, 2.0), (2.0,), Verdict.VALID),
-        ((2.0,), (2.0,), Verdict.INVALID),
-        ((0.0,), (0.0,), Verdict.INVALID),
+        ([(Killed, 0.0)], Verdict.VALID),
+        ([(Killed, 1.0), (Started, 2.0), (Killed, 2.0)], Verdict.VALID),
+        ([(Killed, 1.0), (Started, 2.0 + 1e-13), (Killed, 2.0)], Verdict.VALID),
+        ([(Killed, 2.0), (Started, 2.0), (Killed, 2.0)], Verdict.VALID),
+        ([(Killed, 2.0), (Started, 2.0)], Verdict.INVALID),
+        ([(Killed, 0.0), (Started, 0.0)], Verdict.INVALID),
     ],
 )
 def test_node_killed_in_the_instant_of_its_start_is_down(
-    kills_s: tuple[float, ...], starts_s: tuple[float, ...], verdict: Verdict
+    steps: list[tuple[type[Killed | Started], float]], verdict: Verdict
 ) -> None:
-    starts = [event_at(at_s, "start") for at_s in starts_s]
-    kills = [event_at(at_s, "kill", node=node) for at_s in kills_s for node in ("n2", "n3")]
-    assert check(timeline=kills, traces=up(n2=starts, n3=starts)).verdict is verdict
+    starts = [event_at(at_s, "start") for kind, at_s in steps if kind is Started]
+    restarts = [kind(at_s, node) for kind, at_s in steps for node in ("n2", "n3")]
+    timeline = (*(Started(0.0, node) for node in THREE), *restarts, OVER)
+    assert healthy_majority_is_available(Evidence((), up(n2=starts, n3=starts), timeline)).verdict is verdict

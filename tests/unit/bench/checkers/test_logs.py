@@ -4,9 +4,19 @@ import tomllib
 
 import pytest
 
-from bench.checkers.logs import LogPatterns, errors_in_logs, operator_reason
-from bench.core.evidence import LOG_ERROR, NEEDS_OPERATOR, Evidence
+from bench.checkers.logs import LogPatterns, errors_in_logs
+from bench.core.evidence import Evidence
+from bench.core.faults import (
+    FailedFsync,
+)
 from bench.core.operations import Join, Leave, Operation, Outcome, Response
+from bench.core.timeline import (
+    LoggedError,
+    NeedsOperator,
+)
+from bench.core.verdict import Finding, Verdict
+from bench.runs.checking import excused_online
+from tests.unit.bench.records import active, in_order
 
 
 @pytest.mark.parametrize(
@@ -67,7 +77,7 @@ def test_finding_shows_the_entry_that_silences_the_line_at_any_time(line: str) -
     found = LogPatterns().search(line.format(time="2026-01-02T10:00:01.5"))
     assert found is not None
     assert found.match[0] in found.excerpt
-    record = {"at_s": 1, "event": LOG_ERROR, "node": "n1", "line": "", "verdict": "INVALID", "ignore": found.ignore}
+    record = LoggedError(1, "n1", "", is_violation=True, ignore=found.ignore)
     (finding,) = errors_in_logs(Evidence((), {}, (record,)))
     patterns = LogPatterns(**tomllib.loads(finding.reason.partition("description: ")[2])["log"])
     assert patterns.search(line.format(time="2027-11-12T23:59:48.25")) is None
@@ -76,14 +86,15 @@ def test_finding_shows_the_entry_that_silences_the_line_at_any_time(line: str) -
 
 @pytest.mark.parametrize(("node", "at_s", "findings"), [("n1", 1, 0), ("n1", 3, 1), ("n2", 1, 1)])
 def test_only_an_earlier_disk_fault_of_the_same_node_excuses_a_panic(node: str, at_s: int, findings: int) -> None:
-    panic = {"at_s": 2, "event": LOG_ERROR, "node": "n1", "line": "panic: EIO", "verdict": "INVALID"}
-    fault = {"at_s": at_s, "event": "failed_fsync", "node": node}
-    assert len(errors_in_logs(Evidence((), {}, (fault, panic)))) == findings
+    panic = LoggedError(2, "n1", "panic: EIO", is_violation=True)
+    fault = active(FailedFsync(node), at_s)
+    assert len(errors_in_logs(Evidence((), {}, in_order(*fault, panic)))) == findings
 
 
 def test_asking_for_an_operator_does_not_excuse_the_exit_of_another_node() -> None:
-    evidence = Evidence((), {}, ({"at_s": 1, "event": NEEDS_OPERATOR, "node": "n1", "line": "restart me"},))
-    assert [operator_reason(evidence, [node]) is None for node in ("n1", "n2")] == [False, True]
+    evidence = Evidence((), {}, (NeedsOperator(1, "n1", "restart me"),))
+    exits = [Finding("no_node_crashes", Verdict.INVALID, "it exited", 2.0, nodes=(node,)) for node in ("n1", "n2")]
+    assert [excused_online(finding, evidence).verdict for finding in exits] == [Verdict.UNKNOWN, Verdict.INVALID]
 
 
 def admin(request: Join | Leave, since_s: float, until_s: float, outcome: Outcome = Outcome.OK) -> Operation:
@@ -107,5 +118,5 @@ LEAVE, JOIN = Leave("n1"), Join("n1")
     ],
 )
 def test_removal_excuses_a_panic_until_the_node_has_joined_again(history: tuple[Operation, ...], findings: int) -> None:
-    panic = {"at_s": 10, "event": LOG_ERROR, "node": "n1", "line": "panic: removed", "verdict": "INVALID"}
+    panic = LoggedError(10, "n1", "panic: removed", is_violation=True)
     assert len(errors_in_logs(Evidence(history, {}, (panic,)))) == findings

@@ -2,16 +2,30 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
+
 import msgspec
 import pytest
 
+from bench.cluster.nemesis import Nemesis
 from bench.core.evidence import Evidence
-from bench.core.nemesis import Nemesis
+from bench.core.faults import (
+    ClockDrift,
+    MessageFaults,
+)
 from bench.core.operations import Operation, Outcome, Response
+from bench.core.timeline import (
+    Exited,
+    Killed,
+    Record,
+    ShutDown,
+    Started,
+)
 from bench.core.verdict import Verdict
 from bench.scenarios import SCENARIOS
 from bench.search.cases import case_of
-from bench.simulated.cluster import SimulatedCluster
+from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Item, Put, SetAll
 from bench.workloads.key_value.sessions import (
     batch_reads_are_atomic,
@@ -20,6 +34,7 @@ from bench.workloads.key_value.sessions import (
 )
 from node.machine.kv import Batch, Command, KeyValueStore, Result
 from tests.unit.bench.checkers.operations import LOST, MISMATCH, as_evidence, done, fresh, operation, read, read_all
+from tests.unit.bench.records import active
 
 FIRST, SECOND = done(1, Put("k", "a"), 5), done(2, Put("k", "b"), 7)
 SEEDS = 100
@@ -46,11 +61,11 @@ def test_vanished_key_is_detected() -> None:
 
 
 GONE_BACK = [FIRST, SECOND, read(3, "k", "b"), read(4, "k", "a")]
-EXCUSES: dict[str, tuple[list[Operation], list[dict[str, object]]]] = {
+EXCUSES: dict[str, tuple[list[Operation], list[Record]]] = {
     "another node": ([FIRST, SECOND, read(3, "k", "b"), read(4, "k", "a", node="n2")], []),
     "at the same time": ([FIRST, SECOND, read(3, "k", "b"), read(3.05, "k", "a")], []),
-    "restarted": (GONE_BACK, [{"event": "kill", "at_s": 3.5, "node": "n1"}]),
-    "restarted amid a read": (GONE_BACK, [{"event": "restart", "at_s": 4.05, "node": "n1"}]),
+    "restarted": (GONE_BACK, [Killed(3.5, "n1")]),
+    "restarted amid a read": (GONE_BACK, [Started(4.05, "n1")]),
     "a value that was written twice": ([*GONE_BACK, done(0.5, Put("k", "b"), 3)], []),
     "a value with an unknown index": ([FIRST, operation(2, Put("k", "b"), LOST), *GONE_BACK[2:]], []),
     "a key that may have been deleted": (
@@ -68,7 +83,7 @@ def test_inconclusive_reads_are_valid(why: str) -> None:
 
 
 def test_the_restart_of_one_node_excuses_no_other() -> None:
-    timeline = [{"event": "kill", "at_s": 3.5, "node": "n2"}]
+    timeline = [Killed(3.5, "n2")]
     assert reads_never_go_back(as_evidence(GONE_BACK, timeline)).verdict is Verdict.INVALID
 
 
@@ -161,7 +176,7 @@ def test_store_that_applies_half_a_batch_is_detected(monkeypatch: pytest.MonkeyP
     cluster = SimulatedCluster(scenario.plan(seed=1))
     with cluster:
         scenario.play(cluster)
-    assert batch_reads_are_atomic(cluster.evidence()).verdict is Verdict.INVALID
+    assert batch_reads_are_atomic(cluster.backend.evidence()).verdict is Verdict.INVALID
 
 
 def test_store_without_deduplication_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -178,41 +193,39 @@ def evidence_of(seed: int) -> Evidence:
     cluster = SimulatedCluster(case.plan)
     with cluster.opened():
         Nemesis(cluster, case).play()
-    return cluster.evidence()
+    return cluster.backend.evidence()
 
 
 def test_linearizable_read_is_fresh_despite_drift() -> None:
-    fast = {"event": "clock_rate", "at_s": 0.5, "node": "n2", "rate": 10.0}
+    fast = active(ClockDrift("n2", 10.0), 0.5)
     history = [done(1, RETRIED, 5, tries=2), SECOND, fresh(4, "k", "a")]
-    assert retried_writes_take_effect_once(as_evidence(history, [fast])).verdict is Verdict.INVALID
+    assert retried_writes_take_effect_once(as_evidence(history, fast)).verdict is Verdict.INVALID
 
 
-NOISE = {"event": "noise", "at_s": 0.5, "links": "client->n1", "detail": "loss 0 duplication 0.5 reordering 0"}
+NOISE = active(MessageFaults(duplication=0.5), 0.5)
 
 
-@pytest.mark.parametrize("event", ["kill", "died", "shut_down", "restart"])
-def test_any_kind_of_restart_allows_older_reads(event: str) -> None:
-    ended = {"event": event, "at_s": 3.5, "node": "n1"}
-    assert reads_never_go_back(as_evidence(GONE_BACK, [ended])).verdict is Verdict.VALID
-
-
-def test_start_in_the_trace_allows_older_reads() -> None:
-    traces = {"n1": ({"event": "start", "at_s": 3.5},)}
-    assert reads_never_go_back(Evidence(tuple(GONE_BACK), traces, ())).verdict is Verdict.VALID
+@pytest.mark.parametrize(
+    "restart",
+    [Killed, Started, ShutDown, partial(Exited, exit_code=1)],
+    ids=["killed", "started", "shut down", "exited"],
+)
+def test_any_kind_of_restart_allows_older_reads(restart: Callable[[float, str], Record]) -> None:
+    assert reads_never_go_back(as_evidence(GONE_BACK, [restart(3.5, "n1")])).verdict is Verdict.VALID
 
 
 def test_duplicated_request_may_bring_a_value_back() -> None:
-    assert reads_never_go_back(as_evidence(GONE_BACK, [NOISE])).verdict is Verdict.VALID
+    assert reads_never_go_back(as_evidence(GONE_BACK, NOISE)).verdict is Verdict.VALID
 
 
 def test_write_rejected_during_noise_may_apply() -> None:
     refused = operation(1, RETRIED, Response(Outcome.FAILED, "no leader"), tries=2)
-    finding = retried_writes_take_effect_once(as_evidence([refused, fresh(3, "k", "a")], [NOISE]))
+    finding = retried_writes_take_effect_once(as_evidence([refused, fresh(3, "k", "a")], NOISE))
     assert finding.verdict is Verdict.VALID
 
 
 def test_lease_read_proves_a_duplicate_only_with_bounded_drift() -> None:
     history = [done(1, RETRIED, 5, tries=2), SECOND, read(4, "k", "a", by=Freshness.LEASE)]
-    fast = {"event": "clock_rate", "at_s": 0.5, "node": "n2", "rate": 10.0}
+    fast = active(ClockDrift("n2", 10.0), 0.5)
     assert retried_writes_take_effect_once(as_evidence(history)).verdict is Verdict.INVALID
-    assert retried_writes_take_effect_once(as_evidence(history, [fast])).verdict is Verdict.VALID
+    assert retried_writes_take_effect_once(as_evidence(history, fast)).verdict is Verdict.VALID

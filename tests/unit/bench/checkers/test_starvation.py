@@ -4,22 +4,26 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
+from typing import Any
 
 import pytest
 
-from bench.core.evidence import STARVED, Evidence, Record
 from bench.core.operations import Operation
+from bench.core.timeline import (
+    Killed,
+    Record,
+    Starved,
+)
 from bench.core.verdict import Finding, Verdict
-from bench.runs.checking import OUTCOME, excused
+from bench.runs.checking import OUTCOME, excused_online
 from tests.unit.bench.checkers.test_liveness import (
     LED,
     LOST,
     OK,
-    OVER,
     PUT,
     THREE,
     check,
-    event_at,
+    evidence_of,
     leads,
     operation,
     up,
@@ -27,18 +31,17 @@ from tests.unit.bench.checkers.test_liveness import (
 
 
 def starved(nodes: Iterable[str], since_s: int = 0, until_s: int = 30) -> list[Record]:
-    return [
-        event_at(at_s + 1.0, STARVED, node=node, since_s=at_s) for at_s in range(since_s, until_s) for node in nodes
-    ]
+    return [Starved(at_s + 1.0, node, at_s) for at_s in range(since_s, until_s) for node in nodes]
 
 
-def outcome(reason: str, timeline: Iterable[Record], *history: Operation, name: str = OUTCOME) -> Finding:
+def outcome(timeline: Iterable[Record], *history: Operation, name: str = OUTCOME, **fields: Any) -> Finding:
     """Return the final finding for a failure at 25 s in a cluster that n1 leads."""
-    return excused(Finding(name, Verdict.INVALID, reason, 25.0), Evidence(history, LED, (*timeline, OVER)))
+    finding = Finding(name, Verdict.INVALID, "it failed", 25.0, **fields)
+    return excused_online(finding, evidence_of(LED, *timeline, history=history))
 
 
 def test_a_timeout_names_the_starved_nodes_and_the_interval() -> None:
-    finding = outcome("timed out after 20 s waiting until: 30 more writes", starved(["n2"], 0, 20))
+    finding = outcome(starved(["n2"], 0, 20), since_s=5.0)
     assert finding.verdict is Verdict.UNKNOWN
     assert "from 5.0000 to 25.0000 nodes waited for a core (n2 for 15.0 s)" in finding.reason
 
@@ -55,21 +58,21 @@ def test_a_timeout_names_the_starved_nodes_and_the_interval() -> None:
     ],
 )
 def test_only_a_needed_node_excuses_a_timeout(timeline: list[Record], verdict: str) -> None:
-    assert outcome("timed out after 10 s waiting until: n2 has caught up", timeline).verdict == verdict
+    assert outcome(timeline, since_s=15.0, nodes=("n2",)).verdict == verdict
 
 
 def test_a_node_is_needed_if_the_others_are_no_majority() -> None:
-    timeline = [event_at(2.0, "kill", node="n2"), *starved(["n3"], 2)]
-    assert outcome("timed out after 10 s waiting until: n1 commits", timeline).verdict is Verdict.UNKNOWN
+    timeline = [Killed(2.0, "n2"), *starved(["n3"], 2)]
+    assert outcome(timeline, since_s=15.0, nodes=("n1",)).verdict is Verdict.UNKNOWN
 
 
 def test_an_assertion_is_excused_only_after_an_unserved_request() -> None:
     lost, served = (Operation(0, "n1", PUT, response, 23.0, 24.9) for response in (LOST, OK))
     in_flight = Operation(0, "n1", PUT, LOST, 23.0, math.inf)
-    assert outcome("no write", starved(THREE), lost).verdict is Verdict.UNKNOWN
-    assert outcome("no write", starved(["n3"]), lost).verdict is Verdict.INVALID
-    assert outcome("a wrong value", starved(THREE), lost, served).verdict is Verdict.INVALID
-    assert outcome("two leaders", starved(THREE), in_flight).verdict is Verdict.INVALID
+    assert outcome(starved(THREE), lost).verdict is Verdict.UNKNOWN
+    assert outcome(starved(["n3"]), lost).verdict is Verdict.INVALID
+    assert outcome(starved(THREE), lost, served).verdict is Verdict.INVALID
+    assert outcome(starved(THREE), in_flight).verdict is Verdict.INVALID
 
 
 @pytest.mark.parametrize(
@@ -82,7 +85,7 @@ def test_an_assertion_is_excused_only_after_an_unserved_request() -> None:
     ],
 )
 def test_only_liveness_violations_are_excused(name: str, verdict: str) -> None:
-    assert outcome("", starved(THREE), name=name).verdict == verdict
+    assert outcome(starved(THREE), name=name, since_s=5.0).verdict == verdict
 
 
 def test_two_of_three_nodes_must_elect_a_leader() -> None:

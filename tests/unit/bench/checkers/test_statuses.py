@@ -4,35 +4,39 @@ from __future__ import annotations
 
 import contextlib
 import math
+from typing import Any
 
+import msgspec
 import pytest
 
 from bench.checkers import statuses_are_consistent
-from bench.core.cluster import NodeStatus, ViolationError, to_reported_status
-from bench.core.evidence import STATE_DIGEST, STATUS, Evidence, Record
-from bench.core.nemesis import Nemesis
+from bench.cluster.nemesis import Nemesis
+from bench.core.errors import ViolationError
+from bench.core.evidence import Evidence
+from bench.core.faults import (
+    ClockDrift,
+    DiskLoss,
+)
+from bench.core.status import NodeStatus, to_record
+from bench.core.timeline import (
+    Record,
+    Started,
+    StateDigest,
+    Status,
+)
 from bench.core.verdict import Verdict
 from bench.search.cases import case_of
-from bench.simulated.cluster import SimulatedCluster
+from bench.simulated.backend import SimulatedCluster
 from node.flaws import Parts
 from node.raft import Raft, Role
+from tests.unit.bench.records import active
 
 
 def status(
-    at_s: float, node: str, role: str = "Follower", term: int | None = 2, since_s: float = -1, **fields: object
-) -> Record:
-    known = {"applied_index": 5, "digest": "5a", "voters": ("n1", "n2", "n3"), "others": ()}
-    began_s = at_s if since_s < 0 else since_s
-    return {
-        "event": STATUS,
-        "at_s": at_s,
-        "since_s": began_s,
-        "node": node,
-        "role": role,
-        "term": term,
-        **known,
-        **fields,
-    }
+    at_s: float, node: str, role: str = "Follower", term: int | None = 2, since_s: float = -1, **fields: Any
+) -> Status:
+    known = Status(at_s, node, at_s if since_s < 0 else since_s, role, term, 5, "5a", ("n1", "n2", "n3"))
+    return msgspec.structs.replace(known, **fields)
 
 
 def verdict(*timeline: Record) -> Verdict:
@@ -45,9 +49,9 @@ def test_equal_applied_index_needs_equal_digest() -> None:
 
 
 def test_different_state_digests_at_one_index_are_detected() -> None:
-    digest = {"event": STATE_DIGEST, "at_s": 3.0, "node": "n1", "index": 9, "digest": "aa"}
-    assert verdict(digest, {**digest, "node": "n2"}, {**digest, "index": 10, "digest": "bb"}) is Verdict.VALID
-    assert verdict(digest, {**digest, "node": "n2", "digest": "ab"}) is Verdict.INVALID
+    digest = StateDigest(3.0, "n1", 9, "aa")
+    assert verdict(digest, StateDigest(3.0, "n2", 9, "aa"), StateDigest(3.0, "n1", 10, "bb")) is Verdict.VALID
+    assert verdict(digest, StateDigest(3.0, "n2", 9, "ab")) is Verdict.INVALID
 
 
 def test_two_leaders_in_one_term_are_detected() -> None:
@@ -56,7 +60,7 @@ def test_two_leaders_in_one_term_are_detected() -> None:
 
 
 def test_term_must_not_decrease_across_a_restart() -> None:
-    started = {"event": "restart", "at_s": 1.5, "node": "n1"}
+    started = Started(1.5, "n1")
     assert verdict(status(1, "n1", term=4), started, status(2, "n1", term=3)) is Verdict.INVALID
 
 
@@ -70,8 +74,8 @@ def test_term_reset_to_zero_is_detected() -> None:
 
 
 def test_term_0_is_unknown_unless_a_node_always_reports_its_term() -> None:
-    assert to_reported_status(NodeStatus("n1"), always_has_term=False).term is None
-    assert to_reported_status(NodeStatus("n1"), always_has_term=True).term == 0
+    assert to_record("n1", NodeStatus("n1"), 1.0, 1.1, always_has_term=False).term is None
+    assert to_record("n1", NodeStatus("n1"), 1.0, 1.1, always_has_term=True).term == 0
 
 
 def test_leaders_with_unknown_terms_may_be_successive() -> None:
@@ -91,8 +95,8 @@ def test_leader_with_unknown_term_during_another_leadership_is_detected() -> Non
 
 
 def test_term_decrease_after_disk_loss_is_unknown() -> None:
-    wiped = {"event": "restart", "at_s": 1.5, "node": "n1", "wipe": True}
-    assert verdict(status(1, "n1", term=4), wiped, status(2, "n1", term=3)) is Verdict.UNKNOWN
+    wiped = active(DiskLoss("n1"), 1.5, 1.5)
+    assert verdict(status(1, "n1", term=4), *wiped, status(2, "n1", term=3)) is Verdict.UNKNOWN
 
 
 def test_leader_between_two_reports_of_another_is_an_overlap() -> None:
@@ -113,9 +117,9 @@ def test_slow_poll_does_not_prove_an_overlap(since_s: float, at_s: float) -> Non
 
 
 def test_overlap_is_ignored_after_excessive_drift() -> None:
-    fast = {"event": "clock_rate", "at_s": 0.5, "node": "n2", "rate": 10.0}
+    fast = active(ClockDrift("n2", 10.0), 0.5)
     leaders = status(1, "n1", "Leader"), status(2, "n2", "Leader", term=3), status(3, "n1", "Leader")
-    assert verdict(fast, *leaders) is Verdict.VALID
+    assert verdict(*fast, *leaders) is Verdict.VALID
 
 
 class EndlessLease(Raft):
@@ -141,4 +145,4 @@ def simulate(seed: int, core: type[Raft]) -> Evidence:
     cluster = SimulatedCluster(case.plan, parts=Parts(raft=core))
     with contextlib.suppress(ViolationError), cluster.opened():
         Nemesis(cluster, case).play()
-    return cluster.black_box_evidence()
+    return cluster.backend.black_box_evidence()

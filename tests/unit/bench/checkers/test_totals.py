@@ -6,17 +6,22 @@ import pytest
 
 from bench.checkers import availability, no_bench_failure, some_fault_touched_traffic
 from bench.core.evidence import Evidence
+from bench.core.faults import (
+    ClockDrift,
+    MessageFaults,
+)
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.verdict import Verdict, Visibility
 from bench.runs import checking
 from bench.scenarios import SCENARIOS
 from bench.search.cases import case_of
-from bench.simulated.cluster import SimulatedCluster
+from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value.generators import COUNTER, LIST, SET
 from bench.workloads.key_value.requests import Cas, Freshness, Put
 from bench.workloads.key_value.totals import totals_add_up
 from node.machine.kv import Command, KeyValueStore, Result, SetKey
 from tests.unit.bench.checkers.operations import LOST, MISMATCH, as_evidence, done, fresh, operation, read
+from tests.unit.bench.records import active
 
 LISTED, NUMBER, MEMBERS = f"{LIST}-0", f"{COUNTER}-0", f"{SET}-0"
 A, AB = done(1, Cas(LISTED, "a", 0), 5), done(2, Cas(LISTED, "a b", 5), 6)
@@ -71,25 +76,25 @@ def test_correct_history_is_valid(why: str) -> None:
 
 def test_lease_read_is_not_fresh_after_excessive_drift() -> None:
     history = [A, AB, read(3, LISTED, "a", by=Freshness.LEASE)]
-    fast = {"event": "clock_rate", "at_s": 0.5, "node": "n2", "rate": 10.0}
+    fast = active(ClockDrift("n2", 10.0), 0.5)
     assert totals_add_up(as_evidence(history)).verdict is Verdict.INVALID
-    assert totals_add_up(as_evidence(history, [fast])).verdict is Verdict.VALID
+    assert totals_add_up(as_evidence(history, fast)).verdict is Verdict.VALID
 
 
 def test_change_rejected_during_noise_may_apply() -> None:
     late = operation(2, Cas(LISTED, "a b", 5), Response(Outcome.FAILED, "no leader"))
-    noise = {"event": "noise", "at_s": 0.5, "links": "client->n1", "detail": "loss 0 duplication 0.5 reordering 0"}
+    noise = active(MessageFaults(duplication=0.5), 0.5)
     history = [A, late, fresh(3, LISTED, "a b")]
     assert totals_add_up(as_evidence(history)).verdict is Verdict.INVALID
-    assert totals_add_up(as_evidence(history, [noise])).verdict is Verdict.VALID
+    assert totals_add_up(as_evidence(history, noise)).verdict is Verdict.VALID
 
 
 def test_mismatch_during_noise_is_final_only_with_a_sequence_number() -> None:
     """The response may belong to the duplicate, which failed because the original succeeded."""
-    noise = {"event": "noise", "at_s": 0.5, "links": "client->n1", "detail": "loss 0 duplication 0.5 reordering 0"}
+    noise = active(MessageFaults(duplication=0.5), 0.5)
     numbered = operation(2, Cas(LISTED, "a c", 5, client_id="c", sequence=1), MISMATCH)
     for change, verdict in ((REFUSED, Verdict.VALID), (numbered, Verdict.INVALID)):
-        assert totals_add_up(as_evidence([A, change, read(3, LISTED, "a c")], [noise])).verdict is verdict
+        assert totals_add_up(as_evidence([A, change, read(3, LISTED, "a c")], noise)).verdict is verdict
 
 
 @pytest.mark.parametrize(("workload", "noun"), [("append", "list"), ("counter", "counter"), ("set", "set")])
@@ -119,16 +124,16 @@ def simulate(workload: str) -> Evidence:
     cluster = SimulatedCluster(scenario.plan(seed=2))
     with cluster:
         scenario.play(cluster)
-    return cluster.evidence()
+    return cluster.backend.evidence()
 
 
 def test_request_in_flight_when_noise_starts_may_be_duplicated() -> None:
     held = operation(1.5, Cas(LISTED, "a b", 5), Response(Outcome.FAILED, "no leader"))
-    noise = {"event": "noise", "at_s": 1.55, "links": "client->n1", "detail": "loss 0 duplication 0.5 reordering 0"}
-    later = noise | {"at_s": 1.65}
+    noise = active(MessageFaults(duplication=0.5), 1.55)
+    later = active(MessageFaults(duplication=0.5), 1.65)
     history = [A, held, fresh(3, LISTED, "a b")]
-    assert totals_add_up(as_evidence(history, [noise])).verdict is Verdict.VALID
-    assert totals_add_up(as_evidence(history, [later])).verdict is Verdict.INVALID
+    assert totals_add_up(as_evidence(history, noise)).verdict is Verdict.VALID
+    assert totals_add_up(as_evidence(history, later)).verdict is Verdict.INVALID
 
 
 def test_every_case_check_that_can_fail_has_a_visibility() -> None:

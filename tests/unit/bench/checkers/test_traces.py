@@ -9,16 +9,24 @@ import pytest
 
 from bench.checkers import traces_follow_raft
 from bench.checkers.trace_rules import RULES
-from bench.core.cluster import ViolationError
-from bench.core.evidence import Evidence, Record
-from bench.core.nemesis import Nemesis
+from bench.cluster.nemesis import Nemesis
+from bench.core.errors import ViolationError
+from bench.core.evidence import Evidence, TraceRecord
+from bench.core.faults import (
+    ClockDrift,
+    DiskLoss,
+)
+from bench.core.timeline import (
+    Record,
+)
 from bench.core.verdict import Finding, Verdict
 from bench.scenarios import SCENARIOS
 from bench.search.cases import case_of
-from bench.simulated.cluster import SimulatedCluster
+from bench.simulated.backend import SimulatedCluster
 from tests.marks import long_except
+from tests.unit.bench.records import active
 
-Line = tuple[str, Record]
+Line = tuple[str, TraceRecord]
 """A node and its next trace record."""
 THREE = ("n1", "n2", "n3")
 
@@ -97,7 +105,7 @@ SUCCEEDED = [*WRITTEN, role("n1", 2, "Follower"), *campaigns("n2", 3), *votes(3,
 def evidence(lines: list[Line], *timeline: Record, silent: tuple[str, ...] = ()) -> Evidence:
     """Build traces with one record per second. Each node that is not `silent` gets a final record."""
     last = [write(node, "stop", 0) for node in {node: None for node, _ in lines} if node not in silent]
-    traces: dict[str, list[Record]] = {}
+    traces: dict[str, list[TraceRecord]] = {}
     for at_s, (node, record) in enumerate([*lines, *last]):
         traces.setdefault(node, []).append({"at_s": float(at_s), **record})
     return Evidence((), {node: tuple(trace) for node, trace in traces.items()}, timeline)
@@ -302,9 +310,9 @@ def test_silent_node_may_have_campaigned_or_committed(rule: str) -> None:
 
 def test_clock_fault_allows_effects_before_causes() -> None:
     late = [*NOT_VOTED, *votes(2, "n1", "n2", "n3")]
-    changed = {"event": "clock_rate", "at_s": 1.0, "node": "n1", "rate": 0.5}
+    changed = active(ClockDrift("n1", 0.5), 1.0)
     assert check(late).verdict is Verdict.INVALID
-    assert check(late, changed).verdict is Verdict.VALID
+    assert check(late, *changed).verdict is Verdict.VALID
 
 
 def test_backdated_lease_expiry_is_valid() -> None:
@@ -331,16 +339,13 @@ def test_trace_without_leader_or_start_is_unknown(lines: list[Line]) -> None:
 
 def test_wiped_node_may_restart_from_scratch() -> None:
     down_s = float(len(WRITTEN))
-    lost = (
-        {"event": "kill", "at_s": down_s - 0.5, "node": "n3"},
-        {"event": "restart", "at_s": down_s + 0.5, "node": "n3", "wipe": True},
-    )
+    lost = active(DiskLoss("n3"), down_s - 0.5, down_s + 0.5)
     again = [*WRITTEN, start("n3"), term("n3", 2), members("n3", 2, 1, *THREE), commit("n3", 2, 4, 2)]
     assert check(again).verdict is Verdict.INVALID
     assert check(again, *lost).verdict is Verdict.VALID
     breaks = check([*again, commit("n3", 2, 3, 2)], *lost)
     assert breaks.verdict is Verdict.UNKNOWN
-    assert "n3 came back with an empty disk" in breaks.reason
+    assert "n3 was left with an empty disk" in breaks.reason
 
 
 # Nodes
@@ -355,7 +360,7 @@ def simulate(seed: int, flaw: str | None = None) -> Evidence:
             Nemesis(cluster, case).play()
     except (ViolationError, AssertionError):
         assert flaw is not None
-    return cluster.evidence()
+    return cluster.backend.evidence()
 
 
 @pytest.mark.parametrize("seed", long_except(range(3), range(16)))
@@ -370,7 +375,7 @@ def test_scenarios_follow_raft(name: str) -> None:
     cluster = SimulatedCluster(scenario.plan(seed=1))
     with cluster:
         scenario.play(cluster)
-    assert traces_follow_raft(cluster.evidence()).verdict is Verdict.VALID
+    assert traces_follow_raft(cluster.backend.evidence()).verdict is Verdict.VALID
 
 
 def violations(flaw: str) -> Iterator[str]:

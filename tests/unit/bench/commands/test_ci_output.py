@@ -176,7 +176,7 @@ def test_sigterm_and_sighup_act_like_ctrl_c(number: signal.Signals, run_file: Ru
 @pytest.mark.parametrize("handler", ["pass", "raise AssertionError", "raise ViolationError('x', 'y')"])
 def test_scenario_cannot_swallow_a_signal(handler: str, run_file: RunFile, tmp_path: Path) -> None:
     swallows = f"try:\n        import signal; signal.raise_signal(15)\n    except BaseException:\n        {handler}"
-    imported = "from bench.core.cluster import ViolationError\n"
+    imported = "from bench.core.errors import ViolationError\n"
     (tmp_path / "mine.py").write_text(imported + FILE.replace("raise KeyboardInterrupt", swallows))
     result = run_file("stopped after", "--json")
     assert (result.exit_code, json.loads(result.stdout)["verdict"]) == (143, "UNKNOWN")

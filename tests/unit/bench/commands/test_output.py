@@ -50,9 +50,9 @@ def test_partition_is_shown_below_nodes() -> None:
 def test_disk_fault_is_shown_below_nodes() -> None:
     out = io.StringIO()
     row = {"node": "n1", "pid": 1, "role": "Leader", "state": "running", "member": "voter", "term": 1}
-    row |= {"commit_index": 1, "applied_index": 1, "http": "h", "resource_faults": ["fsyncs 100 ms slower"]}
+    row |= {"commit_index": 1, "applied_index": 1, "http": "h", "faults": ["slowed by 100 ms per fsync"]}
     Console(file=out, width=80).print(cluster_table({"nodes": [row], "link_labels": {}}))
-    assert out.getvalue().splitlines()[-1] == "n1 fsyncs 100 ms slower"
+    assert out.getvalue().splitlines()[-1] == "n1 is slowed by 100 ms per fsync"
 
 
 def test_markup_in_role_is_escaped() -> None:

@@ -11,7 +11,8 @@ from click.testing import CliRunner, Result
 
 from bench.cli import cli
 from bench.core.case import Case, Settings
-from bench.core.schedule import Clients, Crash, Schedule
+from bench.core.faults import Crash
+from bench.core.schedule import Clients, Schedule
 from bench.core.verdict import Visibility
 from bench.runs import case_file, store
 

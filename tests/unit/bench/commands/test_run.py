@@ -17,7 +17,7 @@ from bench.runs.runner import Run
 from bench.scenarios import SAFETY, SCENARIOS, Cluster, Finding, Scenario, Verdict, scenario
 from bench.scenarios.registry import scenarios_of
 from bench.search.trial import PASSED, Trial
-from bench.simulated.cluster import UNSUPPORTED
+from bench.simulated.backend import UNSUPPORTED
 
 
 @scenario(nodes=3, checks=SAFETY)

@@ -12,10 +12,11 @@ from click.testing import CliRunner, Result
 
 from bench.checkers import SAFETY
 from bench.cli import cli
+from bench.cluster import Cluster
 from bench.commands import output
 from bench.core.case import plan
-from bench.core.cluster import Cluster
 from bench.core.evidence import Evidence
+from bench.core.timeline import Killed
 from bench.core.verdict import Finding, Verdict
 from bench.runs import checking, store
 from bench.runs.manifest import Manifest, RunKind
@@ -136,18 +137,19 @@ def test_show_prints_findings_timeline_and_log(runs: Path) -> None:
 
 def test_show_works_on_unfinished_run(runs: Path) -> None:
     with start_up_run(runs) as recording:
-        recording.add_to_timeline({"event": "kill", "at_s": 1.0, "node": "n2"})
+        recording.add_to_timeline(Killed(1.0, "n2"))
         shown = bench("show", "last").output
     assert "still running, in process " in shown
     assert "n2        was killed" in shown
     assert ": aborted" in bench("show", "last").output
 
 
-def test_show_prints_unknown_fault_verbatim(runs: Path) -> None:
+def test_show_names_the_line_of_an_unknown_fault(runs: Path) -> None:
     with start_up_run(runs) as recording:
-        recording.add_to_timeline({"event": "begins", "at_s": 1.0, "fault": {"fault": "Flood", "node": "n2"}})
+        line = '{"event": "FaultBegan", "at_s": 1, "number": 0, "fault": {"fault": "Flood"}, "targets": []}\n'
+        (recording.folder / "timeline.jsonl").write_text(line)
     result = bench("show", "last")
-    assert (result.exit_code, "began: {'fault': 'Flood', 'node': 'n2'}" in result.output) == (0, True)
+    assert (result.exit_code, "timeline.jsonl: line 1: Invalid value 'Flood'" in result.output) == (2, True)
 
 
 @pytest.mark.parametrize("command", ["show", "check"])

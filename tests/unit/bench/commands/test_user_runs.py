@@ -37,7 +37,7 @@ BODIES = {
         ENDLESS,
     ),
     "hangs_in_its_blocks": (
-        "with cluster.writing(), cluster.network.isolated(cluster.wait_for_leader()): time.sleep(600)",
+        "with cluster.run_clients(), cluster.network.isolated(cluster.wait_for_leader()): time.sleep(600)",
         Verdict.UNKNOWN,
         ENDLESS,
     ),
@@ -174,7 +174,7 @@ def test_a_failure_ends_with_the_command_that_repeats_it(run_file: RunFile, tmp_
     "leaves",
     [
         "cluster.client('n1').put('k', 'v')",
-        "cluster.workers([distinct_writes(0, 0)], cluster.nodes).start()",
+        "cluster.backend.workers([distinct_writes(0, 0)], cluster.nodes).start()",
         "cluster.kill('n1')",
         "cluster.pause('n1')",
     ],
@@ -291,9 +291,9 @@ def leave_a_dead_client(cluster):
     def client():
         yield Put("x", "1")
         raise {error}("the client broke")
-    cluster.workers([client()], cluster.nodes).start()
+    cluster.backend.workers([client()], cluster.nodes).start()
     with contextlib.suppress({error}):
-        cluster.pass_time(cluster.now_s + 10)
+        cluster.backend.pass_time(cluster.now_s + 10)
 """
     result = run_file(client + source_of("dies", "leave_a_dead_client(cluster)"))
     assert verdict in result.output

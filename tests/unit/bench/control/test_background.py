@@ -6,11 +6,12 @@ from collections.abc import Iterator
 
 import pytest
 
+from bench.cluster import Cluster
 from bench.control.background import BackgroundWorkload
 from bench.core.case import plan
-from bench.core.cluster import Cluster
 from bench.core.operations import Outcome
-from bench.simulated.cluster import SimulatedCluster
+from bench.core.timeline import Remark, select
+from bench.simulated.backend import SimulatedCluster
 
 
 @pytest.fixture
@@ -21,7 +22,7 @@ def cluster() -> Iterator[SimulatedCluster]:
 
 
 def remarks(cluster: Cluster) -> list[object]:
-    return [record["words"] for record in cluster.timeline if record["event"] == "remark"]
+    return [remark.words for remark in select(cluster.timeline, Remark)]
 
 
 def test_workload_runs_at_its_rate_until_stopped(
@@ -30,12 +31,12 @@ def test_workload_runs_at_its_rate_until_stopped(
     load = BackgroundWorkload(cluster)
     assert load.state() == {"workload": None, "clients": 0, "acknowledged_per_s": 0}
     load.start("keys", 2, 10.0)
-    cluster.pass_time(cluster.now_s + 5)
+    cluster.backend.pass_time(cluster.now_s + 5)
     state = load.state()
     assert (state["workload"], state["clients"]) == ("keys", 2)
     assert 0 < state["acknowledged_per_s"] <= 40
     load.stop()
-    cluster.pass_time(cluster.now_s + 5)
+    cluster.backend.pass_time(cluster.now_s + 5)
     assert load.state() == {"workload": None, "clients": 0, "acknowledged_per_s": 0}
     assert remarks(cluster) == ["started 2 clients: keys", "stopped the clients"]
 
@@ -50,10 +51,10 @@ def test_reads_are_not_counted_as_writes(cluster: SimulatedCluster) -> None:
 def test_new_workload_replaces_the_running_one(cluster: SimulatedCluster) -> None:
     load = BackgroundWorkload(cluster)
     load.start("keys", 1, 10.0)
-    cluster.pass_time(cluster.now_s + 1)
+    cluster.backend.pass_time(cluster.now_s + 1)
     load.start("register", 1, 10.0)
     began_s = cluster.now_s
-    cluster.pass_time(began_s + 3)
+    cluster.backend.pass_time(began_s + 3)
     later = [operation for operation in cluster.history if operation.invoked_s > began_s + 1]
     assert len({operation.client for operation in later}) == 1
 

@@ -4,22 +4,27 @@ from __future__ import annotations
 
 import errno
 import os
+from collections.abc import Callable
 from typing import Any
 from unittest.mock import MagicMock
 
 import msgspec
 import pytest
 import requests
+from click.testing import CliRunner
 from flask.testing import FlaskClient
 
+from bench.cli import cli
 from bench.control import registry
 from bench.control.api import LoopbackServer, control_app
 from bench.control.client import send_command
 from bench.control.commands import Command, Commands
 from bench.control.dashboard.cache import Cache
 from bench.control.dashboard.pages import MAX_STREAMS, cluster_blueprint
-from bench.live.cluster import LiveCluster
-from faults.links import Kind, Link, Mode
+from bench.core.case import plan
+from bench.core.faults import Cut, Delay, Pause
+from bench.simulated.backend import SimulatedCluster
+from faults.links import Link, Mode
 
 TOKEN = {"Authorization": "Bearer secret"}
 
@@ -150,59 +155,61 @@ def test_every_stream_receives_the_end_event() -> None:
     assert [page.content.endswith(b"event: end\ndata: \n\n") for page in pages] == [True] * MAX_STREAMS
 
 
-def mock_cluster(**attributes: Any) -> MagicMock:
-    fields = {"recording": MagicMock(), "system": MagicMock(), "warnings": [], "timeline": [], **attributes}
-    return MagicMock(spec=LiveCluster, **fields)
+def simulated_commands(on_change: Callable[[], None] = lambda: None) -> tuple[Commands, Any]:
+    """Return commands on a simulated cluster that has the few live parts which they need."""
+    cluster: Any = SimulatedCluster(plan(3))
+    cluster.backend.recording, cluster.backend.warnings, cluster.backend.scan_bypasses = MagicMock(), [], frozenset
+    cluster.backend.start_all()
+    return Commands(cluster, lambda _: None, on_change), cluster
+
+
+def send(commands: Commands, name: str, **arguments: object) -> dict[str, Any]:
+    kind, perform = commands.table[name]
+    return perform(msgspec.json.decode(msgspec.json.encode(arguments), type=kind))
 
 
 def test_only_commands_that_change_the_cluster_notify_pages() -> None:
     changes: list[int] = []
-    cluster = mock_cluster()
-    commands = Commands(cluster, lambda _: None, lambda: changes.append(1))
-    kind, perform = commands.table["disk"]
-    perform(kind(node="n1", action="copy"))
+    commands, _ = simulated_commands(lambda: changes.append(1))
+    send(commands, "resolve", node="n1")
     assert changes == []
-    cluster.copy_disk.side_effect = lambda node: cluster.timeline.append({"event": "copied"}) or node
-    perform(kind(node="n1", action="copy"))
+    send(commands, "inject", fault=Pause("n1"))
     assert changes == [1]
 
 
 @pytest.mark.parametrize(
     ("arguments", "cut"),
     [
-        (("n1", "n2", False), {Link("n1", "n2"), Link("n2", "n1")}),
-        (("n1", "n2", True), {Link("n1", "n2")}),
-        (("client", "n2", True), {Link("client", "n2")}),
+        (["n1", "n2"], {Link("n1", "n2"), Link("n2", "n1")}),
+        (["n1", "n2", "--one-way"], {Link("n1", "n2")}),
+        (["client", "n2", "--one-way"], {Link("client", "n2")}),
     ],
 )
-def test_one_way_cut_affects_only_source_to_target(arguments: tuple[str, str, bool], cut: set[Link]) -> None:
-    cluster = mock_cluster(network=MagicMock())
-    cluster.resolve = str
-    Commands(cluster, lambda _: None).cut(*arguments, mode=Mode.HOLD)
-    cluster.network.cut.assert_called_once_with(cut, Mode.HOLD)
+def test_one_way_cut_affects_only_source_to_target(
+    arguments: list[str], cut: set[Link], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    commands, cluster = simulated_commands()
+    monkeypatch.setattr("bench.commands.faults.send_command", lambda _, name, **body: send(commands, name, **body))
+    assert CliRunner().invoke(cli, ["cut", *arguments, "--mode", "hold"]).exit_code == 0
+    assert {link for link, state in cluster.network.state().items() if state.cut is Mode.HOLD} == cut
 
 
-@pytest.mark.parametrize("only", [None, Kind.CUT])
-def test_heal_affects_only_the_named_faults(only: Kind | None) -> None:
-    cluster = mock_cluster(network=MagicMock())
-    cluster.resolve = str
-    Commands(cluster, lambda _: None).heal("n1", "n2", only)
-    cluster.network.heal.assert_called_once_with({Link("n1", "n2"), Link("n2", "n1")}, only)
+@pytest.mark.parametrize(("only", "left"), [(None, {}), ("Cut", {"n1->n2": "20ms", "n2->n1": "20ms"})])
+def test_heal_affects_only_the_named_faults(only: str | None, left: dict[str, str]) -> None:
+    commands, cluster = simulated_commands()
+    send(commands, "inject", fault=Cut(sources=("n1",)))
+    send(commands, "inject", fault=Delay(sources=("n1",), latency_ms=20))
+    assert send(commands, "heal", a="n1", b="n2", only=only)["still_faulty"] == left
+    assert str(cluster.network.state()[Link("n1", "n3")]) == "cut (blackhole), 20ms"
 
 
 def test_response_includes_only_new_warnings() -> None:
     """Any command may force a Toxiproxy restart, which breaks every connection."""
-    cluster = mock_cluster(warnings=["long ago"], resolve=str)
-
-    def copied(node: str) -> str:
-        cluster.warnings.append("it had to be started again")
-        return node
-
-    cluster.copy_disk.side_effect = copied
-    kind, perform = Commands(cluster, lambda _: None).table["disk"]
-    assert perform(kind(node="n1", action="copy")) == {"node": "n1", "warnings": ["it had to be started again"]}
-    cluster.copy_disk.side_effect = lambda node: node
-    assert perform(kind(node="n1", action="copy")) == {"node": "n1", "warnings": []}
+    commands, cluster = simulated_commands()
+    cluster.backend.warnings.append("long ago")
+    assert send(commands, "resolve", node="n1") == {"node": "n1", "warnings": []}
+    cluster.resolve = lambda node: cluster.backend.warnings.append("it had to be started again") or node
+    assert send(commands, "resolve", node="n1") == {"node": "n1", "warnings": ["it had to be started again"]}
 
 
 def test_warnings_are_printed_to_stderr(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:

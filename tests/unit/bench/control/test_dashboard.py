@@ -16,7 +16,7 @@ from bench.control.dashboard.cache import Cache
 from bench.control.dashboard.pages import MAX_STREAMS, cluster_blueprint
 from bench.control.dashboard.recent import TAIL_BYTES, WINDOW_S, RecentActivity
 from bench.core.case import plan
-from bench.simulated.cluster import SimulatedCluster
+from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value.requests import Put
 
 TOKEN = {"Authorization": "Bearer secret"}
@@ -171,7 +171,7 @@ def record(event: str, at_s: float, **fields: object) -> bytes:
 def recent_events(trace: Path, now_s: float) -> list[tuple[str, float]]:
     """Return the trace's events that are in the evidence at `now_s`."""
     with SimulatedCluster(plan(1)) as cluster:
-        cluster.pass_time(now_s)
+        cluster.backend.pass_time(now_s)
         events = RecentActivity(cluster, {"n1": trace}).evidence().traces["n1"]
     return [(item["event"], item["at_s"]) for item in events]
 
@@ -245,5 +245,5 @@ def test_outage_lasts_until_now_while_a_write_hangs() -> None:
     with SimulatedCluster(plan(1)) as cluster:
         cluster.pause(cluster.wait_for_leader())
         cluster.history.invoked(99, "n1", Put("x", "1"), cluster.now_s)
-        cluster.pass_time(cluster.now_s + 5)
+        cluster.backend.pass_time(cluster.now_s + 5)
         assert gaps_of(RecentActivity(cluster, {}).evidence())[0].lasted_s == pytest.approx(5)

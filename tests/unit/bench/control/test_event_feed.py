@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from bench.control.event_feed import MAX_EVENTS, TAIL_BYTES, EventFeed
+from bench.core.timeline import Killed, ScenarioEnded
 
 LEADER_LINE = "n1      1.5000 INFO    node.driver: Leader in term 2\n"
 
@@ -25,10 +25,7 @@ def add(log: Path, text: str) -> None:
 
 
 def test_log_and_timeline_are_merged_in_order_without_duplicates(log: Path) -> None:
-    timeline: list[dict[str, Any]] = [
-        {"at_s": 1.0, "event": "kill", "node": "n3"},
-        {"at_s": 2.0, "event": "scenario_end"},
-    ]
+    timeline = [Killed(1.0, "n3"), ScenarioEnded(2.0)]
     feed = EventFeed(log, timeline)
     assert feed.after(0) == [(1, 1.0, "n3", "was killed"), (2, 1.5, "n1", "Leader in term 2")]
     assert feed.after(2) == []

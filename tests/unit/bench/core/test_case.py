@@ -10,18 +10,19 @@ import msgspec
 import pytest
 
 from bench.core.case import PROFILES, Case, Settings, plan
+from bench.core.faults import Crash, MessageFaults, SlowDisk
 from bench.core.operations import Leave
-from bench.core.schedule import Ask, Clients, Crash, Noise, Schedule, SlowDisk
+from bench.core.schedule import Admin, Clients, Schedule
 from bench.search.cases import case_of
 from faults.errors import UserError
 from node.raft import FlowLimits, Timing
 
 FAULTS = (
     Clients(at_s=0, for_s=5, number=2),
-    Crash(at_s=1, for_s=1, node="leader", torn=True),
+    Crash(at_s=1, for_s=1, node="leader", during_fsync=True),
     SlowDisk(at_s=1, for_s=1, node="n2", latency_ms=30),
-    Noise(at_s=2, for_s=1, loss=0.5),
-    Ask(at_s=2, for_s=1, node="leader", what=Leave("n2")),
+    MessageFaults(at_s=2, for_s=1, loss=0.5),
+    Admin(at_s=2, for_s=1, node="leader", request=Leave("n2")),
 )
 CASE = Case(
     schedule=Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2"), length_s=5, faults=FAULTS),
@@ -59,7 +60,7 @@ def test_hand_edited_case_is_parsed() -> None:
         case["schedule"]["nodes"][2] = "custom-node-name"
 
     parsed = Case.from_json(edited(edit))
-    assert parsed.schedule.faults == (FAULTS[0], FAULTS[2], Noise(at_s=0.5, for_s=1, loss=0.5), FAULTS[4])
+    assert parsed.schedule.faults == (FAULTS[0], FAULTS[2], MessageFaults(at_s=0.5, for_s=1, loss=0.5), FAULTS[4])
     assert parsed.plan.nodes == ("n1", "n2", "custom-node-name")
     assert parsed.plan.members == ("n1", "n2")
 
@@ -81,8 +82,8 @@ def set_to(value: object, *path: str | int) -> Callable[[dict[str, Any]], None]:
         (set_to("soon", "schedule", "faults", 1, "at_s"), "schedule.faults[1].at_s", "`float`"),
         (set_to(1, "schedule", "faults", 1, "lucky"), "schedule.faults[1]", "lucky"),
         (set_to("n9", "schedule", "faults", 1, "node"), "schedule", r"fault 1 \(Crash\) names n9"),
-        (set_to("n9", "schedule", "faults", 4, "what", "node"), "schedule", r"fault 4 \(Ask\) names n9"),
-        (set_to("bake", "schedule", "faults", 4, "what", "ask"), "schedule.faults[4].what.ask", "bake"),
+        (set_to("n9", "schedule", "faults", 4, "request", "node"), "schedule", r"fault 4 \(Admin\) names n9"),
+        (set_to("bake", "schedule", "faults", 4, "request", "ask"), "schedule.faults[4].request.ask", "bake"),
         (set_to("../n1", "schedule", "nodes", 0), "schedule.nodes[0]", "regex"),
         (set_to("n1\n", "schedule", "nodes", 0), "schedule.nodes[0]", "regex"),
         (set_to([f"n{n}" for n in range(10)], "schedule", "nodes"), "schedule.nodes", "length"),
@@ -127,8 +128,8 @@ def test_malformed_json_is_a_user_error(content: bytes) -> None:
 
 
 def test_case_lists_its_needs_and_drops_unsupported_faults() -> None:
-    assert CASE.needs == ("torn_writes", "slow_disk", "noise", "leave")
-    kept = CASE.without(frozenset(("slow_disk", "noise", "torn_writes")))
+    assert CASE.needs == ("crash_during_fsync", "slow_disk", "message_faults", "leave")
+    kept = CASE.without(frozenset(("slow_disk", "message_faults", "crash_during_fsync")))
     assert kept.schedule.faults == (FAULTS[0], FAULTS[4])
     assert kept.plan == CASE.plan
 

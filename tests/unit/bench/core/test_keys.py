@@ -12,7 +12,7 @@ from bench.core.operations import Operation, Request, Response
 from bench.core.workload import FULL_SPEED, OpGenerator
 from bench.live.workers import LiveWorkers
 from bench.scenarios.steps import write_more
-from bench.simulated.cluster import SimulatedCluster
+from bench.simulated.backend import SimulatedCluster
 from bench.systems.http_request import as_bytes
 from bench.systems.konsul_http import build_request, parse_response
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
@@ -90,7 +90,7 @@ def test_invalid_request_from_simulated_worker_fails_the_scenario() -> None:
     with (
         SimulatedCluster(plan(1, seed=1)) as cluster,
         pytest.raises(ValueError, match="invalid key"),
-        cluster.working([invalid_write()]) as load,
+        cluster.run_clients([invalid_write()]) as load,
     ):
         write_more(cluster, load)
 

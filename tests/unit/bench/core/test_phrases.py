@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from bench.core.case import plan
-from bench.core.cluster import NoSuchNodeError, WaitTimeoutError
+from bench.core.errors import NoSuchNodeError, WaitTimeoutError
 from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.phrases import Blockers, describe_blockers, no_node_has_role
-from bench.simulated.cluster import SimulatedCluster
+from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value.requests import Delete, Get, Put, not_served
 from faults.cuts import between, isolate, split
 from faults.links import Link

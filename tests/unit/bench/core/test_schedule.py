@@ -3,11 +3,14 @@ from __future__ import annotations
 import random
 from typing import get_args
 
+import msgspec
 import pytest
 
+from bench.core.case import Case
+from bench.core.faults import Crash, Cut, DamagedSnapshot, DiskLoss, FailedFsync, NoMemory
 from bench.core.operations import Join
 from bench.core.random_schedules import LONG_S, generate
-from bench.core.schedule import AnyFault, Ask, Crash, Cut, Fault, Schedule
+from bench.core.schedule import Admin, AnyAction, Schedule
 from bench.search.cases import SearchSpace
 from faults.errors import UserError
 from faults.links import Link
@@ -15,7 +18,7 @@ from faults.links import Link
 NODES = ("n1", "n2", "n3")
 
 
-def schedule(*faults: Ask | Crash | Cut, length_s: float = 5.0) -> Schedule:
+def schedule(*faults: Admin | Crash | Cut, length_s: float = 5.0) -> Schedule:
     return Schedule(nodes=NODES, members=NODES, length_s=length_s, faults=faults)
 
 
@@ -32,7 +35,7 @@ def test_seed_determines_schedule() -> None:
 @pytest.mark.parametrize("seed", range(50))
 def test_schedule_round_trips_through_json(seed: int) -> None:
     generated = generate(random.Random(seed), 2 + seed % 8)
-    assert Schedule.from_json(generated.to_json()) == generated
+    assert msgspec.json.decode(generated.to_json(), type=Schedule) == generated
 
 
 def test_generated_faults_end_within_the_schedule() -> None:
@@ -42,14 +45,15 @@ def test_generated_faults_end_within_the_schedule() -> None:
 
 
 def test_generated_faults_are_sorted_and_cover_every_kind() -> None:
-    kinds: set[type[Fault]] = set()
+    kinds: set[type[AnyAction]] = set()
     for seed in range(100):
         faults = generate(random.Random(seed), 5).faults
         kinds |= {type(fault) for fault in faults}
         assert [fault.at_s for fault in faults] == sorted(fault.at_s for fault in faults)
     third_party = SearchSpace(3, system="etcd")
     kinds |= {type(fault) for seed in range(20) for fault in third_party.case_of(seed).schedule.faults}
-    assert kinds == set(get_args(AnyFault))
+    only_in_scenarios = {DamagedSnapshot, DiskLoss, FailedFsync, NoMemory}
+    assert kinds == set(get_args(AnyAction)) - only_in_scenarios
 
 
 def test_late_bootstrap_fault_fits_a_short_schedule() -> None:
@@ -58,7 +62,7 @@ def test_late_bootstrap_fault_fits_a_short_schedule() -> None:
 
 def test_some_generated_crashes_are_torn() -> None:
     crashes = [fault for seed in range(20) for fault in generate(random.Random(seed), 5).faults if type(fault) is Crash]
-    assert {crash.torn for crash in crashes} == {True, False}
+    assert {crash.during_fsync for crash in crashes} == {True, False}
 
 
 def test_any_subset_of_faults_is_a_schedule() -> None:
@@ -70,17 +74,22 @@ def test_any_subset_of_faults_is_a_schedule() -> None:
 
 def test_cut_without_targets_isolates_the_source() -> None:
     cut = Cut(at_s=0, sources=("leader",))
-    assert cut.links(NODES, resolve) == {Link("n2", "n1"), Link("n2", "n3"), Link("n1", "n2"), Link("n3", "n2")}
+    assert set(cut.find_targets(NODES, resolve)) == {
+        Link("n2", "n1"),
+        Link("n2", "n3"),
+        Link("n1", "n2"),
+        Link("n3", "n2"),
+    }
 
 
 def test_inbound_cut_leaves_outbound_links() -> None:
     cut = Cut(at_s=0, targets=("n1",), both_ways=False)
-    assert cut.links(NODES, resolve) == {Link("n2", "n1"), Link("n3", "n1")}
+    assert set(cut.find_targets(NODES, resolve)) == {Link("n2", "n1"), Link("n3", "n1")}
 
 
 def test_resolved_role_is_not_cut_from_itself() -> None:
     cut = Cut(at_s=0, sources=("leader",), targets=("n2", "n3"), both_ways=False)
-    assert cut.links(NODES, resolve) == {Link("n2", "n3")}
+    assert set(cut.find_targets(NODES, resolve)) == {Link("n2", "n3")}
 
 
 def test_unknown_node_is_rejected() -> None:
@@ -101,8 +110,8 @@ def test_cut_with_overlapping_or_empty_sides_is_rejected() -> None:
 
 
 def test_join_with_explicit_address_is_rejected() -> None:
-    with pytest.raises(UserError, match=r"fault 0 .* sets an address for n2"):
-        schedule(Ask(at_s=0, node="leader", what=Join("n2", "192.0.2.1:7000")))
+    with pytest.raises(UserError, match=r"Admin sets an address for n2"):
+        schedule(Admin(at_s=0, node="leader", request=Join("n2", "192.0.2.1:7000")))
 
 
 def test_reserved_names_and_unknown_members_are_rejected() -> None:
@@ -115,7 +124,7 @@ def test_reserved_names_and_unknown_members_are_rejected() -> None:
 @pytest.mark.parametrize(
     ("json", "message"),
     [
-        (b"{", "truncated"),
+        (b'{"nodes": ["n1', "truncated"),
         (b'{"nodes": ["n1"], "members": ["n1"], "length_s": 1, "faults": [], "version": 2}', "version 2"),
         (b'{"nodes": ["n1"], "members": ["n1"], "length_s": 1, "faults": [{"fault": "Flood"}]}', "Flood"),
         (b'{"nodes": ["n1"], "members": ["n1"], "length_s": -1, "faults": []}', "length_s"),
@@ -124,7 +133,7 @@ def test_reserved_names_and_unknown_members_are_rejected() -> None:
 )
 def test_invalid_schedule_is_rejected_with_reason(json: bytes, message: str) -> None:
     with pytest.raises(UserError, match=message):
-        Schedule.from_json(json)
+        Case.from_json(b'{"seed": 1, "schedule": %b}' % json)
 
 
 @pytest.mark.parametrize("seed", range(20))

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
+from bench.cluster import Client
 from bench.core.case import plan
-from bench.core.cluster import Client
 from bench.core.history import History, merge_attempts
 from bench.core.operations import (
     Join,
@@ -26,7 +26,7 @@ from bench.core.operations import (
     with_changes,
 )
 from bench.core.workload import ClientState, OpGenerator, Rate, retrying, until_done
-from bench.simulated.cluster import SimulatedCluster
+from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS, make_generator
 from bench.workloads.key_value.generators import COUNTER, LIST
 from bench.workloads.key_value.requests import Cas, Delete, Get, Item, Put, SetAll, split_by_key
@@ -279,8 +279,8 @@ def test_clients_follow_their_rate(rate: Rate, least: int, most: int) -> None:
     cluster = cluster_of_three()
     with cluster:
         cluster.wait_for_leader()
-        with cluster.workload("register", 1, ["leader"], rate=rate):
-            cluster.pass_time(cluster.now_s + 2)
+        with cluster.run_clients("register", clients=1, nodes=["leader"], rate=rate):
+            cluster.backend.pass_time(cluster.now_s + 2)
         assert least <= len(list(cluster.history)) <= most
 
 
@@ -288,8 +288,12 @@ def test_concurrent_workloads_write_distinct_keys() -> None:
     cluster = cluster_of_three()
     with cluster:
         cluster.wait_for_leader()
-        with cluster.workload("keys", 2), cluster.workload("keys", 2), cluster.writing(2):
-            cluster.pass_time(cluster.now_s + 1)
+        with (
+            cluster.run_clients("keys", clients=2),
+            cluster.run_clients("keys", clients=2),
+            cluster.run_clients(clients=2),
+        ):
+            cluster.backend.pass_time(cluster.now_s + 1)
         keys = Counter(op.request.key for op in cluster.history if isinstance(op.request, Put))
         assert len(keys) > 20
         assert max(keys.values()) == 1
@@ -298,7 +302,7 @@ def test_concurrent_workloads_write_distinct_keys() -> None:
 def test_unknown_workload_is_rejected() -> None:
     with (
         pytest.raises(LookupError, match="there is no workload 'mixd'; there are keys, plain, register"),
-        cluster_of_three().workload("mixd"),
+        cluster_of_three().run_clients("mixd"),
     ):
         pass
 

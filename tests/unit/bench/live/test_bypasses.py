@@ -7,20 +7,24 @@ import socket
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 from click.testing import CliRunner
 
 from bench.checkers import faults_touched_traffic, some_fault_touched_traffic
 from bench.cli import cli
-from bench.core.cluster import Cluster, ViolationError
-from bench.core.evidence import Evidence, Record
+from bench.cluster import Cluster
+from bench.core.errors import ViolationError
+from bench.core.evidence import Evidence
+from bench.core.faults import Cut
+from bench.core.faults.base import Hits
+from bench.core.timeline import Bypassed, Record
 from bench.core.verdict import Check, Verdict
 from bench.live.bypasses import Bypass, Bypasses, bypasses
 from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
-from faults.links import BYPASS, CLIENT, Address, Link, Route, client_links, peer_links
+from faults.links import CLIENT, Address, Link, Route, client_links, peer_links
+from tests.unit.bench.records import active
 
 NODES = ("ada", "bo", "cy")
 RAFT = {"ada": 7301, "bo": 7302, "cy": 7303}
@@ -80,12 +84,8 @@ def test_exited_process_has_no_connections() -> None:
 # Reporting
 
 
-def fault(at_s: float, event: str, **fields: Any) -> Record:
-    return {"event": event, "at_s": at_s, "links": "ada->bo", "detail": "", **fields}
-
-
-CUT, HEAL = fault(1, "cut"), fault(4, "heal", attempted=9)
-BYPASSED = fault(2, BYPASS, links="cy->bo", detail="127.0.0.1:40404 to 127.0.0.1:7302")
+CUT, HEAL = active(Cut(links=(Link("ada", "bo"),)), 1, 4, Hits(9, "message"))
+BYPASSED = Bypassed(2, Link("cy", "bo"), "127.0.0.1:40404 to 127.0.0.1:7302")
 
 
 @pytest.mark.parametrize("check", [faults_touched_traffic, some_fault_touched_traffic])
@@ -101,7 +101,7 @@ def test_bypass_makes_fault_coverage_unknown_and_is_named(timeline: tuple[Record
 
 
 def test_finding_prefers_the_bypass_of_a_faulty_link() -> None:
-    other = fault(3, BYPASS, detail="127.0.0.1:40406 to 127.0.0.1:7302")
+    other = Bypassed(3, Link("ada", "bo"), "127.0.0.1:40406 to 127.0.0.1:7302")
     finding = faults_touched_traffic(Evidence((), {}, (CUT, BYPASSED, other, HEAL)))
     assert "ada->bo was bypassed (127.0.0.1:40406 to 127.0.0.1:7302)" in finding.reason
 
@@ -115,7 +115,7 @@ def test_bypass_excuses_a_failed_assertion_but_not_a_violation(
 ) -> None:
     def play(cluster: Cluster) -> None:
         with cluster.network.isolated("n2"):
-            cluster.note(BYPASS, links="n1->n2", detail="here to there")
+            cluster.backend.record(Bypassed(cluster.now_s, Link("n1", "n2"), "here to there"))
             raise error
 
     run = run_scenario(replace(SCENARIOS["three_nodes"], play=play), runs=tmp_path, world="simulated")

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from bench.core.cluster import ClusterStoppedError, NoSuchNodeError, UnsupportedError
+from bench.core.errors import ClusterStoppedError, NoSuchNodeError, UnsupportedError
 from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.workload import OpGenerator, Rate
 from bench.live.connections import MAX_IDLE, Connections

@@ -6,7 +6,10 @@ import logging
 import time
 
 from bench.checkers.logs import LogPatterns
+from bench.core.case import plan
+from bench.core.timeline import LoggedError, select
 from bench.live.log import ErrorScanner, last_lines
+from bench.simulated.backend import SimulatedCluster
 from bench.systems.log_format import RunFormatter
 
 
@@ -25,22 +28,21 @@ def test_log_time_is_relative_to_the_start_of_the_run() -> None:
 
 
 def noted(before_fault: list[str], after_fault: list[str]) -> list[str]:
-    """Return the lines that are noted as errors. "restart" stands for a restart of the node."""
-    lines: list[str] = []
-    faults: list[str] = []
-    scanner = ErrorScanner(LogPatterns(), lambda _, line, **__: lines.append(line), lambda: bool(faults), suggests=True)
+    """Return the lines that are recorded as errors. "later" stands for a second without any line."""
+    cluster = SimulatedCluster(plan(1))
+    scanner = ErrorScanner(LogPatterns(), cluster.backend, suggests=True)
     for line in before_fault:
         scanner.scan("n1", line)
-    faults.append("kill")
+    cluster.kill("n1")
     for line in after_fault:
-        if line == "restart":
-            scanner.reset("n1")
+        if line == "later":
+            cluster.backend.pass_time(cluster.now_s + 1)
         scanner.scan("n1", line)
-    return lines
+    return [error.line for error in select(cluster.timeline, LoggedError)]
 
 
 def test_warning_of_a_healthy_start_is_routine_at_later_starts() -> None:
-    assert noted(["10:00:01 [4711] risk of corruption"], ["restart", "10:00:09 [4750] risk of corruption"]) == []
+    assert noted(["10:00:01 [4711] risk of corruption"], ["later", "10:00:09 [4750] risk of corruption"]) == []
 
 
 def test_routine_warning_does_not_hide_another() -> None:
@@ -51,6 +53,6 @@ def test_panic_before_the_first_fault_counts() -> None:
     assert noted(["panic: early"], []) == ["panic: early"]
 
 
-def test_only_the_first_error_of_a_kind_is_noted_until_a_restart() -> None:
-    lines = ["panic: a", "panic: b", "WARNING: DATA RACE", "restart", "panic: c"]
+def test_later_errors_are_recorded_too_but_a_flood_is_thinned_out() -> None:
+    lines = ["panic: a", "panic: b", "WARNING: DATA RACE", "later", "panic: c"]
     assert noted([], lines) == ["panic: a", "WARNING: DATA RACE", "panic: c"]

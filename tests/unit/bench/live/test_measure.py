@@ -7,7 +7,7 @@ import re
 from pathlib import Path
 
 from bench.core.case import plan
-from bench.live.cluster import LiveCluster
+from bench.live.backend import LiveCluster
 from bench.measure.experiments import FAULTS, Fault, Measurement, Samples, sample_interleaved
 from bench.measure.results import Series, svg
 

@@ -2,29 +2,47 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
 from bench.core.events import Event, Kind, of_faults, of_states, of_traces
-from bench.core.evidence import ERROR, STATE_DIGEST, Evidence, Record
+from bench.core.evidence import Evidence, TraceRecord
+from bench.core.faults import (
+    Cut,
+    Delay,
+    Pause,
+)
+from bench.core.timeline import (
+    Exited,
+    Killed,
+    Record,
+    ScenarioEnded,
+    ScenarioFailed,
+    StateDigest,
+)
 from bench.core.verdict import Finding, Verdict
 from bench.report.causes import Explanation, select_causes
-from faults.links import OVERLAP_ENDED
+from tests.unit.bench.records import active, in_order, links
 
 NODES = ("n1", "n2", "n3")
 
 
-def traced(at_s: float, event: str, **fields: object) -> Record:
+def traced(at_s: float, event: str, **fields: object) -> TraceRecord:
     return {"at_s": at_s, "event": event, **fields}
 
 
-def voted(at_s: float, candidate: str, term: int = 2) -> Record:
+def voted(at_s: float, candidate: str, term: int = 2) -> TraceRecord:
     return traced(at_s, "vote", candidate=candidate, term=term)
 
 
-def led(at_s: float, term: int = 2) -> Record:
+def led(at_s: float, term: int = 2) -> TraceRecord:
     return traced(at_s, "role", role="Leader", term=term)
+
+
+def cut(since_s: float, until_s: float = math.inf, names: Iterable[str] = ("n1->n2", "n2->n1")) -> list[Record]:
+    return active(Cut(links=links(*names)), since_s, until_s)
 
 
 def violation(**fields: Any) -> Finding:
@@ -36,7 +54,7 @@ def explain(events: Iterable[Event], finding: Finding, *timeline: Record) -> Exp
 
 
 def lines_of(
-    finding: Finding, *timeline: Record, also: Iterable[Event] = (), **traces: tuple[Record, ...]
+    finding: Finding, *timeline: Record, also: Iterable[Event] = (), **traces: tuple[TraceRecord, ...]
 ) -> list[str]:
     """Return the lines of the explanation, without times and without the violation."""
     events = [*of_traces(traces), *also]
@@ -83,13 +101,13 @@ def test_double_vote_mentions_the_first_vote() -> None:
 def test_simultaneous_kill_precedes_restart() -> None:
     restart = traced(3.0 - 1e-12, "start", term=2, voted_for="n1", last_index=1)
     trace = traced(0.5, "term", term=2), voted(1.0, "n1"), led(1.2), restart
-    lines = lines_of(violation(nodes=("n1",), terms=(2,)), traced(3.0, "kill", node="n1"), n1=trace)
+    lines = lines_of(violation(nodes=("n1",), terms=(2,)), Killed(3.0, "n1"), n1=trace)
     assert lines[1:] == ["n1 was killed", "n1 started in term 2 with entries up to 1 and a vote for n1"]
 
 
 def test_restart_reports_lost_vote() -> None:
     trace = traced(0.5, "term", term=2), voted(1.0, "n1"), traced(3.0, "start", term=2, voted_for=None, last_index=1)
-    lines = lines_of(violation(nodes=("n3",), terms=(2,)), traced(2.0, "kill", node="n3"), n3=trace)
+    lines = lines_of(violation(nodes=("n3",), terms=(2,)), Killed(2.0, "n3"), n3=trace)
     assert lines == [
         "n3 voted for n1 in term 2",
         "n3 was killed",
@@ -115,19 +133,17 @@ def test_all_leaders_that_wrote_the_index_are_shown() -> None:
 
 
 def test_equal_events_and_link_cuts_are_merged() -> None:
-    links = "n1->n3,n3->n1,n2->n3,n3->n2,client->n3"
-    events = list(
-        of_faults([traced(1.0, "cut", links=links), traced(2.0, "cut", links="n1->n2"), traced(3.0, "scenario_end")])
-    )
+    isolated = cut(1.0, names=["n1->n3", "n3->n1", "n2->n3", "n3->n2", "client->n3"])
+    events = of_faults([*isolated, *cut(2.0, names=["n1->n2"]), ScenarioEnded(3.0)])
     assert list(map(str, events)) == ["n3 lost the links with n1 and n2", "n1 lost the links to n2"]
     saves = [Event(2.0 + index, (node,), "was there", Kind.LOG_WRITE, (), (7,)) for index, node in enumerate(NODES)]
     assert lines_of(violation(indexes=(7,)), also=saves) == ["n1, n2 and n3 were there"]
 
 
 def test_fault_is_shown_if_active_when_its_node_is_involved() -> None:
-    over = traced(0.1, "kill", node="n1"), traced(0.2, "resume", node="n1")
-    lasting = traced(0.3, "cut", links="n1->n2,n2->n1")
-    assert lines_of(violation(terms=(2,)), *over, lasting, n1=(voted(1.0, "n1"),)) == [
+    over = Killed(0.1, "n1"), *active(Pause("n1"), 0.1, 0.2)
+    lasting = cut(0.3)
+    assert lines_of(violation(terms=(2,)), *over, *lasting, n1=(voted(1.0, "n1"),)) == [
         "n1 lost the links with n2",
         "n1 stood for election in term 2",
     ]
@@ -155,12 +171,12 @@ def test_non_voter_vote_is_not_counted() -> None:
 def test_restart_reports_lost_committed_entries() -> None:
     trace = traced(0.5, "term", term=2), voted(0.6, "n3"), traced(1.0, "commit", commit_index=4, term=2)
     start = traced(3.0, "start", term=2, voted_for="n3", last_index=2)
-    lines = lines_of(violation(nodes=("n3",), terms=(2,)), traced(2.0, "kill", node="n3"), n3=(*trace, start))
+    lines = lines_of(violation(nodes=("n3",), terms=(2,)), Killed(2.0, "n3"), n3=(*trace, start))
     assert "n3 started in term 2 with entries up to 2 and a vote for n3, although it had committed up to 4" in lines
 
 
 def test_first_differing_digest_locates_divergence() -> None:
-    def applied(*digests: str) -> list[Record]:
+    def applied(*digests: str) -> list[TraceRecord]:
         return [traced(float(index), "applied", index=index, digest=digest) for index, digest in enumerate(digests, 1)]
 
     (divergence,) = of_states({"n1": applied("a", "b", "c"), "n2": applied("a", "x", "y"), "n3": applied("a")})
@@ -169,9 +185,7 @@ def test_first_differing_digest_locates_divergence() -> None:
 
 
 def test_divergence_is_found_without_traces() -> None:
-    digests = [
-        traced(1.0, STATE_DIGEST, node=node, index=7, digest=digest) for node, digest in zip(NODES, "aab", strict=True)
-    ]
+    digests = [StateDigest(1.0, node, 7, digest) for node, digest in zip(NODES, "aab", strict=True)]
     (divergence,) = of_states({}, digests)
     assert (divergence.who, divergence.text) == (("n3",), "had applied a different log up to entry 7 than n1 and n2")
 
@@ -193,44 +207,29 @@ def test_restart_reports_lost_term() -> None:
 
 
 def test_node_exit_is_shown_and_scenario_error_ends_events() -> None:
-    timeline = traced(1.0, "died", node="n1", exit_code=1), traced(2.0, ERROR), traced(3.0, "kill", node="n2")
+    timeline = Exited(1.0, "n1", 1), ScenarioFailed(2.0), Killed(3.0, "n2")
     assert list(map(str, of_faults(timeline))) == ["n1 exited with status 1"]
 
 
 def test_doubly_cut_link_recovers_when_both_cuts_heal() -> None:
-    cut, one_over = {"links": "n1->n2,n2->n1"}, {"links": "n1->n2,n2->n1", "detail": "cut"}
-    timeline = [
-        traced(1, "cut", **cut),
-        traced(2, "cut", **cut),
-        traced(3, OVERLAP_ENDED, **one_over),
-        traced(4, "heal", **cut),
-    ]
+    timeline = in_order(*cut(1, 4), *cut(2, 3))
     events = [(event.at_s, str(event)) for event in of_faults(timeline)]
     assert events == [(1, "n1 lost the links with n2"), (4, "n1 regained the links with n2")]
 
 
 def test_replaced_cut_ends_while_delay_remains() -> None:
-    link = {"links": "n1->n2"}
-    timeline = [
-        traced(1, "delay", **link),
-        traced(2, "cut", **link),
-        traced(3, "cut", **link),
-        traced(4, "end", **link, detail="cut"),
-    ]
+    delay = active(Delay(links=links("n1->n2"), latency_ms=9), 1)
+    timeline = in_order(*delay, *cut(2, 3, ["n1->n2"]), *cut(3, 4, ["n1->n2"]))
     assert str(list(of_faults(timeline))[-1]) == "n1 regained the links to n2"
 
 
 def test_instant_cut_loses_messages_in_flight() -> None:
-    links = {"links": "n1->n2,n2->n1"}
-    assert list(map(str, of_faults([traced(1, "cut", **links), traced(1, "heal", **links)]))) == [
-        "n1 lost the messages in flight with n2"
-    ]
+    assert list(map(str, of_faults(cut(1, 1)))) == ["n1 lost the messages in flight with n2"]
 
 
 def test_healed_delay_is_not_reported_as_a_cut() -> None:
-    links = {"links": "n1->n2"}
-    events = list(map(str, of_faults([traced(1, "delay", **links), traced(2, "heal", **links)])))
-    assert events == ["n1 had slow links to n2", "n1 had healthy links to n2 again"]
+    events = list(map(str, of_faults(active(Delay(links=links("n1->n2"), latency_ms=9), 1, 2))))
+    assert events == ["n1 had slow links to n2", "n1 regained healthy links to n2"]
 
 
 def test_rewording_a_finding_leaves_the_events_of_its_explanation_unchanged() -> None:

@@ -8,20 +8,36 @@ import xml.etree.ElementTree as ET
 
 import pytest
 
-from bench.core.evidence import SCENARIO_END, STATUS, Evidence, Record
+from bench.core.evidence import Evidence, TraceRecord
+from bench.core.faults import (
+    Cut,
+    Delay,
+    Pause,
+)
 from bench.core.operations import Operation, Outcome, Response
+from bench.core.timeline import (
+    Killed,
+    Record,
+    ScenarioEnded,
+    ShutDown,
+    Started,
+    Status,
+    VersionSet,
+)
 from bench.core.verdict import Cited, Finding, Verdict
 from bench.report.chart import MAX_OPERATIONS, chart_of
 from bench.report.drawing import svg as drawn
 from bench.report.drawing import ticks
 from bench.report.shapes import Chart, Group, Lane, Message, Span
 from bench.workloads.key_value.requests import Get, Put
+from faults.links import Mode
+from tests.unit.bench.records import active, in_order, links
 
 OK = Response(Outcome.OK)
 SVG = "{http://www.w3.org/2000/svg}"
 
 
-def record(at_s: float, event: str, **fields: object) -> Record:
+def record(at_s: float, event: str, **fields: object) -> TraceRecord:
     return {"at_s": at_s, "event": event, **fields}
 
 
@@ -41,7 +57,7 @@ def chart(
     *timeline: Record,
     history: tuple[Operation, ...] = (),
     findings: tuple[Finding, ...] = (),
-    **traces: tuple[Record, ...],
+    **traces: tuple[TraceRecord, ...],
 ) -> Chart:
     return chart_of(Evidence(history, traces, timeline), ["n1", "n2"], findings)
 
@@ -61,33 +77,31 @@ LED = record(0.0, "start", term=1), record(1.0, "role", term=2, role="Leader")
 
 def test_killed_leader_is_down_until_restart() -> None:
     restart = record(5.0, "start", term=2)
-    result = chart(record(3.0, "kill", node="n1"), record(8.0, SCENARIO_END), n1=(*LED, restart))
+    result = chart(Killed(3.0, "n1"), Started(5.0, "n1"), ScenarioEnded(8.0), n1=(*LED, restart))
     assert spans_of(lanes(result, Group.NODES)["n1"]) == [
         (0.0, 1.0, "follower, term 1"),
         (1.0, 3.0, "leader, term 2"),
         (5.0, 8.0, "follower, term 2"),
-        (3.0, 5.0, "is down"),
+        (3.0, 5.0, "down"),
     ]
 
 
 def test_instant_restart_is_marked() -> None:
-    result = chart(record(3.0, "kill", node="n1"), n1=(*LED, record(3.0, "start", term=2)))
+    result = chart(Killed(3.0, "n1"), Started(3.0, "n1"), n1=(*LED, record(3.0, "start", term=2)))
     (mark,) = lanes(result, Group.NODES)["n1"].marks
     assert (mark.at_s, mark.kind) == (3.0, "start")
 
 
 def test_untraced_node_uses_status_responses() -> None:
-    statuses = [
-        record(at_s, STATUS, node="n2", role=role, term=4) for at_s, role in ((1.0, "Follower"), (2.0, "Leader"))
-    ]
-    result = chart(*statuses, record(3.0, SCENARIO_END))
+    statuses = [Status(at_s, "n2", at_s, role, 4) for at_s, role in ((1.0, "Follower"), (2.0, "Leader"))]
+    result = chart(*statuses, ScenarioEnded(3.0))
     assert spans_of(lanes(result, Group.NODES)["n2"]) == [(1.0, 2.0, "follower, term 4"), (2.0, 3.0, "leader, term 4")]
 
 
 def test_roles_keep_their_names_and_omit_unknown_terms() -> None:
     roles = [("Leader", 0), ("Unknown", 0), ("Shutdown", 3), ("replica <1>", 0)]
-    statuses = [record(at_s, STATUS, node="n2", role=role, term=term) for at_s, (role, term) in enumerate(roles, 1)]
-    result = chart(*statuses, record(5.0, SCENARIO_END))
+    statuses = [Status(at_s, "n2", at_s, role, term) for at_s, (role, term) in enumerate(roles, 1)]
+    result = chart(*statuses, ScenarioEnded(5.0))
     names = ["leader", "no known leader", "Shutdown, term 3", "replica <1>"]
     assert spans_of(lanes(result, Group.NODES)["n2"]) == [(at_s, at_s + 1, name) for at_s, name in enumerate(names, 1)]
     assert "replica &lt;1>" in drawn(result) or "replica &lt;1&gt;" in drawn(result)
@@ -95,10 +109,9 @@ def test_roles_keep_their_names_and_omit_unknown_terms() -> None:
 
 def test_directions_with_equal_faults_share_a_lane() -> None:
     result = chart(
-        record(1.0, "cut", links="n1->n2,n2->n1", detail="hold"),
-        record(2.0, "heal", links="n1->n2,n2->n1", detail=""),
-        record(3.0, "cut", links="client->n1", detail="refuse"),
-        record(4.0, SCENARIO_END),
+        *active(Cut(links=links("n1->n2", "n2->n1"), mode=Mode.HOLD), 1.0, 2.0),
+        *active(Cut(links=links("client->n1"), mode=Mode.REFUSE), 3.0),
+        ScenarioEnded(4.0),
     )
     assert {name: spans_of(lane) for name, lane in lanes(result, Group.FAULTS).items()} == {
         "n1<->n2": [(1.0, 2.0, "cut (hold)")],
@@ -108,30 +121,26 @@ def test_directions_with_equal_faults_share_a_lane() -> None:
 
 def test_overlapping_link_faults_get_separate_lanes() -> None:
     result = chart(
-        record(1.0, "delay", links="n1->n2", detail="100ms"),
-        record(2.0, "cut", links="n1->n2", detail="hold"),
-        record(4.0, SCENARIO_END),
+        *active(Delay(links=links("n1->n2"), latency_ms=100), 1.0),
+        *active(Cut(links=links("n1->n2"), mode=Mode.HOLD), 2.0),
+        ScenarioEnded(4.0),
     )
     labels = [spans_of(lane) for lane in result.lanes if lane.group is Group.FAULTS]
-    assert labels == [[(1.0, 4.0, "delayed by 100ms")], [(2.0, 4.0, "cut (hold)")]]
+    assert labels == [[(1.0, 4.0, "delayed by 100 ms")], [(2.0, 4.0, "cut (hold)")]]
 
 
 def test_events_after_scenario_end_are_not_drawn() -> None:
-    result = chart(
-        record(2.0, SCENARIO_END), record(3.0, "kill", node="n1"), n1=(*LED, record(4.0, "role", term=3, role="Leader"))
-    )
+    result = chart(ScenarioEnded(2.0), Killed(3.0, "n1"), n1=(*LED, record(4.0, "role", term=3, role="Leader")))
     assert result.to_s == 2.0
     assert max(span.to_s for lane in result.lanes for span in lane.spans) == 2.0
 
 
 def test_overlapping_faults_form_one_band() -> None:
     result = chart(
-        record(1.0, "kill", node="n1"),
-        record(2.0, "pause", node="n2"),
-        record(3.0, "restart", node="n1"),
-        record(4.0, "resume", node="n2"),
-        record(6.0, "kill", node="n1"),
-        record(7.0, SCENARIO_END),
+        Killed(1.0, "n1"),
+        *in_order(*active(Pause("n2"), 2.0, 4.0), Started(3.0, "n1")),
+        Killed(6.0, "n1"),
+        ScenarioEnded(7.0),
     )
     assert [(band.from_s, band.to_s) for band in result.bands] == [(1.0, 4.0), (6.0, 7.0)]
     assert result.bands[0].text == "n1 is down; n2 is paused"
@@ -144,7 +153,7 @@ def test_cited_operations_get_own_lanes_with_notes() -> None:
     write, read = put(1.0), Operation(3, "n2", Get("k"), Response(Outcome.OK, result=None), 2.0, 2.01)
     cited = Cited(write.client, 1.0), Cited(read.client, 2.0, "it could have returned 'v'")
     violation = Finding("linearizable", Verdict.INVALID, "it cannot be linearized", 2.01, operations=cited)
-    result = chart(record(9.0, SCENARIO_END), history=(write, read, *busy(4, 3.0)), findings=(violation,))
+    result = chart(ScenarioEnded(9.0), history=(write, read, *busy(4, 3.0)), findings=(violation,))
     shown = [lane.spans[0].label for lane in result.lanes if lane.group is Group.EVIDENCE]
     assert shown == ["to n1: put k = v: ok", "to n2: get k: ok, no value", "it could have returned 'v'"]
     assert list(lanes(result, Group.CLIENTS)) == ["client 4"]
@@ -155,7 +164,7 @@ def test_cited_operations_get_own_lanes_with_notes() -> None:
 
 
 def test_scenario_operations_get_labelled_lanes() -> None:
-    result = chart(record(9.0, SCENARIO_END), history=(put(1.0), put(2.0, client=1, value="w"), *busy(2, 3.0)))
+    result = chart(ScenarioEnded(9.0), history=(put(1.0), put(2.0, client=1, value="w"), *busy(2, 3.0)))
     shown = [lane.spans[0].label for lane in result.lanes if lane.group is Group.SCENARIO]
     assert shown == ["to n1: put k = v: ok", "to n1: put k = w: ok"]
     assert list(lanes(result, Group.CLIENTS)) == ["client 2"]
@@ -175,7 +184,7 @@ def test_large_run_keeps_detail_near_violation() -> None:
 
 def test_violation_window_is_the_decisive_period() -> None:
     violation = Finding("nodes_converge", Verdict.INVALID, "they do not", 50.0)
-    result = chart_of(Evidence((), {}, (record(60.0, SCENARIO_END),)), ["n1"], (violation,), final_burst_s=(5.0, 5.01))
+    result = chart_of(Evidence((), {}, (ScenarioEnded(60.0),)), ["n1"], (violation,), final_burst_s=(5.0, 5.01))
     assert result.violation_window is not None
     assert 4.9 < result.violation_window[0] < 5.0 < 5.01 < result.violation_window[1] < 5.1
 
@@ -193,19 +202,19 @@ def test_aggregated_operations_are_counted() -> None:
 
 def test_later_client_reuses_a_free_row() -> None:
     history = *busy(1, 1.0), *busy(2, 1.5), *busy(3, 4.0, last_took_s=math.inf)
-    result = chart(record(9.0, SCENARIO_END), history=history)
+    result = chart(ScenarioEnded(9.0), history=history)
     assert list(lanes(result, Group.CLIENTS)) == ["clients 1, 3", "client 2"]
 
 
 def test_longest_write_gap_is_labelled() -> None:
-    result = chart(record(9.0, SCENARIO_END), history=(put(1.0), put(1.02, took_s=3.0, client=1), put(4.5)))
+    result = chart(ScenarioEnded(9.0), history=(put(1.0), put(1.02, took_s=3.0, client=1), put(4.5)))
     (rate,) = lanes(result, Group.RATE).values()
     assert [span.label for span in rate.spans] == ["3.00 s without an acknowledged write"]
 
 
 def test_charts_show_throughput_and_latency() -> None:
     history = put(8.0, took_s=0.02), put(7.98, took_s=0.05, client=1), put(7.0, Response(Outcome.FAILED), took_s=1.01)
-    result = chart(record(16.0, SCENARIO_END), history=history)
+    result = chart(ScenarioEnded(16.0), history=history)
     (rate,), (latency,) = (lanes(result, group).values() for group in (Group.RATE, Group.LATENCY))
     assert [(column.from_s, column.to_s, column.text) for column in rate.columns] == [
         (8.0, 8.1, "20 acknowledged per second")
@@ -251,7 +260,7 @@ def test_ticks_are_few_round_and_within_the_picture(from_s: float, to_s: float) 
 
 def test_delivered_and_lost_messages_are_drawn() -> None:
     messages = Message("n1", 1.0, "n2", 1.5, "heard"), Message("n2", 2.0, "n1", None, "lost")
-    picture = drawn(chart_of(Evidence((), {}, (record(3.0, SCENARIO_END),)), ["n1", "n2"], messages=messages))
+    picture = drawn(chart_of(Evidence((), {}, (ScenarioEnded(3.0),)), ["n1", "n2"], messages=messages))
     kinds = {
         path.get("class"): path
         for path in ET.fromstring(picture).iter(f"{SVG}path")
@@ -272,7 +281,5 @@ def test_label_that_does_not_fit_is_hidden() -> None:
 
 
 def test_an_upgrade_is_marked_on_its_node() -> None:
-    result = chart(
-        record(1, "shut_down", node="n1"), record(2, "version", node="n1", system="db@2"), record(3, SCENARIO_END)
-    )
+    result = chart(ShutDown(1, "n1"), VersionSet(2, "n1", "db@2"), ScenarioEnded(3))
     assert [mark.text for mark in lanes(result, Group.NODES)["n1"].marks] == ["was shut down", "was set to run db@2"]

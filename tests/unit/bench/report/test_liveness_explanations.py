@@ -3,23 +3,32 @@
 from __future__ import annotations
 
 from bench.core.events import Event, Kind, of_traces
-from bench.core.evidence import Evidence, Record
+from bench.core.evidence import Evidence, TraceRecord
+from bench.core.faults import (
+    Cut,
+    Pause,
+)
 from bench.core.operations import Outcome, Response
+from bench.core.timeline import (
+    Killed,
+    Started,
+)
 from bench.core.verdict import Finding, Verdict
 from bench.report.causes import select_causes
 from bench.workloads.key_value.requests import Freshness, Get
 from tests.unit.bench.checkers.operations import operation
+from tests.unit.bench.records import active, links
 
 
-def traced(at_s: float, event: str, **fields: object) -> Record:
+def traced(at_s: float, event: str, **fields: object) -> TraceRecord:
     return {"at_s": at_s, "event": event, **fields}
 
 
-def became(at_s: float, role: str, term: int) -> Record:
+def became(at_s: float, role: str, term: int) -> TraceRecord:
     return traced(at_s, "role", role=role, term=term)
 
 
-CUT = traced(1.0, "cut", links="n1->n2,n2->n1", detail="blackhole")
+(CUT,) = active(Cut(links=links("n1->n2", "n2->n1")), 1.0)
 """The last fault, 20 s before the violation."""
 
 
@@ -61,7 +70,7 @@ def test_down_or_paused_state_replaces_role() -> None:
         "n2": (start, traced(0.4, "term", term=2)),
         "n3": (start, traced(1.0, "start", term=2, voted_for=None, last_index=0)),
     }
-    timeline = (*(traced(1.0, "kill", node=node) for node in ("n1", "n3")), traced(1.0, "pause", node="n2"))
+    timeline = (*(Killed(1.0, node) for node in ("n1", "n3")), Started(1.0, "n3"), *active(Pause("n2"), 1.0))
     assert summaries(Evidence((), traces, timeline)) == [
         "n1 had been down for 20.0 s",
         "n2 had been paused for 20.0 s",
@@ -70,7 +79,7 @@ def test_down_or_paused_state_replaces_role() -> None:
 
 
 def test_node_killed_at_end_of_period_counts_as_up() -> None:
-    evidence = Evidence((), {"n1": (became(0.5, "Leader", 2),)}, (CUT, traced(20.0, "kill", node="n1")))
+    evidence = Evidence((), {"n1": (became(0.5, "Leader", 2),)}, (CUT, Killed(20.0, "n1")))
     assert summaries(evidence) == ["n1 had been Leader in term 2 for 19.0 s and committed nothing"]
 
 

@@ -14,8 +14,11 @@ import pytest
 from click.testing import CliRunner, Result
 
 from bench.cli import cli
+from bench.cluster import Cluster
 from bench.core.case import Case, plan
-from bench.core.cluster import Cluster
+from bench.core.timeline import (
+    Killed,
+)
 from bench.core.verdict import Verdict
 from bench.corpus import BUGS
 from bench.report.page import describe_check
@@ -73,9 +76,9 @@ def test_report_describes_explains_and_reproduces_violation(
 def test_finding_lists_faults_active_at_its_time(runs: Path) -> None:
     def broken_while_cut(cluster: Cluster) -> None:
         with cluster.network.isolated("n1"):
-            cluster.pass_time(cluster.now_s + 1)
+            cluster.backend.pass_time(cluster.now_s + 1)
         with cluster.network.isolated("n2"):
-            cluster.pass_time(cluster.now_s + 1)
+            cluster.backend.pass_time(cluster.now_s + 1)
             raise AssertionError("it was not to be")
 
     (faults,) = re.findall("Active faults: (.*)</p>", page_of(run_three_nodes(runs, play=broken_while_cut).folder))
@@ -142,7 +145,7 @@ def test_checks_and_invariants_have_descriptions() -> None:
 
 def test_run_in_progress_has_a_report(runs: Path) -> None:
     with store.Recording(runs, Manifest(kind=RunKind.UP, name="up-default", world="live", plan=plan(3))) as recording:
-        recording.add_to_timeline({"at_s": 1.0, "event": "kill", "node": "n1"})
+        recording.add_to_timeline(Killed(1.0, "n1"))
         result = bench("show", "last", "--svg", runs / "run.svg")
         assert result.exit_code == 0, result.output
         assert "still running" in page_of(recording.folder)

@@ -9,7 +9,8 @@ from click.testing import CliRunner, Result
 
 from bench.cli import cli
 from bench.core.case import Case
-from bench.core.schedule import Clients, Crash, Schedule
+from bench.core.faults import Crash
+from bench.core.schedule import Clients, Schedule
 from bench.runs import store
 
 CASE = Case(
@@ -48,7 +49,7 @@ def test_replayed_case_is_stored_unchanged(tmp_path: Path, runs: Path) -> None:
         (b'"mixed"', b'"mixd"', "there is no workload 'mixd'; did you mean mixed?"),
         (b'"flaw":null', b'"flaw":"vote_twise"', "there is no flaw 'vote_twise'; did you mean vote_twice"),
         (b'"node":"n2"', b'"node":"n9"', "fault 1 (Crash) names n9"),
-        (b'"fault":"Crash"', b'"fault":"Crush"', "'Crush'; there are Crash, Shutdown, Pause"),
+        (b'"fault":"Crash"', b'"fault":"Crush"', "'Crush'; there are Crash, Shutdown, PowerLoss"),
         (b'"at_s":1.0', b'"at_s":-1.0', "at schedule.faults[1].at_s: "),
         (b'"seed":4', b'"seed":4,"sead":4', "sead"),
         (b'"version":1,\n', b'"version":7,\n', "unsupported case version 7; this program reads version 1"),

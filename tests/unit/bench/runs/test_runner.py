@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import sys
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -15,12 +15,14 @@ import msgspec
 import pytest
 
 from bench import checkers
+from bench.cluster import Cluster
+from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case, Settings
-from bench.core.cluster import Cluster, DidNotStartError, ViolationError
+from bench.core.errors import DidNotStartError, ViolationError
 from bench.core.evidence import Evidence
-from bench.core.nemesis import Nemesis
+from bench.core.faults import Cut, Delay, JoinAtWrongAddress, MessageFaults, SlowDisk
 from bench.core.operations import Outcome
-from bench.core.schedule import AnyFault, Clients, Cut, Delay, JoinAtWrongAddress, Noise, Schedule, SlowDisk
+from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.verdict import Check, Finding, Verdict, Visibility
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
 from bench.report.terminal import explain
@@ -31,8 +33,9 @@ from bench.runs.store import RunOverError, RunState
 from bench.scenarios import SCENARIOS, Scenario
 from bench.search.cases import case_of
 from bench.search.trial import run_trial
+from bench.simulated import backend as simulated
+from bench.simulated.backend import SimulatedBackend
 from bench.simulated.clients import SimulatedWorkers
-from bench.simulated.cluster import SimulatedCluster
 from bench.workloads import WORKLOADS
 from faults.errors import UserError
 from faults.links import CLIENT, Link
@@ -41,7 +44,7 @@ NAMES = ["three_nodes", "kill_leader", "full_disk[leader]", "clock_skew[1.04]", 
 THREE = ("n1", "n2", "n3")
 
 
-def case(*faults: AnyFault, **fields: object) -> Case:
+def case(*faults: AnyAction, **fields: object) -> Case:
     schedule = Schedule(nodes=THREE, members=THREE, length_s=4.0, faults=faults)
     return Case(schedule=schedule, seed=3, **fields)  # type: ignore[arg-type]
 
@@ -108,7 +111,7 @@ def test_case_needs_one_fault_that_affects_traffic(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("seed", range(8))
 def test_late_wrong_address_is_corrected_again(seed: int) -> None:
-    noise = Noise(at_s=0.0, for_s=4.0, duplication=1.0, reordering=0.9)
+    noise = MessageFaults(at_s=0.0, for_s=4.0, duplication=1.0, reordering=0.9)
     wrong_addresses = [JoinAtWrongAddress(at_s=at_s, for_s=4.0 - at_s, node="leader") for at_s in (3.9, 3.95)]
     assert run_trial(msgspec.structs.replace(case(noise, *wrong_addresses), seed=seed)).violation is None
 
@@ -120,18 +123,18 @@ def test_late_wrong_address_is_corrected_again(seed: int) -> None:
         Delay(at_s=1.0, for_s=1.0, sources=("n2",), latency_ms=25_000),
     ],
 )
-def test_recovery_waits_for_work_delayed_by_healed_fault(fault: AnyFault) -> None:
+def test_recovery_waits_for_work_delayed_by_healed_fault(fault: AnyAction) -> None:
     assert run_trial(case(Clients(at_s=0.0, for_s=4.0, number=1), fault)).violation is None
 
 
-class LimitedCluster(SimulatedCluster):
+class LimitedBackend(SimulatedBackend):
     """A cluster that supports neither noise nor flaws."""
 
     def why_unsupported(self, need: str) -> str | None:
-        return f"no {need} here" if need in ("noise", "flaws") else super().why_unsupported(need)
+        return f"no {need} here" if need in ("message_faults", "flaws") else super().why_unsupported(need)
 
 
-NOISY = case(Noise(at_s=1.0, for_s=1.0, loss=0.5), Clients(at_s=0.0, for_s=4.0, number=2))
+NOISY = case(MessageFaults(at_s=1.0, for_s=1.0, loss=0.5), Clients(at_s=0.0, for_s=4.0, number=2))
 
 
 @pytest.mark.parametrize(
@@ -147,47 +150,48 @@ def test_case_with_unsupported_workload_is_skipped(
 ) -> None:
     """Faults can be omitted, but the workload cannot."""
 
-    class Plain(SimulatedCluster):
+    class Plain(SimulatedBackend):
         def why_unsupported(self, need: str) -> str | None:
             return "it writes one key, once" if need in ("batches", "deduplication") else super().why_unsupported(need)
 
     variant = msgspec.structs.replace(NOISY, workload=workload, retries=retries)
-    monkeypatch.setattr(runner, "SimulatedCluster", Plain)
+    monkeypatch.setattr(simulated, "SimulatedBackend", Plain)
     result = run_case(variant, runs=tmp_path, world="simulated")
     assert (result.verdict, [finding.check for finding in result.findings]) == (Verdict.SKIPPED, skipped)
 
 
 def test_omitted_faults_are_listed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(runner, "SimulatedCluster", LimitedCluster)
+    monkeypatch.setattr(simulated, "SimulatedBackend", LimitedBackend)
     result = run_case(NOISY, runs=tmp_path, world="simulated")
     (left_out,) = [finding for finding in result.findings if finding.verdict is Verdict.SKIPPED]
     assert result.verdict is Verdict.VALID
-    assert left_out.reason == "no noise here"
-    assert left_out.details == ("left out: at 1 s messages are lost (50%) for 1 s",)
+    assert left_out.reason == "no message_faults here"
+    assert left_out.details == ("left out: at 1 s all links are noisy (50% lost, 0% duplicated, 0% reordered) for 1 s",)
     stored = store.read(result.folder)
-    assert stored.case() == NOISY.without(frozenset({"noise"}))
+    assert stored.case() == NOISY.without(frozenset({"message_faults"}))
 
 
 class FullDiskWorkers(SimulatedWorkers):
     """Workers that cannot write the history."""
 
-    @property
-    def idle(self) -> bool:
+    def acknowledged(self) -> int:
         raise OSError(errno.ENOSPC, "no space left for a history")
 
     def start(self, *, at_once: bool = False) -> None:
         pass
 
 
-class FullDiskCluster(SimulatedCluster):
+class FullDiskBackend(SimulatedBackend):
     def workers(
-        self, scripts: Sequence[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED
+        self, generators: Iterable[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED
     ) -> SimulatedWorkers:
-        return FullDiskWorkers(self.world, list(enumerate(scripts)), nodes, rate=rate, resolve=self.resolve)
+        workers = FullDiskWorkers(self.world, list(enumerate(generators)), nodes, rate=rate, resolve=self.resolve)
+        self.all_workers.append(workers)
+        return workers
 
 
 def test_full_bench_disk_aborts_without_verdict(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(runner, "SimulatedCluster", FullDiskCluster)
+    monkeypatch.setattr(simulated, "SimulatedBackend", FullDiskBackend)
     with pytest.raises(OSError, match="no space left for a history"):
         run_case(case(), runs=tmp_path, world="simulated")
     (stored,) = store.runs_in(tmp_path).runs
@@ -195,7 +199,7 @@ def test_full_bench_disk_aborts_without_verdict(tmp_path: Path, monkeypatch: pyt
 
 
 def test_a_flaw_is_never_left_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(runner, "SimulatedCluster", LimitedCluster)
+    monkeypatch.setattr(simulated, "SimulatedBackend", LimitedBackend)
     result = run_case(case(flaw="vote_twice"), runs=tmp_path, world="simulated")
     assert result.findings == (Finding("flaws", Verdict.SKIPPED, "no flaws here"),)
 
@@ -308,24 +312,24 @@ def test_on_failure_is_called_for_violations(tmp_path: Path) -> None:
     assert [(finding.check, finding.verdict) for finding in seen] == [("no_node_crashes", Verdict.INVALID)]
 
 
-class FailsToOpen(SimulatedCluster):
+class FailsToOpen(SimulatedBackend):
     @contextmanager
     def opened(self) -> Iterator[Self]:
         raise UserError("no free port")
         yield self
 
 
-class FailsToStart(SimulatedCluster):
+class FailsToStart(SimulatedBackend):
     def start_all(self) -> None:
         raise DidNotStartError("n1 did not start; last output: no licence")
 
 
-class ExitsOnStart(SimulatedCluster):
+class ExitsOnStart(SimulatedBackend):
     def start(self, node: str) -> None:
         sys.exit(3)
 
 
-class HangsOnStart(SimulatedCluster):
+class HangsOnStart(SimulatedBackend):
     def start(self, node: str) -> None:
         threading.Event().wait()
 
@@ -350,10 +354,10 @@ def test_bench_bug_is_unknown_with_traceback(tmp_path: Path, monkeypatch: pytest
     ],
 )
 def test_failure_to_start_is_unknown(
-    kind: type[SimulatedCluster], message: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    kind: type[SimulatedBackend], message: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(runner, "START_STOP_LIMIT_S", 0.2)
-    monkeypatch.setattr(runner, "SimulatedCluster", kind)
+    monkeypatch.setattr(simulated, "SimulatedBackend", kind)
     result = run_scenario(SCENARIOS["three_nodes"], runs=tmp_path, world="simulated")
     assert result.verdict is Verdict.UNKNOWN
     assert message in result.findings[0].reason
@@ -361,14 +365,14 @@ def test_failure_to_start_is_unknown(
 
 
 def test_stop_timeout_does_not_hide_invalid(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    class HangsOnStop(SimulatedCluster):
+    class HangsOnStop(SimulatedBackend):
         @contextmanager
         def opened(self) -> Iterator[Self]:
             yield self
             threading.Event().wait()
 
     monkeypatch.setattr(runner, "START_STOP_LIMIT_S", 0.2)
-    monkeypatch.setattr(runner, "SimulatedCluster", HangsOnStop)
+    monkeypatch.setattr(simulated, "SimulatedBackend", HangsOnStop)
     world = "simulated"
     verdicts = [
         run_scenario(doomed(body), runs=tmp_path, world=world).verdict

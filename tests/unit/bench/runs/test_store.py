@@ -13,10 +13,12 @@ from pathlib import Path
 import pytest
 
 from bench.core.case import Case
-from bench.core.evidence import Record
+from bench.core.evidence import TraceRecord
+from bench.core.faults import Crash
 from bench.core.history import Completed, History, Invoked
 from bench.core.operations import Invoke, Outcome, Response
-from bench.core.schedule import Crash, Schedule
+from bench.core.schedule import Schedule
+from bench.core.timeline import Killed, Started
 from bench.core.verdict import Finding, Verdict
 from bench.runs import store
 from bench.runs.manifest import Manifest, RunKind
@@ -34,8 +36,8 @@ FINDINGS = Findings(
     online=(Finding("outcome", Verdict.VALID, "it was played"),),
     offline=(Finding("state_machine_safety", Verdict.INVALID, "they do not"),),
 )
-START: Record = {"event": "start", "at_s": 0.5, "term": 0, "node": "n1"}
-LED: Record = {"event": "role", "at_s": 1.5, "term": 1, "role": "Leader"}
+START: TraceRecord = {"event": "start", "at_s": 0.5, "term": 0, "node": "n1"}
+LED: TraceRecord = {"event": "role", "at_s": 1.5, "term": 1, "role": "Leader"}
 
 
 def new(runs: Path, name: str = "kill_leader[n1-both_ways]", world: str = "simulated") -> Recording:
@@ -53,8 +55,8 @@ def unfinished_run(runs: Path, world: str = "simulated") -> Recording:
     number = history.invoked(1, "n1", Put("k", "v"), 1.0)
     history.completed(number, Response(Outcome.OK, modify_index=3), 1.25)
     history.invoked(1, "n2", Get("k"), 1.5)
-    recording.add_to_timeline({"event": "kill", "at_s": 1.0, "node": "n2"})
-    recording.add_to_timeline({"event": "restart", "at_s": 1.5, "node": "n2", "wipe": False})
+    recording.add_to_timeline(Killed(1.0, "n2"))
+    recording.add_to_timeline(Started(1.5, "n2"))
     recording.trace("n1", [START, LED])
     recording.log.write_text("first\nsecond\nthird\n")
     return recording
@@ -85,7 +87,7 @@ def test_recording_round_trips(tmp_path: Path) -> None:
         1.25,
     )
     assert (read.request, read.outcome, read.completed_s) == (Get("k"), Outcome.UNKNOWN, math.inf)
-    assert [record["event"] for record in evidence.timeline] == ["kill", "restart"]
+    assert evidence.timeline == (Killed(1.0, "n2"), Started(1.5, "n2"))
     assert evidence.traces == {"n1": (START, LED)}
     assert (run.findings(), run.case(), run.manifest.plan) == (FINDINGS, CASE, CASE.plan)
     assert (run.manifest.verdict, run.manifest.digest, run.state) == (Verdict.INVALID, "00ff", RunState.ENDED)
@@ -103,7 +105,7 @@ def test_events_after_stop_recording_are_excluded(tmp_path: Path) -> None:
     with unfinished_run(tmp_path) as recording:
         before = recording.evidence()
         recording.stop_recording()
-        recording.add_to_timeline({"event": "kill", "at_s": 3.0, "node": "n1"})
+        recording.add_to_timeline(Killed(3.0, "n1"))
         History(recording.add_to_history).invoked(2, "n1", Get("k"), 3.0)
         for file, more in {recording.trace_file("n1"): "{}\n", recording.log: "fourth\n"}.items():
             with file.open("a") as stream:
@@ -199,6 +201,7 @@ import sys
 from pathlib import Path
 from bench.core.history import History
 from bench.core.operations import Outcome, Response
+from bench.core.timeline import Killed
 from bench.workloads.key_value.requests import Put
 from tests.unit.bench.runs.test_store import new
 recording = new(Path(sys.argv[1]))
@@ -207,7 +210,7 @@ print(recording.folder, flush=True)
 for count in range(10**9):
     number = history.invoked(0, "n1", Put(str(count), "v" * 100), count)
     history.completed(number, Response(Outcome.OK), count + 0.5)
-    recording.add_to_timeline({"at_s": count, "event": "kill", "node": "n1"})
+    recording.add_to_timeline(Killed(count, "n1"))
     if count == 100:
         print("well under way", flush=True)
 """

@@ -8,10 +8,14 @@ from typing import Any
 import msgspec
 import pytest
 
-from bench.core.cluster import NodeStatus
+from bench.cluster import Cluster
+from bench.core.faults import FullDisk
 from bench.core.operations import Operation, Outcome, Request, Response
+from bench.core.status import NodeStatus
+from bench.core.timeline import Remark, select
 from bench.scenarios import SCENARIOS
-from bench.simulated.cluster import SimulatedCluster
+from bench.scenarios.steps import inject_until_exit
+from bench.simulated.backend import SimulatedBackend, SimulatedCluster
 from bench.workloads.key_value.requests import Freshness, Get
 
 
@@ -19,7 +23,7 @@ def names(*families: str) -> list[str]:
     return [name for name, scenario in SCENARIOS.items() if scenario.family in families]
 
 
-class RefusingReads(SimulatedCluster):
+class RefusingReads(SimulatedBackend):
     """A cluster whose partitioned nodes reject even stale reads."""
 
     def call(self, client: int, node: str, request: Request) -> Operation:
@@ -30,7 +34,7 @@ class RefusingReads(SimulatedCluster):
         return done
 
 
-class LosingReads(SimulatedCluster):
+class LosingReads(SimulatedBackend):
     """A cluster that drops every fourth plain read."""
 
     reads = 0
@@ -44,7 +48,7 @@ class LosingReads(SimulatedCluster):
         return done
 
 
-class WithoutLeases(SimulatedCluster):
+class WithoutLeases(SimulatedBackend):
     """A leader reports itself leader until it hears of a later term."""
 
     def __init__(self, *arguments: Any, **more: Any) -> None:
@@ -71,9 +75,9 @@ class WithoutLeases(SimulatedCluster):
         *((WithoutLeases, name) for name in names("split_brain", "simultaneous_restart", "conflicting_tails")),
     ],
 )
-def test_correct_system_with_different_behaviour_passes(kind: type[SimulatedCluster], name: str) -> None:
+def test_correct_system_with_different_behaviour_passes(kind: type[SimulatedBackend], name: str) -> None:
     scenario = SCENARIOS[name]
-    with kind(scenario.plan(seed=1)) as cluster:
+    with Cluster(kind(scenario.plan(seed=1))) as cluster:
         scenario.play(cluster)
 
 
@@ -84,12 +88,12 @@ LEADERLESS = {scenario.family: name for name, scenario in SCENARIOS.items() if "
 def test_scenario_that_does_not_declare_a_leader_runs_without_one(name: str) -> None:
     scenario = SCENARIOS[name]
 
-    class WithoutLeader(SimulatedCluster):
+    class WithoutLeader(SimulatedBackend):
         def why_unsupported(self, need: str) -> str | None:
-            lacks = need in ("leader", "terms", "progress", "lease", "join", "leave", "transfer")
+            lacks = need in ("leader", "terms", "applied_index", "lease", "join", "leave", "transfer")
             return "it reports no leader" if lacks else super().why_unsupported(need)
 
-    with WithoutLeader(scenario.plan(3, seed=1)) as cluster:
+    with Cluster(WithoutLeader(scenario.plan(3, seed=1))) as cluster:
         scenario.play(cluster)
 
 
@@ -97,8 +101,8 @@ def test_node_that_survives_a_full_disk_is_killed() -> None:
     """Nothing is written here, so the node never notices the full disk."""
     with SimulatedCluster(SCENARIOS["kill_leader"].plan(seed=1)) as cluster:
         cluster.wait_until_converged()
-        victim = cluster.fill_disk("follower")
+        victim = inject_until_exit(cluster, FullDisk("follower"))
         assert not cluster.is_running(victim)
-        assert f"{victim} kept running although its disk is full, and was killed" in [
-            record.get("words") for record in cluster.timeline
+        assert f"{victim} kept running although it was out of disk space, and was killed" in [
+            remark.words for remark in select(cluster.timeline, Remark)
         ]

@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 
 from bench.checkers import SAFETY, traces_follow_raft
+from bench.cluster import Cluster
+from bench.core.capabilities import CAPABILITIES
 from bench.core.case import Settings
-from bench.core.cluster import NEEDS, Cluster
 from bench.scenarios import SCENARIOS, crashes, find, scenario
 from bench.scenarios.registry import Scenario, gather, scenarios_of
 from faults.errors import UserError
@@ -62,7 +63,7 @@ def test_a_family_has_a_member_for_every_combination() -> None:
 @pytest.mark.parametrize(
     ("wrong", "message"),
     [
-        ({"needs": ["slow_disc"]}, f"unknown capability slow_disc; choose from {', '.join(NEEDS)}"),
+        ({"needs": ["slow_disc"]}, f"unknown capability slow_disc; choose from {', '.join(CAPABILITIES)}"),
         ({"nodes": 0}, "1 <= minimum <= nodes <= 9"),
         ({"nodes": 10}, "1 <= minimum <= nodes <= 9"),
         ({"minimum": 4}, "1 <= minimum <= nodes <= 9"),

@@ -12,16 +12,17 @@ import pytest
 
 from bench.checkers import SAFETY
 from bench.core.case import Case, plan
-from bench.core.cluster import ViolationError
-from bench.core.schedule import Clients, Cut, Drift, Schedule
+from bench.core.errors import ViolationError
+from bench.core.faults import ClockDrift, Cut, MessageFaults
+from bench.core.schedule import Clients, Schedule
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.checking import recheck
 from bench.runs.runner import run_case, run_scenario
 from bench.runs.store import read
 from bench.scenarios import SCENARIOS, Scenario
-from bench.simulated import cluster as simulated
-from bench.simulated.cluster import SimulatedCluster
+from bench.simulated import backend as simulated
+from bench.simulated.backend import SimulatedCluster
 from bench.simulated.invariants import Invariants
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from node import flaws
@@ -67,7 +68,7 @@ def test_violation_between_steps_is_detected_immediately(tmp_path: Path) -> None
     def play(cluster: SimulatedCluster) -> None:
         leader = cluster.wait_for_leader()
         cluster.client(leader).put("x", "1")
-        cluster.world.observer.traced(leader, {"event": "term", "at_s": 0.0, "term": 0}, 0.0)
+        cluster.backend.world.observer.traced(leader, {"event": "term", "at_s": 0.0, "term": 0}, 0.0)
 
     finished = run_scenario(make_scenario(play), runs=tmp_path, world="simulated")
     assert finished.verdict is Verdict.INVALID
@@ -103,16 +104,16 @@ def test_broken_assumption_makes_only_its_own_check_unknown(tmp_path: Path) -> N
 def test_frozen_leader_clock_makes_only_the_leader_check_unknown(seed: int, tmp_path: Path) -> None:
     faults = (
         Clients(at_s=0, for_s=8, number=4),
-        Drift(at_s=1.5, for_s=4, node="leader", rate=0),
+        ClockDrift(at_s=1.5, for_s=4, node="leader", rate=0),
         Cut(at_s=2, for_s=3, sources=("leader",)),
     )
     nodes = ("n1", "n2", "n3")
     case = Case(schedule=Schedule(nodes=nodes, members=nodes, length_s=8, faults=faults), seed=seed)
     finished = run_case(case, runs=tmp_path, world="simulated")
     assert finished.verdict is Verdict.UNKNOWN, explain(finished.stored)
-    assert {finding.check for finding in finished.findings if finding.verdict is not Verdict.VALID} == {
+    assert [finding.check for finding in finished.findings if finding.verdict is not Verdict.VALID] == [
         "one_leader_at_a_time"
-    }
+    ]
 
 
 class Unprotected(flaws.load("no_pre_vote").raft, flaws.load("heed_every_candidate").raft):  # type: ignore[misc]
@@ -127,7 +128,7 @@ def test_disruptive_election_is_detected(name: str) -> None:
         with contextlib.suppress(AssertionError):
             scenario.play(cluster)
         cluster.wait_until_converged()
-        findings = [check(cluster.evidence()) for check in scenario.checks]
+        findings = [check(cluster.backend.evidence()) for check in scenario.checks]
     invalid = [finding.check for finding in findings if finding.verdict is Verdict.INVALID]
     assert invalid == ["no_disruptive_elections"]
 
@@ -148,12 +149,12 @@ def test_noise_covers_all_links_until_the_block_exits() -> None:
         with pytest.raises(AssertionError, match="the scenario ends"):
             lose_everything(cluster)
         assert cluster.network.state() == links
-        assert not any(link.faulty for link in cluster.network.links.values())
+        assert not any(link.faulty for link in cluster.backend.world.network.links.values())
 
 
 def lose_everything(cluster: SimulatedCluster) -> None:
-    with cluster.noise(loss=1.0, duplication=0.5, reordering=0.5):
-        assert all(link.state.loss == 1.0 for link in cluster.network.from_node["n1"].values())
+    with cluster.inject(MessageFaults(loss=1.0, duplication=0.5, reordering=0.5)):
+        assert all(link.state.loss == 1.0 for link in cluster.backend.world.network.from_node["n1"].values())
         cluster.wait_until(lambda: not any(map(cluster.leads, cluster.nodes)), "nobody hears of a leader any more")
         raise AssertionError("the scenario ends")
 

@@ -15,24 +15,11 @@ import pytest
 from click import testing
 
 from bench.cli import cli
+from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case, Settings
-from bench.core.nemesis import Nemesis
+from bench.core.faults import Bandwidth, Crash, Cut, Delay, FullDisk, JoinAtWrongAddress, Move, Pause, SlowDisk
 from bench.core.operations import Leave, Outcome
-from bench.core.schedule import (
-    Ask,
-    Clients,
-    Crash,
-    Cut,
-    Delay,
-    Fault,
-    FullDisk,
-    JoinAtWrongAddress,
-    Limit,
-    Move,
-    Pause,
-    Schedule,
-    SlowDisk,
-)
+from bench.core.schedule import Admin, AnyAction, Clients, Schedule
 from bench.core.seeds import ranges_of
 from bench.core.verdict import Fingerprint, Visibility
 from bench.live.capabilities import UNSUPPORTED
@@ -44,7 +31,7 @@ from bench.search.sequences import SEQUENCES
 from bench.search.trial import PASSED, Trial, run_trial
 from bench.search.worlds import Simulated
 from bench.simulated import http_server
-from bench.simulated.cluster import SimulatedCluster
+from bench.simulated.backend import SimulatedCluster
 from bench.simulated.invariants import Invariants
 from bench.simulated.process import Process
 from bench.simulated.world import VirtualWorld
@@ -95,14 +82,14 @@ class Sampler:
         return next((running, clear) for since_s, running, clear in reversed(self.samples) if since_s <= at_s)
 
 
-def run_faults(*faults: Fault, length_s: float = 4.0) -> tuple[VirtualWorld, Sampler]:
-    schedule = Schedule(nodes=NODES, members=NODES, length_s=length_s, faults=faults)  # type: ignore[arg-type]
+def run_faults(*faults: AnyAction, length_s: float = 4.0) -> tuple[VirtualWorld, Sampler]:
+    schedule = Schedule(nodes=NODES, members=NODES, length_s=length_s, faults=faults)
     case = Case(schedule=schedule, settings=Settings(start_s=0.0, trailing_logs=1024), seed=1)
     cluster = SimulatedCluster(case.plan, observer=Invariants())
-    sampler = Sampler(cluster.world)
+    sampler = Sampler(cluster.backend.world)
     with cluster.opened():
         Nemesis(cluster, case).play()
-    return cluster.world, sampler
+    return cluster.backend.world, sampler
 
 
 def test_crash_and_pause_last_for_their_duration() -> None:
@@ -117,9 +104,9 @@ def test_crash_and_pause_last_for_their_duration() -> None:
 
 
 def test_torn_crash_happens_only_during_an_fsync() -> None:
-    _, sampler = run_faults(Crash(at_s=1, for_s=1, node="n2", torn=True), Clients(at_s=1.5, for_s=2, number=4))
+    _, sampler = run_faults(Crash(at_s=1, for_s=1, node="n2", during_fsync=True), Clients(at_s=1.5, for_s=2, number=4))
     assert ["n2" in sampler.at(at_s)[0] for at_s in (1.4, 1.9, 2.1)] == [True, False, True]
-    _, sampler = run_faults(Crash(at_s=1, for_s=1, node="n2", torn=True), Clients(at_s=2, for_s=2, number=4))
+    _, sampler = run_faults(Crash(at_s=1, for_s=1, node="n2", during_fsync=True), Clients(at_s=2, for_s=2, number=4))
     assert all("n2" in running for at_s, running, _ in sampler.samples if at_s > 0)
 
 
@@ -130,7 +117,7 @@ def test_node_down_at_time_zero_starts_late() -> None:
 
 @pytest.mark.parametrize("torn", [True, False])
 def test_bootstrap_survives_early_crash_of_first_node(torn: bool) -> None:
-    world, sampler = run_faults(Crash(at_s=0.0 if torn else 0.0001, for_s=1, node="n1", torn=torn))
+    world, sampler = run_faults(Crash(at_s=0.0 if torn else 0.0001, for_s=1, node="n1", during_fsync=torn))
     assert sampler.at(0.5)[0] == {"n2", "n3"}
     assert addresses(world) == ["n1:7000", "n2:7000", "n3:7000"]
 
@@ -143,14 +130,14 @@ def test_cut_outlasts_overlapping_delay() -> None:
     assert ("n1", "n2") not in sampler.at(2.5)[1], "the delay is over, the cut is not"
     assert ("n1", "n3") not in sampler.at(1.7)[1]
     assert ("n1", "n3") in sampler.at(2.5)[1]
-    assert all(str(state) == "up" for state in world.network.state().values())
+    assert all(str(state) == "up" for state in world.network.faults.states.values())
 
 
 def test_limit_outlasts_overlapping_delay() -> None:
-    limit = Limit(at_s=1, for_s=2, sources=("n1",), targets=("n2",), both_ways=False, rate_kib_s=4)
+    limit = Bandwidth(at_s=1, for_s=2, sources=("n1",), targets=("n2",), both_ways=False, rate_kib_s=4)
     world, sampler = run_faults(limit, Delay(at_s=1.5, for_s=0.5, sources=("n1",), latency_ms=100))
     assert [("n1", "n2") in sampler.at(at_s)[1] for at_s in (0.9, 2.5, 3.1)] == [True, False, True]
-    assert all(str(state) == "up" for state in world.network.state().values())
+    assert all(str(state) == "up" for state in world.network.faults.states.values())
 
 
 def test_leader_is_resolved_when_the_fault_starts() -> None:
@@ -173,8 +160,8 @@ def test_node_with_full_disk_exits_and_restarts_when_healed() -> None:
 
 
 @pytest.mark.parametrize("first", [Crash(at_s=1, for_s=2, node="n2"), FullDisk(at_s=1, for_s=2, node="n2")])
-def test_node_stays_down_until_both_faults_end(first: Fault) -> None:
-    second = type(first)(at_s=1.5, for_s=2, node="n2")  # type: ignore[call-arg]
+def test_node_stays_down_until_both_faults_end(first: Crash | FullDisk) -> None:
+    second = type(first)(at_s=1.5, for_s=2, node="n2")
     _, sampler = run_faults(Clients(at_s=0, for_s=4, number=4), first, second)
     assert ["n2" in sampler.at(at_s)[0] for at_s in (2.9, 3.2, 3.6)] == [False, False, True]
 
@@ -206,7 +193,7 @@ def test_wrong_join_address_is_corrected() -> None:
 
 
 def test_leave_removes_the_voter() -> None:
-    world, _ = run_faults(Ask(at_s=1, for_s=2, node="leader", what=Leave("n3")))
+    world, _ = run_faults(Admin(at_s=1, for_s=2, node="leader", request=Leave("n3")))
     rafts = [world.nodes[name].process.raft for name in NODES if world.nodes[name].process]  # type: ignore[union-attr]
     (leader,) = [raft for raft in rafts if raft.role is Role.LEADER]
     assert leader.configuration.voters == ("n1", "n2")
@@ -439,7 +426,7 @@ def test_overlapping_cuts_of_every_mode_are_healed() -> None:
     overlapping = list(itertools.combinations(cuts, 2))
     for pair in overlapping:
         world, _ = run_faults(*pair)
-        assert world.network.state()[Link("n1", "n2")].cut is None
+        assert world.network.faults.states[Link("n1", "n2")].cut is None
 
 
 # Black-box checks

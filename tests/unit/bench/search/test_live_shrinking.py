@@ -7,7 +7,8 @@ from contextlib import nullcontext
 from pathlib import Path
 
 from bench.core.case import Case
-from bench.core.schedule import Crash, Pause, Schedule
+from bench.core.faults import Crash, Pause
+from bench.core.schedule import Schedule
 from bench.core.verdict import Finding, Verdict
 from bench.runs.runner import Run
 from bench.search.pool import THIS_PROCESS, Workers

@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 
 from bench.core.case import Case, Settings
+from bench.core.faults import Crash, Cut, MessageFaults, Pause
 from bench.core.operations import Leave, Transfer
-from bench.core.schedule import Ask, Clients, Crash, Cut, Noise, Pause, Schedule
+from bench.core.schedule import Admin, Clients, Schedule
 from bench.core.verdict import Finding, Verdict
 from bench.search.cases import case_of
 from bench.search.reductions import Size, remove_one, size
@@ -27,12 +28,12 @@ LARGE = Case(
         length_s=9,
         faults=(
             Clients(at_s=0, for_s=9, number=7),
-            Crash(at_s=0.137, for_s=1.2, node="n1", torn=True),
-            Noise(at_s=1, for_s=3, loss=0.1),
+            Crash(at_s=0.137, for_s=1.2, node="n1", during_fsync=True),
+            MessageFaults(at_s=1, for_s=3, loss=0.1),
             Cut(at_s=1.937, for_s=3.071, sources=("n1", "n5"), targets=("leader",), both_ways=False),
             Pause(at_s=2.5, for_s=1, node="follower"),
-            Ask(at_s=3, for_s=1, node="leader", what=Transfer("n5")),
-            Ask(at_s=4, for_s=1, node="leader", what=Leave("n4")),
+            Admin(at_s=3, for_s=1, node="leader", request=Transfer("n5")),
+            Admin(at_s=4, for_s=1, node="leader", request=Leave("n4")),
         ),
     ),
     settings=Settings(snapshot_threshold=5, trailing_logs=0, client_timeout_s=0.5),
@@ -110,7 +111,7 @@ def test_case_is_first_truncated_at_the_violation() -> None:
             yield None
 
     *_, last = shrink(violation_of(LARGE, at_s=2.2), tries)
-    assert kinds(tried[0]) == ["Clients", "Crash", "Noise", "Cut"]
+    assert kinds(tried[0]) == ["Clients", "Crash", "MessageFaults", "Cut"]
     assert tried[0].schedule.length_s == 2.201
     assert last.tries == len(tried) == len(set(tried))
 
@@ -124,7 +125,7 @@ def test_removals_are_tried_with_other_seeds() -> None:
 
 def test_removed_node_is_dropped_from_all_faults() -> None:
     without = next(case for case in remove_one(LARGE) if "n5" not in case.schedule.nodes)
-    assert kinds(without) == ["Clients", "Crash", "Noise", "Cut", "Pause", "Ask"]
+    assert kinds(without) == ["Clients", "Crash", "MessageFaults", "Cut", "Pause", "Admin"]
     assert {name for fault in without.schedule.faults for name in fault.named()} == {"n1", "n4", "leader", "follower"}
 
 

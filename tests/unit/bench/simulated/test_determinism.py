@@ -13,7 +13,7 @@ import pytest
 from bench.core.case import plan
 from bench.runs.store import runs_in
 from bench.scenarios import SCENARIOS
-from bench.simulated.cluster import SimulatedCluster
+from bench.simulated.backend import SimulatedCluster
 
 ROOT = Path(__file__).parents[4]
 
@@ -21,7 +21,7 @@ ROOT = Path(__file__).parents[4]
 def digest(seed: int, scenario: str = "kill_leader") -> str:
     with SimulatedCluster(plan(SCENARIOS[scenario].nodes, seed=seed, profile="low-latency")) as cluster:
         SCENARIOS[scenario].play(cluster)
-    return cluster.world.run_digest.digest()
+    return cluster.backend.world.run_digest.digest()
 
 
 def test_seed_determines_the_digest() -> None:
@@ -53,6 +53,6 @@ def test_exploration_is_reproducible_across_processes(tmp_path: Path) -> None:
 
 
 def test_random_generators_are_independent() -> None:
-    first, second = (SimulatedCluster(plan(3, seed=5)).world.engine for _ in range(2))
+    first, second = (SimulatedCluster(plan(3, seed=5)).backend.world.engine for _ in range(2))
     first.random("network").random()
     assert first.random("disk").random() == second.random("disk").random()

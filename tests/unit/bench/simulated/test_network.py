@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from types import SimpleNamespace
-from typing import Any
 
 import pytest
 
 from bench.simulated.engine import Engine
 from bench.simulated.network import Bounds, SimulatedNetwork
-from faults import cuts
 from faults.links import CLIENT, Link, LinkState, Mode
+from tests.unit.bench.simulated.worlds import cutting
 
 LINK = Link("a", "b")
 
@@ -20,14 +20,14 @@ class Wire:
 
     def __init__(self, seed: int = 1, bounds: Bounds | None = None) -> None:
         self.engine = Engine(seed)
-        self.changes: list[tuple[str, tuple[str, ...]]] = []
+        self.broken: list[tuple[str, ...]] = []
         self.network = SimulatedNetwork(self.engine, "abc", self._changed, bounds)
         self.arrived: list[tuple[float, int]] = []
         self.network.deliver_to(dict.fromkeys([*"abc", CLIENT], self._receive))
         self._sent = 0
 
-    def _changed(self, action: str, links: Any, detail: str, attempted: int | None, broken: Any) -> None:
-        self.changes.append((action, tuple(broken)))
+    def _changed(self, broken: Collection[str]) -> None:
+        self.broken.append(tuple(broken))
 
     def _receive(self, item: int) -> None:
         self.arrived.append((self.engine.now, item))
@@ -54,9 +54,9 @@ def test_messages_arrive_in_order_within_milliseconds() -> None:
 @pytest.mark.parametrize("mode", [Mode.BLACKHOLE, Mode.REFUSE])
 def test_cut_drops_new_and_in_flight_messages(mode: Mode) -> None:
     wire = Wire()
-    wire.network.delay([LINK], 50)
+    wire.network.faults.add([LINK], LinkState(latency_ms=50))
     wire.send(5)
-    with wire.network.cutting([LINK], mode):
+    with cutting(wire.network, [LINK], mode):
         wire.send(5)
         assert wire.settle() == []
     wire.send(5)
@@ -65,9 +65,9 @@ def test_cut_drops_new_and_in_flight_messages(mode: Mode) -> None:
 
 def test_a_held_link_delivers_late_and_in_order_once_healed() -> None:
     wire = Wire()
-    wire.network.delay([LINK], 50)
+    wire.network.faults.add([LINK], LinkState(latency_ms=50))
     wire.send(3)
-    with wire.network.cutting([LINK], Mode.HOLD):
+    with cutting(wire.network, [LINK], Mode.HOLD):
         wire.send(3)
         assert wire.settle() == []
     wire.send(3)
@@ -76,15 +76,15 @@ def test_a_held_link_delivers_late_and_in_order_once_healed() -> None:
 
 def test_cut_affects_one_directed_link() -> None:
     wire = Wire()
-    wire.network.cut([Link("b", "a"), Link("a", "c")])
+    wire.network.faults.add([Link("b", "a"), Link("a", "c")], LinkState(cut=Mode.BLACKHOLE))
     wire.send(5)
     assert wire.settle() == [0, 1, 2, 3, 4]
-    assert {link for link, state in wire.network.state().items() if state.cut} == {Link("b", "a"), Link("a", "c")}
+    assert {link for link, state in wire.network.faults.states.items() if state.cut} == {Link("b", "a"), Link("a", "c")}
 
 
 def test_delay_applies_to_all_messages_and_keeps_their_order() -> None:
     wire = Wire()
-    with wire.network.delayed([LINK], 200, jitter_ms=100):
+    with wire.network.faults.applied([LINK], LinkState(latency_ms=200, jitter_ms=100)):
         wire.send(50)
         assert wire.settle() == list(range(50))
     assert all(0.1 <= at_s - item / 1000 < 0.4 for at_s, item in wire.arrived)
@@ -92,7 +92,7 @@ def test_delay_applies_to_all_messages_and_keeps_their_order() -> None:
 
 def test_rate_limit_spaces_out_messages() -> None:
     wire = Wire()
-    wire.network.limit([LINK], 1)
+    wire.network.faults.add([LINK], LinkState(rate_kib_s=1))
     wire.send(4)
     wire.settle()
     assert [round(at_s, 1) for at_s, _ in wire.arrived] == [0.3, 0.5, 0.8, 1.0], "256 bytes each, 1024 a second"
@@ -100,9 +100,8 @@ def test_rate_limit_spaces_out_messages() -> None:
 
 def test_backlog_arrives_in_order_when_a_rate_limit_ends() -> None:
     wire = Wire()
-    wire.network.limit([LINK], 1)
-    wire.send(40)
-    wire.network.heal([LINK])
+    with wire.network.faults.applied([LINK], LinkState(rate_kib_s=1)):
+        wire.send(40)
     wire.engine.run(wire.engine.now + 0.01)
     wire.send(3)
     assert wire.settle() == list(range(43))
@@ -111,7 +110,7 @@ def test_backlog_arrives_in_order_when_a_rate_limit_ends() -> None:
 
 def test_excess_messages_queue_and_then_drop() -> None:
     wire = Wire(bounds=Bounds(unanswered_bytes=1024, waiting=3))
-    wire.network.delay([LINK], 1000)
+    wire.network.faults.add([LINK], LinkState(latency_ms=1000))
     wire.send(9)
     assert wire.settle() == [0, 1, 2, 3, 4, 5, 6], "four of 256 bytes are in flight, three wait"
     assert [round(at_s) for at_s, _ in wire.arrived] == [1, 1, 1, 1, 2, 2, 2]
@@ -119,7 +118,7 @@ def test_excess_messages_queue_and_then_drop() -> None:
 
 def test_oversized_message_is_sent_alone() -> None:
     wire = Wire(bounds=Bounds(unanswered_bytes=100, waiting=3))
-    wire.network.delay([LINK], 1000)
+    wire.network.faults.add([LINK], LinkState(latency_ms=1000))
     wire.send(3)
     wire.settle()
     assert [(round(at_s), item) for at_s, item in wire.arrived] == [(1, 0), (2, 1), (3, 2)]
@@ -127,7 +126,7 @@ def test_oversized_message_is_sent_alone() -> None:
 
 def test_a_small_message_does_not_overtake_a_large_one_that_waits() -> None:
     wire = Wire(bounds=Bounds(unanswered_bytes=1024, waiting=3))
-    wire.network.delay([LINK], 1000)
+    wire.network.faults.add([LINK], LinkState(latency_ms=1000))
     large = SimpleNamespace(data=bytes(900))
     link = wire.network.from_node["a"]["b"]
     for item in (0, large, 1):
@@ -137,36 +136,33 @@ def test_a_small_message_does_not_overtake_a_large_one_that_waits() -> None:
 
 def test_queued_messages_precede_new_ones_after_healing() -> None:
     wire = Wire(bounds=Bounds(unanswered_bytes=256, waiting=9))
-    wire.network.delay([LINK], 1000)
-    wire.send(4)
-    wire.network.heal([LINK])
+    with wire.network.faults.applied([LINK], LinkState(latency_ms=1000)):
+        wire.send(4)
     wire.send(2)
     assert wire.settle() == list(range(6))
 
 
 def test_stuck_connection_is_reset_and_drops_its_queue() -> None:
     wire = Wire(bounds=Bounds(unanswered_bytes=256, waiting=9))
-    wire.network.cut([LINK], Mode.HOLD)
-    wire.send(3)
-    wire.engine.run(6.0)
-    wire.send(1)
-    wire.network.heal([LINK])
+    with wire.network.faults.applied([LINK], LinkState(cut=Mode.HOLD)):
+        wire.send(3)
+        wire.engine.run(6.0)
+        wire.send(1)
     assert wire.settle() == [3]
 
 
 def test_hold_keeps_messages_already_in_flight() -> None:
     wire = Wire(bounds=Bounds())
     wire.network.from_node["a"]["b"].send(-1)
-    wire.network.cut([LINK], Mode.HOLD)
-    wire.send(3)
-    assert wire.settle() == []
-    wire.network.heal([LINK])
+    with wire.network.faults.applied([LINK], LinkState(cut=Mode.HOLD)):
+        wire.send(3)
+        assert wire.settle() == []
     assert wire.settle() == [-1, 0, 1, 2]
 
 
 def test_loss_drops_the_expected_share() -> None:
     wire = Wire()
-    with wire.network.noisy(loss=0.3):
+    with wire.network.faults.applied([LINK], LinkState(loss=0.3)):
         wire.send(1000)
         arrived = wire.settle()
     assert 600 < len(arrived) < 800
@@ -175,7 +171,7 @@ def test_loss_drops_the_expected_share() -> None:
 
 def test_duplication_delivers_some_twice_and_loses_none() -> None:
     wire = Wire()
-    with wire.network.noisy(duplication=0.2):
+    with wire.network.faults.applied([LINK], LinkState(duplication=0.2)):
         wire.send(1000)
         arrived = wire.settle()
     assert set(arrived) == set(range(1000))
@@ -184,7 +180,7 @@ def test_duplication_delivers_some_twice_and_loses_none() -> None:
 
 def test_reordering_loses_nothing() -> None:
     wire = Wire()
-    with wire.network.noisy(reordering=0.2):
+    with wire.network.faults.applied([LINK], LinkState(reordering=0.2)):
         wire.send(1000)
         arrived = wire.settle()
     assert sorted(arrived) == list(range(1000))
@@ -193,7 +189,7 @@ def test_reordering_loses_nothing() -> None:
 
 def test_disconnect_drops_only_messages_in_flight() -> None:
     wire = Wire()
-    wire.network.delay([LINK], 50)
+    wire.network.faults.add([LINK], LinkState(latency_ms=50))
     wire.send(3)
     wire.network.disconnect("c")
     wire.send(3)
@@ -206,38 +202,16 @@ def test_disconnect_drops_only_messages_in_flight() -> None:
 
 def test_noise_ends_with_its_block() -> None:
     wire = Wire()
-    with wire.network.noisy(loss=1.0):
+    with wire.network.faults.applied([LINK], LinkState(loss=1.0)):
         wire.send(3)
     wire.send(3)
     assert wire.settle() == [3, 4, 5]
-
-
-def test_invalid_probability_is_rejected() -> None:
-    with pytest.raises(ValueError, match=r"1\.5 is not a probability"), Wire().network.noisy(loss=1.5):
-        pass
-
-
-def test_unknown_node_is_rejected() -> None:
-    with pytest.raises(ValueError, match="no link leads to or from z"):
-        Wire().network.cut([Link("a", "z")])
-
-
-def test_block_exit_heals_only_its_own_links() -> None:
-    wire = Wire()
-    wire.network.cut([Link("c", "a")])
-    with wire.network.isolated("b", Mode.HOLD):
-        assert {link for link, state in wire.network.state().items() if state.cut is Mode.HOLD} == cuts.isolate(
-            "b", "abc"
-        )
-    assert {link for link, state in wire.network.state().items() if state != LinkState()} == {Link("c", "a")}
 
 
 def test_refusing_and_healing_a_blackhole_close_client_connections() -> None:
     wire = Wire()
     client = Link(CLIENT, "a")
     for mode in (Mode.BLACKHOLE, Mode.REFUSE, Mode.HOLD):
-        wire.network.cut([client], mode)
-        wire.network.heal([client])
-    assert wire.changes == [
-        ("cut", ()), ("heal", ("a",)), ("cut", ("a",)), ("heal", ()), ("cut", ()), ("heal", ()),
-    ]  # fmt: skip
+        with cutting(wire.network, [client], mode):
+            pass
+    assert wire.broken == [(), ("a",), ("a",), (), (), ()]

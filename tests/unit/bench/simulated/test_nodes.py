@@ -16,11 +16,11 @@ from bench.simulated.settings import WorldSettings
 from bench.simulated.world import VirtualWorld
 from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
 from faults import cuts
-from faults.links import Mode
+from faults.links import CLIENT, Link, LinkState, Mode, peer_links
 from node.raft import Configuration, Entry, HardState, Role, Snapshot
 from node.raft.transitions import RoleChanged, SnapshotInstalled, TermChanged
 from node.server import SnapshotPolicy
-from tests.unit.bench.simulated.worlds import call, followers_of, leader_of, pass_time, put, start_cluster
+from tests.unit.bench.simulated.worlds import call, cutting, followers_of, leader_of, pass_time, put, start_cluster
 
 T = TypeVar("T", bound=msgspec.Struct)
 SMALL_SNAPSHOTS = WorldSettings(snapshots=SnapshotPolicy(threshold=20, trailing_logs=5))
@@ -150,7 +150,7 @@ def test_paused_leader_loses_leadership_when_its_lease_expires() -> None:
 def test_votes_are_not_split_on_slow_links(seed: int, latency_ms: int) -> None:
     """Regression: two crossing requests were both granted, so neither node won and both waited for a timeout."""
     world = start_cluster(seed=seed)
-    with world.network.delayed(cuts.split(*([name] for name in world.nodes)), latency_ms):
+    with world.network.faults.applied(peer_links(world.nodes), LinkState(latency_ms=latency_ms)):
         pass_time(world, 1.0)
         old = leader_of(world)
         world.nodes[old].pause()
@@ -243,7 +243,7 @@ def test_follower_catches_up_immediately_after_healing() -> None:
     world = start_cluster()
     leader, (follower, *_) = leader_of(world), followers_of(world)
     for _ in range(10):
-        with world.network.isolated(follower):
+        with cutting(world.network, cuts.isolate(follower, world.nodes)):
             assert put(world, leader, seconds=0.05).outcome is Outcome.OK
         pass_time(world, 0.02)
         assert last_synced(world, follower) == last_synced(world, leader)
@@ -254,7 +254,7 @@ def test_peers_detect_a_crash() -> None:
     leader, (follower, other) = leader_of(world), followers_of(world)
     world.nodes[follower].crash()
     pass_time(world, 0.001)
-    notified = {record["node"] for record in world.log if record["words"] == f"lost a connection to {follower}"}
+    notified = {event.who[0] for event in world.log if event.text == f"lost a connection to {follower}"}
     assert notified == {leader, other}
 
 
@@ -398,8 +398,8 @@ def test_cut_client_link_drops_the_response_to_a_committed_write() -> None:
     completed: list[object] = []
     world.call(0, leader, Put("x", "1"), completed.append)
     pass_time(world, 0.0015)
-    world.network.cut(cuts.between("client", leader))
-    pass_time(world, 10.0)
+    with cutting(world.network, [Link(CLIENT, leader)]):
+        pass_time(world, 10.0)
     (written,) = world.history
     assert (written.outcome, written.reason) == (Outcome.UNKNOWN, "ReadTimeout")
     assert [last_synced(world, name) for name in world.nodes] == [3, 3, 3]
@@ -408,7 +408,7 @@ def test_cut_client_link_drops_the_response_to_a_committed_write() -> None:
 def test_timed_out_write_can_still_take_effect() -> None:
     world = start_cluster()
     leader = leader_of(world)
-    with world.network.cutting(cuts.between("client", leader), Mode.HOLD):
+    with cutting(world.network, [Link(CLIENT, leader)], Mode.HOLD):
         written = put(world, leader)
     assert written.outcome is Outcome.UNKNOWN
     pass_time(world, 1.0)

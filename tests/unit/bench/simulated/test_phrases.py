@@ -3,23 +3,21 @@ from __future__ import annotations
 import pytest
 
 from bench.core import phrases
-from bench.core.operations import Join, Leave, Request, TakeSnapshot, Transfer
-from bench.core.schedule import (
-    AnyFault,
-    Ask,
-    Clients,
+from bench.core.faults import (
+    Bandwidth,
+    ClockDrift,
     Crash,
     Cut,
     Delay,
-    Drift,
     FullDisk,
     JoinAtWrongAddress,
-    Limit,
+    MessageFaults,
     Move,
-    Noise,
     Pause,
     SlowDisk,
 )
+from bench.core.operations import Join, Leave, Request, TakeSnapshot, Transfer
+from bench.core.schedule import Admin, AnyAction, Clients
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
 from faults.links import Mode
 
@@ -51,19 +49,25 @@ def test_a_request_has_a_phrase(client_request: Request, phrase: str) -> None:
     [
         (Pause(at_s=6.6, for_s=0.8, node="n2"), "n2 is paused for 0.8 s"),
         (Crash(at_s=1, for_s=2, node="leader"), "the leader is killed for 2 s"),
-        (Crash(at_s=1, for_s=2, node="n1", torn=True), "n1 is killed during its next fsync (torn write) for 2 s"),
-        (FullDisk(at_s=1, for_s=2, node="n1"), "the disk of n1 is full for 2 s"),
+        (
+            Crash(at_s=1, for_s=2, node="n1", during_fsync=True),
+            "n1 is killed during its next fsync for 2 s",
+        ),
+        (FullDisk(at_s=1, for_s=2, node="n1"), "n1 is out of disk space for 2 s"),
         (
             JoinAtWrongAddress(at_s=1, for_s=2, node="n1"),
-            "the leader gets the request: join n1 at a wrong address for 2 s",
+            "n1 is joined at a wrong address for 2 s",
         ),
-        (Ask(at_s=1, for_s=2, node="leader", what=Leave("n1")), "the leader gets the request: leave n1 for 2 s"),
-        (SlowDisk(at_s=1, for_s=2, node="n1", latency_ms=30), "each fsync of n1 takes 30 ms longer for 2 s"),
-        (Drift(at_s=1, for_s=2, node="n1", rate=0.9), "the clock of n1 runs at 0.9x speed for 2 s"),
-        (Noise(at_s=1, for_s=2, loss=0.5), "messages are lost (50%) for 2 s"),
-        (Move(at_s=1, for_s=2, node="n1"), "n1 moves to another address and tries to rejoin for 2 s"),
+        (Admin(at_s=1, for_s=2, node="leader", request=Leave("n1")), "the leader gets the request: leave n1 for 2 s"),
+        (SlowDisk(at_s=1, for_s=2, node="n1", latency_ms=30), "n1 is slowed by 30 ms per fsync for 2 s"),
+        (ClockDrift(at_s=1, for_s=2, node="n1", rate=0.9), "n1 is on a clock that runs at 0.9x speed for 2 s"),
         (
-            Limit(at_s=0, for_s=1, targets=("leader",), both_ways=False, rate_kib_s=4),
+            MessageFaults(at_s=1, for_s=2, loss=0.5),
+            "all links are noisy (50% lost, 0% duplicated, 0% reordered) for 2 s",
+        ),
+        (Move(at_s=1, for_s=2, node="n1"), "n1 is moved to another address for 2 s"),
+        (
+            Bandwidth(at_s=0, for_s=1, targets=("leader",), both_ways=False, rate_kib_s=4),
             "links from all other nodes to the leader are limited to 4 KiB/s for 1 s",
         ),
         (Clients(at_s=0, for_s=9, number=1), "1 client writes and reads for 9 s"),
@@ -77,5 +81,5 @@ def test_a_request_has_a_phrase(client_request: Request, phrase: str) -> None:
         ),
     ],
 )
-def test_a_fault_has_a_phrase(fault: AnyFault, phrase: str) -> None:
-    assert phrases.fault(fault) == phrase
+def test_a_fault_has_a_phrase(fault: AnyAction, phrase: str) -> None:
+    assert str(fault) == f"at {fault.at_s:g} s {phrase}"

@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 
 from bench.core.case import plan
-from bench.simulated.cluster import SimulatedCluster
+from bench.simulated.backend import SimulatedCluster
 from node.raft.transitions import Transition
 from node.trace import Trace
 
@@ -25,7 +25,7 @@ def test_simulated_and_live_records_match(tmp_path: Path) -> None:
         cluster.kill(cluster.wait_for_leader(other_than=old))
         cluster.wait_for_leader(among=[node for node in cluster.nodes if cluster.is_running(node)])
     by_name = {kind.__struct_config__.tag: kind for kind in kinds()}
-    traces = cluster.evidence().traces.values()
+    traces = cluster.backend.evidence().traces.values()
     simulated = [msgspec.json.decode(msgspec.json.encode(record)) for trace in traces for record in trace]
     trace = Trace(tmp_path / "trace.jsonl")
     trace.write([msgspec.convert(record, by_name[record["event"]]) for record in simulated])

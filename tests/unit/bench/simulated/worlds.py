@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+from contextlib import AbstractContextManager
+
 from bench.core.operations import Operation, Request
+from bench.simulated.network import SimulatedNetwork
 from bench.simulated.observer import Observer
 from bench.simulated.settings import WorldSettings
 from bench.simulated.world import VirtualWorld
 from bench.workloads.key_value.requests import Put
+from faults.links import Link, LinkState, Mode
 from node.raft import Role
 
 LEADER_S = 3.0
@@ -48,3 +53,9 @@ def call(world: VirtualWorld, node: str, request: Request, seconds: float = 10.0
 
 def put(world: VirtualWorld, node: str, key: str = "x", value: str = "1", *, seconds: float = 10.0) -> Operation:
     return call(world, node, Put(key, value), seconds)
+
+
+def cutting(
+    network: SimulatedNetwork, links: Collection[Link], mode: Mode = Mode.BLACKHOLE
+) -> AbstractContextManager[None]:
+    return network.faults.applied(sorted(links), LinkState(cut=mode))

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.core.cluster import UnsupportedError
+from bench.core.errors import UnsupportedError
 from bench.core.operations import Outcome, Request, Response
 from bench.runs.case_file import load
 from bench.runs.runner import prepare
@@ -87,7 +87,7 @@ def load_description(tmp_path: Path, text: str = CONSUL_LIKE) -> Description:
         ("command = 'mydb'\n[put]\npath = '/{kee}'", r"at put: there is no field \{kee\}; try \{key\}"),
         ("command = 'mydb'\n[put]\npath = '/{key}'", r"at put: there is no \[get\]"),
         ("command = 'mydb'\n[get]\npath = '/'\nabsent = [4]", "at get.absent.*Expected `int` >= 100"),
-        ("command = 'mydb'\n[leader]\npath = '/'\nname = 'a.0'", "at leader: `a.0` is not a JMESPath expression"),
+        ("command = 'mydb'\n[leader]\npath = '/'\nname = 'a[0'", "at leader: `a[0` is not a JMESPath expression"),
         ("command = 'mydb'\njoin_arguments = '--join'", r"at join_arguments: .* needs \[join\] and \[leave\]"),
         ("command = 'mydb'\nsnapshot_files = '../*'", "at snapshot_files: .* is outside"),
         ("command = 'mydb'\n[leader]\nname = 'x'", "at leader: set one of path, command"),
@@ -307,9 +307,9 @@ def test_status_fields_and_functions_give_capabilities(tmp_path: Path) -> None:
     paths = "leader = 'l', last_index = 'i', commit_index = 'i', applied_index = 'i', snapshot_index = 's'"
     (tmp_path / "system.toml").write_text(f"command = 'db'\nclient = 'client.py'\nstatus = {{ {paths} }}")
     system = find_system(str(tmp_path))
-    needs = ("leader", "snapshot_index", "terms", "progress", "batches")
+    needs = ("leader", "snapshot_index", "terms", "applied_index", "batches")
     assert [need for need in needs if system.why_unsupported(need) is None] == ["leader", "snapshot_index"]
-    assert "a function get_all" in str(system.why_unsupported("progress"))
+    assert "a function get_all" in str(system.why_unsupported("applied_index"))
 
 
 def test_snapshot_files_are_sorted_by_their_numbers(tmp_path: Path) -> None:

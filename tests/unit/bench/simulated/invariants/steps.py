@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from bench.core.cluster import ViolationError
+from bench.core.errors import ViolationError
 from bench.simulated.clock import DriftingClock
 from bench.simulated.invariants import Ledger
 from bench.simulated.invariants.ledger import Disk, ServerState, Step

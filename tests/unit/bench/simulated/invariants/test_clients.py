@@ -6,7 +6,7 @@ import math
 
 import pytest
 
-from bench.core.cluster import ViolationError
+from bench.core.errors import ViolationError
 from bench.simulated.invariants import Invariants, Ledger, clients
 from bench.workloads.key_value.requests import Freshness
 from node.machine.kv import Command, Decision, DeleteKey, KeyValueStore, Result, SetKey

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from bench.core.cluster import ViolationError
+from bench.core.errors import ViolationError
 from bench.simulated.invariants import Ledger, commits
 from node.raft.transitions import Role
 from tests.unit.bench.simulated.invariants.steps import (

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from bench.core.cluster import ViolationError
+from bench.core.errors import ViolationError
 from bench.simulated.invariants import Invariants, Ledger, elections
 from bench.simulated.invariants.ledger import Disk, note_contact, note_leader_signal, note_votes
 from node.raft import (

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import msgspec
 import pytest
 
-from bench.core.cluster import ViolationError
+from bench.core.errors import ViolationError
 from bench.simulated.invariants import Invariants, Ledger, liveness
 from bench.simulated.invariants.ledger import note_send
 from bench.simulated.requests import ClientCall

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from bench.core.cluster import ViolationError
+from bench.core.errors import ViolationError
 from bench.simulated.invariants import Invariants
 from node.raft import Configuration
 from tests.unit.bench.simulated.invariants.steps import CLOCK, INITIAL_STATUS, raft

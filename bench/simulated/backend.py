@@ -1,4 +1,4 @@
-"""The simulator's implementation of `Cluster`."""
+"""The simulator's `Backend`, and its `Cluster`."""
 
 from __future__ import annotations
 
@@ -7,23 +7,28 @@ import inspect
 import itertools
 import math
 import traceback
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
-from typing import Self, TypeVar
+from typing import Any, TypeVar
 
 from bench.checkers.clocks import drift_is_bounded
+from bench.cluster import Cluster
+from bench.cluster.recovery import has_converged
+from bench.core.backend import Backend, Recorder, Workers
 from bench.core.case import Plan
-from bench.core.cluster import Cluster, NodeStatus, Recorder, ViolationError, WaitTimeoutError
-from bench.core.evidence import Evidence, ReportedStatus
+from bench.core.errors import ViolationError, WaitTimeoutError
+from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Request
 from bench.core.phrases import describe_request
+from bench.core.status import NodeStatus
+from bench.core.timeline import Killed, Started, Status
 from bench.core.verdict import Visibility
-from bench.core.workload import FULL_SPEED, OpGenerator, Rate
+from bench.core.workload import OpGenerator, Rate
 from bench.simulated.clients import SimulatedWorkers
 from bench.simulated.invariants import Invariants
-from bench.simulated.network import NEGLIGIBLE_DELAY_MS, SimulatedNetwork
+from bench.simulated.network import NEGLIGIBLE_DELAY_MS
 from bench.simulated.node import SimulatedNode
 from bench.simulated.observer import Observer
 from bench.simulated.process import Process
@@ -31,7 +36,8 @@ from bench.simulated.settings import world_settings
 from bench.simulated.world import VirtualWorld
 from bench.systems import BUILT_IN, CANNOT_SIMULATE
 from faults.errors import UserError
-from faults.nodes import NodeKind, NodeState
+from faults.links import CLIENT, Link
+from faults.nodes import DOWN, NodeState
 from node.flaws import Parts, load
 from node.raft import Entry, Raft
 
@@ -45,7 +51,7 @@ UNSUPPORTED = {
     "memory_limit": "simulated nodes share the memory of one process",
     "lost_files": "a simulated disk has no files",
     "snapshot_files": "a simulated disk has no snapshot files to corrupt",
-    "clock_jumps": "simulated nodes have no wall clock",
+    "clock_jump": "simulated nodes have no wall clock",
     "upgrades": "the simulator has one version of the node",
     "prometheus": "Prometheus needs wall-clock time",
 }
@@ -55,10 +61,8 @@ def observer_for(visibility: Visibility) -> Observer:
     return Invariants() if visibility is Visibility.WHITE_BOX else Observer()
 
 
-class SimulatedCluster(Cluster):
+class SimulatedBackend(Backend):
     """A cluster in virtual time, which advances only while the caller waits."""
-
-    network: SimulatedNetwork
 
     def __init__(
         self,
@@ -81,10 +85,8 @@ class SimulatedCluster(Cluster):
             settings=world_settings(plan.settings, parts or load(plan.flaw)),
             history=self.history,
             observer=observer,
-            on_event=lambda event, fields: self.note(event, **fields),
         )
-        self.network = self.world.network
-        self.network.keep_on_failure = self.keep_on_failure
+        self.link_faults = self.world.network.faults
         self._base_rates = {name: node.clock.rate for name, node in self.world.nodes.items()}
         self._check_drift()
         self._boot_random = self.world.engine.random("boots")
@@ -92,10 +94,6 @@ class SimulatedCluster(Cluster):
         """The ID of each booting node's latest boot. Earlier boots are ignored."""
         self._boots = itertools.count()
         self._address_counter = itertools.count(1)
-
-    @contextlib.contextmanager
-    def opened(self) -> Iterator[Self]:
-        yield self
 
     # Inspection
 
@@ -118,16 +116,16 @@ class SimulatedCluster(Cluster):
         if not isinstance(self.world.observer, Invariants):
             super().poll_statuses()
 
-    def _reported_status(self, node: str) -> ReportedStatus | None:
+    def _poll_status(self, node: str) -> Status | None:
         """Read the fields directly: this is called often, and `status` takes five times as long."""
-        simulated = self._node(node)
+        simulated, now_s = self._node(node), self.now_s
         if not simulated.running:
             return None
         assert simulated.process is not None
         status = simulated.process.status
-        role, members = status.state_at(simulated.clock.at(self.now_s)), status.configuration
-        return ReportedStatus(
-            role, status.term, status.applied_index, status.digest.hex(), members.voters, members.learners
+        role, members, digest = status.state_at(simulated.clock.at(now_s)), status.configuration, status.digest.hex()
+        return Status(
+            now_s, node, now_s, role, status.term, status.applied_index, digest, members.voters, members.learners
         )
 
     def address(self, node: str) -> str:
@@ -147,11 +145,11 @@ class SimulatedCluster(Cluster):
 
     def check_final_state(self) -> None:
         super().check_final_state()
-        settled_s = self.network.settled_s()
+        settled_s = self.world.network.settled_s()
         if settled_s > self.now_s + NEGLIGIBLE_DELAY_MS / 1000:
             # Delayed messages still block some links, so a converged node may yet lose contact with its leader.
             self.pass_time(settled_s)
-            self.wait_until_converged()
+            self.wait_until(lambda: has_converged(self), "the nodes converge once the delayed messages have arrived")
         with self._catch_violations():
             self.world.drain_requests()
 
@@ -165,13 +163,8 @@ class SimulatedCluster(Cluster):
             lambda: completed[0] if completed else None, f"a response to {describe_request(request)}", math.inf
         )
 
-    def workers(
-        self, generators: Sequence[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED
-    ) -> SimulatedWorkers:
-        numbered = [(self.new_client(), generator) for generator in generators]
-        workers = SimulatedWorkers(self.world, numbered, nodes, rate=rate, resolve=self.resolve)
-        self._all_workers.append(workers)
-        return workers
+    def _create_workers(self, clients: Sequence[tuple[int, OpGenerator]], nodes: Sequence[str], rate: Rate) -> Workers:
+        return SimulatedWorkers(self.world, clients, nodes, rate=rate, resolve=self.resolve)
 
     # Time
 
@@ -200,10 +193,13 @@ class SimulatedCluster(Cluster):
                     pass
 
     def _describe_unresponsive(self, node: str) -> str:
-        paused = self.node_faults.state(node).paused
-        return f"{'paused' if paused else 'running' if self._has_process(node) else 'down'}, no response"
+        paused = self.node_faults.states[node].paused
+        return f"{'paused' if paused else 'running' if self.has_process(node) else 'down'}, no response"
 
     # Faults
+
+    def traffic(self, links: Collection[Link]) -> Mapping[Link, int]:
+        return {link: self.world.network.links[link].attempted for link in links if link.source != CLIENT}
 
     @contextlib.contextmanager
     def killed_during_fsync(self, node: str) -> Iterator[None]:
@@ -213,14 +209,12 @@ class SimulatedCluster(Cluster):
         def crash_torn() -> None:
             pending.close()
             simulated.crash(torn=True)
-            self.note("kill", node=node, torn=True)
-            crashed.enter_context(self.node_faults.injected(node, NodeKind.DOWN, NodeState(down=True)))
+            self.record(Killed(self.now_s, node, during_fsync=True))
+            crashed.enter_context(self.node_faults.applied([node], DOWN))
 
         simulated.disk.transactional = False
         with crashed, pending:
-            pending.enter_context(
-                self.node_faults.injected(node, NodeKind.FSYNC_KILL, NodeState(fsync_callbacks=(crash_torn,)))
-            )
+            pending.enter_context(self.node_faults.applied([node], NodeState(fsync_callbacks=(crash_torn,))))
             yield
 
     @contextlib.contextmanager
@@ -229,7 +223,6 @@ class SimulatedCluster(Cluster):
         previous = self.world.addresses[node]
         self._crash(node)
         simulated.move(self._new_address(node))
-        self.note("move", node=node, address=simulated.address)
         self.start(node)
         with self._unreachable(node, previous):
             yield
@@ -263,16 +256,14 @@ class SimulatedCluster(Cluster):
         if state.down:
             self._crash(node)
         if state.paused != previous.paused:
-            self.note("pause" if state.paused else "resume", node=node)
             # A resumed node processes its inbox immediately.
             with self._catch_violations():
                 (simulated.pause if state.paused else simulated.resume)()
-        if state.may_start and not previous.may_start:
+        if state.may_start and (not previous.may_start or previous.fsync_fails > state.fsync_fails):
             self.start(node)
 
     def _set_clock_rate(self, node: str, rate: float) -> None:
         self._node(node).set_clock_rate(rate)
-        self.note("clock_rate", node=node, rate=rate)
         self._check_drift()
 
     def _check_drift(self) -> None:
@@ -281,12 +272,12 @@ class SimulatedCluster(Cluster):
             self.world.observer.clocks_differ()
 
     def _crash(self, node: str) -> None:
-        if self._has_process(node):
+        if self.has_process(node):
             self._booting.pop(node, None)
             self._node(node).crash()
-            self.note("kill", node=node)
+            self.record(Killed(self.now_s, node))
 
-    def _stop_gracefully(self, node: str) -> None:
+    def stop_gracefully(self, node: str) -> None:
         simulated = self._node(node)
         simulated.stop()
         self.wait_until(lambda: simulated.process is None, f"{node} has handed over and stopped")
@@ -302,7 +293,7 @@ class SimulatedCluster(Cluster):
 
     # Starting
 
-    def _has_process(self, node: str) -> bool:
+    def has_process(self, node: str) -> bool:
         return node in self._booting or self._node(node).process is not None
 
     def _start(self, node: str, *, bootstrap: bool) -> None:
@@ -317,10 +308,11 @@ class SimulatedCluster(Cluster):
         node, boot, bootstrap = booted
         if self._booting.get(node) == boot:
             del self._booting[node]
-            if self.node_faults.state(node).may_start:
+            if self.node_faults.states[node].may_start:
                 self._start_process(node, bootstrap)
 
     def _start_process(self, node: str, bootstrap: bool) -> None:
+        self.record(Started(self.now_s, node))
         with self._catch_violations():
             self._node(node).start(
                 self.world.initial_configuration(self.plan.members)
@@ -350,6 +342,15 @@ class SimulatedCluster(Cluster):
             violation = _crash_violation(error, where, self.now_s)
             self.violation = self.violation or violation
             raise violation from error
+
+
+class SimulatedCluster(Cluster):
+    """A `Cluster` on a `SimulatedBackend`, whose arguments it takes."""
+
+    backend: SimulatedBackend
+
+    def __init__(self, plan: Plan, recorder: Recorder | None = None, **options: Any) -> None:
+        super().__init__(SimulatedBackend(plan, recorder, **options))
 
 
 def _crash_violation(error: Exception, where: traceback.FrameSummary, at_s: float) -> ViolationError:

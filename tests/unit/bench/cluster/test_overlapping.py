@@ -3,76 +3,74 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import AbstractContextManager, ExitStack
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack
 
 import pytest
 from msgspec.structs import replace
 
+from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case, Settings, plan
-from bench.core.cluster import NoSuchNodeError
-from bench.core.nemesis import Nemesis
-from bench.core.schedule import (
+from bench.core.errors import NoSuchNodeError
+from bench.core.faults import (
     AnyFault,
-    Clients,
+    Bandwidth,
+    ClockDrift,
     Crash,
     Cut,
     Delay,
-    Drift,
     FullDisk,
-    Limit,
+    MessageFaults,
     Move,
-    Noise,
     Pause,
-    Schedule,
     SlowDisk,
 )
-from bench.simulated.cluster import SimulatedCluster
-from bench.simulated.engine import Engine
+from bench.core.faults.base import Hits
+from bench.core.periods import fault_periods
+from bench.core.schedule import AnyAction, Clients, Schedule
+from bench.core.timeline import FaultEnded, select
+from bench.scenarios.steps import inject_until_exit
+from bench.simulated.backend import SimulatedCluster
 from bench.simulated.invariants import Invariants
-from bench.simulated.network import SimulatedNetwork
-from faults.links import CLIENT, OVERLAP_ENDED, UP, Kind, Link, LinkState, Mode
-from faults.nodes import NodeState
+from faults import cuts
+from faults.links import CLIENT, UP, Link, LinkState, Mode
 from tests.marks import long_except
 
-LINK = Link("a", "b")
+LINK, BACK = Link("n1", "n2"), Link("n2", "n1")
 NODES = ("n1", "n2", "n3")
 ENDS_FIRST = ("the first", "the second")
 
 # On links
 
-Begin = Callable[[SimulatedNetwork], AbstractContextManager[None]]
-
-ON_LINKS: dict[str, tuple[Begin, LinkState]] = {
-    **{mode.value: (lambda network, mode=mode: network.cutting([LINK], mode), LinkState(cut=mode)) for mode in Mode},  # type: ignore[misc]
-    "delay": (lambda network: network.delayed([LINK], 40, 5), LinkState(latency_ms=40, jitter_ms=5)),
-    "limit": (lambda network: network.limited([LINK], 16), LinkState(rate_kib_s=16)),
-    "noise": (lambda network: network.noisy(loss=0.25, reordering=0.5), LinkState(loss=0.25, reordering=0.5)),
+ON_LINKS: dict[str, tuple[AnyFault, LinkState]] = {
+    **{mode.value: (Cut(links=(LINK,), mode=mode), LinkState(cut=mode)) for mode in Mode},
+    "delay": (Delay(links=(LINK,), latency_ms=40, jitter_ms=5), LinkState(latency_ms=40, jitter_ms=5)),
+    "limit": (Bandwidth(links=(LINK,), rate_kib_s=16), LinkState(rate_kib_s=16)),
+    "noise": (MessageFaults(loss=0.25, reordering=0.5), LinkState(loss=0.25, reordering=0.5)),
 }
-"""For each fault, a function that injects it and the resulting link state."""
+"""Each fault and the resulting link state."""
 
 
 class Wire:
-    """A network of a and b that records fault events and delivered messages."""
+    """The network of a cluster whose nodes never start. It carries numbers from n1 to n2."""
 
     def __init__(self) -> None:
-        self.engine = Engine(1)
-        self.events: list[tuple[str, str, int | None]] = []
-        self.network = SimulatedNetwork(
-            self.engine,
-            "ab",
-            lambda action, links, detail, attempted, _: self.events.append((action, detail, attempted)),
-        )
+        self.cluster = SimulatedCluster(plan(3, seed=1))
+        self.network = self.cluster.network
+        self.links = self.cluster.backend.world.network.links
         self.arrived: list[int] = []
-        self.network.deliver_to(dict.fromkeys(["a", "b", CLIENT], self.arrived.append))
+        self.links[LINK].receive = self.arrived.append
+
+    def delay(self, latency_ms: int) -> None:
+        self.cluster.begin(Delay(links=(LINK,), latency_ms=latency_ms))
 
     def send(self, *numbers: int) -> None:
         for number in numbers:
-            self.network.links[LINK].send(number)
-        self.engine.run(self.engine.now + 1)
+            self.links[LINK].send(number)
+        self.cluster.backend.pass_time(self.cluster.now_s + 1)
 
     def state(self) -> LinkState:
-        return self.network.state()[LINK]
+        return self.links[LINK].state
 
 
 def overlapping(kinds: Iterable[str]) -> list[tuple[str, str, str]]:
@@ -86,14 +84,14 @@ def test_link_faults_end_independently(first: str, second: str, over: str) -> No
     blocks = []
     for kind, combined in ((first, ON_LINKS[first][1]), (second, ON_LINKS[first][1] + ON_LINKS[second][1])):
         blocks.append(ExitStack())
-        blocks[-1].enter_context(ON_LINKS[kind][0](wire.network))
+        blocks[-1].enter_context(wire.cluster.inject(ON_LINKS[kind][0]))
         assert wire.state() == combined
     ended, left = (0, second) if over == "the first" else (1, first)
     blocks[ended].close()
     assert wire.state() == ON_LINKS[left][1]
     blocks[1 - ended].close()
     assert set(wire.network.state().values()) == {UP}
-    assert [action for action, *_ in wire.events if action in ("end", "heal")][-1] == "heal"
+    assert [record.number for record in select(wire.cluster.timeline, FaultEnded)] == [ended, 1 - ended]
 
 
 def test_a_latency_that_ends_under_a_cut_leaves_the_cut() -> None:
@@ -108,9 +106,9 @@ def test_a_latency_that_ends_under_a_cut_leaves_the_cut() -> None:
 
 def test_an_isolation_inside_a_latency_leaves_the_latency() -> None:
     wire = Wire()
-    links = [LINK, Link("b", "a")]
+    links = [LINK, BACK]
     with wire.network.delayed(links, 40):
-        with wire.network.isolated("a"):
+        with wire.network.isolated("n1"):
             assert wire.state() == LinkState(cut=Mode.BLACKHOLE, latency_ms=40)
         assert [wire.network.state()[link] for link in links] == [LinkState(latency_ms=40)] * 2
 
@@ -141,8 +139,8 @@ def test_blackhole_drops_held_messages() -> None:
 
 def test_noise_inside_noise_leaves_the_outer_one() -> None:
     wire = Wire()
-    with wire.network.noisy(loss=0.5):
-        with wire.network.noisy(loss=0.5):
+    with wire.cluster.inject(MessageFaults(loss=0.5)):
+        with wire.cluster.inject(MessageFaults(loss=0.5)):
             assert wire.state() == LinkState(loss=0.75)
         assert wire.state() == LinkState(loss=0.5)
     assert wire.state() == UP
@@ -150,93 +148,117 @@ def test_noise_inside_noise_leaves_the_outer_one() -> None:
 
 def test_noise_only_duplicates_client_requests() -> None:
     wire = Wire()
-    with wire.network.noisy(loss=0.5, duplication=0.25, reordering=0.5):
-        assert wire.network.state()[Link(CLIENT, "a")] == LinkState(duplication=0.25)
+    with wire.cluster.inject(MessageFaults(loss=0.5, duplication=0.25, reordering=0.5)):
+        assert wire.links[Link(CLIENT, "n1")].state == LinkState(duplication=0.25)
 
 
 def test_repeated_command_replaces_and_block_adds() -> None:
     wire = Wire()
-    wire.network.delay([LINK], 40)
+    wire.delay(40)
     with wire.network.delayed([LINK], 3):
-        wire.network.delay([LINK], 20)
+        wire.delay(20)
         assert wire.state() == LinkState(latency_ms=23)
     assert wire.state() == LinkState(latency_ms=20)
 
 
 def test_command_replaces_faults_only_on_its_own_links() -> None:
     wire = Wire()
-    back = Link("b", "a")
-    wire.network.cut([LINK, back], Mode.REFUSE)
+    wire.network.cut([LINK, BACK], Mode.REFUSE)
     wire.network.cut([LINK], Mode.HOLD)
-    assert [wire.network.state()[link].cut for link in (LINK, back)] == [Mode.HOLD, Mode.REFUSE]
+    assert [wire.network.state()[link].cut for link in (LINK, BACK)] == [Mode.HOLD, Mode.REFUSE]
 
 
 def test_block_exit_does_nothing_after_heal() -> None:
     wire = Wire()
     with wire.network.cutting([LINK]):
-        wire.network.delay([LINK], 40)
+        wire.delay(40)
         wire.network.heal([LINK])
         assert wire.state() == UP
-        wire.network.delay([LINK], 20)
-        before = list(wire.events)
+        wire.delay(20)
+        before = list(wire.cluster.timeline)
     assert wire.state() == LinkState(latency_ms=20)
-    assert wire.events == before
+    assert wire.cluster.timeline == before
 
 
 def test_healing_one_kind_leaves_the_others() -> None:
     wire = Wire()
     with wire.network.delayed([LINK], 40), wire.network.cutting([LINK]):
-        wire.network.delay([LINK], 20)
-        wire.network.limit([LINK], 16)
-        wire.network.heal([LINK], Kind.DELAY)
+        wire.delay(20)
+        wire.cluster.begin(Bandwidth(links=(LINK,), rate_kib_s=16))
+        wire.network.heal([LINK], Delay)
         assert wire.state() == LinkState(cut=Mode.BLACKHOLE, rate_kib_s=16)
-        wire.network.heal(only=Kind.CUT)
+        wire.network.heal(only=Cut)
         assert wire.state() == LinkState(rate_kib_s=16)
     assert wire.state() == LinkState(rate_kib_s=16)
 
 
-def test_heal_is_reported_when_the_last_fault_ends() -> None:
+def test_command_replaces_only_faults_of_its_own_class() -> None:
     wire = Wire()
-    with wire.network.delayed([LINK, Link("b", "a")], 40):
+    wire.delay(40)
+    wire.network.cut([LINK], Mode.HOLD)
+    wire.delay(2)
+    assert wire.state() == LinkState(cut=Mode.HOLD, latency_ms=2)
+
+
+def test_healing_is_idempotent() -> None:
+    wire = Wire()
+    wire.delay(40)
+    wire.network.heal()
+    before = list(wire.cluster.timeline)
+    wire.network.heal()
+    assert (wire.state(), wire.cluster.timeline) == (UP, before)
+
+
+def test_block_exit_heals_only_its_own_links() -> None:
+    network = Wire().network
+    network.cut([Link("n3", "n1")])
+    with network.isolated("n2", Mode.HOLD):
+        assert {link for link, state in network.state().items() if state.cut is Mode.HOLD} == cuts.isolate("n2", NODES)
+    assert {link for link, state in network.state().items() if state != UP} == {Link("n3", "n1")}
+
+
+def test_each_fault_counts_the_messages_of_its_own_interval() -> None:
+    wire = Wire()
+    with wire.network.delayed([LINK, BACK], 40):
         wire.send(1)
         with wire.network.cutting([LINK], Mode.HOLD):
             wire.send(2)
         wire.send(3)
-    assert wire.events == [
-        ("delay", "40ms", None),
-        ("cut", "hold", None),
-        ("end", "cut", None),
-        ("heal", "", 3),
-    ]  # fmt: skip
+    assert list(select(wire.cluster.timeline, FaultEnded)) == [
+        FaultEnded(2, 1, (LINK,), Hits(1, "message")),
+        FaultEnded(3, 0, (LINK, BACK), Hits(3, "message")),
+    ]
 
 
-def test_end_is_reported_when_the_last_fault_of_a_kind_ends() -> None:
+def test_overlapping_faults_of_one_class_have_their_own_periods() -> None:
     wire = Wire()
     with wire.network.cutting([LINK]):
-        wire.network.delay([LINK], 40)
+        wire.send()
         with wire.network.cutting([LINK], Mode.HOLD):
-            wire.events.clear()
-        assert wire.events == [(OVERLAP_ENDED, "cut", None)]
-    assert wire.events[1:] == [("end", "cut", None)]
+            wire.send()
+        wire.send()
+    periods = [(period.state, period.since_s, period.until_s) for period in fault_periods(wire.cluster.timeline)]
+    assert periods == [("cut (blackhole)", 0, 3), ("cut (hold)", 1, 2)]
 
 
-def test_healed_and_still_faulty_links_are_reported_separately() -> None:
+def test_fault_that_is_healed_on_one_link_ends_later_on_the_other() -> None:
     wire = Wire()
-    wire.network.delay([LINK], 40)
-    with wire.network.cutting([LINK, Link("b", "a")]):
-        wire.events.clear()
-    assert wire.events == [("heal", "", 0), ("end", "cut", None)]
+    with wire.network.cutting([LINK, BACK]):
+        wire.send()
+        wire.network.heal([BACK])
+        wire.send()
+    assert {period.target: period.until_s for period in fault_periods(wire.cluster.timeline)} == {BACK: 1, LINK: 2}
 
 
 # On nodes
 
-ON_NODES: dict[str, AnyFault] = {
+ON_NODES: dict[str, AnyAction] = {
     "crash": Crash(at_s=0, node="n3"),
-    "torn crash": Crash(at_s=0, node="n3", torn=True),
+    "torn crash": Crash(at_s=0, node="n3", during_fsync=True),
     "pause": Pause(at_s=0, node="n3"),
     "full disk": FullDisk(at_s=0, node="n3"),
     "slow disk": SlowDisk(at_s=0, node="n3", latency_ms=50),
-    "drift": Drift(at_s=0, node="n3", rate=1.1),
+    "drift": ClockDrift(at_s=0, node="n3", rate=1.1),
     "move": Move(at_s=0, node="n3"),
 }
 STOPS = {"crash", "torn crash", "pause", "full disk"}
@@ -246,17 +268,17 @@ SAMPLE_TIMES_S = (1.9, 2.9, 3.9, 5.9)
 """Sample times: after the start of each fault, and after the end of each."""
 
 
-def set_up(*faults: AnyFault, length_s: float, **settings: float) -> tuple[SimulatedCluster, Case]:
+def set_up(*faults: AnyAction, length_s: float, **settings: float) -> tuple[SimulatedCluster, Case]:
     """Return a cluster and a case with these faults."""
     schedule = Schedule(nodes=NODES, members=NODES, length_s=length_s, faults=faults)
     case = Case(schedule=schedule, settings=Settings(**{"start_s": 0.0, **settings}), seed=1)  # type: ignore[arg-type]
     return SimulatedCluster(case.plan, observer=Invariants()), case
 
 
-def sample_n3(*faults: AnyFault) -> list[tuple[bool, float, bool, float]]:
+def sample_n3(*faults: AnyAction) -> list[tuple[bool, float, bool, float]]:
     """Run the faults and return samples of n3: running, disk latency, disk full and clock rate."""
     cluster, case = set_up(BUSY, *faults, length_s=6, clock_spread=0.0)
-    world = cluster.world
+    world = cluster.backend.world
     samples: list[tuple[bool, float, bool, float]] = []
 
     def sample(_: None) -> None:
@@ -270,7 +292,7 @@ def sample_n3(*faults: AnyFault) -> list[tuple[bool, float, bool, float]]:
     return samples
 
 
-def on_n3(kind: str, at_s: float, until_s: float, **more: float) -> AnyFault:
+def on_n3(kind: str, at_s: float, until_s: float, **more: float) -> AnyAction:
     return replace(ON_NODES[kind], at_s=at_s, for_s=until_s - at_s, **more)
 
 
@@ -306,11 +328,11 @@ def test_node_restarts_after_both_of_two_torn_crashes_end(ends_s: tuple[int, int
 
 # On links, by schedule
 
-BY_SCHEDULE: dict[str, tuple[AnyFault, LinkState]] = {
+BY_SCHEDULE: dict[str, tuple[AnyAction, LinkState]] = {
     **{mode.value: (Cut(at_s=0, sources=("n1",), mode=mode), LinkState(cut=mode)) for mode in Mode},
     "delay": (Delay(at_s=0, targets=("n2",), latency_ms=100), LinkState(latency_ms=100)),
-    "limit": (Limit(at_s=0, sources=("n1",), targets=("n2",), rate_kib_s=16), LinkState(rate_kib_s=16)),
-    "noise": (Noise(at_s=0, loss=0.25), LinkState(loss=0.25)),
+    "limit": (Bandwidth(at_s=0, sources=("n1",), targets=("n2",), rate_kib_s=16), LinkState(rate_kib_s=16)),
+    "noise": (MessageFaults(at_s=0, loss=0.25), LinkState(loss=0.25)),
 }
 """Each fault and the resulting state of the link from n1 to n2."""
 
@@ -323,7 +345,7 @@ def test_scheduled_link_faults_end_independently(first: str, second: str, over: 
     cluster, case = set_up(*faults, length_s=5)
     states: list[LinkState] = []
     for at_s in (1.5, 2.5, 3.5, 4.5):
-        cluster.world.engine.at(at_s, lambda _: states.append(cluster.network.state()[Link("n1", "n2")]))
+        cluster.backend.world.engine.at(at_s, lambda _: states.append(cluster.network.state()[Link("n1", "n2")]))
     with cluster.opened():
         Nemesis(cluster, case).play()
     assert states == [alone, alone + also, left, UP]
@@ -362,31 +384,28 @@ def test_latest_disk_latency_survives_a_wipe(
     cluster.slow_disk("n3", 40)
     cluster.slow_disk("n3", 20)
     cluster.restart("n3", wipe=True)
-    assert cluster.world.nodes["n3"].disk.extra_s == 0.02
+    assert cluster.backend.world.nodes["n3"].disk.extra_s == 0.02
     cluster.slow_disk("n3", 0)
-    assert cluster.world.nodes["n3"].disk.extra_s == 0
+    assert cluster.backend.world.nodes["n3"].disk.extra_s == 0
 
 
 def test_restart_clears_a_full_disk_but_not_a_slow_one(cluster: SimulatedCluster) -> None:
     cluster.slow_disk("n3", 20)
-    with cluster.writing():
-        cluster.fill_disk("n3")
+    with cluster.run_clients():
+        inject_until_exit(cluster, FullDisk("n3"))
     cluster.restart("n3")
     cluster.wait_until_converged()
-    assert (cluster.world.nodes["n3"].disk.full, cluster.world.nodes["n3"].disk.extra_s) == (False, 0.02)
+    assert (cluster.backend.world.nodes["n3"].disk.full, cluster.backend.world.nodes["n3"].disk.extra_s) == (
+        False,
+        0.02,
+    )
 
 
 def test_wiped_bootstrap_node_does_not_bootstrap_again(cluster: SimulatedCluster) -> None:
     with cluster.network.isolated("n1"):
         cluster.restart("n1", wipe=True)
-        cluster.pass_time(cluster.now_s + 5)
+        cluster.backend.pass_time(cluster.now_s + 5)
         status = cluster.status("n1")
         assert status is not None
         assert status.members == ()
     cluster.wait_until_converged()
-
-
-@pytest.mark.parametrize("fields", [{"disk_latency_ms": -1}, {"clock_rate": -1}])
-def test_negative_latency_and_clock_rate_are_rejected(fields: dict[str, float]) -> None:
-    with pytest.raises(ValueError, match=r"latency cannot be negative|clock rate .* is negative"):
-        NodeState(**fields)  # type: ignore[arg-type]

@@ -2,19 +2,39 @@
 
 from __future__ import annotations
 
+import inspect
 import pickle
 from contextlib import ExitStack
 from typing import Any
 
 import pytest
 
+from bench.cluster import Cluster
+from bench.cluster.recovery import has_converged
 from bench.core.case import Settings, plan
-from bench.core.cluster import NodeStatus, ViolationError, WaitTimeoutError, leader_among, members_of
+from bench.core.errors import ViolationError, WaitTimeoutError
+from bench.core.faults import ClockDrift, Crash
+from bench.core.status import NodeStatus, leader_among, members_of
+from bench.core.timeline import Remark, select
 from bench.scenarios.steps import followers
-from bench.simulated.cluster import SimulatedCluster
+from bench.simulated.backend import SimulatedBackend, SimulatedCluster
 from faults.cuts import between
 from faults.links import CLIENT, Link
-from faults.nodes import NodeKind, NodeState
+
+PUBLIC = {name: member for name, member in inspect.getmembers(Cluster) if not name.startswith("_")}
+
+
+def test_cluster_has_at_most_forty_public_members() -> None:
+    assert len(PUBLIC) <= 40, list(PUBLIC)
+
+
+@pytest.mark.parametrize("name", PUBLIC)
+def test_docstring_mentions_each_argument(name: str) -> None:
+    function = PUBLIC[name].fget if isinstance(PUBLIC[name], property) else PUBLIC[name]
+    assert function is not None
+    assert function.__doc__
+    _, *arguments = inspect.signature(function).parameters
+    assert [argument for argument in arguments if f"`{argument}`" not in function.__doc__] == []
 
 
 def test_wait_for_leader_requires_a_strict_majority() -> None:
@@ -30,11 +50,11 @@ def test_wait_for_leader_requires_a_strict_majority() -> None:
 def test_restart_during_startup_takes_the_full_startup_time() -> None:
     cluster = SimulatedCluster(plan(1, seed=1, settings=Settings(start_s=1.0)))
     with cluster.opened():
-        cluster.start("n1")
-        cluster.pass_time(0.9)
-        with cluster.node_faults.injected("n1", NodeKind.DOWN, NodeState(down=True)):
+        cluster.backend.start("n1")
+        cluster.backend.pass_time(0.9)
+        with cluster.inject(Crash("n1")):
             assert not cluster.is_running("n1")
-        cluster.pass_time(1.8)
+        cluster.backend.pass_time(1.8)
         assert (cluster.is_running("n1"), cluster.status("n1")) == (True, None)
         cluster.wait_until(lambda: cluster.status("n1"), "n1 is up", timeout_s=1.2)
 
@@ -43,8 +63,8 @@ def test_node_stays_down_until_both_torn_write_faults_end() -> None:
     with SimulatedCluster(plan(3, seed=1)) as cluster:
         leader = cluster.wait_for_leader()
         with ExitStack() as first, ExitStack() as second:
-            first.enter_context(cluster.killed_during_fsync(leader))
-            second.enter_context(cluster.killed_during_fsync(leader))
+            first.enter_context(cluster.inject(Crash(leader, during_fsync=True)))
+            second.enter_context(cluster.inject(Crash(leader, during_fsync=True)))
             cluster.client(leader).put("k", "v")
             assert not cluster.is_running(leader)
             first.close()
@@ -58,11 +78,11 @@ def test_wait_until_faults_hit_requires_traffic() -> None:
         others = followers(cluster, leader)
         silent, used = sorted(between(*others)), [Link(leader, peer) for peer in others]
         with cluster.network.delayed(silent, 1), cluster.network.delayed(used, 1):
-            assert not any(cluster.network.affected_counts().values())
+            assert not cluster.injector.hits([*silent, *used])
             with pytest.raises(WaitTimeoutError, match=f"a message hits a faulty link: {silent[0]}"):
                 cluster.wait_until_faults_hit(silent, timeout_s=5)
             cluster.wait_until_faults_hit(timeout_s=5)
-            assert all(cluster.network.affected_counts(used).values())
+            assert all(cluster.injector.hits([link]) for link in used)
 
 
 @pytest.mark.parametrize("source", ["n2", CLIENT])
@@ -75,9 +95,9 @@ def test_wait_until_faults_hit_requires_a_faulty_peer_link(source: str) -> None:
 
 def test_clock_rate_is_restored_after_drift() -> None:
     cluster = SimulatedCluster(plan(1, seed=1))
-    clock = cluster.world.nodes["n1"].clock
+    clock = cluster.backend.world.nodes["n1"].clock
     original_rate = clock.rate
-    with cluster.node_faults.injected("n1", NodeKind.CLOCK, NodeState(clock_rate=1.5)):
+    with cluster.inject(ClockDrift("n1", 1.5)):
         assert clock.rate == 1.5
     assert clock.rate == original_rate != 1.0
 
@@ -132,7 +152,7 @@ def test_leader_has_highest_term_or_most_followers(statuses: list[NodeStatus | N
     assert (status and status.name) == leader
 
 
-class FixedStatusCluster(SimulatedCluster):
+class FixedStatuses(SimulatedBackend):
     reports: tuple[NodeStatus, ...]
 
     def status(self, node: str) -> NodeStatus | None:
@@ -140,15 +160,15 @@ class FixedStatusCluster(SimulatedCluster):
 
 
 def test_stale_leader_is_ignored() -> None:
-    cluster = FixedStatusCluster(plan(3, seed=1))
-    cluster.reports = node_status("n1", 1), node_status("n2", 2, "n3", "Follower"), node_status("n3", 2)
+    cluster = Cluster(backend := FixedStatuses(plan(3, seed=1)))
+    backend.reports = node_status("n1", 1), node_status("n2", 2, "n3", "Follower"), node_status("n3", 2)
     assert cluster.resolve("leader") == cluster.wait_for_leader() == "n3"
     assert followers(cluster, "n3") == ["n1", "n2"]
 
 
 def test_follower_with_unknown_term_counts_toward_majority() -> None:
-    cluster = FixedStatusCluster(plan(3, seed=1))
-    cluster.reports = (
+    cluster = Cluster(backend := FixedStatuses(plan(3, seed=1)))
+    backend.reports = (
         node_status("n1", 2),
         node_status("n2", 0, "n1", "Follower"),
         node_status("n3", 1, "n3", "Follower"),
@@ -168,14 +188,14 @@ def test_final_check_waits_for_delayed_messages() -> None:
         behind = next(node for node in cluster.nodes if node != leader)
         cluster.wait_until_converged()
         with cluster.network.delayed([Link(leader, behind)], 5000):
-            cluster.pass_time(cluster.now_s + 0.5)
+            cluster.backend.pass_time(cluster.now_s + 0.5)
         late_until_s = cluster.now_s + 4
-        cluster.check_final_state()
+        cluster.backend.check_final_state()
         assert cluster.now_s > late_until_s
-        assert cluster.converged()
+        assert has_converged(cluster.backend)
 
 
-class NeedsMajority(SimulatedCluster):
+class NeedsMajority(SimulatedBackend):
     """Nodes that respond only while they reach another one."""
 
     def status(self, node: str) -> NodeStatus | None:
@@ -185,16 +205,16 @@ class NeedsMajority(SimulatedCluster):
 
 
 def test_heal_all_starts_every_node_before_it_waits() -> None:
-    with NeedsMajority(plan(3, seed=1)) as cluster:
+    with Cluster(NeedsMajority(plan(3, seed=1))) as cluster:
         for node in cluster.nodes:
             cluster.kill(node)
-        cluster.heal_all()
+        cluster.heal()
         assert all(cluster.statuses().values())
-        assert "remark" not in [record["event"] for record in cluster.timeline]
+        assert not list(select(cluster.timeline, Remark))
 
 
 def test_nodes_that_need_a_majority_can_be_restarted_one_by_one() -> None:
-    with NeedsMajority(plan(3, seed=1)) as cluster:
+    with Cluster(NeedsMajority(plan(3, seed=1))) as cluster:
         for node in cluster.nodes:
             cluster.kill(node)
         for node in cluster.nodes:
@@ -203,13 +223,13 @@ def test_nodes_that_need_a_majority_can_be_restarted_one_by_one() -> None:
 
 
 def test_isolated_node_need_not_respond_after_its_restart() -> None:
-    with NeedsMajority(plan(3, seed=1)) as cluster, cluster.network.isolated("n1"):
+    with Cluster(NeedsMajority(plan(3, seed=1))) as cluster, cluster.network.isolated("n1"):
         cluster.restart("n1")
         assert (cluster.is_running("n1"), cluster.status("n1")) == (True, None)
 
 
 def test_restarted_node_that_reaches_a_majority_must_respond(monkeypatch: pytest.MonkeyPatch) -> None:
     with SimulatedCluster(plan(3, seed=1)) as cluster:
-        monkeypatch.setattr(cluster, "status", lambda _: None)
+        monkeypatch.setattr(cluster.backend, "status", lambda _: None)
         with pytest.raises(WaitTimeoutError, match="n1 responds"):
             cluster.restart("n1")

@@ -6,7 +6,8 @@ import contextlib
 import random
 from collections.abc import Callable
 
-from bench.core.cluster import Cluster, WaitTimeoutError
+from bench.cluster import Cluster
+from bench.core.errors import WaitTimeoutError
 from bench.core.workload import OpGenerator
 from bench.workloads.key_value.requests import Put
 
@@ -23,7 +24,7 @@ def fill_log(cluster: Cluster, margin: int, rng: random.Random) -> None:
     If the system does not state its interval, this measures it: a data folder shrinks at a compaction.
     """
     written, largest = 0, dict.fromkeys(cluster.nodes, 0)
-    interval = cluster.compacts_after()
+    interval = cluster.backend.compacts_after()
 
     def write_until(total: int, has_compacted: Callable[[], bool], timeout_s: float) -> None:
         nonlocal written
@@ -36,13 +37,13 @@ def fill_log(cluster: Cluster, margin: int, rng: random.Random) -> None:
                     pass
 
         # The checks decide whether a cluster that is too slow for this has violated liveness.
-        with cluster.working([writes() for _ in range(CLIENTS)]) as load, contextlib.suppress(WaitTimeoutError):
+        with cluster.run_clients([writes() for _ in range(CLIENTS)]) as load, contextlib.suppress(WaitTimeoutError):
             cluster.wait_until(lambda: load.idle or has_compacted(), "the log is filled", timeout_s)
         written += load.acknowledged()
 
     def has_shrunk() -> bool:
         for node in cluster.nodes:
-            size = cluster.data_bytes(node)
+            size = cluster.backend.data_bytes(node)
             largest[node] = max(largest[node], size)
             if size < 0.9 * largest[node]:
                 return True
@@ -56,4 +57,4 @@ def fill_log(cluster: Cluster, margin: int, rng: random.Random) -> None:
         least = max(written, LARGE_KEYS) + margin
         write_until(least + -least % interval - margin, lambda: False, FILL_S)
     outcome = f"it compacts every {interval}" if interval else "no data folder shrank; set compacts_after"
-    cluster.remark(f"filled the log with {written} writes; {outcome}")
+    cluster.annotate(f"filled the log with {written} writes; {outcome}")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from bench.core.cluster import NodeStatus, divergence, have_converged
+from bench.core.status import NodeStatus, divergence, have_converged
 
 FOLLOWER = NodeStatus(
     name="n2",

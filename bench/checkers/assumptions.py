@@ -1,0 +1,170 @@
+"""The one place that excuses findings.
+
+A correct system passes a check only while the check's assumptions hold. A check names them with `assumes`. A `Lapse` is
+a time in which an assumption did not hold for a node: because of a fault that removes it, or because of something that
+the bench observed. A violation that overlaps such a lapse, in time and in its nodes, is UNKNOWN instead of INVALID.
+"""
+
+from __future__ import annotations
+
+import functools
+import itertools
+import math
+from collections.abc import Callable, Collection, Iterator
+from dataclasses import replace
+from typing import NamedTuple
+
+from bench.checkers.clocks import drift_bounded_until_s
+from bench.checkers.fault_coverage import bypass_reason
+from bench.checkers.starvation import could_serve_without, slow_interval, starved_nodes
+from bench.core.evidence import Evidence
+from bench.core.faults import Assumption, LinkFault
+from bench.core.operations import removals
+from bench.core.periods import fault_periods
+from bench.core.timeline import BenchFailed, Exited, FaultBegan, NeedsOperator, PortTaken
+from bench.core.verdict import Check, Finding, Verdict
+
+AFTERMATH_S = 5.0
+"""The time, times the patience, for which a node may still report the errors of a disk or memory fault that has ended.
+It is also the time that the bench may need to notice its own failure."""
+HUNG_MARGIN_S = 2.0
+"""A client is hung if it waits this much longer than its timeout."""
+SPREADING = (Assumption.STABLE_STORAGE, Assumption.BOUNDED_DRIFT)
+"""Assumptions whose loss reaches all nodes and never ends. A voter without its data can elect a leader that lacks
+acknowledged writes, and a clock that has drifted distorts all later times in the node's trace."""
+NO_INTERFERENCE = (
+    Assumption.WORKING_BENCH,
+    Assumption.NO_BYPASS,
+    Assumption.CLIENT_TIMEOUTS,
+    Assumption.CPU_FOR_MAJORITY,
+)
+"""The assumptions of every assertion in a scenario."""
+PROGRESS = (*NO_INTERFERENCE, Assumption.NO_OPERATOR, Assumption.STEADY_WALL_CLOCK)
+"""The assumptions of every deadline."""
+
+
+class Lapse(NamedTuple):
+    """A time in which an assumption did not hold."""
+
+    assumption: Assumption
+    node: str | None
+    """None for all nodes."""
+    since_s: float
+    until_s: float
+    reason: str
+
+    def explains(self, finding: Finding) -> bool:
+        """Return whether the lapse overlaps the finding. A finding that names no node or time concerns all of them."""
+        until_s = math.inf if finding.at_s is None else finding.at_s
+        since_s = finding.since_s if finding.since_s is not None else finding.at_s or 0.0
+        concerns_node = self.node is None or self.node in finding.nodes or not finding.nodes
+        return concerns_node and self.since_s <= until_s and since_s < self.until_s
+
+
+def assumes(*assumptions: Assumption) -> Callable[[Check], Check]:
+    """Return a decorator that makes a check's finding `excused` when one of these assumptions has lapsed."""
+
+    def decorate(check: Check) -> Check:
+        return functools.wraps(check)(lambda evidence: excused(check(evidence), evidence, assumptions))
+
+    return decorate
+
+
+def excused(finding: Finding, evidence: Evidence, assumptions: Collection[Assumption]) -> Finding:
+    """Return the finding as UNKNOWN if it is a violation that a lapse of one of the assumptions explains.
+
+    Excessive drift also voids a pass, because the distorted times in a trace can hide a violation.
+    """
+    if finding.verdict is Verdict.VALID:
+        assumptions = {*assumptions} & {Assumption.BOUNDED_DRIFT}
+    if finding.verdict is Verdict.UNKNOWN or not (
+        assumptions and (lapse := find_lapse(finding, evidence, assumptions))
+    ):
+        return finding
+    return replace(finding, verdict=Verdict.UNKNOWN, reason=f"{finding.reason}; but {lapse.reason}")
+
+
+def find_lapse(finding: Finding, evidence: Evidence, assumptions: Collection[Assumption]) -> Lapse | None:
+    """Return the first lapse of one of the assumptions that explains the finding."""
+    candidates = itertools.chain(lapses(evidence), _starvation(finding, evidence))
+    return next((it for it in candidates if it.assumption in assumptions and it.explains(finding)), None)
+
+
+def lapses(evidence: Evidence) -> Iterator[Lapse]:
+    """Yield all lapses of a run, starting with the bench's own."""
+    yield from bench_failures(evidence)
+    yield from _bypasses(evidence)
+    yield from _hung_clients(evidence)
+    yield from _of_faults(evidence)
+    for logged in evidence.records(NeedsOperator):
+        reason = f"{logged.node} may need an operator: it logged {logged.line!r}"
+        yield Lapse(Assumption.NO_OPERATOR, logged.node, logged.at_s - AFTERMATH_S, math.inf, reason)
+    for node, since_s, until_s in removals(evidence.history):
+        yield Lapse(Assumption.MEMBERSHIP, node, since_s, until_s, f"{node} may have been removed at {since_s:.4f}")
+
+
+def bench_failures(evidence: Evidence) -> Iterator[Lapse]:
+    """Yield the failures of the bench or its machine. Nothing shows when they end."""
+    for record in evidence.timeline:
+        if isinstance(record, BenchFailed):
+            reason = f"at {record.at_s:.4f} {record.detail}"
+        elif isinstance(record, PortTaken):
+            reason = f"{record.node} started at {record.at_s:.4f}, but its port {record.address} was in use by "
+            reason += f"{record.program}; stop that program, and run this again"
+        else:
+            continue
+        yield Lapse(Assumption.WORKING_BENCH, None, record.at_s - AFTERMATH_S, math.inf, reason)
+
+
+def _of_faults(evidence: Evidence) -> Iterator[Lapse]:
+    """Yield the lapses of the faults that remove an assumption, unless they are known to have hit nothing."""
+    for since_s, until_s, node, fault, hits in fault_periods(evidence.timeline):
+        if fault is None or (assumption := fault.REMOVES) is None or (hits and not hits.amount):
+            continue
+        if assumption is Assumption.BOUNDED_DRIFT and since_s < drift_bounded_until_s(evidence):
+            continue
+        if assumption is Assumption.WORKING_RESOURCES:
+            until_s += AFTERMATH_S * evidence.settings.patience
+        reason = f"from {since_s:.4f} {node} was {fault.state}, and this check assumes {assumption}"
+        lapse = Lapse(assumption, str(node), since_s, until_s, reason)
+        yield lapse._replace(node=None, until_s=math.inf) if assumption in SPREADING else lapse
+
+
+def _bypasses(evidence: Evidence) -> Iterator[Lapse]:
+    """From the first link fault on, any information could have travelled past the links."""
+    if reason := bypass_reason(evidence):
+        since_s = min(began.at_s for began in evidence.records(FaultBegan) if isinstance(began.fault, LinkFault))
+        yield Lapse(Assumption.NO_BYPASS, None, since_s, math.inf, reason)
+
+
+def _hung_clients(evidence: Evidence) -> Iterator[Lapse]:
+    """A client that waits past its own timeout has a bug. Its missing responses are not the nodes' fault."""
+    timeout_s = evidence.settings.client_timeout_s
+    if timeout_s < evidence.settings.election_timeout_s:  # Then a busy machine looks like an outage.
+        yield Lapse(Assumption.CLIENT_TIMEOUTS, None, 0.0, math.inf, f"the client timeout was only {timeout_s:g} s")
+    for operation in evidence.history:
+        waited_s = evidence.end_s - operation.invoked_s
+        if math.isinf(operation.completed_s) and waited_s > timeout_s + HUNG_MARGIN_S:
+            reason = f"client {operation.client} waited {waited_s:.0f} s for a response from {operation.node}, "
+            reason += f"past its timeout of {timeout_s:g} s; set that timeout on its connection"
+            yield Lapse(Assumption.CLIENT_TIMEOUTS, None, operation.invoked_s, math.inf, reason)
+
+
+def _starvation(finding: Finding, evidence: Evidence) -> Iterator[Lapse]:
+    """Short waits for a core are normal, so they are a lapse only if they fill much of the finding's interval."""
+    if (interval := slow_interval(finding, evidence)) and (starved := starved_nodes(evidence, *interval)):
+        nodes = ", ".join(f"{node} for {seconds:.1f} s" for node, seconds in sorted(starved.items()))
+        reason = f"from {interval[0]:.4f} to {interval[1]:.4f} nodes waited for a core ({nodes}); "
+        reason += "run this on a less busy machine, or raise --patience"
+        yield from (Lapse(Assumption.CPU_FOR_ALL, node, interval[0], math.inf, reason) for node in starved)
+        if not could_serve_without(set(starved), evidence, *interval):
+            yield Lapse(Assumption.CPU_FOR_MAJORITY, None, interval[0], math.inf, reason)
+
+
+def no_bench_failure(evidence: Evidence) -> Finding:
+    """Report UNKNOWN if the bench failed, because that may have caused any later timeout."""
+    for failure in bench_failures(evidence):
+        blocked = {taken.node for taken in evidence.records(PortTaken)}
+        printed = next((exited.printed for exited in evidence.records(Exited) if exited.node in blocked), "")
+        return Finding(no_bench_failure.__name__, Verdict.UNKNOWN, failure.reason, details=tuple(printed.splitlines()))
+    return Finding(no_bench_failure.__name__, Verdict.VALID, "the bench caused no unintended faults")

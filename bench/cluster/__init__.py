@@ -1,0 +1,12 @@
+"""The cluster as tests see it, on top of a live or simulated `bench.core.backend.Backend`.
+
+* `cluster`: `Cluster`, which scenarios, pytest and the control API use. `network` and `client` are parts of it.
+* `injector`: the start and end of every fault, and their records.
+* `nemesis`: the runner of a case's schedule. `compaction` is one of its steps.
+* `recovery`: the end of every test: heal, restart, converge, final reads.
+"""
+
+from bench.cluster.client import Client
+from bench.cluster.cluster import Cluster
+
+__all__ = ["Client", "Cluster"]

@@ -1,0 +1,402 @@
+"""`Cluster`, the interface of scenarios and pytest tests.
+
+A scenario touches no process, socket, thread or clock, so the same code runs on real processes and in virtual time.
+
+* A `node` argument is a name such as ``"n1"``, or ``"leader"`` or ``"follower"``, resolved at the time of the call.
+  A name that matches nothing raises `NoSuchNodeError`.
+* Every wait has a condition and a deadline, which ``--patience`` multiplies. On timeout, `WaitTimeoutError` reports the
+  condition and the last statuses.
+* Faults are the classes of `bench.core.faults`. They can overlap and end independently.
+* Using a capability that the cluster lacks (`bench.core.capabilities`) raises `UnsupportedError`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import random
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager
+from datetime import timedelta
+from typing import Any, Self, TypeVar
+
+from bench.cluster.client import Client
+from bench.cluster.injector import Injector
+from bench.cluster.network import Network
+from bench.cluster.recovery import Recovery, has_converged
+from bench.core.backend import UP_DEADLINE_S, Backend, Monitor, Workers
+from bench.core.errors import DidNotStartError, NoSuchNodeError, WaitTimeoutError
+from bench.core.faults import (
+    AnyFault,
+    ClockJump,
+    Crash,
+    DiskLoss,
+    Fault,
+    NodeFault,
+    Pause,
+    PowerLoss,
+    Shutdown,
+    SlowDisk,
+    Target,
+)
+from bench.core.operations import Operation, Request
+from bench.core.phrases import describe_blockers
+from bench.core.status import NodeStatus, leader_among
+from bench.core.timeline import Remark
+from bench.core.workload import FULL_SPEED, OpGenerator, Rate
+from bench.workloads import make_generator, needs_of
+from bench.workloads.key_value.generators import distinct_writes
+from faults.links import CLIENT, UP, Address, Link
+
+T = TypeVar("T")
+
+MINORITY_UP_S = 10.0
+"""The wait for a restarted node that cannot reach a majority. Some systems open their client port only with one."""
+MAX_REDIRECTS = 5
+
+
+class Cluster:
+    """A live or simulated cluster.
+
+    Entering it starts every node and waits until each has the configuration. Leaving it stops everything.
+    """
+
+    def __init__(self, backend: Backend) -> None:
+        self.backend = backend
+        self.plan = backend.plan
+        self.nodes = backend.nodes
+        """All nodes, members or not."""
+        self.history = backend.history
+        """Each request, recorded before it is sent, and its outcome: OK, FAILED or UNKNOWN."""
+        self.timeline = backend.timeline
+        """The bench's actions and observations, in order."""
+        self.injector = Injector(backend)
+        self.network = Network(backend, self.injector)
+        self._exits = contextlib.ExitStack()
+        self._series = itertools.count()
+
+    def __repr__(self) -> str:
+        return f"<cluster of {', '.join(self.nodes)}>"
+
+    def __enter__(self) -> Self:
+        with contextlib.ExitStack() as exits:
+            exits.enter_context(self.opened())
+            self.backend.start_all()
+            self._exits = exits.pop_all()
+        return self
+
+    def __exit__(self, *failure: Any) -> None:
+        self._exits.__exit__(*failure)
+
+    @contextlib.contextmanager
+    def opened(self) -> Iterator[Self]:
+        """Set up the cluster without starting any node, and stop everything when the block ends."""
+        with self.backend.opened():
+            yield self
+
+    def stop(self) -> None:
+        """Stop a cluster that was entered, before its block ends. Idempotent."""
+        self._exits.close()
+
+    # State
+
+    @property
+    def now_s(self) -> float:
+        """Seconds since the start of the run."""
+        return self.backend.now_s
+
+    def why_unsupported(self, need: str) -> str | None:
+        """Return why the cluster lacks the capability `need`, such as ``"slow_disk"``, or None if it has it."""
+        return self.backend.why_unsupported(need)
+
+    def resolve(self, node: str) -> str:
+        """Return the name of `node`, which may be a role."""
+        return self.backend.resolve(node)
+
+    def status(self, node: str) -> NodeStatus | None:
+        """Return the status of `node`, or None if it does not respond. The request bypasses link faults."""
+        return self.backend.status(self.resolve(node))
+
+    def statuses(self) -> dict[str, NodeStatus | None]:
+        """Return the `status` of every node."""
+        return self.backend.statuses()
+
+    def leader(self) -> NodeStatus | None:
+        """Return the leader's status, or None. Of several leaders, the one with the highest term counts."""
+        return self.backend.leader()
+
+    def role(self, node: str) -> str | None:
+        """Return the role that `node` reports, such as ``"Follower"``, or None if it does not respond."""
+        return status.role if (status := self.status(node)) else None
+
+    def leads(self, node: str) -> bool:
+        """Return whether `node` currently reports itself leader."""
+        return self.role(node) == "Leader"
+
+    def term(self, node: str) -> int | None:
+        """Return the term of `node`, or None if it does not respond or reports no term."""
+        return status.term or None if (status := self.status(node)) else None
+
+    def caught_up(self, node: str) -> bool:
+        """Return whether `node` has applied the log up to the leader's commit index."""
+        leader, status = self.leader(), self.status(node)
+        return bool(leader and status and status.applied_index >= leader.commit_index)
+
+    def is_running(self, node: str) -> bool:
+        """Return whether `node` is neither down nor paused."""
+        return self.backend.is_running(self.resolve(node))
+
+    def snapshots(self, node: str) -> int:
+        """Count the snapshot files of `node`, except those that it has found damaged."""
+        self.backend.require("snapshot_files")
+        return self.backend.snapshots(self.resolve(node))
+
+    def monitor(self, speedup: int = 1) -> Monitor:
+        """Run Prometheus until the cluster stops, with the durations in its rules divided by `speedup`."""
+        self.backend.require("prometheus")
+        return self.backend.monitor(speedup)
+
+    def annotate(self, words: str) -> None:
+        """Add `words` to the timeline, for the readers of the report."""
+        self.backend.record(Remark(self.now_s, words))
+
+    # Faults
+
+    def inject(self, fault: AnyFault) -> AbstractContextManager[tuple[Target, ...]]:
+        """Inject `fault` until the block ends, as in ``with cluster.inject(Pause("leader")) as (node,):``."""
+        return self.injector.during(fault)
+
+    def begin(self, fault: AnyFault) -> tuple[Target, ...]:
+        """Inject `fault` until `heal` or `restart` ends it, and return its nodes or links.
+
+        It replaces a fault of the same class that an earlier `begin` has put there.
+        """
+        return self.injector.begin(fault)
+
+    def heal(self, node: str | None = None, only: type[Fault] = Fault) -> None:
+        """End the faults of `node`, or of all nodes and links, and wait until the nodes that were down respond.
+
+        `only` selects one class of faults. Without `node`, a node that was removed from the cluster stays down.
+        """
+        backend = self.backend
+        nodes = [self.resolve(node)] if node else [name for name in self.nodes if not backend.is_removed(name)]
+        down = [name for name in nodes if self.injector.active(name) and not backend.has_process(name)]
+        self.injector.heal([*nodes, *(() if node else backend.link_faults.states)], lambda it: isinstance(it, only))
+        self._await_restarted(down)
+
+    def kill(self, node: str) -> str:
+        """Kill `node` with SIGKILL, wait until it is gone, and return its name."""
+        return str(*self.begin(Crash(node)))
+
+    def shut_down(self, node: str) -> str:
+        """Stop `node` gracefully, wait until it is gone, and return its name."""
+        return str(*self.begin(Shutdown(self._resolve_alive(node))))
+
+    def power_off(self, nodes: Iterable[str]) -> None:
+        """Kill all `nodes` at once, and discard their unsynced writes."""
+        self.begin(PowerLoss(tuple(map(self._resolve_alive, nodes))))
+
+    def restart(self, node: str, *, wipe: bool = False, older: bool = False, without: str = "") -> str:
+        """Kill `node` if it is running, start it on the same data, wait until it responds, and return its name.
+
+        This ends the node's faults, except those of its disk's speed and its clock. `wipe` deletes its data; for
+        `older` and `without`, see `DiskLoss`. Raises DidNotStartError, or ValueError for a missing copy or unknown
+        files. A node that cannot reach a majority need not respond.
+        """
+        if wipe + older + bool(without) > 1:
+            raise ValueError("wipe, older and without are mutually exclusive; choose one")
+        node = self.resolve(node)
+        self.begin(DiskLoss(node, older, without) if wipe or older or without else Crash(node))
+        self._restart([node])
+        return node
+
+    def restart_killed(self) -> None:
+        """Start all killed nodes, and then wait until they respond. Some systems respond only once a majority runs."""
+        self._restart([node for node, state in self.backend.node_faults.states.items() if state.down])
+
+    def pause(self, node: str) -> str:
+        """Freeze `node` with SIGSTOP, and return its name."""
+        return str(*self.begin(Pause(self._resolve_alive(node))))
+
+    def resume(self, node: str) -> str:
+        """End the pause of `node`, and return its name."""
+        self.heal(node := self._resolve_alive(node), Pause)
+        return node
+
+    def slow_disk(self, node: str, latency_ms: int) -> str:
+        """Delay each fsync of `node` by `latency_ms`, and return its name. 0 heals the fault."""
+        node = self.resolve(node)
+        if latency_ms:
+            self.begin(SlowDisk(node, latency_ms))
+        else:
+            self.heal(node, SlowDisk)
+        return node
+
+    def clock_offset(self, node: str, **offset: float) -> AbstractContextManager[object]:
+        """Move the wall clock of `node` until the block ends. `offset` has the arguments of a `timedelta`."""
+        return self.inject(ClockJump(node, round(timedelta(**offset).total_seconds())))
+
+    def copy_disk(self, node: str) -> None:
+        """Copy the data of `node`, for ``restart(older=True)``. Raises ValueError unless the node is down."""
+        self.backend.require("older_disk")
+        self.backend.copy_disk(self.resolve(node))
+
+    def set_version(self, node: str, system: str | None = None) -> None:
+        """Make `node` run the version `system` from its next start on; by default, the last one that --system names."""
+        self.backend.set_version(self.resolve(node), system)
+
+    def recover(self) -> None:
+        """Stop background clients, heal all faults, wait for convergence, and read back every acknowledged write.
+
+        The durability check needs these reads. Raises ViolationError if a node has crashed or the cluster stalls.
+        """
+        Recovery(self).run()
+
+    def _resolve_alive(self, node: str) -> str:
+        node = self.resolve(node)
+        if not self.backend.has_process(node):
+            raise NoSuchNodeError(f"{node} is down; start it with: restart {node}")
+        return node
+
+    def _restart(self, nodes: Sequence[str]) -> None:
+        self.injector.heal(nodes, lambda fault: isinstance(fault, NodeFault) and not fault.OUTLASTS_RESTART)
+        self._await_restarted(nodes)
+
+    def _await_restarted(self, nodes: Sequence[str]) -> None:
+        """Wait until the nodes respond. A node that cannot reach a majority may stay silent."""
+        started = [node for node in nodes if self.backend.node_faults.states[node].may_start]
+        if not started:
+            return
+        may_be_silent = not all(map(self._reaches_majority, started))
+        what = f"{', '.join(started)} responds after it was started"
+        try:
+            timeout_s = MINORITY_UP_S if may_be_silent else UP_DEADLINE_S
+            self.wait_until(lambda: all(map(self.backend.responds, started)), what, timeout_s)
+        except WaitTimeoutError as error:
+            if isinstance(error, DidNotStartError) or not may_be_silent:
+                raise
+            self.annotate(f"no majority is reachable, so the run continues before {what}")
+
+    def _reaches_majority(self, node: str) -> bool:
+        cut, members = self.backend.blockers().cut, self.plan.members
+        running = filter(self.is_running, members)
+        return 2 * sum(Link(node, peer) not in cut and Link(peer, node) not in cut for peer in running) > len(members)
+
+    # Clients
+
+    def client(self, node: str, *, follow_redirects: bool = False) -> Client:
+        """Return a client of `node`, behind its client link. With `follow_redirects`, each hop is an operation."""
+        number, first = next(self.backend.client_numbers), self.resolve(node)
+
+        def send(request: Request) -> Operation:
+            self.injector.keep_on_failure.run_deferred()
+            operation = self.backend.call(number, first, request)
+            for _ in range(MAX_REDIRECTS if follow_redirects else 0):
+                if operation.response.redirect_to not in self.nodes:
+                    break
+                operation = self.backend.call(number, operation.response.redirect_to, request)
+            return operation
+
+        return Client(send)
+
+    def client_address(self, node: str) -> Address:
+        """Return the host and port of the client link of `node`, for your own client. Its requests are not recorded."""
+        return self.backend.client_address(self.resolve(node))
+
+    def start_clients(
+        self,
+        workload: str | Sequence[OpGenerator] | None = None,
+        *,
+        clients: int = 3,
+        nodes: Collection[str] | None = None,
+        retries: bool = True,
+        rate: Rate = FULL_SPEED,
+    ) -> Workers:
+        """Start background clients that send requests to `nodes` (default: all) at `rate`, until they are stopped.
+
+        `workload` is the name of a workload for `clients` clients, or one operation generator per client. By default
+        they write unique keys. With `retries`, a named workload repeats each request until its outcome is final, if
+        the system deduplicates writes. Raises LookupError for an unknown name.
+        """
+        if workload is None:
+            series = next(self._series)
+            workload = [distinct_writes(series, turn) for turn in range(clients)]
+        elif isinstance(name := workload, str):
+            retries = retries and self.backend.supports("deduplication")
+            self.backend.require(*needs_of(name, retries=retries))
+            numbers = itertools.islice(self._series, clients)
+            rngs = {number: random.Random(f"{self.plan.seed}/workload/{number}") for number in numbers}
+            workload = [make_generator(name, number, rng, retries=retries) for number, rng in rngs.items()]
+        assert not isinstance(workload, str)
+        workers = self.backend.workers(workload, list(nodes or self.nodes), rate)
+        workers.start()
+        return workers
+
+    @contextlib.contextmanager
+    def run_clients(self, workload: str | Sequence[OpGenerator] | None = None, **options: Any) -> Iterator[Workers]:
+        """Run `start_clients` with `workload` and `options` until the block ends, then wait for the last responses."""
+        workers = self.start_clients(workload, **options)
+        try:
+            yield workers
+        finally:
+            workers.stop()
+            timeout_s = self.plan.settings.client_timeout_s + 20
+            self.wait_until(lambda: workers.idle, "the workers' last responses", timeout_s)
+
+    # Waiting
+
+    def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
+        """Return the first truthy value of `condition`. After `timeout_s`, raise a WaitTimeoutError with `what`."""
+        self.injector.keep_on_failure.run_deferred()
+        began_s = self.now_s
+        try:
+            return self.backend.wait_until(condition, what, timeout_s)
+        except WaitTimeoutError as error:
+            if error.since_s is None and not isinstance(error, DidNotStartError):
+                error.since_s = began_s
+            raise
+
+    def wait_for_leader(
+        self, *, other_than: str | None = None, among: Sequence[str] | None = None, timeout_s: float = 20.0
+    ) -> str:
+        """Wait up to `timeout_s` for a leader that a majority follows, and return its name.
+
+        The leader must be `other_than` one node, and one of `among`, if these are given.
+        """
+        self.backend.require("leader")
+
+        def elected() -> str | None:
+            statuses = [status for status in self.statuses().values() if status]
+            leader = leader_among(statuses)
+            if leader is None or leader.name == other_than or leader.name not in (among or self.nodes):
+                return None
+            # A follower with an empty log has no configuration. If the bootstrap node were killed before a majority
+            # had one, the remaining nodes could never elect a leader.
+            followers = [status for status in statuses if status.leader == leader.name and status.members]
+            same_term = [status for status in followers if leader.term in (0, status.term) or not status.term]
+            return leader.name if len(same_term) * 2 > len(leader.members) else None
+
+        try:
+            return self.wait_until(elected, "a leader that a majority follows", timeout_s)
+        except WaitTimeoutError as error:
+            if blockers := describe_blockers(self.backend.blockers()):
+                error.args = (f"{error}\n  {blockers}",)
+            raise
+
+    def wait_until_converged(self, timeout_s: float = 20.0) -> None:
+        """Wait up to `timeout_s` until all running members follow one leader and have applied its whole log."""
+        what = "all running members have applied one log and follow one leader"
+        self.wait_until(lambda: has_converged(self.backend), what, timeout_s)
+
+    def wait_until_faults_hit(self, links: Collection[Link] | None = None, timeout_s: float = 20.0) -> None:
+        """Wait up to `timeout_s` until a fault has affected a message on one of `links` (default: all between nodes).
+
+        A fault that affects no message tests nothing, and a short cut can fall between two elections. Raises ValueError
+        if none of the links is faulty.
+        """
+        states = self.network.state()
+        faulty = sorted(link for link in links or states if states.get(link, UP) != UP and CLIENT not in link)
+        if not faulty:
+            raise ValueError("no link between nodes is faulty; inject a fault before waiting for it to hit")
+        what = f"a message hits a faulty link: {', '.join(map(str, faulty))}"
+        self.wait_until(lambda: self.injector.hits(faulty), what, timeout_s)

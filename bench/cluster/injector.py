@@ -1,0 +1,133 @@
+"""The active faults of a cluster. Every fault begins and ends here, whether a schedule, scenario or command asks."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import threading
+from collections.abc import Callable, Collection, Iterator
+from dataclasses import dataclass
+from typing import cast
+
+import msgspec
+
+from bench.core.backend import Backend
+from bench.core.faults import AnyFault, Fault, Stop, Target
+from bench.core.faults.base import ROLES, Handle, Hits
+from bench.core.timeline import FaultBegan, FaultEnded, ScenarioFailed
+from faults.errors import UserError
+from faults.keep_on_failure import KeepOnFailure
+from faults.links import CLIENT, Link
+
+Resolve = Callable[[str], str]
+
+
+@dataclass(eq=False)
+class Injection:
+    """An active fault."""
+
+    number: int
+    fault: Fault
+    targets: tuple[Target, ...]
+    """The nodes or links on which it has not ended yet."""
+    handle: Handle
+    by_command: bool = False
+    """Whether no ``with`` block ends it."""
+
+
+class Injector:
+    """The active faults of one cluster. Thread-safe."""
+
+    def __init__(self, backend: Backend) -> None:
+        self._backend = backend
+        self._injections: list[Injection] = []
+        self._numbers = itertools.count()
+        self._lock = threading.Lock()
+        self.keep_on_failure = KeepOnFailure(lambda: backend.record(ScenarioFailed(backend.now_s)))
+        """Controls whether a fault stays active when an exception ends its block."""
+
+    def active(self, target: Target | None = None) -> list[Injection]:
+        """Return the faults that are active on a node or link, or anywhere, oldest first."""
+        with self._lock:
+            return [injection for injection in self._injections if target is None or target in injection.targets]
+
+    def hits(self, targets: Collection[Target]) -> int:
+        """Count the hits so far of the active faults on these nodes or links."""
+        each = (it.handle.hits([target for target in it.targets if target in targets]) for it in self.active())
+        return sum(hits.amount for hits in each if hits)
+
+    @contextlib.contextmanager
+    def during(self, fault: AnyFault, resolve: Resolve | None = None) -> Iterator[tuple[Target, ...]]:
+        """Inject a fault until the block ends, and yield its targets. `resolve` turns roles into nodes."""
+        injection = self._begin(fault, resolve or self._backend.resolve)
+        with self.keep_on_failure.guard_block(lambda: self._end(injection, None)):
+            yield injection.targets
+
+    def begin(self, fault: AnyFault) -> tuple[Target, ...]:
+        """Inject a fault until `heal`, and return its targets. There it replaces earlier such faults of its class."""
+        injection = self._begin(fault, self._backend.resolve)
+        for earlier in self.active():
+            if earlier.by_command and type(earlier.fault) is type(fault):
+                self._end(earlier, injection.targets)
+        injection.by_command = True
+        return injection.targets
+
+    def heal(self, targets: Collection[Target], selects: Callable[[Fault], bool]) -> None:
+        """End the selected faults on these nodes and links, even those of open ``with`` blocks."""
+        self.keep_on_failure.run_deferred()
+        self._validate(targets)
+        # Stopped nodes start last, so that they meet none of the other faults.
+        for injection in sorted(self.active(), key=lambda injection: isinstance(injection.fault, Stop)):
+            if selects(injection.fault):
+                self._end(injection, targets)
+
+    def _begin(self, fault: Fault, resolve: Resolve) -> Injection:
+        backend, roles = self._backend, dict[str, str]()
+
+        def resolve_and_remember(name: str) -> str:
+            node = resolve(name)
+            roles.update({name: node} if name in ROLES else {})
+            return node
+
+        self.keep_on_failure.run_deferred()
+        _check_ranges(fault)
+        backend.require(*fault.needs)
+        number, targets = next(self._numbers), tuple(fault.find_targets(backend.nodes, resolve_and_remember))
+        self._validate(targets)
+        backend.record(FaultBegan(backend.now_s, number, cast("AnyFault", fault), targets, roles))
+        try:
+            injection = Injection(number, fault, targets, fault.begin(backend, targets))
+        except BaseException:
+            backend.record(FaultEnded(backend.now_s, number, targets, Hits(0, "target")))
+            raise
+        with self._lock:
+            self._injections.append(injection)
+        return injection
+
+    def _end(self, injection: Injection, targets: Collection[Target] | None) -> None:
+        self.keep_on_failure.run_deferred()
+        with self._lock:
+            ending = tuple(target for target in injection.targets if targets is None or target in targets)
+            injection.targets = tuple(target for target in injection.targets if target not in ending)
+            self._injections = [other for other in self._injections if other.targets]
+        if ending:
+            hits = injection.handle.hits(ending)  # First, so that nothing after the fault counts.
+            try:
+                injection.handle.end(ending)
+            finally:
+                self._backend.record(FaultEnded(self._backend.now_s, injection.number, ending, hits))
+
+    def _validate(self, targets: Collection[Target]) -> None:
+        """Raise ValueError for a link that does not exist."""
+        for link in targets:
+            if isinstance(link, Link) and link not in self._backend.link_faults.states:
+                ends = f"links lead from {CLIENT} or a node to another of {', '.join(self._backend.nodes)}"
+                raise ValueError(f"there is no link {link}; {ends}")
+
+
+def _check_ranges(fault: Fault) -> None:
+    """Raise UserError for a field out of range. Only decoding checks that, so the stored run would be unreadable."""
+    try:
+        msgspec.convert(msgspec.to_builtins(fault), type(fault))
+    except msgspec.ValidationError as error:
+        raise UserError(f"invalid {type(fault).__name__}: {error}") from error

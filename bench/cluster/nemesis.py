@@ -1,0 +1,191 @@
+"""The nemesis, which plays a case's schedule on a live or simulated cluster and then waits for recovery.
+
+Actions run sequentially. A slow one, such as killing a process, delays the following ones; the timeline has the actual
+times.
+"""
+
+from __future__ import annotations
+
+import heapq
+import itertools
+import random
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from functools import partial
+
+from bench.cluster.cluster import Cluster
+from bench.cluster.compaction import fill_log
+from bench.cluster.recovery import Recovery
+from bench.core.case import Case
+from bench.core.faults import Crash
+from bench.core.faults.base import ROLES
+from bench.core.operations import Join, Leave, Request, Transfer, with_changes
+from bench.core.phrases import describe_target
+from bench.core.schedule import Admin, AnyAction, Clients, FillLog, Read, Step, Write
+from bench.core.workload import OpGenerator, Rate
+from bench.workloads import make_generator
+from bench.workloads.key_value.requests import Put
+
+PAUSE_S = 0.25
+"""Default pause between a response and the next request: about ten operations a second from three clients."""
+RESTART_TIME_FACTOR = 2
+"""Time allowed for a restart, as a multiple of the cluster's initial startup time."""
+STATUS_POLL_S = 0.1
+RECOVERY_TIMEOUTS = 20
+"""After the last fault, the cluster has this many election timeouts to converge or serve the next request."""
+STEP_KEY, STEP_RATE = "step", Rate(0.05)
+
+
+class Nemesis:
+    """The runner of one case. The cluster must be open."""
+
+    def __init__(self, cluster: Cluster, case: Case) -> None:
+        self._cluster = cluster
+        self._backend = cluster.backend
+        self._case = case
+        self._rng = self._random("player")  # Another name would make stored cases choose other followers.
+        self._queue: list[tuple[float, int, Callable[[], None]]] = []
+        """Heap of pending actions, ordered by schedule time."""
+        self._tiebreaker = itertools.count()
+        self._client_numbers = itertools.count()
+        self._timeout_s = RECOVERY_TIMEOUTS * case.settings.election_timeout_s
+        self._began_s = 0.0
+        """The cluster's time at schedule time 0."""
+        self._startup_s = 0.0
+        """The nodes' initial startup time, which does not count as schedule time."""
+
+    def play(self) -> None:
+        """Start the nodes, run the schedule, and recover. Raises ViolationError."""
+        schedule = self._case.schedule
+        self._began_s = self._backend.now_s
+        with ExitStack() as active:
+            for action in schedule.faults:
+                self._at(action.at_s, partial(self._begin, action, active))
+            if self._backend.supports("bootstrap_faults") and not any(isinstance(a, Step) for a in schedule.faults):
+                self._at(0.0, self._start_all)  # After the faults at time 0, which may keep a node down.
+            else:
+                self._start_all()
+            self._at(STATUS_POLL_S, partial(self._poll_statuses, STATUS_POLL_S))
+            self._pass_time(schedule.length_s)
+        Recovery(self._cluster, self._timeout_s).run(RESTART_TIME_FACTOR * self._startup_s)
+
+    # Time
+
+    def _at(self, at_s: float, action: Callable[[], None]) -> None:
+        """Queue an action for schedule time `at_s`."""
+        heapq.heappush(self._queue, (at_s, next(self._tiebreaker), action))
+
+    def _pass_time(self, until_s: float) -> None:
+        """Advance to schedule time `until_s`, running each action when it is due."""
+        backend, queue = self._backend, self._queue
+        while queue and queue[0][0] <= until_s:
+            at_s, _, action = heapq.heappop(queue)
+            if self._began_s + at_s > backend.now_s:
+                backend.pass_time(self._began_s + at_s)
+            action()
+        backend.pass_time(self._began_s + until_s)
+
+    def _poll_statuses(self, at_s: float) -> None:
+        self._backend.poll_statuses()
+        next_s = max(at_s + STATUS_POLL_S, self._backend.now_s - self._began_s)
+        self._at(next_s, partial(self._poll_statuses, next_s))
+
+    def _start_all(self) -> None:
+        for node in dict.fromkeys((*self._backend.plan.members, *self._backend.nodes)):
+            self._backend.start(node)
+        self._startup_s = self._backend.await_started()
+        self._began_s += self._startup_s
+
+    # Actions
+
+    def _begin(self, action: AnyAction, active: ExitStack) -> None:
+        block, began_s = active.enter_context(ExitStack()), self._backend.now_s
+        block.enter_context(self._perform(action))
+        if action.BLOCKS:  # Shift the schedule, or later faults would shrink.
+            self._began_s += self._backend.now_s - began_s
+        self._at(action.at_s + action.for_s, block.close)
+
+    def _perform(self, action: AnyAction) -> AbstractContextManager[object]:
+        match action:
+            case Clients():
+                return self._running_clients(action)
+            case Admin(node=node, request=request):
+                # Leave "leader" unresolved, because the leader may change between retries.
+                target = node if node == "leader" else self._resolve(node)
+                until_s = self._began_s + action.at_s + action.for_s
+                return self._backend.requesting(target, self._resolve_request(request), until_s)
+            case Write():
+                self._write_once()
+            case Read():
+                Recovery(self._cluster).read_everywhere([STEP_KEY])
+            case FillLog(margin=margin):
+                fill_log(self._cluster, margin, self._random("fill"))
+            case fault:
+                self._halt_simultaneous_crashes(fault)
+                return self._cluster.injector.during(fault, self._resolve)
+        return nullcontext()
+
+    def _halt_simultaneous_crashes(self, action: AnyAction) -> None:
+        """At the first of several crashes at one time, freeze all their nodes."""
+        crashes = [other for other in self._case.schedule.faults if isinstance(other, Crash) and not other.during_fsync]
+        together = [other for other in crashes if other.at_s == action.at_s and other.node not in ROLES]
+        if together[1:] and action is together[0]:
+            self._backend.halt([other.node for other in together], spare_helpers=True)
+
+    def _resolve(self, name: str) -> str:
+        """Resolve a role to a node. Picks a random node if there is no leader."""
+        if name not in ROLES:
+            return name
+        leader, nodes = self._backend.leader(), self._backend.nodes
+        if leader is not None and name == "leader":
+            return leader.name
+        node = self._rng.choice([other for other in nodes if leader is None or other != leader.name] or nodes)
+        if leader is None:
+            self._cluster.annotate(f"no known leader; using {node} as {describe_target(name)}")
+        return node
+
+    def _resolve_request(self, request: Request) -> Request:
+        """Replace the roles in a request with node names."""
+        match request:
+            case Join(node=node) | Leave(node=node):
+                return with_changes(request, node=self._resolve(node))
+            case Transfer(to=to) if to:
+                return with_changes(request, to=self._resolve(to))
+            case _:
+                return request
+
+    @contextmanager
+    def _running_clients(self, clients: Clients) -> Iterator[None]:
+        case = self._case
+        generators = [
+            make_generator(case.workload, number, self._random(f"client/{number}"), retries=case.retries)
+            for number in itertools.islice(self._client_numbers, clients.number)
+        ]
+        workers = self._backend.workers(generators, self._backend.nodes, Rate(PAUSE_S, case.rate_per_s))
+        # Queued after everything else that is due now, so that clients at time 0 find the nodes started.
+        self._at(clients.at_s, workers.start)
+        try:
+            yield
+        finally:
+            workers.stop()
+
+    def _write_once(self) -> None:
+        backend = self._backend
+        deadline_s = backend.now_s + self._timeout_s * self._case.settings.patience
+
+        def write(client: int) -> OpGenerator:
+            for attempt in itertools.count():
+                if (yield Put(STEP_KEY, f"{client}.{attempt}")).ok:
+                    return
+
+        writers = [backend.workers([write(next(self._client_numbers))], [node], STEP_RATE) for node in backend.nodes]
+        for writer in writers:
+            writer.start(at_once=True)
+        while backend.now_s < deadline_s and not any(writer.acknowledged() for writer in writers):
+            Recovery(self._cluster).poll_and_wait()
+        for writer in writers:
+            writer.stop()
+
+    def _random(self, name: str) -> random.Random:
+        """Return an independent random stream, unaffected by draws from the others."""
+        return random.Random(f"{self._case.seed}/{name}")

@@ -1,0 +1,189 @@
+"""The recovery with which cases, scenarios and pytest tests end: heal, restart, converge, final reads."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
+from typing import TYPE_CHECKING
+
+from bench.core.backend import RETRY_RATE, Backend
+from bench.core.errors import ViolationError
+from bench.core.operations import Access, Join, Operation, Request
+from bench.core.phrases import describe_request
+from bench.core.status import divergence, have_converged, lagging, leader_among
+from bench.core.timeline import Converged, FaultBegan, FaultEnded, select
+from bench.core.workload import FULL_SPEED, OpGenerator, Rate
+from bench.workloads.key_value.requests import Freshness, Get, GetAll, Put, acknowledged_keys
+
+if TYPE_CHECKING:
+    from bench.cluster.cluster import Cluster
+
+RECOVERY_CHECKS = ("nodes_converge", "service_recovers")
+"""The liveness checks of the recovery."""
+POLL_S = 0.05
+REJOIN_INTERVAL_S = 1.0
+"""Interval between requests to correct a member's address."""
+READ_BATCH_SIZE = 500
+MAX_READERS = 8
+"""Maximum number of concurrent clients per node that read back keys."""
+FINAL_PROBES = (
+    Put("end", "1", client_id="last wishes", sequence=1),
+    Get("end", Freshness.LINEARIZABLE),
+    Get("end", Freshness.LEASE),
+)
+"""Requests that must succeed once all faults are healed."""
+
+
+def has_converged(backend: Backend) -> bool:
+    """Return whether all running members follow one leader and have applied its whole log.
+
+    If so, they have every write acknowledged before the call; the timeline records this for checking later reads.
+    Nodes that report no applied index only need to respond and agree on the leader, and nothing is recorded.
+    """
+    since_s = backend.now_s
+    statuses = {node: backend.status(node) for node in backend.nodes if backend.is_running(node)}
+    if not backend.supports("leader"):
+        return None not in statuses.values()
+    converged, leader = have_converged(statuses), leader_among(statuses.values())
+    if converged and leader is not None and backend.supports("applied_index"):
+        backend.record(Converged(backend.now_s, since_s, tuple(node for node in leader.members if node in statuses)))
+    return converged
+
+
+class Recovery:
+    """The recovery of one cluster, which must make progress every `timeout_s` seconds, times the patience.
+
+    The methods raise ViolationError if it does not.
+    """
+
+    def __init__(self, cluster: Cluster, timeout_s: float = 20.0) -> None:
+        self._cluster = cluster
+        self._backend = cluster.backend
+        self._timeout_s = timeout_s * cluster.plan.settings.patience
+        self._deadline_s = cluster.now_s + self._timeout_s
+
+    def run(self, startup_s: float = 0.0) -> None:
+        """Run the whole recovery. `startup_s` is extra time for nodes that are still starting."""
+        backend = self._backend
+        for workers in backend.all_workers:
+            workers.stop()
+        self._cluster.heal()
+        delays_s = sum(began.fault.delay_s for began in select(backend.timeline, FaultBegan))
+        self._deadline_s = backend.now_s + self._timeout_s + (delays_s + startup_s)
+        writes_read_back = -1
+        # Repeat, because a write still in flight may be acknowledged meanwhile.
+        while writes_read_back != (acknowledged := self._count_acknowledged_writes()):
+            writes_read_back = acknowledged
+            self._converge()
+            self.read_back()
+        for probe in FINAL_PROBES if backend.supports("keys") else ():
+            self._wait_until_served([probe])
+        backend.check_final_state()
+
+    def poll_and_wait(self) -> None:
+        """Poll the statuses and wait briefly. Re-raises a node's crash or a client's exception."""
+        self._backend.poll_statuses()
+        self._backend.pass_time(self._backend.now_s + POLL_S)
+        self._backend.check_clients()
+        if self._backend.violation is not None:
+            raise self._backend.violation
+
+    def _extend_deadline(self) -> None:
+        self._deadline_s = max(self._deadline_s, self._backend.now_s + self._timeout_s)
+
+    def _violation(self, check: str, reason: str, **fields: object) -> ViolationError:
+        """Return the violation for a missed deadline. A crashed node comes first, because it may be the cause."""
+        self._backend.check_all_running()
+        healed_s = max((ended.at_s for ended in select(self._backend.timeline, FaultEnded)), default=0.0)
+        return ViolationError(check, reason, since_s=healed_s, **fields)
+
+    # Convergence
+
+    def _converge(self) -> None:
+        """Wait until all members have applied the same log and the configuration has their real addresses."""
+        backend = self._backend
+        with ExitStack() as joins:
+            corrected_s: dict[str, float] = {}
+            while self._misaddressed_members() or not has_converged(backend):
+                if backend.now_s >= self._deadline_s:
+                    statuses = backend.statuses()
+                    details = tuple(f"{node}: {status or 'no response'}" for node, status in statuses.items())
+                    reason = divergence(statuses.values()) if backend.supports("leader") else "not every node responds"
+                    raise self._violation("nodes_converge", reason, details=details, nodes=lagging(statuses))
+                for node in self._misaddressed_members():
+                    # Repeat periodically: a delayed earlier request may undo this one.
+                    if backend.now_s - corrected_s.get(node, -math.inf) >= REJOIN_INTERVAL_S:
+                        corrected_s[node] = backend.now_s
+                        joins.enter_context(backend.requesting("leader", Join(node), self._deadline_s))
+                self.poll_and_wait()
+
+    def _misaddressed_members(self) -> list[str]:
+        backend = self._backend
+        leader = backend.leader() if backend.supports("moves") else None
+        return [node for node, at in leader.addresses.items() if at != backend.address(node)] if leader else []
+
+    # Final reads
+
+    def _count_acknowledged_writes(self) -> int:
+        return sum(op.ok and op.request.access is Access.WRITE for op in self._backend.history)
+
+    def read_back(self) -> None:
+        """Read all acknowledged keys from every member of a converged cluster, for the durability check.
+
+        If nodes do not report their applied index, the reads are linearizable.
+        """
+        backend, keys = self._backend, acknowledged_keys(self._backend.history)
+        if not backend.supports("applied_index"):
+            unread = [Get(key, Freshness.LINEARIZABLE) for key in self.read_everywhere(keys)]
+            self._extend_deadline()
+            self._wait_until_served(unread, rate=FULL_SPEED)
+            return
+        leader = self._cluster.wait_until(backend.leader, "a leader reports its status")
+        for node in leader.members:
+            for start in range(0, len(keys), READ_BATCH_SIZE):
+                self._wait_until_served([GetAll(tuple(keys[start : start + READ_BATCH_SIZE]))], node)
+
+    def read_everywhere(self, keys: Sequence[str]) -> list[str]:
+        """Read the keys linearizably on every running node that serves such reads. Return those that none has read."""
+        cluster, unread = self._cluster, dict.fromkeys(keys)
+
+        def read_until_refused(share: Sequence[str]) -> OpGenerator:
+            for key in share:
+                if not (yield Get(key, Freshness.LINEARIZABLE)).ok:
+                    return
+                unread.pop(key, None)
+
+        nodes = [node for node in cluster.nodes if cluster.is_running(node) and not self._backend.is_removed(node)]
+        generators = [read_until_refused(keys[first::MAX_READERS]) for first in range(MAX_READERS) for _ in nodes]
+        with cluster.run_clients(generators, nodes=nodes, rate=Rate(0)) as readers:
+            # Every read has the client's timeout, so this ends.
+            cluster.wait_until(lambda: readers.idle, "the keys are read back", math.inf)
+        return list(unread)
+
+    def _wait_until_served(self, requests: Sequence[Request], target: str = "leader", rate: Rate = RETRY_RATE) -> None:
+        """Retry the requests until all succeed. If nodes do not report a leader, any node may serve them.
+
+        Each success extends the deadline, so a long list does not count as a liveness violation.
+        """
+        backend, attempts, served = self._backend, list[Operation](), 0
+        nodes = backend.nodes if target == "leader" and not backend.supports("leader") else [target]
+        remaining = iter(requests)
+        workers = backend.workers([_retry_until_ok(remaining, attempts) for _ in requests[:MAX_READERS]], nodes, rate)
+        workers.start(at_once=True)
+        while served < len(requests):
+            if backend.now_s >= self._deadline_s:
+                last, reason = (attempts[-1].request, attempts[-1].reason) if attempts else (requests[0], "no response")
+                raise self._violation("service_recovers", f"{describe_request(last)}: {reason}")
+            self.poll_and_wait()
+            if (done := sum(op.ok for op in attempts)) > served:
+                served = done
+                self._extend_deadline()
+        workers.stop()
+
+
+def _retry_until_ok(requests: Iterator[Request], attempts: list[Operation]) -> OpGenerator:
+    for request in requests:
+        attempts.append(operation := (yield request))
+        while not operation.ok:
+            attempts.append(operation := (yield request))

@@ -1,0 +1,376 @@
+"""The protocol that the live and the simulated world implement.
+
+Faults, the nemesis and the user's `bench.cluster.Cluster` reach nodes, links and time only through a `Backend`. Its
+methods take node names, not roles. The optional ones are called only if `why_unsupported` allows their capability.
+"""
+
+from __future__ import annotations
+
+import abc
+import contextlib
+import itertools
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
+from functools import partial
+from typing import Protocol, TypeVar
+
+import msgspec
+
+from bench.core.case import Plan
+from bench.core.errors import NoSuchNodeError, UnsupportedError, ViolationError
+from bench.core.faults.base import ROLES
+from bench.core.history import History, HistoryRecord
+from bench.core.operations import Operation, Request
+from bench.core.phrases import Blockers, no_node_has_role
+from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among
+from bench.core.timeline import Record, Status
+from bench.core.workload import FULL_SPEED, OpGenerator, Rate, until_done
+from faults.active import ActiveFaults
+from faults.links import CLIENT, Address, Link, LinkState
+from faults.nodes import HEALTHY, NodeState
+
+T = TypeVar("T")
+
+UP_DEADLINE_S = 60.0
+"""Databases can start slowly, especially on a busy machine."""
+RETRY_RATE = Rate(0.2)
+
+
+class Workers(Protocol):
+    """Background clients, one per operation generator."""
+
+    @property
+    def idle(self) -> bool:
+        """Whether the last requests have completed, after `stop`."""
+        ...
+
+    def acknowledged(self) -> int:
+        """Return the number of acknowledged writes and admin requests. Re-raises the exception that ended a client."""
+        ...
+
+    def start(self, *, at_once: bool = False) -> None:
+        """Start sending requests, after an initial pause unless `at_once` is set."""
+        ...
+
+    def stop(self) -> None:
+        """Stop sending requests, without blocking. Requests in flight still complete."""
+        ...
+
+
+class Monitor(Protocol):
+    """A Prometheus server that evaluates the rules in `bench/monitoring`."""
+
+    def fires(self, name: str) -> bool:
+        """Return whether the named alert is firing for any node."""
+        ...
+
+
+class Recorder(Protocol):
+    """A thread-safe sink for the history and the timeline."""
+
+    def add_to_history(self, event: HistoryRecord) -> None: ...
+
+    def add_to_timeline(self, record: Record) -> None: ...
+
+
+class Backend(abc.ABC):
+    """The nodes, links, clients and clock of one cluster."""
+
+    link_faults: ActiveFaults[Link, LinkState]
+    traffic_unit = "message"
+    """The unit of `traffic`."""
+    violation: ViolationError | None = None
+    """The first violation raised, kept in case the scenario catches it."""
+
+    def __init__(self, plan: Plan, recorder: Recorder | None) -> None:
+        self.plan = plan
+        self.nodes = plan.nodes
+        self.history = History(recorder.add_to_history if recorder is not None else None)
+        self.timeline: list[Record] = []
+        self.node_faults = ActiveFaults(plan.nodes, HEALTHY, self._enforce_all)
+        self.all_workers: list[Workers] = []
+        self.client_numbers = itertools.count()
+        self._recorder = recorder
+        self._last_reported: dict[str, Status] = {}
+        self._wiped: set[str] = set()
+        self._copied: set[str] = set()
+
+    def record(self, record: Record) -> None:
+        """Append a record to the timeline."""
+        self.timeline.append(record)
+        if self._recorder is not None:
+            self._recorder.add_to_timeline(record)
+
+    @abc.abstractmethod
+    def why_unsupported(self, need: str) -> str | None:
+        """Return why the cluster lacks a capability (`bench.core.capabilities`), or None if it has it."""
+
+    def supports(self, need: str) -> bool:
+        return self.why_unsupported(need) is None
+
+    def require(self, *needs: str) -> None:
+        """Raise UnsupportedError if the cluster lacks one of the capabilities."""
+        for reason in filter(None, map(self.why_unsupported, needs)):
+            raise UnsupportedError(reason)
+
+    # Time
+
+    @property
+    @abc.abstractmethod
+    def now_s(self) -> float:
+        """Seconds since the start of the run."""
+
+    @abc.abstractmethod
+    def pass_time(self, until_s: float) -> None:
+        """Let the cluster run until `until_s`."""
+
+    @abc.abstractmethod
+    def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
+        """Return the condition's first truthy value. Raises WaitTimeoutError with `what` and the last statuses."""
+
+    # Starting and stopping
+
+    def opened(self) -> AbstractContextManager[object]:
+        """Set up the cluster without starting any node, and stop everything when the block ends."""
+        return contextlib.nullcontext()
+
+    def start(self, node: str) -> None:
+        """Start the node, unless it is already running or a fault keeps it down."""
+        with self.node_faults.lock:
+            if self.node_faults.states[node].may_start and not self.has_process(node):
+                self._start(node, bootstrap=node in self.plan.members and node not in self._wiped)
+
+    def start_all(self) -> None:
+        """Start every node and wait until each has the configuration, which an early partition could withhold."""
+        for node in self.nodes:
+            self.start(node)
+        self._form_cluster()
+        what = "every node has the cluster configuration"
+        self.wait_until(lambda: all(map(self._is_configured, self.nodes)), what, UP_DEADLINE_S)
+
+    def _form_cluster(self) -> None:  # noqa: B027
+        """Wait until a system that needs initialisation is ready for faults. Raises WaitTimeoutError."""
+
+    def _is_configured(self, node: str) -> bool:
+        if not self.responds(node) or (status := self.status(node)) is None:
+            return False
+        return bool(status.members) or status.role == UNKNOWN_ROLE or node not in self.plan.members
+
+    def await_started(self) -> float:
+        """Wait for a case's nodes to start, and return the seconds by which to postpone its schedule.
+
+        In simulation, startup time is part of the schedule, so this returns 0. Raises WaitTimeoutError.
+        """
+        return 0.0
+
+    @abc.abstractmethod
+    def _start(self, node: str, *, bootstrap: bool) -> None:
+        """Start the node's process. With `bootstrap`, a node without data takes part in bootstrapping the cluster."""
+
+    @abc.abstractmethod
+    def stop_gracefully(self, node: str) -> None:
+        """Shut the node down gracefully and wait for it to exit."""
+
+    def is_removed(self, node: str) -> bool:
+        """Return whether the node may have left the cluster, in a system that lets such a node exit."""
+        return False
+
+    def may_be_down(self, node: str) -> bool:
+        """Return whether an exit of the node is no violation."""
+        return self.is_removed(node)
+
+    def check_all_running(self) -> None:
+        """Raise ViolationError if a node has exited unexpectedly. Call this after all faults are healed."""
+        for node in self.nodes:
+            if not self.is_running(node) and not self.may_be_down(node):
+                raise ViolationError("no_node_crashes", f"{node} exited unexpectedly", nodes=(node,))
+
+    def check_final_state(self) -> None:
+        """Run the checks that need a converged cluster. Raises ViolationError."""
+        self.check_all_running()
+
+    # Node status
+
+    @abc.abstractmethod
+    def status(self, node: str) -> NodeStatus | None:
+        """Return the node's status, or None if it does not respond."""
+
+    @abc.abstractmethod
+    def has_process(self, node: str) -> bool:
+        """Return whether the node has a process or is about to get one."""
+
+    @abc.abstractmethod
+    def is_running(self, node: str) -> bool:
+        """Return whether the node is neither down nor paused."""
+
+    @abc.abstractmethod
+    def address(self, node: str) -> str:
+        """Return the address that the node advertises to its peers."""
+
+    def responds(self, node: str) -> bool:
+        """Return whether the node responds. Raises DidNotStartError if it never will."""
+        return self.status(node) is not None
+
+    def statuses(self) -> dict[str, NodeStatus | None]:
+        return {node: self.status(node) for node in self.nodes}
+
+    def leader(self) -> NodeStatus | None:
+        return leader_among(self.statuses().values())
+
+    def resolve(self, name: str) -> str:
+        """Return the node that a name or role currently refers to. Raises NoSuchNodeError."""
+        if name in self.nodes:
+            return name
+        if name not in ROLES:
+            raise NoSuchNodeError(f"there is no node {name}; there are {', '.join(self.nodes)}, leader and follower")
+        if (reason := self.why_unsupported("leader")) is not None:
+            raise NoSuchNodeError(f"{reason}; or name one of {', '.join(self.nodes)}")
+        for status in [self.leader()] if name == "leader" else map(self.status, self.nodes):
+            if status is not None and status.role == ROLES[name]:
+                return status.name
+        raise NoSuchNodeError(no_node_has_role(name, self.nodes, self.blockers()))
+
+    def blockers(self) -> Blockers:
+        """Return the faults that may prevent an election."""
+        return Blockers(
+            paused=tuple(node for node, state in self.node_faults.states.items() if state.paused),
+            down=tuple(node for node in self.nodes if not self.has_process(node)),
+            cut=tuple(link for link, state in self.link_faults.states.items() if state.cut and CLIENT not in link),
+        )
+
+    def poll_statuses(self) -> None:
+        """Record the status of each node that leads or whose status has changed.
+
+        Does nothing if nodes do not report terms, because successive leaders would appear to conflict.
+        """
+        for status in filter(None, map(self._poll_status, self.nodes if self.supports("terms") else ())):
+            last = self._last_reported.get(status.node)
+            is_same = last and msgspec.structs.replace(last, at_s=status.at_s, since_s=status.since_s) == status
+            if status.role == "Leader" or not is_same:
+                self._last_reported[status.node] = status
+                self.record(status)
+
+    @abc.abstractmethod
+    def _poll_status(self, node: str) -> Status | None:
+        """Return the node's status as a record, or None if it does not respond."""
+
+    # Clients
+
+    @abc.abstractmethod
+    def call(self, client: int, node: str, request: Request) -> Operation:
+        """Send a request as `client` and wait for the outcome."""
+
+    def workers(self, generators: Iterable[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED) -> Workers:
+        """Create one background client per generator. Each runs until it is stopped or its generator ends.
+
+        Unless a response is final, the client moves to the next of `nodes`. Roles are resolved for each request.
+        """
+        workers = self._create_workers([(next(self.client_numbers), each) for each in generators], nodes, rate)
+        self.all_workers.append(workers)
+        return workers
+
+    @abc.abstractmethod
+    def _create_workers(self, clients: Sequence[tuple[int, OpGenerator]], nodes: Sequence[str], rate: Rate) -> Workers:
+        """Create the workers for these client numbers and generators."""
+
+    def check_clients(self) -> None:
+        """Re-raise the exception that ended a background client, if any did."""
+        for workers in self.all_workers:
+            workers.acknowledged()
+
+    @contextlib.contextmanager
+    def requesting(self, target: str, request: Request, until_s: float) -> Iterator[None]:
+        """Send a request now, and retry until it succeeds, the block ends, or `until_s` is near."""
+        generator = until_done(request, lambda: self.now_s + RETRY_RATE.pause_s < until_s)
+        workers = self.workers([generator], [target], RETRY_RATE)
+        workers.start(at_once=True)
+        try:
+            yield
+        finally:
+            workers.stop()
+
+    # The mechanisms of faults
+
+    def _enforce_all(self, previous: Mapping[str, NodeState]) -> None:
+        for node, state in previous.items():
+            self._enforce(node, state, self.node_faults.states[node])
+
+    @abc.abstractmethod
+    def _enforce(self, node: str, previous: NodeState, state: NodeState) -> None:
+        """Apply a change in the node's active faults."""
+
+    @abc.abstractmethod
+    def traffic(self, links: Collection[Link]) -> Mapping[Link, int]:
+        """Return for each link between nodes a counter that grows with each message sent, delivered or not."""
+
+    @abc.abstractmethod
+    def killed_during_fsync(self, node: str) -> AbstractContextManager[None]:
+        """Kill the node during its next fsync, leaving a torn write, and keep it down until the block ends."""
+
+    def halt(self, nodes: Collection[str], *, spare_helpers: bool = False) -> None:  # noqa: B027
+        """Freeze nodes that are about to be killed, so that they die at one instant although each kill takes time.
+
+        With `spare_helpers`, processes that were just forked run on until the kill, as they would after `kill -9 PID`.
+        """
+
+    def discard_unsynced(self, node: str) -> int:
+        """Discard the unsynced writes of a node that is down, and return their bytes. A simulated kill does so."""
+        return 0
+
+    def copy_disk(self, node: str) -> None:
+        """Keep a copy of the node's data, replacing any earlier one. Raises ValueError unless the node is down."""
+        if self.has_process(node):
+            raise ValueError(f"{node} is running and may be writing; kill it before copying its disk")
+        self._copy_disk(node)
+        self._copied.add(node)
+
+    def prepare_disk_loss(self, node: str, *, older: bool, without: str) -> Callable[[], None]:
+        """Return the function that carries out a `DiskLoss`. Raises ValueError for a missing copy or unknown files."""
+        if not older:
+            self._wiped.add(node)
+        elif node not in self._copied:
+            raise ValueError(f"there is no copy of the disk of {node}; kill {node} and copy its disk first")
+        return partial(self._restore_disk if older else self._wipe, node)
+
+    @abc.abstractmethod
+    def _copy_disk(self, node: str) -> None: ...
+
+    @abc.abstractmethod
+    def _restore_disk(self, node: str) -> None: ...
+
+    @abc.abstractmethod
+    def _wipe(self, node: str) -> None: ...
+
+    # Optional methods
+
+    def moved(self, node: str) -> AbstractContextManager[None]:
+        """Restart the node at a new address. The old one is unreachable until the block ends."""
+        raise UnsupportedError(self.why_unsupported("moves"))
+
+    def wrong_address(self, node: str) -> AbstractContextManager[str]:
+        """Yield an address that is unreachable until the block ends, and then leads to the node."""
+        raise UnsupportedError(self.why_unsupported("moves"))
+
+    def set_version(self, node: str, system: str | None = None) -> None:
+        raise UnsupportedError(self.why_unsupported("upgrades"))
+
+    def snapshots(self, node: str) -> int:
+        raise UnsupportedError(self.why_unsupported("snapshot_files"))
+
+    def damage_snapshot(self, node: str) -> None:
+        """Flip a bit in the newest snapshot of a node that is down."""
+        raise UnsupportedError(self.why_unsupported("snapshot_files"))
+
+    def monitor(self, speedup: int = 1) -> Monitor:
+        raise UnsupportedError(self.why_unsupported("prometheus"))
+
+    def client_address(self, node: str) -> Address:
+        raise UnsupportedError("simulated nodes have no ports")
+
+    def compacts_after(self) -> int | None:
+        """Return the number of writes between two compactions of the log, if it is known."""
+        return self.plan.settings.snapshot_threshold
+
+    def data_bytes(self, node: str) -> int:
+        """Return the size of the node's data folder."""
+        raise UnsupportedError("simulated nodes have no data folder")

@@ -1,0 +1,42 @@
+"""The optional capabilities of a cluster. Scenarios, faults and workloads name those that they need."""
+
+CAPABILITIES = {
+    "slow_disk": "a node's fsyncs are delayed",
+    "full_disk": "a node runs out of disk space",
+    "failed_fsync": "a single fsync fails",
+    "older_disk": "a node restarts with an older copy of its disk",
+    "lost_files": "a node restarts without some of its files",
+    "crash_during_fsync": "a node is killed during an fsync, leaving a partial write",
+    "power_loss": "a node loses power and its unsynced writes",
+    "memory_limit": "a node runs out of memory",
+    "clock_drift": "a node's clock runs fast or slow",
+    "clock_jump": "a node's wall clock jumps",
+    "message_faults": "single messages are lost, duplicated or reordered",
+    "bootstrap_faults": "faults begin while a new cluster is still forming",
+    "moves": "a node moves to another address",
+    "snapshot_files": "a node's snapshots are counted, and damaged",
+    "flaws": "a node has a seeded bug",
+    "upgrades": "a node restarts with another version",
+    "join": "a node joins",
+    "leave": "a node leaves",
+    "transfer": "the leader transfers leadership",
+    "snapshot": "a node takes a snapshot on request",
+    "batches": "several keys are written at once",
+    "deduplication": "a retried write takes effect once",
+    "prometheus": "Prometheus monitors the nodes",
+    "keys": "clients write and read keys",
+    "cas": "clients use compare-and-set",
+    "delete": "clients delete keys",
+    "leader": "a node reports the leader",
+    "terms": "a node reports its term",
+    "applied_index": "a node reports its applied index",
+    "traces": "a node traces its state transitions",
+    "snapshot_index": "a node reports its snapshot index",
+    "redirects": "a follower redirects clients to the leader",
+    "candidates": "a node reports that it is a candidate",
+    "lease": "a leader steps down before another can be elected",
+}
+"""`Cluster.why_unsupported` tests for one."""
+
+NEEDS_INTERCEPTOR = ("slow_disk", "failed_fsync", "crash_during_fsync", "power_loss")
+"""Capabilities for which a live node needs the syscall interceptor (`faults.syscalls`)."""

@@ -1,0 +1,79 @@
+"""The kinds of faults, one class each.
+
+A fault is data: schedules, the timeline and the control API store and send it as JSON. Its class also says which
+capability it needs, how it begins and ends, how it is put into words, and which assumption of the checks it removes.
+
+* `base`: `Fault`, and the `Assumption` that a fault can remove.
+* `nodes`: faults of processes, disks, clocks and addresses.
+* `links`: faults of the network.
+"""
+
+from bench.core.faults.base import Assumption, Fault, Target
+from bench.core.faults.links import Bandwidth, Cut, Delay, LinkFault, MessageFaults
+from bench.core.faults.nodes import (
+    ClockDrift,
+    ClockJump,
+    Crash,
+    DamagedSnapshot,
+    DiskLoss,
+    FailedFsync,
+    FullDisk,
+    JoinAtWrongAddress,
+    Move,
+    NodeFault,
+    NoMemory,
+    Pause,
+    PowerLoss,
+    Shutdown,
+    SlowDisk,
+    Stop,
+)
+
+AnyFault = (
+    Crash
+    | Shutdown
+    | PowerLoss
+    | DiskLoss
+    | DamagedSnapshot
+    | Pause
+    | SlowDisk
+    | FullDisk
+    | FailedFsync
+    | NoMemory
+    | ClockDrift
+    | ClockJump
+    | Move
+    | JoinAtWrongAddress
+    | Cut
+    | Delay
+    | Bandwidth
+    | MessageFaults
+)
+
+__all__ = [
+    "AnyFault",
+    "Assumption",
+    "Bandwidth",
+    "ClockDrift",
+    "ClockJump",
+    "Crash",
+    "Cut",
+    "DamagedSnapshot",
+    "Delay",
+    "DiskLoss",
+    "FailedFsync",
+    "Fault",
+    "FullDisk",
+    "JoinAtWrongAddress",
+    "LinkFault",
+    "MessageFaults",
+    "Move",
+    "NoMemory",
+    "NodeFault",
+    "Pause",
+    "PowerLoss",
+    "Shutdown",
+    "SlowDisk",
+    "Stop",
+    "Target",
+]

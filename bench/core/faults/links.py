@@ -1,0 +1,165 @@
+"""Faults of the network."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import TYPE_CHECKING, Annotated, ClassVar
+
+import msgspec
+
+from bench.core import phrases
+from bench.core.faults.base import Fault, Handle, Hits, Milliseconds, Name
+from faults import cuts
+from faults.errors import UserError
+from faults.links import CLIENT, Link, LinkState, Mode, client_links, peer_links
+
+if TYPE_CHECKING:
+    from bench.core.backend import Backend
+
+Probability = Annotated[float, msgspec.Meta(ge=0, le=1)]
+
+
+class LinkFault(Fault, frozen=True):
+    """A fault on directed links. Its hits are the messages that nodes sent over them, delivered or not."""
+
+    BEGAN: ClassVar[str]
+    """The start of the fault in the words of an explanation, followed by "to n2" or "with n3"."""
+
+    @property
+    def effect(self) -> LinkState:
+        """The fault's share in the state of each link. The effects of overlapping faults add up."""
+        raise NotImplementedError
+
+    def begin(self, backend: Backend, targets: Sequence[Link]) -> Handle:
+        effect = self.effect
+        backend.link_faults.add(targets, effect)
+        before = backend.traffic(targets)
+
+        def hits(links: Sequence[Link]) -> Hits:
+            sent = sum(count - before[link] for link, count in backend.traffic(links).items())
+            return Hits(sent, backend.traffic_unit)
+
+        return Handle(lambda links: backend.link_faults.remove(links, effect), hits)
+
+
+class _OnLinks(LinkFault, frozen=True, kw_only=True):
+    """A fault on the links from `sources` to `targets`, and back if `both_ways`. An empty side means all other nodes.
+
+    Any other set of links, including client links, goes into `links` instead. Raises UserError without any link.
+    """
+
+    sources: tuple[Name, ...] = ()
+    targets: tuple[Name, ...] = ()
+    both_ways: bool = True
+    links: tuple[Link, ...] = ()
+
+    NAMES: ClassVar[tuple[str, ...]] = ("sources", "targets")
+
+    def __post_init__(self) -> None:
+        if bool(self.links) == bool(self.sources or self.targets):
+            raise UserError(f"{type(self).__name__} needs sources or targets, or else links")
+        if set(self.sources) & set(self.targets):
+            raise UserError(f"{type(self).__name__} has a node on both sides")
+
+    def named(self) -> Iterator[str]:
+        yield from super().named()
+        yield from (name for link in self.links for name in link if name != CLIENT)
+
+    @property
+    def phrase(self) -> str:
+        near, far = (
+            ", ".join(map(phrases.describe_target, side)) or "all other nodes" for side in (self.sources, self.targets)
+        )
+        sides = f"between {near} and {far}" if self.both_ways else f"from {near} to {far}"
+        return f"links {phrases.links(self.links) or sides} are {self.state}"
+
+    def find_targets(self, nodes: Sequence[str], resolve: Callable[[str], str]) -> Sequence[Link]:
+        if self.links:
+            names = {CLIENT: CLIENT} | {name: resolve(name) for name in dict.fromkeys(self.named())}
+            return sorted({Link(names[source], names[target]) for source, target in self.links})
+        sources, targets = ({resolve(name) for name in side} for side in (self.sources, self.targets))
+        sources, targets = sources or set(nodes) - targets, targets or set(nodes) - sources
+        links = cuts.one_way(sources, targets - sources)
+        return sorted(links | {Link(target, source) for source, target in links} if self.both_ways else links)
+
+
+class Cut(_OnLinks, frozen=True, kw_only=True):
+    """Links that carry nothing. `mode` says what becomes of their traffic."""
+
+    mode: Mode = Mode.BLACKHOLE
+
+    BEGAN: ClassVar[str] = "lost the links"
+
+    @property
+    def state(self) -> str:
+        return f"cut ({self.mode})"
+
+    @property
+    def effect(self) -> LinkState:
+        return LinkState(cut=self.mode)
+
+
+class Delay(_OnLinks, frozen=True, kw_only=True):
+    """Extra latency, which varies by up to `jitter_ms` but never reorders messages."""
+
+    latency_ms: Milliseconds
+    jitter_ms: Milliseconds = 0
+
+    BEGAN: ClassVar[str] = "had slow links"
+
+    @property
+    def state(self) -> str:
+        return f"delayed by {self.latency_ms} ms{f' with {self.jitter_ms} ms jitter' if self.jitter_ms else ''}"
+
+    @property
+    def effect(self) -> LinkState:
+        return LinkState(latency_ms=self.latency_ms, jitter_ms=self.jitter_ms)
+
+    @property
+    def delay_s(self) -> float:
+        return (self.latency_ms + self.jitter_ms) / 1000
+
+
+class Bandwidth(_OnLinks, frozen=True, kw_only=True):
+    """A bandwidth limit."""
+
+    rate_kib_s: Annotated[int, msgspec.Meta(ge=1, le=1_048_576)]
+
+    BEGAN: ClassVar[str] = "had limited links"
+
+    @property
+    def state(self) -> str:
+        return f"limited to {self.rate_kib_s} KiB/s"
+
+    @property
+    def effect(self) -> LinkState:
+        return LinkState(rate_kib_s=self.rate_kib_s)
+
+
+class MessageFaults(LinkFault, frozen=True, kw_only=True):
+    """Random loss, duplication and reordering of messages on all links between nodes.
+
+    Client requests are duplicated too, and the duplicate may arrive after the client's next request.
+    """
+
+    loss: Probability = 0.0
+    duplication: Probability = 0.0
+    reordering: Probability = 0.0
+
+    NEEDS: ClassVar[tuple[str, ...]] = ("message_faults",)
+    BEGAN: ClassVar[str] = "had noisy links"
+
+    @property
+    def state(self) -> str:
+        return f"noisy ({self.loss:.0%} lost, {self.duplication:.0%} duplicated, {self.reordering:.0%} reordered)"
+
+    @property
+    def phrase(self) -> str:
+        return f"all links are {self.state}"
+
+    @property
+    def effect(self) -> LinkState:
+        return LinkState(loss=self.loss, duplication=self.duplication, reordering=self.reordering)
+
+    def find_targets(self, nodes: Sequence[str], resolve: Callable[[str], str]) -> Sequence[Link]:
+        return sorted((*client_links(nodes), *peer_links(nodes)))

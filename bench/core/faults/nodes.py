@@ -1,0 +1,358 @@
+"""Faults of a node's process, disk, clock and address."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from typing import TYPE_CHECKING, Annotated, ClassVar
+
+import msgspec
+
+from bench.core.faults.base import Assumption, Fault, Handle, Hits, Milliseconds, Name
+from bench.core.operations import Join
+from faults.errors import UserError
+from faults.nodes import DOWN, NodeState
+
+if TYPE_CHECKING:
+    from bench.core.backend import Backend
+
+CountHits = Callable[[], Hits]
+
+
+class NodeFault(Fault, frozen=True):
+    """A fault on nodes. Most subclasses need only `state` and `effect`; the others override `inject`."""
+
+    NAMES: ClassVar[tuple[str, ...]] = ("node",)
+    OUTLASTS_RESTART: ClassVar[bool] = False
+    """Whether the fault stays active when a scenario or command restarts the node."""
+
+    @property
+    def effect(self) -> NodeState:
+        """The fault's share in the node's state. The effects of overlapping faults add up."""
+        raise NotImplementedError
+
+    def inject(self, backend: Backend, node: str) -> AbstractContextManager[CountHits | None]:
+        """Disturb one node until the block ends. The block's value, if any, counts the fault's hits."""
+        return backend.node_faults.applied([node], self.effect)
+
+    def find_targets(self, nodes: Sequence[str], resolve: Callable[[str], str]) -> Sequence[str]:
+        return list(dict.fromkeys(map(resolve, self.named())))
+
+    def begin(self, backend: Backend, targets: Sequence[str]) -> Handle:
+        with ExitStack() as on_error:
+            blocks = {node: on_error.enter_context(ExitStack()) for node in targets}
+            counters = {node: blocks[node].enter_context(self.inject(backend, node)) for node in targets}
+            on_error.pop_all()
+
+        def end(nodes: Sequence[str]) -> None:
+            for node in nodes:
+                blocks[node].close()
+
+        def hits(nodes: Sequence[str]) -> Hits | None:
+            each = [count() for node in nodes if (count := counters[node])]
+            return Hits(sum(amount for amount, _ in each), each[0].unit) if each else None
+
+        return Handle(end, hits)
+
+
+class Stop(NodeFault, frozen=True):
+    """A fault that stops nodes, and starts them when it ends."""
+
+    @property
+    def effect(self) -> NodeState:
+        return DOWN
+
+
+class Crash(Stop, frozen=True):
+    """A kill with SIGKILL. In a schedule, a crash at time 0 delays the node's first start."""
+
+    node: Name
+    during_fsync: bool = False
+    """Whether to kill the node during its next fsync instead, if one happens while the fault is active.
+
+    Some of the write's entries survive, but not its term and vote. None of it was acknowledged, so a correct node
+    recovers.
+    """
+
+    @property
+    def needs(self) -> tuple[str, ...]:
+        return ("crash_during_fsync",) if self.during_fsync else ()
+
+    @property
+    def state(self) -> str:
+        return "killed during its next fsync" if self.during_fsync else "killed"
+
+    def inject(self, backend: Backend, node: str) -> AbstractContextManager[CountHits | None]:
+        return backend.killed_during_fsync(node) if self.during_fsync else super().inject(backend, node)
+
+
+class Shutdown(Stop, frozen=True):
+    """A graceful stop, in which a leader may transfer leadership. A paused node is killed instead."""
+
+    node: Name
+    upgrade: bool = False
+    """Whether the node restarts with the last version that the system's name lists."""
+
+    BLOCKS: ClassVar[bool] = True
+
+    @property
+    def needs(self) -> tuple[str, ...]:
+        return ("upgrades",) if self.upgrade else ()
+
+    @property
+    def state(self) -> str:
+        return "upgraded and shut down" if self.upgrade else "shut down"
+
+    def inject(self, backend: Backend, node: str) -> AbstractContextManager[CountHits | None]:
+        if self.upgrade:
+            backend.set_version(node)
+        if backend.is_running(node):
+            backend.stop_gracefully(node)
+        return super().inject(backend, node)
+
+
+class PowerLoss(Stop, frozen=True):
+    """A simultaneous kill of nodes that also discards their unsynced writes. Its hits are the lost bytes."""
+
+    nodes: Annotated[tuple[Name, ...], msgspec.Meta(min_length=1)]
+
+    NAMES: ClassVar[tuple[str, ...]] = ("nodes",)
+    NEEDS: ClassVar[tuple[str, ...]] = ("power_loss",)
+    REMOVES: ClassVar[Assumption] = Assumption.WORKING_RESOURCES
+
+    @property
+    def state(self) -> str:
+        return "without power"
+
+    def begin(self, backend: Backend, targets: Sequence[str]) -> Handle:
+        backend.halt(targets)
+        return super().begin(backend, targets)
+
+    @contextmanager
+    def inject(self, backend: Backend, node: str) -> Iterator[CountHits]:
+        with super().inject(backend, node):
+            lost_bytes = backend.discard_unsynced(node)
+            yield lambda: Hits(lost_bytes, "unsynced byte")
+
+
+class DiskLoss(Stop, frozen=True):
+    """A kill that loses synced data: all of it, unless `older` or `without` is set. Raises UserError for both."""
+
+    node: Name
+    older: bool = False
+    """Whether the node gets the data of the last `Cluster.copy_disk`."""
+    without: str = ""
+    """The only kind of files to lose: ``log`` or ``snapshots`` for the bundled node."""
+
+    REMOVES: ClassVar[Assumption] = Assumption.STABLE_STORAGE
+
+    def __post_init__(self) -> None:
+        if self.older and self.without:
+            raise UserError("older and without are mutually exclusive; choose one")
+
+    @property
+    def needs(self) -> tuple[str, ...]:
+        return ("older_disk",) if self.older else ("lost_files",) if self.without else ()
+
+    @property
+    def state(self) -> str:
+        if self.without:
+            return f"left without its {self.without}"
+        return f"left with {'an older copy of its' if self.older else 'an empty'} disk"
+
+    @contextmanager
+    def inject(self, backend: Backend, node: str) -> Iterator[None]:
+        lose_data = backend.prepare_disk_loss(node, older=self.older, without=self.without)
+        with super().inject(backend, node):
+            lose_data()
+            yield
+
+
+class DamagedSnapshot(Stop, frozen=True):
+    """A kill, and a flipped bit in the node's newest snapshot."""
+
+    node: Name
+
+    NEEDS: ClassVar[tuple[str, ...]] = ("snapshot_files",)
+    REMOVES: ClassVar[Assumption] = Assumption.WORKING_RESOURCES
+
+    @property
+    def state(self) -> str:
+        return "left with a damaged snapshot"
+
+    @contextmanager
+    def inject(self, backend: Backend, node: str) -> Iterator[None]:
+        with super().inject(backend, node):
+            backend.damage_snapshot(node)
+            yield
+
+
+class Pause(NodeFault, frozen=True):
+    """A freeze with SIGSTOP."""
+
+    node: Name
+
+    @property
+    def state(self) -> str:
+        return "paused"
+
+    @property
+    def effect(self) -> NodeState:
+        return NodeState(paused=True)
+
+
+class SlowDisk(NodeFault, frozen=True):
+    """Extra latency on every fsync."""
+
+    node: Name
+    latency_ms: Milliseconds
+
+    NEEDS: ClassVar[tuple[str, ...]] = ("slow_disk",)
+    OUTLASTS_RESTART: ClassVar[bool] = True
+
+    @property
+    def state(self) -> str:
+        return f"slowed by {self.latency_ms} ms per fsync"
+
+    @property
+    def effect(self) -> NodeState:
+        return NodeState(disk_latency_ms=self.latency_ms)
+
+    @property
+    def delay_s(self) -> float:
+        return self.latency_ms / 1000
+
+
+class FullDisk(NodeFault, frozen=True):
+    """A disk on which no file can grow. A node that exits is started when the fault ends."""
+
+    node: Name
+
+    NEEDS: ClassVar[tuple[str, ...]] = ("full_disk",)
+    REMOVES: ClassVar[Assumption] = Assumption.WORKING_RESOURCES
+
+    @property
+    def state(self) -> str:
+        return "out of disk space"
+
+    @property
+    def effect(self) -> NodeState:
+        return NodeState(disk_full=True)
+
+
+class FailedFsync(NodeFault, frozen=True):
+    """An error from the node's next fsync. A node that exits is started when the fault ends."""
+
+    node: Name
+
+    NEEDS: ClassVar[tuple[str, ...]] = ("failed_fsync",)
+    REMOVES: ClassVar[Assumption] = Assumption.WORKING_RESOURCES
+
+    @property
+    def state(self) -> str:
+        return "set to fail its next fsync"
+
+    @property
+    def effect(self) -> NodeState:
+        return NodeState(fsync_fails=True)
+
+
+class NoMemory(NodeFault, frozen=True):
+    """A failure of all further allocations. A node that exits is started when the fault ends."""
+
+    node: Name
+
+    NEEDS: ClassVar[tuple[str, ...]] = ("memory_limit",)
+    REMOVES: ClassVar[Assumption] = Assumption.WORKING_RESOURCES
+
+    @property
+    def state(self) -> str:
+        return "out of memory"
+
+    @property
+    def effect(self) -> NodeState:
+        return NodeState(memory_full=True)
+
+
+class ClockDrift(NodeFault, frozen=True):
+    """A clock that runs at `rate` times real time. At 0 it stops, as in a suspended machine."""
+
+    node: Name
+    rate: Annotated[float, msgspec.Meta(ge=0, le=100)]
+
+    NEEDS: ClassVar[tuple[str, ...]] = ("clock_drift",)
+    REMOVES: ClassVar[Assumption] = Assumption.BOUNDED_DRIFT
+    OUTLASTS_RESTART: ClassVar[bool] = True
+
+    @property
+    def state(self) -> str:
+        return f"on a clock that runs at {self.rate:g}x speed"
+
+    @property
+    def effect(self) -> NodeState:
+        return NodeState(clock_rate=self.rate)
+
+
+class ClockJump(NodeFault, frozen=True):
+    """A jump of the wall clock, and a jump back when the fault ends.
+
+    The kernel's timers do not jump (`faults.wall_clock`), which can stall a correct node meanwhile.
+    """
+
+    node: Name
+    offset_s: Annotated[int, msgspec.Meta(ge=-(10**9), le=10**9)]
+
+    NEEDS: ClassVar[tuple[str, ...]] = ("clock_jump",)
+    REMOVES: ClassVar[Assumption] = Assumption.STEADY_WALL_CLOCK
+    OUTLASTS_RESTART: ClassVar[bool] = True
+
+    @property
+    def state(self) -> str:
+        return f"on a wall clock that is off by {self.offset_s:+d} s"
+
+    @property
+    def effect(self) -> NodeState:
+        return NodeState(clock_offset_s=self.offset_s)
+
+
+class Move(NodeFault, frozen=True):
+    """A restart at a new address, followed by join requests for that address.
+
+    The old address is unreachable until the fault ends. Afterwards both addresses work, because some configurations
+    may still list the old one.
+    """
+
+    node: Name
+
+    NEEDS: ClassVar[tuple[str, ...]] = ("join", "moves")
+    OUTLASTS_RESTART: ClassVar[bool] = True
+
+    @property
+    def state(self) -> str:
+        return "moved to another address"
+
+    @contextmanager
+    def inject(self, backend: Backend, node: str) -> Iterator[None]:
+        with backend.moved(node), backend.requesting("leader", Join(node), backend.now_s + self.for_s):
+            yield
+
+
+class JoinAtWrongAddress(NodeFault, frozen=True):
+    """Join requests with an unreachable address. When the fault ends, that address leads to the node."""
+
+    node: Name
+
+    NEEDS: ClassVar[tuple[str, ...]] = ("join", "moves")
+    OUTLASTS_RESTART: ClassVar[bool] = True
+
+    @property
+    def state(self) -> str:
+        return "joined at a wrong address"
+
+    @contextmanager
+    def inject(self, backend: Backend, node: str) -> Iterator[None]:
+        with (
+            backend.wrong_address(node) as address,
+            backend.requesting("leader", Join(node, address), backend.now_s + self.for_s),
+        ):
+            yield

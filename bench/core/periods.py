@@ -1,0 +1,91 @@
+"""The periods of a run in which faults were active and nodes were down."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from bench.core import phrases
+from bench.core.evidence import Evidence
+from bench.core.faults import Fault, Stop, Target
+from bench.core.faults.base import Hits
+from bench.core.timeline import FaultBegan, FaultEnded, Record, ScenarioFailed, Started, Stopped
+from faults.links import Link
+
+DECIMALS = 6
+"""Times that are equal to this many decimals count as simultaneous, because node clocks have rounding errors."""
+
+
+class Period(NamedTuple):
+    """The time for which a fault disturbed one node or link. `until_s` is infinite if the fault never ended."""
+
+    since_s: float
+    until_s: float
+    target: Target
+    fault: Fault | None = None
+    """None for a node that was down, for whatever reason."""
+    hits: Hits | None = None
+    """The fault's hits on all the targets on which it ended at that moment."""
+
+    @property
+    def state(self) -> str:
+        return "down" if self.fault is None else self.fault.state
+
+
+def fault_periods(timeline: Iterable[Record]) -> list[Period]:
+    """Return a period for each target of each fault, in the order in which the faults began."""
+    periods: dict[tuple[int, Target], Period] = {}
+    for record in timeline:
+        if isinstance(record, FaultBegan):
+            for target in record.targets:
+                periods[record.number, target] = Period(record.at_s, math.inf, target, record.fault)
+        elif isinstance(record, FaultEnded):
+            for key in periods.keys() & {(record.number, target) for target in record.targets}:
+                periods[key] = periods[key]._replace(until_s=record.at_s, hits=record.hits)
+    return list(periods.values())
+
+
+def down_periods(evidence: Evidence) -> Iterator[Period]:
+    """Yield the periods from each end of a node's process to its next start."""
+    # A simulated node that exits by itself leaves only a trace record.
+    traced = [
+        Stopped(record["at_s"], node)
+        for node, trace in evidence.traces.items()
+        for record in trace
+        if record["event"] == "stop"
+    ]
+    recorded = [record for record in evidence.timeline if isinstance(record, Started | Stopped)]
+    down_s: dict[str, float] = {}
+    for record in sorted([*traced, *recorded], key=lambda record: round(record.at_s, DECIMALS)):
+        if isinstance(record, Stopped):
+            down_s.setdefault(record.node, record.at_s)
+        elif record.node in down_s:
+            yield Period(down_s.pop(record.node), record.at_s, record.node)
+    yield from (Period(since_s, math.inf, node) for node, since_s in down_s.items())
+
+
+def disturbances(evidence: Evidence) -> list[Period]:
+    """Return the periods in which a node or link was not healthy. Faults that stop a node count while it is down."""
+    faults = [period for period in fault_periods(evidence.timeline) if not isinstance(period.fault, Stop)]
+    return [*faults, *down_periods(evidence)]
+
+
+def active_faults(evidence: Evidence, since_s: float, until_s: float | None = None) -> list[str]:
+    """Return a line for each fault that was active at `since_s`, or from then to `until_s`.
+
+    An error in the scenario ends its faults. At the instant of the error they still count as active.
+    """
+    has_failed = any(failure.at_s == since_s for failure in evidence.records(ScenarioFailed))
+    groups: dict[tuple[float, str], list[Target]] = defaultdict(list)
+    for period in disturbances(evidence):
+        has_ended = period.until_s < since_s or (period.until_s == since_s and not has_failed)
+        if period.since_s <= (until_s or since_s) and not has_ended:
+            groups[period.since_s, period.state].append(period.target)
+    lines = []
+    for (began_s, state), targets in sorted(groups.items()):
+        links = [target for target in targets if isinstance(target, Link)]
+        subject = phrases.links(links) or phrases.listed(sorted(map(str, targets)))
+        lines.append(f"since {began_s:.4f} {subject} {'are' if targets[1:] else 'is'} {state}")
+    return lines

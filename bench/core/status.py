@@ -1,0 +1,128 @@
+"""The status that a node reports, and what the statuses of all nodes say about the cluster."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+
+from bench.core.phrases import in_term
+from bench.core.timeline import Status
+
+UNKNOWN_ROLE = "Unknown"
+"""Placeholder for a node that does not report its role."""
+
+
+@dataclass(frozen=True, repr=False)
+class NodeStatus:
+    """A node's self-reported state, fetched on a path that bypasses faults. Unreported fields keep their defaults."""
+
+    name: str
+    role: str = UNKNOWN_ROLE
+    """``Follower``, ``Candidate``, ``Leader``, a system-specific role, or `UNKNOWN_ROLE`."""
+    term: int = 0
+    """0 if unknown; term 0 never has a leader."""
+    leader: str | None = None
+    last_index: int = 0
+    commit_index: int = 0
+    applied_index: int = 0
+    log_digest: str = ""
+    """Hash chain over the applied entries. Correct nodes have the same digest at the same ``applied_index``."""
+    addresses: Mapping[str, str] = field(default_factory=dict)
+    learners: tuple[str, ...] = ()
+    snapshot_index: int = 0
+    """The last index in the newest snapshot, taken or installed; 0 if there is none."""
+    inferred: tuple[str, ...] = ()
+    """The fields that the adapter filled in without a report from the node. They are never shown."""
+
+    def __post_init__(self) -> None:
+        """Normalize the nulls and empty strings that a user's adapter may pass on."""
+        object.__setattr__(self, "role", self.role or UNKNOWN_ROLE)
+        object.__setattr__(self, "term", max(self.term or 0, 0))
+
+    @property
+    def members(self) -> tuple[str, ...]:
+        return tuple(self.addresses)
+
+    @property
+    def voters(self) -> tuple[str, ...]:
+        return tuple(node for node in self.addresses if node not in self.learners)
+
+    def __repr__(self) -> str:
+        return f"<{self.name}: {self}>"
+
+    def __str__(self) -> str:
+        if self.role == UNKNOWN_ROLE:
+            return "responding, role unknown"
+        led_by = "" if self.role == "Leader" or "leader" in self.inferred else f", led by {self.leader or 'nobody'}"
+        indices = f"committed {self.commit_index} and applied {self.applied_index} of {self.last_index}"
+        return f"{self.role}{in_term(self.term)}{led_by}{f', has {indices}' if self.last_index else ''}"
+
+
+def leader_among(statuses: Iterable[NodeStatus | None]) -> NodeStatus | None:
+    """Return the leader's status, or None if no node reports itself leader.
+
+    A partitioned leader may still report itself leader alongside its successor. The highest term wins, and any term
+    beats an unknown one. Ties go to the node that most nodes name as their leader.
+    """
+    responding = [status for status in statuses if status is not None]
+    leaders = [status for status in responding if status.role == "Leader"]
+    if len(leaders) < 2:
+        return leaders[0] if leaders else None
+    return max(leaders, key=lambda leader: (leader.term, sum(status.leader == leader.name for status in responding)))
+
+
+def have_converged(statuses: Mapping[str, NodeStatus | None]) -> bool:
+    """Return whether there is a leader, and all members in `statuses` follow it and have applied its whole log.
+
+    Equal commit indexes are not enough: after an election, an acknowledged write may lie beyond all of them.
+    """
+    leader = leader_among(statuses.values())
+    return leader is not None and leader.applied_index >= leader.last_index and lagging(statuses) == (leader.name,)
+
+
+def lagging(statuses: Mapping[str, NodeStatus | None]) -> tuple[str, ...]:
+    """Return the leader and the members whose view differs from its own. Without a leader, return all nodes."""
+    if (leader := leader_among(statuses.values())) is None:
+        return tuple(statuses)
+    views = {
+        name: s and (s.leader, s.last_index, s.commit_index, s.applied_index, s.log_digest)
+        for name, s in statuses.items()
+    }
+    members = [name for name in statuses if name in leader.members]
+    reference = views[leader.name if leader.name in members or not members else members[0]]
+    return (leader.name, *(name for name in members if reference is None or views[name] != reference))
+
+
+def divergence(statuses: Iterable[NodeStatus | None]) -> str:
+    """Explain in one sentence why the nodes have not converged."""
+    responding = [status for status in statuses if status is not None]
+    digests: dict[int, set[str]] = defaultdict(set)
+    for status in responding:
+        digests[status.applied_index].add(status.log_digest)
+    diverged_at = min((index for index, distinct in digests.items() if len(distinct) > 1), default=None)
+    if diverged_at is not None:
+        return f"different logs are applied up to index {diverged_at}"
+    leader = leader_among(responding)
+    if leader is None:
+        return "there is no leader after all faults were healed"
+    return f"a member is not at its configured address, or has not applied the whole log of leader {leader.name}"
+
+
+def members_of(statuses: Iterable[NodeStatus | None]) -> dict[str, str]:
+    """Map each member to ``voter`` or ``learner`` (non-voter).
+
+    Uses the leader's configuration or, without a leader, that of the node with the highest term and longest log.
+    """
+    configured = [status for status in statuses if status is not None and status.members]
+    if not configured:
+        return {}
+    newest = leader_among(configured) or max(configured, key=lambda status: (status.term, status.last_index))
+    return {node: "learner" if node in newest.learners else "voter" for node in newest.members}
+
+
+def to_record(node: str, status: NodeStatus, since_s: float, at_s: float, *, always_has_term: bool) -> Status:
+    """Return the timeline's record of a polled status. Term 0 counts as unknown, unless `always_has_term`."""
+    term = status.term if status.term or always_has_term else None
+    progress = status.applied_index, status.log_digest
+    return Status(at_s, node, since_s, status.role, term, *progress, status.voters, status.learners)

@@ -1,0 +1,560 @@
+"""The `Backend` of real processes: its nodes, links and Toxiproxy, from startup to cleanup."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import logging
+import os
+import random
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import replace
+from pathlib import Path
+from typing import TypeVar
+
+from bench.cluster import Cluster
+from bench.core.backend import UP_DEADLINE_S, Backend, Workers
+from bench.core.case import Plan
+from bench.core.errors import DidNotStartError, WaitTimeoutError
+from bench.core.operations import Join, Operation, Request, removals
+from bench.core.status import NodeStatus, members_of, to_record
+from bench.core.timeline import (
+    BenchFailed,
+    Bypassed,
+    FaultEnded,
+    NeedsOperator,
+    Record,
+    Remark,
+    Starved,
+    StateDigest,
+    Status,
+    UnsyncedDataLost,
+    VersionSet,
+)
+from bench.core.workload import OpGenerator, Rate
+from bench.live.bypasses import Bypasses
+from bench.live.capabilities import why_unsupported_here
+from bench.live.connections import Connections
+from bench.live.files import RunFiles
+from bench.live.log import ErrorScanner, log_warning, merged_log_handler
+from bench.live.message_counts import MessageCounts
+from bench.live.node import LiveNode
+from bench.live.ports import Ports
+from bench.live.starvation import StarvationMeter
+from bench.live.state_digests import StateDigests
+from bench.live.waiting import wait_until
+from bench.live.watchdog import Watchdog
+from bench.live.workers import LiveWorkers
+from bench.monitoring.prometheus import Prometheus, find_prometheus
+from bench.systems import BUILT_IN, find_system, is_same_system, versions_of
+from bench.systems.protocol import Connection, NodePlan, System
+from faults import sparse_files
+from faults.errors import UserError
+from faults.links import CLIENT, Address, Link, Route, peer_links
+from faults.network import ToxiproxyNetwork
+from faults.nodes import HEALTHY, NodeState
+from faults.processes import allow_open_files, pause_all, pause_all_but_helpers
+from faults.toxiproxy import ToxiproxyServer
+from faults.unpatched import direct_loopback, time
+
+T = TypeVar("T")
+
+CLIENT_BASE, RAFT_BASE, HTTP_BASE, LINK_BASE, API_BASE = 8500, 7001, 18500, 17000, 28474
+PROMETHEUS_BASE = 9090
+MAX_OPEN_FILES = 1 << 16
+"""High because each client has a connection to each node."""
+CLIENT_SHUTDOWN_S = 5.0
+"""Time to wait at shutdown for clients that a scenario left running."""
+
+
+class LiveBackend(Backend):
+    """Real processes of `system`. Files go to `recording`; `server` is the Toxiproxy binary."""
+
+    def __init__(self, plan: Plan, recording: RunFiles, *, system: System, server: Path) -> None:
+        super().__init__(plan, recording)
+        self.recording = recording
+        self.system = system
+        self.traffic_unit = system.traffic_unit
+        self.processes: dict[str, LiveNode] = {}
+        self.warnings: list[str] = []
+        """Problems of the bench itself to show to the user, such as a Toxiproxy restart."""
+        self.prometheus: Prometheus | None = None
+        self._is_formed = system.why_unsupported("bootstrap_faults") is None
+        """Whether faults may begin. A system that supports faults during its bootstrap needs no forming."""
+        self._has_been_ready = False
+        self._errors = ErrorScanner(system.log_patterns, self, suggests=plan.system != BUILT_IN)
+        self._need_operator: set[str] = set()
+        self._toxiproxy_binary = server
+        self._connections = Connections(self._connect)
+        self._last_scan: Future[frozenset[Link]] | None = None
+        self._digests = StateDigests(lambda node, index: self.system.digest(self.node_plan(node), index))
+        self._starvation = StarvationMeter(self._pids)
+
+    @contextlib.contextmanager
+    def opened(self) -> Iterator[None]:
+        self.system.prepare()
+        allow_open_files(MAX_OPEN_FILES)
+        with contextlib.ExitStack() as exits:
+            exits.enter_context(direct_loopback())
+            self.log = exits.enter_context(
+                contextlib.closing(merged_log_handler(self.recording.log, self.recording.zero_s))
+            )
+            self.log.addFilter(self._scan_log)
+            self._scanner = exits.enter_context(ThreadPoolExecutor(1, "bypasses"))
+            exits.callback(self._wait_for_scan)
+            ports = exits.enter_context(contextlib.closing(Ports()))
+            routes = self._lay_out(ports)
+            self.message_counts = MessageCounts(lambda node: self.processes[node].messages_sent(), routes)
+            self._bypasses = Bypasses(routes)
+            proxies = ToxiproxyServer(
+                self._toxiproxy_binary, ports.first_free(API_BASE), routes, self.recording.toxiproxy_log
+            )
+            self.network = ToxiproxyNetwork(
+                proxies, routes, self._on_toxiproxy_restart, self._down, both_ways=self.system.both_ways
+            )
+            self.link_faults = self.network.faults
+            exits.callback(self._stop_clients)
+            exits.callback(self._kill_all)
+            exits.callback(proxies.stop)
+            exits.callback(self._connections.close)
+            proxies.start()
+            self.network.sync_with_nodes()
+            exits.enter_context(
+                contextlib.closing(Watchdog(lambda: self._maintain(proxies), self._on_failure, self.recording.folder))
+            )
+            self._monitoring = exits.enter_context(contextlib.ExitStack())
+            yield
+
+    def _lay_out(self, ports: Ports) -> list[Route]:
+        """Assign ports and folders to the nodes, and return the routes of all links."""
+        nodes, client_port, peer_ports = self.nodes, self.system.client_port, self.system.peer_ports
+        bases = dict.fromkeys(peer_ports, RAFT_BASE) | {client_port: HTTP_BASE}
+        own = {node: {name: ports.first_free(base) for name, base in bases.items()} for node in nodes}
+        public = {node: ports.first_free(CLIENT_BASE) for node in nodes}
+        routes = [Route(Link(CLIENT, node), public[node], own[node][client_port]) for node in nodes]
+        dial: dict[str, dict[Address, Address]] = {node: {} for node in nodes}
+        for link, name in itertools.product(peer_links(nodes), peer_ports):
+            listen, upstream = ports.first_free(LINK_BASE), own[link.target][name]
+            routes.append(Route(link, listen, upstream, name if peer_ports[1:] else ""))
+            dial[link.source][upstream] = listen
+            if name == client_port:  # A follower may forward requests to the address that its leader advertises.
+                dial[link.source][public[link.target]] = listen
+        plans = {
+            node: NodePlan(
+                node,
+                http=own[node][client_port],
+                client=public[node],
+                raft=own[node][peer_ports[0]],
+                folder=self.recording.node_folder(node),
+                trace=self.recording.trace_file(node),
+                zero_s=self.recording.zero_s,
+                dial=dial[node],
+                ports=own[node],
+            )
+            for node in nodes
+        }
+        self.processes = {node: LiveNode(plan, self) for node, plan in plans.items()}
+        if len(versions := versions_of(self.plan.system)) > 1:
+            for node, version in zip(
+                nodes, versions if len(versions) == len(nodes) else versions[:1] * len(nodes), strict=True
+            ):
+                self.set_version(node, version)
+        return routes
+
+    # Observation
+
+    @property
+    def now_s(self) -> float:
+        return time.monotonic() - self.recording.zero_s
+
+    def why_unsupported(self, need: str) -> str | None:
+        reason = why_unsupported_here(need, self.plan.system)
+        return reason or self.system.why_unsupported(need)
+
+    def node_plan(self, node: str) -> NodePlan:
+        return self.processes[node].plan
+
+    @property
+    def node_plans(self) -> dict[str, NodePlan]:
+        return {name: node.plan for name, node in self.processes.items()}
+
+    def client_address(self, node: str) -> Address:
+        return self.node_plan(node).client
+
+    def address(self, node: str) -> str:
+        return str(self.node_plan(node).raft)
+
+    def compacts_after(self) -> int | None:
+        return self.system.compacts_after(self.plan)
+
+    def data_bytes(self, node: str) -> int:
+        total = 0
+        for folder, _, names in os.walk(self.node_plan(node).data):
+            for name in names:
+                with contextlib.suppress(FileNotFoundError):
+                    total += Path(folder, name).stat().st_size
+        return total
+
+    def snapshots(self, node: str) -> int:
+        return len(self.system.snapshot_files(self.node_plan(node)))
+
+    def has_process(self, node: str) -> bool:
+        return self.processes[node].pid is not None
+
+    def is_running(self, node: str) -> bool:
+        return self.processes[node].state == "running"
+
+    def _pids(self) -> dict[str, list[int]]:
+        return {name: node.pids() for name, node in self.processes.items()}
+
+    def _down(self) -> list[str]:
+        return [node for node in self.nodes if not self.has_process(node)]
+
+    def status(self, node: str) -> NodeStatus | None:
+        status = self.system.status(self.node_plan(node)) if self.is_running(node) else None
+        if status is not None:
+            self._open_links(node)
+        return status
+
+    def responds(self, node: str) -> bool:
+        if is_ready := self.processes[node].is_ready():
+            self._open_links(node)
+            self.processes[node].watch()
+        return is_ready
+
+    def _open_links(self, node: str) -> None:
+        """Open the links to a node that just responded, without waiting for the watchdog."""
+        if self.network.is_closed(node):
+            self.network.sync_with_nodes()
+
+    def poll_statuses(self) -> None:
+        """Record the nodes' statuses and, if the system reports them, their state digests."""
+        super().poll_statuses()
+        # A restarted node's first status is recorded even if it is unchanged: it starts the liveness deadline.
+        self._last_reported = {node: status for node, status in self._last_reported.items() if self.is_running(node)}
+        applied = {node: status.applied_index for node, status in self._last_reported.items()}
+        for node, index, digest in self._digests.collect(applied):
+            self.record(StateDigest(self.now_s, node, index, digest))
+
+    def _poll_status(self, node: str) -> Status | None:
+        since_s, status = self.now_s, self.status(node)
+        if status is None:
+            return None
+        # A node that traces its steps always reports its term, so its term 0 shows a lost term.
+        return to_record(node, status, since_s, self.now_s, always_has_term=self.supports("traces"))
+
+    # Bypasses
+
+    def scan_bypasses(self) -> frozenset[Link]:
+        """Scan all nodes, and return every link whose traffic has bypassed Toxiproxy so far."""
+        for bypass in self._bypasses.scan(self._pids()):
+            self.record(Bypassed(self.now_s, bypass.link, str(bypass)))
+            log_warning(self.log, f"{bypass.link} was bypassed: {bypass}")
+        return self.known_bypassed
+
+    @property
+    def known_bypassed(self) -> frozenset[Link]:
+        """The bypassed links as of the last scan. A scan runs whenever a link heals or a node stops."""
+        return self._bypasses.links
+
+    def record(self, record: Record) -> None:
+        super().record(record)
+        heals_link = isinstance(record, FaultEnded) and any(isinstance(target, Link) for target in record.targets)
+        if heals_link and any(map(self.has_process, self.nodes)):
+            # Scan in the background: the scenario may be measuring recovery time.
+            self._wait_for_scan()
+            self._last_scan = self._scanner.submit(self.scan_bypasses)
+
+    def _wait_for_scan(self) -> None:
+        """Wait for the background bypass scan and re-raise its error, such as a full disk."""
+        if self._last_scan is not None:
+            self._last_scan.result()
+
+    def stop_recording(self) -> None:
+        """End the run, although the cluster keeps running."""
+        self._wait_for_scan()
+        self.scan_bypasses()
+        self.recording.stop_recording()
+        log_warning(self.log, "the scenario has ended; its cluster keeps running")
+
+    # Monitoring
+
+    def monitor(self, speedup: int = 1) -> Prometheus:
+        """Start a Prometheus that scrapes the nodes.
+
+        Raises UserError if it is not installed or fails to start, and ValueError on a second call.
+        """
+        if self.prometheus is not None:
+            raise ValueError(f"Prometheus is already monitoring the nodes: {self.prometheus}")
+        ports = self._monitoring.enter_context(contextlib.closing(Ports()))
+        prometheus = Prometheus(
+            find_prometheus(),
+            ports.first_free(PROMETHEUS_BASE),
+            self.recording.prometheus_folder,
+            self.recording.prometheus_log,
+            get_targets=lambda: self.scrape_targets(self.statuses()),
+            on_exit=lambda why: self._warn(f"monitoring stopped: {why}"),
+            speedup=speedup,
+        )
+        self._monitoring.callback(prometheus.stop)
+        prometheus.start()
+        self.prometheus = prometheus
+        self.record(Remark(self.now_s, f"{prometheus} monitors the nodes, with rule durations divided by {speedup}"))
+        return prometheus
+
+    def scrape_targets(self, statuses: Mapping[str, NodeStatus | None]) -> dict[str, Address]:
+        """Return the metrics address of each member, including members that are down.
+
+        These are the nodes' real ports, so Prometheus sees both sides of a partition.
+        """
+        members = members_of(statuses.values()) or self.plan.members
+        return {node: self.node_plan(node).http for node in self.nodes if node in members}
+
+    def _maintain(self, proxies: ToxiproxyServer) -> Iterator[str]:
+        """Note exits and starved nodes, adjust links and clocks to running nodes, and yield Toxiproxy failures."""
+        for node in self.processes.values():
+            node.watch()
+        for name, since_s in self._starvation.poll(self.now_s):
+            self.record(Starved(self.now_s, name, since_s))
+        self.network.sync_with_nodes()
+        if proxies.is_suspended():
+            yield "links forwarded nothing: a signal suspended Toxiproxy; run this again"
+        if proxies.ran_out_of_files():
+            yield "Toxiproxy ran out of file descriptors, and links are dead; raise the limit with ulimit -n"
+
+    def _scan_log(self, record: logging.LogRecord) -> bool:
+        """Record errors in the nodes' log lines. As a logging filter, this lets every line pass."""
+        node, line = getattr(record, "node", ""), getattr(record, "printed", record.getMessage())
+        if node in self.nodes:
+            self._errors.scan(node, line)
+        if self._is_formed and node not in self._need_operator and self.system.log_patterns.asks_for_operator(line):
+            self._need_operator.add(node)
+            self.record(NeedsOperator(self.now_s, node, line[:300]))
+        return True
+
+    def _on_toxiproxy_restart(self, why: str) -> None:
+        self._on_failure(
+            f"Toxiproxy was restarted ({why}): every connection broke, and the leader may have stepped down"
+        )
+
+    def _on_failure(self, failure: str) -> None:
+        self.record(BenchFailed(self.now_s, failure))
+        self._warn(failure)
+
+    def _warn(self, warning: str) -> None:
+        log_warning(self.log, warning)
+        self.warnings.append(warning)  # Last, because other threads wait for it and then read the log.
+
+    # Clients
+
+    def call(self, client: int, node: str, request: Request) -> Operation:
+        self._connections.check_open()
+        node = self.resolve(node)
+        number = self.history.invoked(client, node, request, self.now_s)
+        response = self._connections.call(client, node, request)
+        if isinstance(request, Join) and self.is_removed(request.node) and not self.has_process(request.node):
+            self.processes[request.node].may_be_down = True
+        return self.history.completed(number, response, self.now_s)
+
+    def _create_workers(self, clients: Sequence[tuple[int, OpGenerator]], nodes: Sequence[str], rate: Rate) -> Workers:
+        rng = random.Random(f"{self.plan.seed}/workers/{len(self.all_workers)}")
+        return LiveWorkers(clients, nodes, self.call, rate=rate, rng=rng)
+
+    def _connect(self, node: str) -> Connection:
+        return self.system.connect(self.node_plan(node), self.node_plans, self.plan.settings.client_timeout_s)
+
+    def _stop_clients(self) -> None:
+        """Stop clients that a scenario left running. The nodes are down by now, so pending requests fail quickly."""
+        for workers in self.all_workers:
+            workers.stop()
+        until_s = time.monotonic() + CLIENT_SHUTDOWN_S
+        for workers in self.all_workers:
+            assert isinstance(workers, LiveWorkers)
+            workers.join(until_s - time.monotonic())
+
+    # Time
+
+    def pass_time(self, until_s: float) -> None:
+        time.sleep(max(0.0, until_s - self.now_s))
+        self._restart_late_exits()
+        self._reap(
+            name
+            for name, state in self.node_faults.states.items()
+            if state == HEALTHY and name not in self._need_operator
+        )
+
+    def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
+        def poll() -> T | None:
+            self._restart_late_exits()
+            return condition()
+
+        def describe_nodes() -> str:
+            nodes = self.processes.items()
+            return "".join(f"\n  {name}: {self.status(name) or node.describe_unresponsive()}" for name, node in nodes)
+
+        return wait_until(poll, what, timeout_s * self.plan.settings.patience, seen=describe_nodes)
+
+    # Starting and stopping
+
+    def start(self, node: str) -> None:
+        if not self.processes[node].killed_during_fsync:
+            super().start(node)
+
+    def _start(self, node: str, *, bootstrap: bool) -> None:
+        self._connections.check_open()
+        self.processes[node].start(bootstrap=bootstrap)
+
+    def await_started(self) -> float:
+        """Wait until all fault-free nodes respond, and return the seconds waited.
+
+        Some systems take half a minute to start. Without this wait, short faults would end during startup and clients
+        would use only the fastest node. Does not wait if links are cut, because an isolated node may not respond.
+        """
+        began_s = self.now_s
+        self._form_cluster()
+        healthy = [node for node in self.nodes if self.node_faults.states[node] == HEALTHY]
+        if not self.blockers().cut:
+            self.wait_until(lambda: all(map(self.responds, healthy)), "every node responds", UP_DEADLINE_S)
+            # An open port is not enough: a node that never reports a status has not started or has a faulty adapter.
+            if len(healthy) == len(self.nodes):
+                self.wait_until(lambda: all(self.statuses().values()), "every node reports its status", UP_DEADLINE_S)
+        self._on_ready()
+        return self.now_s - began_s
+
+    def start_all(self) -> None:
+        super().start_all()
+        self._on_ready()
+
+    def _on_ready(self) -> None:
+        """Protect the files of the first start, which many systems never sync: the kernel would long have done so."""
+        for node in () if self._has_been_ready else self.processes.values():
+            node.disk.assume_synced()
+            if incarnation := node.incarnation:
+                incarnation.printed()  # Reads the lines of the start, which a fault could otherwise overtake.
+        self._has_been_ready = True
+
+    def _form_cluster(self) -> None:
+        if self._is_formed:
+            return
+        why, reasons = "", self.system.form_cluster()
+
+        def is_formed() -> bool:
+            nonlocal why
+            responding = [self.responds(node) for node in self.nodes]
+            return all(responding) and not (why := next(reasons, ""))
+
+        try:
+            self._is_formed = self.wait_until(is_formed, "the cluster is ready", UP_DEADLINE_S)
+        except DidNotStartError:
+            raise
+        except WaitTimeoutError:
+            if silent := next((node for node in self.nodes if not self.responds(node)), None):
+                why = f"{silent} has not started: {self.system.why_not_ready(self.node_plan(silent))}"
+            problem = f"the cluster was not ready after {UP_DEADLINE_S * self.plan.settings.patience:g} s: {why}"
+            raise WaitTimeoutError(f"{problem}; see {self.recording.log}, or raise --patience") from None
+
+    def stop_gracefully(self, node: str) -> None:
+        with self.node_faults.lock:
+            self.processes[node].stop_gracefully()
+
+    def is_removed(self, node: str) -> bool:
+        history = () if self.plan.system == BUILT_IN else self.history
+        return any(name == node and self.now_s < until_s for name, _, until_s in removals(history))
+
+    def may_be_down(self, node: str) -> bool:
+        return self.processes[node].may_be_down or self.is_removed(node)
+
+    def check_all_running(self) -> None:
+        """Reap crashed nodes first, so that the violation has their exit status and last output."""
+        self._restart_late_exits()
+        self._reap(self.nodes)
+        super().check_all_running()
+
+    def _reap(self, nodes: Iterable[str]) -> None:
+        with self.node_faults.lock:
+            for node in nodes:
+                if self.processes[node].has_exited:
+                    self.processes[node].kill_or_reap()
+
+    def _restart_late_exits(self) -> None:
+        """Restart nodes that exited because of a disk or memory fault that has just ended."""
+        for name, node in self.processes.items():
+            if node.has_exited_late:
+                self.start(name)
+
+    def _kill_all(self) -> None:
+        with self.node_faults.lock:
+            try:
+                for node in self.processes.values():
+                    node.kill_or_reap(may_exit=node.faults.may_stop_node)
+            finally:
+                # An adapter that raises or hangs must not leave the other nodes running.
+                for incarnation in filter(None, [node.incarnation for node in self.processes.values()]):
+                    incarnation.process.kill()
+        for plan in self.node_plans.values():
+            sparse_files.punch_holes(plan.data)
+
+    # The mechanisms of faults
+
+    def _enforce(self, node: str, previous: NodeState, state: NodeState) -> None:
+        self.processes[node].enforce(previous, state)
+
+    def traffic(self, links: Collection[Link]) -> Mapping[Link, int]:
+        return self.message_counts.totals(links)
+
+    def killed_during_fsync(self, node: str) -> contextlib.AbstractContextManager[None]:
+        return self.node_faults.applied([node], NodeState(fsync_callbacks=(self.processes[node].kill_during_fsync,)))
+
+    def halt(self, nodes: Collection[str], *, spare_helpers: bool = False) -> None:
+        for node in nodes:
+            self.message_counts.read(node)
+        programs = [incarnation.process for node in nodes if (incarnation := self.processes[node].incarnation)]
+        (pause_all_but_helpers if spare_helpers else pause_all)(programs)
+
+    def discard_unsynced(self, node: str) -> int:
+        loss = self.processes[node].disk.lose_power()
+        lost_bytes = {str(path): size for path, size in loss.lost_bytes.items()}
+        self.record(UnsyncedDataLost(self.now_s, node, lost_bytes, tuple(map(str, loss.skipped))))
+        return sum(lost_bytes.values())
+
+    def set_version(self, node: str, system: str | None = None) -> None:
+        if system is None:
+            self.require("upgrades")
+        version = find_system(system or versions_of(self.plan.system)[-1])
+        if is_same_system(version.name, BUILT_IN) or not is_same_system(version.name, self.plan.system):
+            raise UserError(f"cannot switch to {version.name}: it is not another version of {self.plan.system}")
+        version.fetch(lambda _: None)
+        self.processes[node].plan = replace(self.node_plan(node), version=version)
+        self.record(VersionSet(self.now_s, node, version.name))
+
+    def damage_snapshot(self, node: str) -> None:
+        if not (files := self.system.snapshot_files(self.node_plan(node))):
+            raise ValueError(f"cannot damage a snapshot of {node}: it has none; let it take one first")
+        content = files[-1].read_bytes()
+        files[-1].write_bytes(content[:-1] + bytes([content[-1] ^ 1]))
+
+    def prepare_disk_loss(self, node: str, *, older: bool, without: str) -> Callable[[], None]:
+        if not without:
+            return super().prepare_disk_loss(node, older=older, without=without)
+        if without not in (kinds := self.system.data_files(self.node_plan(node))):
+            raise ValueError(f"{node} has no files called {without}; there are {', '.join(kinds)}")
+        return lambda: self.processes[node].disk.delete_files(self.system.data_files(self.node_plan(node))[without])
+
+    def _wipe(self, node: str) -> None:
+        self.processes[node].disk.wipe()
+
+    def _copy_disk(self, node: str) -> None:
+        self.processes[node].disk.back_up()
+
+    def _restore_disk(self, node: str) -> None:
+        self.processes[node].disk.restore()
+
+
+class LiveCluster(Cluster):
+    """A `Cluster` on a `LiveBackend`, whose arguments it takes."""
+
+    backend: LiveBackend
+
+    def __init__(self, plan: Plan, recording: RunFiles, *, system: System, server: Path) -> None:
+        super().__init__(LiveBackend(plan, recording, system=system, server=server))

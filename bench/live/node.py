@@ -1,0 +1,230 @@
+"""One live node through all its incarnations: its process, its disk, and the faults that act on them."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import signal
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+import psutil
+
+from bench.checkers.assumptions import AFTERMATH_S
+from bench.core.errors import DidNotStartError, ViolationError
+from bench.core.timeline import Exited, Killed, PortTaken, ShutDown, Started
+from bench.live import rlimits
+from bench.live.disks import Disk, apply_fsync_faults
+from bench.live.log import last_lines, log_warning
+from bench.live.ports import listening_program
+from bench.systems.protocol import NodePlan, RunningNode
+from faults import wall_clock
+from faults.links import Address
+from faults.nodes import HEALTHY, NodeState
+from faults.processes import STOP_DEADLINE_S
+
+if TYPE_CHECKING:
+    from bench.live.backend import LiveBackend
+
+MESSAGE_COUNT_ATTEMPTS = 5
+DAEMON_HINT = ": it exited with status 0, as a daemon does; run it in the foreground"
+CRASH_STATUSES = (-signal.SIGSEGV, -signal.SIGABRT, -signal.SIGBUS)
+
+
+class LiveNode:
+    """A node of a `LiveBackend`. Methods that start or stop it need the lock of the backend's `node_faults`."""
+
+    def __init__(self, plan: NodePlan, backend: LiveBackend) -> None:
+        self.name = plan.name
+        self.plan = plan
+        self.disk = Disk(plan.data, backend.recording.folder)
+        self.incarnation: RunningNode | None = None
+        """The latest process, until it is reaped."""
+        self.may_be_down = False
+        """Whether an exit is no violation until the next start: the node lacked a port, or exited while removed."""
+        self.killed_during_fsync = False
+        """If so, the node stays down until that fault ends."""
+        self._backend = backend
+        self._exited_s: float | None = None
+        self._may_exit_until_s = -math.inf
+        """The time until which a disk or memory fault that has ended can still make the node exit."""
+
+    # State
+
+    @property
+    def faults(self) -> NodeState:
+        return self._backend.node_faults.states[self.name]
+
+    @property
+    def pid(self) -> int | None:
+        incarnation = self.incarnation
+        return incarnation.process.pid if incarnation is not None and incarnation.process.alive else None
+
+    def pids(self) -> list[int]:
+        """Return all processes of the node."""
+        return incarnation.process.pids() if (incarnation := self.incarnation) else []
+
+    @property
+    def state(self) -> str:
+        """One of ``running``, ``paused`` and ``down``."""
+        incarnation = self.incarnation
+        if incarnation is None or not incarnation.process.alive:
+            return "down"
+        return "paused" if incarnation.process.paused else "running"
+
+    @property
+    def has_exited(self) -> bool:
+        """Whether the process has ended but is not reaped yet."""
+        return (incarnation := self.incarnation) is not None and not incarnation.process.alive
+
+    def watch(self) -> None:
+        """Note the time of an exit, and move the clocks of new processes. Call this periodically."""
+        if self.has_exited and self._exited_s is None:
+            self._exited_s = self._backend.now_s
+        if self.faults.clock_offset_s:
+            with self._backend.node_faults.lock:
+                self._set_clock()
+
+    def is_ready(self) -> bool:
+        """Return whether the node responds. Raises DidNotStartError if it has exited."""
+        if (incarnation := self.incarnation) and not incarnation.process.alive:
+            if incarnation.process.exit_code != 0 and not self.may_be_down:
+                self._check_ports()  # A node can take seconds to listen, and another program may have been faster.
+            why = DAEMON_HINT if incarnation.process.exit_code == 0 else ""
+            raise DidNotStartError(f"{self.name} did not start{why}; last output: {last_lines(incarnation.printed())}")
+        return self.state == "running" and self._backend.system.is_ready(self.plan)
+
+    def describe_unresponsive(self) -> str:
+        """Say why the node may not respond. A running node also dumps its stacks into its folder."""
+        if (incarnation := self.incarnation) is None or self.state != "running":
+            return f"{self.state}, no response"
+        incarnation.dump_stacks()
+        why, printed = self._backend.system.why_not_ready(self.plan), incarnation.printed()
+        return f"running, no response{why and f': {why}'}{printed and f'; last output: {last_lines(printed)}'}"
+
+    def messages_sent(self) -> Mapping[Address, int] | None:
+        """Return the node's message counts, or None if it is unresponsive. Retries in case the machine is busy."""
+        for _ in range(MESSAGE_COUNT_ATTEMPTS):
+            if self.state == "running" and (counts := self._backend.system.messages_sent(self.plan)) is not None:
+                return counts
+        return None
+
+    # Starting and stopping
+
+    def start(self, *, bootstrap: bool) -> None:
+        backend = self._backend
+        self.kill_or_reap()
+        self.may_be_down, self._exited_s, self._may_exit_until_s = False, None, -math.inf
+        self._check_ports()
+        backend.record(Started(backend.now_s, self.name))
+        self.incarnation = backend.system.start(
+            self.plan, backend.plan, peers=backend.node_plans, bootstrap=bootstrap, stream=backend.log
+        )
+        if interceptor := self.incarnation.process.interceptor:
+            interceptor.before_connect = backend.network.open_if_listening
+            apply_fsync_faults(interceptor, HEALTHY, self.faults)
+
+    def _check_ports(self) -> None:
+        """Record any program that took one of the node's ports while the node was down."""
+        for address in self.plan.ports.values():
+            if (program := listening_program(address)) is not None:
+                self._backend.record(PortTaken(self._backend.now_s, self.name, str(address), program))
+                self.may_be_down = True
+
+    def stop_gracefully(self) -> None:
+        backend, incarnation = self._backend, self.incarnation
+        assert incarnation is not None
+        self._before_exit()
+        grace_s = STOP_DEADLINE_S * backend.plan.settings.patience
+        forced = incarnation.process.stop(grace_s, lambda: backend.system.stop(self.plan))
+        if (code := incarnation.process.exit_code) in CRASH_STATUSES:
+            self.kill_or_reap(may_exit=self.faults.may_stop_node)
+        else:
+            self._after_exit(incarnation)
+            backend.record(ShutDown(backend.now_s, self.name, forced or code == -signal.SIGKILL))
+
+    def kill_or_reap(self, *, may_exit: bool = False) -> None:
+        """Kill the node, or record that it has exited. An exit that nothing explains violates `no_node_crashes`."""
+        backend, incarnation = self._backend, self.incarnation
+        if incarnation is None:
+            return
+        self._before_exit()
+        has_exited, may_exit = self.has_exited, may_exit or self.has_exited_late
+        incarnation.process.kill()
+        self._after_exit(incarnation)
+        code = incarnation.process.exit_code
+        if code == -signal.SIGKILL and not has_exited:
+            backend.record(Killed(backend.now_s, self.name))
+            return
+        at_s, printed = self._exited_s or backend.now_s, last_lines(incarnation.printed())
+        backend.record(Exited(at_s, self.name, code, printed))
+        if not (may_exit or backend.may_be_down(self.name) or self.disk.incomplete or code == -signal.SIGKILL):
+            message = f"{self.name} exited unexpectedly with status {code}"
+            log_warning(backend.log, f"{message}; last output: {printed}")
+            details = tuple(map(str.strip, f"last output: {printed}".splitlines()))
+            violation = ViolationError("no_node_crashes", message, at_s=at_s, nodes=(self.name,), details=details)
+            backend.violation = backend.violation or violation
+
+    @property
+    def has_exited_late(self) -> bool:
+        """Whether the node has exited so soon after a disk or memory fault that the fault explains it."""
+        return self.has_exited and (self._exited_s or self._backend.now_s) < self._may_exit_until_s
+
+    def _before_exit(self) -> None:
+        """Count the node's traffic and scan for bypasses, while its connections are open."""
+        self._backend.message_counts.end_incarnation(self.name)
+        self._backend.scan_bypasses()
+
+    def _after_exit(self, incarnation: RunningNode) -> None:
+        incarnation.drain_log()
+        self.disk.record_exit(incarnation.process.interceptor)
+        self._backend.network.sync_with_nodes()
+        self.incarnation = None
+
+    # Faults
+
+    def enforce(self, previous: NodeState, state: NodeState) -> None:
+        """Apply a change in the node's active faults."""
+        backend, incarnation = self._backend, self.incarnation
+        fsync_kill_ended = self.killed_during_fsync and (state.down or not state.fsync_callbacks)
+        may_exit_ended = previous.may_stop_node and not state.may_stop_node
+        if incarnation is not None:
+            apply_fsync_faults(incarnation.process.interceptor, previous, state)
+            if state.down or fsync_kill_ended or self.has_exited:
+                self.kill_or_reap(may_exit=previous.may_stop_node)
+            else:
+                # If the node crashes right now, the crash is detected when the fault ends.
+                self._change_process(incarnation, previous, state)
+        if may_exit_ended:
+            self._may_exit_until_s = backend.now_s + AFTERMATH_S * backend.plan.settings.patience
+        if fsync_kill_ended:
+            self.killed_during_fsync = False
+        if fsync_kill_ended or may_exit_ended or not previous.may_start:
+            backend.start(self.name)
+
+    def _change_process(self, incarnation: RunningNode, previous: NodeState, state: NodeState) -> None:
+        rlimits.change(self.pids(), previous, state)
+        if state.clock_offset_s != previous.clock_offset_s:
+            self._set_clock()
+        if previous.paused and not state.paused:
+            incarnation.process.resume()
+        elif state.paused and not previous.paused:
+            self._backend.message_counts.read(self.name)
+            try:
+                incarnation.process.pause()
+            except ProcessLookupError:
+                if incarnation.process.alive:
+                    raise
+
+    def _set_clock(self) -> None:
+        for pid in self.pids():
+            # The process may just have exited or called exec. `watch` tries again.
+            with contextlib.suppress(OSError, psutil.Error):
+                wall_clock.set_offset(psutil.Process(pid), self.faults.clock_offset_s)
+
+    def kill_during_fsync(self) -> None:
+        """Kill the node's processes from the interceptor's thread, unless another fault has just done so."""
+        if (incarnation := self.incarnation) and incarnation.process.alive:
+            self.killed_during_fsync = True
+            self._backend.record(Killed(self._backend.now_s, self.name, during_fsync=True))
+            incarnation.process.kill_processes()

@@ -1,0 +1,115 @@
+"""What every class of faults provides, and how the injector treats invalid faults."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from typing import get_args
+
+import msgspec
+import pytest
+
+from bench.core import faults
+from bench.core.case import plan
+from bench.core.errors import UnsupportedError
+from bench.core.faults import AnyFault, Fault
+from bench.core.periods import fault_periods
+from bench.simulated.backend import SimulatedCluster
+from faults.links import UP, Link
+from faults.nodes import HEALTHY
+
+EXAMPLES: list[AnyFault] = [
+    faults.Crash("n2"),
+    faults.Crash("n2", during_fsync=True),
+    faults.Shutdown("leader"),
+    faults.Shutdown("n2", upgrade=True),
+    faults.PowerLoss(("n1", "n2")),
+    faults.DiskLoss("follower"),
+    faults.DiskLoss("n2", without="log"),
+    faults.DamagedSnapshot("n2"),
+    faults.Pause("leader"),
+    faults.SlowDisk("n2", 30),
+    faults.FullDisk("n2"),
+    faults.FailedFsync("n2"),
+    faults.NoMemory("n2"),
+    faults.ClockDrift("n2", 1.05),
+    faults.ClockJump("n2", -60),
+    faults.Move("n2"),
+    faults.JoinAtWrongAddress("n2"),
+    faults.Cut(sources=("leader",)),
+    faults.Cut(links=(Link("n1", "n2"),)),
+    faults.Delay(targets=("n2",), latency_ms=40, jitter_ms=5),
+    faults.Bandwidth(sources=("n1",), rate_kib_s=16),
+    faults.MessageFaults(loss=0.2, duplication=0.1),
+]
+each_example = pytest.mark.parametrize("fault", EXAMPLES, ids=repr)
+
+
+def concrete_classes(base: type[Fault]) -> Iterator[type[Fault]]:
+    """Yield the bench's classes of faults that have no subclasses."""
+    subclasses = [each for each in base.__subclasses__() if each.__module__.startswith("bench.")]
+    for subclass in subclasses:
+        yield from concrete_classes(subclass)
+    if not subclasses:
+        yield base
+
+
+def test_every_class_is_in_the_union_and_has_an_example() -> None:
+    assert set(concrete_classes(Fault)) == set(get_args(AnyFault)) == set(map(type, EXAMPLES))
+
+
+@each_example
+def test_fault_survives_json(fault: AnyFault) -> None:
+    assert msgspec.json.decode(msgspec.json.encode(fault), type=AnyFault) == fault
+
+
+@each_example
+def test_phrase_names_the_targets_and_their_state(fault: AnyFault) -> None:
+    assert fault.state
+    assert all(words in fault.phrase for words in (*fault.named(), fault.state))
+
+
+@each_example
+def test_fault_begins_and_ends_in_the_simulator_or_is_refused(fault: AnyFault) -> None:
+    with SimulatedCluster(plan(3, seed=1)) as cluster:
+        backend = cluster.backend
+        cluster.wait_until_converged()
+        if not all(map(backend.supports, fault.needs)):
+            with pytest.raises(UnsupportedError):
+                cluster.begin(fault)
+            assert not fault_periods(cluster.timeline)
+            return
+        began_s = cluster.now_s
+        with cluster.run_clients(), cluster.inject(fault) as targets:
+            backend.pass_time(cluster.now_s + 0.5)
+            ended_s = cluster.now_s
+        assert targets
+        periods = [(it.fault, it.target, it.since_s, it.until_s) for it in fault_periods(cluster.timeline)]
+        assert periods == [(fault, target, began_s, ended_s) for target in targets]
+        assert (set(backend.node_faults.states.values()), set(cluster.network.state().values())) == ({HEALTHY}, {UP})
+        cluster.recover()
+
+
+def test_longest_delay_includes_the_jitter() -> None:
+    assert faults.Delay(sources=("n1",), latency_ms=40, jitter_ms=5).delay_s == 0.045
+    assert faults.Bandwidth(sources=("n1",), rate_kib_s=8).delay_s == 0
+
+
+@pytest.mark.parametrize(
+    ("fault", "message"),
+    [
+        (faults.SlowDisk("n1", -1), "invalid SlowDisk: .* >= 0 .*latency_ms"),
+        (faults.ClockDrift("n1", -1), "invalid ClockDrift: .* >= 0.* .*rate"),
+        (faults.ClockDrift("n1", math.nan), "invalid ClockDrift: .*rate"),
+        (faults.ClockJump("n1", 10**10), "invalid ClockJump: .*offset_s"),
+        (faults.MessageFaults(loss=1.5), "invalid MessageFaults: .* <= 1.* .*loss"),
+        (faults.Cut(links=(Link("n1", "z"),)), "there is no node z"),
+        (faults.Cut(links=(Link("n1", "n1"),)), "there is no link n1->n1"),
+    ],
+)
+def test_invalid_fault_is_rejected_and_not_recorded(fault: AnyFault, message: str) -> None:
+    """The timeline of a stored run could not be read back with such a fault in it."""
+    cluster = SimulatedCluster(plan(3, seed=1))
+    with pytest.raises(ValueError, match=message):
+        cluster.begin(fault)
+    assert cluster.timeline == []

@@ -1,0 +1,144 @@
+"""The nemesis, on a cluster whose clock does not start at zero."""
+
+from __future__ import annotations
+
+import pytest
+
+from bench.cluster import Cluster
+from bench.cluster.nemesis import Nemesis
+from bench.core.case import Case, Settings
+from bench.core.errors import ViolationError
+from bench.core.faults import Crash
+from bench.core.operations import AdminRequest, Join, Leave, TakeSnapshot, Transfer
+from bench.core.periods import fault_periods
+from bench.core.schedule import Admin, AnyAction, Clients, Schedule
+from bench.core.status import NodeStatus
+from bench.core.timeline import Converged, Killed, Record, select
+from bench.simulated.backend import SimulatedBackend
+from bench.workloads.key_value.requests import Get, WriteRequest
+
+THREE = ("n1", "n2", "n3")
+BEFORE_S = 3.0
+
+
+def run_faults(*faults: AnyAction, kind: type[SimulatedBackend] = SimulatedBackend) -> SimulatedBackend:
+    schedule = Schedule(nodes=THREE, members=THREE, length_s=3.0, faults=faults)
+    case = Case(schedule=schedule, settings=Settings(start_s=0.0), seed=3)
+    cluster = Cluster(backend := kind(case.plan))
+    with cluster.opened():
+        backend.pass_time(BEFORE_S)
+        Nemesis(cluster, case).play()
+    return backend
+
+
+def test_fault_times_are_relative_to_start_of_case() -> None:
+    crash, clients = Crash(at_s=1.0, for_s=0.5, node="n2"), Clients(at_s=0.5, for_s=1.5, number=1)
+    backend = run_faults(crash, clients)
+    (period,) = fault_periods(backend.timeline)
+    assert (period.fault, period.since_s, period.until_s) == (crash, BEFORE_S + 1.0, BEFORE_S + 1.5)
+    assert BEFORE_S + 0.5 < min(op.invoked_s for op in backend.history) < BEFORE_S + 1.0
+
+
+class SlowStart(SimulatedBackend):
+    """A cluster whose nodes take two seconds to start."""
+
+    def await_started(self) -> float:
+        self.pass_time(self.now_s + 2.0)
+        return 2.0
+
+
+def test_slow_startup_postpones_faults_and_clients() -> None:
+    backend = run_faults(Clients(at_s=0.0, for_s=1.0, number=3), Crash(at_s=1.0, for_s=0.5, node="n2"), kind=SlowStart)
+    (killed,) = [record.at_s for record in select(backend.timeline, Killed)]
+    invoked_s = min(op.invoked_s for op in backend.history)
+    assert killed == pytest.approx(BEFORE_S + 3.0)
+    assert invoked_s > BEFORE_S + 2.0
+
+
+def test_admin_request_is_retried_until_its_interval_ends() -> None:
+    snapshot = Admin(at_s=0.5, for_s=1.5, node="n2", request=TakeSnapshot())
+    backend = run_faults(Crash(at_s=0.0, for_s=3.0, node="n2"), snapshot)
+    invoked_s = [op.invoked_s - BEFORE_S for op in backend.history if op.request == TakeSnapshot()]
+    assert len(invoked_s) > 3
+    assert (invoked_s[0], invoked_s[-1] < 2.0) == (0.5, True)
+
+
+def test_clients_stop_when_their_interval_ends() -> None:
+    backend = run_faults(Clients(at_s=0.5, for_s=1.5, number=4))
+    writes = [
+        op for op in backend.history if isinstance(op.request, WriteRequest) and op.request.client_id != "last wishes"
+    ]
+    invoked_s = [op.invoked_s - BEFORE_S for op in writes]
+    assert 0.5 < min(invoked_s) < max(invoked_s) < 2.0
+
+
+def test_final_reads_are_served() -> None:
+    last = [op.request for op in run_faults().history if op.outcome == "ok"][-2:]
+    assert [request.freshness for request in last if isinstance(request, Get)] == ["linearizable", "lease"]
+
+
+class Starved(SimulatedBackend):
+    """A cluster in which every wait overruns by eight seconds after convergence."""
+
+    late_s = 0.0
+
+    def record(self, record: Record) -> None:
+        super().record(record)
+        if isinstance(record, Converged):
+            self.late_s = 8.0
+
+    def pass_time(self, until_s: float) -> None:
+        super().pass_time(until_s + self.late_s)
+
+
+def test_served_requests_extend_the_recovery_deadline() -> None:
+    backend = run_faults(Clients(at_s=0.5, for_s=1.5, number=1), kind=Starved)
+    assert backend.now_s > BEFORE_S + 40
+
+
+@pytest.mark.parametrize("what", [Leave("leader"), Leave("follower"), Join("follower"), Transfer("follower")])
+def test_roles_in_admin_requests_are_resolved(what: AdminRequest) -> None:
+    backend = run_faults(Admin(at_s=2.0, for_s=1.0, node="leader", request=what))
+    (request,) = {op.request for op in backend.history if isinstance(op.request, type(what))}
+    (named,) = {getattr(request, field) for field in ("node", "to") if hasattr(request, field)}
+    assert named in THREE
+
+
+def test_crash_at_time_zero_delays_first_start() -> None:
+    backend = run_faults(Crash(at_s=0.0, for_s=1.0, node="n1"))
+    starts_s = [record["at_s"] for record in backend.evidence().traces["n1"] if record["event"] == "start"]
+    assert len(starts_s) == 1
+    assert starts_s[0] > BEFORE_S + 1.0
+    assert not list(select(backend.timeline, Killed))
+
+
+class LateCrash(SimulatedBackend):
+    """A cluster in which a node exits just before the final check."""
+
+    def check_final_state(self) -> None:
+        self.world.nodes["n2"].ended("injected exit")
+        super().check_final_state()
+
+
+def test_unexpected_exit_is_a_violation() -> None:
+    with pytest.raises(ViolationError, match="no_node_crashes: n2 exited unexpectedly"):
+        run_faults(kind=LateCrash)
+
+
+class LostMajority(SimulatedBackend):
+    """A cluster in which two nodes exit during recovery."""
+
+    def pass_time(self, until_s: float) -> None:
+        super().pass_time(until_s)
+        for node in ("n2", "n3") if until_s >= BEFORE_S + 3.0 else ():
+            if self.has_process(node):
+                self.world.nodes[node].ended("injected exit")
+
+    def status(self, node: str) -> NodeStatus | None:
+        """Report no status once the majority is lost, so that the cluster never converges."""
+        return super().status(node) if self.has_process("n2") else None
+
+
+def test_crashed_majority_is_reported_as_crash_not_divergence() -> None:
+    with pytest.raises(ViolationError, match="no_node_crashes: n2 exited unexpectedly"):
+        run_faults(kind=LostMajority)
