@@ -4,7 +4,7 @@ A check reports UNKNOWN if the evidence is insufficient: no trace, no leader, or
 VALID covers only what was examined. INVALID cites the records that contradict each other.
 
 * `elections`: one leader at a time, prompt leadership transfer, no disruptive elections.
-* `traces`, `trace_rules`: every traced transition is legal in Raft.
+* `traces`, `trace_rules`, `trace_state`: every traced transition is legal in Raft.
 * `statuses`: the polled node statuses do not contradict each other.
 * `linearizability`: calls have a legal order under a model. Uses `models` and `order_search`.
 * `calls`, `edn`: a run's operations as such calls; the notation of Jepsen's histories.

@@ -1,6 +1,6 @@
 """A specification of Raft's transitions, as rules over trace records.
 
-`RULES` lists the rules for each event, and `UPDATES` the event's effect on the tracked state. The rules allow
+`RULES` lists the rules for each event, which read the state of `bench.checkers.trace_state`. The rules allow
 everything that the paper, the thesis and its 2015 correction allow, not only what the bundled node does. A rule
 returns why a record is illegal, or an empty string.
 
@@ -17,15 +17,20 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from bench.checkers.trace_state import (
+    CANDIDATE,
+    FOLLOWER,
+    LEADER,
+    PRE_CANDIDATE,
+    ClusterState,
+    NodeState,
+    configuration_after,
+)
 from bench.core.evidence import TraceRecord
 from bench.core.phrases import listed
 
-FOLLOWER, PRE_CANDIDATE, CANDIDATE, LEADER = "Follower", "PreCandidate", "Candidate", "Leader"
-START_AFTER_LOSS = "start anew"
-"""A synthetic event that replaces `start` after a loss of persisted state."""
 NEXT_ROLES: Mapping[str, frozenset[str]] = {
     FOLLOWER: frozenset((PRE_CANDIDATE, CANDIDATE)),
     PRE_CANDIDATE: frozenset((FOLLOWER, PRE_CANDIDATE, CANDIDATE)),
@@ -33,70 +38,6 @@ NEXT_ROLES: Mapping[str, frozenset[str]] = {
     LEADER: frozenset((FOLLOWER,)),
 }
 """Figure 4, plus the pre-candidate (thesis 9.6), which looks like a follower to other nodes."""
-
-
-@dataclass(frozen=True, slots=True)
-class Configuration:
-    """The members as of one entry of the log."""
-
-    index: int
-    voters: frozenset[str]
-    others: frozenset[str]
-
-    @property
-    def majority(self) -> int:
-        return len(self.voters) // 2 + 1
-
-
-@dataclass(slots=True)
-class NodeState:
-    """A node's state according to its trace so far."""
-
-    node: str
-    term: int = 0
-    voted_for: str | None = None
-    max_committed: int = 0
-    """The highest commit index of any incarnation. The node's disk must hold all entries up to it."""
-    candidate_term: int = 0
-    """The term in which it last became a candidate."""
-    leader_term: int = 0
-    """The term in which it last became leader."""
-    role: str = FOLLOWER
-    commit_index: int = 0
-    """This and the next three fields reset to 0 on restart."""
-    commit_term: int = 0
-    applied: int = 0
-    snapshot: int = 0
-    configuration: Configuration | None = None
-    """None until this incarnation traces a configuration."""
-
-    @property
-    def leads(self) -> bool:
-        return self.role == LEADER and self.leader_term == self.term
-
-
-@dataclass(slots=True)
-class ClusterState:
-    """The cluster's state according to all traces so far."""
-
-    last_s: Mapping[str, float] | None
-    """The time of each node's last record, for nodes whose traces are known to be complete up to it. None if records
-    are checked as they are written."""
-    digests: dict[int, tuple[str, str]] = field(default_factory=dict)
-    """Per index: the first node that applied the log up to there, and its digest."""
-    votes: dict[tuple[int, str], set[str]] = field(default_factory=dict)
-    """Voters by term and candidate."""
-    leaders: dict[int, str] = field(default_factory=dict)
-    leader_commits: dict[int, int] = field(default_factory=dict)
-    """The leader's highest commit index, by term."""
-    spans: dict[int, tuple[int, int]] = field(default_factory=dict)
-    """The lowest and highest commit index traced for entries of each term."""
-    configurations: dict[int, Configuration] = field(default_factory=dict)
-    """Committed configurations by index."""
-
-    def traced_after(self, node: str, after_s: float) -> bool:
-        """Return whether the node's trace continues past this time, and so is complete up to it."""
-        return self.last_s is None or after_s < self.last_s.get(node, -math.inf)
 
 
 def _names(nodes: Collection[str]) -> str:
@@ -374,20 +315,13 @@ def config_change_needs_commit_in_term(state: NodeState, record: TraceRecord, cl
 @rule("thesis 4.1, State Machine Safety", TWO_MAJORITIES)
 def configurations_agree(state: NodeState, record: TraceRecord, cluster: ClusterState) -> str:
     """All nodes have the same committed configuration at the same index."""
-    current = _configuration(state, record)
+    current = configuration_after(state, record)
     if current is None or current.index > record.get("commit_index", state.commit_index):
         return ""
     known = cluster.configurations.get(current.index, current)
     if current == known:
         return ""
     return f"entry {known.index} lists the voters {_names(current.voters)} here, but {_names(known.voters)} elsewhere"
-
-
-def _configuration(state: NodeState, record: TraceRecord) -> Configuration | None:
-    """Return the node's configuration after this record."""
-    if record["event"] != "membership":
-        return state.configuration
-    return Configuration(record["index"], frozenset(record["voters"]), frozenset(record["others"]))
 
 
 RULES: Mapping[str, tuple[Rule, ...]] = {
@@ -428,82 +362,3 @@ RULES: Mapping[str, tuple[Rule, ...]] = {
 }
 """Unlisted events are always legal. This includes `stop`, which is traced before the other records of its round."""
 BY_NAME: Mapping[str, Rule] = {rule.name: rule for rules in RULES.values() for rule in rules}
-
-
-# State updates
-
-
-def _on_start(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
-    """Load the persistent state and reset the volatile state (Figure 2)."""
-    state.term, state.voted_for, state.role = record["term"], record["voted_for"], FOLLOWER
-    state.commit_index = state.commit_term = state.applied = state.snapshot = 0
-    state.configuration = None
-    if state.voted_for is not None:
-        cluster.votes.setdefault((state.term, state.voted_for), set()).add(state.node)
-
-
-def _on_term(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
-    state.term, state.voted_for = record["term"], None
-
-
-def _on_vote(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
-    state.voted_for = record["candidate"]
-    cluster.votes.setdefault((state.term, record["candidate"]), set()).add(state.node)
-
-
-def _on_role(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
-    state.role = record["role"]
-    if state.role == CANDIDATE:
-        state.candidate_term = state.term
-    elif state.role == LEADER:
-        state.leader_term = state.term
-        cluster.leaders[state.term] = state.node
-        cluster.leader_commits[state.term] = state.commit_index
-
-
-def _on_commit(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
-    index, term = record["commit_index"], record["entry_term"]
-    state.commit_index, state.commit_term, state.max_committed = index, term, max(state.max_committed, index)
-    first, last = cluster.spans.get(term, (index, index))
-    cluster.spans[term] = min(first, index), max(last, index)
-    if state.leads:
-        cluster.leader_commits[state.term] = index
-    _record_configuration(state, cluster)
-
-
-def _on_applied(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
-    """An `applied` record before this incarnation's first `commit` gives the index of the restored snapshot."""
-    state.applied = record["index"]
-    cluster.digests.setdefault(state.applied, (state.node, record["digest"]))
-    if not state.commit_index:
-        state.commit_index = state.snapshot = record["index"]
-        state.max_committed = max(state.max_committed, state.commit_index)
-
-
-def _on_membership(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
-    state.configuration = _configuration(state, record)
-    _record_configuration(state, cluster)
-
-
-def _record_configuration(state: NodeState, cluster: ClusterState) -> None:
-    current = state.configuration
-    if current is not None and current.index <= state.commit_index:
-        cluster.configurations[current.index] = current
-
-
-def _on_snapshot(state: NodeState, record: TraceRecord, cluster: ClusterState) -> None:
-    state.snapshot = record["index"]
-
-
-UPDATES: Mapping[str, Callable[[NodeState, TraceRecord, ClusterState], None]] = {
-    "start": _on_start,
-    START_AFTER_LOSS: _on_start,
-    "term": _on_term,
-    "vote": _on_vote,
-    "role": _on_role,
-    "commit": _on_commit,
-    "applied": _on_applied,
-    "membership": _on_membership,
-    "snapshot_taken": _on_snapshot,
-    "snapshot_installed": _on_snapshot,
-}

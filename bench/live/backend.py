@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-import itertools
 import logging
-import os
 import random
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -18,14 +16,13 @@ from bench.core.backend import UP_DEADLINE_S, Backend, Workers
 from bench.core.case import Plan
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.operations import Join, Operation, Request, removals
-from bench.core.status import NodeStatus, members_of, to_record
+from bench.core.status import NodeStatus, to_record
 from bench.core.timeline import (
     BenchFailed,
     Bypassed,
     FaultEnded,
     NeedsOperator,
     Record,
-    Remark,
     Starved,
     StateDigest,
     Status,
@@ -37,8 +34,10 @@ from bench.live.bypasses import Bypasses
 from bench.live.capabilities import why_unsupported_here
 from bench.live.connections import Connections
 from bench.live.files import RunFiles
+from bench.live.layout import API_BASE, lay_out
 from bench.live.log import ErrorScanner, log_warning, merged_log_handler
 from bench.live.message_counts import MessageCounts
+from bench.live.monitoring import monitoring
 from bench.live.node import LiveNode
 from bench.live.ports import Ports
 from bench.live.starvation import StarvationMeter
@@ -46,12 +45,12 @@ from bench.live.state_digests import StateDigests
 from bench.live.waiting import wait_until
 from bench.live.watchdog import Watchdog
 from bench.live.workers import LiveWorkers
-from bench.monitoring.prometheus import Prometheus, find_prometheus
+from bench.monitoring.prometheus import Prometheus
 from bench.systems import BUILT_IN, find_system, is_same_system, versions_of
 from bench.systems.protocol import Connection, NodePlan, System
 from faults import sparse_files
 from faults.errors import UserError
-from faults.links import CLIENT, Address, Link, Route, peer_links
+from faults.links import Address, Link
 from faults.network import ToxiproxyNetwork
 from faults.nodes import HEALTHY, NodeState
 from faults.processes import allow_open_files, pause_all, pause_all_but_helpers
@@ -60,8 +59,6 @@ from faults.unpatched import direct_loopback, time
 
 T = TypeVar("T")
 
-CLIENT_BASE, RAFT_BASE, HTTP_BASE, LINK_BASE, API_BASE = 8500, 7001, 18500, 17000, 28474
-PROMETHEUS_BASE = 9090
 MAX_OPEN_FILES = 1 << 16
 """High because each client has a connection to each node."""
 CLIENT_SHUTDOWN_S = 5.0
@@ -104,7 +101,9 @@ class LiveBackend(Backend):
             self._scanner = exits.enter_context(ThreadPoolExecutor(1, "bypasses"))
             exits.callback(self._wait_for_scan)
             ports = exits.enter_context(contextlib.closing(Ports()))
-            routes = self._lay_out(ports)
+            plans, routes = lay_out(self.nodes, self.system, ports, self.recording)
+            self.processes = {node: LiveNode(plan, self) for node, plan in plans.items()}
+            self._set_first_versions()
             self.message_counts = MessageCounts(lambda node: self.processes[node].messages_sent(), routes)
             self._bypasses = Bypasses(routes)
             proxies = ToxiproxyServer(
@@ -126,41 +125,11 @@ class LiveBackend(Backend):
             self._monitoring = exits.enter_context(contextlib.ExitStack())
             yield
 
-    def _lay_out(self, ports: Ports) -> list[Route]:
-        """Assign ports and folders to the nodes, and return the routes of all links."""
-        nodes, client_port, peer_ports = self.nodes, self.system.client_port, self.system.peer_ports
-        bases = dict.fromkeys(peer_ports, RAFT_BASE) | {client_port: HTTP_BASE}
-        own = {node: {name: ports.first_free(base) for name, base in bases.items()} for node in nodes}
-        public = {node: ports.first_free(CLIENT_BASE) for node in nodes}
-        routes = [Route(Link(CLIENT, node), public[node], own[node][client_port]) for node in nodes]
-        dial: dict[str, dict[Address, Address]] = {node: {} for node in nodes}
-        for link, name in itertools.product(peer_links(nodes), peer_ports):
-            listen, upstream = ports.first_free(LINK_BASE), own[link.target][name]
-            routes.append(Route(link, listen, upstream, name if peer_ports[1:] else ""))
-            dial[link.source][upstream] = listen
-            if name == client_port:  # A follower may forward requests to the address that its leader advertises.
-                dial[link.source][public[link.target]] = listen
-        plans = {
-            node: NodePlan(
-                node,
-                http=own[node][client_port],
-                client=public[node],
-                raft=own[node][peer_ports[0]],
-                folder=self.recording.node_folder(node),
-                trace=self.recording.trace_file(node),
-                zero_s=self.recording.zero_s,
-                dial=dial[node],
-                ports=own[node],
-            )
-            for node in nodes
-        }
-        self.processes = {node: LiveNode(plan, self) for node, plan in plans.items()}
-        if len(versions := versions_of(self.plan.system)) > 1:
-            for node, version in zip(
-                nodes, versions if len(versions) == len(nodes) else versions[:1] * len(nodes), strict=True
-            ):
-                self.set_version(node, version)
-        return routes
+    def _set_first_versions(self) -> None:
+        """Assign a list with one version per node in order. With any other list, all nodes begin with the first."""
+        versions = versions_of(self.plan.system)
+        for position, node in enumerate(self.nodes if versions[1:] else ()):
+            self.set_version(node, versions[position if len(versions) == len(self.nodes) else 0])
 
     # Observation
 
@@ -189,12 +158,7 @@ class LiveBackend(Backend):
         return self.system.compacts_after(self.plan)
 
     def data_bytes(self, node: str) -> int:
-        total = 0
-        for folder, _, names in os.walk(self.node_plan(node).data):
-            for name in names:
-                with contextlib.suppress(FileNotFoundError):
-                    total += Path(folder, name).stat().st_size
-        return total
+        return self.processes[node].disk.size_bytes()
 
     def snapshots(self, node: str) -> int:
         return len(self.system.snapshot_files(self.node_plan(node)))
@@ -281,35 +245,11 @@ class LiveBackend(Backend):
     # Monitoring
 
     def monitor(self, speedup: int = 1) -> Prometheus:
-        """Start a Prometheus that scrapes the nodes.
-
-        Raises UserError if it is not installed or fails to start, and ValueError on a second call.
-        """
+        """Start a Prometheus that scrapes the nodes. Raises UserError if that fails, and ValueError on a second call."""
         if self.prometheus is not None:
             raise ValueError(f"Prometheus is already monitoring the nodes: {self.prometheus}")
-        ports = self._monitoring.enter_context(contextlib.closing(Ports()))
-        prometheus = Prometheus(
-            find_prometheus(),
-            ports.first_free(PROMETHEUS_BASE),
-            self.recording.prometheus_folder,
-            self.recording.prometheus_log,
-            get_targets=lambda: self.scrape_targets(self.statuses()),
-            on_exit=lambda why: self._warn(f"monitoring stopped: {why}"),
-            speedup=speedup,
-        )
-        self._monitoring.callback(prometheus.stop)
-        prometheus.start()
-        self.prometheus = prometheus
-        self.record(Remark(self.now_s, f"{prometheus} monitors the nodes, with rule durations divided by {speedup}"))
-        return prometheus
-
-    def scrape_targets(self, statuses: Mapping[str, NodeStatus | None]) -> dict[str, Address]:
-        """Return the metrics address of each member, including members that are down.
-
-        These are the nodes' real ports, so Prometheus sees both sides of a partition.
-        """
-        members = members_of(statuses.values()) or self.plan.members
-        return {node: self.node_plan(node).http for node in self.nodes if node in members}
+        self.prometheus = self._monitoring.enter_context(monitoring(self, speedup))
+        return self.prometheus
 
     def _maintain(self, proxies: ToxiproxyServer) -> Iterator[str]:
         """Note exits and starved nodes, adjust links and clocks to running nodes, and yield Toxiproxy failures."""
@@ -340,9 +280,9 @@ class LiveBackend(Backend):
 
     def _on_failure(self, failure: str) -> None:
         self.record(BenchFailed(self.now_s, failure))
-        self._warn(failure)
+        self.warn(failure)
 
-    def _warn(self, warning: str) -> None:
+    def warn(self, warning: str) -> None:
         log_warning(self.log, warning)
         self.warnings.append(warning)  # Last, because other threads wait for it and then read the log.
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import os
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -32,6 +34,15 @@ class Disk:
         self._synced = SyncTracker()
         self.incomplete = False
         """Whether files were deleted, in which case the node may refuse to start."""
+
+    def size_bytes(self) -> int:
+        """Return the size of the data. The node may be running."""
+        total = 0
+        for folder, _, names in os.walk(self._data):
+            for name in names:
+                with contextlib.suppress(FileNotFoundError):
+                    total += Path(folder, name).stat().st_size
+        return total
 
     def wipe(self) -> None:
         processes.wipe(self._data, self._root)

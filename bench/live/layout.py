@@ -1,0 +1,46 @@
+"""The assignment of ports and folders to the nodes and links of a live cluster."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Sequence
+
+from bench.live.files import RunFiles
+from bench.live.ports import Ports
+from bench.systems.protocol import NodePlan, System
+from faults.links import CLIENT, Address, Link, Route, peer_links
+
+CLIENT_BASE, RAFT_BASE, HTTP_BASE, LINK_BASE, API_BASE = 8500, 7001, 18500, 17000, 28474
+
+
+def lay_out(
+    nodes: Sequence[str], system: System, ports: Ports, files: RunFiles
+) -> tuple[dict[str, NodePlan], list[Route]]:
+    """Return the plan of each node, and the routes of all links."""
+    client_port, peer_ports = system.client_port, system.peer_ports
+    bases = dict.fromkeys(peer_ports, RAFT_BASE) | {client_port: HTTP_BASE}
+    own = {node: {name: ports.first_free(base) for name, base in bases.items()} for node in nodes}
+    public = {node: ports.first_free(CLIENT_BASE) for node in nodes}
+    routes = [Route(Link(CLIENT, node), public[node], own[node][client_port]) for node in nodes]
+    dial: dict[str, dict[Address, Address]] = {node: {} for node in nodes}
+    for link, name in itertools.product(peer_links(nodes), peer_ports):
+        listen, upstream = ports.first_free(LINK_BASE), own[link.target][name]
+        routes.append(Route(link, listen, upstream, name if peer_ports[1:] else ""))
+        dial[link.source][upstream] = listen
+        if name == client_port:  # A follower may forward requests to the address that its leader advertises.
+            dial[link.source][public[link.target]] = listen
+    plans = {
+        node: NodePlan(
+            node,
+            http=own[node][client_port],
+            client=public[node],
+            raft=own[node][peer_ports[0]],
+            folder=files.node_folder(node),
+            trace=files.trace_file(node),
+            zero_s=files.zero_s,
+            dial=dial[node],
+            ports=own[node],
+        )
+        for node in nodes
+    }
+    return plans, routes
