@@ -16,16 +16,13 @@ Effects on TCP
 
 Overlapping faults
 ------------------
-A fault injected by a `with` block ends with the block. A fault injected by a command lasts until the next command of
-the same kind. `heal` ends both. Overlapping faults combine: the strictest cut wins (refuse > blackhole > hold), the
+Overlapping faults end independently, and their effects combine: the strictest cut wins (refuse > blackhole > hold), the
 lowest limit wins, and latencies add up. Replacing a hold with a stricter cut discards the held bytes. A node stays
 stopped until every fault that stops it has ended.
 
 Modules
 -------
-* Model: `links`, `cuts`, `nodes`, `active`, `keep_on_failure`.
-* Network: `network`, `toxics`, `toxiproxy`, `batched_http`, `listening`, `sockets`.
-* Processes: `processes`, `keeper`, `shared_memory`, `supervisor`, `lifeline`, `signals`, `wall_clock`.
-* Syscalls and disks: `syscalls`, `syscall_probe`, `seccomp`, `syscall_files`, `power_loss`, `sparse_files`.
-* Support: `install`, `go_build`, `errors`, `private_api`, `unpatched`.
+* The model, which the simulator shares: `links`, `cuts`, `nodes`, `active`, `keep_on_failure`.
+* The mechanisms, a package each: `network`, `processes`, `syscalls`, `disk`.
+* Support: `install`, `errors`, `unpatched`.
 """

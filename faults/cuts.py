@@ -1,6 +1,6 @@
 """Partition shapes: pure functions from node names to the directed links to cut.
 
-`faults.network` decides what happens to the traffic.
+`faults.network.proxies` decides what happens to the traffic.
 """
 
 from __future__ import annotations

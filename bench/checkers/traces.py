@@ -12,8 +12,8 @@ from operator import itemgetter
 from typing import NamedTuple
 
 from bench.checkers.assumptions import assumes
-from bench.checkers.trace_rules import LEADER, RULES, NodeState, Rule
-from bench.checkers.trace_state import START_AFTER_LOSS, UPDATES, ClusterState
+from bench.checkers.trace_rules import RULES, Rule
+from bench.checkers.trace_state import LEADER, START_AFTER_LOSS, UPDATES, ClusterState, NodeState
 from bench.core.events import phrase, raw
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.faults import Assumption, ClockDrift

@@ -16,9 +16,9 @@ from bench.commands.output import console
 from bench.monitoring.prometheus import find_prometheus
 from bench.runs.manifest import code_digest
 from bench.systems import NAMES, find_system, versions_of
-from faults import syscall_probe, wall_clock
 from faults.errors import UserError
-from faults.install import VARIABLE, configured_server, describe_sources
+from faults.install.download import VARIABLE, configured_server, describe_sources
+from faults.processes import syscall_probe, wall_clock
 
 
 @click.command("doctor", epilog=f"Example: {PROGRAM} doctor --system mydb.toml")

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import click
 
 from faults.errors import UserCodeError, UserError, describe_os_error, printable
-from faults.signals import interrupting, preserving_interrupt
+from faults.processes.signals import interrupting, preserving_interrupt
 
 SIGNAL_EXIT_BASE = 128
 """Added to the signal number for the exit status, as shells do. Status 1 would mean INVALID."""

@@ -29,7 +29,7 @@ from bench.search.cases import SearchSpace
 from bench.search.explore import Search
 from bench.systems import BUILT_IN
 from faults.errors import UserError
-from faults.signals import preserving_interrupt
+from faults.processes.signals import preserving_interrupt
 
 SAMPLE_SEEDS = 100
 PIPED_PROGRESS_EVERY_S = 30.0

@@ -25,7 +25,7 @@ from bench.report import terminal
 from bench.runs import store
 from bench.runs.runner import Run, run_scenario
 from bench.scenarios import Scenario
-from faults.signals import handled
+from faults.processes.signals import handled
 
 SUGGESTED_COMMANDS = ("status", "logs", "down")
 

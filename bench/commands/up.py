@@ -48,7 +48,7 @@ from bench.runs.manifest import Manifest, RunKind
 from bench.systems import BUILT_IN, command_system_name, find_system
 from bench.workloads import default_workload
 from faults.errors import UserError
-from faults.processes import redirect_output
+from faults.processes.managed import redirect_output
 
 OUTPUT_CLOSED = "ended because its output was closed"
 FIRST_WRITE_KEY = "bench-first"

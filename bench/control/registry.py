@@ -21,7 +21,7 @@ import platformdirs
 
 from bench import PROGRAM
 from faults.errors import UserError
-from faults.go_build import user_folder
+from faults.install.go_build import user_folder
 
 STATE_DIR_VARIABLE = "BENCH_STATE_DIR"
 LOCK_TIMEOUT_S = 0.5

@@ -34,4 +34,4 @@ def _hides(spec: object) -> Path | None:
     if (origin := getattr(spec, "origin", None)) is None:
         return None
     file = Path(origin)
-    return None if file.stem == "__init__" and (file.parents[1] / "faults/toxiproxy.py").exists() else file
+    return None if file.stem == "__init__" and (file.parents[1] / "faults/network/toxiproxy.py").exists() else file

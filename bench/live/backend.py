@@ -48,13 +48,13 @@ from bench.live.workers import LiveWorkers
 from bench.monitoring.prometheus import Prometheus
 from bench.systems import BUILT_IN, find_system, is_same_system, versions_of
 from bench.systems.protocol import Connection, NodePlan, System
-from faults import sparse_files
+from faults.disk import sparse_files
 from faults.errors import UserError
 from faults.links import Address, Link
-from faults.network import ToxiproxyNetwork
+from faults.network.proxies import ToxiproxyNetwork
+from faults.network.toxiproxy import ToxiproxyServer
 from faults.nodes import HEALTHY, NodeState
-from faults.processes import allow_open_files, pause_all, pause_all_but_helpers
-from faults.toxiproxy import ToxiproxyServer
+from faults.processes.managed import allow_open_files, pause_all, pause_all_but_helpers
 from faults.unpatched import direct_loopback, time
 
 T = TypeVar("T")
@@ -245,7 +245,7 @@ class LiveBackend(Backend):
     # Monitoring
 
     def monitor(self, speedup: int = 1) -> Prometheus:
-        """Start a Prometheus that scrapes the nodes. Raises UserError if that fails, and ValueError on a second call."""
+        """Start a Prometheus that scrapes the nodes. Raises UserError, or ValueError on a second call."""
         if self.prometheus is not None:
             raise ValueError(f"Prometheus is already monitoring the nodes: {self.prometheus}")
         self.prometheus = self._monitoring.enter_context(monitoring(self, speedup))

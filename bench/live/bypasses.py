@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from bench.live.ports import HOST
 from faults.links import CLIENT, Address, Link, Route
-from faults.sockets import tcp_ports
+from faults.network.sockets import tcp_ports
 
 
 class Bypass(NamedTuple):

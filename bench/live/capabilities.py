@@ -6,8 +6,8 @@ from bench.core.capabilities import CAPABILITIES, NEEDS_INTERCEPTOR
 from bench.live import rlimits
 from bench.monitoring.prometheus import find_prometheus
 from bench.systems import find_system, versions_of
-from faults import syscall_probe, wall_clock
 from faults.errors import UserError
+from faults.processes import syscall_probe, wall_clock
 
 UNSUPPORTED = {
     "clock_drift": "all processes of a machine have one monotonic clock",

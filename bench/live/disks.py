@@ -7,10 +7,10 @@ import os
 from collections.abc import Iterable
 from pathlib import Path
 
-from faults import processes
+from faults.disk.power_loss import DataLoss, SyncTracker
 from faults.nodes import NodeState
-from faults.power_loss import DataLoss, SyncTracker
-from faults.syscalls import SyscallInterceptor
+from faults.processes import managed
+from faults.syscalls.interceptor import SyscallInterceptor
 
 
 def apply_fsync_faults(interceptor: SyscallInterceptor | None, previous: NodeState, state: NodeState) -> None:
@@ -45,16 +45,16 @@ class Disk:
         return total
 
     def wipe(self) -> None:
-        processes.wipe(self._data, self._root)
+        managed.wipe(self._data, self._root)
         self._synced, self.incomplete = SyncTracker(), False
 
     def back_up(self) -> None:
         """Back up the data, replacing any earlier copy."""
-        processes.copy(self._data, self._copy, self._root)
+        managed.copy(self._data, self._copy, self._root)
 
     def restore(self) -> None:
         """Replace the data with the last copy."""
-        processes.copy(self._copy, self._data, self._root)
+        managed.copy(self._copy, self._data, self._root)
         self._synced, self.incomplete = SyncTracker(), False
         self.assume_synced()
 

@@ -18,10 +18,10 @@ from bench.live.disks import Disk, apply_fsync_faults
 from bench.live.log import last_lines, log_warning
 from bench.live.ports import listening_program
 from bench.systems.protocol import NodePlan, RunningNode
-from faults import wall_clock
 from faults.links import Address
 from faults.nodes import HEALTHY, NodeState
-from faults.processes import STOP_DEADLINE_S
+from faults.processes import wall_clock
+from faults.processes.managed import STOP_DEADLINE_S
 
 if TYPE_CHECKING:
     from bench.live.backend import LiveBackend

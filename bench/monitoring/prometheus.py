@@ -13,10 +13,10 @@ from typing import NamedTuple
 import requests
 
 from bench.monitoring import files
-from faults import processes
 from faults.errors import UserError
 from faults.links import Address
-from faults.processes import ManagedProcess, launch_program
+from faults.processes import managed
+from faults.processes.managed import ManagedProcess, launch_program
 from faults.unpatched import new_session, time
 
 BINARY_VARIABLE = "PROMETHEUS"
@@ -119,7 +119,7 @@ class Prometheus:
             self._refresher.join()
         if self._process is not None:
             self._process.kill()
-        processes.wipe(self._folder, self._folder.parent)
+        managed.wipe(self._folder, self._folder.parent)
 
     def _is_ready(self) -> bool:
         try:

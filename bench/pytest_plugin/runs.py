@@ -34,7 +34,7 @@ from bench.systems import BUILT_IN, find_system, forkserver, is_shipped
 from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from faults.errors import UserError, require_known
-from faults.syscall_probe import why_unavailable
+from faults.processes.syscall_probe import why_unavailable
 from faults.unpatched import existing_folder
 
 

@@ -11,7 +11,7 @@ from bench.core.errors import ViolationError
 from bench.core.verdict import Finding, Verdict, Visibility
 from bench.runs import checking
 from bench.simulated.backend import SimulatedCluster
-from faults.signals import preserving_interrupt
+from faults.processes.signals import preserving_interrupt
 
 
 def play(cluster: SimulatedCluster, case: Case, visibility: Visibility) -> Finding | None:

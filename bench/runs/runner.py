@@ -38,8 +38,8 @@ from bench.systems import BUILT_IN, find_system
 from bench.user_code.tracebacks import error_details, headline, line_of, user_traceback
 from bench.workloads import default_workload, needs_of
 from faults.errors import DISK_FULL_ERRNOS, UserError
-from faults.install import find_server
-from faults.signals import preserving_interrupt
+from faults.install.download import find_server
+from faults.processes.signals import preserving_interrupt
 
 START_STOP_LIMIT_S = 120.0
 """The time limit for starting a cluster, and again for stopping it."""

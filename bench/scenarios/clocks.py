@@ -65,7 +65,7 @@ def clock_jumps(cluster: Cluster) -> None:
     with verified_writes(cluster) as load:
         for hours in (1, -1):
             write_more(cluster, load)
-            # Progress is not required meanwhile, because the kernel's timers do not jump (`faults.wall_clock`).
+            # Progress is not required meanwhile, because the kernel's timers do not jump (see `ClockJump`).
             with cluster.clock_offset(cluster.wait_for_leader(), hours=hours), suppress(WaitTimeoutError):
                 write_more(cluster, load, 100)
         write_more(cluster, load)

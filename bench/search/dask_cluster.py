@@ -15,7 +15,7 @@ from bench.runs.manifest import code_digest
 from bench.search.pool import Workers
 from bench.search.worlds import World
 from faults.errors import UserError
-from faults.signals import handled
+from faults.processes.signals import handled
 
 T = TypeVar("T")
 

@@ -24,9 +24,9 @@ from bench.search.reductions import LIVE_PASSES
 from bench.search.shrink import ShrinkProgress, shrink
 from bench.search.trial import Trial, fails_with_most_seeds, run_trial
 from bench.systems.forkserver import preload
-from faults.lifeline import die_with_parent
-from faults.processes import launch
-from faults.signals import interrupting
+from faults.processes.lifeline import die_with_parent
+from faults.processes.managed import launch
+from faults.processes.signals import interrupting
 
 GC_THRESHOLD = 100_000
 """Allocations between garbage collections; Python's default is 700."""

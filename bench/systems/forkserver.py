@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from faults import processes
+from faults.processes import managed
 
 PRELOADED = ["bench.systems.module", "node.__main__"]
 """Given as strings, so that only the forkserver imports them."""
@@ -10,4 +10,4 @@ PRELOADED = ["bench.systems.module", "node.__main__"]
 
 def preload() -> None:
     """Start the forkserver. Calling this early hides its startup time of about 0.3 s."""
-    processes.preload(PRELOADED)
+    managed.preload(PRELOADED)

@@ -19,10 +19,10 @@ from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan, System
 from bench.systems.sessions import HttpConnection, ThreadLocalSession
 from bench.workloads.key_value.requests import Put
-from faults import syscall_probe
 from faults.errors import UserError
 from faults.links import Address
-from faults.syscalls import SyscallInterceptor
+from faults.processes import syscall_probe
+from faults.syscalls.interceptor import SyscallInterceptor
 
 MODULE = "node"
 STATUS_TIMEOUT_S = 1.0

@@ -24,9 +24,9 @@ from typing import Any
 import multiprocessing_logging
 
 from bench.systems.log_format import RunFormatter
-from faults.private_api import replace, written_for
-from faults.processes import CONTEXT, SPAWN_LOCK, ManagedProcess, launch, redirect_output
-from faults.syscalls import SyscallInterceptor
+from faults.processes.managed import CONTEXT, SPAWN_LOCK, ManagedProcess, launch, redirect_output
+from faults.processes.private_api import replace, written_for
+from faults.syscalls.interceptor import SyscallInterceptor
 
 DRAIN_TIMEOUT_S = 2.0
 

@@ -19,9 +19,9 @@ from pathlib import Path
 from bench.systems.log_files import LogFiles
 from bench.systems.protocol import NodePlan
 from faults.links import Address
-from faults.processes import ManagedProcess, launch_program
-from faults.sockets import SentBytesCounter
-from faults.syscalls import SyscallInterceptor
+from faults.network.sockets import SentBytesCounter
+from faults.processes.managed import ManagedProcess, launch_program
+from faults.syscalls.interceptor import SyscallInterceptor
 from faults.unpatched import time
 
 POLL_S = 0.05

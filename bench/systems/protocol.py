@@ -17,10 +17,10 @@ from bench.checkers.logs import LogPatterns
 from bench.core.case import Plan
 from bench.core.operations import Request, Response
 from bench.core.status import NodeStatus
-from faults import processes
-from faults.go_build import Progress
+from faults.install.go_build import Progress
 from faults.links import Address
-from faults.processes import ManagedProcess
+from faults.processes import managed
+from faults.processes.managed import ManagedProcess
 
 
 @dataclass(frozen=True)
@@ -116,7 +116,7 @@ class System(abc.ABC):
 
     def prepare(self) -> None:
         """Start the forkserver. Call this before starting any other process."""
-        processes.preload([])
+        managed.preload([])
 
     @abc.abstractmethod
     def start(

@@ -10,9 +10,9 @@ from selenium.webdriver import Chrome
 
 from bench.live.ports import Ports
 from bench.monitoring.prometheus import find_prometheus
-from faults import syscall_probe
 from faults.errors import UserError
-from faults.install import find_server
+from faults.install.download import find_server
+from faults.processes import syscall_probe
 from tests.integration.browser import started, tab_of
 from tests.integration.shell import Shell
 

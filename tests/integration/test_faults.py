@@ -26,8 +26,8 @@ from bench.core.faults import Bandwidth, Cut, Delay
 from bench.core.timeline import FaultBegan, FaultEnded, Record
 from bench.live.ports import Ports
 from faults.links import Address, Link, LinkState, Mode, Route
-from faults.network import ToxiproxyNetwork
-from faults.toxiproxy import ToxiproxyError, ToxiproxyServer
+from faults.network.proxies import ToxiproxyNetwork
+from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer
 from tests.marks import long_except
 
 LINK = Link("a", "b")

@@ -30,11 +30,11 @@ from bench.systems.protocol import NodePlan
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.generators import distinct_writes
 from bench.workloads.key_value.requests import Freshness, Get, Put
-from faults import syscall_probe
 from faults.errors import UserError
 from faults.links import CLIENT, UP, Address, Link, peer_links
-from faults.processes import launch
-from faults.toxiproxy import ToxiproxyError
+from faults.network.toxiproxy import ToxiproxyError
+from faults.processes import syscall_probe
+from faults.processes.managed import launch
 from tests.integration.live import unopened
 
 

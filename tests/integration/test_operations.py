@@ -14,8 +14,8 @@ from bench.core.case import plan
 from bench.core.faults import ClockJump, Shutdown
 from bench.runs.runner import run_scenario
 from bench.scenarios import Scenario
-from faults import wall_clock
 from faults.errors import UserError
+from faults.processes import wall_clock
 from tests.integration.live import unopened
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")

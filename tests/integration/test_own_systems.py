@@ -165,7 +165,7 @@ def test_files_and_actions_of_a_description(tmp_path: Path, toxiproxy: Path) -> 
     with unopened(planned, tmp_path / "runs", toxiproxy) as found, found:
         n1, n2 = (found.backend.node_plan(node).data for node in found.nodes)
         assert [(data / "initialised").exists() for data in (n1, n2)] == [True, False]
-        found.power_loss(["n2"])
+        found.power_off(["n2"])
         found.restart("n2")
         assert found.wait_for_leader() == "n2"
         assert requests.get(f"http://{found.client_address('n2')}/members", timeout=10).text == "n1\nn2"
@@ -379,7 +379,7 @@ def test_files_of_the_first_start_survive_a_power_loss_of_a_bare_command(here: P
         data = found.backend.node_plan("n1").data
         (data / "later").write_text("1\n")
         found.backend.await_started()
-        found.power_loss(["n1"])
+        found.power_off(["n1"])
         assert [(data / name).read_text() for name in ("id", "sub/id", "later")] == ["1\n", "1\n", ""]
 
 

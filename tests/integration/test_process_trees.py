@@ -20,10 +20,10 @@ from bench.live import rlimits
 from bench.live.bypasses import Bypasses
 from bench.live.waiting import wait_until
 from bench.systems import command_system_name
-from faults import supervisor
 from faults.links import Address, Link, Route
 from faults.nodes import HEALTHY, NodeState
-from faults.processes import ManagedProcess, launch_program, run_program
+from faults.processes import supervisor
+from faults.processes.managed import ManagedProcess, launch_program, run_program
 from tests.docs import ROOT
 from tests.integration.live import find_by_env, has_exited, unopened
 
@@ -219,7 +219,7 @@ def test_halt_stops_the_young_processes_of_all_nodes(workdir: Path, toxiproxy: P
 def test_a_launch_does_not_run_the_main_script_again(workdir: Path) -> None:
     script = workdir / "script.py"
     script.write_text(
-        "from faults.processes import launch\nprint('once', flush=True)\nlaunch(int, (), name='n').join()"
+        "from faults.processes.managed import launch\nprint('once', flush=True)\nlaunch(int, (), name='n').join()"
     )
     done = subprocess.run([sys.executable, script], env={"PYTHONPATH": str(ROOT)}, capture_output=True, check=True)
     assert (done.stdout, done.stderr) == (b"once\n", b"")

@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from bench.live.waiting import wait_until
-from faults.processes import ManagedProcess, launch_program
-from faults.shared_memory import FOLDER, IPC_RMID, SEGMENTS
+from faults.processes.managed import ManagedProcess, launch_program
+from faults.processes.shared_memory import FOLDER, IPC_RMID, SEGMENTS
 from tests.docs import ROOT
 
 LIBC = ctypes.CDLL(None)
@@ -35,7 +35,7 @@ CREATES = {
 BENCH = """
 import sys, time
 from pathlib import Path
-from faults.processes import launch_program
+from faults.processes.managed import launch_program
 node = launch_program(sys.argv[2:], env={}, output=Path(sys.argv[1]), name="node")
 time.sleep(1000)
 """

@@ -20,10 +20,10 @@ import pytest
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until
 from faults.links import Address, Link, LinkState, Mode, Route
-from faults.network import ToxiproxyNetwork
-from faults.processes import ManagedProcess, launch_program
-from faults.syscalls import SyscallInterceptor
-from faults.toxiproxy import ToxiproxyServer
+from faults.network.proxies import ToxiproxyNetwork
+from faults.network.toxiproxy import ToxiproxyServer
+from faults.processes.managed import ManagedProcess, launch_program
+from faults.syscalls.interceptor import SyscallInterceptor
 from tests.integration.live import count_resources, has_exited
 
 pytestmark = pytest.mark.usefixtures("interceptor")

@@ -296,7 +296,7 @@ class ClockDrift(NodeFault, frozen=True):
 class ClockJump(NodeFault, frozen=True):
     """A jump of the wall clock, and a jump back when the fault ends.
 
-    The kernel's timers do not jump (`faults.wall_clock`), which can stall a correct node meanwhile.
+    The kernel's timers do not jump (`faults.processes.wall_clock`), which can stall a correct node meanwhile.
     """
 
     node: Name

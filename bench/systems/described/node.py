@@ -26,10 +26,10 @@ from bench.systems.described.templates import fill, fill_command, fill_table
 from bench.systems.program import ProgramProcess
 from bench.systems.protocol import NodePlan
 from bench.systems.sessions import ThreadLocalSession
-from faults import supervisor
 from faults.errors import UserError
 from faults.links import Address
-from faults.processes import run_program
+from faults.processes import supervisor
+from faults.processes.managed import run_program
 
 QUERY_TIMEOUT_S = 1.0
 ADDRESS = re.compile(r"[\w.-]+:\d+")

@@ -33,9 +33,9 @@ from bench.systems.http_request import as_bytes
 from bench.systems.protocol import Connection, NodePlan, System
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.errors import UserError, require_known
-from faults.go_build import Progress, UnavailableError
+from faults.install.go_build import Progress, UnavailableError
 from faults.links import Address
-from faults.syscall_probe import why_unavailable
+from faults.processes.syscall_probe import why_unavailable
 from faults.unpatched import time
 
 ACTION_TIMEOUT_S = 20.0

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 import pytest
 from toxiproxy.exceptions import NotFound
 
-from faults.batched_http import NO_RESPONSE, Requests
 from faults.links import Address
+from faults.network.batched_http import NO_RESPONSE, Requests
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}"
 GONE = b"HTTP/1.1 204 No Content\r\n\r\n"

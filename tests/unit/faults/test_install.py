@@ -18,8 +18,8 @@ import pytest
 
 from bench.live.waiting import wait_until
 from faults.errors import UserError
-from faults.go_build import Stage
-from faults.install import CHUNK_BYTES, VERSION, Locations, Step, describe_sources, find_server
+from faults.install.download import CHUNK_BYTES, VERSION, Locations, Step, describe_sources, find_server
+from faults.install.go_build import Stage
 
 ASSET = f"toxiproxy-server-{platform.system().lower()}-"
 
@@ -184,7 +184,7 @@ def test_go_timeout_is_reported_as_timeout(
 ) -> None:
     folder, url = release
     publish(folder, b"x", hashlib.sha256(b"x").hexdigest())
-    monkeypatch.setattr("faults.go_build.TIMEOUT_S", 0.5)
+    monkeypatch.setattr("faults.install.go_build.TIMEOUT_S", 0.5)
     executable(bin_dir / "go", "#!/bin/sh\nexec /bin/sleep 1000\n")
     steps: list[Step] = []
     find_server(steps.append, Locations(tmp_path / "cache", url))

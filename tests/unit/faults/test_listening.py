@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 
 from faults.links import Address
-from faults.listening import DiscardServer, is_listening
+from faults.network.listening import DiscardServer, is_listening
 
 
 def test_bound_port_is_not_listening() -> None:

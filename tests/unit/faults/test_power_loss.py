@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from faults import power_loss, processes
-from faults.power_loss import DataLoss, SyncTracker
+from faults.disk import power_loss
+from faults.disk.power_loss import DataLoss, SyncTracker
+from faults.processes import managed
 
 
 def append(path: Path, content: bytes) -> None:
@@ -136,5 +137,5 @@ def test_read_only_folder_loses_power_and_is_wiped(tmp_path: Path) -> None:
     append(sealed / "log", b"one")
     sealed.chmod(0o555)
     assert SyncTracker().discard_unsynced(sealed.parent).lost_bytes == {sealed / "log": 3}
-    processes.wipe(sealed.parent, tmp_path)
+    managed.wipe(sealed.parent, tmp_path)
     assert not sealed.parent.exists()

@@ -10,20 +10,20 @@ from types import SimpleNamespace
 import pytest
 from toxiproxy.api import APIConsumer
 
-from faults.lifeline import release_forkserver
 from faults.links import Address
-from faults.private_api import replace
-from faults.toxiproxy import ToxiproxyError, ToxiproxyServer
+from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer
+from faults.processes.lifeline import release_forkserver
+from faults.processes.private_api import replace
 
 
 def test_forkserver_has_alive_pipe_attribute() -> None:
     """Use a subprocess, because other tests may need this process's forkserver."""
-    code = "from faults.lifeline import release_forkserver; release_forkserver()"
+    code = "from faults.processes.lifeline import release_forkserver; release_forkserver()"
     subprocess.run([sys.executable, "-c", code], cwd=Path(__file__).parents[3], check=True)
 
 
 def test_missing_forkserver_attribute_names_supported_version(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("faults.lifeline.forkserver", SimpleNamespace())
+    monkeypatch.setattr("faults.processes.lifeline.forkserver", SimpleNamespace())
     with pytest.raises(ImportError, match=r"written for the forkserver of Python 3\.11 to 3\.14; install that"):
         release_forkserver()
 
@@ -42,7 +42,7 @@ def test_toxiproxy_client_uses_our_address_and_timeout(monkeypatch: pytest.Monke
         attempts.append((address, timeout_s))
         raise ConnectionRefusedError("nobody there")
 
-    monkeypatch.setattr("faults.batched_http.socket.create_connection", refuse)
+    monkeypatch.setattr("faults.network.batched_http.socket.create_connection", refuse)
     server = ToxiproxyServer(tmp_path / "server", Address("127.0.0.7", 7), [], tmp_path / "log")
     for call in (server.proxies, server.reset, lambda: server.call(lambda: APIConsumer.delete("/proxies/x"))):
         with pytest.raises(ToxiproxyError, match=r"127\.0\.0\.7:7 does not respond"):

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from faults.signals import TERMINATION_SIGNALS, handled, interrupting
+from faults.processes.signals import TERMINATION_SIGNALS, handled, interrupting
 
 
 @pytest.mark.parametrize("number", TERMINATION_SIGNALS)
@@ -20,7 +20,7 @@ def test_termination_signal_raises_keyboard_interrupt(number: signal.Signals) ->
 
 def test_quick_second_signal_does_not_interrupt_cleanup(monkeypatch: pytest.MonkeyPatch) -> None:
     """`timeout` sends one to its command, and one to the whole process group."""
-    monkeypatch.setattr("faults.signals.DEBOUNCE_S", 20.0)
+    monkeypatch.setattr("faults.processes.signals.DEBOUNCE_S", 20.0)
     cleaned: list[str] = []
 
     @contextlib.contextmanager

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from faults.links import Address
-from faults.sockets import SentBytesCounter
+from faults.network.sockets import SentBytesCounter
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="sock_diag needs Linux")
 

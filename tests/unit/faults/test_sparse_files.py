@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from faults.sparse_files import ZEROS, punch_holes
+from faults.disk.sparse_files import ZEROS, punch_holes
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux frees parts of a file")

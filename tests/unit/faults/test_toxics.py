@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from faults.links import LinkState, Mode
-from faults.toxics import CLEAR, ProxyChange, new_cuts, remaining_calls, request_streams
+from faults.network.toxics import CLEAR, ProxyChange, new_cuts, remaining_calls, request_streams
 
 BLACKHOLE, HOLD = (request_streams(LinkState(cut=mode)) for mode in (Mode.BLACKHOLE, Mode.HOLD))
 

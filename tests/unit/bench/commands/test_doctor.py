@@ -12,7 +12,7 @@ from bench.cli import cli
 from bench.systems import SHIPPED
 from bench.systems.described.schema import read
 from bench.systems.described.system import LAUNCHER
-from faults.syscall_probe import why_unavailable
+from faults.processes.syscall_probe import why_unavailable
 
 
 @pytest.mark.parametrize(

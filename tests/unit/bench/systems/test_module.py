@@ -9,7 +9,7 @@ import multiprocessing_logging
 import pytest
 
 from bench.systems.module import close_write_end, drain_log
-from faults.processes import CONTEXT
+from faults.processes.managed import CONTEXT
 
 
 def test_log_queue_ends_when_last_writer_closes() -> None:

@@ -1,7 +1,7 @@
 """A managed Toxiproxy server, controlled through toxiproxy-python 0.1.1.
 
-The library has no timeout and treats 5xx as success, so `faults.batched_http` replaces its `requests`. The library also
-stores the server address on a class, so a lock guards each call.
+The library has no timeout and treats 5xx as success, so `faults.network.batched_http` replaces its `requests`. The
+library also stores the server address on a class, so a lock guards each call.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ import toxiproxy.api
 from toxiproxy import Toxiproxy
 from toxiproxy.api import APIConsumer
 
-from faults.batched_http import NO_RESPONSE, Requests
 from faults.errors import UserError
-from faults.install import describe_sources, find_server
+from faults.install.download import describe_sources, find_server
 from faults.links import Address, Route
-from faults.listening import DiscardServer
-from faults.private_api import replace
-from faults.processes import ManagedProcess, launch_program
+from faults.network.batched_http import NO_RESPONSE, Requests
+from faults.network.listening import DiscardServer
+from faults.processes.managed import ManagedProcess, launch_program
+from faults.processes.private_api import replace
 from faults.unpatched import time
 
 __all__ = ["ToxiproxyError", "ToxiproxyServer", "describe_sources", "find_server"]

@@ -4,7 +4,7 @@ A forkserver preloads the node's modules, so a start costs only a fork. Terminal
 groups, so each child gets its own group and the forkserver blocks those signals.
 
 A program and its descendants count as one node: signals go to all of them, and the rest is killed when the program
-exits. `faults.keeper` holds them together.
+exits. `faults.processes.keeper` holds them together.
 """
 
 from __future__ import annotations
@@ -31,10 +31,10 @@ from typing import Any
 
 import psutil
 
-from faults import keeper
-from faults.private_api import replace
-from faults.signals import TERMINATION_SIGNALS, postponed
-from faults.syscalls import InterceptorInstaller, SyscallInterceptor
+from faults.processes import keeper
+from faults.processes.private_api import replace
+from faults.processes.signals import TERMINATION_SIGNALS, postponed
+from faults.syscalls.interceptor import InterceptorInstaller, SyscallInterceptor
 from faults.unpatched import environment, existing_folder, time
 
 # With a frozen clock, `wait` would never time out, and `is_alive` would never return.
@@ -67,7 +67,7 @@ def preload(modules: Sequence[str]) -> None:
     """Start the forkserver now, importing `modules`; does not wait for it."""
     # Children inherit the forkserver's limit.
     allow_open_files(DEFAULT_OPEN_FILES)
-    CONTEXT.set_forkserver_preload(["faults.processes", "faults.syscall_probe", *modules])
+    CONTEXT.set_forkserver_preload(["faults.processes.managed", "faults.processes.syscall_probe", *modules])
     _start_forkserver_beside_packages()
 
 
@@ -340,7 +340,7 @@ def _start_forkserver() -> None:
 @cache
 def _start_forkserver_beside_packages() -> None:
     """The forkserver imports from its working folder and PYTHONPATH first, where the user may have a node.py."""
-    packages = str(Path(__file__).parents[1])
+    packages = str(Path(__file__).parents[2])
     path = os.pathsep.join(filter(None, (packages, os.environ.get("PYTHONPATH"))))
     with contextlib.chdir(packages), environment(PYTHONPATH=path):
         _start_forkserver()

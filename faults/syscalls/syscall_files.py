@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from faults.seccomp import O_DSYNC, Call
+from faults.syscalls.seccomp import O_DSYNC, Call
 
 AT_FDCWD = -100 & 0xFFFFFFFF
 O_TMPFILE = 0o20000000

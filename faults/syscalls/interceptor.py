@@ -1,6 +1,6 @@
 """The syscall interceptor, which routes an unmodified program through links and injects disk faults.
 
-Selected system calls block (`faults.seccomp`) until a bench thread, one per process, handles them:
+Selected system calls block (`faults.syscalls.seccomp`) until a bench thread, one per process, handles them:
 
 * `connect` to a peer is redirected to the link's proxy. The interceptor overwrites the address in the caller's memory
   and lets the kernel continue, so non-blocking sockets and restarted calls behave normally. (Connecting on the
@@ -14,11 +14,11 @@ Limits
 ------
 * io_uring would bypass the interceptor, so it is refused. Programs that require it, such as TigerBeetle, cannot run.
 * UDP and TCP Fast Open bypass the links. Datagrams from a UDP socket connected to a peer's port are lost.
-* O_SYNC and O_DSYNC writes, `sync` and `syncfs` are never delayed or failed. `faults.power_loss` does track them.
+* O_SYNC and O_DSYNC writes, `sync` and `syncfs` are never delayed or failed. `faults.disk.power_loss` does track them.
 * 32-bit programs are not intercepted.
 * setuid programs such as `sudo` and `ping` gain no privileges.
 * A program that rereads the address it passed to `connect` sees the link's address.
-* When the bench exits, pending calls fail with ENOSYS just before the program is killed (`faults.keeper`).
+* When the bench exits, pending calls fail with ENOSYS just before the program is killed (`faults.processes.keeper`).
 """
 
 from __future__ import annotations
@@ -35,10 +35,10 @@ from collections.abc import Callable, Iterator, Mapping
 from ipaddress import ip_address
 from pathlib import Path
 
-from faults import seccomp, syscall_files
+from faults.disk.power_loss import SyncTracker
 from faults.links import Address
-from faults.power_loss import SyncTracker
-from faults.seccomp import Call
+from faults.syscalls import seccomp, syscall_files
+from faults.syscalls.seccomp import Call
 from faults.unpatched import time
 
 LOCALHOST = "127.0.0.1"
@@ -71,7 +71,7 @@ class SyscallInterceptor:
     """The syscall interceptor of one incarnation.
 
     `dial` maps each peer's address to the address of its link's proxy. `data` is the folder that a power loss affects.
-    `faults.processes` installs and closes the interceptor. Disk faults may be changed at any time.
+    `faults.processes.managed` installs and closes the interceptor. Disk faults may be changed at any time.
     """
 
     def __init__(self, dial: Mapping[Address, Address], data: Path | None = None) -> None:

@@ -22,8 +22,8 @@ from typing import NoReturn
 
 import psutil
 
-from faults import lifeline
-from faults.shared_memory import SharedMemory
+from faults.processes import lifeline
+from faults.processes.shared_memory import SharedMemory
 from faults.unpatched import time
 
 PR_SET_CHILD_SUBREAPER = 36

@@ -20,8 +20,8 @@ from toxiproxy.proxy import Proxy
 
 from faults.active import ActiveFaults
 from faults.links import UP, Link, LinkState, Mode, Route
-from faults.listening import is_listening
-from faults.toxics import (
+from faults.network.listening import is_listening
+from faults.network.toxics import (
     CLEAR,
     REFUSED,
     ProxyChange,
@@ -35,7 +35,7 @@ from faults.toxics import (
     remaining_calls,
     request_streams,
 )
-from faults.toxiproxy import ToxiproxyError, ToxiproxyServer
+from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer
 from faults.unpatched import time
 
 T = TypeVar("T")

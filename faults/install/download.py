@@ -20,7 +20,7 @@ from pathlib import Path
 import requests
 
 from faults.errors import UserError
-from faults.go_build import (
+from faults.install.go_build import (
     Progress,
     Recipe,
     ReportProgress,

@@ -1,4 +1,4 @@
-"""Bindings for seccomp user notification (Linux 5.9 or newer), the basis of `faults.syscalls`.
+"""Bindings for seccomp user notification (Linux 5.9 or newer), the basis of `faults.syscalls.interceptor`.
 
 Selected system calls of a process block until another process responds.
 """

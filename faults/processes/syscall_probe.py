@@ -8,10 +8,10 @@ import platform
 import socket
 import sys
 
-from faults import seccomp
 from faults.links import Address
-from faults.processes import launch
-from faults.syscalls import LOCALHOST, SyscallInterceptor
+from faults.processes.managed import launch
+from faults.syscalls import seccomp
+from faults.syscalls.interceptor import LOCALHOST, SyscallInterceptor
 
 PROBE_TIMEOUT_S = 10.0
 

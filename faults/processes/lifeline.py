@@ -9,7 +9,7 @@ import sys
 from multiprocessing import forkserver
 from typing import Any
 
-from faults.private_api import written_for
+from faults.processes.private_api import written_for
 
 PR_SET_PDEATHSIG = 1
 

@@ -1,0 +1,1 @@
+"""The installation of Toxiproxy and other programs, by `download` or `go_build`."""
