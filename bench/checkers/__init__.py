@@ -11,7 +11,7 @@ VALID covers only what was examined. INVALID cites the records that contradict e
 * `liveness`, `majorities`: a healthy majority elects a leader and serves clients.
 * `availability`: the longest write outage. A measurement that never fails.
 * `logs`: no node logged a panic, a failed assertion or corruption.
-* `fault_coverage`: link faults affected some traffic.
+* `fault_coverage`: the faults hit.
 * `assumptions`, `clocks`, `starvation`: what the other checks assume, and the one place that excuses their findings.
 
 The checks of what clients read and write belong to their workload: see `bench.workloads`.
@@ -24,7 +24,7 @@ from bench.checkers.elections import (
     no_disruptive_elections,
     one_leader_at_a_time,
 )
-from bench.checkers.fault_coverage import faults_touched_traffic, some_fault_touched_traffic
+from bench.checkers.fault_coverage import faults_hit, some_fault_hit
 from bench.checkers.liveness import healthy_majority_is_available
 from bench.checkers.statuses import statuses_are_consistent
 from bench.checkers.traces import traces_follow_raft
@@ -35,13 +35,13 @@ SAFETY = (one_leader_at_a_time, traces_follow_raft)
 __all__ = [
     "SAFETY",
     "availability",
-    "faults_touched_traffic",
+    "faults_hit",
     "healthy_majority_is_available",
     "leadership_transfer_is_prompt",
     "no_bench_failure",
     "no_disruptive_elections",
     "one_leader_at_a_time",
-    "some_fault_touched_traffic",
+    "some_fault_hit",
     "statuses_are_consistent",
     "traces_follow_raft",
 ]

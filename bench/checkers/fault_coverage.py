@@ -1,55 +1,49 @@
-"""Checks that link faults affected traffic: cutting an idle link proves nothing."""
+"""Checks that the faults hit. A cut of an idle link proves nothing, and neither does a power loss without files."""
 
 from __future__ import annotations
 
 import math
 from bisect import bisect_left
-from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
-from typing import NamedTuple, cast
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterator
 
 from bench.core.evidence import Evidence
-from bench.core.faults import LinkFault, MessageFaults
+from bench.core.faults import Fault, LinkFault, MessageFaults, Target
+from bench.core.faults.base import Hits, combined_hits
 from bench.core.operations import Operation, Outcome
 from bench.core.periods import Period, fault_periods
-from bench.core.phrases import counted, links
-from bench.core.timeline import Bypassed
+from bench.core.phrases import counted, links, listed
+from bench.core.timeline import Bypassed, FaultBegan, FaultEnded
 from bench.core.verdict import Finding, Verdict
 from faults.links import CLIENT, Link
 
-CHECK = "faults_touched_traffic"
+
+def faults_hit(evidence: Evidence) -> Finding:
+    """Check that every fault could have had its effect, and say what the faults affected."""
+    return _check_hits(faults_hit.__name__, evidence, allows_chance=False)
 
 
-class _Traffic(NamedTuple):
-    """The traffic on the links of one fault while it was active."""
-
-    links: str
-    amount: int | None
-    """None if the fault never ended, so that nothing was counted."""
-    unit: str = "message"
+def some_fault_hit(evidence: Evidence) -> Finding:
+    """Check that every fault works on this system, and that not all of them missed. Meant for random schedules."""
+    return _check_hits(some_fault_hit.__name__, evidence, allows_chance=True)
 
 
-def faults_touched_traffic(evidence: Evidence) -> Finding:
-    """Check that traffic was sent over the links of every fault while it was active, delivered or not."""
-    traffic = list(_count_traffic(evidence))
-    if bypass := bypass_reason(evidence):
-        return Finding(CHECK, Verdict.UNKNOWN, bypass)
-    for faulty, amount, _ in traffic:
-        if amount is None:
-            return Finding(CHECK, Verdict.UNKNOWN, f"{faulty} never healed, so its traffic was not counted")
-        if not amount:
-            return Finding(CHECK, Verdict.UNKNOWN, f"nothing was sent over {faulty} while it was faulty")
-    return _valid(CHECK, traffic)
-
-
-def some_fault_touched_traffic(evidence: Evidence) -> Finding:
-    """Check that at least one link fault, if there was any, affected traffic. Meant for random schedules."""
-    check, traffic = "some_fault_touched_traffic", list(_count_traffic(evidence))
+def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Finding:
     if bypass := bypass_reason(evidence):
         return Finding(check, Verdict.UNKNOWN, bypass)
-    if traffic and not any(fault.amount for fault in traffic):
-        return Finding(check, Verdict.UNKNOWN, "no link fault is known to have affected traffic")
-    return _valid(check, traffic)
+    each = list(_hits(evidence))
+    have_hit = [fault for fault, hits in each if hits is None or not hits.missed]
+    amounts = Counter[str]()
+    for fault, hits in ((fault, hits) for fault, hits in each if hits):
+        # If all link faults missed, the nodes may not use the links at all.
+        another_hit = any(isinstance(other, LinkFault if isinstance(fault, LinkFault) else Fault) for other in have_hit)
+        if hits.missed and not (allows_chance and hits.by_chance and another_hit):
+            return Finding(check, Verdict.UNKNOWN, hits.missed)
+        amounts[hits.unit] += hits.amount
+    affected = f" affected {listed([counted(amount, unit) for unit, amount in amounts.items()])}" if amounts else ""
+    return Finding(
+        check, Verdict.VALID, f"{counted(len(each), 'fault')}{affected}" if each else "no fault was injected"
+    )
 
 
 def bypass_reason(evidence: Evidence) -> str | None:
@@ -64,35 +58,34 @@ def bypass_reason(evidence: Evidence) -> str | None:
     return f"{bypass.link} was bypassed ({bypass.detail}), so the link faults may have had no effect"
 
 
-def _valid(check: str, traffic: Sequence[_Traffic]) -> Finding:
-    if not traffic:
-        return Finding(check, Verdict.VALID, "no link fault was injected")
-    amount = counted(sum(fault.amount or 0 for fault in traffic), traffic[0].unit)
-    return Finding(check, Verdict.VALID, f"{counted(len(traffic), 'link fault')} affected {amount}")
-
-
 def _link_periods(evidence: Evidence, kind: type[LinkFault]) -> list[Period]:
     return [period for period in fault_periods(evidence.timeline) if isinstance(period.fault, kind)]
 
 
-def _count_traffic(evidence: Evidence) -> Iterator[_Traffic]:
-    """Yield the traffic of each link fault: its hits between nodes, and the history's attempts on client links."""
-    attempts_s: dict[object, list[float]] = defaultdict(list)
+def _hits(evidence: Evidence) -> Iterator[tuple[Fault, Hits | None]]:
+    """Yield each fault with its hits. A fault that cannot miss, such as a kill, has None."""
+    ends: dict[int, list[FaultEnded]] = defaultdict(list)
+    for ended in evidence.records(FaultEnded):
+        ends[ended.number].append(ended)
+    attempts_s: dict[Target, list[float]] = defaultdict(list)
     for node, at_s in sorted(attempt for operation in evidence.history for attempt in operation.attempts):
         attempts_s[Link(CLIENT, node)].append(at_s)
-    by_fault: dict[object, list[Period]] = defaultdict(list)
-    for period in _link_periods(evidence, LinkFault):
-        by_fault[period.since_s, period.fault].append(period)
-    for periods in by_fault.values():
-        faulty, ends = links(cast("Link", it.target) for it in periods), {it.until_s: it.hits for it in periods}
-        hits = [each for each in ends.values() if each]
-        attempts = sum(
-            bisect_left(attempts_s[link], until_s) - bisect_left(attempts_s[link], since_s)
-            for since_s, until_s, link, _, _ in periods
-        )
-        yield (
-            _Traffic(faulty, attempts + sum(it.amount for it in hits), hits[0].unit) if hits else _Traffic(faulty, None)
-        )
+    for began in evidence.records(FaultBegan):
+        hits = combined_hits(ended.hits for ended in ends[began.number])
+        if isinstance(began.fault, LinkFault):
+            periods = fault_periods([began, *ends[began.number]])
+            times_s = ((attempts_s[period.target], period) for period in periods)
+            attempts = sum(bisect_left(each, it.until_s) - bisect_left(each, it.since_s) for each, it in times_s)
+            hits = _with_attempts(hits, attempts, links(it for it in began.targets if isinstance(it, Link)))
+        yield began.fault, hits
+
+
+def _with_attempts(hits: Hits | None, attempts: int, faulty: str) -> Hits:
+    """Add the history's attempts on client links to the messages that nodes sent."""
+    if hits is None:
+        return Hits(0, "message", f"{faulty} never healed, so its traffic was not counted", by_chance=True)
+    missed = "" if hits.amount + attempts else f"nothing was sent over {faulty} while it was faulty"
+    return Hits(hits.amount + attempts, hits.unit, missed, by_chance=True)
 
 
 def duplicated_writes(evidence: Evidence) -> Callable[[Operation], bool]:

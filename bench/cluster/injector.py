@@ -14,7 +14,7 @@ import msgspec
 from bench.core.backend import Backend
 from bench.core.faults import AnyFault, Fault, Stop, Target
 from bench.core.faults.base import ROLES, Handle, Hits
-from bench.core.timeline import FaultBegan, FaultEnded, ScenarioFailed
+from bench.core.timeline import FaultBegan, FaultEnded, ScenarioEnded, ScenarioFailed
 from faults.errors import UserError
 from faults.keep_on_failure import KeepOnFailure
 from faults.links import CLIENT, Link
@@ -80,6 +80,14 @@ class Injector:
         for injection in sorted(self.active(), key=lambda injection: isinstance(injection.fault, Stop)):
             if selects(injection.fault):
                 self._end(injection, targets)
+
+    def end_scenario(self) -> None:
+        """Record the end of the scenario, and the hits of the faults that are still active."""
+        backend = self._backend
+        for injection in self.active():
+            if hits := injection.handle.hits(injection.targets):
+                backend.record(FaultEnded(backend.now_s, injection.number, (), hits))
+        backend.record(ScenarioEnded(backend.now_s))
 
     def _begin(self, fault: Fault, resolve: Resolve) -> Injection:
         backend, roles = self._backend, dict[str, str]()

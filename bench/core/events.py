@@ -157,7 +157,7 @@ def of_timeline(records: Iterable[Record], faults: Mapping[int, FaultBegan] | No
             for role, node in record.roles.items():
                 yield Event(record.at_s, (node,), f"was {phrases.describe_target(role)}")
         if isinstance(record, FaultBegan | FaultEnded):
-            yield from _of_fault(record, began[record.number]) if record.number in began else ()
+            yield from _of_fault(record, began[record.number]) if record.number in began and record.targets else ()
         elif record.phrase:
             kind = next((kind for parent, kind in KINDS.items() if isinstance(record, parent)), Kind.OTHER)
             yield Event(record.at_s, (record.node if isinstance(record, NodeRecord) else "bench",), record.phrase, kind)
@@ -167,7 +167,7 @@ def _of_fault(record: FaultBegan | FaultEnded, began: FaultBegan) -> Iterator[Ev
     """Yield the start or end of a fault, unless the stops and starts of its nodes show it."""
     fault, hits = began.fault, record.hits if isinstance(record, FaultEnded) else None
     text = f"was {'' if record is began else 'no longer '}{fault.state}"
-    text += f"; that had affected {phrases.counted(*hits)}" if hits else ""
+    text += f"; that had affected {phrases.counted(hits.amount, hits.unit)}" if hits else ""
     if isinstance(fault, LinkFault):
         links = phrases.links(link for link in record.targets if isinstance(link, Link))
         yield Event(record.at_s, ("links",), f"{links} {'were' if record.targets[1:] else 'was'}{text[3:]}")

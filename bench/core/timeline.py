@@ -47,7 +47,10 @@ class FaultBegan(Record, frozen=True):
 
 
 class FaultEnded(Record, frozen=True):
-    """The end of the fault with this `number` on some or all of its targets, recorded once it has no effect."""
+    """The end of the fault with this `number` on some or all of its targets, recorded once it has no effect.
+
+    A fault that outlasts the scenario gets a record without targets, for its hits.
+    """
 
     number: int
     targets: tuple[Target, ...]

@@ -19,7 +19,6 @@ from bench.commands.prerequisites import fetch_programs
 from bench.core.capabilities import CAPABILITIES
 from bench.core.case import PROFILES, Settings
 from bench.core.errors import UnsupportedError
-from bench.core.timeline import ScenarioEnded
 from bench.core.verdict import Check, Finding, Verdict, first_violation
 from bench.corpus import BUGS
 from bench.pytest_plugin import reporting
@@ -191,7 +190,7 @@ class ClusterRun:
         return run
 
     def _conclude(self) -> Run:
-        self.cluster.backend.record(ScenarioEnded(self.cluster.now_s))
+        self.cluster.injector.end_scenario()
         self.cluster.stop()
         self._result = runner.conclude(self._scenario, self.cluster, self._recording, self._skipped, self._outcome)
         return self._result

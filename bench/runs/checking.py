@@ -14,12 +14,12 @@ from bench import checkers
 from bench.checkers import (
     SAFETY,
     availability,
-    faults_touched_traffic,
+    faults_hit,
     healthy_majority_is_available,
     leadership_transfer_is_prompt,
     no_bench_failure,
     no_disruptive_elections,
-    some_fault_touched_traffic,
+    some_fault_hit,
     statuses_are_consistent,
 )
 from bench.checkers.assumptions import NO_INTERFERENCE, PROGRESS, excused
@@ -62,21 +62,21 @@ DID_NOT_END = Finding(OUTCOME, Verdict.UNKNOWN, "the run did not end")
 def checks_for_case(case: Case, visibility: Visibility) -> tuple[Check, ...]:
     """Return the checks for a case. Black-box checks use traces only for the nodes' start and stop times."""
     traced = () if visibility is Visibility.BLACK_BOX else SAFETY
-    common = (statuses_are_consistent, healthy_majority_is_available, some_fault_touched_traffic, no_bench_failure)
+    common = (statuses_are_consistent, healthy_majority_is_available, some_fault_hit, no_bench_failure)
     return (*traced, *WORKLOADS[case.workload].all_checks, *common, availability)
 
 
 def checks_for_scenario(own: Iterable[Check], visibility: Visibility, workload: Workload) -> tuple[Check, ...]:
     """Return the scenario's own checks plus the common ones.
 
-    Every fault must affect traffic, unless `own` has the weaker `some_fault_touched_traffic`. In black-box mode,
+    Every fault must hit, unless `own` has the weaker `some_fault_hit`. In black-box mode,
     a workload's checks replace those that read traces: `workload`'s, unless `own` has a check of another one.
     """
     own = tuple(own)
     if visibility is Visibility.BLACK_BOX:
         workload = next((other for other in WORKLOADS.values() if {*own} & {*other.all_checks}), workload)
         own = tuple(dict.fromkeys((*(check for check in own if check not in TRACE_CHECKS), *workload.checks)))
-    coverage = () if some_fault_touched_traffic in own else (faults_touched_traffic,)
+    coverage = () if some_fault_hit in own else (faults_hit,)
     return (*own, healthy_majority_is_available, *coverage, no_bench_failure, availability)
 
 

@@ -24,7 +24,7 @@ from bench.core import listing
 from bench.core.case import Case
 from bench.core.errors import UnsupportedError, ViolationError, WaitTimeoutError
 from bench.core.operations import Outcome
-from bench.core.timeline import ScenarioEnded, ScenarioFailed, select
+from bench.core.timeline import ScenarioFailed, select
 from bench.core.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Finding, Fingerprint, Verdict, Visibility, cite, combined, first_violation
 from bench.live.backend import LiveCluster
@@ -224,7 +224,7 @@ def _start_play_stop(scenario: Scenario, cluster: Cluster, on_failure: OnFailure
             # This callback starts the time limit just before the cluster stops; `stop_limit` cancels it afterwards.
             running.callback(lambda: stop_limit.enter_context(time_limit(limit_s)))
             outcome = play(scenario, cluster)
-            cluster.backend.record(ScenarioEnded(cluster.now_s))
+            cluster.injector.end_scenario()
             if on_failure and outcome.verdict in (Verdict.INVALID, Verdict.UNKNOWN):
                 on_failure(cluster, outcome)
             return outcome

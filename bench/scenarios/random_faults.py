@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import random
 
-from bench.checkers import SAFETY, some_fault_touched_traffic, statuses_are_consistent
+from bench.checkers import SAFETY, some_fault_hit, statuses_are_consistent
 from bench.cluster import Cluster
 from bench.core.random_schedules import generate
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import play_faults
 from bench.workloads import WORKLOADS, needs_of
 
-OTHER_CHECKS = (statuses_are_consistent, some_fault_touched_traffic)
+OTHER_CHECKS = (statuses_are_consistent, some_fault_hit)
 RATE_PER_S = 20.0
 """Requests per second for each client."""
 

@@ -10,10 +10,11 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from bench.checkers import faults_touched_traffic
+from bench.checkers import faults_hit
 from bench.control.commands import Commands
 from bench.core.case import Plan
 from bench.core.evidence import Evidence
+from bench.core.faults.base import Hits
 from bench.core.operations import Join, Outcome
 from bench.core.timeline import Bypassed, FaultEnded, select
 from bench.core.verdict import Finding, Verdict
@@ -45,7 +46,7 @@ def follower_of(cluster: LiveCluster) -> str:
 
 
 def check_coverage(cluster: LiveCluster) -> Finding:
-    return faults_touched_traffic(Evidence((), {}, tuple(cluster.timeline)))
+    return faults_hit(Evidence((), {}, tuple(cluster.timeline)))
 
 
 def applied(cluster: LiveCluster, node: str) -> int:
@@ -153,4 +154,4 @@ def test_bypassing_messages_do_not_count_as_affected_by_the_fault(bypassing: Liv
     with bypassing.network.cutting([Link("cy", "bo")]):
         write(bypassing, "heard", among=["cy", "ada"])
     (healed,) = select(bypassing.timeline, FaultEnded)
-    assert healed.hits == (0, "message")
+    assert healed.hits == Hits(0, "message")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import StrEnum
 from typing import TYPE_CHECKING, Annotated, Any, ClassVar, NamedTuple
 
@@ -48,6 +48,17 @@ class Hits(NamedTuple):
 
     amount: int
     unit: str
+    missed: str = ""
+    """Why the fault could not have had its effect, and what to change. Empty if it could."""
+    by_chance: bool = False
+    """Whether it missed only because nothing happened meanwhile. In a random schedule, that is normal."""
+
+
+def combined_hits(each: Iterable[Hits | None]) -> Hits | None:
+    """Return the sum of one fault's hits on several targets, with the worst miss among them."""
+    counted = list(filter(None, each))
+    worst = max(counted, key=lambda hits: (bool(hits.missed), not hits.by_chance), default=None)
+    return worst and worst._replace(amount=sum(hits.amount for hits in counted))
 
 
 class Handle(NamedTuple):

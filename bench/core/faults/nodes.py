@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, ClassVar
 
 import msgspec
 
-from bench.core.faults.base import Assumption, Fault, Handle, Hits, Milliseconds, Name
+from bench.core.faults.base import Assumption, Fault, Handle, Hits, Milliseconds, Name, combined_hits
 from bench.core.operations import Join
 from faults.errors import UserError
 from faults.nodes import DOWN, NodeState
@@ -48,11 +48,7 @@ class NodeFault(Fault, frozen=True):
             for node in nodes:
                 blocks[node].close()
 
-        def hits(nodes: Sequence[str]) -> Hits | None:
-            each = [count() for node in nodes if (count := counters[node])]
-            return Hits(sum(amount for amount, _ in each), each[0].unit) if each else None
-
-        return Handle(end, hits)
+        return Handle(end, lambda nodes: combined_hits(count() for node in nodes if (count := counters[node])))
 
 
 class Stop(NodeFault, frozen=True):

@@ -70,7 +70,7 @@ def test_a_violation_fails_the_test_with_evidence_and_a_command_that_repeats_it(
         ("cluster(node=5)", "pass", "errors", "has no argument node"),
         ("xfail(strict=True)", "put(cluster, 'bad', '1')", "xfailed", ""),
         ("cluster()", "put(cluster_factory(nodes=1), 'bad', '1')", "failed", "no_bad_key"),
-        ("cluster()", "cluster.network.cut([Link('n1', 'n2')])", "passed", "UNKNOWN faults_touched_traffic"),
+        ("cluster()", "cluster.network.cut([Link('n1', 'n2')])", "passed", "UNKNOWN faults_hit"),
     ],
 )
 def test_outcomes(pytester: pytest.Pytester, marker: str, body: str, outcome: str, text: str) -> None:

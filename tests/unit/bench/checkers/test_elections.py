@@ -6,10 +6,11 @@ from typing import Any
 import pytest
 
 from bench.checkers import (
-    faults_touched_traffic,
+    faults_hit,
     leadership_transfer_is_prompt,
     no_disruptive_elections,
     one_leader_at_a_time,
+    some_fault_hit,
 )
 from bench.checkers.clocks import MAX_RATIO, drift_bounded_until_s, drift_is_bounded
 from bench.core.case import Settings
@@ -23,6 +24,7 @@ from bench.core.faults import (
     Delay,
     MessageFaults,
     Pause,
+    SlowDisk,
 )
 from bench.core.faults.base import Hits
 from bench.core.operations import Operation, Outcome, Request, Response, Try
@@ -215,8 +217,8 @@ def test_empty_evidence_is_unknown(check: Any) -> None:
 
 
 def test_cut_that_dropped_messages_is_valid() -> None:
-    finding = faults_touched_traffic(evidence(*cut(1, 3, 7, "n1->n2", "n2->n1")))
-    assert (finding.verdict, finding.reason) == (Verdict.VALID, "1 link fault affected 7 messages")
+    finding = faults_hit(evidence(*cut(1, 3, 7, "n1->n2", "n2->n1")))
+    assert (finding.verdict, finding.reason) == (Verdict.VALID, "1 fault affected 7 messages")
 
 
 IDLE = links("n2->n3", "n3->n2")
@@ -228,7 +230,7 @@ IDLE = links("n2->n3", "n3->n2")
     ids=lambda fault: type(fault).__name__,
 )
 def test_fault_on_idle_links_is_unknown(fault: AnyFault) -> None:
-    finding = faults_touched_traffic(evidence(*cut(1, 2, 7, "n1->n2"), *active(fault, 3, 4, Hits(0, "message"))))
+    finding = faults_hit(evidence(*cut(1, 2, 7, "n1->n2"), *active(fault, 3, 4, Hits(0, "message"))))
     assert finding.verdict is Verdict.UNKNOWN
     assert "n2<->n3" in finding.reason
 
@@ -244,27 +246,27 @@ def test_fault_on_idle_links_is_unknown(fault: AnyFault) -> None:
 )
 def test_client_cut_counts_only_requests_on_its_link_while_active(node: str, at_s: float, verdict: Verdict) -> None:
     write = operation(at_s, Put("k", "1"), NOT_KNOWN, node=node)
-    assert faults_touched_traffic(evidence(*cut(1, 3, 0, "client->n1"), history=(write,))).verdict is verdict
+    assert faults_hit(evidence(*cut(1, 3, 0, "client->n1"), history=(write,))).verdict is verdict
 
 
 @pytest.mark.parametrize(("messages", "verdict"), [(2, Verdict.VALID), (0, Verdict.UNKNOWN)])
 def test_overlapping_faults_are_counted_separately(messages: int, verdict: Verdict) -> None:
     delay = active(Delay(links=links("n1->n2"), latency_ms=9), 1, 4, Hits(7, "message"))
-    assert faults_touched_traffic(evidence(*in_order(*delay, *cut(2, 3, messages, "n1->n2")))).verdict is verdict
+    assert faults_hit(evidence(*in_order(*delay, *cut(2, 3, messages, "n1->n2")))).verdict is verdict
 
 
 def test_client_cut_counts_retries() -> None:
     write = operation(0.5, Put("k", "1"), node="n2", tries=(Try("n2", 0.5), Try("n1", 2.0), Try("n2", 4.0)))
-    assert faults_touched_traffic(evidence(*cut(1, 3, 0, "client->n1"), history=(write,))).verdict is Verdict.VALID
+    assert faults_hit(evidence(*cut(1, 3, 0, "client->n1"), history=(write,))).verdict is Verdict.VALID
 
 
 def test_unhealed_fault_is_unknown() -> None:
-    assert faults_touched_traffic(evidence(*cut(1, math.inf, 0, "n1->n2"))).verdict is Verdict.UNKNOWN
+    assert faults_hit(evidence(*cut(1, math.inf, 0, "n1->n2"))).verdict is Verdict.UNKNOWN
 
 
 def test_run_without_link_faults_is_valid() -> None:
-    finding = faults_touched_traffic(evidence(*active(Crash("n1"), 1, 2), Killed(1, "n1")))
-    assert (finding.verdict, finding.reason) == (Verdict.VALID, "no link fault was injected")
+    finding = faults_hit(evidence(*active(Crash("n1"), 1, 2), Killed(1, "n1")))
+    assert (finding.verdict, finding.reason) == (Verdict.VALID, "1 fault")
 
 
 def test_the_worst_finding_decides() -> None:
@@ -325,3 +327,19 @@ def test_drift_bound_matches_the_node() -> None:
     assert drift_is_bounded([1.0, 1.0, MAX_RATIO])
     assert not drift_is_bounded([1.0, 1.01 * MAX_RATIO])
     assert not drift_is_bounded([0.0, 1.0])
+
+
+@pytest.mark.parametrize(
+    ("missed", "in_random_schedule"),
+    [
+        (active(SlowDisk("n2", 5), 3, 4, Hits(0, "fsync", "it missed", by_chance=True)), Verdict.VALID),
+        (active(SlowDisk("n2", 5), 3, 4, Hits(0, "fsync", "it missed")), Verdict.UNKNOWN),
+        (active(Cut(sources=("n2",)), 3, 4, Hits(0, "message")), Verdict.UNKNOWN),
+    ],
+)
+def test_random_schedule_tolerates_only_a_miss_by_chance(missed: list[Record], in_random_schedule: Verdict) -> None:
+    with_a_kill = evidence(*active(Crash("n1"), 1, 2), *missed)
+    assert (faults_hit(with_a_kill).verdict, some_fault_hit(with_a_kill).verdict) == (
+        Verdict.UNKNOWN,
+        in_random_schedule,
+    )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from bench.checkers import availability, no_bench_failure, some_fault_touched_traffic
+from bench.checkers import availability, no_bench_failure, some_fault_hit
 from bench.core.evidence import Evidence
 from bench.core.faults import (
     ClockDrift,
@@ -137,7 +137,7 @@ def test_request_in_flight_when_noise_starts_may_be_duplicated() -> None:
 
 
 def test_every_case_check_that_can_fail_has_a_visibility() -> None:
-    informational = {availability, some_fault_touched_traffic, no_bench_failure}
+    informational = {availability, some_fault_hit, no_bench_failure}
     assert (
         set(checking.checks_for_case(case_of(0, 3), Visibility.WHITE_BOX)) - set(checking.CHECK_VISIBILITY)
         == informational

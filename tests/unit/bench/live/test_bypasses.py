@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from bench.checkers import faults_touched_traffic, some_fault_touched_traffic
+from bench.checkers import faults_hit, some_fault_hit
 from bench.cli import cli
 from bench.cluster import Cluster
 from bench.core.errors import ViolationError
@@ -88,7 +88,7 @@ CUT, HEAL = active(Cut(links=(Link("ada", "bo"),)), 1, 4, Hits(9, "message"))
 BYPASSED = Bypassed(2, Link("cy", "bo"), "127.0.0.1:40404 to 127.0.0.1:7302")
 
 
-@pytest.mark.parametrize("check", [faults_touched_traffic, some_fault_touched_traffic])
+@pytest.mark.parametrize("check", [faults_hit, some_fault_hit])
 @pytest.mark.parametrize(
     "timeline", [(CUT, BYPASSED, HEAL), (BYPASSED, CUT, HEAL), (CUT, HEAL, BYPASSED), (CUT, BYPASSED)]
 )
@@ -102,7 +102,7 @@ def test_bypass_makes_fault_coverage_unknown_and_is_named(timeline: tuple[Record
 
 def test_finding_prefers_the_bypass_of_a_faulty_link() -> None:
     other = Bypassed(3, Link("ada", "bo"), "127.0.0.1:40406 to 127.0.0.1:7302")
-    finding = faults_touched_traffic(Evidence((), {}, (CUT, BYPASSED, other, HEAL)))
+    finding = faults_hit(Evidence((), {}, (CUT, BYPASSED, other, HEAL)))
     assert "ada->bo was bypassed (127.0.0.1:40406 to 127.0.0.1:7302)" in finding.reason
 
 

@@ -247,7 +247,7 @@ def test_failed_scenario_is_stored_and_checked(
 ) -> None:
     result = run(doomed(play, limit_s=0.2 if play is endless else 60.0), tmp_path)
     assert (result.verdict, result.findings[0].check, result.findings[0].verdict) == (verdict, check, verdict)
-    assert {finding.check for finding in result.findings} > {"one_leader_at_a_time", "faults_touched_traffic"}
+    assert {finding.check for finding in result.findings} > {"one_leader_at_a_time", "faults_hit"}
     stored = store.read(result.folder)
     assert (stored.state, recheck(stored).agrees) == (RunState.ENDED, True)
     assert set(stored.evidence().traces) == set(THREE)
