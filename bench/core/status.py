@@ -103,6 +103,9 @@ def divergence(statuses: Iterable[NodeStatus | None]) -> str:
     diverged_at = min((index for index, distinct in digests.items() if len(distinct) > 1), default=None)
     if diverged_at is not None:
         return f"different logs are applied up to index {diverged_at}"
+    *others, last = sorted(status.name for status in responding if status.role == "Leader") or [""]
+    if others:
+        return f"{', '.join(others)} and {last} {'both' if len(others) == 1 else 'all'} claim to lead"
     leader = leader_among(responding)
     if leader is None:
         return "there is no leader after all faults were healed"
