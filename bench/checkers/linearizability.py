@@ -41,22 +41,40 @@ class Budget:
             raise ValueError("a budget with `seconds` needs a `clock`")
 
 
-@dataclass(frozen=True)
 class Counterexample:
     """The shortest non-linearizable prefix of one object's calls. It ends with the completion of `call`."""
 
-    part: str
-    call: Call
-    completed: int
-    """The number of completed calls in the prefix, including `call`."""
-    overlapping: tuple[Call, ...]
-    """The calls concurrent with `call`."""
-    order: tuple[Call, ...]
-    """The longest legal order found without `call`."""
-    state: Any
-    """The model's state after `order`."""
-    legal_responses: tuple[tuple[Call, tuple[Any, ...]], ...] = ()
-    """Each read among `call` and `overlapping`, with the values that it could have returned given `order`."""
+    def __init__(self, name: str, part: Part, stuck: Stuck) -> None:
+        self.part = name
+        self.call = call = part.calls[stuck.position]
+        self.completed = stuck.position + 1
+        """The number of completed calls in the prefix, including `call`."""
+        others = (*part.calls[: stuck.position], *part.calls[self.completed :])
+        begun = (other for other in others if other.invoked_s <= call.completed_s)
+        self.overlapping = tuple(other for other in begun if not other.known or other.completed_s >= call.invoked_s)
+        self.order = part.in_order(stuck.order)
+        """The longest legal order found without `call`."""
+        self.state = stuck.state
+        """The model's state after `order`."""
+        model = part.model
+        reads = (read for read in (call, *self.overlapping) if read.known and model.read_only(read))
+        self.legal_responses = [(read, self._legal_responses(read, model)) for read in reads if model.expected_response]
+        """Each read among `call` and `overlapping`, with the values that it could have returned given `order`."""
+
+    def _legal_responses(self, read: Call, model: Model) -> tuple[Any, ...]:
+        """Return the distinct responses that the read could get at the positions in `order` that real time allows."""
+        assert model.expected_response is not None
+        order = list(enumerate(self.order))
+        after = max((position + 1 for position, other in order if other.completed_s < read.invoked_s), default=0)
+        until = min((position for position, other in order if other.invoked_s > read.completed_s), default=len(order))
+        states = [model.initial]
+        for call in self.order[:until]:
+            states.append(model.step(states[-1], call))
+        responses: list[Any] = []
+        for state in states[after:]:
+            if (seen := model.expected_response(state, read)) not in responses:
+                responses.append(seen)
+        return tuple(responses)
 
     @property
     def summary(self) -> str:
@@ -186,7 +204,7 @@ class _Check:
                     self._run_turns(searches, turn)
                 except StopIteration as ended:
                     if ended.value is not None:
-                        return _counterexample(name, self._parts[name], ended.value)
+                        return Counterexample(name, self._parts[name], ended.value)
                     del self._undecided[name]
                 finally:
                     self._steps += self._parts[name].take_cost(0).steps
@@ -215,35 +233,3 @@ class _Check:
             del searches[max(searches, key=searches.__getitem__)]
             if not searches:
                 raise _OverBudgetError(f"not decided with {budget.in_memory:,} search states in memory")
-
-
-def _counterexample(name: str, part: Part, stuck: Stuck) -> Counterexample:
-    model, call = part.model, part.calls[stuck.position]
-    overlapping = tuple(
-        other
-        for number, other in enumerate(part.calls)
-        if number != stuck.position
-        and other.invoked_s <= call.completed_s
-        and (not other.known or other.completed_s >= call.invoked_s)
-    )
-    order = part.in_order(stuck.order)
-    reads = [read for read in (call, *overlapping) if model.expected_response and read.known and model.read_only(read)]
-    legal_responses = tuple((read, _legal_responses(read, order, model)) for read in reads)
-    return Counterexample(name, call, stuck.position + 1, overlapping, order, stuck.state, legal_responses)
-
-
-def _legal_responses(call: Call, order: Sequence[Call], model: Model) -> tuple[Any, ...]:
-    """Return the distinct responses that the call could get at the positions in `order` that real time allows."""
-    after = max((position for position, other in enumerate(order, 1) if other.completed_s < call.invoked_s), default=0)
-    until = min(
-        (position for position, other in enumerate(order) if other.invoked_s > call.completed_s), default=len(order)
-    )
-    states = [model.initial]
-    for other in order:
-        states.append(model.step(states[-1], other))
-    assert model.expected_response is not None
-    responses: list[Any] = []
-    for state in states[after : until + 1]:
-        if (seen := model.expected_response(state, call)) not in responses:
-            responses.append(seen)
-    return tuple(responses)

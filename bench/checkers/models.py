@@ -31,7 +31,7 @@ from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from bench.checkers.edn import text
+from bench.checkers.edn import Symbol, text
 
 ILLEGAL: Any = type("Illegal", (), {"__repr__": lambda _: "ILLEGAL"})()
 """The result of `step` for a call that is impossible in the given state."""
@@ -90,12 +90,25 @@ Rule = Callable[[Any, Call], Any]
 """A function that returns the state after a call, or ILLEGAL."""
 
 
-def by_key(calls: Sequence[Call]) -> Parts:
-    """Treat each key as a separate object."""
+def by_key(calls: Sequence[Call], keys_of: Callable[[Call], Sequence[str]] = lambda call: [call.key or ""]) -> Parts:
+    """Treat each key as a separate object, except that the keys of one call belong to one object."""
+    parents: dict[str, str] = {}
+
+    def root(key: str) -> str:
+        while parents.setdefault(key, key) != key:
+            parents[key] = key = parents[parents[key]]
+        return key
+
+    for first, *others in map(keys_of, calls):
+        for other in others:
+            parents[root(other)] = root(first)
     parts: dict[str, list[Call]] = defaultdict(list)
     for call in calls:
-        parts["" if call.key is None else call.key].append(call)
-    return parts
+        parts[root(keys_of(call)[0])].append(call)
+    groups: dict[str, list[str]] = defaultdict(list)
+    for key in sorted(parents):
+        groups[root(key)].append(key)
+    return {Symbol(", ".join(map(text, groups[key]))) if groups[key][1:] else key: parts[key] for key in parts}
 
 
 @dataclass(frozen=True)

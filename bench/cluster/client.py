@@ -2,43 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable
+from typing import Any
 
-from bench.core.operations import Join, Leave, Operation, Request, TakeSnapshot, Transfer
-from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
+from bench.core.operations import Access, Invoke, Join, Leave, Operation, Request, TakeSnapshot, Transfer
+from bench.workloads.key_value.client import KeyValueClient
 
 
-class Client:
+class Client(KeyValueClient):
     """A synchronous client. Every request is recorded in the history."""
 
     def __init__(self, send: Callable[[Request], Operation]) -> None:
         self.call = send
         """Sends any request and returns the completed operation."""
 
-    def put(self, key: str, value: str) -> Operation:
-        return self.call(Put(key, value))
-
-    def get(self, key: str, *, consistent: bool = False) -> Operation:
-        return self.call(Get(key, Freshness.LINEARIZABLE if consistent else Freshness.STALE))
-
-    def delete(self, key: str) -> Operation:
-        return self.call(Delete(key))
-
-    def cas(self, key: str, value: str, expected_index: int) -> Operation:
-        return self.call(Cas(key, value, expected_index))
-
-    # Atomic batches
-
-    def set_all(self, values: Mapping[str, str], expected: Mapping[str, int] | None = None) -> Operation:
-        """Write all keys atomically. `expected` has each key's required modify_index, 0 for an absent key."""
-        return self.call(SetAll(tuple(Item(key, value, (expected or {}).get(key)) for key, value in values.items())))
-
-    def delete_all(self, keys: Sequence[str], expected: Mapping[str, int] | None = None) -> Operation:
-        return self.call(DeleteAll(tuple(Item(key, None, (expected or {}).get(key)) for key in keys)))
-
-    def get_all(self, keys: Sequence[str]) -> Operation:
-        """Read the keys atomically; the result may be stale. Its `values` omit missing keys."""
-        return self.call(GetAll(tuple(keys)))
+    def invoke(self, function: str, *arguments: Any, access: Access = Access.WRITE) -> Operation:
+        """Call the client function of this name with JSON `arguments`. `access` states whether it writes or reads."""
+        return self.call(Invoke(function, arguments, access))
 
     # Admin requests
 

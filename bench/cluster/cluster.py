@@ -44,8 +44,7 @@ from bench.core.phrases import describe_blockers
 from bench.core.status import NodeStatus, leader_among
 from bench.core.timeline import Remark
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
-from bench.workloads import make_generator, needs_of
-from bench.workloads.key_value.generators import distinct_writes
+from bench.workloads import default_workload, make_generator, needs_of
 from faults.links import CLIENT, UP, Address, Link
 
 T = TypeVar("T")
@@ -315,13 +314,14 @@ class Cluster:
         """Start background clients that send requests to `nodes` (default: all) at `rate`, until they are stopped.
 
         `workload` is the name of a workload for `clients` clients, or one operation generator per client. By default
-        they write unique keys. With `retries`, a named workload repeats each request until its outcome is final, if
-        the system deduplicates writes. Raises LookupError for an unknown name.
+        they run the system's first workload without retries, which for a store writes unique keys.
+
+        With `retries`, a named workload repeats each request until its outcome is final, if the system deduplicates
+        writes. Raises UserError for an unknown name.
         """
         if workload is None:
-            series = next(self._series)
-            workload = [distinct_writes(series, turn) for turn in range(clients)]
-        elif isinstance(name := workload, str):
+            workload, retries = default_workload(self.backend.why_unsupported).name, False
+        if isinstance(name := workload, str):
             retries = retries and self.backend.supports("deduplication")
             self.backend.require(*needs_of(name, retries=retries))
             numbers = itertools.islice(self._series, clients)

@@ -13,18 +13,19 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from functools import partial
 
+import msgspec
+
 from bench.cluster.cluster import Cluster
-from bench.cluster.compaction import fill_log
+from bench.cluster.compaction import Texts, fill_log
 from bench.cluster.recovery import Recovery
 from bench.core.case import Case
 from bench.core.faults import Crash
 from bench.core.faults.base import ROLES
-from bench.core.operations import Join, Leave, Request, Transfer, with_changes
+from bench.core.operations import Join, Leave, Request, Transfer
 from bench.core.phrases import describe_target
 from bench.core.schedule import Admin, AnyAction, Clients, FillLog, Read, Step, Write
 from bench.core.workload import OpGenerator, Rate
-from bench.workloads import make_generator
-from bench.workloads.key_value.requests import Put
+from bench.workloads import WORKLOADS, make_generator
 
 PAUSE_S = 0.25
 """Default pause between a response and the next request: about ten operations a second from three clients."""
@@ -33,7 +34,7 @@ RESTART_TIME_FACTOR = 2
 STATUS_POLL_S = 0.1
 RECOVERY_TIMEOUTS = 20
 """After the last fault, the cluster has this many election timeouts to converge or serve the next request."""
-STEP_KEY, STEP_RATE = "step", Rate(0.05)
+STEP_NAME, STEP_RATE = "step", Rate(0.05)
 
 
 class Nemesis:
@@ -43,11 +44,13 @@ class Nemesis:
         self._cluster = cluster
         self._backend = cluster.backend
         self._case = case
+        self._workload = WORKLOADS[case.workload]
         self._rng = self._random("player")  # Another name would make stored cases choose other followers.
         self._queue: list[tuple[float, int, Callable[[], None]]] = []
         """Heap of pending actions, ordered by schedule time."""
         self._tiebreaker = itertools.count()
         self._client_numbers = itertools.count()
+        self._step_attempts = itertools.count()
         self._timeout_s = RECOVERY_TIMEOUTS * case.settings.election_timeout_s
         self._began_s = 0.0
         """The cluster's time at schedule time 0."""
@@ -67,7 +70,7 @@ class Nemesis:
                 self._start_all()
             self._at(STATUS_POLL_S, partial(self._poll_statuses, STATUS_POLL_S))
             self._pass_time(schedule.length_s)
-        Recovery(self._cluster, self._timeout_s).run(RESTART_TIME_FACTOR * self._startup_s)
+        Recovery(self._cluster, self._timeout_s, self._workload).run(RESTART_TIME_FACTOR * self._startup_s)
 
     # Time
 
@@ -117,9 +120,11 @@ class Nemesis:
             case Write():
                 self._write_once()
             case Read():
-                Recovery(self._cluster).read_everywhere([STEP_KEY])
+                read = self._workload.read
+                reads = [read(STEP_NAME)] if read else self._workload.final_reads(self._backend.history)
+                Recovery(self._cluster).read_everywhere(reads)
             case FillLog(margin=margin):
-                fill_log(self._cluster, margin, self._random("fill"))
+                fill_log(self._cluster, margin, self._random("fill"), self._writer)
             case fault:
                 self._halt_simultaneous_crashes(fault)
                 return self._cluster.injector.during(fault, self._resolve)
@@ -148,19 +153,16 @@ class Nemesis:
         """Replace the roles in a request with node names."""
         match request:
             case Join(node=node) | Leave(node=node):
-                return with_changes(request, node=self._resolve(node))
+                return msgspec.structs.replace(request, node=self._resolve(node))
             case Transfer(to=to) if to:
-                return with_changes(request, to=self._resolve(to))
+                return msgspec.structs.replace(request, to=self._resolve(to))
             case _:
                 return request
 
     @contextmanager
     def _running_clients(self, clients: Clients) -> Iterator[None]:
         case = self._case
-        generators = [
-            make_generator(case.workload, number, self._random(f"client/{number}"), retries=case.retries)
-            for number in itertools.islice(self._client_numbers, clients.number)
-        ]
+        generators = [self._new_client(retries=case.retries) for _ in range(clients.number)]
         workers = self._backend.workers(generators, self._backend.nodes, Rate(PAUSE_S, case.rate_per_s))
         # Queued after everything else that is due now, so that clients at time 0 find the nodes started.
         self._at(clients.at_s, workers.start)
@@ -169,16 +171,26 @@ class Nemesis:
         finally:
             workers.stop()
 
+    def _new_client(self, *, retries: bool) -> OpGenerator:
+        number = next(self._client_numbers)
+        return make_generator(self._case.workload, number, self._random(f"client/{number}"), retries=retries)
+
+    def _writer(self, texts: Texts) -> OpGenerator:
+        """Return a client that writes the texts. If the workload has no such write, return one of its usual clients."""
+
+        def writes(write: Callable[[str, str], Request]) -> OpGenerator:
+            for name, new_text in texts:
+                while not (yield write(name, new_text())).ok:
+                    pass
+
+        return writes(self._workload.write) if self._workload.write else self._new_client(retries=False)
+
     def _write_once(self) -> None:
         backend = self._backend
         deadline_s = backend.now_s + self._timeout_s * self._case.settings.patience
 
-        def write(client: int) -> OpGenerator:
-            for attempt in itertools.count():
-                if (yield Put(STEP_KEY, f"{client}.{attempt}")).ok:
-                    return
-
-        writers = [backend.workers([write(next(self._client_numbers))], [node], STEP_RATE) for node in backend.nodes]
+        texts = [(STEP_NAME, lambda: f"step-{next(self._step_attempts)}")]
+        writers = [backend.workers([self._writer(texts)], [node], STEP_RATE) for node in backend.nodes]
         for writer in writers:
             writer.start(at_once=True)
         while backend.now_s < deadline_s and not any(writer.acknowledged() for writer in writers):

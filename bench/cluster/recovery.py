@@ -13,8 +13,8 @@ from bench.core.operations import Access, Join, Operation, Request
 from bench.core.phrases import describe_request
 from bench.core.status import divergence, have_converged, lagging, leader_among
 from bench.core.timeline import Converged, FaultBegan, FaultEnded, select
-from bench.core.workload import FULL_SPEED, OpGenerator, Rate
-from bench.workloads.key_value.requests import Freshness, Get, GetAll, Put, acknowledged_keys
+from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload
+from bench.workloads import default_workload
 
 if TYPE_CHECKING:
     from bench.cluster.cluster import Cluster
@@ -24,15 +24,8 @@ RECOVERY_CHECKS = ("nodes_converge", "service_recovers")
 POLL_S = 0.05
 REJOIN_INTERVAL_S = 1.0
 """Interval between requests to correct a member's address."""
-READ_BATCH_SIZE = 500
 MAX_READERS = 8
-"""Maximum number of concurrent clients per node that read back keys."""
-FINAL_PROBES = (
-    Put("end", "1", client_id="last wishes", sequence=1),
-    Get("end", Freshness.LINEARIZABLE),
-    Get("end", Freshness.LEASE),
-)
-"""Requests that must succeed once all faults are healed."""
+"""Maximum number of concurrent clients per node that send the final reads."""
 
 
 def has_converged(backend: Backend) -> bool:
@@ -54,11 +47,13 @@ def has_converged(backend: Backend) -> bool:
 class Recovery:
     """The recovery of one cluster, which must make progress every `timeout_s` seconds, times the patience.
 
-    The methods raise ViolationError if it does not.
+    `workload` supplies the final reads; by default, it is the system's first. The methods raise ViolationError if the
+    cluster stalls.
     """
 
-    def __init__(self, cluster: Cluster, timeout_s: float = 20.0) -> None:
+    def __init__(self, cluster: Cluster, timeout_s: float = 20.0, workload: Workload | None = None) -> None:
         self._cluster = cluster
+        self._workload = workload or default_workload(cluster.backend.why_unsupported)
         self._backend = cluster.backend
         self._timeout_s = timeout_s * cluster.plan.settings.patience
         self._deadline_s = cluster.now_s + self._timeout_s
@@ -77,7 +72,7 @@ class Recovery:
             writes_read_back = acknowledged
             self._converge()
             self.read_back()
-        for probe in FINAL_PROBES if backend.supports("keys") else ():
+        for probe in self._workload.probes if all(map(backend.supports, self._workload.needs)) else ():
             self._wait_until_served([probe])
         backend.check_final_state()
 
@@ -129,37 +124,34 @@ class Recovery:
         return sum(op.ok and op.request.access is Access.WRITE for op in self._backend.history)
 
     def read_back(self) -> None:
-        """Read all acknowledged keys from every member of a converged cluster, for the durability check.
-
-        If nodes do not report their applied index, the reads are linearizable.
-        """
-        backend, keys = self._backend, acknowledged_keys(self._backend.history)
-        if not backend.supports("applied_index"):
-            unread = [Get(key, Freshness.LINEARIZABLE) for key in self.read_everywhere(keys)]
+        """Send the workload's final reads to a converged cluster, or its replica reads to every member."""
+        backend, workload = self._backend, self._workload
+        if workload.replica_reads is None or not backend.supports("applied_index"):
+            unserved = self.read_everywhere(workload.final_reads(backend.history))
             self._extend_deadline()
-            self._wait_until_served(unread, rate=FULL_SPEED)
+            self._wait_until_served(unserved, rate=FULL_SPEED)
             return
-        leader = self._cluster.wait_until(backend.leader, "a leader reports its status")
-        for node in leader.members:
-            for start in range(0, len(keys), READ_BATCH_SIZE):
-                self._wait_until_served([GetAll(tuple(keys[start : start + READ_BATCH_SIZE]))], node)
+        reads = workload.replica_reads(backend.history)
+        for node in self._cluster.wait_until(backend.leader, "a leader reports its status").members:
+            for read in reads:
+                self._wait_until_served([read], node)
 
-    def read_everywhere(self, keys: Sequence[str]) -> list[str]:
-        """Read the keys linearizably on every running node that serves such reads. Return those that none has read."""
-        cluster, unread = self._cluster, dict.fromkeys(keys)
+    def read_everywhere(self, reads: Sequence[Request]) -> list[Request]:
+        """Send the reads to every running node, until it refuses one. Return those that no node has served."""
+        cluster, unserved = self._cluster, dict.fromkeys(reads)
 
-        def read_until_refused(share: Sequence[str]) -> OpGenerator:
-            for key in share:
-                if not (yield Get(key, Freshness.LINEARIZABLE)).ok:
+        def read_until_refused(share: Sequence[Request]) -> OpGenerator:
+            for read in share:
+                if not (yield read).ok:
                     return
-                unread.pop(key, None)
+                unserved.pop(read, None)
 
         nodes = [node for node in cluster.nodes if cluster.is_running(node) and not self._backend.is_removed(node)]
-        generators = [read_until_refused(keys[first::MAX_READERS]) for first in range(MAX_READERS) for _ in nodes]
+        generators = [read_until_refused(reads[first::MAX_READERS]) for first in range(MAX_READERS) for _ in nodes]
         with cluster.run_clients(generators, nodes=nodes, rate=Rate(0)) as readers:
             # Every read has the client's timeout, so this ends.
-            cluster.wait_until(lambda: readers.idle, "the keys are read back", math.inf)
-        return list(unread)
+            cluster.wait_until(lambda: readers.idle, "the final reads complete", math.inf)
+        return list(unserved)
 
     def _wait_until_served(self, requests: Sequence[Request], target: str = "leader", rate: Rate = RETRY_RATE) -> None:
         """Retry the requests until all succeed. If nodes do not report a leader, any node may serve them.

@@ -207,7 +207,7 @@ def _first_write(cluster: LiveCluster) -> str | None:
     On a busy machine the write can fail because the leader has lost its lease. If the system cannot report its leader,
     every node is tried. If it supports no writes, the first node is returned.
     """
-    if cluster.why_unsupported("keys") is not None:
+    if cluster.why_unsupported("put") is not None:
         return cluster.nodes[0]
     candidates = cluster.nodes if cluster.why_unsupported("leader") is not None else [cluster.wait_for_leader()]
     return next(
@@ -218,7 +218,7 @@ def _first_write(cluster: LiveCluster) -> str | None:
 def _setup_problems(cluster: LiveCluster, writer: str) -> Iterator[str]:
     """Check that the first write reaches another node, and that no connection between nodes bypasses the links."""
     others = [node for node in cluster.plan.members if node != writer]
-    if others and cluster.why_unsupported("keys") is None:
+    if others and cluster.why_unsupported("put") is None:
         reader = cluster.client(others[0])
         try:
             cluster.wait_until(lambda: reader.get(FIRST_WRITE_KEY).value, "replication", REPLICATION_DEADLINE_S)
@@ -234,7 +234,7 @@ def _setup_problems(cluster: LiveCluster, writer: str) -> Iterator[str]:
 
 
 def _print_instructions(cluster: LiveCluster, name: str, leader: str, seconds: float, out: Console) -> None:
-    milestone = "first write acknowledged" if cluster.why_unsupported("keys") is None else "all of them ready"
+    milestone = "first write acknowledged" if cluster.why_unsupported("put") is None else "all of them ready"
     out.print(f"[bold]{len(cluster.nodes)} nodes, {milestone} after {seconds:.2f} s[/]")
     for example in cluster.backend.system.examples(cluster.backend.node_plan(leader)):
         out.print(f"  {example}", soft_wrap=True)

@@ -17,7 +17,6 @@ from bench.core.status import NodeStatus, leader_among, members_of
 from bench.core.timeline import UnsyncedDataLost, select
 from bench.live.backend import LiveCluster
 from bench.report.link_matrix import groups_of, link_label
-from bench.workloads import WORKLOADS
 from bench.workloads.key_value.requests import Delete, Freshness, Get, Put, not_served
 from faults import cuts
 from faults.errors import require_known
@@ -131,7 +130,7 @@ class Commands:
         if workload is None:
             self._workload.stop()
         else:
-            self._workload.start(require_known("workload", workload, WORKLOADS), clients, rate_per_s)
+            self._workload.start(workload, clients, rate_per_s)
         return self._workload.state()
 
     def resolve(self, node: str) -> dict[str, Any]:

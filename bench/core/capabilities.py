@@ -1,4 +1,7 @@
-"""The optional capabilities of a cluster. Scenarios, faults and workloads name those that they need."""
+"""The optional capabilities of a cluster. Scenarios, faults and workloads name those that they need.
+
+Each client function of a workload (`bench.workloads.FUNCTIONS`) is a capability too.
+"""
 
 CAPABILITIES = {
     "slow_disk": "a node's fsyncs are delayed",
@@ -21,12 +24,8 @@ CAPABILITIES = {
     "leave": "a node leaves",
     "transfer": "the leader transfers leadership",
     "snapshot": "a node takes a snapshot on request",
-    "batches": "several keys are written at once",
     "deduplication": "a retried write takes effect once",
     "prometheus": "Prometheus monitors the nodes",
-    "keys": "clients write and read keys",
-    "cas": "clients use compare-and-set",
-    "delete": "clients delete keys",
     "leader": "a node reports the leader",
     "terms": "a node reports its term",
     "applied_index": "a node reports its applied index",

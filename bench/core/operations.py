@@ -12,7 +12,7 @@ import math
 import reprlib
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from enum import StrEnum
-from typing import Any, ClassVar, NamedTuple, TypeVar
+from typing import Any, ClassVar, NamedTuple
 
 import msgspec
 
@@ -99,13 +99,10 @@ class Request(
     def response_to(self, result: Any, functions: Collection[str]) -> Response:
         """Convert the result of the client function, one of `functions`. Raises ValueError, with what to return."""
         try:
-            return Response(Outcome.OK, result=json.loads(json.dumps(result, default=_as_text)))
+            text = json.dumps(result, default=lambda value: bytes.decode(value, errors="replace"))
+            return Response(Outcome.OK, result=json.loads(text))
         except (TypeError, ValueError):
             raise ValueError("None, a number, text, or a list or dict of these") from None
-
-
-def _as_text(value: Any) -> str:
-    return bytes.decode(value, errors="replace")
 
 
 class Invoke(Request, frozen=True, gc=False):
@@ -246,13 +243,6 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
     def attempts(self) -> tuple[Try, ...]:
         """The node and time of each attempt; never empty."""
         return self.tries or (Try(self.node, self.invoked_s),)
-
-
-Q = TypeVar("Q", bound=msgspec.Struct)
-
-
-def with_changes(request: Q, **changes: object) -> Q:
-    return msgspec.structs.replace(request, **changes)
 
 
 def removals(history: Iterable[Operation]) -> Iterator[tuple[str, float, float]]:

@@ -13,8 +13,10 @@ from collections.abc import Callable, Generator, Iterable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
+import msgspec
+
 from bench.core.history import merge_attempts
-from bench.core.operations import Access, Operation, Outcome, Request, with_changes
+from bench.core.operations import Access, Operation, Outcome, Request
 from bench.core.verdict import Check
 
 OpGenerator = Generator[Request, Operation, None]
@@ -38,6 +40,11 @@ class Workload:
     """Further checks, which cannot decide without the final reads."""
     replica_reads: Reads | None = None
     """Stale reads that replace the final reads if nodes report their progress. Every converged member gets them."""
+    write: Callable[[str, str], Request] | None = None
+    """Returns a write of a text under a name that no client uses, for the steps of a schedule and for filling the log.
+    Without it, these run the generator."""
+    read: Callable[[str], Request] | None = None
+    """Returns the fresh read of such a name, whose result is the text. Without it, steps send the final reads."""
     probes: tuple[Request, ...] = ()
     """Requests that a healthy cluster must serve, in this order."""
     request_types: tuple[type[Request], ...] = ()
@@ -59,7 +66,7 @@ def retrying(generator: OpGenerator, client_id: str) -> OpGenerator:
         is_write = request.access is Access.WRITE
         if is_write:
             sequence += 1
-            request = with_changes(request, client_id=client_id, sequence=sequence)
+            request = msgspec.structs.replace(request, client_id=client_id, sequence=sequence)
         operation = yield request
         while not operation.is_final:
             retry = yield request

@@ -6,6 +6,7 @@ from bench.core.capabilities import CAPABILITIES, NEEDS_INTERCEPTOR
 from bench.live import rlimits
 from bench.monitoring.prometheus import find_prometheus
 from bench.systems import find_system, versions_of
+from bench.workloads import FUNCTIONS
 from faults.errors import UserError
 from faults.processes import syscall_probe, wall_clock
 
@@ -34,7 +35,7 @@ def why_unsupported_here(need: str, system: str) -> str | None:
 def unsupported_live(system: str) -> frozenset[str]:
     """Return the capabilities that live clusters of `system` lack on every machine. Raises UserError."""
     adapter = find_system(system)
-    return frozenset(UNSUPPORTED) | {need for need in CAPABILITIES if adapter.why_unsupported(need) is not None}
+    return frozenset((*UNSUPPORTED, *filter(adapter.why_unsupported, (*CAPABILITIES, *FUNCTIONS))))
 
 
 def unsupported_here(system: str) -> frozenset[str]:

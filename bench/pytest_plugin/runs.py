@@ -30,8 +30,7 @@ from bench.scenarios import Scenario
 from bench.scenarios.registry import validate
 from bench.simulated.backend import SimulatedCluster
 from bench.systems import BUILT_IN, find_system, forkserver, is_shipped
-from bench.workloads.key_value import CLIENTS
-from bench.workloads.key_value.durability import acknowledged_writes_survive
+from bench.workloads import default_workload
 from faults.errors import UserError, require_known
 from faults.processes.syscall_probe import why_unavailable
 from faults.unpatched import existing_folder
@@ -59,7 +58,7 @@ class ClusterRun:
         seed: int,
         nodes: int = 3,
         spare: int = 0,
-        checks: Sequence[Check] = (*SAFETY, *CLIENTS),
+        checks: Sequence[Check] | None = None,
         needs: Sequence[str] = (),
         settings: Settings | None = None,
         profile: str = "low-latency",
@@ -80,16 +79,21 @@ class ClusterRun:
             play=self._finish_test,
             nodes=nodes,
             spare=spare,
-            checks=tuple(checks),
+            checks=tuple(checks or ()),
             needs=(*_as_list(needs), *(["flaws"] if flaw else [])),
             settings=settings or Settings(),
         )
         validate(scenario)
         world = self._options.world or "live"
+        system = _fetch(owner.config, system, world)
+        workload = default_workload(find_system(system).why_unsupported)
+        if checks is None:
+            scenario = replace(scenario, checks=(*SAFETY, *workload.all_checks))
+        self._recovers = self._is_shared or bool({*scenario.checks} & {*(workload.final_checks or workload.checks)})
         self._scenario, manifest, self._skipped = runner.prepare(
             scenario,
             world=world,
-            system=_fetch(owner.config, system, world),
+            system=system,
             seed=seed,
             profile=require_known("profile", profile, PROFILES),
             flaw=flaw and require_known("flaw", flaw, BUGS),
@@ -166,7 +170,7 @@ class ClusterRun:
         if self._error is not None:
             raise self._error
         cluster.network.heal()
-        if acknowledged_writes_survive in self._scenario.checks or self._is_shared:
+        if self._recovers:
             cluster.recover()
 
     def _why_unusable(self, outcome: Finding) -> Finding | None:

@@ -93,7 +93,8 @@ WITHOUT_LEADER = (
 def _with_usual_needs(member: Scenario) -> Scenario:
     """Add what nearly every built-in scenario needs, so that it is SKIPPED before its cluster starts."""
     leader = () if member.name in WITHOUT_LEADER or member.family in WITHOUT_LEADER else ("leader",)
-    return replace(member, needs=tuple(dict.fromkeys((*member.needs, "keys", *leader))))
+    keys = () if member.family == "faults_at_random" else ("put", "get")
+    return replace(member, needs=tuple(dict.fromkeys((*member.needs, *keys, *leader))))
 
 
 rewrite_asserts_in(__name__)

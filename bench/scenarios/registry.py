@@ -19,6 +19,7 @@ from bench.core.capabilities import CAPABILITIES
 from bench.core.case import Plan, Settings
 from bench.core.schedule import MAX_NODES
 from bench.core.verdict import Check
+from bench.workloads import FUNCTIONS
 from faults.errors import UserError
 
 ScenarioBody = TypeVar("ScenarioBody", bound=Callable[..., None])
@@ -141,11 +142,9 @@ def validate(scenario: Scenario) -> None:
         raise UserError(f"{scenario.name}: limit_s must be more than 0, not {scenario.limit_s:g}")
     if not all(map(callable, scenario.checks)):
         raise UserError(f"{scenario.name}: each check must be a function; combine groups as in [*SAFETY, *CLIENTS]")
-    unknown = [need for need in scenario.needs if need not in CAPABILITIES]
-    if unknown:
-        raise UserError(
-            f"{scenario.name}: unknown capability {', '.join(unknown)}; choose from {', '.join(CAPABILITIES)}"
-        )
+    known = (*CAPABILITIES, *FUNCTIONS)
+    if unknown := [need for need in scenario.needs if need not in known]:
+        raise UserError(f"{scenario.name}: unknown capability {', '.join(unknown)}; choose from {', '.join(known)}")
 
 
 def gather(module: ModuleType) -> dict[str, Scenario]:

@@ -80,7 +80,7 @@ def isolated(cluster: Cluster) -> Iterator[str]:
     checks=[*SAFETY, *CLIENTS],
     each={"behind": [joined, wiped, isolated]},
     spare=1,
-    needs=["join", "snapshot", "batches"],
+    needs=["join", "snapshot", "set_all"],
     settings=MANUAL_SNAPSHOTS,
 )
 def snapshot_is_installed(cluster: Cluster, behind: Callable[[Cluster], AbstractContextManager[str]]) -> None:
@@ -122,7 +122,7 @@ def damaged_snapshot(cluster: Cluster) -> None:
     cluster.recover()
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["batches", "snapshot_index"], settings=FREQUENT_SNAPSHOTS)
+@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["set_all", "snapshot_index"], settings=FREQUENT_SNAPSHOTS)
 def ten_thousand_keys(cluster: Cluster) -> None:
     """Ten thousand keys written while snapshots are taken survive a simultaneous crash of all nodes."""
     with cluster.run_clients([batches(0, client) for client in range(4)]) as load:

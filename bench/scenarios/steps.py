@@ -18,10 +18,17 @@ from bench.core.operations import Operation, Outcome, Request
 from bench.core.schedule import AnyAction, Schedule
 from bench.core.workload import OpGenerator
 from bench.workloads import needs_of
-from bench.workloads.key_value.requests import WriteRequest
 
 DEFAULT_WRITES = 30
 """Default for `write_more`: enough that several writes are in flight when a fault starts."""
+
+
+def _retry_on_leader(
+    cluster: Cluster, send: Callable[[Client], Operation], what: str, among: Sequence[str] | None = None
+) -> Operation:
+    """Call `send` with a client of the current leader until its operation is final, and return that operation."""
+    attempts = (send(cluster.client(cluster.wait_for_leader(among=among))) for _ in itertools.count())
+    return cluster.wait_until(lambda: operation if (operation := next(attempts)).is_final else None, what)
 
 
 def write(cluster: Cluster, key: str, among: Sequence[str] | None = None) -> str:
@@ -31,32 +38,19 @@ def write(cluster: Cluster, key: str, among: Sequence[str] | None = None) -> str
     the prefix `key`, because a failed write may still take effect.
     """
     keys = (f"{key}-{number}" for number in itertools.count())
-
-    def acknowledged() -> str | None:
-        leader = cluster.wait_for_leader(among=among)
-        return leader if cluster.client(leader).put(next(keys), "kept").outcome is Outcome.OK else None
-
-    return cluster.wait_until(acknowledged, f"a leader acknowledges the write of {key}") or ""
+    what = f"a leader acknowledges the write of {key}"
+    return _retry_on_leader(cluster, lambda client: client.put(next(keys), "kept"), what, among).node
 
 
 def put(cluster: Cluster, key: str, value: str, among: Sequence[str] | None = None) -> str:
     """Set `key` to `value`, retrying until a leader acknowledges, and return that leader."""
-
-    def acknowledged() -> str | None:
-        leader = cluster.wait_for_leader(among=among)
-        return leader if cluster.client(leader).put(key, value).outcome is Outcome.OK else None
-
-    return cluster.wait_until(acknowledged, f"a leader acknowledges {key} = {value}") or ""
+    what = f"a leader acknowledges {key} = {value}"
+    return _retry_on_leader(cluster, lambda client: client.put(key, value), what, among).node
 
 
-def retry_until_final(cluster: Cluster, write: WriteRequest) -> Operation:
+def retry_until_final(cluster: Cluster, write: Request) -> Operation:
     """Retry a write until its outcome is known. It needs a client ID and sequence number for safe retries."""
-
-    def send() -> Operation | None:
-        operation = cluster.client(cluster.wait_for_leader()).call(write)
-        return operation if operation.is_final else None
-
-    return cluster.wait_until(send, f"a leader gives a final response to {write.describe()}")
+    return _retry_on_leader(cluster, lambda client: client.call(write), f"{write.describe()} has a final response")
 
 
 @contextmanager
@@ -203,11 +197,7 @@ def followers(cluster: Cluster, leader: str) -> list[str]:
 
 def add_member(cluster: Cluster, node: str) -> None:
     """Add the node, retrying until it is a voter."""
-
-    def try_join() -> bool:
-        return cluster.client(cluster.wait_for_leader()).join(node).outcome is Outcome.OK
-
-    cluster.wait_until(try_join, f"{node} has joined")
+    _retry_on_leader(cluster, lambda client: client.join(node), f"{node} has joined")
 
 
 def remove_member(cluster: Cluster, node: str) -> None:

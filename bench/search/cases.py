@@ -16,7 +16,7 @@ from bench.live.capabilities import unsupported_here, unsupported_live
 from bench.search.kill_loops import CLIENTS, kill_loop_case
 from bench.search.sequences import SEQUENCES, extra_faults
 from bench.systems import BUILT_IN, find_system
-from bench.workloads import workloads
+from bench.workloads import default_workload, workloads
 from faults.errors import UserError
 
 LENGTHS_S = (9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 24.0)
@@ -69,7 +69,7 @@ class SearchSpace(NamedTuple):
             raise UserError(f"cannot seed a bug into {system}: --flaw works only with the bundled node")
         if system != BUILT_IN:
             adapter = find_system(system)
-            if (reason := adapter.why_unsupported("keys")) is not None:
+            for reason in filter(None, map(adapter.why_unsupported, default_workload(adapter.why_unsupported).needs)):
                 raise UserError(f"there is nothing to check: {reason}")
             nodes, clients, patience = nodes or max(3, adapter.nodes), clients or CLIENTS, patience or adapter.patience
         return cls(nodes or 5, flaw, length_s, visibility, without, system, clients, patience or 1.0, world)

@@ -35,6 +35,7 @@ from bench.simulated.process import Process
 from bench.simulated.settings import world_settings
 from bench.simulated.world import VirtualWorld
 from bench.systems import BUILT_IN, CANNOT_SIMULATE
+from bench.systems.konsul_http import why_no_function
 from faults.errors import UserError
 from faults.links import CLIENT, Link
 from faults.nodes import DOWN, NodeState
@@ -102,7 +103,7 @@ class SimulatedBackend(Backend):
         return self.world.engine.now
 
     def why_unsupported(self, need: str) -> str | None:
-        return UNSUPPORTED.get(need)
+        return UNSUPPORTED.get(need) or why_no_function(need)
 
     def is_running(self, node: str) -> bool:
         return node in self._booting or self._node(node).running

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+import msgspec
+
 from bench.core.history import History
-from bench.core.operations import Join, Operation, Request, Response, with_changes
+from bench.core.operations import Join, Operation, Request, Response
 from bench.simulated import requests
 from bench.simulated.environment import Environment
 from bench.simulated.network import initial_address
@@ -63,7 +65,7 @@ class VirtualWorld(Environment):
             done(self._record(number, call, response))
 
         if isinstance(request, Join) and not request.address:
-            request = with_changes(request, address=self.nodes[request.node].address)
+            request = msgspec.structs.replace(request, address=self.nodes[request.node].address)
         call = ClientCall(client, node, request, self.acknowledged_index, settled)
         self._outstanding[id(call)] = call
         self.network.from_node[CLIENT][node].send(call)

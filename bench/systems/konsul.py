@@ -12,7 +12,7 @@ import requests
 from bench.core.case import Plan, Settings
 from bench.core.operations import Request, Response
 from bench.core.status import NodeStatus
-from bench.systems import forkserver
+from bench.systems import forkserver, konsul_http
 from bench.systems.http_request import HttpRequest, as_bytes
 from bench.systems.konsul_http import STATUS, UNREADABLE, StatusBody, build_request, parse_response, redirect_target
 from bench.systems.module import NodeProcess
@@ -46,7 +46,7 @@ class KonsulSystem(System):
         self._redirected = variant == INTERCEPTED
 
     def why_unsupported(self, need: str) -> str | None:
-        return None
+        return konsul_http.why_no_function(need)
 
     # Processes
 

@@ -15,6 +15,8 @@ import msgspec
 from bench.core.errors import UnsupportedError
 from bench.core.operations import Join, Leave, Outcome, Request, Response, TakeSnapshot, Transfer
 from bench.systems.http_request import HttpRequest
+from bench.workloads import FUNCTIONS
+from bench.workloads.key_value import KEY_VALUE
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Put, SetAll, WriteRequest
 from faults.links import Address
 
@@ -40,6 +42,12 @@ READ_QUERIES = {
     Freshness.LINEARIZABLE: "?consistent=true&metadata=true",
 }
 """`metadata=true` adds the modify index to the response."""
+
+
+def why_no_function(need: str) -> str | None:
+    """Return a reason if `need` is a client function of another workload than key-value."""
+    is_missing = need in FUNCTIONS and all(need not in workload.needs for workload in KEY_VALUE)
+    return f"the bundled node has no function {need}" if is_missing else None
 
 
 def build_request(request: Request, addresses: Mapping[str, Address]) -> HttpRequest:

@@ -10,9 +10,12 @@ from bench.core import history
 from bench.core.operations import AdminRequest, Operation
 from bench.core.workload import OpGenerator, Workload, retrying
 from bench.workloads.key_value import KEY_VALUE
+from faults.errors import require_known
 
 WORKLOADS: dict[str, Workload] = {workload.name: workload for workload in (*KEY_VALUE,)}
 """The workloads by name, simplest first."""
+FUNCTIONS = tuple(dict.fromkeys(need for workload in WORKLOADS.values() for need in workload.needs))
+"""The client functions of all workloads. Each is a capability of the same name."""
 
 
 def parse_history(lines: Iterable[bytes]) -> tuple[Operation, ...]:
@@ -28,8 +31,9 @@ def default_workload(why_unsupported: Callable[[str], str | None]) -> Workload:
 
 
 def needs_of(workload: str, *, retries: bool = True) -> tuple[str, ...]:
-    """Return the capabilities that a workload requires."""
-    return (*_find(workload).needs, *(("deduplication",) if retries else ()))
+    """Return the capabilities that a workload requires. Raises UserError for an unknown name."""
+    require_known("workload", workload, WORKLOADS)
+    return (*WORKLOADS[workload].needs, *(("deduplication",) if retries else ()))
 
 
 def workloads(without: Collection[str]) -> list[str]:
@@ -38,12 +42,6 @@ def workloads(without: Collection[str]) -> list[str]:
 
 
 def make_generator(workload: str, client: int, rng: random.Random, *, retries: bool = True) -> OpGenerator:
-    """Return one client's operation generator. Raises LookupError for an unknown workload."""
-    generator = _find(workload).generator(client, rng)
+    """Return one client's operation generator."""
+    generator = WORKLOADS[workload].generator(client, rng)
     return retrying(generator, f"client-{client}") if retries else generator
-
-
-def _find(name: str) -> Workload:
-    if name not in WORKLOADS:
-        raise LookupError(f"there is no workload {name!r}; there are {', '.join(WORKLOADS)}")
-    return WORKLOADS[name]

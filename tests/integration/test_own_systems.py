@@ -32,6 +32,7 @@ from bench.runs.runner import Run, run_case, run_scenario
 from bench.scenarios import SCENARIOS, members
 from bench.scenarios.registry import Scenario
 from bench.systems import command_system_name
+from bench.workloads.key_value.requests import Freshness, Get
 from faults.errors import UserError
 from faults.links import Mode
 from tests.integration.live import unopened
@@ -396,7 +397,7 @@ def test_a_node_that_joins_again_is_read_back_and_must_keep_running(tmp_path: Pa
         assert client.join("n1").ok
         found.backend.check_all_running()
         found.restart("n1")
-        Recovery(found).read_everywhere(["k"])
+        Recovery(found).read_everywhere([Get("k", Freshness.LINEARIZABLE)])
         assert "n1" in {operation.node for operation in found.history}
         crash()
         with pytest.raises(ViolationError, match="n1 exited unexpectedly"):

@@ -59,7 +59,7 @@ def test_examples_print_what_is_shown(page: str, tmp_path: Path, monkeypatch: py
 @pytest.mark.parametrize("page", pages_with("file: mydb.toml"))
 def test_the_example_database_supports_reads_and_writes(page: str, tmp_path: Path) -> None:
     write_files(page, tmp_path)
-    assert find_system(str(tmp_path / "mydb.toml")).why_unsupported("keys") is None
+    assert find_system(str(tmp_path / "mydb.toml")).why_unsupported("put") is None
 
 
 def test_every_third_party_bug_has_a_page() -> None:

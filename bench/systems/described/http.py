@@ -19,20 +19,21 @@ from bench.systems.described.schema import CasRequest, Description, GetRequest, 
 from bench.systems.described.templates import fill, fill_table
 from bench.systems.http_request import HttpRequest
 from bench.systems.sessions import HttpConnection
-from bench.workloads.key_value.requests import Cas, Get, Put
+from bench.workloads.key_value.requests import MISMATCH
 from faults.links import Address
 
-MISMATCH = "cas mismatch"
 SUCCESSFUL, REDIRECTIONS = range(200, 300), range(300, 400)
 
 
-def _templates(description: Description) -> dict[type, RequestSpec | None]:
-    return {Get: description.get, Put: description.put, Cas: description.cas}
+def templates_of(description: Description) -> dict[str, RequestSpec]:
+    """Return the templates by the name of the client function that each replaces."""
+    templates = {"get": description.get, "put": description.put, "cas": description.cas}
+    return {function: template for function, template in templates.items() if template}
 
 
 def find_template(description: Description, request: Request) -> RequestSpec:
     """Return the request's template. Raises UnsupportedError if there is none."""
-    template = _templates(description).get(type(request))
+    template = templates_of(description).get(request.function)
     if template is None:
         raise UnsupportedError(f"the description has no template for {request}")
     return template
@@ -108,7 +109,7 @@ class TemplateConnection(HttpConnection):
         self._description = description
 
     def serves(self, request: Request) -> bool:
-        return _templates(self._description).get(type(request)) is not None
+        return request.function in templates_of(self._description)
 
     def _build(self, request: Request) -> HttpRequest:
         return build_request(self._description, request)

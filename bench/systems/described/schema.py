@@ -25,6 +25,7 @@ from bench.core.capabilities import CAPABILITIES
 from bench.core.case import Count, Patience, Settings
 from bench.core.schedule import MAX_NODES
 from bench.systems.described.templates import fields_in, settings_fields
+from bench.workloads import FUNCTIONS
 from faults.errors import UserError
 
 D = TypeVar("D", bound="Description")
@@ -279,8 +280,8 @@ class Description(_Table, frozen=True, kw_only=True):
                 yield name, 'there is no client file; add client = "client.py" at the top'
         if self.join_arguments is not None and not (self.client or (self.join and self.leave)):
             yield "join_arguments", "such a node needs [join] and [leave]; add them, or such functions"
-        for need in set(self.unsupported) - CAPABILITIES.keys():
-            yield "unsupported", f"there is no capability {need!r}; there are {', '.join(CAPABILITIES)}"
+        for need in set(self.unsupported) - {*CAPABILITIES, *FUNCTIONS}:
+            yield "unsupported", f"there is no capability {need!r}; there are {', '.join((*CAPABILITIES, *FUNCTIONS))}"
 
 
 class InlineDescription(Description, frozen=True, kw_only=True):

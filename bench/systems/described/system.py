@@ -22,8 +22,9 @@ from bench.core.case import Plan
 from bench.core.errors import UnsupportedError
 from bench.core.operations import AdminRequest, Outcome, Request, Response, TakeSnapshot, Transfer
 from bench.core.status import NodeStatus, leader_among, members_of
+from bench.core.workload import Workload
 from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
-from bench.systems.described.http import TemplateConnection, build_request
+from bench.systems.described.http import TemplateConnection, build_request, templates_of
 from bench.systems.described.node import DescribedNode, Fields, node_fields, template_fields
 from bench.systems.described.releases import Release
 from bench.systems.described.schema import ACTIONS, Action, Description, decode_inline, locate, read
@@ -31,7 +32,8 @@ from bench.systems.described.status import NUMBERS, StatusReader
 from bench.systems.described.templates import fill, settings_fields
 from bench.systems.http_request import as_bytes
 from bench.systems.protocol import Connection, NodePlan, System
-from bench.workloads.key_value.requests import Freshness, Get, Put
+from bench.workloads import FUNCTIONS, default_workload
+from bench.workloads.key_value.requests import Get, Put
 from faults.errors import UserError, require_known
 from faults.install.go_build import Progress, UnavailableError
 from faults.links import Address
@@ -40,7 +42,7 @@ from faults.unpatched import time
 
 ACTION_TIMEOUT_S = 20.0
 PROBE_TIMEOUT_S = 5.0
-PROBE = Put("bench-ready", "yes")
+PROBE_NAME, PROBE_TEXT = "bench-ready", "yes"
 LAUNCHER = re.compile(r"(ba|da|z)?sh|env|python[\d.]*|java|node|ruby|perl|erl|dotnet")
 """Programs whose presence says nothing about the system that they run."""
 
@@ -52,10 +54,6 @@ UNSUPPORTED = {
     "redirects": "the description does not cover redirects to the leader",
 }
 REQUIRED = {
-    "keys": ("put get", "reads and writes; add [put] and [get] for HTTP, or a client file for other protocols"),
-    "cas": ("cas", "compare-and-set; add [cas] or a function cas, or use the workload plain"),
-    "delete": ("delete", "deleting keys; add a function delete"),
-    "batches": ("set_all delete_all get_all", "multi-key writes; add the functions set_all, delete_all and get_all"),
     "leader": ("leader", "finding the leader; add [leader] or a function leader"),
     "terms": ("term", "terms; add term to [leader]"),
     "candidates": ("role", "the candidate role; add role to [status]"),
@@ -107,7 +105,9 @@ class DescribedSystem(System):
         named = (
             action.client or name for name, action in description.actions.items() if not action.path + action.command
         )
-        for name in ("connect", *(name for name in ("put", "get") if not getattr(description, name)), *named):
+        served = {*client.functions, *templates_of(description)}
+        needs = default_workload(lambda need: None if need in served else need).needs
+        for name in ("connect", *(need for need in needs if need not in served), *named):
             if name not in client.functions:
                 raise UserError(
                     self._at("client", f"{description.client} has no function {name}; define it in that file")
@@ -149,6 +149,9 @@ class DescribedSystem(System):
             return "no fault begins before the cluster is ready"
         if need == "join" and self.joins_before_start:
             return "a node cannot run before it is a member; `restart --wipe` adds a removed one again"
+        if need in FUNCTIONS and need not in templates_of(description) and need not in self._functions:
+            table = f"[{need}] for HTTP, or " if hasattr(description, need) else ""
+            return f"the description does not cover {need}; add {table}a function {need} in a client file"
         if need not in REQUIRED:
             return UNSUPPORTED.get(need)
         names, advice = REQUIRED[need]
@@ -244,8 +247,8 @@ class DescribedSystem(System):
             for node in nodes if name in self._actions else ():
                 yield from iter(partial(self._why_fails, name, node, timeout_s), "")
         # Without these probes, a mistake in the description would look like an outage or a loss of data.
-        if self.why_unsupported("keys") is None:
-            yield from iter(self._why_no_service, "")
+        if not any(map(self.why_unsupported, (workload := default_workload(self.why_unsupported)).needs)):
+            yield from iter(partial(self._why_no_service, workload), "")
         if "leader" in self._covered:
             yield from iter(self._why_no_leader, "")
 
@@ -259,19 +262,27 @@ class DescribedSystem(System):
             return f"{self._client.locate(action.client)}: {action.client} returned {result!r} (on {node})"
         return ""
 
-    def _why_no_service(self) -> str:
-        """Return "" if some node serves a write and reads it back, or else the reasons."""
+    def _why_no_service(self, workload: Workload) -> str:
+        """Return "" if some node serves the workload, or else the reasons."""
         reasons, timeout_s = [], PROBE_TIMEOUT_S * self._plan.settings.patience
-        for node in (self._peers[name] for name in self._plan.members):
-            with contextlib.closing(self.connect(node, self._peers, timeout_s)) as client:
-                name, response = "put", client.call(PROBE)
-                if response.outcome is Outcome.OK:
-                    name, response = "get", client.call(Get(PROBE.key, Freshness.LINEARIZABLE))
-            if response.result == PROBE.value:
+        for node in self._plan.members:
+            with contextlib.closing(self.connect(self._peers[node], self._peers, timeout_s)) as client:
+                reasons.append(self._why_not_served(client, workload))
+            if not reasons[-1]:
                 return ""
-            wrong_value = f"get returned {response.result!r:.80} after a put of {PROBE.value!r}"
-            reasons.append(self._at_action(name, response.reason or wrong_value))
         return "; ".join(dict.fromkeys(reasons))
+
+    def _why_not_served(self, client: Connection, workload: Workload) -> str:
+        """Send a write and read it back. These requests are not recorded, so they must not affect any check."""
+        write, read = workload.write, workload.read
+        requests = [write(PROBE_NAME, PROBE_TEXT), read(PROBE_NAME)] if write and read else workload.final_reads(())
+        for request in requests:
+            if (response := client.call(request)).outcome is not Outcome.OK:
+                return self._at_action(request.function, response.reason or response.outcome)
+        if not (write and read) or response.result == PROBE_TEXT:
+            return ""
+        wrong_value = f"returned {response.result!r:.80} after a {requests[0].function} of {PROBE_TEXT!r}"
+        return self._at_action(request.function, f"{request.function} {wrong_value}")
 
     def _why_no_leader(self) -> str:
         statuses = {node: self.status(self._peers[node]) for node in self._plan.members}
@@ -290,7 +301,7 @@ class DescribedSystem(System):
         """Prefix a problem with the position of the table or function, unless it has one."""
         if self._client and problem.startswith(self._client.file.name):
             return problem
-        is_function = not getattr(self._description, name)
+        is_function = not getattr(self._description, name, None)
         return f"{self._client.locate(name)}: {problem}" if self._client and is_function else self._at(name, problem)
 
     # Client requests

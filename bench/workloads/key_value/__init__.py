@@ -1,6 +1,6 @@
 """The key-value workloads. They differ in their generators, and share their requests, final reads and checks.
 
-* `requests`, `generators`: what clients send.
+* `requests`, `generators`, `client`: what clients send.
 * `durability`: acknowledged writes survive.
 * `sessions`: stale reads return written values and never go back, batch reads are atomic, retries apply once.
 * `totals`: lists, counters and sets reflect the writes made to them.
@@ -44,6 +44,8 @@ _workload = partial(
     Workload,
     final_reads=lambda history: [Get(key, Freshness.LINEARIZABLE) for key in acknowledged_keys(history)],
     replica_reads=_replica_reads,
+    write=Put,
+    read=lambda key: Get(key, Freshness.LINEARIZABLE),
     checks=CONSISTENCY,
     final_checks=(acknowledged_writes_survive,),
     probes=(
@@ -53,16 +55,16 @@ _workload = partial(
     ),
     request_types=REQUEST_TYPES,
 )
-PLAIN, CAS, BATCHES = ("keys",), ("cas",), ("batches",)
+PLAIN, CAS, BATCHES = ("put", "get"), ("put", "get", "cas"), ("set_all", "delete_all", "get_all")
 KEY_VALUE = (
     _workload(name="keys", generator=lambda client, _: generators.distinct_writes(client, 0), needs=PLAIN),
     _workload(name="plain", generator=generators.plain, needs=PLAIN),
-    _workload(name="register", generator=generators.register, needs=PLAIN + CAS),
-    _workload(name="append", generator=generators.lists, needs=PLAIN + CAS),
-    _workload(name="counter", generator=generators.counters, needs=PLAIN + CAS),
-    _workload(name="set", generator=generators.sets, needs=PLAIN + CAS),
+    _workload(name="register", generator=generators.register, needs=CAS),
+    _workload(name="append", generator=generators.lists, needs=CAS),
+    _workload(name="counter", generator=generators.counters, needs=CAS),
+    _workload(name="set", generator=generators.sets, needs=CAS),
     _workload(name="batches", generator=generators.batches, needs=PLAIN + BATCHES),
     _workload(name="bulk", generator=generators.bulk, needs=PLAIN + BATCHES),
-    _workload(name="mixed", generator=generators.mixed, needs=PLAIN + CAS + BATCHES),
+    _workload(name="mixed", generator=generators.mixed, needs=(*CAS, "delete", *BATCHES)),
 )
 """Simplest first."""

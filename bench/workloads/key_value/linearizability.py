@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from bench.checkers import models
@@ -15,7 +15,7 @@ from bench.core.faults import Assumption
 from bench.core.operations import Operation
 from bench.core.verdict import Finding
 from bench.workloads.key_value.histories import fresh_reads
-from bench.workloads.key_value.log_order import linearizes_in_log_order
+from bench.workloads.key_value.log_order import inversions, linearizes_in_log_order
 from bench.workloads.key_value.model import store, write_index
 from bench.workloads.key_value.requests import NO_KEY, Cas, Delete, Get, Put, WriteRequest
 
@@ -34,7 +34,9 @@ def linearizable(evidence: Evidence) -> Finding:
     is_fresh = fresh_reads(evidence)
     operations = (op for op in evidence.history if isinstance(op.request, WriteRequest) or is_fresh(op))
     calls = list(calls_of(operations, duplicated_writes(evidence)))
-    for higher, lower in _out_of_log_order(kv.resolve_unknown(calls)):
+    writes = [call for call in kv.resolve_unknown(calls) if write_index(call) is not None]
+    # Two writes at one index are an inversion too, so the later one comes first.
+    for higher, lower in inversions(sorted(writes, key=lambda write: (write.version, -write.invoked_s))):
         reason = f"index {higher.version} was acknowledged at {higher.completed_s:.4f}, and index {lower.version} "
         reason += f"belongs to a write invoked at {lower.invoked_s:.4f}"
         return replace(violation(CHECK, reason, higher.source, lower.source), at_s=lower.completed_s)
@@ -57,16 +59,3 @@ def calls_of(
                 yield call._replace(function="cas_index", key=key, value=call.value[1:])
             case _:
                 yield call
-
-
-def _out_of_log_order(calls: Sequence[Call]) -> Iterator[tuple[Call, Call]]:
-    """Yield pairs of writes, of any keys, in which the first completed before the second but has no lower index."""
-    writes = [(call, index) for call in calls if (index := write_index(call)) is not None]
-    waiting = sorted(writes, key=lambda write: write[0].completed_s)[::-1]
-    highest = None
-    for call, index in sorted(writes, key=lambda write: write[0].invoked_s):
-        while waiting and waiting[-1][0].completed_s < call.invoked_s:
-            done = waiting.pop()
-            highest = done if highest is None or done[1] > highest[1] else highest
-        if highest is not None and index <= highest[1]:
-            yield highest[0], call

@@ -16,7 +16,7 @@ import itertools
 import math
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from bench.checkers.models import ILLEGAL, Call
 from bench.checkers.order_search import Part
@@ -26,7 +26,7 @@ from bench.workloads.key_value.model import enabling_kinds, kinds_of, observed_i
 def linearizes_in_log_order(part: Part) -> bool:
     """Return whether the heuristic finds a legal order that respects the log indexes. Raises ModelFailedError."""
     writes = _writes(part)
-    if not any(write.acknowledged for write in writes.values()) or not _respects_real_time(tuple(writes.values())):
+    if not any(write.acknowledged for write in writes.values()) or any(inversions(tuple(writes.values()))):
         return False
     return _OrderBuilder(part, writes).succeeds()
 
@@ -57,14 +57,17 @@ def _writes(part: Part) -> Mapping[int, _Write]:
     return {index: writes[index] for index in sorted(writes)}
 
 
-def _respects_real_time(order: Sequence[_Write]) -> bool:
-    """Return whether no write completed before one of its predecessors was invoked."""
-    earliest_completion_s = math.inf
+Timed = TypeVar("Timed", Call, _Write)
+
+
+def inversions(order: Sequence[Timed]) -> Iterator[tuple[Timed, Timed]]:
+    """Yield pairs of writes in which the first completed before the second was invoked, but follows it in `order`."""
+    earliest = None
     for write in reversed(order):
-        earliest_completion_s = min(earliest_completion_s, write.completed_s)
-        if earliest_completion_s < write.invoked_s:
-            return False
-    return True
+        if earliest is None or write.completed_s < earliest.completed_s:
+            earliest = write
+        if earliest.completed_s < write.invoked_s:
+            yield earliest, write
 
 
 class _Window(NamedTuple):

@@ -13,10 +13,10 @@ from typing import Any, NamedTuple
 
 from bench.checkers import models
 from bench.checkers.edn import Symbol, text
-from bench.checkers.models import ILLEGAL, Call, Model, Parts, Rule
+from bench.checkers.models import ILLEGAL, Call, Model, Rule
+from bench.core.phrases import short
 from bench.workloads.key_value.requests import Item
 
-MAX_VALUE_CHARS = 20
 READS = (*models.READS, "get_all")
 
 
@@ -50,7 +50,7 @@ class StoreState(NamedTuple):
     """
 
     def __repr__(self) -> str:
-        rows = sorted((key, _truncate(text(value)), str(write)) for write in self.writes for key, value in write.kept)
+        rows = sorted((key, short(text(value)), str(write)) for write in self.writes for key, value in write.kept)
         return ", ".join(f"{key and f'{key} = '}{value} {index}".rstrip() for key, value, index in rows) or "empty"
 
     def last_write_to(self, key: str) -> VisibleWrite | None:
@@ -127,10 +127,6 @@ class StoreState(NamedTuple):
             write._replace(high=min(write.high, new_write.high)) for write in (*remaining, new_write) if write.kept
         )
         return StoreState(self.last if reported_index is None else reported_index, tuple(writes), exclusions)
-
-
-def _truncate(value: str) -> str:
-    return value if len(value) <= MAX_VALUE_CHARS else f"{value[:MAX_VALUE_CHARS]}..."
 
 
 def _key_of(call: Call) -> str:
@@ -310,33 +306,6 @@ def _anonymize(call: Call) -> Call:
     return call._replace(client=None, source=None, completed_s=call.completed_s if call.known else math.inf)
 
 
-def _partition(calls: Sequence[Call]) -> Parts:
-    """Partition the calls by key, merging keys that appear in the same call."""
-    parents: dict[str, str] = {}
-
-    def root(key: str) -> str:
-        parents.setdefault(key, key)
-        while parents[key] != key:
-            parents[key] = key = parents[parents[key]]
-        return key
-
-    keys = [keys_of(call) for call in calls]
-    for first, *others in keys:
-        for other in others:
-            parents[root(other)] = root(first)
-    parts: dict[str, list[Call]] = defaultdict(list)
-    for (first, *_), call in zip(keys, calls, strict=True):
-        parts[root(first)].append(call)
-    groups: dict[str, list[str]] = defaultdict(list)
-    for key in sorted(parents):
-        groups[root(key)].append(key)
-    return {_group_name(groups[part]): part_calls for part, part_calls in parts.items()}
-
-
-def _group_name(keys: Sequence[str]) -> str:
-    return keys[0] if len(keys) == 1 else Symbol(", ".join(map(text, keys)))
-
-
 def keys_of(call: Call) -> tuple[str, ...]:
     match call.function:
         case function if function in BATCHES:
@@ -357,7 +326,7 @@ store = Model(
     "kv",
     StoreState(),
     lambda state, call: RULES[call.function](state, call),
-    _partition,
+    lambda calls: models.by_key(calls, keys_of),
     lambda call: call.function in READS or _is_refused(call),
     frozenset(RULES),
     _legal_response,

@@ -42,14 +42,9 @@ class BoundedRead(NamedTuple):
 
     operation: Operation
     spans: Mapping[str, Span]
-
-    @property
-    def first(self) -> int:
-        return max((span.first for span in self.spans.values()), default=0)
-
-    @property
-    def last(self) -> float:
-        return min((span.last for span in self.spans.values()), default=math.inf)
+    first: int
+    last: float
+    """`first` and `last` bound the indexes at which all keys had their values."""
 
 
 def stale_reads_were_written(evidence: Evidence) -> Finding:
@@ -141,7 +136,9 @@ def _bounded_reads(evidence: Evidence, *kinds: type[Get | GetAll]) -> Iterator[B
     for read in evidence.history:
         if read.ok and isinstance(read.request, kinds):
             values = {read.request.key: read.value} if isinstance(read.request, Get) else read.values
-            yield BoundedRead(read, {key: spans[key].get(values.get(key), UNBOUNDED) for key in read.request.objects})
+            bounds = {key: spans[key].get(values.get(key), UNBOUNDED) for key in read.request.objects}
+            firsts, lasts = zip(UNBOUNDED, *bounds.values(), strict=True)
+            yield BoundedRead(read, bounds, max(firsts), min(lasts))
 
 
 def _spans(history: KeyHistory) -> dict[str | None, Span]:

@@ -12,6 +12,7 @@ from bench.core.case import plan
 from bench.core.operations import Outcome
 from bench.core.timeline import Remark, select
 from bench.simulated.backend import SimulatedCluster
+from faults.errors import UserError
 
 
 @pytest.fixture
@@ -60,5 +61,5 @@ def test_new_workload_replaces_the_running_one(cluster: SimulatedCluster) -> Non
 
 
 def test_unknown_workload_is_rejected(cluster: SimulatedCluster) -> None:
-    with pytest.raises(LookupError, match="there is no workload 'mixd'"):
+    with pytest.raises(UserError, match=r"there is no workload 'mixd'.*mixed"):
         BackgroundWorkload(cluster).start("mixd", 1, 1.0)

@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
+import msgspec
 import pytest
 
 from bench.cluster import Client
@@ -23,13 +24,13 @@ from bench.core.operations import (
     TakeSnapshot,
     Transfer,
     Try,
-    with_changes,
 )
 from bench.core.workload import ClientState, OpGenerator, Rate, retrying, until_done
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS, make_generator
 from bench.workloads.key_value.generators import COUNTER, LIST
 from bench.workloads.key_value.requests import Cas, Delete, Get, Item, Put, SetAll, split_by_key
+from faults.errors import UserError
 
 DONE = Response(Outcome.OK, modify_index=7)
 LOST = Response(Outcome.UNKNOWN, "ReadTimeout")
@@ -128,7 +129,7 @@ def test_attempt_in_flight_leaves_write_unknown() -> None:
 @pytest.mark.parametrize("other", [{"client_id": "you"}, {"sequence": 3}, {"key": "l"}])
 def test_different_writes_are_not_merged(other: dict[str, Any]) -> None:
     history = History()
-    for request in (SECOND_WRITE, with_changes(SECOND_WRITE, **other)):
+    for request in (SECOND_WRITE, msgspec.structs.replace(SECOND_WRITE, **other)):
         history.completed(history.invoked(1, "n1", request, 1.0), DONE, 2.0)
     assert [operation.tries for operation in history] == [(), ()]
 
@@ -301,7 +302,7 @@ def test_concurrent_workloads_write_distinct_keys() -> None:
 
 def test_unknown_workload_is_rejected() -> None:
     with (
-        pytest.raises(LookupError, match="there is no workload 'mixd'; there are keys, plain, register"),
+        pytest.raises(UserError, match=r"there is no workload 'mixd'.*mixed"),
         cluster_of_three().run_clients("mixd"),
     ):
         pass

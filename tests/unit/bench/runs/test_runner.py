@@ -140,8 +140,8 @@ NOISY = case(MessageFaults(at_s=1.0, for_s=1.0, loss=0.5), Clients(at_s=0.0, for
 @pytest.mark.parametrize(
     ("workload", "retries", "skipped"),
     [
-        ("mixed", False, ["batches"]),
-        ("batches", True, ["batches", "deduplication"]),
+        ("mixed", False, ["set_all"]),
+        ("batches", True, ["set_all", "deduplication"]),
         ("register", True, ["deduplication"]),
     ],
 )
@@ -152,7 +152,7 @@ def test_case_with_unsupported_workload_is_skipped(
 
     class Plain(SimulatedBackend):
         def why_unsupported(self, need: str) -> str | None:
-            return "it writes one key, once" if need in ("batches", "deduplication") else super().why_unsupported(need)
+            return "it writes one key, once" if need in ("set_all", "deduplication") else super().why_unsupported(need)
 
     variant = msgspec.structs.replace(NOISY, workload=workload, retries=retries)
     monkeypatch.setattr(simulated, "SimulatedBackend", Plain)

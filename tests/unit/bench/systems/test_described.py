@@ -283,7 +283,7 @@ def test_omitted_features_are_unsupported(tmp_path: Path) -> None:
     file.write_text("command = 'mydb'")
     system = find_system(str(file))
     assert system.name == str(file)
-    for need, part in {"keys": "[put] and [get]", "cas": "[cas]", "leader": "[leader]"}.items():
+    for need, part in {"put": "[put]", "cas": "[cas]", "leader": "[leader]"}.items():
         assert f"add {part}" in str(system.why_unsupported(need))
     assert system.why_unsupported("slow_disk") is None
 
@@ -307,7 +307,7 @@ def test_status_fields_and_functions_give_capabilities(tmp_path: Path) -> None:
     paths = "leader = 'l', last_index = 'i', commit_index = 'i', applied_index = 'i', snapshot_index = 's'"
     (tmp_path / "system.toml").write_text(f"command = 'db'\nclient = 'client.py'\nstatus = {{ {paths} }}")
     system = find_system(str(tmp_path))
-    needs = ("leader", "snapshot_index", "terms", "applied_index", "batches")
+    needs = ("leader", "snapshot_index", "terms", "applied_index", "set_all")
     assert [need for need in needs if system.why_unsupported(need) is None] == ["leader", "snapshot_index"]
     assert "a function get_all" in str(system.why_unsupported("applied_index"))
 

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from bench.core.operations import Outcome, Response
+from bench.core.operations import Invoke, Outcome, Request, Response
 from bench.live.waiting import wait_until
 from bench.systems.described.functions import ClientFile, FunctionConnection
-from bench.workloads.key_value.requests import Cas, Get, Put
+from bench.workloads.key_value.requests import Cas, Delete, Get, GetAll, Put
 from faults.errors import UserError
 from faults.links import Address
 
@@ -63,6 +63,31 @@ def close(db, fields): pathlib.Path(fields["folder"], "closed").touch(); db.set(
     response = connect(tmp_path, source, timeout_s=1).call(Put("k", "v"))
     assert response == Response(Outcome.UNKNOWN, "client.py:6: put timed out after 1 s")
     wait_until((tmp_path / "closed").exists, "the connection is closed")
+
+
+@pytest.mark.parametrize(
+    ("request_", "source", "expected"),
+    [
+        (Invoke("add", (1, [2])), "def add(db, a, b): return {'sum': (a, *b, b'x')}", {"sum": [1, 2, "x"]}),
+        (GetAll(("a", "b")), "def get_all(db, keys): return {keys[0]: b'1'}", {"a": "1"}),
+        (Invoke("pop"), "from bench.core.operations import *\ndef pop(db): return Response(Outcome.OK, result=7)", 7),
+    ],
+)
+def test_a_request_is_served_by_the_function_of_its_name(
+    tmp_path: Path, request_: Request, source: str, expected: object
+) -> None:
+    assert connect(tmp_path, source).call(request_) == Response(Outcome.OK, result=expected)
+
+
+def test_a_result_that_is_not_json_is_a_bug_in_the_file(tmp_path: Path) -> None:
+    with pytest.raises(UserError, match=r"client.py:6: pop returned .1.; return None, a number"):
+        connect(tmp_path, "def pop(db): return {1}").call(Invoke("pop"))
+
+
+def test_a_false_result_refuses_a_delete(tmp_path: Path) -> None:
+    connection = connect(tmp_path, "def delete(db, key, expected): return key == 'there'")
+    assert connection.call(Delete("there")) == Response(Outcome.OK)
+    assert [connection.call(Delete("k", index)).reason for index in (None, 3)] == ["key not found", "cas mismatch"]
 
 
 def test_cas_and_get_report_versions(tmp_path: Path) -> None:

@@ -1,0 +1,100 @@
+"""A workload that is not about keys, added to a copy of the bench as docs/CONTRIBUTING.md describes."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from bench.core.case import Case
+from bench.core.schedule import Clients, Read, Schedule, Write
+from bench.runs import store
+
+ROOT = Path(__file__).parents[2]
+WORKLOAD = """
+from bench.checkers.calls import as_calls, check_calls
+from bench.checkers.models import counter
+from bench.core.operations import Access, Invoke
+from bench.core.workload import Workload
+
+READ = Invoke("read", access=Access.FRESH_READ)
+
+def generator(client, rng):
+    while True:
+        yield Invoke("add", (rng.randrange(1, 10),))
+        yield READ
+
+def tally_is_linearizable(evidence):
+    return check_calls("tally_is_linearizable", list(as_calls(evidence.history)), counter)
+
+TALLY = Workload(
+    name="tally",
+    generator=generator,
+    final_reads=lambda history: [READ],
+    checks=(tally_is_linearizable,),
+    needs=("add", "read"),
+)
+"""
+DESCRIPTION = 'command = "{python} -m http.server --bind 127.0.0.1 {client.port}"\nclient = "client.py"'
+CLIENT = """
+import collections
+amounts = collections.defaultdict(list)
+def connect(host, port, timeout_s): return amounts[%s]
+def add(db, amount): db.append(amount)
+def read(db): return sum(db)
+"""
+
+
+@pytest.fixture(scope="module")
+def copy(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A folder with a copy of the bench, in which one package is added and one file is changed."""
+    folder = tmp_path_factory.mktemp("copy")
+    workloads = shutil.copytree(ROOT / "bench", folder / "bench") / "workloads"
+    (workloads / "tally").mkdir()
+    (workloads / "tally/__init__.py").write_text(WORKLOAD)
+    listing = (workloads / "__init__.py").read_text().replace("(*KEY_VALUE,", "(*KEY_VALUE, TALLY,")
+    listing = listing.replace("import KEY_VALUE", "import KEY_VALUE\nfrom bench.workloads.tally import TALLY")
+    (workloads / "__init__.py").write_text(listing)
+    return folder
+
+
+def bench(folder: Path, *arguments: object) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-m", "bench", *map(str, arguments)]
+    environment = os.environ | {"PYTHONPATH": str(ROOT), "BENCH_RUNS": str(folder / "runs")}
+    return subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
+
+
+def describe(folder: Path, shared_by: str) -> Path:
+    (folder / "system.toml").write_text(DESCRIPTION)
+    (folder / "client.py").write_text(CLIENT % shared_by)
+    return folder
+
+
+@pytest.mark.usefixtures("toxiproxy")
+@pytest.mark.parametrize(("shared_by", "verdict"), [("'all nodes'", "VALID"), ("port", "INVALID")])
+def test_a_case_is_checked_by_its_workload(copy: Path, tmp_path: Path, shared_by: str, verdict: str) -> None:
+    nodes, faults = ("n1", "n2"), (Write(at_s=0), Read(at_s=0), Clients(at_s=0, for_s=0.5, number=2))
+    schedule = Schedule(nodes=nodes, members=nodes, length_s=0.5, faults=faults)
+    (tmp_path / "case.json").write_bytes(
+        Case(schedule=schedule, workload="tally", rate_per_s=20, retries=False).to_json()
+    )
+    done = bench(copy, "replay", tmp_path / "case.json", "--world", "live", "--system", describe(tmp_path, shared_by))
+    run = store.find(copy / "runs", "last")
+    findings = run.findings()
+    assert findings is not None, done.stderr
+    assert {finding.check: finding.verdict for finding in findings.all}["tally_is_linearizable"] == verdict
+    # This process lacks the workload, and still reads its history.
+    assert {operation.request.function for operation in run.evidence().history} == {"add", "read"}
+    assert "add " in (run.folder / "report.html").read_text()
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("toxiproxy")
+def test_explore_chooses_the_workload_that_the_client_serves(copy: Path, tmp_path: Path) -> None:
+    system = describe(tmp_path, "port")
+    done = bench(copy, "explore", "--world", "live", "--system", system, "--seeds", 1, "--no-shrink")
+    assert (done.returncode, "tally_is_linearizable" in done.stdout) == (1, True), done.stdout + done.stderr
