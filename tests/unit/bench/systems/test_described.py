@@ -87,7 +87,7 @@ def load_description(tmp_path: Path, text: str = CONSUL_LIKE) -> Description:
         ("command = 'mydb'\n[put]\npath = '/{kee}'", r"at put: there is no field \{kee\}; try \{key\}"),
         ("command = 'mydb'\n[put]\npath = '/{key}'", r"at put: there is no \[get\]"),
         ("command = 'mydb'\n[get]\npath = '/'\nabsent = [4]", "at get.absent.*Expected `int` >= 100"),
-        ("command = 'mydb'\n[leader]\npath = '/'\nname = 'a[0'", "at leader: `a[0` is not a JMESPath expression"),
+        ("command = 'mydb'\n[leader]\npath = '/'\nname = 'a[0'", r"at leader: `a\[0` is not a JMESPath expression"),
         ("command = 'mydb'\njoin_arguments = '--join'", r"at join_arguments: .* needs \[join\] and \[leave\]"),
         ("command = 'mydb'\nsnapshot_files = '../*'", "at snapshot_files: .* is outside"),
         ("command = 'mydb'\n[leader]\nname = 'x'", "at leader: set one of path, command"),
