@@ -153,7 +153,7 @@ class Backend(abc.ABC):
 
     def _is_configured(self, node: str) -> bool:
         if not self.responds(node) or (status := self.status(node)) is None:
-            return False
+            return self.is_removed(node)
         return bool(status.members) or status.role == UNKNOWN_ROLE or node not in self.plan.members
 
     def await_started(self) -> float:

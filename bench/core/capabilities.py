@@ -22,6 +22,7 @@ CAPABILITIES = {
     "upgrades": "a node restarts with another version",
     "join": "a node joins",
     "leave": "a node leaves",
+    "running_spares": "a node runs while it is not a member, so joining takes no restart",
     "transfer": "the leader transfers leadership",
     "snapshot": "a node takes a snapshot on request",
     "deduplication": "a retried write takes effect once",

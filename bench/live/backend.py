@@ -15,7 +15,7 @@ from bench.cluster import Cluster
 from bench.core.backend import UP_DEADLINE_S, Backend, Workers
 from bench.core.case import Plan
 from bench.core.errors import DidNotStartError, WaitTimeoutError
-from bench.core.operations import Join, Operation, Request, removals
+from bench.core.operations import Operation, Request
 from bench.core.status import NodeStatus, to_record
 from bench.core.timeline import (
     BenchFailed,
@@ -36,6 +36,7 @@ from bench.live.connections import Connections
 from bench.live.files import RunFiles
 from bench.live.layout import API_BASE, lay_out
 from bench.live.log import ErrorScanner, log_warning, merged_log_handler
+from bench.live.membership import Membership
 from bench.live.message_counts import MessageCounts
 from bench.live.monitoring import monitoring
 from bench.live.node import LiveNode
@@ -84,6 +85,7 @@ class LiveBackend(Backend):
         self._need_operator: set[str] = set()
         self._toxiproxy_binary = server
         self._connections = Connections(self._connect)
+        self._membership = Membership(self)
         self._last_scan: Future[frozenset[Link]] | None = None
         self._digests = StateDigests(lambda node, index: self.system.digest(self.node_plan(node), index))
         self._starvation = StarvationMeter(self._pids)
@@ -185,7 +187,7 @@ class LiveBackend(Backend):
         if is_ready := self.processes[node].is_ready():
             self._open_links(node)
             self.processes[node].watch()
-        return is_ready
+        return is_ready or node in self._membership.waiting
 
     def _open_links(self, node: str) -> None:
         """Open the links to a node that just responded, without waiting for the watchdog."""
@@ -292,9 +294,7 @@ class LiveBackend(Backend):
         self._connections.check_open()
         node = self.resolve(node)
         number = self.history.invoked(client, node, request, self.now_s)
-        response = self._connections.call(client, node, request)
-        if isinstance(request, Join) and self.is_removed(request.node) and not self.has_process(request.node):
-            self.processes[request.node].may_be_down = True
+        response = self._membership.call(request, lambda step: self._connections.call(client, node, step))
         return self.history.completed(number, response, self.now_s)
 
     def _create_workers(self, clients: Sequence[tuple[int, OpGenerator]], nodes: Sequence[str], rate: Rate) -> Workers:
@@ -338,12 +338,12 @@ class LiveBackend(Backend):
     # Starting and stopping
 
     def start(self, node: str) -> None:
-        if not self.processes[node].killed_during_fsync:
+        if not self.processes[node].killed_during_fsync and self._membership.prepare_start(node):
             super().start(node)
 
     def _start(self, node: str, *, bootstrap: bool) -> None:
         self._connections.check_open()
-        self.processes[node].start(bootstrap=bootstrap)
+        self.processes[node].start(bootstrap=bootstrap and node not in self._membership.added)
 
     def await_started(self) -> float:
         """Wait until all fault-free nodes respond, and return the seconds waited.
@@ -357,7 +357,7 @@ class LiveBackend(Backend):
         if not self.blockers().cut:
             self.wait_until(lambda: all(map(self.responds, healthy)), "every node responds", UP_DEADLINE_S)
             # An open port is not enough: a node that never reports a status has not started or has a faulty adapter.
-            if len(healthy) == len(self.nodes):
+            if len(healthy) == len(self.nodes) and not self._membership.waiting:
                 self.wait_until(lambda: all(self.statuses().values()), "every node reports its status", UP_DEADLINE_S)
         self._on_ready()
         return self.now_s - began_s
@@ -399,8 +399,7 @@ class LiveBackend(Backend):
             self.processes[node].stop_gracefully()
 
     def is_removed(self, node: str) -> bool:
-        history = () if self.plan.system == BUILT_IN else self.history
-        return any(name == node and self.now_s < until_s for name, _, until_s in removals(history))
+        return self._membership.is_outside(node)
 
     def may_be_down(self, node: str) -> bool:
         return self.processes[node].may_be_down or self.is_removed(node)
@@ -483,6 +482,7 @@ class LiveBackend(Backend):
 
     def _wipe(self, node: str) -> None:
         self.processes[node].disk.wipe()
+        self._membership.on_wipe(node)
 
     def _copy_disk(self, node: str) -> None:
         self.processes[node].disk.back_up()

@@ -84,7 +84,7 @@ def joins_and_leaves(node: str) -> OpGenerator:
         yield Leave(node)
 
 
-@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], spare=2, needs=["join", "leave"])
+@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], spare=2, needs=["join", "leave", "running_spares"])
 def membership_churn(cluster: Cluster) -> None:
     """After 100 joins and leaves under load, two at a time, nodes agree on the membership and no write is lost."""
     cluster.wait_for_leader()

@@ -119,7 +119,9 @@ def test_clients_do_not_retry_writes(cluster: LiveCluster) -> None:
     assert {one.request.sequence for one in cluster.history if isinstance(one.request, WriteRequest)} == {0}
 
 
-@pytest.mark.parametrize("name", long_except([ONE_WAY_CUT], [ONE_WAY_CUT, "kill_leader"]))
+@pytest.mark.parametrize(
+    "name", long_except([ONE_WAY_CUT], [ONE_WAY_CUT, "kill_leader", "join_and_leave", "leader_leaves"])
+)
 def test_scenarios_pass_black_box_checks(name: str, tmp_path: Path, toxiproxy: Path) -> None:
     done = run_scenario(SCENARIOS[name], runs=tmp_path, world="live", system=SYSTEM)
     assert done.verdict is Verdict.VALID, explain(done.stored)

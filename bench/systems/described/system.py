@@ -7,7 +7,6 @@ connect through the client link at {public}. Scenarios that need something the d
 from __future__ import annotations
 
 import contextlib
-import itertools
 import logging
 import re
 import shlex
@@ -38,7 +37,6 @@ from faults.errors import UserError, require_known
 from faults.install.go_build import Progress, UnavailableError
 from faults.links import Address
 from faults.processes.syscall_probe import why_unavailable
-from faults.unpatched import time
 
 ACTION_TIMEOUT_S = 20.0
 PROBE_TIMEOUT_S = 5.0
@@ -147,8 +145,8 @@ class DescribedSystem(System):
             description.client or description.put or description.actions or description.ready
         ):
             return "no fault begins before the cluster is ready"
-        if need == "join" and self.joins_before_start:
-            return "a node cannot run before it is a member; `restart --wipe` adds a removed one again"
+        if need == "running_spares" and self.joins_before_start:
+            return "a node cannot run before it is a member"
         if need in FUNCTIONS and need not in templates_of(description) and need not in self._functions:
             table = f"[{need}] for HTTP, or " if hasattr(description, need) else ""
             return f"the description does not cover {need}; add {table}a function {need} in a client file"
@@ -198,8 +196,6 @@ class DescribedSystem(System):
         self._peers |= peers
         (first, *others), members = version.release.commands, cluster.members
         if self.joins_before_start and not bootstrap:
-            if not node.data.exists():
-                self._add_again(node)
             first, members = f"{first} {self._description.join_arguments}", self._members_with(node)
         description = replace(self._description, command=[first, *others])
         fields = self._fields(node, members, bootstrap=bootstrap)
@@ -208,18 +204,6 @@ class DescribedSystem(System):
         except UserError as error:
             raise UserError(self._at("command", str(error))) from None
         return self._nodes[node.name]
-
-    def _add_again(self, node: NodePlan) -> None:
-        """Remove and add a member that lost its data. If that fails, the node's own output says why it cannot start."""
-        deadline_s = time.monotonic() + ACTION_TIMEOUT_S
-        for other in itertools.cycle(running for name, running in self._nodes.items() if name != node.name):
-            with contextlib.suppress(CallError):
-                for action in ("leave", "join"):
-                    other.perform(self._actions[action], PROBE_TIMEOUT_S, node_fields(node, self._peers))
-                return
-            if time.monotonic() > deadline_s:
-                return
-            time.sleep(0.2)
 
     def _members_with(self, node: NodePlan) -> tuple[str, ...]:
         """Return the current members for a node that has just joined. A node that has data does not need them."""

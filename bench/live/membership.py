@@ -1,0 +1,101 @@
+"""The lifecycle of a live cluster's members.
+
+In most systems a node runs whether it is a member or not, and a join or leave is one request. In others, such as etcd,
+a node cannot run before it is a member. There a spare node, a removed node and a member that lost its data are added in
+the same way: the cluster removes the node, its data is deleted, the cluster adds it, and then it starts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from bench.core.errors import WaitTimeoutError
+from bench.core.operations import Join, Leave, Outcome, Request, Response, removals
+from bench.core.timeline import Remark
+from bench.live.waiting import wait_until
+from bench.systems import BUILT_IN
+
+if TYPE_CHECKING:
+    from bench.live.backend import LiveBackend
+
+
+class Membership:
+    """Adds nodes to the cluster, and tracks which ones may not be members."""
+
+    def __init__(self, backend: LiveBackend) -> None:
+        self._backend, self._joins_before_start = backend, backend.system.joins_before_start
+        self.waiting = {*backend.nodes} - {*backend.plan.members} if self._joins_before_start else set()
+        """The nodes that must not start until they are added."""
+        self.added: set[str] = set()
+        """The nodes that were added on an empty disk, and so take no part in bootstrapping."""
+        self._unconfirmed = set(self.waiting)
+        self._wiped: set[str] = set()
+
+    def is_outside(self, node: str) -> bool:
+        """Return whether the node may not be a member, in a system that lets such a node exit."""
+        backend = self._backend
+        history = () if backend.plan.system == BUILT_IN else backend.history
+        is_removed = any(name == node and backend.now_s < until_s for name, _, until_s in removals(history))
+        return is_removed or node in self._unconfirmed
+
+    def call(self, request: Request, send: Callable[[Request], Response]) -> Response:
+        """Send a request, with the further steps that a join needs."""
+        if not (isinstance(request, Join) and self.is_outside(request.node)):
+            return send(request)
+        if self._joins_before_start:
+            return self._add(request.node, send)
+        response = send(request)
+        if not self._backend.has_process(request.node):  # It exited while it was removed.
+            self._backend.processes[request.node].may_be_down = True
+        return response
+
+    def _add(self, node: str, send: Callable[[Request], Response]) -> Response:
+        backend = self._backend
+        # The node may still be a member that the quorum needs, so it runs until it has certainly left.
+        if (response := send(Leave(node))).outcome is not Outcome.OK:
+            return response._replace(outcome=Outcome.FAILED)
+        with backend.node_faults.lock:
+            self._hold_back(node)
+            backend.processes[node].kill_or_reap(may_exit=True)
+            backend.processes[node].disk.wipe()
+        if (response := send(Join(node))).outcome is not Outcome.OK:
+            return response
+        self.added.add(node)
+        self.waiting.discard(node)
+        backend.start(node)
+        timeout_s = backend.plan.settings.client_timeout_s * backend.plan.settings.patience
+        try:
+            wait_until(lambda: (status := backend.status(node)) and status.leader, "it has a leader", timeout_s)
+        except WaitTimeoutError as error:
+            return Response(Outcome.UNKNOWN, f"{node} was added, but {error}")
+        self._unconfirmed.discard(node)
+        return response
+
+    def _hold_back(self, node: str) -> None:
+        self.waiting.add(node)
+        self._unconfirmed.add(node)
+
+    def on_wipe(self, node: str) -> None:
+        if self._joins_before_start:
+            self._hold_back(node)
+            self._wiped.add(node)
+
+    def prepare_start(self, node: str) -> bool:
+        """Add the node again if it was wiped, and return whether it may start."""
+        if node in self._wiped and self._backend.node_faults.states[node].may_start:
+            self._add_wiped(node)
+        return node not in self.waiting
+
+    def _add_wiped(self, node: str) -> None:
+        """Add the node through the leader. After a timeout it stays down, and the timeline says so."""
+        self._wiped.discard(node)
+        backend, client = self._backend, next(self._backend.client_numbers)
+
+        def has_joined() -> bool:
+            return (leader := backend.leader()) is not None and backend.call(client, leader.name, Join(node)).ok
+
+        try:
+            backend.wait_until(has_joined, f"{node} has joined again after it lost its data")
+        except WaitTimeoutError as error:
+            backend.record(Remark(backend.now_s, str(error).partition(". ")[0]))
