@@ -81,7 +81,7 @@ class Commands:
         for node in cluster.nodes:
             status, process = statuses[node], cluster.backend.processes[node]
             faults = [it.fault for it in cluster.injector.active(node) if not isinstance(it.fault, Pause)]
-            address = str(cluster.backend.node_plan(node).client)
+            address = str(cluster.backend.node_plan(node).proxy)
             rows.append(
                 {
                     "node": node,

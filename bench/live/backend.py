@@ -151,10 +151,10 @@ class LiveBackend(Backend):
         return {name: node.plan for name, node in self.processes.items()}
 
     def client_address(self, node: str) -> Address:
-        return self.node_plan(node).client
+        return self.node_plan(node).proxy
 
     def address(self, node: str) -> str:
-        return str(self.node_plan(node).raft)
+        return str(self.node_plan(node).peer)
 
     def compacts_after(self) -> int | None:
         return self.system.compacts_after(self.plan)

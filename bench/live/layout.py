@@ -32,9 +32,9 @@ def lay_out(
     plans = {
         node: NodePlan(
             node,
-            http=own[node][client_port],
-            client=public[node],
-            raft=own[node][peer_ports[0]],
+            listen=own[node][client_port],
+            proxy=public[node],
+            peer=own[node][peer_ports[0]],
             folder=files.node_folder(node),
             trace=files.trace_file(node),
             zero_s=files.zero_s,

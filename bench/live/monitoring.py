@@ -46,4 +46,4 @@ def scrape_targets(backend: LiveBackend, statuses: Mapping[str, NodeStatus | Non
     These are the nodes' real ports, so Prometheus sees both sides of a partition.
     """
     members = members_of(statuses.values()) or backend.plan.members
-    return {node: backend.node_plan(node).http for node in backend.nodes if node in members}
+    return {node: backend.node_plan(node).listen for node in backend.nodes if node in members}

@@ -78,7 +78,7 @@ class KonsulSystem(System):
 
     def examples(self, node: NodePlan) -> Sequence[str]:
         # -L follows redirects after a leader change, and -X keeps the method.
-        url = f"http://{node.client}"
+        url = f"http://{node.proxy}"
         return (
             f'curl -L -X PUT {url}/kv/greeting -d \'{{"value": "hello"}}\'',
             f"curl -L {url}/kv/greeting",
@@ -110,7 +110,7 @@ class KonsulSystem(System):
 
     def _read_status(self, node: NodePlan) -> StatusBody | None:
         try:
-            response = self._session.requests.get(f"http://{node.http}/cluster/status", timeout=STATUS_TIMEOUT_S)
+            response = self._session.requests.get(f"http://{node.listen}/cluster/status", timeout=STATUS_TIMEOUT_S)
             return STATUS.decode(response.content)
         except (requests.RequestException, *UNREADABLE):
             return None
@@ -147,9 +147,9 @@ class KonsulConnection(HttpConnection):
     """A client of Konsul's HTTP API."""
 
     def __init__(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> None:
-        super().__init__(node.client, timeout_s)
-        self._addresses = {peer: plan.raft for peer, plan in peers.items()}
-        self._nodes_by_address = {str(plan.client): peer for peer, plan in peers.items()}
+        super().__init__(node.proxy, timeout_s)
+        self._addresses = {peer: plan.peer for peer, plan in peers.items()}
+        self._nodes_by_address = {str(plan.proxy): peer for peer, plan in peers.items()}
 
     def _build(self, request: Request) -> HttpRequest:
         return build_request(request, self._addresses)
@@ -165,14 +165,14 @@ class KonsulConnection(HttpConnection):
 def environment(node: NodePlan, cluster: Plan, initial_members: Sequence[NodePlan]) -> dict[str, str]:
     """Return the node's environment. `initial_members` is empty unless this node bootstraps the cluster."""
     variables = {
-        "KONSUL_HOST": node.http.host,
-        "KONSUL_PORT": str(node.http.port),
+        "KONSUL_HOST": node.listen.host,
+        "KONSUL_PORT": str(node.listen.port),
         "KONSUL_METRICS_PORT": "off",
-        "KONSUL_HTTP_ADVERTISE_ADDR": str(node.client),
+        "KONSUL_HTTP_ADVERTISE_ADDR": str(node.proxy),
         "KONSUL_RAFT_ENABLED": "true",
         "KONSUL_RAFT_NODE_ID": node.name,
-        "KONSUL_RAFT_BIND_ADDR": str(node.raft),
-        "KONSUL_RAFT_ADVERTISE_ADDR": str(node.raft),
+        "KONSUL_RAFT_BIND_ADDR": str(node.peer),
+        "KONSUL_RAFT_ADVERTISE_ADDR": str(node.peer),
         "KONSUL_RAFT_DATA_DIR": str(node.data),
         "KONSUL_RAFT_TRACE_FILE": str(node.trace),
         "KONSUL_RAFT_TRACE_ZERO": _duration(node.zero_s),
@@ -182,7 +182,7 @@ def environment(node: NodePlan, cluster: Plan, initial_members: Sequence[NodePla
     if cluster.flaw is not None:
         variables["KONSUL_RAFT_FLAW"] = cluster.flaw
     if initial_members:
-        peers = ",".join(f"{member.name}@{member.raft}" for member in initial_members)
+        peers = ",".join(f"{member.name}@{member.peer}" for member in initial_members)
         variables |= {"KONSUL_RAFT_BOOTSTRAP": "true", "KONSUL_RAFT_PEERS": peers}
     return variables
 

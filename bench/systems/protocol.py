@@ -28,11 +28,11 @@ class NodePlan:
     """The addresses and paths of one node."""
 
     name: str
-    http: Address
+    listen: Address
     """The node's own client port. Only the bench connects here, bypassing the links."""
-    client: Address
+    proxy: Address
     """The address of the client link, which users and workloads connect to."""
-    raft: Address
+    peer: Address
     folder: Path
     trace: Path
     """The trace file, for systems that write one."""
@@ -84,9 +84,9 @@ class System(abc.ABC):
     name: str
     """The name stored in cases."""
     client_port = "client"
-    """The name of the port that becomes `NodePlan.http`."""
+    """The name of the port that becomes `NodePlan.listen`."""
     peer_ports: Sequence[str] = ("peer",)
-    """The names of the ports on which links carry traffic between nodes. The first becomes `NodePlan.raft`."""
+    """The names of the ports on which links carry traffic between nodes. The first becomes `NodePlan.peer`."""
     patience: float | None = None
     """The default for --patience."""
     nodes = 1

@@ -59,7 +59,7 @@ def test_cut_isolates_a_member_that_rejoined_under_another_host_name(
 ) -> None:
     """Regression: links matched only one spelling of the address, so the node bypassed the cut."""
     victim = follower_of(cluster)
-    rejoin = Join(victim, f"{host}:{cluster.backend.node_plan(victim).raft.port}")
+    rejoin = Join(victim, f"{host}:{cluster.backend.node_plan(victim).peer.port}")
     others = [node for node in cluster.nodes if node != victim]
     assert cluster.client(cluster.wait_for_leader()).call(rejoin).outcome is Outcome.OK
     cluster.wait_until_converged()
@@ -77,7 +77,7 @@ def test_cut_isolates_a_member_that_rejoined_under_another_host_name(
 def test_join_at_an_address_without_a_link_is_rejected(cluster: LiveCluster) -> None:
     """This includes the client port, which is reachable but has no link between nodes."""
     victim = follower_of(cluster)
-    for port in (cluster.backend.node_plan(victim).http.port, 9):
+    for port in (cluster.backend.node_plan(victim).listen.port, 9):
         refused = cluster.client(cluster.wait_for_leader()).call(Join(victim, f"localhost:{port}"))
         assert (refused.outcome, refused.reason) == (Outcome.FAILED, "unreachable")
 
@@ -119,7 +119,7 @@ def test_bypass_of_a_cut_is_reported_and_makes_the_verdict_unknown(bypassing: Li
         assert commands.status()["links"]["cy->bo"] == "cut (blackhole), bypassed"
         assert commands.status()["links"]["ada->bo"] == "cut (blackhole)"
         assert commands.heal("cy", "bo")["bypassed"] == ["cy->bo"]
-    bo = bypassing.backend.node_plan("bo").raft
+    bo = bypassing.backend.node_plan("bo").peer
     bypasses = [record for record in select(bypassing.timeline, Bypassed) if record.link == Link("cy", "bo")]
     assert [record.detail.partition(" to ")[2] for record in bypasses] == [str(bo)]
     finding = check_coverage(bypassing)

@@ -436,7 +436,7 @@ def test_leftover_clients_and_faults_end_with_the_cluster(tmp_path: Path, toxipr
             cluster.wait_until(workers.acknowledged, "a write")
             cut.enter_context(cluster.network.isolated("n2"))
             pause.enter_context(cluster.inject(Pause("n2")))
-            ours = {tuple(cluster.backend.node_plan(node).client) for node in cluster.nodes}
+            ours = {tuple(cluster.backend.node_plan(node).proxy) for node in cluster.nodes}
         assert workers.idle
         assert [thread for thread in set(threading.enumerate()) - threads if thread.name.startswith("client-")] == []
         assert {remote for _, remote in connections() - earlier} & ours == set()
@@ -476,7 +476,7 @@ def test_dead_toxiproxy_is_restarted_and_reported_without_a_link_change(cluster:
 def test_links_to_a_node_refuse_connections_until_it_listens_again(cluster: LiveCluster, end: str) -> None:
     victim, leader = follower_of(cluster), cluster.wait_for_leader()
     node_plan = cluster.backend.node_plan(victim)
-    listeners = [node_plan.client, cluster.backend.node_plan(leader).dial[node_plan.raft]]
+    listeners = [node_plan.proxy, cluster.backend.node_plan(leader).dial[node_plan.peer]]
 
     def refuses(listener: Address) -> bool:
         try:
@@ -530,7 +530,7 @@ def test_stolen_port_is_a_bench_failure_not_a_node_crash(cluster: LiveCluster) -
     victim = follower_of(cluster)
     cluster.kill(victim)
     with (
-        socket.create_server(cluster.backend.node_plan(victim).http),
+        socket.create_server(cluster.backend.node_plan(victim).listen),
         pytest.raises(DidNotStartError, match="cannot listen on"),
     ):
         cluster.restart(victim)

@@ -182,7 +182,7 @@ def test_files_and_actions_of_a_description(tmp_path: Path, toxiproxy: Path) -> 
 def test_a_cut_covers_every_port(tmp_path: Path, toxiproxy: Path) -> None:
     with unopened(plan(2, system=web_servers(tmp_path)), tmp_path / "runs", toxiproxy) as found, found:
         n1, n2 = map(found.backend.node_plan, found.nodes)
-        urls = [f"http://{n1.dial[address]}" for address in (n2.ports["gossip"], n2.http, n2.client)]
+        urls = [f"http://{n1.dial[address]}" for address in (n2.ports["gossip"], n2.listen, n2.proxy)]
         assert all(requests.get(url, timeout=10).ok for url in urls)
         with found.network.isolated("n1", Mode.REFUSE):
             for url in urls:
@@ -365,12 +365,12 @@ def test_a_port_is_reachable_as_soon_as_it_listens(tmp_path: Path, toxiproxy: Pa
     with unopened(plan(2, system=str(tmp_path)), tmp_path / "runs", toxiproxy) as cluster, cluster:
 
         def errno_of_connect() -> int:
-            with socket.create_connection(cluster.backend.node_plan("n1").http) as dialer:
+            with socket.create_connection(cluster.backend.node_plan("n1").listen) as dialer:
                 dialer.sendall(b"?")
                 return dialer.recv(1)[0]
 
         assert errno_of_connect() == errno.ECONNREFUSED
-        with socket.create_server(cluster.backend.node_plan("n2").raft):
+        with socket.create_server(cluster.backend.node_plan("n2").peer):
             assert errno_of_connect() == 0
 
 

@@ -41,7 +41,7 @@ def node_fields(node: NodePlan, peers: Mapping[str, NodePlan]) -> dict[str, str]
     """Return the template fields that differ between nodes."""
     number = list(peers).index(node.name) + 1
     fields = {"node": node.name, "n": str(number), "data": str(node.data), "folder": str(node.folder)}
-    for name, address in {**node.ports, "public": node.client}.items():
+    for name, address in {**node.ports, "public": node.proxy}.items():
         fields |= {name: str(address), f"{name}.host": address.host, f"{name}.port": str(address.port)}
     return fields
 
@@ -55,7 +55,7 @@ def template_fields(
         fields |= {f"{field}:{name}": value for field, value in node_fields(peer, peers).items()}
     for field, names in {"members": members, "peers": [name for name in members if name != node.name]}.items():
         listed = [peers[name] for name in names]
-        items = [fill(description.each or str(peer.raft), fields | node_fields(peer, peers)) for peer in listed]
+        items = [fill(description.each or str(peer.peer), fields | node_fields(peer, peers)) for peer in listed]
         fields |= {field: description.separator.join(items), f"{field}...": " ".join(items)}
     return fields
 
@@ -130,7 +130,7 @@ class DescribedNode(ProgramProcess):
     def _connect(self, timeout_s: float) -> FunctionConnection:
         """Return a connection that bypasses the links."""
         assert self._client is not None
-        return FunctionConnection(self._client, self._plan.http, self._fields, timeout_s)
+        return FunctionConnection(self._client, self._plan.listen, self._fields, timeout_s)
 
     def invoke(self, function: str, arguments: Sequence[object] = (), timeout_s: float | None = None) -> Any:
         """Call a function of the client file, as `perform` does."""
@@ -159,7 +159,7 @@ class DescribedNode(ProgramProcess):
 
     def _request(self, action: Action, fields: Fields, timeout_s: float) -> bytes:
         path, body = fill(action.path, fields), fill_table(action.body, fields)
-        url = path if "://" in path else f"http://{self._plan.http}{path}"
+        url = path if "://" in path else f"http://{self._plan.listen}{path}"
         try:
             response = self._session.requests.request(action.method, url, json=body, timeout=timeout_s)
         except requests.RequestException as error:

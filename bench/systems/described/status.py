@@ -55,7 +55,7 @@ class StatusReader:
             name=node,
             role=str(reported.get("role") or role).capitalize() if "role" in reported else role,
             leader=leader,
-            addresses={name: str(self._peers[name].raft) for name in members},
+            addresses={name: str(self._peers[name].peer) for name in members},
             learners=tuple(sorted(set(self.nodes_in(reported.get("learners"))))),
             inferred=tuple(filter(is_inferred.__getitem__, is_inferred)),
             **numbers,
@@ -91,6 +91,6 @@ class StatusReader:
         """Yield the nodes whose ID, name or port number occurs in the result of a query."""
         text = result.decode(errors="replace") if isinstance(result, bytes) else str(result)
         peers = self._peers.values()
-        known = {str(address.port): peer.name for peer in peers for address in (*peer.ports.values(), peer.client)}
+        known = {str(address.port): peer.name for peer in peers for address in (*peer.ports.values(), peer.proxy)}
         known |= {name: name for name in self._peers} | self._names_by_id
         return (known[word] for word in (text.strip(), *re.findall(r"[\w.-]+", text)) if word in known)

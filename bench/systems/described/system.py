@@ -291,9 +291,9 @@ class DescribedSystem(System):
     # Client requests
 
     def connect(self, node: NodePlan, peers: Mapping[str, NodePlan], timeout_s: float) -> Connection:
-        templates = TemplateConnection(self._description, node.client, timeout_s)
+        templates = TemplateConnection(self._description, node.proxy, timeout_s)
         client = self._client
-        functions = FunctionConnection(client, node.client, self._fields(node), timeout_s) if client else None
+        functions = FunctionConnection(client, node.proxy, self._fields(node), timeout_s) if client else None
         return _Dispatcher(templates, functions, partial(self._administer, node.name, timeout_s))
 
     def _administer(self, node: str, timeout_s: float, request: AdminRequest) -> Response:
@@ -315,7 +315,7 @@ class DescribedSystem(System):
     def examples(self, node: NodePlan) -> Sequence[str]:
         commands = [self._curl(node, Put("greeting", "hello"))] if self._description.put else []
         commands += [self._curl(node, Get("greeting"))] if self._description.get else []
-        return commands or [f"clients reach {node.name} at {node.client}"]
+        return commands or [f"clients reach {node.name} at {node.proxy}"]
 
     def _curl(self, node: NodePlan, request: Request) -> str:
         http = build_request(self._description, request)
@@ -323,7 +323,7 @@ class DescribedSystem(System):
         method = ["-X", http.method] if http.method != "GET" else []
         headers = [word for name, value in header_values.items() for word in ("-H", f"{name}: {value}")]
         body = ["-d", content.decode()] if content else []
-        return shlex.join(["curl", *method, *headers, *body, f"http://{node.client}{http.path}"])
+        return shlex.join(["curl", *method, *headers, *body, f"http://{node.proxy}{http.path}"])
 
     def put_request(self, key: str, value: str) -> bytes:
         return as_bytes(build_request(self._description, Put(key, value)))
@@ -349,7 +349,7 @@ class DescribedSystem(System):
         sent = dict(running.sent())
         for peer, count in running.reported_bytes.items():
             name = next(self._statuses.nodes_in(peer), node.name)
-            if listener := node.dial.get(self._peers[name].raft):
+            if listener := node.dial.get(self._peers[name].peer):
                 sent[listener] = max(sent[listener], count)
         return sent
 

@@ -70,9 +70,9 @@ def test_examples_follow_redirects(tmp_path: Path) -> None:
 def node_plan(folder: Path, name: str = "n1", port: int = 7001) -> NodePlan:
     return NodePlan(
         name,
-        http=Address("127.0.0.1", port + 100),
-        client=Address("127.0.0.1", port + 200),
-        raft=Address("127.0.0.1", port),
+        listen=Address("127.0.0.1", port + 100),
+        proxy=Address("127.0.0.1", port + 200),
+        peer=Address("127.0.0.1", port),
         folder=folder,
         trace=folder / "trace",
         zero_s=1234.5,
@@ -142,8 +142,8 @@ def test_addresses_and_paths_follow_plan(tmp_path: Path) -> None:
     node = node_plan(tmp_path)
     config = read_config(environment(node, plan(1), ()))
     assert config.raft is not None
-    assert (f"{config.host}:{config.http_port}", str(config.http_advertise)) == (str(node.http), str(node.client))
-    assert {str(config.raft.bind), str(config.raft.advertise)} == {str(node.raft)}
+    assert (f"{config.host}:{config.http_port}", str(config.http_advertise)) == (str(node.listen), str(node.proxy))
+    assert {str(config.raft.bind), str(config.raft.advertise)} == {str(node.peer)}
     assert (config.raft.data_dir, config.raft.trace_file) == (node.data, node.trace)
     assert config.raft.trace_zero_s == node.zero_s
     assert {peer: str(listener) for peer, listener in config.raft.dial.items()} == {"127.0.0.1:7999": "127.0.0.1:17999"}
@@ -330,7 +330,7 @@ def test_broken_response_is_unknown_and_client_recovers(
     address, replies = stub_server
     body = b'{"modify_index": 7}'
     replies += [reply, b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)]
-    node = replace(node_plan(tmp_path), client=address)
+    node = replace(node_plan(tmp_path), proxy=address)
     with closing(KonsulSystem().connect(node, {}, 5.0)) as connection:
         assert connection.call(Put("k", "v")).outcome is Outcome.UNKNOWN
         assert connection.call(Put("k", "v")) == Response(Outcome.OK, modify_index=7)
@@ -338,7 +338,7 @@ def test_broken_response_is_unknown_and_client_recovers(
 
 def test_missing_or_invalid_status_is_none(stub_server: tuple[Address, list[bytes]], tmp_path: Path) -> None:
     address, replies = stub_server
-    node = replace(node_plan(tmp_path), http=address)
+    node = replace(node_plan(tmp_path), listen=address)
     for reply in (b"", b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}"):
         replies.append(reply)
         assert KonsulSystem().status(node) is None
