@@ -6,6 +6,7 @@ import math
 from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 
 from bench.core.evidence import Evidence
 from bench.core.faults import Fault, LinkFault, MessageFaults, Target
@@ -13,9 +14,11 @@ from bench.core.faults.base import Hits, combined_hits
 from bench.core.operations import Operation, Outcome
 from bench.core.periods import Period, fault_periods
 from bench.core.phrases import counted, links, listed
-from bench.core.timeline import Bypassed, FaultBegan, FaultEnded
+from bench.core.timeline import Bypassed, FaultBegan, FaultEnded, UnsyncedDataLost
 from bench.core.verdict import Finding, Verdict
 from faults.links import CLIENT, Link
+
+MAX_LOSSES_SHOWN = 3
 
 
 def faults_hit(evidence: Evidence) -> Finding:
@@ -41,9 +44,21 @@ def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Findi
             return Finding(check, Verdict.UNKNOWN, hits.missed)
         amounts[hits.unit] += hits.amount
     affected = f" affected {listed([counted(amount, unit) for unit, amount in amounts.items()])}" if amounts else ""
-    return Finding(
-        check, Verdict.VALID, f"{counted(len(each), 'fault')}{affected}" if each else "no fault was injected"
-    )
+    reason = f"{counted(len(each), 'fault')}{affected}" if each else "no fault was injected"
+    losses = tuple(dict.fromkeys(f"{loss.node} {loss.phrase}" for loss in evidence.records(UnsyncedDataLost)))
+    return Finding(check, Verdict.VALID, "; ".join((reason, *losses[:MAX_LOSSES_SHOWN])), details=losses)
+
+
+def with_power_loss(finding: Finding, evidence: Evidence) -> Finding:
+    """Add to a violation what the latest power loss before it had discarded, because that is its likely cause."""
+    until_s = math.inf if finding.at_s is None else finding.at_s
+    earlier = [it for it in evidence.records(UnsyncedDataLost) if it.at_s <= until_s]
+    losses = [it for it in earlier if it.loss.lost_bytes or it.loss.undone]
+    if finding.verdict is not Verdict.INVALID or not losses:
+        return finding
+    named = finding.nodes or finding.reason.split()
+    last = ([it for it in losses if it.node in named] or losses)[-1]
+    return replace(finding, reason=f"{finding.reason}; in the power loss at {last.at_s:.4f} {last.node} {last.phrase}")
 
 
 def bypass_reason(evidence: Evidence) -> str | None:

@@ -16,7 +16,7 @@ from rich.console import Console
 from bench import PROGRAM
 from bench.commands.campaign import campaign_as_json, print_campaign, replay_command
 from bench.commands.ci_output import as_json
-from bench.commands.options import Milliseconds, case_options, flaw_option, json_option, patience_option
+from bench.commands.options import Milliseconds, case_options, disk_option, flaw_option, json_option, patience_option
 from bench.commands.output import console, print_lines
 from bench.commands.replay import follow, prepare_world, print_trial
 from bench.commands.shrink import shrink_and_print
@@ -28,6 +28,7 @@ from bench.runs.store import CASE, SMALLEST
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
 from bench.systems import BUILT_IN
+from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 from faults.processes.signals import preserving_interrupt
 
@@ -40,6 +41,7 @@ PIPED_PROGRESS_EVERY_S = 30.0
 @click.option("--nodes", type=click.IntRange(2, 9), help="The cluster size; by default 5, or 3 for other systems.")
 @click.option("--seeds", default="1000", show_default=True, help="How many seeds (1000), or which (0-999 or 0,5,7-9).")
 @patience_option
+@disk_option
 @flaw_option
 @click.option(
     "--length", type=click.IntRange(1, 3600), metavar="SECONDS", help="Schedule length; by default set by the seed."
@@ -58,6 +60,7 @@ def explore_command(
     seeds: str,
     system: str | None,
     patience: float | None,
+    disk: DiskModel | None,
     flaw: str | None,
     visibility: Visibility | None,
     length: int | None,
@@ -83,7 +86,7 @@ def explore_command(
     own_seeds = chosen if shard is None else shard_of(chosen, shard)
     system, visibility = system or BUILT_IN, visibility or Visibility.WHITE_BOX
     length_s = None if length is None else float(length)  # 1 and 1.0 would give different campaign IDs.
-    space = SearchSpace.of(world, system, visibility, nodes, flaw, length_s, clients, patience)
+    space = SearchSpace.of(world, system, visibility, nodes, flaw, length_s, clients, patience)._replace(disk=disk)
     keep_going = keep_going or shard is not None or dask is not None
     prepared = prepare_world(world, system, "explore", visibility, jobs)
     search = Search(space, prepared, ranges_of(chosen), shard=ranges_of(own_seeds), keep_going=keep_going)

@@ -77,15 +77,11 @@ def stop_command(node: str, name: str) -> None:
 def power_off_command(nodes: tuple[str, ...], name: str) -> None:
     """Simulate a simultaneous power loss on NODES.
 
-    The nodes are killed and lose all appended data that they had not fsynced. Files written in place or with O_SYNC
-    stay unchanged, and are listed. `restart` starts a node again.
+    The nodes are killed, and each of their files returns to its content at its last sync. `restart` starts a node
+    again.
     """
     for loss in _inject(name, PowerLoss(tuple(node for group in nodes for node in group.split(","))))["losses"]:
-        click.echo(f"{loss['node']} lost {counted(sum(loss['lost_bytes'].values()), 'unsynced byte')}")
-        for path, size in loss["lost_bytes"].items():
-            click.echo(f"  {path}: {counted(size, 'byte')}")
-        for path in loss.get("skipped", ()):
-            click.echo(f"  {path}: unchanged (written in place or with O_SYNC)")
+        click.echo(loss)
 
 
 @click.command("pause", epilog=f"Example: {PROGRAM} pause leader")

@@ -6,7 +6,7 @@ import os
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, TypeVar, get_args
 
 import click
 import durationpy
@@ -16,6 +16,7 @@ from bench.core.case import PROFILES
 from bench.core.verdict import Visibility
 from bench.corpus import BUGS
 from bench.systems import BUILT_IN, CANNOT_SIMULATE, NAMES, find_system
+from faults.disk.data_loss import DiskModel
 from faults.errors import UserError, require_known, require_utf8
 from faults.links import Mode
 
@@ -77,6 +78,12 @@ flaw_option = click.option(
     "--flaw",
     callback=lambda _context, _option, name: None if name is None else require_known("flaw", name, BUGS),
     help="Seed this bug into the nodes; `bugs` lists the names.",
+)
+disk_option = click.option(
+    "--disk",
+    type=click.Choice(get_args(DiskModel)),
+    help="Live only: what a power loss can do. By default what ext4 does; posix also reorders unsynced blocks and "
+    "undoes renames, creations and removals whose folder was not synced.",
 )
 patience_option = click.option(
     "--patience",

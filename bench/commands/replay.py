@@ -15,6 +15,7 @@ from bench import PROGRAM
 from bench.commands.ci_output import as_json
 from bench.commands.options import (
     case_options,
+    disk_option,
     json_option,
     patience_option,
     require_simulatable,
@@ -34,6 +35,7 @@ from bench.scenarios.files import select_scenarios
 from bench.search.trial import Trial
 from bench.search.worlds import WORLDS, World
 from bench.systems import BUILT_IN
+from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 
 
@@ -41,6 +43,7 @@ from faults.errors import UserError
 @click.argument("source", metavar="CASE|RUN|BUG")
 @case_options
 @patience_option
+@disk_option
 @click.option("--tries", type=click.IntRange(1), default=1, help="Live only: run it N times and count failures.")
 @click.option("--rounds", type=click.IntRange(1, 100), default=1, help="Repeat the schedule N times in each run.")
 @json_option
@@ -49,6 +52,7 @@ def replay_command(
     world: str,
     system: str | None,
     patience: float | None,
+    disk: DiskModel | None,
     visibility: Visibility | None,
     tries: int,
     rounds: int,
@@ -65,7 +69,7 @@ def replay_command(
     if source in THIRD_PARTY_BUGS:
         sys.exit(_replay_bug(source, system, patience, tries, wants_json).exit_status)
     case, name, stored_visibility = case_file.find(source, system, runs_path())
-    case, out = case.with_patience(patience).repeated(rounds), console(stderr=wants_json)
+    case, out = case.with_patience(patience).with_disk(disk).repeated(rounds), console(stderr=wants_json)
     prepared = prepare_world(world, case.system, name, visibility or stored_visibility, jobs)
     if prepared.IS_DETERMINISTIC and tries > 1:
         raise UserError("--tries is for --world live: simulated runs are deterministic")

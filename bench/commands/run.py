@@ -19,10 +19,12 @@ from rich.status import Status
 from rich.table import Table
 
 from bench import PROGRAM
+from bench.checkers import faults_hit
 from bench.commands.ci_output import Report, reasons, stdout_for_json, writing_report
 from bench.commands.keep import keeping_runner
 from bench.commands.options import (
     Milliseconds,
+    disk_option,
     flaw_option,
     patience_option,
     profile_option,
@@ -40,6 +42,7 @@ from bench.runs.runner import Run, run_scenario
 from bench.scenarios import SCENARIOS, Scenario
 from bench.scenarios.files import select_scenarios
 from bench.systems import BUILT_IN
+from faults.disk.data_loss import DiskModel
 
 MAX_LISTED = 20
 """The maximum number of runs or scenarios that the summary lists."""
@@ -82,6 +85,7 @@ def list_command(names: tuple[str, ...], every: bool) -> None:
 @profile_option("low-latency")
 @system_option
 @patience_option
+@disk_option
 @flaw_option
 @click.option("--limit", type=Milliseconds(), help="Time limit per scenario, such as 90s; by default its own, or 5m.")
 @click.option("--keep", is_flag=True, help="Leave the cluster of a failed scenario running for inspection.")
@@ -96,6 +100,7 @@ def run_command(
     profile: str,
     system: str | None,
     patience: float | None,
+    disk: DiskModel | None,
     flaw: str | None,
     limit: int | None,
     keep: bool,
@@ -126,6 +131,7 @@ def run_command(
                 flaw=flaw,
                 limit_s=limit and limit / 1000,
                 patience=patience,
+                disk=disk,
             )
             try:
                 for number, scenario in enumerate(chosen, 1):
@@ -165,7 +171,9 @@ def _run_seeds(
             break
     verdict, seconds = worst(run.verdict for run in runs.values()), sum(run.seconds for run in runs.values())
     label = f"[{VERDICT_COLOURS[verdict]}]{verdict:8}[/] {seconds:5.1f} s  "
-    print_lines(out, _describe(scenario.name, runs), beside=label)
+    # A pass of a power loss holds only for its disk model and for the files that it reached.
+    losses = [line for it in run.findings if it.check == faults_hit.__name__ for line in it.details]
+    print_lines(out, "\n".join((_describe(scenario.name, runs), *losses[:MAX_LISTED])), beside=label)
 
 
 def _reject_conflicting_options(

@@ -20,6 +20,7 @@ from rich.console import Console
 from bench import PROGRAM
 from bench.checkers import SAFETY, no_bench_failure
 from bench.commands.options import (
+    disk_option,
     name_option,
     name_suffix,
     patience_option,
@@ -47,6 +48,7 @@ from bench.runs.checking import name_of
 from bench.runs.manifest import Manifest, RunKind
 from bench.systems import BUILT_IN, command_system_name, find_system
 from bench.workloads import default_workload
+from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 from faults.processes.managed import redirect_output
 
@@ -82,12 +84,14 @@ class UpOptions(NamedTuple):
 @click.option("--detached", is_flag=True, hidden=True, help="Internal: the background process of --detach.")
 @system_option
 @patience_option
+@disk_option
 @click.option("--command", help="Instead of --system: the command of one node, such as './mydb {node} {peer} {peers}'.")
 @name_option
 def up_command(
     nodes: int,
     system: str | None,
     patience: float | None,
+    disk: DiskModel | None,
     command: str | None,
     profile: str,
     spare: int,
@@ -116,7 +120,7 @@ def up_command(
         prometheus = False
     if spare and (reason := find_system(system or BUILT_IN).why_unsupported("join")) is not None:
         raise click.UsageError(f"--spare is for nodes that may join: {reason}")
-    settings = Settings().with_patience(patience or find_system(system or BUILT_IN).patience)
+    settings = Settings().with_patience(patience or find_system(system or BUILT_IN).patience).with_disk(disk)
     cluster_plan = plan(nodes, spare=spare, profile=profile, settings=settings, system=system or BUILT_IN)
     if detach:
         _detach(name, cluster_plan.system)

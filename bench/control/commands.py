@@ -144,7 +144,7 @@ class Commands:
                 if not self._backend.has_process(node):
                     raise ValueError(f"{node} is down; start it with: restart {node}")
         targets = cluster.begin(fault)
-        losses = msgspec.to_builtins(list(select(cluster.timeline[first_record:], UnsyncedDataLost)))
+        losses = [f"{it.node} {it.phrase}" for it in select(cluster.timeline[first_record:], UnsyncedDataLost)]
         return {"targets": list(map(str, targets)), "losses": losses}
 
     def resume(self, node: str | None = None) -> dict[str, Any]:

@@ -18,7 +18,7 @@ import msgspec
 
 from bench.core.case import Plan
 from bench.core.errors import NoSuchNodeError, UnsupportedError, ViolationError
-from bench.core.faults.base import ROLES
+from bench.core.faults.base import ROLES, Hits
 from bench.core.history import History, HistoryRecord
 from bench.core.operations import Operation, Request
 from bench.core.phrases import Blockers, no_node_has_role
@@ -313,9 +313,13 @@ class Backend(abc.ABC):
         With `spare_helpers`, processes that were just forked run on until the kill, as they would after `kill -9 PID`.
         """
 
-    def discard_unsynced(self, node: str) -> int:
-        """Discard the unsynced writes of a node that is down, and return their bytes. A simulated kill does so."""
-        return 0
+    def cut_power(self, nodes: Collection[str]) -> None:
+        """Freeze nodes that are about to be killed and to `discard_unsynced`."""
+        self.halt(nodes)
+
+    def discard_unsynced(self, node: str) -> Hits:
+        """Discard the unsynced writes of a node that is down, and count their bytes. A simulated kill does so."""
+        return Hits(0, "unsynced byte")
 
     def copy_disk(self, node: str) -> None:
         """Keep a copy of the node's data, replacing any earlier one. Raises ValueError unless the node is down."""

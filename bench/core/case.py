@@ -14,6 +14,7 @@ from bench.core.encodings import decode
 from bench.core.faults.base import Name
 from bench.core.operations import AdminRequest
 from bench.core.schedule import AnyAction, Schedule
+from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 from faults.links import Mode
 
@@ -81,6 +82,8 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
     client_timeout_s: Seconds = 8.0
     patience: Patience = 1.0
     """The factor on every deadline for the cluster: to start, elect a leader, converge and serve again."""
+    disk: DiskModel | None = None
+    """What survives a power loss of a live node. None means the model in the system's description."""
 
     # Simulation only: real processes start as fast as they can, and share one clock
     clock_spread: Annotated[float, msgspec.Meta(ge=0, le=0.5)] = 0.02
@@ -99,6 +102,9 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
 
     def with_patience(self, patience: float | None) -> Settings:
         return msgspec.structs.replace(self, patience=patience or self.patience)
+
+    def with_disk(self, disk: DiskModel | None) -> Settings:
+        return msgspec.structs.replace(self, disk=disk or self.disk)
 
     def with_profile(self, name: str) -> Settings:
         return msgspec.structs.replace(self, **PROFILES[name]._asdict())
@@ -186,6 +192,9 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     def repeated(self, rounds: int) -> Case:
         return self if rounds == 1 else msgspec.structs.replace(self, schedule=self.schedule.repeated(rounds))
+
+    def with_disk(self, disk: DiskModel | None) -> Case:
+        return msgspec.structs.replace(self, settings=self.settings.with_disk(disk))
 
     def without(self, needs: frozenset[str]) -> Case:
         """Return a copy without the faults that require any of these capabilities."""

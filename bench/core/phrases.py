@@ -121,5 +121,10 @@ def listed(names: Sequence[str], conjunction: str = "and") -> str:
     return f"{', '.join(head)} {conjunction} {last}" if head else last
 
 
+def some_of(names: Sequence[str]) -> str:
+    """Return the first three names, and the number of the others."""
+    return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if names[3:] else "")
+
+
 def describe_target(name: str) -> str:
     return {"leader": "the leader", "follower": "a follower"}.get(name, name)

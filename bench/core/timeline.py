@@ -13,6 +13,7 @@ import msgspec
 from bench.core import phrases
 from bench.core.faults import AnyFault, Target
 from bench.core.faults.base import Hits
+from faults.disk.data_loss import DataLoss, DiskModel
 from faults.links import Link
 
 
@@ -61,14 +62,26 @@ class FaultEnded(Record, frozen=True):
 class UnsyncedDataLost(NodeRecord, frozen=True):
     """The effect of a power loss on a live node."""
 
-    lost_bytes: dict[str, int]
-    """By file."""
-    skipped: tuple[str, ...] = ()
-    """The files that may have had unsynced data, but were left unchanged."""
+    model: DiskModel
+    loss: DataLoss
 
     @property
     def phrase(self) -> str:
-        return f"lost {phrases.counted(sum(self.lost_bytes.values()), 'unsynced byte')}"
+        loss, files = self.loss, phrases.some_of
+        renamed = files(loss.unsynced_renames)
+        lost = phrases.counted(sum(loss.lost_bytes.values()), "unsynced byte")
+        effects = {
+            f"lost {lost} of {files(sorted(loss.lost_bytes, key=loss.lost_bytes.__getitem__)[::-1])}": loss.lost_bytes,
+            f"lost the unsynced creation, renaming or removal of {files(loss.undone)}": loss.undone,
+            f"kept its changes to {files(list(loss.skipped))}, which the bench could not undo": loss.skipped,
+            "had no file": not loss.files,
+        }
+        remarks = {
+            f"renamed {renamed} and had not synced the folder (try --disk posix)": renamed,
+            f"has files that are too large to track: {files(loss.too_large)}": loss.too_large,
+        }
+        said = [text for text, applies in effects.items() if applies] or ["had synced all its data"]
+        return f"{', and '.join([*said, *(text for text, applies in remarks.items() if applies)])} [{self.model} model]"
 
 
 class VersionSet(NodeRecord, frozen=True):

@@ -15,7 +15,8 @@ from bench.cluster import Cluster
 from bench.core.backend import UP_DEADLINE_S, Backend, Workers
 from bench.core.case import Plan
 from bench.core.errors import DidNotStartError, WaitTimeoutError
-from bench.core.operations import Operation, Request
+from bench.core.faults.base import Hits
+from bench.core.operations import Access, Operation, Request
 from bench.core.status import NodeStatus, to_record
 from bench.core.timeline import (
     BenchFailed,
@@ -28,11 +29,13 @@ from bench.core.timeline import (
     Status,
     UnsyncedDataLost,
     VersionSet,
+    select,
 )
 from bench.core.workload import OpGenerator, Rate
 from bench.live.bypasses import Bypasses
 from bench.live.capabilities import why_unsupported_here
 from bench.live.connections import Connections
+from bench.live.disks import power_loss_hits
 from bench.live.files import RunFiles
 from bench.live.layout import API_BASE, lay_out
 from bench.live.log import ErrorScanner, log_warning, merged_log_handler
@@ -257,6 +260,7 @@ class LiveBackend(Backend):
         """Note exits and starved nodes, adjust links and clocks to running nodes, and yield Toxiproxy failures."""
         for node in self.processes.values():
             node.watch()
+            node.disk.synced.catch_up()
         for name, since_s in self._starvation.poll(self.now_s):
             self.record(Starved(self.now_s, name, since_s))
         self.network.sync_with_nodes()
@@ -369,7 +373,7 @@ class LiveBackend(Backend):
     def _on_ready(self) -> None:
         """Protect the files of the first start, which many systems never sync: the kernel would long have done so."""
         for node in () if self._has_been_ready else self.processes.values():
-            node.disk.assume_synced()
+            node.disk.synced.assume_synced()
             if incarnation := node.incarnation:
                 incarnation.printed()  # Reads the lines of the start, which a fault could otherwise overtake.
         self._has_been_ready = True
@@ -431,8 +435,9 @@ class LiveBackend(Backend):
                 # An adapter that raises or hangs must not leave the other nodes running.
                 for incarnation in filter(None, [node.incarnation for node in self.processes.values()]):
                     incarnation.process.kill()
-        for plan in self.node_plans.values():
-            sparse_files.punch_holes(plan.data)
+        for node in self.processes.values():
+            node.disk.synced.close()
+            sparse_files.punch_holes(node.plan.data)
 
     # The mechanisms of faults
 
@@ -451,11 +456,18 @@ class LiveBackend(Backend):
         programs = [incarnation.process for node in nodes if (incarnation := self.processes[node].incarnation)]
         (pause_all_but_helpers if spare_helpers else pause_all)(programs)
 
-    def discard_unsynced(self, node: str) -> int:
-        loss = self.processes[node].disk.lose_power()
-        lost_bytes = {str(path): size for path, size in loss.lost_bytes.items()}
-        self.record(UnsyncedDataLost(self.now_s, node, lost_bytes, tuple(map(str, loss.skipped))))
-        return sum(lost_bytes.values())
+    def cut_power(self, nodes: Collection[str]) -> None:
+        for node in filter(self.is_running, nodes):
+            self.processes[node].disk.synced.expect_power_loss()
+        self.halt(nodes)
+
+    def discard_unsynced(self, node: str) -> Hits:
+        synced, number = self.processes[node].disk.synced, len(list(select(self.timeline, UnsyncedDataLost)))
+        loss = synced.lose_power(random.Random(f"{self.plan.seed}/power loss/{number}"))
+        self.record(UnsyncedDataLost(self.now_s, node, synced.model, loss))
+        has_writes = any(op.ok and op.request.access is Access.WRITE for op in self.history)
+        is_unused = has_writes and not any(other.disk.synced.was_written() for other in self.processes.values())
+        return power_loss_hits(node, loss, is_unused=is_unused)
 
     def set_version(self, node: str, system: str | None = None) -> None:
         if system is None:

@@ -7,7 +7,9 @@ import os
 from collections.abc import Iterable
 from pathlib import Path
 
-from faults.disk.power_loss import DataLoss, SyncTracker
+from bench.core.faults.base import Hits
+from faults.disk.data_loss import DataLoss
+from faults.disk.power_loss import SyncTracker
 from faults.nodes import NodeState
 from faults.processes import managed
 from faults.syscalls.interceptor import SyscallInterceptor
@@ -24,14 +26,26 @@ def apply_fsync_faults(interceptor: SyscallInterceptor | None, previous: NodeSta
         interceptor.kill_during_next_fsync(state.at_next_fsync)
 
 
-class Disk:
-    """A node's `data` folder inside the run folder `root`. Change it only while the node is down."""
+def power_loss_hits(node: str, loss: DataLoss, *, is_unused: bool) -> Hits:
+    """Return the hits of a power loss. `is_unused` means that acknowledged writes changed no node's data folder."""
+    hits = Hits(sum(loss.lost_bytes.values()) + len(loss.undone), "unsynced byte")
+    if not loss.files or is_unused:
+        found = "no file that the writes had changed" if loss.files else "no file"
+        why = f"the power loss found {found} in the data folder of {node}; make the command keep all data in {{data}}"
+        return hits._replace(missed=why, by_chance=not is_unused)
+    for name, why in loss.skipped.items():
+        return hits._replace(missed=f"the power loss had to skip the changed file {name} of {node}: {why}")
+    return hits
 
-    def __init__(self, data: Path, root: Path) -> None:
-        self._data = data
-        self._copy = data.with_name("data-copy")
+
+class Disk:
+    """A node's data folder inside the run folder `root`. Change it only while the node is down."""
+
+    def __init__(self, synced: SyncTracker, root: Path) -> None:
+        self.synced = synced
+        self._data = synced.folder
+        self._copy = self._data.with_name("data-copy")
         self._root = root
-        self._synced = SyncTracker()
         self.incomplete = False
         """Whether files were deleted, in which case the node may refuse to start."""
 
@@ -46,7 +60,7 @@ class Disk:
 
     def wipe(self) -> None:
         managed.wipe(self._data, self._root)
-        self._synced, self.incomplete = SyncTracker(), False
+        self.incomplete = False
 
     def back_up(self) -> None:
         """Back up the data, replacing any earlier copy."""
@@ -55,23 +69,9 @@ class Disk:
     def restore(self) -> None:
         """Replace the data with the last copy."""
         managed.copy(self._copy, self._data, self._root)
-        self._synced, self.incomplete = SyncTracker(), False
-        self.assume_synced()
+        self.incomplete = False
 
     def delete_files(self, files: Iterable[Path]) -> None:
         for file in files:
             file.unlink(missing_ok=True)
         self.incomplete = True
-
-    def assume_synced(self) -> None:
-        """Let files that are never synced keep their present content at a power loss. The node may be running."""
-        self._synced.mark_all_synced(self._data)
-
-    def record_exit(self, interceptor: SyscallInterceptor | None) -> None:
-        """Record what an exited process had fsynced."""
-        if interceptor is not None:
-            self._synced.merge(interceptor.synced)
-
-    def lose_power(self) -> DataLoss:
-        """Discard unsynced data where possible."""
-        return self._synced.discard_unsynced(self._data)

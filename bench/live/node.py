@@ -6,6 +6,7 @@ import contextlib
 import math
 import signal
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import psutil
@@ -18,6 +19,7 @@ from bench.live.disks import Disk, apply_fsync_faults
 from bench.live.log import last_lines, log_warning
 from bench.live.ports import listening_program
 from bench.systems.protocol import NodePlan, RunningNode
+from faults.disk.power_loss import SyncTracker
 from faults.links import Address
 from faults.nodes import HEALTHY, NodeState
 from faults.processes import wall_clock
@@ -36,8 +38,9 @@ class LiveNode:
 
     def __init__(self, plan: NodePlan, backend: LiveBackend) -> None:
         self.name = plan.name
-        self.plan = plan
-        self.disk = Disk(plan.data, backend.recording.folder)
+        synced = SyncTracker(plan.data, backend.plan.settings.disk or backend.system.disk)
+        self.plan = replace(plan, synced=synced)
+        self.disk = Disk(synced, backend.recording.folder)
         self.incarnation: RunningNode | None = None
         """The latest process, until it is reaped."""
         self.may_be_down = False
@@ -177,7 +180,6 @@ class LiveNode:
 
     def _after_exit(self, incarnation: RunningNode) -> None:
         incarnation.drain_log()
-        self.disk.record_exit(incarnation.process.interceptor)
         self._backend.network.sync_with_nodes()
         self.incarnation = None
 

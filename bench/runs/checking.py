@@ -23,6 +23,7 @@ from bench.checkers import (
     statuses_are_consistent,
 )
 from bench.checkers.assumptions import NO_INTERFERENCE, PROGRESS, excused
+from bench.checkers.fault_coverage import with_power_loss
 from bench.checkers.logs import errors_in_logs
 from bench.cluster.recovery import RECOVERY_CHECKS
 from bench.core.case import Case
@@ -109,7 +110,7 @@ def excused_online(finding: Finding, evidence: Evidence) -> Finding:
         assumed += [Assumption.WORKING_BENCH, Assumption.NO_OPERATOR]
     elif finding.check in (OUTCOME, *RECOVERY_CHECKS):
         assumed += NO_INTERFERENCE if finding.since_s is None else (*PROGRESS, Assumption.CPU_FOR_ALL)
-    return excused(finding, evidence, assumed)
+    return with_power_loss(excused(finding, evidence, assumed), evidence)
 
 
 def run_check(check: Check, evidence: Evidence) -> Finding:
@@ -130,7 +131,7 @@ def run_check(check: Check, evidence: Evidence) -> Finding:
     if name_of(check).startswith(USER_PREFIX):
         # A user check's assumptions are unknown, so any interference by the bench may have caused its violation.
         finding = excused(finding, evidence, [Assumption.WORKING_BENCH])
-    return replace(finding, detected_by=CHECK_VISIBILITY.get(check))
+    return replace(with_power_loss(finding, evidence), detected_by=CHECK_VISIBILITY.get(check))
 
 
 @dataclass(frozen=True)

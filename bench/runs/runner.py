@@ -37,6 +37,7 @@ from bench.simulated.backend import SimulatedCluster, observer_for
 from bench.systems import BUILT_IN, find_system
 from bench.user_code.tracebacks import error_details, headline, line_of, user_traceback
 from bench.workloads import default_workload, needs_of
+from faults.disk.data_loss import DiskModel
 from faults.errors import DISK_FULL_ERRNOS, UserError
 from faults.install.download import find_server
 from faults.processes.signals import preserving_interrupt
@@ -104,10 +105,11 @@ def prepare(
     flaw: str | None = None,
     limit_s: float | None = None,
     patience: float | None = None,
+    disk: DiskModel | None = None,
 ) -> tuple[Scenario, Manifest, list[Finding]]:
     """Adapt the scenario to the system. Return it with its manifest, and a finding for each check that is skipped."""
     adapter = find_system(system)
-    scenario = replace(scenario, settings=scenario.settings.with_patience(patience or adapter.patience))
+    scenario = replace(scenario, settings=scenario.settings.with_patience(patience or adapter.patience).with_disk(disk))
     why_no_traces = adapter.why_unsupported("traces")
     visibility = Visibility.BLACK_BOX if why_no_traces else Visibility.WHITE_BOX
     checks = checking.checks_for_scenario(scenario.checks, visibility, default_workload(adapter.why_unsupported))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterable
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -17,6 +17,7 @@ from bench.search.kill_loops import CLIENTS, kill_loop_case
 from bench.search.sequences import SEQUENCES, extra_faults
 from bench.systems import BUILT_IN, find_system
 from bench.workloads import default_workload, workloads
+from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 
 LENGTHS_S = (9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 24.0)
@@ -48,6 +49,7 @@ class SearchSpace(NamedTuple):
     patience: float = 1.0
     """The factor for deadlines. Without `length_s` it also stretches schedules, so faults outlast a slow failover."""
     world: str = "simulated"
+    disk: DiskModel | None = None
 
     @classmethod
     def of(
@@ -79,7 +81,7 @@ class SearchSpace(NamedTuple):
         schedule = case.schedule if self.clients is None else case.schedule.limited_to(self.clients)
         if self.patience != 1 and self.length_s is None:
             schedule = schedule.stretched(self.patience)
-        return msgspec.structs.replace(case, schedule=schedule).with_patience(self.patience)
+        return msgspec.structs.replace(case, schedule=schedule).with_patience(self.patience).with_disk(self.disk)
 
     def _draw(self, seed: int) -> Case:
         case = case_of(seed, self.nodes, self.flaw, self.length_s)
@@ -122,7 +124,7 @@ def _adapt_to_third_party(case: Case, without: frozenset[str]) -> Case:
 def settings_of(seed: int) -> Settings:
     """Return random settings with small limits, so that short runs exercise snapshots, chunking and flow control."""
     rng = random.Random(f"{seed}/settings")
-    limits = {
+    limits: dict[str, Any] = {
         "entries_per_message": rng.choice((1, 3, 64)),
         "entries_in_flight": rng.choice((4, 1024)),
         "bytes_per_message": rng.choice((200, 2000, 256 * 1024)),

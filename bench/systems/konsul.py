@@ -65,7 +65,7 @@ class KonsulSystem(System):
         if self._redirected:
             del env["KONSUL_RAFT_DIAL"]
         interceptor = (
-            None if reason is not None else SyscallInterceptor(node.dial if self._redirected else {}, node.data)
+            None if reason is not None else SyscallInterceptor(node.dial if self._redirected else {}, node.synced)
         )
         return NodeProcess(
             MODULE, node.name, env=env, folder=node.folder, stream=stream, zero_s=node.zero_s, interceptor=interceptor

@@ -37,7 +37,7 @@ BUSY_BYTES = 1 << 16
 class ProgramProcess:
     """A `bench.systems.protocol.RunningNode` that runs a program.
 
-    The files in `synced` keep their present content at a power loss. `log_files` are wildcards for further logs, whose
+    `log_files` are wildcards for further logs, whose
     new lines count as output.
     """
 
@@ -49,7 +49,6 @@ class ProgramProcess:
         stream: logging.Handler,
         env: Mapping[str, str] | None = None,
         folder: Path | None = None,
-        synced: Sequence[Path] = (),
         log_files: Sequence[str] = (),
     ) -> None:
         self._output = node.folder / "stdout.log"
@@ -63,10 +62,7 @@ class ProgramProcess:
         self._listeners = tuple(node.dial.values())
         self._sent = SentBytesCounter(self._listeners)
         self._log(f"runs as: {shlex.join(argv)}")
-        interceptor = SyscallInterceptor(node.dial, node.data)
-        for path in synced:
-            with path.open("rb") as file:
-                interceptor.synced.record_sync(file.fileno())
+        interceptor = SyscallInterceptor(node.dial, node.synced)
         self._pipe, pipe_path = _open_pipe()
         self.process: ManagedProcess = launch_program(
             argv, env=env or {}, output=pipe_path, name=node.name, interceptor=interceptor, folder=folder

@@ -17,6 +17,8 @@ from bench.checkers.logs import LogPatterns
 from bench.core.case import Plan
 from bench.core.operations import Request, Response
 from bench.core.status import NodeStatus
+from faults.disk.data_loss import DiskModel
+from faults.disk.power_loss import SyncTracker
 from faults.install.go_build import Progress
 from faults.links import Address
 from faults.processes import managed
@@ -44,6 +46,8 @@ class NodePlan:
     """The address of each port that the system names."""
     version: System | None = None
     """In a cluster of mixed versions, the adapter whose program the node runs."""
+    synced: SyncTracker | None = None
+    """The tracker of `data`, for the node's syscall interceptor."""
 
     @property
     def data(self) -> Path:
@@ -89,6 +93,8 @@ class System(abc.ABC):
     """The names of the ports on which links carry traffic between nodes. The first becomes `NodePlan.peer`."""
     patience: float | None = None
     """The default for --patience."""
+    disk: DiskModel = "ext4"
+    """The default for --disk."""
     nodes = 1
     """The smallest cluster that scenarios and `explore` start, unless --nodes is given."""
     log_patterns = LogPatterns()

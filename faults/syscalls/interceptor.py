@@ -5,8 +5,8 @@ Selected system calls block (`faults.syscalls.seccomp`) until a bench thread, on
 * `connect` to a peer is redirected to the link's proxy. The interceptor overwrites the address in the caller's memory
   and lets the kernel continue, so non-blocking sockets and restarted calls behave normally. (Connecting on the
   program's behalf would make a restarted call fail with EISCONN.)
-* `fsync`, `fdatasync` and `msync` with MS_SYNC can be delayed or failed. `sync_file_range` guarantees no durability and
-  is ignored.
+* `fsync`, `fdatasync` and `msync` with MS_SYNC can be delayed or failed.
+* These and all other calls that make data durable are reported to `faults.disk.power_loss`.
 
 This needs no root, container, LD_PRELOAD or ptrace, and covers the program's threads and children.
 
@@ -33,12 +33,12 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from ipaddress import ip_address
-from pathlib import Path
 
 from faults.disk.power_loss import SyncTracker
 from faults.links import Address
-from faults.syscalls import seccomp, syscall_files
+from faults.syscalls import seccomp
 from faults.syscalls.seccomp import Call
+from faults.syscalls.syscall_files import SyncRecorder
 from faults.unpatched import time
 
 LOCALHOST = "127.0.0.1"
@@ -70,35 +70,34 @@ class InterceptorInstaller:
 class SyscallInterceptor:
     """The syscall interceptor of one incarnation.
 
-    `dial` maps each peer's address to the address of its link's proxy. `data` is the folder that a power loss affects.
+    `dial` maps each peer's address to the address of its link's proxy. `synced` tracks the node's data folder.
     `faults.processes.managed` installs and closes the interceptor. Disk faults may be changed at any time.
     """
 
-    def __init__(self, dial: Mapping[Address, Address], data: Path | None = None) -> None:
+    def __init__(self, dial: Mapping[Address, Address], synced: SyncTracker | None = None) -> None:
         self.extra_s = 0.0
         """Extra latency of each fsync."""
         self.fails_next = False
         """Whether the next fsync fails with EIO."""
         self.before_connect: Callable[[int], None] = lambda port: None
         """Called with the proxy's port before a redirected connection proceeds."""
-        self.synced = SyncTracker()
         self.install_error: str | None = None
         self.redirects: Counter[int] = Counter()
         """The number of redirected connections per proxy port."""
         self._dial = dict(dial)
-        self._data = data
+        self._synced = synced
+        self._recorder: SyncRecorder | None = None
         self._bench_socket, self._child_socket = socket.socketpair()
         self._thread = threading.Thread(target=self._serve, name="interceptor", daemon=True)
         self._on_next_fsync: Callable[[], None] | None = None
         self._kill_lock = threading.Lock()
         self._delayed: dict[int, tuple[float, Call]] = {}
         """The deadline and call of each thread's delayed fsync."""
-        self._opening: dict[int, syscall_files.Name] = {}
-        """The name that each thread is opening with O_SYNC, until the file exists."""
 
     @contextlib.contextmanager
     def installer(self) -> Iterator[InterceptorInstaller]:
         """Start serving and yield the installer. Start the child inside the block."""
+        self._recorder = SyncRecorder(self._synced) if self._synced else None
         self._thread.start()
         try:
             yield InterceptorInstaller(self._child_socket)
@@ -116,6 +115,9 @@ class SyscallInterceptor:
             self._bench_socket.close()
         else:
             self._thread.join()
+        recorder, self._recorder = self._recorder, None
+        if recorder:
+            recorder.close()
 
     def _serve(self) -> None:
         with self._bench_socket:
@@ -127,9 +129,6 @@ class SyscallInterceptor:
             try:
                 self._handle_calls(listener)
             finally:
-                self._resolve_sync_opens()
-                for name in self._opening.values():
-                    os.close(name.folder)
                 os.close(listener)
 
     def _handle_calls(self, listener: int) -> None:
@@ -154,10 +153,13 @@ class SyscallInterceptor:
         elif call.name in FSYNC_CALLS:
             self._handle_fsync(listener, call)
         else:
-            self._record_durable(call)
-            seccomp.respond(listener, call)
-            if call.name in ("sync", "syncfs"):
-                self._record_sync_all()
+            self._allow(listener, call)
+
+    def _allow(self, listener: int, call: Call) -> None:
+        """Record the call and let it run. In the other order, the caller's next write could count as synced."""
+        if self._recorder:
+            self._recorder.record(call)
+        seccomp.respond(listener, call)
 
     def _redirect(self, listener: int, call: Call) -> int:
         """If the `connect` targets a peer, redirect it to the link's proxy. Return the errno to fail it with, or 0."""
@@ -205,7 +207,7 @@ class SyscallInterceptor:
                 # The kill may not have taken effect yet, so keep the kernel from running the fsync.
                 seccomp.respond(listener, call, errno.EIO)
                 return
-        if self.fails_next:
+        if self.fails_next and (not self._recorder or self._recorder.record_failure(call)):
             # An interrupted fsync is restarted, so the failure stays pending.
             self.fails_next = not seccomp.respond(listener, call, errno.EIO)
         else:
@@ -225,71 +227,7 @@ class SyscallInterceptor:
         for thread, (until_s, call) in list(self._delayed.items()):
             if until_s <= now_s:
                 del self._delayed[thread]
-                self._allow_fsync(listener, call)
-
-    def _allow_fsync(self, listener: int, call: Call) -> None:
-        """Let the fsync proceed, then record it without blocking the caller.
-
-        The lengths are taken first. On a busy machine, the caller's next append would otherwise count as synced.
-        """
-        with contextlib.ExitStack() as exits:
-            lengths = {}
-            with self._assume_synced_on_error():
-                for file in syscall_files.open_synced_files(call):
-                    exits.callback(os.close, file)
-                    lengths[file] = os.fstat(file).st_size
-            # If the response succeeds, the caller is alive, so the files did not come from a reused thread ID.
-            if seccomp.respond(listener, call):
-                with self._assume_synced_on_error():
-                    for file, length in lengths.items():
-                        self.synced.record_sync(file, length)
-
-    # Files that are durable without an fsync
-
-    def _record_durable(self, call: Call) -> None:
-        """Record a file that is opened with O_SYNC or written with RWF_SYNC."""
-        # Resolve pending names before a rename, or before this thread's next open.
-        self._resolve_sync_opens()
-        with self._assume_synced_on_error():
-            if call.name == "pwritev2":
-                for file in syscall_files.open_synced_files(call):
-                    self.synced.record_sync_write(file)
-                    os.close(file)
-            elif call.name.startswith("open") and (name := syscall_files.sync_open_target(call)) is not None:
-                if call.thread in self._opening:
-                    # The previous file was deleted or never created.
-                    os.close(self._opening.pop(call.thread).folder)
-                self._opening[call.thread] = name
-                self._resolve_sync_opens()
-
-    def _resolve_sync_opens(self) -> None:
-        """Resolve the names opened with O_SYNC. A new file exists only after its open completes."""
-        for thread, name in list(self._opening.items()):
-            with self._assume_synced_on_error():
-                file = syscall_files.look_up(name)
-                if file is not None:
-                    self.synced.record_sync_write(file)
-                    os.close(file)
-                    os.close(self._opening.pop(thread).folder)
-
-    def _record_sync_all(self) -> None:
-        try:
-            if self._data is not None:
-                self.synced.mark_all_synced(self._data)
-                return
-        except OSError:
-            pass
-        self.synced.record_sync(None)
-
-    @contextlib.contextmanager
-    def _assume_synced_on_error(self) -> Iterator[None]:
-        """Suppress errors in identifying a file. Unless the process is gone, assume that all files were synced."""
-        try:
-            yield
-        except (FileNotFoundError, ProcessLookupError):
-            pass
-        except OSError:
-            self.synced.record_sync(None)
+                self._allow(listener, call)
 
 
 def redirect_sockaddr(sockaddr: bytes, dial: Mapping[Address, Address]) -> bytes:

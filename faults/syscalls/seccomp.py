@@ -31,6 +31,10 @@ CALLS: Mapping[str, tuple[int, int | None]] = {
     "renameat2": (316, 276),
     "link": (86, None),
     "linkat": (265, 37),
+    "sync_file_range": (277, 84),
+    "io_submit": (209, 2),
+    "fcntl": (72, 25),
+    "ioctl": (16, 29),
 }
 """The intercepted calls, with their numbers on x86_64 and aarch64."""
 ARCHITECTURES: Mapping[str, tuple[int, int, Mapping[int, str]]] = {
@@ -40,13 +44,18 @@ ARCHITECTURES: Mapping[str, tuple[int, int, Mapping[int, str]]] = {
 """Per architecture: its AUDIT_ARCH value, the number of `seccomp`, and the intercepted calls by number."""
 O_DSYNC, MS_SYNC, RWF_DSYNC, RWF_SYNC = 0o10000, 4, 2, 4
 """O_SYNC includes O_DSYNC."""
+O_DIRECT = getattr(os, "O_DIRECT", 0)
+SYNC_FILE_RANGE_WAITS, FICLONE, FICLONERANGE = 1 | 4, 0x40049409, 0x4020940D
 FLAG_CONDITIONS: Mapping[str, tuple[int, int]] = {
-    "open": (1, O_DSYNC),
-    "openat": (2, O_DSYNC),
+    "open": (1, O_DSYNC | O_DIRECT),
+    "openat": (2, O_DSYNC | O_DIRECT),
+    "sync_file_range": (3, SYNC_FILE_RANGE_WAITS),
     "pwritev2": (5, RWF_DSYNC | RWF_SYNC),
     "msync": (2, MS_SYNC),
 }
 """Calls that are intercepted only if a flag is set, as (argument index, flag mask)."""
+COMMAND_CONDITIONS: Mapping[str, tuple[int, ...]] = {"fcntl": (fcntl.F_SETFL,), "ioctl": (FICLONE, FICLONERANGE)}
+"""Calls that are intercepted only if their second argument is one of these commands."""
 IO_URING_SETUP = 425
 """The syscall number on both architectures. The filter refuses this call, as most containers do."""
 
@@ -90,6 +99,11 @@ def build_filter() -> bytes:
             argument, flags = FLAG_CONDITIONS[name]
             flag_test = [(LOAD, 0, 0, ARGUMENTS_OFFSET + 8 * argument), (JUMP_IF_ANY, 0, 1, flags)]
             decision = [*flag_test, *decision, (RETURN, 0, 0, ALLOW)]
+        if name in COMMAND_CONDITIONS:
+            tests = [
+                step for command in COMMAND_CONDITIONS[name] for step in [(JUMP_IF_EQUAL, 0, 1, command), *decision]
+            ]
+            decision = [(LOAD, 0, 0, ARGUMENTS_OFFSET + 8), *tests, (RETURN, 0, 0, ALLOW)]
         steps += [(JUMP_IF_EQUAL, 0, len(decision), number), *decision]
     steps = [(LOAD, 0, 0, ARCH_OFFSET), (JUMP_IF_EQUAL, 0, len(steps), audit_arch), *steps]
     return b"".join(INSTRUCTION.pack(*step) for step in [*steps, (RETURN, 0, 0, ALLOW)])

@@ -1,71 +1,162 @@
-"""Lookup, through /proc, of the files that an intercepted system call refers to."""
+"""The meaning of intercepted system calls for a `SyncTracker`. Their files are looked up through /proc."""
 
 from __future__ import annotations
 
 import contextlib
 import os
+import struct
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from faults.syscalls.seccomp import O_DSYNC, Call
+from faults.disk.power_loss import SyncTracker
+from faults.syscalls.seccomp import O_DSYNC, RWF_DSYNC, RWF_SYNC, Call
 
 AT_FDCWD = -100 & 0xFFFFFFFF
-O_TMPFILE = 0o20000000
 PATH_MAX = 4096
+IOCB = struct.Struct("=12xIH2xI")
+"""The flags, operation and descriptor in a request of Linux AIO."""
+IOCB_SYNCS = (2, 3)
+BYPASSES = {"pwritev2": "RWF_DSYNC", "sync_file_range": "sync_file_range", "fcntl": "O_DIRECT", "ioctl": "a reflink"}
+"""The calls on a descriptor after which data can be on the disk without a sync, each with its name for the user."""
 
 
-class Name(NamedTuple):
-    """A file name relative to a directory descriptor. The file may not exist yet."""
+class _Opening(NamedTuple):
+    """A file that is being opened with O_SYNC or O_DIRECT, and may not exist yet."""
 
     folder: int
     name: str
+    is_durable: bool
 
 
-def sync_open_target(call: Call) -> Name | None:
-    """Return the name that the call opens, if it uses O_SYNC or O_DSYNC. Raises OSError."""
-    folder, pointer, flags, *_ = call.arguments if call.name != "open" else (AT_FDCWD, *call.arguments)
-    if call.name == "openat2":
-        flags = int.from_bytes(_read_memory(call, flags, 8), "little")
-    if not flags & O_DSYNC:
-        return None
-    if flags & O_TMPFILE:
-        raise OSError("an O_TMPFILE file has no name")
-    name = os.fsdecode(_read_memory(call, pointer, PATH_MAX).partition(b"\0")[0])
+class SyncRecorder:
+    """Reports the calls of one incarnation to a tracker, each before it runs."""
+
+    def __init__(self, tracker: SyncTracker) -> None:
+        self._tracker = tracker
+        self._opening: dict[int, _Opening] = {}
+        """By thread."""
+        tracker.record_start()
+
+    def close(self) -> None:
+        """Record the exit of the incarnation."""
+        self._resolve_opens()
+        while self._opening:
+            os.close(self._opening.popitem()[1].folder)
+        self._tracker.record_exit()
+
+    def record(self, call: Call) -> None:
+        """Record a call that is about to run."""
+        self._resolve_opens()  # Before a rename, or this thread's next open.
+        with self._following():
+            if call.name in ("fsync", "fdatasync", "msync"):
+                for path in _synced_files(call):
+                    self._sync(path, call)
+            elif call.name in ("sync", "syncfs"):
+                self._tracker.record_sync_all()
+            elif call.name in BYPASSES and (call.name != "fcntl" or call.arguments[2] & os.O_DIRECT):
+                path = _descriptor(call, call.arguments[0])
+                self._tracker.record_bypass(path, BYPASSES[call.name], is_durable=call.name == "pwritev2")
+            elif call.name == "io_submit":
+                self._record_aio(call)
+            elif call.name.startswith("open"):
+                self._record_open(call)
+            elif call.name.startswith(("rename", "link")):
+                self._record_new_name(call)
+
+    def record_failure(self, call: Call) -> bool:
+        """Record a sync that is about to fail. Return False if it must succeed, and the next one fail instead."""
+        self._resolve_opens()
+        with self._following():
+            return all([self._tracker.record_failed_sync(path) for path in _synced_files(call)])  # noqa: C419
+        return True
+
+    def _sync(self, path: Path, call: Call) -> None:
+        try:
+            self._tracker.record_sync(path)
+        except FileNotFoundError:
+            if call.name == "msync":  # The mapped file has another name by now, or none.
+                self._tracker.record_sync_all()
+
+    def _record_aio(self, call: Call) -> None:
+        _, count, pointers, *_ = call.arguments
+        for (pointer,) in struct.iter_unpack("=Q", read_memory(call, pointers, 8 * min(count, 1 << 16))):
+            flags, operation, descriptor = IOCB.unpack(read_memory(call, pointer, IOCB.size))
+            if operation in IOCB_SYNCS:
+                self._sync(_descriptor(call, descriptor), call)
+            elif flags & (RWF_DSYNC | RWF_SYNC):
+                self._tracker.record_bypass(_descriptor(call, descriptor), "RWF_DSYNC", is_durable=True)
+
+    def _record_new_name(self, call: Call) -> None:
+        first, second, third, fourth, *_ = call.arguments
+        if call.name in ("rename", "link"):
+            first, second, third, fourth = AT_FDCWD, first, AT_FDCWD, second
+        source, target = _path(call, first, second), _path(call, third, fourth)
+        self._tracker.record_new_name(source, target, is_rename=call.name.startswith("rename"))
+
+    def _record_open(self, call: Call) -> None:
+        folder, pointer, flags, *_ = call.arguments if call.name != "open" else (AT_FDCWD, *call.arguments)
+        if call.name == "openat2":
+            flags = int.from_bytes(read_memory(call, flags, 8), "little")
+        if not flags & (O_DSYNC | os.O_DIRECT) or not flags & (os.O_WRONLY | os.O_RDWR):
+            return
+        if flags & os.O_TMPFILE == os.O_TMPFILE:
+            raise OSError("an O_TMPFILE file has no name")
+        if call.thread in self._opening:  # The previous file was deleted or never created.
+            os.close(self._opening.pop(call.thread).folder)
+        path = _path(call, folder, pointer)
+        self._opening[call.thread] = _Opening(os.open(path.parent, os.O_PATH), path.name, bool(flags & O_DSYNC))
+        self._resolve_opens()
+
+    def _resolve_opens(self) -> None:
+        """Record the files that have come to exist since their open."""
+        for thread, (folder, name, is_durable) in list(self._opening.items()):
+            with self._following():
+                path, interface = Path(f"/proc/self/fd/{folder}/{name}"), "O_SYNC" if is_durable else "O_DIRECT"
+                self._tracker.record_bypass(path, interface, is_durable=is_durable)
+                os.close(self._opening.pop(thread).folder)
+
+    @contextlib.contextmanager
+    def _following(self) -> Iterator[None]:
+        """Report errors in following a call to the tracker, unless the file or the process does not exist."""
+        try:
+            yield
+        except (FileNotFoundError, NotADirectoryError, ProcessLookupError):
+            pass
+        except (OSError, OverflowError, struct.error) as error:
+            self._tracker.record_unknown_sync(str(error))
+
+
+def _descriptor(call: Call, descriptor: int) -> Path:
+    return Path(f"/proc/{call.thread}/fd/{descriptor & 0xFFFFFFFF}")
+
+
+def _path(call: Call, folder: int, pointer: int) -> Path:
+    name = os.fsdecode(read_memory(call, pointer, PATH_MAX).partition(b"\0")[0])
+    if name.startswith("/proc/self/"):
+        return Path(name.replace("self", str(call.thread), 1))
     folder &= 0xFFFFFFFF
     start = "root" if name.startswith("/") else "cwd" if folder == AT_FDCWD else f"fd/{folder}"
-    parent, name = os.path.split(f"/proc/{call.thread}/{start}/{name}")
-    return Name(os.open(parent, os.O_PATH), name)
+    return Path(f"/proc/{call.thread}/{start}/{name}")
 
 
-def open_synced_files(call: Call) -> Iterator[int]:
-    """Yield a new descriptor for each file that the call syncs or writes. Raises OSError."""
+def _synced_files(call: Call) -> list[Path]:
     if call.name != "msync":
-        yield _open(f"/proc/{call.thread}/fd/{call.arguments[0]}")
-        return
+        return [_descriptor(call, call.arguments[0])]
     begin, length, *_ = call.arguments
-    with Path(f"/proc/{call.thread}/maps").open() as maps:
-        mapped = [line.rstrip("\n").split(maxsplit=5) for line in maps]
-    for span, *_, path in (fields for fields in mapped if len(fields) == 6 and fields[5].startswith("/")):
+    paths = []
+    for line in os.fsdecode(Path(f"/proc/{call.thread}/maps").read_bytes()).splitlines():
+        span, _, rest = line.partition(" ")
         first, last = (int(address, 16) for address in span.split("-"))
-        if first < begin + length and begin < last:
-            # Skip deleted files: they cannot survive a power loss.
-            with contextlib.suppress(FileNotFoundError):
-                yield _open(f"/proc/{call.thread}/root{path}")
+        if first < begin + length and begin < last and "/" in rest:
+            paths.append(Path(f"/proc/{call.thread}/root{rest[rest.index('/') :]}"))
+    return paths
 
 
-def look_up(name: Name) -> int | None:
-    """Open the named file, or return None if it does not exist. Raises OSError."""
-    with contextlib.suppress(FileNotFoundError):
-        return _open(name.name, name.folder)
-    return None
-
-
-def _open(path: str, folder: int | None = None) -> int:
-    # Without O_NONBLOCK, opening a FIFO would wait for a writer.
-    return os.open(path, os.O_RDONLY | os.O_NONBLOCK, dir_fd=folder)
-
-
-def _read_memory(call: Call, pointer: int, length: int) -> bytes:
+def read_memory(call: Call, pointer: int, length: int) -> bytes:
+    """Return up to `length` bytes of the caller's memory. Raises OSError."""
     with Path(f"/proc/{call.thread}/mem").open("rb", buffering=0) as memory:
-        return os.pread(memory.fileno(), length, pointer)
+        data = os.pread(memory.fileno(), length, pointer)
+    if length and not data:
+        raise ProcessLookupError("the caller has exited")
+    return data

@@ -19,6 +19,8 @@ import pytest
 
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until
+from faults.disk.data_loss import DataLoss
+from faults.disk.power_loss import SyncTracker
 from faults.links import Address, Link, LinkState, Mode, Route
 from faults.network.proxies import ToxiproxyNetwork
 from faults.network.toxiproxy import ToxiproxyServer
@@ -340,26 +342,16 @@ def test_program_paused_during_fsync_resumes(launcher: Launcher, tmp_path: Path)
     assert process.exit_code == 0
 
 
-APPENDS = """
-file = os.open(sys.argv[1], os.O_CREAT | os.O_WRONLY)
-for turn in range(3):
-    os.pwrite(file, b"synced", turn * 6)
-    os.fdatasync(file)
-os.pwrite(file, b"acknowledged", 18)
-print("all is written", flush=True)
-time.sleep(1000)"""
-
-
-def test_power_loss_keeps_only_synced_data(launcher: Launcher, tmp_path: Path) -> None:
-    data, interceptor = tmp_path / "data", SyscallInterceptor({})
-    data.mkdir()
-    process = launcher.start(interceptor, APPENDS, data / "log")
-    launcher.wait_for_line("all is written")
-    process.kill()
-    assert interceptor.synced.discard_unsynced(data).lost_bytes == {data / "log": 12}
-    assert (data / "log").read_bytes() == b"synced" * 3
-
-
+AIO = """
+import ctypes, struct
+libc, context, data = ctypes.CDLL(None), ctypes.c_ulong(), ctypes.create_string_buffer(b"kept")
+setup, submit, wait = (206, 209, 208) if os.uname().machine == "x86_64" else (0, 2, 4)
+assert libc.syscall(setup, 1, ctypes.byref(context)) == 0
+def aio(operation, flags, *where):
+    request = ctypes.create_string_buffer(struct.pack("=12xIH2xI3Q16x", flags, operation, log, *where))
+    assert libc.syscall(submit, context, 1, ctypes.byref(ctypes.pointer(request))) == 1
+    assert libc.syscall(wait, context, 1, 1, ctypes.create_string_buffer(32), None) == 1
+"""
 SYNCED_MIDWAY = "log = os.open(path, os.O_CREAT | os.O_RDWR); os.write(log, b'old'); os.fsync(log)\n"
 DURABLE = {
     "O_SYNC": "os.write(os.open(path, os.O_CREAT | os.O_WRONLY | os.O_SYNC), b'kept')",
@@ -394,43 +386,83 @@ mapped = mmap.mmap(log, 4096)
 mapped[3:7] = b"kept"
 mapped.flush()""",
     "sync": SYNCED_MIDWAY + "os.write(log, b'kept'); os.sync()",
+    "syncfs": SYNCED_MIDWAY + "import ctypes; os.write(log, b'kept'); ctypes.CDLL(None).syncfs(log)",
+    "msync of a file that has another name": SYNCED_MIDWAY
+    + """
+import mmap
+os.link(path, "other")
+os.truncate(log, 4096)
+mapped = mmap.mmap(os.open("other", os.O_RDWR), 4096)
+os.unlink("other")
+mapped[3:7] = b"kept"
+mapped.flush()""",
+    "AIO fsync": SYNCED_MIDWAY + AIO + "os.write(log, b'kept'); aio(2, 0, 0, 0, 0)",
+    "AIO write": SYNCED_MIDWAY + AIO + "aio(1, os.RWF_DSYNC, ctypes.addressof(data), 4, 3)",
+    "moved in from elsewhere": "open('../old', 'w').write('kept'); os.rename('../old', path)",
+    "O_TMPFILE": """
+log = os.open(".", os.O_TMPFILE | os.O_WRONLY)
+os.write(log, b"kept")
+os.fsync(log)
+for name in "abcd":
+    os.fsync(os.open(name, os.O_CREAT))
+os.link(f"/proc/self/fd/{log}", path, src_dir_fd=log)""",
 }
 """Ways to persist data without fsync or fdatasync."""
+UNFOLLOWED = {
+    "O_DIRECT": """
+import mmap
+block = mmap.mmap(-1, 4096)
+block.write(b"kept")
+os.write(os.open(path, os.O_CREAT | os.O_WRONLY | os.O_DIRECT), block)""",
+    "O_DIRECT by fcntl": SYNCED_MIDWAY
+    + "import fcntl; os.write(log, b'kept'); fcntl.fcntl(log, fcntl.F_SETFL, os.O_DIRECT)",
+    "sync_file_range": SYNCED_MIDWAY
+    + """
+import ctypes
+os.write(log, b"kept")
+assert ctypes.CDLL(None).sync_file_range(log, ctypes.c_long(0), ctypes.c_long(0), 7) == 0""",
+    "reflink": SYNCED_MIDWAY + "import ctypes; os.write(log, b'kept'); ctypes.CDLL(None).ioctl(log, 0x40049409, -1)",
+}
+"""Ways to write data that may or may not persist it."""
 VOLATILE = {
     "written": "os.write(os.open(path, os.O_CREAT | os.O_WRONLY), b'lost')",
     "beside a file with O_SYNC": """
 os.write(os.open("other", os.O_CREAT | os.O_WRONLY | os.O_SYNC), b"kept")
 os.write(os.open(path, os.O_CREAT | os.O_WRONLY), b"lost")""",
     "after sync": "os.sync(); os.write(os.open(path, os.O_CREAT | os.O_WRONLY), b'lost')",
-    "sync_file_range": """
+    "only a hint to write back": """
 import ctypes
 log = os.open(path, os.O_CREAT | os.O_WRONLY)
 os.write(log, b"lost")
-assert ctypes.CDLL(None).sync_file_range(log, ctypes.c_long(0), ctypes.c_long(0), 7) == 0""",
+assert ctypes.CDLL(None).sync_file_range(log, ctypes.c_long(0), ctypes.c_long(0), 2) == 0""",
 }
 """Ways to write data that do not persist it."""
 THEN_WAITS = "\nprint('written', flush=True)\ntime.sleep(1000)"
 
 
-def after_power_loss(launcher: Launcher, data: Path, program: str) -> bytes:
+def after_power_loss(launcher: Launcher, data: Path, program: str) -> tuple[bytes, DataLoss]:
     """Run the program, cut the power, and return the content of the file that it wrote as `path`."""
     data.mkdir()
-    interceptor = SyscallInterceptor({}, data)
-    process = launcher.start(interceptor, f"os.chdir(sys.argv[1]); path = 'log'\n{program}{THEN_WAITS}", data)
-    launcher.wait_for_line("written")
-    process.kill()
-    interceptor.synced.discard_unsynced(data)
-    return (data / "log").read_bytes()
+    with contextlib.closing(SyncTracker(data)) as tracker:
+        program = f"os.chdir(sys.argv[1]); path = 'log'\n{program}{THEN_WAITS}"
+        process = launcher.start(SyscallInterceptor({}, tracker), program, data)
+        launcher.wait_for_line("written")
+        process.kill()
+        loss = tracker.lose_power()
+    return (data / "log").read_bytes(), loss
 
 
-@pytest.mark.parametrize("how", DURABLE)
-def test_data_persisted_without_fsync_survives_power_loss(launcher: Launcher, tmp_path: Path, how: str) -> None:
-    assert b"kept" in after_power_loss(launcher, tmp_path / "data", DURABLE[how])
+@pytest.mark.parametrize("how", [*DURABLE, *UNFOLLOWED])
+def test_data_that_may_be_durable_survives_power_loss(launcher: Launcher, tmp_path: Path, how: str) -> None:
+    content, loss = after_power_loss(launcher, tmp_path / "data", (DURABLE | UNFOLLOWED)[how])
+    assert b"kept" in content
+    assert list(loss.skipped) == (["log"] if how in UNFOLLOWED else [])
 
 
 @pytest.mark.parametrize("how", VOLATILE)
 def test_volatile_writes_are_lost_on_power_loss(launcher: Launcher, tmp_path: Path, how: str) -> None:
-    assert after_power_loss(launcher, tmp_path / "data", VOLATILE[how]) == b""
+    content, loss = after_power_loss(launcher, tmp_path / "data", VOLATILE[how])
+    assert (content, loss.lost_bytes) == (b"", {"log": 4})
 
 
 def test_io_uring_is_denied(launcher: Launcher) -> None:

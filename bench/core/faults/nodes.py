@@ -121,14 +121,14 @@ class PowerLoss(Stop, frozen=True):
         return "without power"
 
     def begin(self, backend: Backend, targets: Sequence[str]) -> Handle:
-        backend.halt(targets)
+        backend.cut_power(targets)
         return super().begin(backend, targets)
 
     @contextmanager
     def inject(self, backend: Backend, node: str) -> Iterator[CountHits]:
         with super().inject(backend, node):
-            lost_bytes = backend.discard_unsynced(node)
-            yield lambda: Hits(lost_bytes, "unsynced byte")
+            hits = backend.discard_unsynced(node)
+            yield lambda: hits
 
 
 class DiskLoss(Stop, frozen=True):
@@ -237,7 +237,7 @@ class FullDisk(NodeFault, frozen=True):
 
 
 class FailedFsync(NodeFault, frozen=True):
-    """An error from the node's next fsync. A node that exits is started when the fault ends."""
+    """An EIO from the node's next fsync, whose data is lost. A node that exits is started when the fault ends."""
 
     node: Name
 

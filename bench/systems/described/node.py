@@ -102,14 +102,13 @@ class DescribedNode(ProgramProcess):
         plan.data.mkdir(parents=True, exist_ok=True)
         files = {plan.folder / name: fill(text, fields) for name, text in description.files.items()}
         # Existing files stay, because some programs store their role in their configuration.
-        missing = [file for file in files if not file.exists()]
-        for file in missing:
+        for file in [file for file in files if not file.exists()]:
             file.parent.mkdir(parents=True, exist_ok=True)
             file.touch(mode=0o600)
             file.write_text(files[file])
         literal = {name: glob.escape(value) for name, value in fields.items()}
         logs = [fill(pattern, literal) for pattern in description.log.files]
-        super().__init__(argv, node=plan, stream=stream, env=self._env, folder=folder, synced=missing, log_files=logs)
+        super().__init__(argv, node=plan, stream=stream, env=self._env, folder=folder, log_files=logs)
 
     def _argv(self, command: str, fields: Fields) -> list[str]:
         program, *arguments = fill_command(command, fields)

@@ -26,6 +26,7 @@ from bench.core.case import Count, Patience, Settings
 from bench.core.schedule import MAX_NODES
 from bench.systems.described.templates import fields_in, settings_fields
 from bench.workloads import FUNCTIONS
+from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 
 D = TypeVar("D", bound="Description")
@@ -156,6 +157,7 @@ class Description(_Table, frozen=True, kw_only=True):
     """The format of one node in {peers} and {members}, as in ``{node}=http://{peer}``. Default: its peer address."""
     separator: str = ","
     patience: Patience | None = None
+    disk: DiskModel = "ext4"
     compacts_after: Count | str = ""
     """A number of writes, or an option such as "{entries}"."""
     data_files: dict[Word, str] = {}

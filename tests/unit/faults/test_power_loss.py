@@ -2,140 +2,292 @@
 
 from __future__ import annotations
 
+import contextlib
+import os
+import random
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import psutil
 import pytest
 
 from faults.disk import power_loss
-from faults.disk.power_loss import DataLoss, SyncTracker
+from faults.disk.data_loss import DataLoss
+from faults.disk.power_loss import SyncTracker
+from faults.disk.tracked_file import SECTOR_BYTES
 from faults.processes import managed
 
+MB = 1 << 20
 
-def append(path: Path, content: bytes) -> None:
-    with path.open("ab") as file:
+
+def write(path: Path, content: bytes, offset: int | None = None) -> None:
+    with path.open("r+b" if path.exists() else "wb") as file:
+        file.seek(path.stat().st_size if offset is None else offset)
         file.write(content)
 
 
-def sync(tracker: SyncTracker, path: Path) -> None:
-    with path.open("rb") as file:
-        tracker.record_sync(file.fileno())
+def cut_power(tracker: SyncTracker, seed: int | None = None) -> DataLoss:
+    tracker.record_exit()
+    return tracker.lose_power(None if seed is None else random.Random(seed))
+
+
+def contents(folder: Path) -> dict[str, bytes]:
+    return {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
 
 
 @pytest.fixture
-def path(tmp_path: Path) -> Path:
-    return tmp_path / "log"
+def data(tmp_path: Path) -> Path:
+    (tmp_path / "data").mkdir()
+    return tmp_path / "data"
 
 
-def test_appended_file_is_truncated_to_synced_length(path: Path) -> None:
-    tracker = SyncTracker()
-    for content in (b"one ", b"two "):
-        append(path, content)
-        sync(tracker, path)
-    append(path, b"three")
-    assert tracker.discard_unsynced(path.parent) == DataLoss({path: 5}, [])
-    assert path.read_bytes() == b"one two "
+@pytest.fixture
+def log(data: Path) -> Path:
+    return data / "log"
 
 
-def test_unsynced_file_in_subfolder_is_emptied(path: Path) -> None:
-    nested = path.parent / "below" / "log"
-    nested.parent.mkdir()
-    append(nested, b"one")
-    assert SyncTracker().discard_unsynced(path.parent) == DataLoss({nested: 3}, [])
-    assert nested.read_bytes() == b""
+@pytest.fixture
+def tracker(data: Path) -> Iterator[SyncTracker]:
+    with contextlib.closing(SyncTracker(data, max_bytes=4 * MB)) as tracker:
+        tracker.record_start()
+        yield tracker
 
 
-def test_overwritten_file_is_left_alone(path: Path) -> None:
-    tracker = SyncTracker()
-    append(path, b"one two ")
-    sync(tracker, path)
-    path.write_bytes(b"ONE two three")
-    assert tracker.discard_unsynced(path.parent) == DataLoss({}, [path])
-    assert path.read_bytes() == b"ONE two three"
+@pytest.fixture
+def posix(tracker: SyncTracker) -> SyncTracker:
+    tracker.model = "posix"
+    return tracker
 
 
-def test_rewritten_file_is_truncated_to_new_synced_length(path: Path) -> None:
-    tracker = SyncTracker()
-    for content in (b"a long one", b"short"):
-        path.write_bytes(content)
-        sync(tracker, path)
-    append(path, b"er")
-    assert tracker.discard_unsynced(path.parent) == DataLoss({path: 2}, [])
-    assert path.read_bytes() == b"short"
+@pytest.fixture
+def no_budget(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(power_loss, "COPY_BURST_S", 0)
+    monkeypatch.setattr(power_loss, "CATCH_UP_S", 0)
 
 
-def test_reused_inode_counts_as_new_file(path: Path) -> None:
-    """Regression: an unsynced journal was mistaken for its deleted predecessor and kept."""
-    tracker = SyncTracker()
-    append(path, b"one")
-    sync(tracker, path)
-    path.unlink()
-    append(path, b"another")
-    assert tracker.discard_unsynced(path.parent) == DataLoss({path: 7}, [])
+CHANGES: dict[str, tuple[Callable[[Path], object], int]] = {
+    "appended": (lambda path: write(path, b"three"), 5),
+    "in place": (lambda path: write(path, b"ONE", 0), 3),
+    "in a hole": (lambda path: write(path, b"three", 2 * MB), 5),
+    "truncated": (lambda path: os.truncate(path, 2), 3 * MB - 2),
+    "rewritten": (lambda path: path.write_bytes(b"o!"), 3 * MB - 1),
+    "unchanged": (lambda path: write(path, b"one", 0), 0),
+}
 
 
-def test_fast_growing_file_is_left_alone(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(power_loss, "MAX_GROWTH_BYTES", 4)
-    tracker = SyncTracker()
-    append(path, b"12345")
-    sync(tracker, path)
-    append(path, b"6")
-    assert tracker.discard_unsynced(path.parent) == DataLoss({}, [path])
+@pytest.mark.parametrize("how", CHANGES)
+def test_a_file_returns_to_its_synced_content(tracker: SyncTracker, log: Path, how: str) -> None:
+    for content, offset in (b"one", 0), (b"two", 3 * MB - 3):
+        write(log, content, offset)
+        tracker.record_sync(log)
+    synced, (change, lost_bytes) = log.read_bytes(), CHANGES[how]
+    change(log)
+    loss = cut_power(tracker)
+    assert loss == DataLoss(files=1, lost_bytes={"log": lost_bytes} if lost_bytes else {})
+    assert log.read_bytes() == synced
 
 
-def test_synchronously_written_file_is_left_alone(path: Path) -> None:
-    tracker = SyncTracker()
-    append(path, b"one")
-    sync(tracker, path)
-    with path.open("rb") as file:
-        tracker.record_sync_write(file.fileno())
-    append(path, b"two")
-    path.with_name("other").write_bytes(b"lost")
-    assert tracker.discard_unsynced(path.parent) == DataLoss({path.with_name("other"): 4}, [path])
-    assert path.read_bytes() == b"onetwo"
+def test_a_file_that_was_never_synced_is_emptied_even_in_place_of_a_synced_one(tracker: SyncTracker, log: Path) -> None:
+    write(log, b"one")
+    tracker.record_sync(log)
+    log.unlink()
+    write(log, b"another")
+    assert cut_power(tracker).lost_bytes == {"log": 7}
+    assert log.read_bytes() == b""
 
 
-def test_sync_of_unknown_file_prevents_truncation(path: Path) -> None:
-    tracker = SyncTracker()
-    tracker.record_sync(None)
-    append(path, b"one")
-    assert tracker.discard_unsynced(path.parent) == DataLoss({}, [path])
+def test_unsynced_data_outlives_a_restart_and_is_then_lost(tracker: SyncTracker, log: Path) -> None:
+    write(log, b"one")
+    tracker.record_exit()
+    tracker.record_start()
+    assert cut_power(tracker).lost_bytes == {"log": 3}
 
 
-def test_synced_data_survives_across_incarnations(path: Path) -> None:
-    older, newer = SyncTracker(), SyncTracker()
-    append(path, b"one")
-    older.mark_all_synced(path.parent)
-    other = path.parent / "other"
-    append(other, b"two")
-    sync(newer, other)
-    older.merge(newer)
-    assert older.discard_unsynced(path.parent) == DataLoss({}, [])
+def test_changes_while_the_node_is_down_count_as_synced(tracker: SyncTracker, log: Path) -> None:
+    tracker.record_exit()
+    write(log, b"restored")
+    tracker.record_start()
+    write(log, b" lost")
+    cut_power(tracker)
+    write(log, b" repaired")
+    tracker.lose_power()
+    assert log.read_bytes() == b"restored repaired"
 
 
-@pytest.mark.parametrize("unsynced", [b"", b"two"])
-def test_read_only_file_keeps_its_synced_content_and_its_mode(path: Path, unsynced: bytes) -> None:
-    tracker = SyncTracker()
-    append(path, b"one")
-    sync(tracker, path)
-    append(path, unsynced)
-    path.chmod(0o444)
-    tracker.discard_unsynced(path.parent)
-    assert (path.read_bytes(), path.stat().st_mode & 0o777) == (b"one", 0o444)
+def test_a_folder_that_the_node_does_not_use_is_reported(tracker: SyncTracker, log: Path) -> None:
+    write(log, b"of the first start")
+    tracker.assume_synced()
+    assert not tracker.was_written()
+    write(log, b"more")
+    assert tracker.was_written()
 
 
-def test_unreadable_file_does_not_stop_a_power_loss(path: Path) -> None:
-    tracker = SyncTracker()
-    append(path, b"one")
-    path.chmod(0o200)
-    tracker.mark_all_synced(path.parent)
-    assert tracker.discard_unsynced(path.parent).lost_bytes == {}
+def test_a_torn_write_keeps_whole_sectors_of_the_first_half(tracker: SyncTracker, log: Path) -> None:
+    sizes = set()
+    for seed in range(40):
+        log.write_bytes(b"s" * 100)
+        tracker.record_start()
+        write(log, b"u" * 3 * SECTOR_BYTES)
+        cut_power(tracker, seed)
+        assert log.read_bytes().rstrip(b"u") == b"s" * 100
+        sizes.add(log.stat().st_size)
+    assert sizes == {100, SECTOR_BYTES, 2 * SECTOR_BYTES}
 
 
-def test_read_only_folder_loses_power_and_is_wiped(tmp_path: Path) -> None:
-    sealed = tmp_path / "data" / "sealed"
-    sealed.mkdir(parents=True)
-    append(sealed / "log", b"one")
+def test_a_read_only_file_in_a_read_only_folder_loses_power(tracker: SyncTracker, data: Path) -> None:
+    (sealed := data / "sealed").mkdir()
+    write(sealed / "log", b"one")
+    (sealed / "log").chmod(0o444)
     sealed.chmod(0o555)
-    assert SyncTracker().discard_unsynced(sealed.parent).lost_bytes == {sealed / "log": 3}
-    managed.wipe(sealed.parent, tmp_path)
-    assert not sealed.parent.exists()
+    assert cut_power(tracker).lost_bytes == {"sealed/log": 3}
+    assert (sealed / "log").stat().st_mode & 0o777 == 0o444
+    managed.wipe(data, data.parent)
+    assert not data.exists()
+
+
+# Files whose synced content is unknown
+
+
+def test_an_unidentified_sync_protects_all_files(tracker: SyncTracker, log: Path) -> None:
+    write(log, b"one")
+    tracker.record_unknown_sync("permission denied")
+    assert "permission denied" in cut_power(tracker).skipped["log"]
+    assert log.read_bytes() == b"one"
+
+
+@pytest.mark.parametrize("unsynced", [b"", b"more"])
+def test_a_file_that_is_too_large_is_named_and_left_alone(tracker: SyncTracker, log: Path, unsynced: bytes) -> None:
+    write(log, b"x" * 5 * MB)
+    tracker.record_sync(log)
+    write(log, unsynced)
+    loss = cut_power(tracker)
+    assert (loss.too_large, loss.lost_bytes, bool(loss.skipped)) == (["log"], {}, bool(unsynced))
+
+
+def test_removed_files_free_their_memory_and_descriptors(tracker: SyncTracker, log: Path) -> None:
+    before = psutil.Process().num_fds()
+    for _ in range(20):
+        log.unlink(missing_ok=True)
+        write(log, b"x" * MB)
+        tracker.record_sync(log)
+    assert psutil.Process().num_fds() < before + 4
+    assert cut_power(tracker).too_large == []
+
+
+@pytest.mark.usefixtures("no_budget")
+class TestBeyondTheBudget:
+    @pytest.fixture(autouse=True)
+    def behind(self, no_budget: None, tracker: SyncTracker, log: Path) -> None:
+        write(log, b"x" * MB)
+        tracker.record_sync(log)
+        os.utime(log, ns=(1, 1))
+        tracker.record_sync(log)
+
+    def test_an_overwritten_file_is_skipped(self, tracker: SyncTracker, log: Path) -> None:
+        write(log, b"y", 0)
+        assert list(cut_power(tracker).skipped) == ["log"]
+        assert log.read_bytes() == b"y".ljust(MB, b"x")
+
+    def test_an_append_is_lost(self, tracker: SyncTracker, log: Path) -> None:
+        write(log, b"y")
+        assert cut_power(tracker).lost_bytes == {"log": 1}
+
+    def test_an_expected_power_loss_is_exact(self, tracker: SyncTracker, log: Path) -> None:
+        tracker.expect_power_loss()
+        write(log, b"y", 0)
+        assert cut_power(tracker).lost_bytes == {"log": 1}
+
+    def test_a_failure_waits_for_the_next_sync(self, tracker: SyncTracker, log: Path) -> None:
+        assert [tracker.record_failed_sync(log), tracker.record_failed_sync(log)] == [False, True]
+
+
+# Failed syncs
+
+
+def test_a_second_sync_does_not_bring_back_the_data_of_a_failed_one(tracker: SyncTracker, log: Path) -> None:
+    for content, sync in (
+        (b"one", tracker.record_sync),
+        (b"two", tracker.record_failed_sync),
+        (b"3", tracker.record_sync),
+    ):
+        write(log, content)
+        sync(log)
+    cut_power(tracker)
+    assert log.read_bytes() == b"one\0\0\0" + b"3"
+
+
+def test_data_that_is_written_again_after_a_failed_sync_survives(tracker: SyncTracker, log: Path) -> None:
+    for sync in tracker.record_failed_sync, tracker.record_sync:
+        write(log, b"one", 0)
+        sync(log)
+    cut_power(tracker)
+    assert log.read_bytes() == b"one"
+
+
+def test_a_node_that_exits_after_a_failed_sync_finds_the_synced_content(tracker: SyncTracker, log: Path) -> None:
+    for sync in tracker.record_sync, tracker.record_failed_sync:
+        write(log, b"one")
+        sync(log)
+    tracker.record_exit()
+    assert log.read_bytes() == b"one"
+
+
+# Names
+
+
+def replace(tracker: SyncTracker, path: Path, content: bytes) -> None:
+    write(new := path.with_name("new"), content)
+    tracker.record_sync(new)
+    tracker.record_new_name(new, path, is_rename=True)
+    new.rename(path)
+
+
+@pytest.mark.parametrize("syncs_folder", [False, True])
+def test_ext4_keeps_a_rename_and_mentions_an_unsynced_one(tracker: SyncTracker, log: Path, syncs_folder: bool) -> None:
+    replace(tracker, log, b"new")
+    if syncs_folder:
+        tracker.record_sync(log.parent)
+    assert cut_power(tracker).unsynced_renames == ([] if syncs_folder else ["log"])
+    assert log.read_bytes() == b"new"
+
+
+@pytest.mark.parametrize("syncs_folder", [False, True])
+def test_posix_undoes_changes_of_names_unless_their_folder_was_synced(
+    posix: SyncTracker, data: Path, syncs_folder: bool
+) -> None:
+    (data / "old").mkdir()
+    for name in "log", "old/removed":
+        write(data / name, b"old")
+    posix.assume_synced()
+    before = contents(data)
+    write(data / "old/removed", b" unsynced")
+    managed.wipe(data / "old", data)
+    for content in b"newer", b"newest":
+        replace(posix, data / "log", content)
+    replace(posix, data / "created", b"new")
+    if syncs_folder:
+        posix.record_sync(data)
+    after = contents(data)
+    assert cut_power(posix).undone == ([] if syncs_folder else ["created", "log", "old", "old/removed"])
+    assert contents(data) == (after if syncs_folder else before)
+
+
+def test_posix_leaves_one_name_of_a_file_that_moved_to_a_synced_folder(posix: SyncTracker, data: Path) -> None:
+    (data / "done").mkdir()
+    write(data / "log", b"one")
+    posix.assume_synced()
+    (data / "log").rename(data / "done/log")
+    posix.record_sync(data / "done")
+    cut_power(posix)
+    assert contents(data) == {"done/log": b"one"}
+
+
+def test_posix_can_keep_a_later_block_without_an_earlier_one(posix: SyncTracker, log: Path) -> None:
+    results = set()
+    for seed in range(20):
+        log.write_bytes(b"a" * 8192)
+        posix.record_start()
+        write(log, b"b" * 8192, 0)
+        cut_power(posix, seed)
+        results.add(log.read_bytes()[::4096])
+    assert results == {b"aa", b"ab", b"ba"}

@@ -1,0 +1,25 @@
+"""The models of a disk, and the result of a power loss."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Literal
+
+DiskModel = Literal["ext4", "posix"]
+"""What survives a power loss. With ext4: all names, and a prefix of each file's unsynced sectors. With posix: the names
+at each folder's last sync, and any of the unsynced blocks."""
+
+
+@dataclass
+class DataLoss:
+    """The effect of a power loss on a folder. Files are named relative to it."""
+
+    files: int = 0
+    lost_bytes: dict[str, int] = field(default_factory=dict)
+    skipped: dict[str, str] = field(default_factory=dict)
+    """The files that had changed since their last sync but were left alone, each with the reason."""
+    too_large: list[str] = field(default_factory=list)
+    unsynced_renames: list[str] = field(default_factory=list)
+    """Renamed files whose folder was not synced afterwards. The ext4 model keeps them."""
+    undone: list[str] = field(default_factory=list)
+    """The names whose creation, removal or renaming the posix model undid."""

@@ -1,0 +1,79 @@
+"""The names below a folder, now and at the last sync of each subfolder, and the way back to the synced ones."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import stat
+from collections.abc import Mapping
+from pathlib import Path
+
+from faults.disk.tracked_file import TrackedFile, writable
+
+Inode = tuple[int, int]
+"""Device and inode number."""
+Tree = dict[Path, Inode]
+"""Regular files and folders, each folder before its content."""
+Listings = Mapping[Inode, Mapping[str, Inode]]
+"""The entries of each folder at its last sync."""
+
+
+def inode_of(info: os.stat_result) -> Inode:
+    return info.st_dev, info.st_ino
+
+
+def list_folder(folder: Path) -> dict[str, os.stat_result]:
+    """Return the status of the folder's regular files and subfolders. Others may change the folder meanwhile."""
+    found = {}
+    with contextlib.suppress(FileNotFoundError, NotADirectoryError, PermissionError):
+        for path in sorted(folder.iterdir()):
+            with contextlib.suppress(FileNotFoundError):
+                found[path.name] = path.lstat()
+    return {name: info for name, info in found.items() if stat.S_ISREG(info.st_mode) or stat.S_ISDIR(info.st_mode)}
+
+
+def walk(root: Path) -> dict[Path, os.stat_result]:
+    """Return the status of `root` and of the files and folders below it, each folder before its content."""
+    try:
+        found = {root: root.stat()}
+    except FileNotFoundError:
+        return {}
+    for name, info in list_folder(root).items():
+        found |= walk(root / name) if stat.S_ISDIR(info.st_mode) else {root / name: info}
+    return found
+
+
+def synced_tree(present: Tree, listings: Listings) -> Tree:
+    """Return the tree that is left of `present` if each folder returns to its listing."""
+    listed: Tree = {}
+
+    def descend(path: Path, inode: Inode) -> None:
+        if inode not in map(listed.get, path.parents):  # Listings from different times can form a cycle.
+            listed[path] = inode
+            for name, child in listings.get(inode, {}).items():
+                descend(path / name, child)
+
+    if present:
+        descend(*next(iter(present.items())))
+    # A rename is atomic: once the new name is durable, the old one does not return, even in another folder.
+    settled = {inode for path, inode in listed.items() if present.get(path) == inode}
+    old_names = {path for path, inode in listed.items() if inode in settled and present.get(path) != inode}
+    return {path: inode for path, inode in listed.items() if old_names.isdisjoint((path, *path.parents))}
+
+
+def rebuild(present: Tree, wanted: Tree, files: Mapping[Inode, TrackedFile]) -> list[Path]:
+    """Turn the tree `present` into `wanted`, whose missing parts come from `files`. Return the changed names."""
+    changed = sorted(path for path in {*present, *wanted} if present.get(path) != wanted.get(path))
+    for path in changed:
+        if path.exists():
+            with writable(path.parent):
+                (shutil.rmtree if path.is_dir() else os.unlink)(path)
+    for path, inode in wanted.items():
+        if not os.path.lexists(path) and inode in files:
+            with writable(path.parent):
+                if files[inode].path.is_dir():
+                    path.mkdir()
+                else:
+                    shutil.copy(files[inode].path, path)
+    return changed

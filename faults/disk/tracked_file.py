@@ -1,0 +1,144 @@
+"""A file with a copy of its content at its last sync, and the means to return to that content."""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import errno
+import os
+import stat
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+
+SECTOR_BYTES = 512
+"""The unit that a disk writes atomically. Correct programs such as etcd rely on it."""
+CHUNK_BYTES = 1 << 20
+SMALL_BYTES = 64 << 10
+"""Copying a file of this size costs less than looking for its holes."""
+ZEROS = bytes(CHUNK_BYTES)
+CACHESTAT = 451
+"""The number of this system call (Linux 6.5) on all architectures."""
+
+Tear = Callable[[Sequence[int]], Sequence[int]]
+"""Selects, from the ascending offsets of a file's unsynced sectors, those that have reached the disk."""
+
+
+class TrackedFile:
+    """A file or folder, held open so that it outlives its name and no other file gets its inode. Raises OSError."""
+
+    def __init__(self, path: Path) -> None:
+        # Without O_NONBLOCK, opening a FIFO would wait for a writer.
+        self.descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
+        with contextlib.suppress(OSError):  # Readahead would turn preallocated space into data for SEEK_DATA.
+            os.posix_fadvise(self.descriptor, 0, 0, os.POSIX_FADV_RANDOM)
+        self.is_behind = False
+        """Whether the file was synced after the last copy."""
+        self.is_too_large = False
+        self.is_synchronous = False
+        """Whether some writes to it are durable without a sync, as with O_SYNC."""
+        self.bypass = ""
+        """The interface, such as O_DIRECT, by which unsynced data may have reached the disk."""
+        self.sync_failed = False
+        self.had_name = False
+        """False for an O_TMPFILE file, which may get a name later."""
+        self._size, self._modified_ns = 0, 0
+        self._chunks: dict[int, bytes] = {}
+        """The synced content by offset. The rest is zeros."""
+
+    @property
+    def path(self) -> Path:
+        """A path that leads to the file even after its removal."""
+        return Path(f"/proc/self/fd/{self.descriptor}")
+
+    @property
+    def memory_bytes(self) -> int:
+        return sum(map(len, self._chunks.values()))
+
+    def record_sync(self, info: os.stat_result) -> None:
+        """Record a sync of the file, whose status is `info`. The file is behind until `copy`."""
+        self._size, self._modified_ns = info.st_size, info.st_mtime_ns
+        self.is_behind, self.sync_failed = True, False
+
+    def copy(self, max_bytes: int) -> None:
+        """Copy the content, up to the synced size, unless it exceeds `max_bytes`."""
+        spans = _data_spans(self.descriptor, self._size)
+        self.is_behind, self.is_too_large, self._chunks = False, sum(spans.values()) > max_bytes, {}
+        for offset, length in () if self.is_too_large else spans.items():
+            if not ZEROS.startswith(chunk := os.pread(self.descriptor, length, offset)):
+                self._chunks[offset] = chunk
+
+    def has_changed(self) -> bool:
+        """Return whether the size or modification time differs from that at the last sync."""
+        info = os.fstat(self.descriptor)
+        return info.st_size != self._size or (info.st_size > 0 and info.st_mtime_ns != self._modified_ns)
+
+    def has_grown(self) -> bool:
+        return os.fstat(self.descriptor).st_size > self._size
+
+    def has_dirty_pages(self) -> bool:
+        """Return whether the kernel holds data that it has not written yet. False if it cannot report that."""
+        whole_file, pages = (ctypes.c_uint64 * 2)(), (ctypes.c_uint64 * 5)()
+        return ctypes.CDLL(None).syscall(CACHESTAT, self.descriptor, whole_file, pages, 0) == 0 and pages[1] > 0
+
+    def revert(self, tear: Tear | None = None, *, keep_size: bool = False) -> int:
+        """Return to the copy, except for the sectors that `tear` selects. Return the number of bytes lost."""
+        size, changed = os.fstat(self.descriptor).st_size, self._changed_sectors()
+        # No file system mixes the content from before a truncation with the content after it.
+        kept = set(tear(list(changed)) if tear and size >= self._size else ())
+        new_size = size if keep_size else max([self._size, *(min(size, offset + SECTOR_BYTES) for offset in kept)])
+        lost = {offset: count for offset, count in changed.items() if offset not in kept and offset < new_size}
+        if lost or new_size != size:
+            with writable(self.path), self.path.open("r+b", buffering=0) as file:
+                if new_size != size:
+                    file.truncate(new_size)
+                for offset in lost:
+                    os.pwrite(file.fileno(), self._synced(offset, min(SECTOR_BYTES, new_size - offset)), offset)
+        return abs(size - new_size) + sum(lost.values())
+
+    def _synced(self, offset: int, length: int) -> bytes:
+        start = offset % CHUNK_BYTES
+        return self._chunks.get(offset - start, b"")[start : start + length].ljust(length, b"\0")
+
+    def _changed_sectors(self) -> dict[int, int]:
+        """Return the offset of each sector that differs from the copy, with its number of overwritten bytes."""
+        size, changed = os.fstat(self.descriptor).st_size, {}
+        for base in sorted({*self._chunks, *_data_spans(self.descriptor, size)}):
+            new, old = os.pread(self.descriptor, CHUNK_BYTES, base), self._synced(base, CHUNK_BYTES)
+            padded = new.ljust(CHUNK_BYTES, b"\0")
+            for start in range(0, CHUNK_BYTES, SECTOR_BYTES) if padded != old else ():
+                end = start + SECTOR_BYTES
+                if padded[start:end] != old[start:end]:
+                    common = slice(start, max(0, min(end, len(new), self._size - base)))
+                    changed[base + start] = _count_differences(new[common], old[common])
+        return changed
+
+
+@contextlib.contextmanager
+def writable(path: Path) -> Iterator[None]:
+    """Allow changes to a read-only file or folder, such as a sealed log segment, until the block ends."""
+    mode = path.stat().st_mode
+    path.chmod(mode | stat.S_IWUSR)
+    try:
+        yield
+    finally:
+        path.chmod(mode)
+
+
+def _count_differences(first: bytes, second: bytes) -> int:
+    return len(first) - (int.from_bytes(first) ^ int.from_bytes(second)).to_bytes(len(first)).count(0)
+
+
+def _data_spans(file: int, size: int) -> dict[int, int]:
+    """Return the offset of each chunk that holds data, with the length after which it has only holes."""
+    if size <= SMALL_BYTES:
+        return {0: size}
+    spans, end = {}, 0
+    try:
+        while end < size and (start := os.lseek(file, end, os.SEEK_DATA)) < size:
+            end = min(size, os.lseek(file, start, os.SEEK_HOLE))
+            for base in range(start - start % CHUNK_BYTES, end, CHUNK_BYTES):
+                spans[base] = min(CHUNK_BYTES, end - base)
+    except OSError as error:
+        if error.errno != errno.ENXIO:  # Only a hole is left.
+            raise
+    return spans

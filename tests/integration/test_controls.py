@@ -1,0 +1,119 @@
+"""Positive controls: each fault finds the bug that it exists for in a toy store, and passes the store without it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from bench.cluster import Cluster
+from bench.core.faults import Crash, FailedFsync, PowerLoss
+from bench.core.verdict import Verdict
+from bench.report.terminal import explain
+from bench.runs.runner import Run, run_scenario
+from bench.scenarios import Scenario
+
+pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
+
+STORE = Path(__file__).with_name("toys") / "store.py"
+
+
+def write(cluster: Cluster, *keys: str) -> None:
+    for key in keys:
+        cluster.client("n1").put(key, "value")
+
+
+def power_loss(cluster: Cluster) -> None:
+    write(cluster, "a", "b")
+    cluster.power_off(["n1"])
+
+
+def power_loss_during_fsync(cluster: Cluster) -> None:
+    for key in "abc":  # Not every power loss tears the write.
+        with cluster.inject(Crash("n1", during_fsync=True)):
+            write(cluster, key)
+            cluster.begin(PowerLoss(("n1",)))
+        cluster.restart("n1")
+    write(cluster, "d")
+
+
+def kill_during_fsync(cluster: Cluster) -> None:
+    write(cluster, "a")
+    with cluster.inject(Crash("n1", during_fsync=True)):
+        write(cluster, "b")
+
+
+def failed_fsync_then_power_loss(cluster: Cluster) -> None:
+    write(cluster, "a")
+    with cluster.inject(FailedFsync("n1")):
+        write(cluster, "b")
+    cluster.begin(PowerLoss(("n1",)))
+
+
+class Control(NamedTuple):
+    """A scenario, and a bug of the store for which it must report `symptom`. `keys` extends the description."""
+
+    play: Callable[[Cluster], None]
+    bug: str
+    symptom: str
+    layout: str = "Appended"
+    keys: str = ""
+
+
+LOST = "unsynced bytes of log [ext4 model]"
+CONTROLS = {
+    "power loss, appended": Control(power_loss, "no_sync", LOST),
+    "power loss, preallocated": Control(power_loss, "no_sync", LOST, "Preallocated"),
+    "power loss, in place": Control(power_loss, "no_sync", LOST, "InPlace"),
+    "power loss, mmap": Control(power_loss, "no_sync", LOST, "Mapped"),
+    "torn write": Control(power_loss_during_fsync, "torn_tail", "n1 did not start"),
+    "undone rename": Control(power_loss, "no_folder_sync", "of log [posix model]", "Renamed", 'disk = "posix"'),
+    "failed fsync": Control(failed_fsync_then_power_loss, "fsync_retried", "get of b"),
+    "kill during fsync": Control(kill_during_fsync, "torn_tail", "n1 exited unexpectedly", "InHalves"),
+}
+
+
+def run_store(folder: Path, play: Callable[[Cluster], None], arguments: str, keys: str = "") -> Run:
+    def play_and_recover(cluster: Cluster) -> None:
+        play(cluster)
+        cluster.recover()
+
+    (system := folder / "store.toml").write_text(f"""
+        command = "{{python}} -S '{STORE}' {{client.port}} {arguments}"
+        put = {{ path = "/{{key}}", body = "{{value}}" }}
+        get = {{ path = "/{{key}}" }}
+        {keys}""")
+    scenario = Scenario(name="control", family="control", description="", play=play_and_recover, nodes=1)
+    return run_scenario(scenario, runs=folder / "runs", world="live", system=str(system))
+
+
+@pytest.mark.parametrize("name", CONTROLS)
+def test_the_fault_finds_its_bug(name: str, tmp_path: Path) -> None:
+    play, bug, symptom, layout, keys = CONTROLS[name]
+    run = run_store(tmp_path, play, f"{{data}} --layout {layout} --bug {bug}", keys)
+    assert run.verdict is Verdict.INVALID, explain(run.stored)
+    assert symptom in run.decisive.reason
+
+
+@pytest.mark.parametrize("name", CONTROLS)
+def test_the_corrected_store_passes(name: str, tmp_path: Path) -> None:
+    control = CONTROLS[name]
+    run = run_store(tmp_path, control.play, f"{{data}} --layout {control.layout}", control.keys)
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "verdict", "words"),
+    [
+        ("{data}", Verdict.VALID, "n1 had synced all its data [ext4 model]"),
+        ("{data} --layout Renamed --bug no_folder_sync", Verdict.VALID, "renamed log and had not synced the folder"),
+        ("{folder} --bug no_sync", Verdict.UNKNOWN, "found no file in the data folder of n1"),
+    ],
+)
+def test_a_power_loss_says_what_it_reached(arguments: str, verdict: Verdict, words: str, tmp_path: Path) -> None:
+    run = run_store(tmp_path, power_loss, arguments)
+    (finding,) = (finding for finding in run.findings if finding.check == "faults_hit")
+    assert (run.verdict, finding.verdict) == (verdict, verdict), explain(run.stored)
+    assert words in finding.reason

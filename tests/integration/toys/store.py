@@ -1,0 +1,157 @@
+"""A one-node key-value store for the positive controls. It is correct unless --bug names one of `BUGS`."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import mmap
+import os
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+BUGS = {
+    "no_sync": "acknowledges writes without syncing them",
+    "torn_tail": "takes the incomplete last record of its log for a whole one",
+    "no_folder_sync": "renames a file and does not sync the folder",
+    "fsync_retried": "repeats a failed fsync, and trusts the second",
+}
+FILE_BYTES = 4 << 20
+RECORD_BYTES = 2048
+"""Several sectors, so that a power loss can tear a record."""
+
+
+class Appended:
+    """A log that grows with each record. The other layouts are its subclasses."""
+
+    def __init__(self, data: Path, bug: str | None) -> None:
+        self.data, self.bug, self.path = data, bug, data / "log"
+        self.file = os.open(self.path, os.O_RDWR | os.O_CREAT)
+        content = self.path.read_bytes().rstrip(b"\0")
+        self.content = content if bug == "torn_tail" else content[: content.rfind(b"\n") + 1]
+        os.ftruncate(self.file, len(self.content))
+        self.allocate()
+        os.fsync(self.file)
+        self.sync_folder()
+
+    def allocate(self) -> None:
+        """Prepare the space for further records."""
+
+    def save(self, record: bytes) -> None:
+        self.write(record)
+        self.content += record
+
+    def write(self, record: bytes) -> None:
+        if os.pwrite(self.file, record, len(self.content)) < len(record):
+            raise OSError("short write")
+        self.sync()
+
+    def sync(self) -> None:
+        try:
+            if self.bug != "no_sync":
+                os.fsync(self.file)
+        except OSError:
+            if self.bug != "fsync_retried":
+                raise
+            os.fsync(self.file)
+
+    def sync_folder(self) -> None:
+        folder = os.open(self.data, os.O_RDONLY)
+        os.fsync(folder)
+        os.close(folder)
+
+
+class Preallocated(Appended):
+    def allocate(self) -> None:
+        os.posix_fallocate(self.file, 0, FILE_BYTES)
+
+
+class Mapped(Preallocated):
+    def write(self, record: bytes) -> None:
+        with mmap.mmap(self.file, FILE_BYTES) as mapped:
+            mapped[len(self.content) : len(self.content) + len(record)] = record
+            if self.bug != "no_sync":
+                mapped.flush()
+
+
+class InPlace(Appended):
+    """Records overwrite the spaces that fill the file."""
+
+    def allocate(self) -> None:
+        os.pwrite(self.file, b" " * (FILE_BYTES - len(self.content)), len(self.content))
+
+
+class InHalves(Appended):
+    """Each half of a record has its own fsync, so a kill during the first leaves an incomplete record."""
+
+    def write(self, record: bytes) -> None:
+        for start, end in (0, len(record) // 2), (len(record) // 2, len(record)):
+            os.pwrite(self.file, record[start:end], len(self.content) + start)
+            self.sync()
+
+
+class Renamed(Appended):
+    """Each write replaces the whole file."""
+
+    def write(self, record: bytes) -> None:
+        with (self.data / "new").open("wb") as file:
+            file.write(self.content + record)
+            file.flush()
+            os.fsync(file.fileno())
+        (self.data / "new").rename(self.path)
+        if self.bug != "no_folder_sync":
+            self.sync_folder()
+
+
+LAYOUTS = {layout.__name__: layout for layout in (Appended, Preallocated, Mapped, InPlace, InHalves, Renamed)}
+
+
+class Store(ThreadingHTTPServer):
+    request_queue_size = 64
+
+    def __init__(self, port: int, log: Appended) -> None:
+        self.log, self.lock = log, threading.Lock()
+        self.values: dict[str, str] = dict(map(json.loads, log.content.splitlines()))
+        super().__init__(("127.0.0.1", port), Handler)
+
+    def put(self, key: str, value: str) -> None:
+        with self.lock:
+            try:
+                self.log.save(json.dumps([key, value]).encode().rjust(RECORD_BYTES - 1) + b"\n")
+            except OSError as error:
+                print("cannot save:", error, flush=True)
+                os._exit(1)
+            self.values[key] = value
+
+
+class Handler(BaseHTTPRequestHandler):
+    server: Store
+
+    def do_GET(self) -> None:
+        value = self.server.values.get(self.path)
+        self.respond(404 if value is None else 200, value or "")
+
+    def do_PUT(self) -> None:
+        length = int(self.headers["Content-Length"])
+        if len(body := self.rfile.read(length)) == length:
+            self.server.put(self.path, body.decode())
+            self.respond(200, "")
+
+    def respond(self, status: int, body: str) -> None:
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(body.encode())))
+        self.end_headers()
+        self.wfile.write(body.encode())
+
+    def log_message(self, format: str, *arguments: object) -> None:
+        """Log no requests."""
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("port", type=int)
+    parser.add_argument("data", type=Path)
+    parser.add_argument("--layout", choices=LAYOUTS, default="Appended")
+    parser.add_argument("--bug", choices=BUGS)
+    options = parser.parse_args()
+    Store(options.port, LAYOUTS[options.layout](options.data, options.bug)).serve_forever()
