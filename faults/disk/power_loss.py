@@ -25,7 +25,7 @@ from pathlib import Path
 
 from faults.disk.data_loss import DataLoss, DiskModel
 from faults.disk.folder_trees import Inode, inode_of, list_folder, rebuild, synced_tree, walk
-from faults.disk.tracked_file import SMALL_BYTES, Tear, TrackedFile
+from faults.disk.tracked_file import SECTOR_BYTES, SMALL_BYTES, Tear, TrackedFile
 from faults.unpatched import time
 
 MAX_BYTES = 512 << 20
@@ -56,7 +56,7 @@ class SyncTracker:
         self._why_blind = ""
         self._stamps: dict[Path, tuple[int, int, int]] = {}
         """The state of the files when the node last started or exited."""
-        self._was_written = False
+        self._was_written = self._has_synced = False
         self._budget_s, self._budget_at_s = COPY_BURST_S, time.monotonic()
         self._prune_at_s, self._prune_at_files = 0.0, 0
 
@@ -85,7 +85,7 @@ class SyncTracker:
     def assume_synced(self) -> None:
         """Count the folder's present content as synced. The node may be running."""
         with self._lock:
-            self._stamps, self._was_written = self._read_stamps(), False
+            self._stamps, self._was_written, self._has_synced = self._read_stamps(), False, False
             self._sync_each(self._stamps)
 
     def was_written(self) -> bool:
@@ -107,6 +107,7 @@ class SyncTracker:
                 file = self._track(path, info)
                 file.record_sync(info if self._files.get(inode_of(info)) is file else os.fstat(file.descriptor))
                 self._behind.add(file)
+                self._has_synced |= is_budgeted  # Only the node's own syncs have a budget.
                 if is_budgeted and info.st_size > SMALL_BYTES:
                     self._copy_within_budget(file)
                 else:
@@ -235,7 +236,9 @@ class SyncTracker:
 
     def lose_power(self, rng: random.Random | None = None) -> DataLoss:
         """Discard the unsynced data, of which `rng` lets some survive. The node must be down. Raises OSError."""
-        tear = partial(any_blocks if self.model == "posix" else prefix, rng) if rng else None
+        # A node that syncs nothing loses everything. A lost write is better evidence than a node that does not start.
+        tears = self.model == "posix" or self._has_synced
+        tear = partial(any_blocks if self.model == "posix" else prefix, rng) if rng and tears else None
         with self._lock:
             self.record_start()
             found = walk(self.folder)
@@ -284,8 +287,12 @@ class SyncTracker:
 
 
 def prefix(rng: random.Random, sectors: Sequence[int]) -> Sequence[int]:
-    """Select no sectors, or a prefix of at most half of them. More could let a node that never syncs pass."""
-    return sectors[: rng.randint(0, len(sectors) // 2)] if rng.random() < 2 / 3 else ()
+    """Select no sectors, or a prefix of at most half of them. More could let a node that never syncs pass.
+
+    Scattered changes are lost as a whole: their offsets say nothing about the order in which they were written.
+    """
+    is_one_write = all(second - first == SECTOR_BYTES for first, second in itertools.pairwise(sectors))
+    return sectors[: rng.randint(0, len(sectors) // 2)] if is_one_write and rng.random() < 2 / 3 else ()
 
 
 def any_blocks(rng: random.Random, sectors: Sequence[int]) -> Sequence[int]:

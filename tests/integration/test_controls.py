@@ -31,6 +31,7 @@ def power_loss(cluster: Cluster) -> None:
 
 
 def power_loss_during_fsync(cluster: Cluster) -> None:
+    write(cluster, "first")
     for key in "abc":  # Not every power loss tears the write.
         with cluster.inject(Crash("n1", during_fsync=True)):
             write(cluster, key)

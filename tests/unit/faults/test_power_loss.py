@@ -126,12 +126,29 @@ def test_a_torn_write_keeps_whole_sectors_of_the_first_half(tracker: SyncTracker
     sizes = set()
     for seed in range(40):
         log.write_bytes(b"s" * 100)
-        tracker.record_start()
+        tracker.record_sync(log)
         write(log, b"u" * 3 * SECTOR_BYTES)
         cut_power(tracker, seed)
         assert log.read_bytes().rstrip(b"u") == b"s" * 100
         sizes.add(log.stat().st_size)
     assert sizes == {100, SECTOR_BYTES, 2 * SECTOR_BYTES}
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_a_node_that_syncs_nothing_loses_everything(tracker: SyncTracker, log: Path, seed: int) -> None:
+    write(log, b"x" * 8 * SECTOR_BYTES)
+    cut_power(tracker, seed)
+    assert log.read_bytes() == b""
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_scattered_changes_are_not_torn(tracker: SyncTracker, log: Path, seed: int) -> None:
+    log.touch()
+    tracker.record_sync(log)
+    for offset in range(0, 8 * SECTOR_BYTES, 2 * SECTOR_BYTES):
+        write(log, b"page", offset)
+    cut_power(tracker, seed)
+    assert log.read_bytes() == b""
 
 
 def test_a_read_only_file_in_a_read_only_folder_loses_power(tracker: SyncTracker, data: Path) -> None:
