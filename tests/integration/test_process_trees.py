@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import signal
 import socket
@@ -152,7 +153,9 @@ def test_a_script_that_forks_all_the_time_can_be_paused(workdir: Path) -> None:
         for _ in range(30):
             node.pause()
             assert node.paused
-            assert psutil.STATUS_RUNNING not in {psutil.Process(pid).status() for pid in node.pids()}
+            for pid in node.pids():
+                with contextlib.suppress(psutil.NoSuchProcess):  # It had exited before the pause, and is now reaped.
+                    assert psutil.Process(pid).status() != psutil.STATUS_RUNNING
             node.resume()
     finally:
         node.kill()
