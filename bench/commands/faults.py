@@ -136,7 +136,7 @@ def disk_command(node: str, action: str, latency: int | None, name: str) -> None
     \b
     slow  Each fsync takes LATENCY longer; 0s heals it.
     fail  The next fsync fails with EIO.
-    full  No file can grow until the node restarts.
+    full  Calls that need more space fail with ENOSPC, until the node restarts.
     copy  Back up the data of a stopped node, for `restart --older`.
     """
     if (action == "slow") != (latency is not None):

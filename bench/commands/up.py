@@ -66,6 +66,7 @@ class UpOptions(NamedTuple):
 
     name: str
     detached: bool
+    full_disk: bool
     alerts_faster: int | None
     """The divisor for the delays of Prometheus alerts, or None to run without Prometheus."""
 
@@ -82,6 +83,7 @@ class UpOptions(NamedTuple):
     "--detach", is_flag=True, help=f"Return once the first write is acknowledged; end it with: {PROGRAM} down."
 )
 @click.option("--detached", is_flag=True, hidden=True, help="Internal: the background process of --detach.")
+@click.option("--full-disk", is_flag=True, help="Intercept writes, so that `disk NODE full` needs no restart. Slower.")
 @system_option
 @patience_option
 @disk_option
@@ -99,6 +101,7 @@ def up_command(
     alerts_faster: int,
     detach: bool,
     detached: bool,
+    full_disk: bool,
     name: str,
 ) -> None:
     """Start a cluster of NODES (1 to 9) and show it until Ctrl-C.
@@ -126,7 +129,7 @@ def up_command(
         _detach(name, cluster_plan.system)
         return
     with registry.reserved(name):
-        _run(cluster_plan, profile, runs, UpOptions(name, detached, alerts_faster if prometheus else None))
+        _run(cluster_plan, profile, runs, UpOptions(name, detached, full_disk, alerts_faster if prometheus else None))
 
 
 def _run(cluster_plan: Plan, profile: str, runs: Path, options: UpOptions) -> None:
@@ -158,6 +161,7 @@ def _run(cluster_plan: Plan, profile: str, runs: Path, options: UpOptions) -> No
     )
     with new_recording as recording:
         cluster = LiveCluster(cluster_plan, recording, system=system, server=toxiproxy)
+        cluster.backend.expect(["full_disk"] if options.full_disk else [])
         with contextlib.ExitStack() as exits:
             with out.status(f"starting {len(cluster_plan.nodes)} nodes and Toxiproxy"):
                 exits.enter_context(cluster)

@@ -113,6 +113,9 @@ class Backend(abc.ABC):
         for reason in filter(None, map(self.why_unsupported, needs)):
             raise UnsupportedError(reason)
 
+    def expect(self, needs: Collection[str]) -> None:  # noqa: B027
+        """Prepare for faults with these capabilities. Call this before the cluster is opened."""
+
     # Time
 
     @property
@@ -312,6 +315,13 @@ class Backend(abc.ABC):
 
         With `spare_helpers`, processes that were just forked run on until the kill, as they would after `kill -9 PID`.
         """
+
+    def prepare_full_disk(self, node: str) -> None:  # noqa: B027
+        """Make sure that the node's disk can become full. Without `expect`, that may take a restart."""
+
+    def disk_hits(self, node: str) -> Mapping[str, int] | None:
+        """Return how many of the node's calls were `slow`, `failed` or met a `full` disk, or None if unknown."""
+        return None
 
     def cut_power(self, nodes: Collection[str]) -> None:
         """Freeze nodes that are about to be killed and to `discard_unsynced`."""

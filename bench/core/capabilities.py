@@ -38,5 +38,5 @@ CAPABILITIES = {
 }
 """`Cluster.why_unsupported` tests for one."""
 
-NEEDS_INTERCEPTOR = ("slow_disk", "failed_fsync", "crash_during_fsync", "power_loss")
+NEEDS_INTERCEPTOR = ("slow_disk", "full_disk", "failed_fsync", "crash_during_fsync", "power_loss")
 """Capabilities for which a live node needs the syscall interceptor (`faults.syscalls.interceptor`)."""

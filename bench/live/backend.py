@@ -24,6 +24,7 @@ from bench.core.timeline import (
     FaultEnded,
     NeedsOperator,
     Record,
+    Remark,
     Starved,
     StateDigest,
     Status,
@@ -57,7 +58,7 @@ from faults.errors import UserError
 from faults.links import Address, Link
 from faults.network.proxies import ToxiproxyNetwork
 from faults.network.toxiproxy import ToxiproxyServer
-from faults.nodes import HEALTHY, NodeState
+from faults.nodes import DOWN, HEALTHY, NodeState
 from faults.processes.managed import allow_open_files, pause_all, pause_all_but_helpers
 from faults.unpatched import direct_loopback, time
 
@@ -65,6 +66,7 @@ T = TypeVar("T")
 
 MAX_OPEN_FILES = 1 << 16
 """High because each client has a connection to each node."""
+DECLARE_FULL_DISK = 'use up --full-disk, or needs=["full_disk"] in a scenario or test'
 CLIENT_SHUTDOWN_S = 5.0
 """Time to wait at shutdown for clients that a scenario left running."""
 
@@ -84,6 +86,7 @@ class LiveBackend(Backend):
         self._is_formed = system.why_unsupported("bootstrap_faults") is None
         """Whether faults may begin. A system that supports faults during its bootstrap needs no forming."""
         self._has_been_ready = False
+        self._disks_can_fill = False
         self._errors = ErrorScanner(system.log_patterns, self, suggests=plan.system != BUILT_IN)
         self._need_operator: set[str] = set()
         self._toxiproxy_binary = server
@@ -107,6 +110,7 @@ class LiveBackend(Backend):
             exits.callback(self._wait_for_scan)
             ports = exits.enter_context(contextlib.closing(Ports()))
             plans, routes = lay_out(self.nodes, self.system, ports, self.recording)
+            plans = {node: replace(plan, disk_can_fill=self._disks_can_fill) for node, plan in plans.items()}
             self.processes = {node: LiveNode(plan, self) for node, plan in plans.items()}
             self._set_first_versions()
             self.message_counts = MessageCounts(lambda node: self.processes[node].messages_sent(), routes)
@@ -145,6 +149,9 @@ class LiveBackend(Backend):
     def why_unsupported(self, need: str) -> str | None:
         reason = why_unsupported_here(need, self.plan.system)
         return reason or self.system.why_unsupported(need)
+
+    def expect(self, needs: Collection[str]) -> None:
+        self._disks_can_fill = "full_disk" in needs
 
     def node_plan(self, node: str) -> NodePlan:
         return self.processes[node].plan
@@ -455,6 +462,18 @@ class LiveBackend(Backend):
             self.message_counts.read(node)
         programs = [incarnation.process for node in nodes if (incarnation := self.processes[node].incarnation)]
         (pause_all_but_helpers if spare_helpers else pause_all)(programs)
+
+    def prepare_full_disk(self, node: str) -> None:
+        if self.processes[node].make_disk_fillable():
+            self.warn(warning := f"{node} was restarted to intercept its writes; to avoid that, {DECLARE_FULL_DISK}")
+            self.record(Remark(self.now_s, warning))
+            with self.node_faults.applied([node], DOWN):
+                pass
+            with contextlib.suppress(WaitTimeoutError):  # Some systems respond only while they have a majority.
+                self.wait_until(lambda: self.responds(node) or not self.is_running(node), f"{node} responds")
+
+    def disk_hits(self, node: str) -> Mapping[str, int]:
+        return self.processes[node].disk.hits.copy()
 
     def cut_power(self, nodes: Collection[str]) -> None:
         for node in filter(self.is_running, nodes):

@@ -17,9 +17,7 @@ UNSUPPORTED = {
 }
 """Capabilities that real processes lack, with the reason for each."""
 if not rlimits.AVAILABLE:
-    UNSUPPORTED |= dict.fromkeys(
-        ("full_disk", "memory_limit"), "the limits of a running process cannot be changed on this platform"
-    )
+    UNSUPPORTED["memory_limit"] = "the limits of a running process cannot be changed on this platform"
 
 
 def why_unsupported_here(need: str, system: str) -> str | None:

@@ -1,9 +1,10 @@
-"""Disk faults of live nodes: fsync faults while they run, and changes to their files between incarnations."""
+"""Disk faults of live nodes: faults of their calls while they run, and changes to their files between incarnations."""
 
 from __future__ import annotations
 
 import contextlib
 import os
+from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -15,10 +16,12 @@ from faults.processes import managed
 from faults.syscalls.interceptor import SyscallInterceptor
 
 
-def apply_fsync_faults(interceptor: SyscallInterceptor | None, previous: NodeState, state: NodeState) -> None:
-    """Make fsync stall, fail or kill the node, as `state` requires. Does nothing without an interceptor."""
+def apply_disk_faults(interceptor: SyscallInterceptor | None, previous: NodeState, state: NodeState) -> None:
+    """Fill the disk, or make fsync stall, fail or kill the node, as `state` requires."""
     if interceptor is None:
         return
+    if interceptor.space is not None:
+        interceptor.space.is_full = state.disk_full
     interceptor.extra_s = state.disk_latency_ms / 1000
     if state.fsync_fails != previous.fsync_fails:
         interceptor.fails_next = state.fsync_fails
@@ -46,6 +49,8 @@ class Disk:
         self._data = synced.folder
         self._copy = self._data.with_name("data-copy")
         self._root = root
+        self.hits: Counter[str] = Counter()
+        """`SyscallInterceptor.hits` of all incarnations."""
         self.incomplete = False
         """Whether files were deleted, in which case the node may refuse to start."""
 

@@ -15,7 +15,7 @@ from bench.checkers.assumptions import AFTERMATH_S
 from bench.core.errors import DidNotStartError, ViolationError
 from bench.core.timeline import Exited, Killed, PortTaken, ShutDown, Started
 from bench.live import rlimits
-from bench.live.disks import Disk, apply_fsync_faults
+from bench.live.disks import Disk, apply_disk_faults
 from bench.live.log import last_lines, log_warning
 from bench.live.ports import listening_program
 from bench.systems.protocol import NodePlan, RunningNode
@@ -124,8 +124,9 @@ class LiveNode:
             self.plan, backend.plan, peers=backend.node_plans, bootstrap=bootstrap, stream=backend.log
         )
         if interceptor := self.incarnation.process.interceptor:
+            interceptor.hits = self.disk.hits
             interceptor.before_connect = backend.network.open_if_listening
-            apply_fsync_faults(interceptor, HEALTHY, self.faults)
+            apply_disk_faults(interceptor, HEALTHY, self.faults)
 
     def _check_ports(self) -> None:
         """Record any program that took one of the node's ports while the node was down."""
@@ -191,7 +192,7 @@ class LiveNode:
         fsync_kill_ended = self.killed_during_fsync and (state.down or not state.fsync_callbacks)
         may_exit_ended = previous.may_stop_node and not state.may_stop_node
         if incarnation is not None:
-            apply_fsync_faults(incarnation.process.interceptor, previous, state)
+            apply_disk_faults(incarnation.process.interceptor, previous, state)
             if state.down or fsync_kill_ended or self.has_exited:
                 self.kill_or_reap(may_exit=previous.may_stop_node)
             else:
@@ -205,7 +206,8 @@ class LiveNode:
             backend.start(self.name)
 
     def _change_process(self, incarnation: RunningNode, previous: NodeState, state: NodeState) -> None:
-        rlimits.change(self.pids(), previous, state)
+        if state.memory_full != previous.memory_full:
+            rlimits.limit_memory(self.pids(), is_full=state.memory_full)
         if state.clock_offset_s != previous.clock_offset_s:
             self._set_clock()
         if previous.paused and not state.paused:
@@ -217,6 +219,12 @@ class LiveNode:
             except ProcessLookupError:
                 if incarnation.process.alive:
                     raise
+
+    def make_disk_fillable(self) -> bool:
+        """Intercept the node's writes from its next start on. Return whether the present process runs without that."""
+        self.plan = replace(self.plan, disk_can_fill=True)
+        interceptor = self.incarnation.process.interceptor if self.incarnation else None
+        return self.pid is not None and interceptor is not None and interceptor.space is None
 
     def _set_clock(self) -> None:
         for pid in self.pids():

@@ -178,6 +178,7 @@ def _run(
         reasons = tuple(Finding(need, Verdict.SKIPPED, reason) for need, reason in unmet.items())
         return _store(recording, Findings(online=reasons))
 
+    cluster.backend.expect(scenario.needs)
     interruption = None
     try:
         with preserving_interrupt():
@@ -309,7 +310,7 @@ def _as_scenario(case: Case, name: str, visibility: Visibility) -> Scenario:
         play=play_case,
         nodes=len(case.plan.members),
         checks=checking.checks_for_case(case, visibility),
-        needs=tuple(needs_of(case.workload, retries=case.retries)),
+        needs=(*needs_of(case.workload, retries=case.retries), *case.needs),
         starts_nodes=False,
         # Real processes can fall behind the schedule.
         limit_s=LIMIT_S * max(1, case.settings.patience) + 3 * case.schedule.length_s,

@@ -64,9 +64,8 @@ class KonsulSystem(System):
         env = environment(node, cluster, [peers[member] for member in cluster.members] if bootstrap else [])
         if self._redirected:
             del env["KONSUL_RAFT_DIAL"]
-        interceptor = (
-            None if reason is not None else SyscallInterceptor(node.dial if self._redirected else {}, node.synced)
-        )
+        dial = node.dial if self._redirected else {}
+        interceptor = None if reason is not None else SyscallInterceptor(dial, node.synced, node.disk_space())
         return NodeProcess(
             MODULE, node.name, env=env, folder=node.folder, stream=stream, zero_s=node.zero_s, interceptor=interceptor
         )

@@ -1,7 +1,6 @@
 """Node processes that run an unmodified program under the syscall interceptor.
 
-The program's output goes to the node's folder and, line by line, to the cluster log. It passes through a pipe,
-because a full-disk fault would keep the program from writing a file, and hide the very errors that it causes.
+The program's output goes to the node's folder and, line by line, to the cluster log.
 """
 
 from __future__ import annotations
@@ -62,7 +61,7 @@ class ProgramProcess:
         self._listeners = tuple(node.dial.values())
         self._sent = SentBytesCounter(self._listeners)
         self._log(f"runs as: {shlex.join(argv)}")
-        interceptor = SyscallInterceptor(node.dial, node.synced)
+        interceptor = SyscallInterceptor(node.dial, node.synced, node.disk_space(log_files))
         self._pipe, pipe_path = _open_pipe()
         self.process: ManagedProcess = launch_program(
             argv, env=env or {}, output=pipe_path, name=node.name, interceptor=interceptor, folder=folder

@@ -23,6 +23,7 @@ from faults.install.go_build import Progress
 from faults.links import Address
 from faults.processes import managed
 from faults.processes.managed import ManagedProcess
+from faults.syscalls.full_disk import DiskSpace
 
 
 @dataclass(frozen=True)
@@ -48,10 +49,16 @@ class NodePlan:
     """In a cluster of mixed versions, the adapter whose program the node runs."""
     synced: SyncTracker | None = None
     """The tracker of `data`, for the node's syscall interceptor."""
+    disk_can_fill: bool = False
+    """Whether to intercept the node's writes. Only a full disk needs that, and it slows the node down."""
 
     @property
     def data(self) -> Path:
         return self.folder / "data"
+
+    def disk_space(self, log_files: Sequence[str] = ()) -> DiskSpace | None:
+        """Return the `space` for the node's interceptor. `log_files` are wildcards within the node's folder."""
+        return DiskSpace(self.data, [self.folder / pattern for pattern in log_files]) if self.disk_can_fill else None
 
 
 class RunningNode(Protocol):

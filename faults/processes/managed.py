@@ -292,8 +292,8 @@ def _execute(argv: list[str], env: dict[str, str], folder: Path, output: Path, e
     redirect_output(output)
     if errors is not None:
         os.dup2(os.open(errors, os.O_WRONLY), 2)
-    # SIGXFSZ stays ignored: only the full-disk fault raises it, and a real full disk sends no signal.
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+    signal.signal(signal.SIGXFSZ, signal.SIG_DFL)
     os.chdir(folder)
     # Do not leak the forkserver's descriptors to the program.
     os.closerange(3, os.sysconf("SC_OPEN_MAX"))

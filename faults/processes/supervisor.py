@@ -13,7 +13,8 @@ def command_for(commands: Sequence[Sequence[str]]) -> list[str]:
 
 
 def main() -> None:
-    signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # Python ignores it, and the programs would inherit that.
+    for number in signal.SIGPIPE, signal.SIGXFSZ:  # Python ignores them, and the programs would inherit that.
+        signal.signal(number, signal.SIG_DFL)
     running = {os.spawnv(os.P_NOWAIT, argv[0], argv): argv[0] for argv in map(shlex.split, sys.argv[1:])}
     pid, status = os.wait()
     code = os.waitstatus_to_exitcode(status)

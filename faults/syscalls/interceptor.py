@@ -7,6 +7,7 @@ Selected system calls block (`faults.syscalls.seccomp`) until a bench thread, on
   program's behalf would make a restarted call fail with EISCONN.)
 * `fsync`, `fdatasync` and `msync` with MS_SYNC can be delayed or failed.
 * These and all other calls that make data durable are reported to `faults.disk.power_loss`.
+* On request, calls that need disk space fail with ENOSPC (`full_disk`).
 
 This needs no root, container, LD_PRELOAD or ptrace, and covers the program's threads and children.
 
@@ -37,6 +38,7 @@ from ipaddress import ip_address
 from faults.disk.power_loss import SyncTracker
 from faults.links import Address
 from faults.syscalls import seccomp
+from faults.syscalls.full_disk import DiskSpace
 from faults.syscalls.seccomp import Call
 from faults.syscalls.syscall_files import SyncRecorder
 from faults.unpatched import time
@@ -52,14 +54,14 @@ HOST_SLICE: Mapping[int, slice] = {socket.AF_INET: slice(4, 8), socket.AF_INET6:
 class InterceptorInstaller:
     """The child's side of a `SyscallInterceptor`."""
 
-    def __init__(self, bench: socket.socket) -> None:
-        self._bench = bench
+    def __init__(self, bench: socket.socket, *, allocations: bool) -> None:
+        self._bench, self._allocations = bench, allocations
 
     def install(self) -> None:
         """Install the filter on this process and send its listener to the bench. Exit on failure."""
         with self._bench:
             try:
-                listener = seccomp.install()
+                listener = seccomp.install(allocations=self._allocations)
             except OSError as error:
                 self._bench.sendall(str(error.strerror).encode())
                 sys.exit(1)
@@ -71,10 +73,16 @@ class SyscallInterceptor:
     """The syscall interceptor of one incarnation.
 
     `dial` maps each peer's address to the address of its link's proxy. `synced` tracks the node's data folder.
-    `faults.processes.managed` installs and closes the interceptor. Disk faults may be changed at any time.
+    `faults.processes.managed` installs and closes the interceptor. Disk faults may be changed at any time. The disk
+    can become full only with a `space`, which slows down every write.
     """
 
-    def __init__(self, dial: Mapping[Address, Address], synced: SyncTracker | None = None) -> None:
+    def __init__(
+        self, dial: Mapping[Address, Address], synced: SyncTracker | None = None, space: DiskSpace | None = None
+    ) -> None:
+        self.space = space
+        self.hits: Counter[str] = Counter()
+        """The number of calls that the disk has made `slow`, `failed`, or refused because it was `full`."""
         self.extra_s = 0.0
         """Extra latency of each fsync."""
         self.fails_next = False
@@ -100,7 +108,7 @@ class SyscallInterceptor:
         self._recorder = SyncRecorder(self._synced) if self._synced else None
         self._thread.start()
         try:
-            yield InterceptorInstaller(self._child_socket)
+            yield InterceptorInstaller(self._child_socket, allocations=self.space is not None)
         except BaseException:
             self.close()
             raise
@@ -148,7 +156,12 @@ class SyscallInterceptor:
             self._release_due(listener)
 
     def _handle(self, listener: int, call: Call) -> None:
-        if call.name == "connect":
+        if self.space is not None and self.space.refuses(call):
+            self.hits["full"] += 1
+            seccomp.respond(listener, call, errno.ENOSPC)
+        elif not seccomp.is_always_intercepted(call):
+            seccomp.respond(listener, call)
+        elif call.name == "connect":
             seccomp.respond(listener, call, self._redirect(listener, call))
         elif call.name in FSYNC_CALLS:
             self._handle_fsync(listener, call)
@@ -210,7 +223,9 @@ class SyscallInterceptor:
         if self.fails_next and (not self._recorder or self._recorder.record_failure(call)):
             # An interrupted fsync is restarted, so the failure stays pending.
             self.fails_next = not seccomp.respond(listener, call, errno.EIO)
+            self.hits["failed"] += not self.fails_next
         else:
+            self.hits["slow"] += self.extra_s > 0
             self._delayed[call.thread] = (self._fsync_deadline_s(call), call)
 
     def _fsync_deadline_s(self, call: Call) -> float:

@@ -37,9 +37,31 @@ CALLS: Mapping[str, tuple[int, int | None]] = {
     "ioctl": (16, 29),
 }
 """The intercepted calls, with their numbers on x86_64 and aarch64."""
+ALLOCATING_CALLS: Mapping[str, tuple[int, int | None]] = {
+    "write": (1, 64),
+    "pwrite64": (18, 68),
+    "writev": (20, 66),
+    "pwritev": (296, 70),
+    "pwritev2": (328, 287),
+    "sendfile": (40, 71),
+    "splice": (275, 76),
+    "copy_file_range": (326, 285),
+    "fallocate": (285, 47),
+    "truncate": (76, 45),
+    "ftruncate": (77, 46),
+    "creat": (85, None),
+    "open": (2, None),
+    "openat": (257, 56),
+    "mkdir": (83, None),
+    "mkdirat": (258, 34),
+    "symlink": (88, None),
+    "symlinkat": (266, 36),
+}
+"""The further calls that a full disk can fail. Intercepting them is slow, because writes to sockets are among them."""
+_NUMBERS = {**CALLS, **ALLOCATING_CALLS}
 ARCHITECTURES: Mapping[str, tuple[int, int, Mapping[int, str]]] = {
-    "x86_64": (0xC000003E, 317, {number: name for name, (number, _) in CALLS.items()}),
-    "aarch64": (0xC00000B7, 277, {number: name for name, (_, number) in CALLS.items() if number is not None}),
+    "x86_64": (0xC000003E, 317, {number: name for name, (number, _) in _NUMBERS.items()}),
+    "aarch64": (0xC00000B7, 277, {number: name for name, (_, number) in _NUMBERS.items() if number is not None}),
 }
 """Per architecture: its AUDIT_ARCH value, the number of `seccomp`, and the intercepted calls by number."""
 O_DSYNC, MS_SYNC, RWF_DSYNC, RWF_SYNC = 0o10000, 4, 2, 4
@@ -89,13 +111,15 @@ class _Program(ctypes.Structure):
     _fields_ = (("length", ctypes.c_ushort), ("instructions", ctypes.c_char_p))
 
 
-def build_filter() -> bytes:
+def build_filter(*, allocations: bool = False) -> bytes:
     """Return the BPF filter. It allows all calls made for another architecture."""
     audit_arch, _, names = ARCHITECTURES[platform.machine()]
     steps = [(LOAD, 0, 0, NUMBER_OFFSET), (JUMP_IF_EQUAL, 0, 1, IO_URING_SETUP), (RETURN, 0, 0, REFUSE)]
     for number, name in names.items():
         decision = [(RETURN, 0, 0, NOTIFY)]
-        if name in FLAG_CONDITIONS:
+        if name not in CALLS and not allocations:
+            continue
+        if name in FLAG_CONDITIONS and not (allocations and name in ALLOCATING_CALLS):
             argument, flags = FLAG_CONDITIONS[name]
             flag_test = [(LOAD, 0, 0, ARGUMENTS_OFFSET + 8 * argument), (JUMP_IF_ANY, 0, 1, flags)]
             decision = [*flag_test, *decision, (RETURN, 0, 0, ALLOW)]
@@ -109,15 +133,21 @@ def build_filter() -> bytes:
     return b"".join(INSTRUCTION.pack(*step) for step in [*steps, (RETURN, 0, 0, ALLOW)])
 
 
-def install() -> int:
-    """Install the filter permanently on this thread and its future children.
+def is_always_intercepted(call: Call) -> bool:
+    """Return whether a filter without `ALLOCATING_CALLS` would also have stopped this call."""
+    argument, flags = FLAG_CONDITIONS.get(call.name, (0, 0))
+    return call.name in CALLS and (not flags or bool(call.arguments[argument] & flags))
+
+
+def install(*, allocations: bool = False) -> int:
+    """Install the filter permanently on this thread and its future children, with or without `ALLOCATING_CALLS`.
 
     Return the listener descriptor. Raises OSError.
     """
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0:
         raise OSError(ctypes.get_errno(), "prctl(PR_SET_NO_NEW_PRIVS) failed")
-    code = build_filter()
+    code = build_filter(allocations=allocations)
     program = _Program(len(code) // INSTRUCTION.size, code)
     _, seccomp, _ = ARCHITECTURES[platform.machine()]
     listener = int(libc.syscall(seccomp, SECCOMP_SET_MODE_FILTER, NEW_LISTENER, ctypes.byref(program)))

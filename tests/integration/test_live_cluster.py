@@ -243,6 +243,8 @@ def test_crash_is_a_violation_even_after_a_restart(cluster: LiveCluster) -> None
 def test_idle_node_survives_a_full_disk(cluster: LiveCluster) -> None:
     node = follower_of(cluster)
     cluster.wait_until_converged()
+    cluster.backend.prepare_full_disk(node)
+    cluster.wait_until_converged()
     before = cluster.backend.processes[node].pid
     with cluster.inject(FullDisk(node)):
         pass

@@ -22,7 +22,6 @@ from bench.live.bypasses import Bypasses
 from bench.live.waiting import wait_until
 from bench.systems import command_system_name
 from faults.links import Address, Link, Route
-from faults.nodes import HEALTHY, NodeState
 from faults.processes import supervisor
 from faults.processes.managed import ManagedProcess, launch_program, run_program
 from tests.docs import ROOT
@@ -166,7 +165,7 @@ def test_programs_start_with_default_signals(workdir: Path, supervised: bool) ->
     argv = ["/bin/grep", "-E", "Sig(Ign|Blk)", "/proc/self/status"]
     done = run_program(supervisor.command_for([argv]) if supervised else argv, env={}, folder=workdir, timeout_s=20)
     blocked, ignored = (int(mask, 16) for mask in done.stdout.split()[1:4:2])
-    assert (blocked, ignored) == (0, 1 << signal.SIGXFSZ - 1)
+    assert (blocked, ignored) == (0, 0)
 
 
 def test_a_command_that_times_out_leaves_no_process(workdir: Path) -> None:
@@ -176,12 +175,11 @@ def test_a_command_that_times_out_leaves_no_process(workdir: Path) -> None:
     assert not find_by_env("STARTED_IN", str(workdir))
 
 
-def test_full_disk_applies_to_all_processes(node: ManagedProcess, workdir: Path) -> None:
+def test_memory_limit_applies_to_all_processes(node: ManagedProcess, workdir: Path) -> None:
     wait_for_writes(workdir)
-    full = NodeState(disk_full=True)
-    rlimits.change(node.pids(), HEALTHY, full)
-    assert database(workdir).rlimit(psutil.RLIMIT_FSIZE)[0] == 0
-    rlimits.change(node.pids(), full, HEALTHY)
+    rlimits.limit_memory(node.pids(), is_full=True)
+    assert database(workdir).rlimit(psutil.RLIMIT_DATA)[0] != psutil.RLIM_INFINITY
+    rlimits.limit_memory(node.pids(), is_full=False)
     wait_for_writes(workdir)
 
 

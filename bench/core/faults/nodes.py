@@ -197,12 +197,35 @@ class Pause(NodeFault, frozen=True):
         return NodeState(paused=True)
 
 
-class SlowDisk(NodeFault, frozen=True):
-    """Extra latency on every fsync."""
+class DiskFault(NodeFault, frozen=True):
+    """A fault of the calls that a running node makes to its disk. Its hits are the affected calls."""
 
     node: Name
+
+    COUNTER: ClassVar[str]
+    """The key in `Backend.disk_hits`."""
+    ADVICE: ClassVar[str] = (
+        "made no fsync meanwhile; write while the fault lasts, and make the system call fsync, fdatasync or msync"
+    )
+
+    @contextmanager
+    def inject(self, backend: Backend, node: str) -> Iterator[CountHits | None]:
+        before = backend.disk_hits(node)
+
+        def count_hits() -> Hits:
+            calls = (backend.disk_hits(node) or {}).get(self.COUNTER, 0) - (before or {}).get(self.COUNTER, 0)
+            return Hits(calls, "call", "" if calls else f"{node} {self.ADVICE}", by_chance=True)
+
+        with super().inject(backend, node):
+            yield None if before is None else count_hits
+
+
+class SlowDisk(DiskFault, frozen=True):
+    """Extra latency on every fsync."""
+
     latency_ms: Milliseconds
 
+    COUNTER: ClassVar[str] = "slow"
     NEEDS: ClassVar[tuple[str, ...]] = ("slow_disk",)
     OUTLASTS_RESTART: ClassVar[bool] = True
 
@@ -219,11 +242,13 @@ class SlowDisk(NodeFault, frozen=True):
         return self.latency_ms / 1000
 
 
-class FullDisk(NodeFault, frozen=True):
-    """A disk on which no file can grow. A node that exits is started when the fault ends."""
+class FullDisk(DiskFault, frozen=True):
+    """ENOSPC for every call that needs more space for data. A node that exits is started when the fault ends."""
 
-    node: Name
-
+    COUNTER: ClassVar[str] = "full"
+    ADVICE: ClassVar[str] = (
+        "needed no more space in {data} meanwhile; keep its files there, and write more or let it preallocate less"
+    )
     NEEDS: ClassVar[tuple[str, ...]] = ("full_disk",)
     REMOVES: ClassVar[Assumption] = Assumption.WORKING_RESOURCES
 
@@ -235,12 +260,15 @@ class FullDisk(NodeFault, frozen=True):
     def effect(self) -> NodeState:
         return NodeState(disk_full=True)
 
+    def begin(self, backend: Backend, targets: Sequence[str]) -> Handle:
+        backend.prepare_full_disk(*targets)
+        return super().begin(backend, targets)
 
-class FailedFsync(NodeFault, frozen=True):
+
+class FailedFsync(DiskFault, frozen=True):
     """An EIO from the node's next fsync, whose data is lost. A node that exits is started when the fault ends."""
 
-    node: Name
-
+    COUNTER: ClassVar[str] = "failed"
     NEEDS: ClassVar[tuple[str, ...]] = ("failed_fsync",)
     REMOVES: ClassVar[Assumption] = Assumption.WORKING_RESOURCES
 
