@@ -33,6 +33,7 @@ GROUPS = {
         "pause": ("faults", "Freeze a node."),
         "resume": ("faults", "Unfreeze a node."),
         "disk": ("faults", "Make a node's disk slow, failing or full, or copy it."),
+        "damage": ("faults", "Kill a node, and damage one of its files."),
         "clock": ("faults", "Move a node's wall clock."),
         "isolate": ("faults", "Cut a node off from all others."),
         "split": ("faults", "Partition the cluster into groups."),

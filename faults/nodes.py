@@ -8,6 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from enum import StrEnum
+
+
+class Damage(StrEnum):
+    """A kind of damage: one flipped bit, one zeroed block of 4 KiB, or the loss of the file's end."""
+
+    FLIP = "flip"
+    ZERO = "zero"
+    TRUNCATE = "truncate"
 
 
 @dataclass(frozen=True)

@@ -12,7 +12,8 @@ VALID covers only what was examined. INVALID cites the records that contradict e
 * `availability`: the longest write outage. A measurement that never fails.
 * `logs`: no node logged a panic, a failed assertion or corruption.
 * `fault_coverage`: the faults hit.
-* `assumptions`, `clocks`, `starvation`: what the other checks assume, and the one place that excuses their findings.
+* `assumptions`, `clocks`, `damage`, `starvation`: what the other checks assume, and the one place that
+  excuses their findings.
 
 The checks of what clients read and write belong to their workload: see `bench.workloads`.
 """

@@ -15,13 +15,14 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from bench.checkers.clocks import drift_bounded_until_s
+from bench.checkers.damage import objects_at_risk
 from bench.checkers.fault_coverage import bypass_reason
 from bench.checkers.starvation import could_serve_without, slow_interval, starved_nodes
 from bench.core.evidence import Evidence
 from bench.core.faults import Assumption, LinkFault
 from bench.core.operations import removals
 from bench.core.periods import fault_periods
-from bench.core.timeline import BenchFailed, Exited, FaultBegan, NeedsOperator, PortTaken
+from bench.core.timeline import BenchFailed, Exited, FaultBegan, FileDamaged, NeedsOperator, PortTaken, Started
 from bench.core.verdict import Check, Finding, Verdict
 
 AFTERMATH_S = 5.0
@@ -52,13 +53,16 @@ class Lapse(NamedTuple):
     since_s: float
     until_s: float
     reason: str
+    objects: Collection[str] | None = None
+    """None for all objects, such as keys."""
 
     def explains(self, finding: Finding) -> bool:
         """Return whether the lapse overlaps the finding. A finding that names no node or time concerns all of them."""
         until_s = math.inf if finding.at_s is None else finding.at_s
         since_s = finding.since_s if finding.since_s is not None else finding.at_s or 0.0
         concerns_node = self.node is None or self.node in finding.nodes or not finding.nodes
-        return concerns_node and self.since_s <= until_s and since_s < self.until_s
+        concerns_objects = self.objects is None or all(name in self.objects for name in finding.objects)
+        return concerns_node and concerns_objects and self.since_s <= until_s and since_s < self.until_s
 
 
 def assumes(*assumptions: Assumption) -> Callable[[Check], Check]:
@@ -96,6 +100,7 @@ def lapses(evidence: Evidence) -> Iterator[Lapse]:
     yield from _bypasses(evidence)
     yield from _hung_clients(evidence)
     yield from _of_faults(evidence)
+    yield from _of_damage(evidence)
     for logged in evidence.records(NeedsOperator):
         reason = f"{logged.node} may need an operator: it logged {logged.line!r}"
         yield Lapse(Assumption.NO_OPERATOR, logged.node, logged.at_s - AFTERMATH_S, math.inf, reason)
@@ -128,6 +133,22 @@ def _of_faults(evidence: Evidence) -> Iterator[Lapse]:
         reason = f"from {since_s:.4f} {node} was {fault.state}, and this check assumes {assumption}"
         lapse = Lapse(assumption, str(node), since_s, until_s, reason)
         yield lapse._replace(node=None, until_s=math.inf) if assumption in SPREADING else lapse
+
+
+def _of_damage(evidence: Evidence) -> Iterator[Lapse]:
+    """A damaged node may fail at any later time. The other nodes can lose only `objects_at_risk`."""
+    if not (damaged := {damage.node for damage in evidence.records(FileDamaged)}):
+        return
+    members = {start.node for start in evidence.records(Started)} - {node for node, _, _ in removals(evidence.history)}
+    for damage in evidence.records(FileDamaged):
+        node, since_s = damage.node, damage.at_s
+        reason = f"at {since_s:.4f} {damage.file} of {node} was damaged"
+        yield Lapse(Assumption.WORKING_RESOURCES, node, since_s, math.inf, reason)
+        if 2 * len(damaged) >= len(members):
+            yield Lapse(Assumption.NO_OPERATOR, None, since_s, math.inf, f"{reason}, and too few members remained")
+        if objects := objects_at_risk(evidence, damage):
+            reason += f" while recent writes may have depended on it; let a write succeed before {node} starts again"
+            yield Lapse(Assumption.STABLE_STORAGE, None, since_s, math.inf, reason, objects)
 
 
 def _bypasses(evidence: Evidence) -> Iterator[Lapse]:

@@ -1,7 +1,7 @@
 """The intervals in which a majority was healthy, and liveness is therefore required.
 
-A node is healthy while it is up and has no active fault. Two nodes are connected while their links have no fault. An
-interval starts only after the delays from earlier faults have passed.
+A node is healthy while it is up and has no active fault or damaged file. Two nodes are connected while their links
+have no fault. An interval starts only after the delays from earlier faults have passed.
 
 Any node's configuration, even a down node's, may be the committed one, so the healthy nodes must be a majority of
 each. An interval lasts while a subset of its nodes remains such a majority. A membership
@@ -19,7 +19,7 @@ from typing import NamedTuple
 from bench.core.evidence import Evidence
 from bench.core.faults import Move, Target
 from bench.core.periods import DECIMALS, Period, disturbances
-from bench.core.timeline import Exited, Started, Status
+from bench.core.timeline import Exited, FileDamaged, Started, Status
 from faults.links import CLIENT, Link
 
 Nodes = frozenset[str]
@@ -92,7 +92,8 @@ def _events(evidence: Evidence) -> Iterator[Change | Members]:
         if record["event"] == "membership"
     ]
     statuses = [] if traced else list(evidence.records(Status))
-    for period in (*disturbances(evidence), *_startups(evidence, statuses), *_unnoticed_exits(evidence)):
+    damaged = (Period(damage.at_s, math.inf, damage.node) for damage in evidence.records(FileDamaged))
+    for period in (*disturbances(evidence), *damaged, *_startups(evidence, statuses), *_unnoticed_exits(evidence)):
         yield Change(period.since_s, period.target, True, period.fault.delay_s if period.fault else 0.0)
         if not isinstance(period.fault, Move):  # No record shows when a moved node is reachable again.
             yield Change(period.until_s, period.target, False)

@@ -17,7 +17,7 @@ from bench.checkers.leaderships import reported_leaderships
 from bench.core.evidence import Evidence
 from bench.core.faults import Assumption
 from bench.core.phrases import counted, in_term
-from bench.core.timeline import StateDigest, Status
+from bench.core.timeline import FileDamaged, Record, StateDigest, Status
 from bench.core.verdict import Finding, Verdict
 
 CHECK = "statuses_are_consistent"
@@ -36,7 +36,7 @@ def statuses_are_consistent(evidence: Evidence) -> Finding:
     violations = (
         _digests_agree(digests),
         _one_leader_per_term(statuses),
-        _terms_never_decrease(statuses),
+        _terms_never_decrease(evidence.timeline),
         _one_leader_at_a_time(with_safe_leases),
     )
     for violation in itertools.chain(*violations):
@@ -72,10 +72,14 @@ def _one_leader_per_term(statuses: Sequence[Status]) -> Iterator[Finding]:
             yield _violation(reason, record, leader[record.term])
 
 
-def _terms_never_decrease(statuses: Sequence[Status]) -> Iterator[Finding]:
+def _terms_never_decrease(timeline: Iterable[Record]) -> Iterator[Finding]:
     """Check that terms never decrease: a node persists its term before reporting it (Raft, Figure 2)."""
     last: dict[str, Status] = {}
-    for record in _with_a_term(statuses):
+    for record in timeline:
+        if isinstance(record, FileDamaged):  # The term may have been at the lost end of the file.
+            last.pop(record.node, None)
+        if not isinstance(record, Status) or record.term is None:
+            continue
         previous = last.get(record.node, record)
         if (record.term or 0) < (previous.term or 0):
             earlier = f"reported at {previous.at_s:.4f} that it was in term {previous.term}"

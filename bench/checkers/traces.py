@@ -18,7 +18,7 @@ from bench.core.events import phrase, raw
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.faults import Assumption, ClockDrift
 from bench.core.phrases import counted
-from bench.core.timeline import FaultBegan
+from bench.core.timeline import FaultBegan, FileDamaged
 from bench.core.verdict import Finding, Verdict
 
 CHECK = "traces_follow_raft"
@@ -141,7 +141,8 @@ def _mark_data_losses(evidence: Evidence) -> Mapping[str, tuple[TraceRecord, ...
     """Mark each start that follows a loss of persisted state, so that the checker treats the node as new."""
     traces = dict(evidence.traces)
     losses = (began for began in evidence.records(FaultBegan) if began.fault.REMOVES is Assumption.STABLE_STORAGE)
-    for node, down_s in ((str(node), loss.at_s) for loss in losses for node in loss.targets):
+    damages = ((damage.node, damage.at_s) for damage in evidence.records(FileDamaged))
+    for node, down_s in (*damages, *((str(node), loss.at_s) for loss in losses for node in loss.targets)):
         trace = traces.get(node, ())
         position = next((i for i, record in enumerate(trace) if _starts_after(record, down_s)), None)
         if position is not None:

@@ -18,6 +18,7 @@ import random
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from datetime import timedelta
+from functools import partial
 from typing import Any, Self, TypeVar
 
 from bench.cluster.client import Client
@@ -148,7 +149,7 @@ class Cluster:
     def snapshots(self, node: str) -> int:
         """Count the snapshot files of `node`, except those that it has found damaged."""
         self.backend.require("snapshot_files")
-        return self.backend.snapshots(self.resolve(node))
+        return len(self.backend.snapshots(self.resolve(node)))
 
     def monitor(self, speedup: int = 1) -> Monitor:
         """Run Prometheus until the cluster stops, with the durations in its rules divided by `speedup`."""
@@ -200,7 +201,7 @@ class Cluster:
 
         This ends the node's faults, except those of its disk's speed and its clock. `wipe` deletes its data; for
         `older` and `without`, see `DiskLoss`. Raises DidNotStartError, or ValueError for a missing copy or unknown
-        files. A node that cannot reach a majority need not respond.
+        files. A node that cannot reach a majority, or has a damaged file, need not respond.
         """
         if wipe + older + bool(without) > 1:
             raise ValueError("wipe, older and without are mutually exclusive; choose one")
@@ -264,6 +265,12 @@ class Cluster:
     def _await_restarted(self, nodes: Sequence[str]) -> None:
         """Wait until the nodes respond. A node that cannot reach a majority may stay silent."""
         started = [node for node in nodes if self.backend.node_faults.states[node].may_start]
+        for node in sorted(self.backend.damaged.intersection(started)):
+            started.remove(node)
+            try:
+                self.wait_until(partial(self.backend.responds, node), f"{node} responds", MINORITY_UP_S)
+            except WaitTimeoutError:
+                self.annotate(f"{node} did not start with its damaged file, and the run continues without it")
         if not started:
             return
         may_be_silent = not all(map(self._reaches_majority, started))
@@ -278,7 +285,7 @@ class Cluster:
 
     def _reaches_majority(self, node: str) -> bool:
         cut, members = self.backend.blockers().cut, self.plan.members
-        running = filter(self.is_running, members)
+        running = filter(self.is_running, set(members) - self.backend.damaged)
         return 2 * sum(Link(node, peer) not in cut and Link(peer, node) not in cut for peer in running) > len(members)
 
     # Clients

@@ -87,6 +87,15 @@ class Recovery:
     def _extend_deadline(self) -> None:
         self._deadline_s = max(self._deadline_s, self._backend.now_s + self._timeout_s)
 
+    def _has_expired(self) -> bool:
+        """Return whether the deadline has passed, even without the nodes that have a damaged file."""
+        if self._backend.now_s >= self._deadline_s:
+            for node in filter(self._backend.is_running, sorted(self._backend.damaged)):
+                self._cluster.annotate(f"the recovery stalled, and continues without {node}, which has a damaged file")
+                self._cluster.kill(node)
+                self._extend_deadline()
+        return self._backend.now_s >= self._deadline_s
+
     def _violation(self, check: str, reason: str, **fields: object) -> ViolationError:
         """Return the violation for a missed deadline. A crashed node comes first, because it may be the cause."""
         self._backend.check_all_running()
@@ -101,7 +110,7 @@ class Recovery:
         with ExitStack() as joins:
             corrected_s: dict[str, float] = {}
             while self._misaddressed_members() or not has_converged(backend):
-                if backend.now_s >= self._deadline_s:
+                if self._has_expired():
                     statuses = backend.statuses()
                     details = tuple(f"{node}: {status or 'no response'}" for node, status in statuses.items())
                     reason = divergence(statuses.values()) if backend.supports("leader") else "not every node responds"
@@ -134,7 +143,10 @@ class Recovery:
         reads = workload.replica_reads(backend.history)
         for node in self._cluster.wait_until(backend.leader, "a leader reports its status").members:
             for read in reads:
-                self._wait_until_served([read], node)
+                if node not in backend.damaged:
+                    self._wait_until_served([read], node)
+                elif backend.is_running(node):  # It may refuse, but what it serves must be right.
+                    self._cluster.client(node).call(read)
 
     def read_everywhere(self, reads: Sequence[Request]) -> list[Request]:
         """Send the reads to every running node, until it refuses one. Return those that no node has served."""
@@ -164,7 +176,7 @@ class Recovery:
         workers = backend.workers([_retry_until_ok(remaining, attempts) for _ in requests[:MAX_READERS]], nodes, rate)
         workers.start(at_once=True)
         while served < len(requests):
-            if backend.now_s >= self._deadline_s:
+            if self._has_expired():
                 last, reason = (attempts[-1].request, attempts[-1].reason) if attempts else (requests[0], "no response")
                 raise self._violation("service_recovers", f"{describe_request(last)}: {reason}")
             self.poll_and_wait()

@@ -17,6 +17,8 @@ from bench.core.faults import (
     ClockJump,
     Crash,
     Cut,
+    Damage,
+    DamagedFile,
     Delay,
     FailedFsync,
     Fault,
@@ -122,7 +124,7 @@ def restart_command(node: str, wipe: bool, older: bool, without: str, system: st
 
         fetch_programs(system := absolute_name(system))
     response = send_command(name, "restart", system=system, node=node, wipe=wipe, older=older, without=without)
-    click.echo(f"{response['node']} is restarted")
+    click.echo(f"{response['node']} {'is restarted' if response['is_running'] else 'did not start; see its log'}")
 
 
 @click.command("disk", epilog=f"Example: {PROGRAM} disk leader slow 100ms")
@@ -147,6 +149,21 @@ def disk_command(node: str, action: str, latency: int | None, name: str) -> None
         click.echo(f"the disk of {_heal_node(name, node, SlowDisk)} is fast again")
     else:
         _inject(name, SlowDisk(node, latency) if latency else FullDisk(node) if action == "full" else FailedFsync(node))
+
+
+@click.command("damage", epilog=f"Example: {PROGRAM} damage n2 truncate --file '*.wal'")
+@click.argument("node")
+@click.argument("damage", type=click.Choice([damage.value for damage in Damage]))
+@click.option("--file", metavar="WILDCARD", default="*", help="The file's name, or its path within the data folder.")
+@name_option
+def damage_command(node: str, damage: str, file: str, name: str) -> None:
+    """Kill NODE, and flip a bit, zero a block or truncate one of its files.
+
+    Only a minority of the nodes can be damaged. `restart` starts the node again, which it may refuse.
+    """
+    if not (damaged := _inject(name, DamagedFile(node, Damage(damage), file))["damaged"]):
+        raise UserError(f"nothing was damaged: no file {file} in the data folder has any data; name another")
+    click.echo(damaged)
 
 
 @click.command("clock", context_settings={"ignore_unknown_options": True}, epilog=f"Example: {PROGRAM} clock n2 +1h")

@@ -10,11 +10,11 @@ import msgspec
 
 from bench.control.background import BackgroundWorkload
 from bench.control.event_feed import EventFeed
-from bench.core.faults import AnyFault, FailedFsync, Fault, NodeFault, Pause, Stop
+from bench.core.faults import AnyFault, DamagedFile, FailedFsync, Fault, NodeFault, Pause, Stop
 from bench.core.operations import AdminRequest, Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
 from bench.core.phrases import describe_blockers
 from bench.core.status import NodeStatus, leader_among, members_of
-from bench.core.timeline import UnsyncedDataLost, select
+from bench.core.timeline import FileDamaged, UnsyncedDataLost, select
 from bench.live.backend import LiveCluster
 from bench.report.link_matrix import groups_of, link_label
 from bench.workloads.key_value.requests import Delete, Freshness, Get, Put, not_served
@@ -139,13 +139,14 @@ class Commands:
     def inject(self, fault: AnyFault) -> dict[str, Any]:
         """Begin a fault, and return its nodes or links. After a power loss, `losses` has each node's lost data."""
         cluster, first_record = self._cluster, len(self._cluster.timeline)
-        if isinstance(fault, NodeFault) and not fault.OUTLASTS_RESTART:
+        if isinstance(fault, NodeFault) and not (fault.OUTLASTS_RESTART or isinstance(fault, DamagedFile)):
             for node in map(cluster.resolve, fault.named()):
                 if not self._backend.has_process(node):
                     raise ValueError(f"{node} is down; start it with: restart {node}")
         targets = cluster.begin(fault)
         losses = [f"{it.node} {it.phrase}" for it in select(cluster.timeline[first_record:], UnsyncedDataLost)]
-        return {"targets": list(map(str, targets)), "losses": losses}
+        damaged = "".join(f"{it.node} {it.phrase}" for it in select(cluster.timeline[first_record:], FileDamaged))
+        return {"targets": list(map(str, targets)), "losses": losses, "damaged": damaged}
 
     def resume(self, node: str | None = None) -> dict[str, Any]:
         """End the pause of a node, or of all nodes."""
@@ -165,7 +166,8 @@ class Commands:
             self._cluster.set_version(node, system)
             if self._cluster.is_running(node):
                 self._cluster.shut_down(node)
-        return {"node": self._cluster.restart(node, wipe=wipe, older=older, without=without)}
+        node = self._cluster.restart(node, wipe=wipe, older=older, without=without)
+        return {"node": node, "is_running": self._backend.has_process(node)}
 
     def copy_disk(self, node: str) -> dict[str, Any]:
         self._cluster.copy_disk(node := self._cluster.resolve(node))

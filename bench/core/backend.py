@@ -22,12 +22,12 @@ from bench.core.faults.base import ROLES, Hits
 from bench.core.history import History, HistoryRecord
 from bench.core.operations import Operation, Request
 from bench.core.phrases import Blockers, no_node_has_role
-from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among
+from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among, members_of
 from bench.core.timeline import Record, Status
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate, until_done
 from faults.active import ActiveFaults
 from faults.links import CLIENT, Address, Link, LinkState
-from faults.nodes import HEALTHY, NodeState
+from faults.nodes import HEALTHY, Damage, NodeState
 
 T = TypeVar("T")
 
@@ -90,6 +90,8 @@ class Backend(abc.ABC):
         self.node_faults = ActiveFaults(plan.nodes, HEALTHY, self._enforce_all)
         self.all_workers: list[Workers] = []
         self.client_numbers = itertools.count()
+        self.damaged: frozenset[str] = frozenset()
+        """The nodes that have had a damaged file. The run no longer depends on them."""
         self._recorder = recorder
         self._last_reported: dict[str, Status] = {}
         self._wiped: set[str] = set()
@@ -180,7 +182,7 @@ class Backend(abc.ABC):
 
     def may_be_down(self, node: str) -> bool:
         """Return whether an exit of the node is no violation."""
-        return self.is_removed(node)
+        return self.is_removed(node) or node in self.damaged
 
     def check_all_running(self) -> None:
         """Raise ViolationError if a node has exited unexpectedly. Call this after all faults are healed."""
@@ -219,6 +221,10 @@ class Backend(abc.ABC):
 
     def leader(self) -> NodeStatus | None:
         return leader_among(self.statuses().values())
+
+    def members(self) -> Collection[str]:
+        """Return the members that the nodes report, or else the initial ones."""
+        return members_of(self.statuses().values()) or self.plan.members
 
     def resolve(self, name: str) -> str:
         """Return the node that a name or role currently refers to. Raises NoSuchNodeError."""
@@ -368,12 +374,13 @@ class Backend(abc.ABC):
     def set_version(self, node: str, system: str | None = None) -> None:
         raise UnsupportedError(self.why_unsupported("upgrades"))
 
-    def snapshots(self, node: str) -> int:
+    def snapshots(self, node: str) -> list[str]:
+        """Return the paths of the node's snapshot files within its data folder, oldest first."""
         raise UnsupportedError(self.why_unsupported("snapshot_files"))
 
-    def damage_snapshot(self, node: str) -> None:
-        """Flip a bit in the newest snapshot of a node that is down."""
-        raise UnsupportedError(self.why_unsupported("snapshot_files"))
+    def damage_file(self, node: str, damage: Damage, pattern: str) -> int:
+        """Damage a matching file of a node that is down, and add it to `damaged`. Return the number of bytes."""
+        raise UnsupportedError(self.why_unsupported("damaged_files"))
 
     def monitor(self, speedup: int = 1) -> Monitor:
         raise UnsupportedError(self.why_unsupported("prometheus"))

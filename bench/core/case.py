@@ -11,6 +11,7 @@ from typing import Annotated, NamedTuple, get_args
 import msgspec
 
 from bench.core.encodings import decode
+from bench.core.faults import Damage
 from bench.core.faults.base import Name
 from bench.core.operations import AdminRequest
 from bench.core.schedule import AnyAction, Schedule
@@ -24,6 +25,7 @@ VALID_VALUES = {
     "fault": [kind.__name__ for kind in get_args(AnyAction)],
     "ask": [kind.__name__.lower() for kind in get_args(AdminRequest)],
     "mode": list(Mode),
+    "damage": list(Damage),
 }
 
 Seconds = Annotated[float, msgspec.Meta(gt=0, le=86_400)]

@@ -84,6 +84,18 @@ class UnsyncedDataLost(NodeRecord, frozen=True):
         return f"{', and '.join([*said, *(text for text, applies in remarks.items() if applies)])} [{self.model} model]"
 
 
+class FileDamaged(NodeRecord, frozen=True):
+    """The effect of a `DamagedFile`."""
+
+    file: str
+    offset: int
+    length: int
+
+    @property
+    def phrase(self) -> str:
+        return f"had {phrases.counted(self.length, 'byte')} of {self.file} damaged, at offset {self.offset}"
+
+
 class VersionSet(NodeRecord, frozen=True):
     system: str
 
@@ -266,6 +278,7 @@ AnyRecord = (
     FaultBegan
     | FaultEnded
     | UnsyncedDataLost
+    | FileDamaged
     | VersionSet
     | Started
     | Killed

@@ -22,6 +22,7 @@ from bench.core.timeline import (
     BenchFailed,
     Bypassed,
     FaultEnded,
+    FileDamaged,
     NeedsOperator,
     Record,
     Remark,
@@ -58,7 +59,7 @@ from faults.errors import UserError
 from faults.links import Address, Link
 from faults.network.proxies import ToxiproxyNetwork
 from faults.network.toxiproxy import ToxiproxyServer
-from faults.nodes import DOWN, HEALTHY, NodeState
+from faults.nodes import DOWN, HEALTHY, Damage, NodeState
 from faults.processes.managed import allow_open_files, pause_all, pause_all_but_helpers
 from faults.unpatched import direct_loopback, time
 
@@ -172,8 +173,9 @@ class LiveBackend(Backend):
     def data_bytes(self, node: str) -> int:
         return self.processes[node].disk.size_bytes()
 
-    def snapshots(self, node: str) -> int:
-        return len(self.system.snapshot_files(self.node_plan(node)))
+    def snapshots(self, node: str) -> list[str]:
+        plan = self.node_plan(node)
+        return [str(path.relative_to(plan.data)) for path in self.system.snapshot_files(plan)]
 
     def has_process(self, node: str) -> bool:
         return self.processes[node].pid is not None
@@ -413,7 +415,7 @@ class LiveBackend(Backend):
         return self._membership.is_outside(node)
 
     def may_be_down(self, node: str) -> bool:
-        return self.processes[node].may_be_down or self.is_removed(node)
+        return self.processes[node].may_be_down or super().may_be_down(node)
 
     def check_all_running(self) -> None:
         """Reap crashed nodes first, so that the violation has their exit status and last output."""
@@ -498,11 +500,13 @@ class LiveBackend(Backend):
         self.processes[node].plan = replace(self.node_plan(node), version=version)
         self.record(VersionSet(self.now_s, node, version.name))
 
-    def damage_snapshot(self, node: str) -> None:
-        if not (files := self.system.snapshot_files(self.node_plan(node))):
-            raise ValueError(f"cannot damage a snapshot of {node}: it has none; let it take one first")
-        content = files[-1].read_bytes()
-        files[-1].write_bytes(content[:-1] + bytes([content[-1] ^ 1]))
+    def damage_file(self, node: str, damage: Damage, pattern: str) -> int:
+        rng = random.Random(f"{self.plan.seed}/damage/{len(list(select(self.timeline, FileDamaged)))}")
+        if (damaged := self.processes[node].disk.damage(damage, pattern, rng)) is None:
+            return 0
+        self.damaged |= {node}
+        self.record(FileDamaged(self.now_s, node, *damaged))
+        return damaged.length
 
     def prepare_disk_loss(self, node: str, *, older: bool, without: str) -> Callable[[], None]:
         if not without:

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import contextlib
 import os
+import random
 from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path
 
 from bench.core.faults.base import Hits
+from faults.disk.damage import Damaged, damage_file
 from faults.disk.data_loss import DataLoss
 from faults.disk.power_loss import SyncTracker
-from faults.nodes import NodeState
+from faults.nodes import Damage, NodeState
 from faults.processes import managed
 from faults.syscalls.interceptor import SyscallInterceptor
 
@@ -80,3 +82,9 @@ class Disk:
         for file in files:
             file.unlink(missing_ok=True)
         self.incomplete = True
+
+    def damage(self, damage: Damage, pattern: str, rng: random.Random) -> Damaged | None:
+        """Damage a matching file for good, so that no later power loss repairs it."""
+        damaged = damage_file(self._data, damage, pattern, rng)
+        self.synced.assume_synced()
+        return damaged

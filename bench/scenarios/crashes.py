@@ -9,7 +9,7 @@ from functools import partial
 from bench.checkers import SAFETY
 from bench.cluster import Cluster
 from bench.core.errors import DidNotStartError
-from bench.core.faults import FailedFsync, FullDisk, NoMemory
+from bench.core.faults import Damage, DamagedFile, FailedFsync, FullDisk, NoMemory
 from bench.core.operations import Outcome
 from bench.core.workload import OpGenerator
 from bench.scenarios.registry import scenario
@@ -27,6 +27,8 @@ from bench.workloads.key_value.requests import Put
 from faults.links import peer_links
 
 LARGE_VALUE = "x" * 10_000
+DAMAGE_ROUNDS = 3
+"""A node never reads some parts of its files, so damage that it survives is repeated elsewhere."""
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS])
@@ -184,6 +186,24 @@ def lost_log(cluster: Cluster) -> None:
         write_more(cluster, load)
     cluster.restart(victim, wipe=True)
     cluster.recover()
+
+
+@scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["damaged_files"], each={"damage": list(Damage)})
+def damaged_file(cluster: Cluster, damage: Damage) -> None:
+    """A node with a damaged file repairs it or refuses to start, and never serves or spreads wrong data."""
+    victim = cluster.nodes[cluster.plan.seed % len(cluster.nodes)]
+    for _ in range(DAMAGE_ROUNDS):
+        with verified_writes(cluster) as load:
+            write_more(cluster, load)
+            cluster.begin(DamagedFile(victim, damage))
+            write_more(cluster, load)  # The other nodes then have every write, so no loss is excused.
+            cluster.restart(victim)
+            write_more(cluster, load)
+            for node in cluster.nodes:  # The victim may become leader.
+                if node != victim and cluster.is_running(victim):
+                    cluster.restart(node)
+        if not cluster.is_running(victim):
+            return
 
 
 @each_victim(needs=["memory_limit"])

@@ -10,7 +10,7 @@ from functools import partial
 from bench.checkers import SAFETY
 from bench.cluster import Cluster
 from bench.core.case import Settings
-from bench.core.faults import DamagedSnapshot
+from bench.core.faults import DamagedFile
 from bench.core.workload import OpGenerator
 from bench.scenarios.registry import scenario
 from bench.scenarios.steps import add_member, followers, members, read_back, restart_and_catch_up, write, write_more
@@ -104,7 +104,7 @@ def snapshot_is_installed(cluster: Cluster, behind: Callable[[Cluster], Abstract
 @scenario(
     nodes=3,
     checks=[*SAFETY, *CLIENTS],
-    needs=["snapshot", "snapshot_files"],
+    needs=["snapshot", "snapshot_files", "damaged_files"],
     settings=MANUAL_SNAPSHOTS,
 )
 def damaged_snapshot(cluster: Cluster) -> None:
@@ -116,7 +116,7 @@ def damaged_snapshot(cluster: Cluster) -> None:
         take_snapshot(cluster, victim)
     assert cluster.snapshots(victim) == RETAINED
     cluster.kill(victim)
-    cluster.begin(DamagedSnapshot(victim))
+    cluster.begin(DamagedFile(victim, file=cluster.backend.snapshots(victim)[-1]))
     restart_and_catch_up(cluster, victim)
     assert cluster.snapshots(victim) == RETAINED - 1
     cluster.recover()

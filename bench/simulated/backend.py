@@ -51,7 +51,8 @@ NODE_PACKAGE = Path(inspect.getfile(Raft)).parents[1]
 UNSUPPORTED = {
     "memory_limit": "simulated nodes share the memory of one process",
     "lost_files": "a simulated disk has no files",
-    "snapshot_files": "a simulated disk has no snapshot files to corrupt",
+    "snapshot_files": "a simulated disk has no files",
+    "damaged_files": "a simulated disk has no files",
     "clock_jump": "simulated nodes have no wall clock",
     "upgrades": "the simulator has one version of the node",
     "prometheus": "Prometheus needs wall-clock time",

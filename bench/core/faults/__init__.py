@@ -14,7 +14,7 @@ from bench.core.faults.nodes import (
     ClockDrift,
     ClockJump,
     Crash,
-    DamagedSnapshot,
+    DamagedFile,
     DiskLoss,
     FailedFsync,
     FullDisk,
@@ -28,13 +28,14 @@ from bench.core.faults.nodes import (
     SlowDisk,
     Stop,
 )
+from faults.nodes import Damage
 
 AnyFault = (
     Crash
     | Shutdown
     | PowerLoss
     | DiskLoss
-    | DamagedSnapshot
+    | DamagedFile
     | Pause
     | SlowDisk
     | FullDisk
@@ -58,7 +59,8 @@ __all__ = [
     "ClockJump",
     "Crash",
     "Cut",
-    "DamagedSnapshot",
+    "Damage",
+    "DamagedFile",
     "Delay",
     "DiskLoss",
     "FailedFsync",

@@ -10,8 +10,9 @@ import msgspec
 
 from bench.core.faults.base import Assumption, Fault, Handle, Hits, Milliseconds, Name, combined_hits
 from bench.core.operations import Join
+from bench.core.phrases import counted, listed
 from faults.errors import UserError
-from faults.nodes import DOWN, NodeState
+from faults.nodes import DOWN, Damage, NodeState
 
 if TYPE_CHECKING:
     from bench.core.backend import Backend
@@ -164,23 +165,35 @@ class DiskLoss(Stop, frozen=True):
             yield
 
 
-class DamagedSnapshot(Stop, frozen=True):
-    """A kill, and a flipped bit in the node's newest snapshot."""
+class DamagedFile(Stop, frozen=True):
+    """A kill, and silent damage to one of the node's files. Its hits are the damaged bytes.
+
+    From then on the node may refuse to start, exit or lag, but it must not serve or spread wrong data. Raises UserError
+    unless the nodes that were damaged in the whole run remain a minority of the members.
+    """
 
     node: Name
+    damage: Damage = Damage.FLIP
+    file: str = "*"
+    """A wildcard for the file's name or its path within the data folder. The seed chooses the file and the place."""
 
-    NEEDS: ClassVar[tuple[str, ...]] = ("snapshot_files",)
-    REMOVES: ClassVar[Assumption] = Assumption.WORKING_RESOURCES
+    NEEDS: ClassVar[tuple[str, ...]] = ("damaged_files",)
 
     @property
     def state(self) -> str:
-        return "left with a damaged snapshot"
+        what = {Damage.FLIP: "a flipped bit in", Damage.ZERO: "a zeroed block in", Damage.TRUNCATE: "only the start of"}
+        return f"left with {what[self.damage]} {'a file' if self.file == '*' else self.file}"
 
     @contextmanager
-    def inject(self, backend: Backend, node: str) -> Iterator[None]:
+    def inject(self, backend: Backend, node: str) -> Iterator[CountHits]:
+        damaged = sorted(backend.damaged | {node})
+        if 2 * len(damaged) >= len(members := backend.members()):
+            problem = f"{listed(damaged)} would be no minority of {counted(len(members), 'member')}"
+            raise UserError(f"cannot damage a file of {node}: {problem}; damage fewer nodes, or use more")
         with super().inject(backend, node):
-            backend.damage_snapshot(node)
-            yield
+            size = backend.damage_file(node, self.damage, self.file)
+            advice = f"{node} has no data in a file {self.file} within {{data}}; keep its files there, and write first"
+            yield lambda: Hits(size, "byte", "" if size else advice, by_chance=self.file == "*")
 
 
 class Pause(NodeFault, frozen=True):

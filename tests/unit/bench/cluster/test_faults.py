@@ -26,7 +26,7 @@ EXAMPLES: list[AnyFault] = [
     faults.PowerLoss(("n1", "n2")),
     faults.DiskLoss("follower"),
     faults.DiskLoss("n2", without="log"),
-    faults.DamagedSnapshot("n2"),
+    faults.DamagedFile("n2"),
     faults.Pause("leader"),
     faults.SlowDisk("n2", 30),
     faults.FullDisk("n2"),
