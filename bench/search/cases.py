@@ -14,7 +14,7 @@ from bench.core.schedule import AnyAction, Schedule
 from bench.core.verdict import Visibility
 from bench.live.capabilities import unsupported_here, unsupported_live
 from bench.search.kill_loops import CLIENTS, kill_loop_case
-from bench.search.sequences import SEQUENCES, extra_faults
+from bench.search.sequences import SEQUENCES, disk_faults, extra_faults
 from bench.systems import BUILT_IN, find_system
 from bench.workloads import default_workload, workloads
 from faults.disk.data_loss import DiskModel
@@ -85,6 +85,10 @@ class SearchSpace(NamedTuple):
 
     def _draw(self, seed: int) -> Case:
         case = case_of(seed, self.nodes, self.flaw, self.length_s)
+        if self.world == "live" or self.system != BUILT_IN:
+            faults = (*case.schedule.faults, *disk_faults(random.Random(f"{seed}/disks"), case.schedule))
+            schedule = msgspec.structs.replace(case.schedule, faults=_in_order(faults))
+            case = msgspec.structs.replace(case, schedule=schedule)
         if self.system == BUILT_IN:
             return case.without(self.without)
         rng, nodes = random.Random(f"{seed}/third-party"), case.schedule.nodes

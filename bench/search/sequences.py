@@ -9,10 +9,23 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterator, Sequence
 
-from bench.core.faults import Bandwidth, ClockJump, Crash, Cut, Pause, PowerLoss, Shutdown
+from bench.core.faults import (
+    Bandwidth,
+    ClockJump,
+    Crash,
+    Cut,
+    Damage,
+    DamagedFile,
+    FailedFsync,
+    FullDisk,
+    Pause,
+    PowerLoss,
+    Shutdown,
+    SlowDisk,
+)
 from bench.core.faults.base import ROLES
 from bench.core.operations import Leave
-from bench.core.schedule import Admin, AnyAction, Clients, FillLog, Read, Write
+from bench.core.schedule import Admin, AnyAction, Clients, FillLog, Read, Schedule, Write
 
 Faults = Iterator[AnyAction]
 OFFSETS_S = (2, 30, 3600, 400 * 86_400)
@@ -126,3 +139,20 @@ def extra_faults(rng: random.Random, length_s: float) -> Faults:
             yield ClockJump(at_s=at_s, for_s=for_s, node=node, offset_s=rng.choice((1, -1)) * rng.choice(OFFSETS_S))
         else:
             yield Shutdown(at_s=at_s, for_s=for_s, node=node, upgrade=rng.random() < 0.5)
+
+
+def disk_faults(rng: random.Random, schedule: Schedule) -> Faults:
+    """Yield up to three kinds of disk faults to add to a random schedule for real processes."""
+    nodes = schedule.nodes
+    leaves = any(isinstance(action, Admin) and isinstance(action.request, Leave) for action in schedule.faults)
+    for kind in rng.sample((PowerLoss, FailedFsync, FullDisk, SlowDisk, DamagedFile), rng.randint(1, 3)):
+        at_s, for_s = (round(rng.uniform(0.15, share) * schedule.length_s, 3) for share in (0.6, 0.35))
+        node = rng.choice(("leader", *ROLES))
+        if kind is PowerLoss:
+            yield PowerLoss(at_s=at_s, for_s=round(for_s / 3, 3), nodes=rng.choice((nodes, (node,))))
+        elif kind is SlowDisk:
+            yield SlowDisk(at_s=at_s, for_s=for_s, node=node, latency_ms=rng.choice((30, 150, 400)))
+        elif kind is not DamagedFile:
+            yield (FullDisk if kind is FullDisk else FailedFsync)(at_s=at_s, for_s=for_s, node=node)
+        elif len(schedule.members) >= 3 and not leaves:  # The damaged node must stay a minority, also in a repetition.
+            yield DamagedFile(at_s=at_s, for_s=for_s, node=rng.choice(nodes), damage=rng.choice(list(Damage)))

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from bench.core.case import Case
-from bench.core.faults import Crash, Cut, DamagedFile, DiskLoss, FailedFsync, NoMemory
+from bench.core.faults import Crash, Cut, DiskLoss, NoMemory
 from bench.core.operations import Join
 from bench.core.random_schedules import LONG_S, generate
 from bench.core.schedule import Admin, AnyAction, Schedule
@@ -51,8 +51,8 @@ def test_generated_faults_are_sorted_and_cover_every_kind() -> None:
         kinds |= {type(fault) for fault in faults}
         assert [fault.at_s for fault in faults] == sorted(fault.at_s for fault in faults)
     third_party = SearchSpace(3, system="etcd")
-    kinds |= {type(fault) for seed in range(20) for fault in third_party.case_of(seed).schedule.faults}
-    only_in_scenarios = {DamagedFile, DiskLoss, FailedFsync, NoMemory}
+    kinds |= {type(fault) for seed in range(100) for fault in third_party.case_of(seed).schedule.faults}
+    only_in_scenarios = {DiskLoss, NoMemory}
     assert kinds == set(get_args(AnyAction)) - only_in_scenarios
 
 
