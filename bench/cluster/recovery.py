@@ -7,6 +7,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
+import msgspec
+
 from bench.core.backend import RETRY_RATE, Backend
 from bench.core.errors import ViolationError
 from bench.core.operations import Access, Join, Operation, Request
@@ -73,6 +75,9 @@ class Recovery:
             self._converge()
             self.read_back()
         for probe in self._workload.probes if all(map(backend.supports, self._workload.needs)) else ():
+            if probe.sequence:  # The probe of an earlier recovery was another write, not an attempt of this one.
+                earlier = (op.request.sequence for op in backend.history if op.request.client_id == probe.client_id)
+                probe = msgspec.structs.replace(probe, sequence=max(earlier, default=0) + 1)
             self._wait_until_served([probe])
         backend.check_final_state()
 
