@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
 from bench.cluster import Cluster
-from bench.core.faults import Crash, FailedFsync, PowerLoss
+from bench.core.faults import AnyFault, Crash, Damage, DamagedFile, FailedFsync, FullDisk, NoMemory, PowerLoss, SlowDisk
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_scenario
@@ -53,6 +54,26 @@ def failed_fsync_then_power_loss(cluster: Cluster) -> None:
     cluster.begin(PowerLoss(("n1",)))
 
 
+def write_during(fault: AnyFault, cluster: Cluster) -> None:
+    write(cluster, "a")
+    with cluster.inject(fault):
+        write(cluster, "b")
+        cluster.begin(PowerLoss(("n1",)))
+
+
+def damage(kind: Damage, cluster: Cluster) -> None:
+    for number in range(30):
+        cluster.client("n1").put(f"key-{number}", "v" * 2000)
+    cluster.begin(DamagedFile("n2", kind, "log"))
+
+
+def lost_disk(cluster: Cluster) -> None:
+    """The checks assume stable storage, so this needs an assertion of its own."""
+    write(cluster, "a")
+    cluster.restart("n2", wipe=True)
+    assert cluster.client("n2").get("a").value == "value", "n2 serves reads without its data"
+
+
 class Control(NamedTuple):
     """A scenario, and a bug of the store for which it must report `symptom`. `keys` extends the description."""
 
@@ -61,6 +82,7 @@ class Control(NamedTuple):
     symptom: str
     layout: str = "Appended"
     keys: str = ""
+    nodes: int = 1
 
 
 LOST = "unsynced bytes of log [ext4 model]"
@@ -73,27 +95,35 @@ CONTROLS = {
     "undone rename": Control(power_loss, "no_folder_sync", "of log [posix model]", "Renamed", 'disk = "posix"'),
     "failed fsync": Control(failed_fsync_then_power_loss, "fsync_retried", "get of b"),
     "kill during fsync": Control(kill_during_fsync, "torn_tail", "n1 exited unexpectedly", "InHalves"),
+    "full disk": Control(partial(write_during, FullDisk("n1")), "ignores_full_disk", "get of b"),
+    "slow disk": Control(partial(write_during, SlowDisk("n1", 3000)), "impatient_sync", "get of b"),
+    "out of memory": Control(partial(write_during, NoMemory("n1")), "ignores_no_memory", "get of b"),
+    "flipped bit": Control(partial(damage, Damage.FLIP), "no_checksum", "key-", nodes=3),
+    "zeroed block": Control(partial(damage, Damage.ZERO), "skips_bad_records", "key-", nodes=3),
+    "truncated file": Control(partial(damage, Damage.TRUNCATE), "no_catch_up", "key-", nodes=3),
+    "lost disk": Control(lost_disk, "no_catch_up", "n2 serves reads without its data", nodes=3),
 }
 
 
-def run_store(folder: Path, play: Callable[[Cluster], None], arguments: str, keys: str = "") -> Run:
+def run_store(folder: Path, play: Callable[[Cluster], None], arguments: str, keys: str = "", nodes: int = 1) -> Run:
     def play_and_recover(cluster: Cluster) -> None:
         play(cluster)
         cluster.recover()
 
     (system := folder / "store.toml").write_text(f"""
-        command = "{{python}} -S '{STORE}' {{client.port}} {arguments}"
+        command = "{{python}} -S '{STORE}' {{client.port}} {arguments} --peers {{peers...}}"
+        ports = {{ client = "clients and peers" }}
         put = {{ path = "/{{key}}", body = "{{value}}" }}
         get = {{ path = "/{{key}}" }}
         {keys}""")
-    scenario = Scenario(name="control", family="control", description="", play=play_and_recover, nodes=1)
+    scenario = Scenario(name="control", family="control", description="", play=play_and_recover, nodes=nodes)
     return run_scenario(scenario, runs=folder / "runs", world="live", system=str(system))
 
 
 @pytest.mark.parametrize("name", CONTROLS)
 def test_the_fault_finds_its_bug(name: str, tmp_path: Path) -> None:
-    play, bug, symptom, layout, keys = CONTROLS[name]
-    run = run_store(tmp_path, play, f"{{data}} --layout {layout} --bug {bug}", keys)
+    play, bug, symptom, layout, keys, nodes = CONTROLS[name]
+    run = run_store(tmp_path, play, f"{{data}} --layout {layout} --bug {bug}", keys, nodes)
     assert run.verdict is Verdict.INVALID, explain(run.stored)
     assert symptom in run.decisive.reason
 
@@ -101,7 +131,7 @@ def test_the_fault_finds_its_bug(name: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", CONTROLS)
 def test_the_corrected_store_passes(name: str, tmp_path: Path) -> None:
     control = CONTROLS[name]
-    run = run_store(tmp_path, control.play, f"{{data}} --layout {control.layout}", control.keys)
+    run = run_store(tmp_path, control.play, f"{{data}} --layout {control.layout}", control.keys, control.nodes)
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 

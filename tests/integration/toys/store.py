@@ -1,12 +1,20 @@
-"""A one-node key-value store for the positive controls. It is correct unless --bug names one of `BUGS`."""
+"""A key-value store for the positive controls. It is correct unless --bug names one of `BUGS`.
+
+With --peers, a write goes to every node that is up, and a node copies the writes that it lacks when it starts.
+"""
 
 from __future__ import annotations
 
 import argparse
+import contextlib
+import errno
+import itertools
 import json
 import mmap
 import os
 import threading
+import urllib.request
+import zlib
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -15,8 +23,16 @@ BUGS = {
     "torn_tail": "takes the incomplete last record of its log for a whole one",
     "no_folder_sync": "renames a file and does not sync the folder",
     "fsync_retried": "repeats a failed fsync, and trusts the second",
+    "ignores_full_disk": "acknowledges a write that found no space",
+    "impatient_sync": "acknowledges a write when its fsync takes too long",
+    "ignores_no_memory": "acknowledges a write for which it had no buffer",
+    "no_checksum": "does not verify the checksums of its records",
+    "skips_bad_records": "skips the records that it cannot read",
+    "no_catch_up": "takes its own log for complete",
 }
 FILE_BYTES = 4 << 20
+BUFFER_BYTES = 64 << 20
+"""Each write reserves more memory than the allocator keeps."""
 RECORD_BYTES = 2048
 """Several sectors, so that a power loss can tear a record."""
 
@@ -48,7 +64,10 @@ class Appended:
 
     def sync(self) -> None:
         try:
-            if self.bug != "no_sync":
+            if self.bug == "impatient_sync":
+                (syncing := threading.Thread(target=os.fsync, args=(self.file,))).start()
+                syncing.join(0.1)
+            elif self.bug != "no_sync":
                 os.fsync(self.file)
         except OSError:
             if self.bug != "fsync_retried":
@@ -109,33 +128,71 @@ LAYOUTS = {layout.__name__: layout for layout in (Appended, Preallocated, Mapped
 class Store(ThreadingHTTPServer):
     request_queue_size = 64
 
-    def __init__(self, port: int, log: Appended) -> None:
-        self.log, self.lock = log, threading.Lock()
-        self.values: dict[str, str] = dict(map(json.loads, log.content.splitlines()))
+    def __init__(self, port: int, log: Appended, peers: list[str]) -> None:
+        self.log, self.peers, self.lock = log, peers, threading.Lock()
+        self.values: dict[str, str] = {}
+        for record in log.content.splitlines():
+            with contextlib.suppress(*[ValueError] * (log.bug == "skips_bad_records")):
+                self.load(record)
+        for peer in peers if log.bug != "no_catch_up" else ():
+            self.catch_up(peer)
         super().__init__(("127.0.0.1", port), Handler)
+
+    def load(self, record: bytes) -> None:
+        key, value, checksum = json.loads(record)
+        if checksum != zlib.crc32((key + value).encode()) and self.log.bug != "no_checksum":
+            raise ValueError("wrong checksum")
+        self.values[key] = value
+
+    def catch_up(self, peer: str) -> None:
+        """Copy the peer's keys that follow the last own one."""
+        theirs = json.loads(send(peer, "GET", "/") or "{}")
+        for key in reversed([*itertools.takewhile(lambda key: key not in self.values, reversed(theirs))]):
+            self.put(key, theirs[key])
 
     def put(self, key: str, value: str) -> None:
         with self.lock:
             try:
-                self.log.save(json.dumps([key, value]).encode().rjust(RECORD_BYTES - 1) + b"\n")
-            except OSError as error:
-                print("cannot save:", error, flush=True)
-                os._exit(1)
+                bytes(BUFFER_BYTES)
+                record = json.dumps([key, value, zlib.crc32((key + value).encode())])
+                self.log.save(record.encode().rjust(RECORD_BYTES - 1) + b"\n")
+            except (OSError, MemoryError) as error:
+                is_full = isinstance(error, OSError) and error.errno == errno.ENOSPC
+                ignoring = {"ignores_full_disk": is_full, "ignores_no_memory": isinstance(error, MemoryError)}
+                if not ignoring.get(self.log.bug or ""):
+                    print("cannot save:", error, flush=True)
+                    os._exit(1)
             self.values[key] = value
+
+
+def send(peer: str, method: str, path: str, body: bytes | None = None) -> bytes:
+    """Return the peer's response, which is empty if the peer is down."""
+    request = urllib.request.Request(f"http://{peer}{path}", body, method=method)
+    try:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
+            return bytes(response.read())
+    except OSError:
+        return b""
 
 
 class Handler(BaseHTTPRequestHandler):
     server: Store
 
     def do_GET(self) -> None:
-        value = self.server.values.get(self.path)
+        value = json.dumps(self.server.values) if self.path == "/" else self.server.values.get(self.path)
         self.respond(404 if value is None else 200, value or "")
 
     def do_PUT(self) -> None:
         length = int(self.headers["Content-Length"])
         if len(body := self.rfile.read(length)) == length:
             self.server.put(self.path, body.decode())
+            for peer in self.server.peers if self.command == "PUT" else ():
+                send(peer, "POST", self.path, body)
             self.respond(200, "")
+
+    def do_POST(self) -> None:
+        """Store a write of a peer."""
+        self.do_PUT()
 
     def respond(self, status: int, body: str) -> None:
         self.send_response(status)
@@ -153,5 +210,6 @@ if __name__ == "__main__":
     parser.add_argument("data", type=Path)
     parser.add_argument("--layout", choices=LAYOUTS, default="Appended")
     parser.add_argument("--bug", choices=BUGS)
+    parser.add_argument("--peers", nargs="*", default=[])
     options = parser.parse_args()
-    Store(options.port, LAYOUTS[options.layout](options.data, options.bug)).serve_forever()
+    Store(options.port, LAYOUTS[options.layout](options.data, options.bug), options.peers).serve_forever()
