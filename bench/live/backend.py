@@ -12,9 +12,9 @@ from pathlib import Path
 from typing import TypeVar
 
 from bench.cluster import Cluster
-from bench.core.backend import UP_DEADLINE_S, Backend, Workers
+from bench.core.backend import Backend, Workers
 from bench.core.case import Plan
-from bench.core.errors import DidNotStartError, WaitTimeoutError
+from bench.core.errors import WaitTimeoutError
 from bench.core.faults.base import Hits
 from bench.core.operations import Access, Operation, Request
 from bench.core.status import NodeStatus, to_record
@@ -46,11 +46,12 @@ from bench.live.message_counts import MessageCounts
 from bench.live.monitoring import monitoring
 from bench.live.node import LiveNode
 from bench.live.ports import Ports
+from bench.live.startup import await_healthy_nodes, form_cluster
 from bench.live.starvation import StarvationMeter
 from bench.live.state_digests import StateDigests
 from bench.live.waiting import wait_until
 from bench.live.watchdog import Watchdog
-from bench.live.workers import LiveWorkers
+from bench.live.workers import LiveWorkers, stop_all
 from bench.monitoring.prometheus import Prometheus
 from bench.systems import BUILT_IN, find_system, is_same_system, versions_of
 from bench.systems.protocol import Connection, NodePlan, System
@@ -68,8 +69,6 @@ T = TypeVar("T")
 MAX_OPEN_FILES = 1 << 16
 """High because each client has a connection to each node."""
 DECLARE_FULL_DISK = 'use up --full-disk, or needs=["full_disk"] in a scenario or test'
-CLIENT_SHUTDOWN_S = 5.0
-"""Time to wait at shutdown for clients that a scenario left running."""
 
 
 class LiveBackend(Backend):
@@ -92,7 +91,7 @@ class LiveBackend(Backend):
         self._need_operator: set[str] = set()
         self._toxiproxy_binary = server
         self._connections = Connections(self._connect)
-        self._membership = Membership(self)
+        self.membership = Membership(self)
         self._last_scan: Future[frozenset[Link]] | None = None
         self._digests = StateDigests(lambda node, index: self.system.digest(self.node_plan(node), index))
         self._starvation = StarvationMeter(self._pids)
@@ -123,7 +122,7 @@ class LiveBackend(Backend):
                 proxies, routes, self._on_toxiproxy_restart, self._down, both_ways=self.system.both_ways
             )
             self.link_faults = self.network.faults
-            exits.callback(self._stop_clients)
+            exits.callback(stop_all, self.all_workers)
             exits.callback(self._kill_all)
             exits.callback(proxies.stop)
             exits.callback(self._connections.close)
@@ -199,7 +198,7 @@ class LiveBackend(Backend):
         if is_ready := self.processes[node].is_ready():
             self._open_links(node)
             self.processes[node].watch()
-        return is_ready or node in self._membership.waiting
+        return is_ready or node in self.membership.waiting
 
     def _open_links(self, node: str) -> None:
         """Open the links to a node that just responded, without waiting for the watchdog."""
@@ -289,9 +288,7 @@ class LiveBackend(Backend):
         return True
 
     def _on_toxiproxy_restart(self, why: str) -> None:
-        self._on_failure(
-            f"Toxiproxy was restarted ({why}): every connection broke, and the leader may have stepped down"
-        )
+        self._on_failure(f"Toxiproxy was restarted ({why}): every connection broke, so the leader may have changed")
 
     def _on_failure(self, failure: str) -> None:
         self.record(BenchFailed(self.now_s, failure))
@@ -307,7 +304,7 @@ class LiveBackend(Backend):
         self._connections.check_open()
         node = self.resolve(node)
         number = self.history.invoked(client, node, request, self.now_s)
-        response = self._membership.call(request, lambda step: self._connections.call(client, node, step))
+        response = self.membership.call(request, lambda step: self._connections.call(client, node, step))
         return self.history.completed(number, response, self.now_s)
 
     def _create_workers(self, clients: Sequence[tuple[int, OpGenerator]], nodes: Sequence[str], rate: Rate) -> Workers:
@@ -316,15 +313,6 @@ class LiveBackend(Backend):
 
     def _connect(self, node: str) -> Connection:
         return self.system.connect(self.node_plan(node), self.node_plans, self.plan.settings.client_timeout_s)
-
-    def _stop_clients(self) -> None:
-        """Stop clients that a scenario left running. The nodes are down by now, so pending requests fail quickly."""
-        for workers in self.all_workers:
-            workers.stop()
-        until_s = time.monotonic() + CLIENT_SHUTDOWN_S
-        for workers in self.all_workers:
-            assert isinstance(workers, LiveWorkers)
-            workers.join(until_s - time.monotonic())
 
     # Time
 
@@ -351,27 +339,17 @@ class LiveBackend(Backend):
     # Starting and stopping
 
     def start(self, node: str) -> None:
-        if not self.processes[node].killed_during_fsync and self._membership.prepare_start(node):
+        if not self.processes[node].killed_during_fsync and self.membership.prepare_start(node):
             super().start(node)
 
     def _start(self, node: str, *, bootstrap: bool) -> None:
         self._connections.check_open()
-        self.processes[node].start(bootstrap=bootstrap and node not in self._membership.added)
+        self.processes[node].start(bootstrap=bootstrap and node not in self.membership.added)
 
     def await_started(self) -> float:
-        """Wait until all fault-free nodes respond, and return the seconds waited.
-
-        Some systems take half a minute to start. Without this wait, short faults would end during startup and clients
-        would use only the fastest node. Does not wait if links are cut, because an isolated node may not respond.
-        """
         began_s = self.now_s
         self._form_cluster()
-        healthy = [node for node in self.nodes if self.node_faults.states[node] == HEALTHY]
-        if not self.blockers().cut:
-            self.wait_until(lambda: all(map(self.responds, healthy)), "every node responds", UP_DEADLINE_S)
-            # An open port is not enough: a node that never reports a status has not started or has a faulty adapter.
-            if len(healthy) == len(self.nodes) and not self._membership.waiting:
-                self.wait_until(lambda: all(self.statuses().values()), "every node reports its status", UP_DEADLINE_S)
+        await_healthy_nodes(self)
         self._on_ready()
         return self.now_s - began_s
 
@@ -388,31 +366,16 @@ class LiveBackend(Backend):
         self._has_been_ready = True
 
     def _form_cluster(self) -> None:
-        if self._is_formed:
-            return
-        why, reasons = "", self.system.form_cluster()
-
-        def is_formed() -> bool:
-            nonlocal why
-            responding = [self.responds(node) for node in self.nodes]
-            return all(responding) and not (why := next(reasons, ""))
-
-        try:
-            self._is_formed = self.wait_until(is_formed, "the cluster is ready", UP_DEADLINE_S)
-        except DidNotStartError:
-            raise
-        except WaitTimeoutError:
-            if silent := next((node for node in self.nodes if not self.responds(node)), None):
-                why = f"{silent} has not started: {self.system.why_not_ready(self.node_plan(silent))}"
-            problem = f"the cluster was not ready after {UP_DEADLINE_S * self.plan.settings.patience:g} s: {why}"
-            raise WaitTimeoutError(f"{problem}; see {self.recording.log}, or raise --patience") from None
+        if not self._is_formed:
+            form_cluster(self)
+            self._is_formed = True
 
     def stop_gracefully(self, node: str) -> None:
         with self.node_faults.lock:
             self.processes[node].stop_gracefully()
 
     def is_removed(self, node: str) -> bool:
-        return self._membership.is_outside(node)
+        return self.membership.is_outside(node)
 
     def may_be_down(self, node: str) -> bool:
         return self.processes[node].may_be_down or super().may_be_down(node)
@@ -517,7 +480,7 @@ class LiveBackend(Backend):
 
     def _wipe(self, node: str) -> None:
         self.processes[node].disk.wipe()
-        self._membership.on_wipe(node)
+        self.membership.on_wipe(node)
 
     def _copy_disk(self, node: str) -> None:
         self.processes[node].disk.back_up()

@@ -7,6 +7,7 @@ import random
 import threading
 from collections.abc import Callable, Sequence
 
+from bench.core.backend import Workers
 from bench.core.errors import ClusterStoppedError, NoSuchNodeError
 from bench.core.operations import Operation, Request
 from bench.core.workload import ClientState, OpGenerator, Rate
@@ -14,6 +15,7 @@ from faults.unpatched import time
 
 Call = Callable[[int, str, Request], Operation]
 
+SHUTDOWN_S = 5.0
 BACKOFF_SHARE, MAX_BACKOFF_S = 0.05, 0.5
 """The least pause during an outage, as a share of its length so far. Fast retries starve nodes that restart."""
 
@@ -107,3 +109,13 @@ class LiveWorkers:
             return False
         client.on_response(operation)
         return operation.is_final
+
+
+def stop_all(all_workers: Sequence[Workers]) -> None:
+    """Stop the clients that a scenario left running. The nodes are down by now, so pending requests fail quickly."""
+    for workers in all_workers:
+        workers.stop()
+    until_s = time.monotonic() + SHUTDOWN_S
+    for workers in all_workers:
+        assert isinstance(workers, LiveWorkers)
+        workers.join(until_s - time.monotonic())
