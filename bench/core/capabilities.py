@@ -41,3 +41,14 @@ CAPABILITIES = {
 
 NEEDS_INTERCEPTOR = ("slow_disk", "full_disk", "failed_fsync", "crash_during_fsync", "power_loss")
 """Capabilities for which a live node needs the syscall interceptor (`faults.syscalls.interceptor`)."""
+
+NOT_SIMULATED = {
+    "memory_limit": "simulated nodes share the memory of one process",
+    "lost_files": "a simulated disk has no files",
+    "snapshot_files": "a simulated disk has no files",
+    "damaged_files": "a simulated disk has no files",
+    "clock_jump": "simulated nodes have no wall clock",
+    "upgrades": "the simulator has one version of the node",
+    "prometheus": "Prometheus needs wall-clock time",
+}
+"""Capabilities that the simulator lacks, with the reason for each."""

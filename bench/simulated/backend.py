@@ -17,6 +17,7 @@ from bench.checkers.clocks import drift_is_bounded
 from bench.cluster import Cluster
 from bench.cluster.recovery import has_converged
 from bench.core.backend import Backend, Recorder, Workers
+from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Plan
 from bench.core.errors import ViolationError, WaitTimeoutError
 from bench.core.evidence import Evidence
@@ -47,16 +48,6 @@ T = TypeVar("T")
 POLL_S = 0.02
 """Maximum interval between checks of a condition. It is also checked after every state change."""
 NODE_PACKAGE = Path(inspect.getfile(Raft)).parents[1]
-
-UNSUPPORTED = {
-    "memory_limit": "simulated nodes share the memory of one process",
-    "lost_files": "a simulated disk has no files",
-    "snapshot_files": "a simulated disk has no files",
-    "damaged_files": "a simulated disk has no files",
-    "clock_jump": "simulated nodes have no wall clock",
-    "upgrades": "the simulator has one version of the node",
-    "prometheus": "Prometheus needs wall-clock time",
-}
 
 
 def observer_for(visibility: Visibility) -> Observer:
@@ -104,7 +95,7 @@ class SimulatedBackend(Backend):
         return self.world.engine.now
 
     def why_unsupported(self, need: str) -> str | None:
-        return UNSUPPORTED.get(need) or why_no_function(need)
+        return NOT_SIMULATED.get(need) or why_no_function(need)
 
     def is_running(self, node: str) -> bool:
         return node in self._booting or self._node(node).running

@@ -11,13 +11,13 @@ from click.testing import CliRunner
 
 from bench.cli import cli
 from bench.commands import run
+from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Case
 from bench.runs import store
 from bench.runs.runner import Run
 from bench.scenarios import SAFETY, SCENARIOS, Cluster, Finding, Scenario, Verdict, scenario
 from bench.scenarios.registry import scenarios_of
 from bench.search.trial import PASSED, Trial
-from bench.simulated.backend import UNSUPPORTED
 
 
 @scenario(nodes=3, checks=SAFETY)
@@ -144,7 +144,7 @@ def test_invalid_options_are_refused_in_one_line(
 
 def test_unsupported_flaw_skips_scenario_with_reason(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("BENCH_RUNS", str(tmp_path))
-    monkeypatch.setitem(UNSUPPORTED, "flaws", "nobody knows how to break it")
+    monkeypatch.setitem(NOT_SIMULATED, "flaws", "nobody knows how to break it")
     result = CliRunner().invoke(cli, ["run", "kill_leader", "--world", "simulated", "--flaw", "forget_vote"])
     assert result.exit_code == 0
     assert "SKIPPED    0.0 s  kill_leader; flaws: nobody knows how to break it" in result.output
