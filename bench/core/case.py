@@ -85,7 +85,7 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
     patience: Patience = 1.0
     """The factor on every deadline for the cluster: to start, elect a leader, converge and serve again."""
     disk: DiskModel | None = None
-    """What survives a power loss of a live node. None means the model in the system's description."""
+    """The model for a power loss of a live node. None means the model in the system's description."""
 
     # Simulation only: real processes start as fast as they can, and share one clock
     clock_spread: Annotated[float, msgspec.Meta(ge=0, le=0.5)] = 0.02

@@ -31,7 +31,7 @@ class Outcome(StrEnum):
 
 
 class Access(StrEnum):
-    """What a request does to the system's state. The checks of liveness need to know nothing else about it."""
+    """The effect of a request on the system's state. The checks of liveness read nothing else of a request."""
 
     WRITE = "write"
     FRESH_READ = "fresh read"

@@ -26,7 +26,7 @@ Reads = Callable[[Iterable[Operation]], Sequence[Request]]
 
 @dataclass(frozen=True, kw_only=True)
 class Workload:
-    """What clients send to a system, and how its responses are checked."""
+    """The requests that clients send to a system, and the checks of its responses."""
 
     name: str
     generator: Callable[[int, random.Random], OpGenerator]

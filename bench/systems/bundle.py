@@ -22,7 +22,7 @@ class Bundle:
 
     name: str = field(compare=False)
     files: dict[str, tuple[bytes, bool]]
-    """By relative path, the content and whether it is executable."""
+    """Each file's content and whether it is executable, by relative path."""
 
     @classmethod
     def of(cls, name: str) -> Bundle:

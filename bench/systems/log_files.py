@@ -24,7 +24,7 @@ class LogFiles:
         self.unmatched = list(patterns)
         """The wildcards that have not matched any file yet."""
         self._files: dict[int, io.FileIO] = {}
-        """By inode. A file stays open, so that its last lines are read after it was renamed or deleted."""
+        """Keyed by inode. A file stays open, so that its last lines are read after it was renamed or deleted."""
         self._last_read: dict[int, bytes] = {}
         self._open_new()
         for inode, file in self._files.items():

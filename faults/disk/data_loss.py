@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 DiskModel = Literal["ext4", "posix"]
-"""What survives a power loss. With ext4: all names, and a prefix of each file's unsynced sectors. With posix: the names
-at each folder's last sync, and any of the unsynced blocks."""
+"""The model of a power loss. With ext4, all names and a prefix of each file's unsynced sectors survive. With posix, the
+names at each folder's last sync and any of the unsynced blocks survive."""
 
 
 @dataclass

@@ -35,7 +35,7 @@ class SyncRecorder:
     def __init__(self, tracker: SyncTracker) -> None:
         self._tracker = tracker
         self._opening: dict[int, _Opening] = {}
-        """By thread."""
+        """Keyed by thread."""
         tracker.record_start()
 
     def close(self) -> None:

@@ -68,7 +68,7 @@ REQUIRED = {
     "prometheus": ("konsul_metrics", "Konsul's metrics, which the alerts need"),
     "lost_files": ("data_files", "data files; add data_files"),
 }
-"""By capability: the keys, functions or status fields that it takes, and the advice if one is missing."""
+"""For each capability, the keys, functions or status fields that it takes, and the advice if one is missing."""
 
 
 class DescribedSystem(System):

@@ -44,7 +44,7 @@ def acknowledged_writes_survive(evidence: Evidence) -> Finding:
         unread += not any(since_s >= last_s for since_s in fresh_s)
     if unread:
         reason = f"{unread} of {counted(len(written), 'written key')} not read back after the last acknowledged write, "
-        return Finding(CHECK, Verdict.UNKNOWN, f"{reason}so end the scenario with read_back(cluster)")
+        return Finding(CHECK, Verdict.UNKNOWN, f"{reason}so end the scenario with cluster.recover()")
     count = sum(len(history.acknowledged) for history in written)
     each = "each" if count == len(written) else f"of {counted(len(written), 'key')}, the last of each"
     return Finding(CHECK, Verdict.VALID, f"{counted(count, 'acknowledged write')}, {each} read back")

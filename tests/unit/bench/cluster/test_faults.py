@@ -1,4 +1,4 @@
-"""What every class of faults provides, and how the injector treats invalid faults."""
+"""The interface of every fault class, and the injector's treatment of invalid faults."""
 
 from __future__ import annotations
 
