@@ -68,7 +68,7 @@ class LoopbackServer:
         self._sockets: dict[int, Any] = {}
         """The sockets of the server's event loop, which exits when this is empty."""
         self._server: Any = waitress.server.create_server(
-            app, map=self._sockets, sockets=[listener], threads=THREADS, ident=None
+            app, map=self._sockets, sockets=[listener], threads=THREADS, ident=None, asyncore_use_poll=True
         )
         self._thread = threading.Thread(target=self._server.run, name="control", daemon=True)
 

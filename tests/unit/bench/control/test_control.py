@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 from collections.abc import Callable
@@ -25,6 +26,7 @@ from bench.core.case import plan
 from bench.core.faults import Cut, Delay, Pause
 from bench.simulated.backend import SimulatedCluster
 from faults.links import Link, Mode
+from faults.processes.managed import allow_open_files
 
 TOKEN = {"Authorization": "Bearer secret"}
 
@@ -153,6 +155,18 @@ def test_every_stream_receives_the_end_event() -> None:
     statuses.close()
     server.stop()
     assert [page.content.endswith(b"event: end\ndata: \n\n") for page in pages] == [True] * MAX_STREAMS
+
+
+def test_server_responds_although_the_bench_has_many_files_open() -> None:
+    """The tracking of unsynced data keeps each data file open, and select() takes only the first 1,024 descriptors."""
+    allow_open_files(4096)
+    with contextlib.ExitStack() as exits:
+        for _ in range(1100):
+            exits.callback(os.close, os.open(os.devnull, os.O_RDONLY))
+        server = LoopbackServer(control_app("secret", {}))
+        server.start()
+        assert requests.post(f"{server.url}/key", headers=TOKEN, timeout=10).ok
+        server.stop()
 
 
 def simulated_commands(on_change: Callable[[], None] = lambda: None) -> tuple[Commands, Any]:
