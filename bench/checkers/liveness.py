@@ -44,6 +44,8 @@ def healthy_majority_is_available(evidence: Evidence) -> Finding:
     """Check that a healthy majority has a leader that serves some writes and fresh reads within the deadline."""
     deadline_s = liveness_deadline_s(evidence.settings)
     healthy = [majority for majority in majorities(evidence) if majority.lasted_s > deadline_s]
+    if not any(evidence.traces.values()) and not any(evidence.records(Status)):
+        return Finding(CHECK, Verdict.VALID, "nothing to check: no trace or polled status shows the members")
     if not healthy:
         return Finding(
             CHECK, Verdict.VALID, f"nothing to check: no majority was healthy for more than {deadline_s:g} s"

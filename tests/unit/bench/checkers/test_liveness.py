@@ -477,3 +477,8 @@ def test_node_killed_in_the_instant_of_its_start_is_down(
     restarts = [kind(at_s, node) for kind, at_s in steps for node in ("n2", "n3")]
     timeline = (*(Started(0.0, node) for node in THREE), *restarts, OVER)
     assert healthy_majority_is_available(Evidence((), up(n2=starts, n3=starts), timeline)).verdict is verdict
+
+
+def test_unknown_members_are_not_reported_as_an_unhealthy_majority() -> None:
+    finding = healthy_majority_is_available(Evidence((), {}, (Started(0.0, "n1"), ScenarioEnded(60.0))))
+    assert finding.reason == "nothing to check: no trace or polled status shows the members"
