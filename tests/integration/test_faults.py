@@ -234,7 +234,7 @@ def test_heal_reports_messages_attempted_during_the_fault(proxy: EchoProxy) -> N
     network.heal()
     assert network.events() == ["+Cut", "+Delay", "-Cut", "-Delay"]
     ended = [(it.targets, it.hits) for it in network.timeline if isinstance(it, FaultEnded)]
-    assert ended == [((LINK,), Hits(6, "message")), ((LINK,), (4, "message"))]
+    assert ended == [((LINK,), Hits(6, "message")), ((LINK,), Hits(4, "message"))]
 
 
 def test_attempted_messages_can_be_counted_during_a_fault(proxy: EchoProxy) -> None:

@@ -212,9 +212,10 @@ def test_node_restarts_when_its_full_disk_heals(cluster: LiveCluster) -> None:
     assert cluster.backend.violation is None
 
 
-def test_node_that_exits_after_its_full_disk_healed_is_restarted(
-    cluster: LiveCluster,
-) -> None:
+def test_node_that_exits_after_its_full_disk_healed_is_restarted(cluster: LiveCluster) -> None:
+    for node in cluster.nodes:
+        cluster.backend.prepare_full_disk(node)  # This restarts the node, which would depose the leader later.
+    cluster.wait_until_converged()
     node = cluster.wait_for_leader()
     with cluster.inject(FullDisk(node)):
         assert cluster.client(node).put("k", "v").outcome is not Outcome.OK

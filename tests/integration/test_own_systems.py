@@ -103,7 +103,7 @@ def test_a_power_loss_discards_unsynced_writes_since_the_cluster_was_ready(tmp_p
         ("simultaneous_restart[all_followers]", "register.toml", "leader: "),
         ("faults_at_random[counter]", "register.toml", "cas: "),
         ("compare_and_set", "etcd.toml", "delete: "),
-        ("power_loss", None, "keys: "),
+        ("power_loss", None, "put: the description does not cover put"),
     ],
 )
 def test_a_scenario_that_the_description_rules_out_is_skipped_before_any_node_starts(
@@ -307,8 +307,8 @@ def test_last_output_without_a_newline_is_logged(here: Path, toxiproxy: Path) ->
 
 
 def test_output_is_logged_while_the_disk_is_full(here: Path, toxiproxy: Path) -> None:
-    (here / "writer.sh").write_text("echo up; while echo x >> file; do sleep 0.01; done; echo it failed")
-    with unopened(plan(1, system=command_system_name("sh writer.sh", "up")), here, toxiproxy) as found, found:
+    (here / "writer.sh").write_text("echo up; while echo x >> $1/file; do sleep 0.01; done; echo it failed")
+    with unopened(plan(1, system=command_system_name("sh writer.sh {data}", "up")), here, toxiproxy) as found, found:
         found.begin(FullDisk("n1"))
         found.wait_until(lambda: not found.is_running("n1"), "n1 has exited")
     assert "it failed" in found.backend.recording.log.read_text()
@@ -340,7 +340,7 @@ def test_a_node_with_huge_output_does_not_block_the_start(here: Path, toxiproxy:
 
 @pytest.mark.usefixtures("toxiproxy")
 def test_a_case_is_unknown_if_a_node_never_reports_its_status(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bench.live.backend.UP_DEADLINE_S", 6.0)
+    monkeypatch.setattr("bench.live.startup.UP_DEADLINE_S", 6.0)
     shutil.copy(TOYS / "register.py", tmp_path)
     system = tmp_path / "wrong.toml"
     system.write_text((TOYS / "register.toml").read_text() + '[leader]\ncommand = "false"\nname = "leader"\n')

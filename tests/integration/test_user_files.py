@@ -14,7 +14,7 @@ from typing import Any
 import psutil
 import pytest
 
-from bench.core.timeline import FaultEnded, Killed, ScenarioEnded
+from bench.core.timeline import FaultEnded, Killed, ScenarioEnded, select
 from bench.core.verdict import Verdict
 from bench.live.waiting import wait_until
 from bench.runs import store
@@ -147,8 +147,10 @@ def test_keep_leaves_failed_cluster_running_until_down(kept: Kept) -> None:
     assert rest.startswith(f"taken down by: python -m bench down --name kept-{kept.program.pid} (pid ")
     assert "1 of 2 VALID" in rest
     assert kept.program.returncode == 1
-    events = [type(record) for record in kept.run().evidence().timeline]
-    assert (events.count(FaultEnded), events.count(Killed), events[-1]) == (0, 0, ScenarioEnded)
+    timeline = kept.run().evidence().timeline
+    assert not any(ended.targets for ended in select(timeline, FaultEnded)), "the heal is not recorded"
+    assert not list(select(timeline, Killed))
+    assert isinstance(timeline[-1], ScenarioEnded)
     assert recheck(kept.run()).agrees
     assert not list((kept.folder / "state" / "clusters").glob("*.json"))
 
