@@ -30,6 +30,15 @@ SAMPLE = (
     "split_brain[leader_with_minority-nothing_out-refuse]",
     "faults_at_random[mixed]",
     "retries_take_effect_once[hold]",
+    "lagging_follower[blackholed]",
+    "simultaneous_restart[all_nodes]",
+    "full_disk[leader]",
+    "failed_fsync[leader]",
+    "damaged_file[flip]",
+    "memory_pressure[follower]",
+    "slow_disk[follower]",
+    "hung_disk[killed_afterwards]",
+    "snapshot_is_installed[wiped]",
 )
 SAMPLED_FAMILIES = {SCENARIOS[name].family for name in SAMPLE}
 ALWAYS = {*SAMPLE, *(name for name, scenario in SCENARIOS.items() if scenario.family not in SAMPLED_FAMILIES)}
