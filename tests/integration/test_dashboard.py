@@ -18,6 +18,8 @@ from bench.live.waiting import wait_until
 from tests.integration.browser import errors
 from tests.integration.test_commands import Terminal, terminal_in, with_cluster
 
+pytestmark = pytest.mark.long
+
 NONE: dict[str, str] = {}
 CUT = {"fault": "Cut", "sources": ["n1"], "targets": ["n3"]}
 

@@ -26,6 +26,8 @@ from bench.search.worlds import Live, Simulated
 from tests.integration.live import find_by_env
 from tests.integration.shell import BASE
 
+pytestmark = pytest.mark.long
+
 SEARCH = SearchSpace(2, "count_own_vote_twice", length_s=1, clients=2)
 
 Start = Callable[[str, Path], subprocess.Popen[str]]

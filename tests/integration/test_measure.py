@@ -12,6 +12,8 @@ from bench.cli import cli
 from bench.core.case import PROFILES
 from bench.measure.experiments import MEASUREMENTS
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.usefixtures("toxiproxy")
 @pytest.mark.parametrize("name", MEASUREMENTS)

@@ -28,24 +28,23 @@ SAMPLE = (
     "split_brain[leader_with_minority-both_ways-hold]",
     "split_brain[leader_with_minority-nothing_in-blackhole]",
     "split_brain[leader_with_minority-nothing_out-refuse]",
+    # The user's scenarios, and the main kinds of fault. The unit tests play the scenarios in the simulator.
+    "three_nodes",
+    "kill_leader",
     "faults_at_random[mixed]",
-    "retries_take_effect_once[hold]",
-    "lagging_follower[blackholed]",
-    "simultaneous_restart[all_nodes]",
-    "full_disk[leader]",
-    "failed_fsync[leader]",
-    "damaged_file[flip]",
-    "memory_pressure[follower]",
-    "slow_disk[follower]",
-    "hung_disk[killed_afterwards]",
+    "join_and_leave",
     "snapshot_is_installed[wiped]",
+    "paused_leader_reads",
+    "power_loss",
+    "full_disk[leader]",
+    "failed_fsync[follower]",
+    "slow_disk[follower]",
+    "clock_jumps",
 )
-SAMPLED_FAMILIES = {SCENARIOS[name].family for name in SAMPLE}
-ALWAYS = {*SAMPLE, *(name for name, scenario in SCENARIOS.items() if scenario.family not in SAMPLED_FAMILIES)}
 
 
 @pytest.mark.usefixtures("toxiproxy")
-@pytest.mark.parametrize("name", long_except(ALWAYS, SCENARIOS))
+@pytest.mark.parametrize("name", long_except(SAMPLE, SCENARIOS))
 def test_a_scenario_passes_live_and_when_checked_again(name: str, tmp_path: Path) -> None:
     run = run_scenario(SCENARIOS[name], runs=tmp_path, world="live")
     if run.verdict is Verdict.SKIPPED and run.findings[0].check in SCENARIOS[name].needs:
