@@ -232,7 +232,9 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def left_behind() -> list[psutil.Process]:
     """Return the keepers and their processes. A keeper is a child of the forkserver, and outlives its descendants."""
-    return [process for child in psutil.Process().children() for process in child.children(recursive=True)]
+    # The browser of another test lives until the session ends.
+    children = [child for child in psutil.Process().children() if "chrom" not in child.name()]
+    return [process for child in children for process in child.children(recursive=True)]
 
 
 @pytest.mark.parametrize(
