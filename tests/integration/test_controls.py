@@ -54,6 +54,15 @@ def failed_fsync_then_power_loss(cluster: Cluster) -> None:
     cluster.begin(PowerLoss(("n1",)))
 
 
+def write_to_full_disk(cluster: Cluster) -> None:
+    write(cluster, "a")
+    with cluster.inject(FullDisk("n1")):
+        # The fault restarts n1, so the first request may fail before it reaches the disk.
+        cluster.wait_until(lambda: cluster.client("n1").get("a").value == "value", "n1 serves again")
+        write(cluster, "b")
+        cluster.begin(PowerLoss(("n1",)))
+
+
 def write_during(fault: AnyFault, cluster: Cluster) -> None:
     write(cluster, "a")
     with cluster.inject(fault):
@@ -95,7 +104,7 @@ CONTROLS = {
     "undone rename": Control(power_loss, "no_folder_sync", "of log [posix model]", "Renamed", 'disk = "posix"'),
     "failed fsync": Control(failed_fsync_then_power_loss, "fsync_retried", "get of b"),
     "kill during fsync": Control(kill_during_fsync, "torn_tail", "n1 exited unexpectedly", "InHalves"),
-    "full disk": Control(partial(write_during, FullDisk("n1")), "ignores_full_disk", "get of b"),
+    "full disk": Control(write_to_full_disk, "ignores_full_disk", "get of b"),
     "slow disk": Control(partial(write_during, SlowDisk("n1", 3000)), "impatient_sync", "get of b"),
     "out of memory": Control(partial(write_during, NoMemory("n1")), "ignores_no_memory", "get of b"),
     "flipped bit": Control(partial(damage, Damage.FLIP), "no_checksum", "key-", nodes=3),
