@@ -1,4 +1,4 @@
-"""The writes that a correct cluster may lose after damage to one node's file.
+"""Find the writes that a correct cluster may lose after damage to one node's file.
 
 A node cannot tell damage at the end of its log from a write that a crash interrupted, so it may silently drop entries
 that it had acknowledged. If it then votes, it can elect a leader that lacks them. That leader must have been behind
@@ -39,7 +39,7 @@ def objects_at_risk(evidence: Evidence, damage: FileDamaged) -> set[str]:
         return set()
     written = {None, *(text for write in writes for text in _texts(write.request.arguments))}
     last_read: dict[str, dict[str, str | None]] = defaultdict(dict)
-    """By object and undamaged node."""
+    """The last value read, indexed by object and then by undamaged node."""
     for read in (
         op for op in evidence.history if op.ok and op.request.access in (Access.FRESH_READ, Access.STALE_READ)
     ):

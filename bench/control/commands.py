@@ -248,7 +248,7 @@ class Commands:
 
 
 def _reported_members(statuses: Iterable[NodeStatus | None]) -> dict[str, str]:
-    """Map each reported member to ``voter`` or ``learner``, or to ``yes`` if the system does not tell them apart."""
+    """Return the kind of each reported member: ``voter``, ``learner``, or ``yes`` if its kind is unknown."""
     reported = [status for status in statuses if status and "addresses" not in status.inferred]
     members = members_of(reported)
     return dict.fromkeys(members, "yes") if any("learners" in status.inferred for status in reported) else members

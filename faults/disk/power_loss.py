@@ -114,7 +114,7 @@ class SyncTracker:
                     self._copy(file)
 
     def record_failed_sync(self, path: Path) -> bool:
-        """Drop the file's unsynced data, as Linux does. Return False if only its next sync can tell what that is.
+        """Drop the file's unsynced data, as Linux does. Return False if that data is unknown until the next sync.
 
         The file keeps its size until the node exits, because the node may have mapped it.
         """
