@@ -224,7 +224,7 @@ def _first_write(cluster: LiveCluster) -> str | None:
 
 
 def _setup_problems(cluster: LiveCluster, writer: str) -> Iterator[str]:
-    """Check that the first write reaches another node, and that no connection between nodes bypasses the links."""
+    """Check that the first write reaches another node, and that no traffic between nodes bypasses the links."""
     others = [node for node in cluster.plan.members if node != writer]
     if others and cluster.why_unsupported("put") is None:
         reader = cluster.client(others[0])
@@ -237,8 +237,9 @@ def _setup_problems(cluster: LiveCluster, writer: str) -> Iterator[str]:
                 problem = f"the cluster does not replicate: {read.node} lacks the write that {writer} acknowledged"
                 yield f"{problem}; check how nodes get their peers ({{peers}} is one argument, {{peers...}} several)"
     cluster.backend.scan_bypasses()
-    bypasses = {str(bypass.link): bypass.detail for bypass in select(cluster.timeline, Bypassed)}
-    yield from (f"a connection bypasses the link {link}: {detail}" for link, detail in bypasses.items())
+    if bypasses := [bypass for bypass in select(cluster.timeline, Bypassed) if not bypass.is_gossip]:
+        bypassed = ", ".join(sorted({str(bypass.link) for bypass in bypasses}))
+        yield f"traffic bypasses the links {bypassed}, so faults miss it; {bypasses[0].link} uses {bypasses[0].detail}"
 
 
 def _print_instructions(cluster: LiveCluster, name: str, leader: str, seconds: float, out: Console) -> None:

@@ -114,7 +114,7 @@ class LiveBackend(Backend):
             self.processes = {node: LiveNode(plan, self) for node, plan in plans.items()}
             self._set_first_versions()
             self.message_counts = MessageCounts(lambda node: self.processes[node].messages_sent(), routes)
-            self._bypasses = Bypasses(routes)
+            self._bypasses = Bypasses(routes, self.system.gossip_ports)
             proxies = ToxiproxyServer(
                 self._toxiproxy_binary, ports.first_free(API_BASE), routes, self.recording.toxiproxy_log
             )
@@ -225,9 +225,9 @@ class LiveBackend(Backend):
 
     def scan_bypasses(self) -> frozenset[Link]:
         """Scan all nodes, and return every link whose traffic has bypassed Toxiproxy so far."""
-        for bypass in self._bypasses.scan(self._pids()):
-            self.record(Bypassed(self.now_s, bypass.link, str(bypass)))
-            log_warning(self.log, f"{bypass.link} was bypassed: {bypass}")
+        for bypass in self._bypasses.scan(self._pids(), {name: it.destinations for name, it in self.processes.items()}):
+            self.record(record := Bypassed(self.now_s, *bypass))
+            log_warning(self.log, f"the bench {record.phrase}")
         return self.known_bypassed
 
     @property

@@ -1,73 +1,91 @@
-"""Detection of connections between nodes that bypass their link, and so escape its faults."""
+"""Detection of traffic between nodes that bypasses their link, and so escapes its faults.
+
+The evidence is a destination of one node at which another node receives. An open socket alone proves nothing.
+"""
 
 from __future__ import annotations
 
 import threading
-from collections.abc import Collection, Iterable, Mapping
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
-from bench.live.ports import HOST
-from faults.links import CLIENT, Address, Link, Route
-from faults.network.sockets import tcp_ports
+from faults.links import CLIENT, Link, Route
+from faults.network.sockets import Endpoint, open_sockets
+
+FIRST_EPHEMERAL_PORT = 32768
 
 
 class Bypass(NamedTuple):
     link: Link
-    local: Address
-    remote: Address
-    undeclared: bool = False
-    """Whether the remote port is not one that the bench assigned."""
-
-    def __str__(self) -> str:
-        advice = f'; add NAME = "peers" to [ports], and use {{NAME.port}} in place of {self.remote.port}'
-        return f"{self.local} to {self.remote}{advice if self.undeclared else ''}"
-
-
-Endpoints = tuple[Address, Address]
-"""A connection's local and remote address."""
-
-
-def bypasses(node: str, connections: Iterable[Endpoints], routes: Collection[Route]) -> list[Bypass]:
-    """Return the connections that reach a peer at its real port or through another node's link.
-
-    Compares only ports, which are unique on this machine; a host can appear under several addresses.
-    """
-    peer_routes = [route for route in routes if route.link.source != CLIENT and route.link.target != node]
-    peer_by_port = {route.upstream.port: route.link.target for route in peer_routes}
-    peer_by_port |= {route.listen.port: route.link.target for route in peer_routes if route.link.source != node}
-    return [
-        Bypass(Link(node, peer_by_port[remote.port]), local, remote)
-        for local, remote in connections
-        if remote.port in peer_by_port
-    ]
+    detail: str
+    """The destination, and what to change."""
+    is_gossip: bool = False
 
 
 class Bypasses:
-    """The bypasses of `routes` found so far. Thread-safe."""
+    """The bypasses of `routes` found so far. `gossip` names the ports whose datagrams may bypass them. Thread-safe."""
 
-    def __init__(self, routes: Collection[Route]) -> None:
-        self._routes = routes
-        self._seen: set[Bypass] = set()
+    def __init__(self, routes: Collection[Route], gossip: Collection[str] = ()) -> None:
+        self._routes, self._gossip = routes, gossip
+        self._assigned = {route.upstream.port: route.port_name for route in routes}
+        self._seen: set[tuple[Link, str, bool]] = set()
         self._lock = threading.Lock()
 
     @property
     def links(self) -> frozenset[Link]:
-        with self._lock:
-            return frozenset(bypass.link for bypass in self._seen)
+        """The links that anything but gossip has bypassed."""
+        return frozenset(link for link, _, is_gossip in self._seen.copy() if not is_gossip)
 
-    def scan(self, pids: Mapping[str, Collection[int]]) -> list[Bypass]:
-        """Return the bypasses between these nodes that no earlier scan found."""
+    def scan(self, pids: Mapping[str, Collection[int]], destinations: Mapping[str, set[Endpoint]]) -> list[Bypass]:
+        """Return the bypasses that no earlier scan found, one per link and protocol.
+
+        Checks the nodes' open TCP connections and their `destinations` since the last scan, and empties those.
+        """
         owners = {pid: node for node in pids for pid in pids[node]}
-        sockets = [(owners[pid], local, remote) for pid, local, remote in tcp_ports(owners)]
-        assigned = {route.upstream.port for route in self._routes}
-        undeclared = {local: node for node, local, remote in sockets if not remote and local not in assigned}
-        current = []
-        for node, local, remote in sockets:
-            endpoints = Address(HOST, local), Address(HOST, remote)
-            current += bypasses(node, [endpoints], self._routes)
-            if undeclared.get(remote, node) != node:
-                current.append(Bypass(Link(node, undeclared[remote]), *endpoints, undeclared=True))
         with self._lock:
-            new = [bypass for bypass in current if bypass not in self._seen]
-            self._seen.update(new)
-        return new
+            sent = {(node, each.pop()) for node, each in destinations.items() for _ in range(len(each))}
+            receivers: dict[Endpoint, set[str]] = defaultdict(set)
+            for pid, local, remote in open_sockets(owners, {"TCP", *(it.protocol for _, it in sent)}):
+                if remote:
+                    sent.add((owners[pid], remote))
+                else:
+                    receivers[local].add(owners[pid])
+            new = []
+            for node, destination in sorted(sent, key=lambda it: (it[1].port, it)):  # Requests before their responses.
+                for bypass in self._bypasses(node, destination, receivers):
+                    if (key := (bypass.link, destination.protocol, bypass.is_gossip)) not in self._seen:
+                        self._seen.add(key)
+                        new.append(bypass)
+            return new
+
+    def _bypasses(self, node: str, to: Endpoint, receivers: Mapping[Endpoint, set[str]]) -> Iterator[Bypass]:
+        name = self._assigned.get(to.port)
+        if to.protocol == "TCP":
+            # A peer's real port, or another node's link. These ports are unique, so any host counts.
+            for route in self._routes:
+                source, peer = route.link
+                if (
+                    source != CLIENT
+                    and peer != node
+                    and to.port == (route.upstream if source == node else route.listen).port
+                ):
+                    yield Bypass(Link(node, peer), f"{to}; give the node only the addresses in {{peers}}")
+            if name is not None:
+                return
+        is_gossip = to.protocol == "UDP" and name in self._gossip
+        peers = receivers.get(to._replace(host=to.host or "127.0.0.1")) or receivers.get(to._replace(host=""), set())
+        for peer in sorted(peers - {node}):
+            if to.port >= FIRST_EPHEMERAL_PORT and any(
+                (Link(peer, node), to.protocol, it) in self._seen for it in (False, True)
+            ):
+                continue  # A response to a known bypass.
+            yield Bypass(Link(node, peer), str(to) if is_gossip else f"{to}; {_advice(to, name)}", is_gossip)
+
+
+def _advice(destination: Endpoint, name: str | None) -> str:
+    """Say what to write in the description. `name` is the name of the destination's port, if it has one."""
+    if destination.protocol != "UDP":
+        return 'add NAME = "peers" to [ports], and use TCP at {NAME} in place of that address'
+    declare = f'write {name or "NAME"} = "peers and gossip" in [ports]{"" if name else " and use {NAME}"}'
+    return f"links carry only TCP, so switch to that, or {declare} if the datagrams carry no replicated data"

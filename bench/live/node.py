@@ -21,6 +21,7 @@ from bench.live.ports import listening_program
 from bench.systems.protocol import NodePlan, RunningNode
 from faults.disk.power_loss import SyncTracker
 from faults.links import Address
+from faults.network.sockets import Endpoint
 from faults.nodes import HEALTHY, NodeState
 from faults.processes import wall_clock
 from faults.processes.managed import STOP_DEADLINE_S
@@ -66,6 +67,12 @@ class LiveNode:
     def pids(self) -> list[int]:
         """Return all processes of the node."""
         return incarnation.process.pids() if (incarnation := self.incarnation) else []
+
+    @property
+    def destinations(self) -> set[Endpoint]:
+        """The destinations that the latest process has used without a redirection to a link."""
+        interceptor = incarnation.process.interceptor if (incarnation := self.incarnation) else None
+        return interceptor.destinations if interceptor else set()
 
     @property
     def state(self) -> str:

@@ -1,4 +1,4 @@
-"""The TCP sockets of processes, and the kernel's counters of bytes sent (Linux, sock_diag(7)).
+"""The sockets of processes, and the kernel's counters of bytes sent (Linux, sock_diag(7)).
 
 The counters show that a fault affected traffic even if the program exposes no metrics.
 """
@@ -6,11 +6,15 @@ The counters show that a fault affected traffic even if the program exposes no m
 from __future__ import annotations
 
 import contextlib
+import os
 import socket
 import struct
+import sys
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from ipaddress import ip_address
 from pathlib import Path
+from typing import NamedTuple
 
 from faults.links import Address
 
@@ -24,10 +28,60 @@ TCP_INFO, ATTRIBUTES_OFFSET = 2, 72
 BYTES_SENT_OFFSET = 200
 """The offset of `tcpi_bytes_sent` (Linux 4.19 or newer)."""
 RECV_BYTES = 1 << 16
+HOST_SLICE: Mapping[int, slice] = {socket.AF_INET: slice(4, 8), socket.AF_INET6: slice(8, 24)}
+"""The position of the host in a sockaddr. The port is always at offset 2."""
 
 
-def tcp_ports(pids: Iterable[int]) -> Iterator[tuple[int, int, int]]:
-    """Yield (pid, local port, remote port) for each TCP socket of these processes. A listener's remote port is 0.
+class Endpoint(NamedTuple):
+    """The address of a socket."""
+
+    protocol: str
+    """As the kernel names it, such as TCP, UDP or UNIX."""
+    host: str
+    """Empty for any host. For a Unix socket, its real path, or "@" and its abstract name."""
+    port: int = 0
+
+    def __str__(self) -> str:
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        return f"the Unix socket {self.host}" if self.protocol == "UNIX" else f"{self.protocol} {host}:{self.port}"
+
+
+def protocol_of(pid: int, descriptor: int) -> str:
+    """Return the protocol of a process's socket, without its variant. Raises OSError."""
+    name = os.getxattr(f"/proc/{pid}/fd/{descriptor}", "system.sockprotoname").decode()
+    return name.rstrip("\0").removesuffix("v6").removesuffix("-STREAM").removeprefix("MP")
+
+
+def parse_sockaddr(protocol: str, sockaddr: bytes, pid: int) -> Endpoint | None:
+    """Return the endpoint in a sockaddr of the process `pid`, or None if it has none that reaches another process."""
+    family, path = int.from_bytes(sockaddr[:2], sys.byteorder), sockaddr[2:]
+    if family == socket.AF_UNIX and path:
+        name = path.replace(b"\0", b"@") if path[0] == 0 else path.partition(b"\0")[0]
+        return _unix_endpoint(os.fsdecode(name), pid)
+    if family in HOST_SLICE and len(sockaddr) >= HOST_SLICE[family].stop:
+        return _ip_endpoint(protocol, sockaddr[HOST_SLICE[family]], int.from_bytes(sockaddr[2:4]))
+    return None
+
+
+def _unix_endpoint(name: str, pid: int) -> Endpoint:
+    return Endpoint("UNIX", name if name.startswith("@") else os.path.realpath(Path(f"/proc/{pid}/cwd", name)))
+
+
+def _ip_endpoint(protocol: str, packed: bytes, port: int) -> Endpoint:
+    host = ip_address(packed)
+    host = getattr(host, "ipv4_mapped", None) or host
+    return Endpoint(protocol, "" if host.is_unspecified else str(host), port)
+
+
+def _table_endpoint(protocol: str, field: str) -> Endpoint:
+    """Parse an address in /proc/net, whose host consists of 32-bit numbers."""
+    host, port = field.split(":")
+    words = struct.unpack(f"!{len(host) // 8}I", bytes.fromhex(host))
+    return _ip_endpoint(protocol, struct.pack(f"={len(words)}I", *words), int(port, 16))
+
+
+def open_sockets(pids: Iterable[int], protocols: Collection[str]) -> Iterator[tuple[int, Endpoint, Endpoint | None]]:
+    """Yield (pid, local, remote) for each bound socket of these processes. Only a TCP connection has a remote end.
 
     psutil parses the machine's whole table once per process, which delays each kill of a multi-process node.
     """
@@ -37,10 +91,15 @@ def tcp_ports(pids: Iterable[int]) -> Iterator[tuple[int, int, int]]:
             for file in Path(f"/proc/{pid}/fd").iterdir():
                 with contextlib.suppress(OSError):
                     owners[str(file.readlink())] = pid
-    for table in Path("/proc/net").glob("tcp*") if owners else ():
-        for row in map(str.split, table.read_text().splitlines()):
-            if owner := owners.get(f"socket:[{row[9]}]"):
-                yield owner, int(row[1][-4:], 16), int(row[2][-4:], 16)
+    for protocol in {"TCP", "UDP", "UNIX"}.intersection(protocols) if owners else ():
+        for table in filter(Path.exists, (Path(f"/proc/net/{protocol.lower()}{version}") for version in ("", "6"))):
+            for line in os.fsdecode(table.read_bytes()).split("\n"):
+                if protocol == "UNIX":
+                    if (row := line.split(maxsplit=7))[7:] and (owner := owners.get(f"socket:[{row[6]}]")):
+                        yield owner, _unix_endpoint(row[7], owner), None
+                elif (row := line.split()) and (owner := owners.get(f"socket:[{row[9]}]")):
+                    local, remote = (_table_endpoint(protocol, field) for field in row[1:3])
+                    yield owner, local, remote if protocol == "TCP" and remote.port else None
 
 
 class SentBytesCounter:

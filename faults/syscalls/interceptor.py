@@ -5,6 +5,7 @@ Selected system calls block (`faults.syscalls.seccomp`) until a bench thread, on
 * `connect` to a peer is redirected to the link's proxy. The interceptor overwrites the address in the caller's memory
   and lets the kernel continue, so non-blocking sockets and restarted calls behave normally. (Connecting on the
   program's behalf would make a restarted call fail with EISCONN.)
+* The destinations of all other connections and of datagrams are noted, because these may bypass the links.
 * `fsync`, `fdatasync` and `msync` with MS_SYNC can be delayed or failed.
 * These and all other calls that make data durable are reported to `faults.disk.power_loss`.
 * On request, calls that need disk space fail with ENOSPC (`full_disk`).
@@ -14,7 +15,7 @@ This needs no root, container, LD_PRELOAD or ptrace, and covers the program's th
 Limits
 ------
 * io_uring would bypass the interceptor, so it is refused. Programs that require it, such as TigerBeetle, cannot run.
-* UDP and TCP Fast Open bypass the links. Datagrams from a UDP socket connected to a peer's port are lost.
+* UDP, Unix sockets and TCP Fast Open bypass the links. The destination of `sendmsg` with MSG_NOSIGNAL is not noted.
 * O_SYNC and O_DSYNC writes, `sync` and `syncfs` are never delayed or failed. `faults.disk.power_loss` does track them.
 * 32-bit programs are not intercepted.
 * setuid programs such as `sudo` and `ping` gain no privileges.
@@ -29,6 +30,7 @@ import errno
 import os
 import select
 import socket
+import struct
 import sys
 import threading
 from collections import Counter
@@ -37,6 +39,7 @@ from ipaddress import ip_address
 
 from faults.disk.power_loss import SyncTracker
 from faults.links import Address
+from faults.network.sockets import HOST_SLICE, Endpoint, parse_sockaddr, protocol_of
 from faults.syscalls import seccomp
 from faults.syscalls.full_disk import DiskSpace
 from faults.syscalls.seccomp import Call
@@ -45,10 +48,11 @@ from faults.unpatched import time
 
 LOCALHOST = "127.0.0.1"
 FSYNC_CALLS = ("fsync", "fdatasync", "msync")
-MAX_SOCKADDR_BYTES = 28
-"""sizeof(struct sockaddr_in6)."""
-HOST_SLICE: Mapping[int, slice] = {socket.AF_INET: slice(4, 8), socket.AF_INET6: slice(8, 24)}
-"""The position of the host in a sockaddr. The port is always at offset 2."""
+ADDRESSED_CALLS = ("connect", "sendto", "sendmsg", "sendmmsg")
+MAX_SOCKADDR_BYTES = 110
+"""sizeof(struct sockaddr_un)."""
+MESSAGE_HEADER, MAX_MESSAGES = struct.Struct("=QI52x"), 1024
+"""A `struct mmsghdr`, which starts with the pointer to its address and that address's length."""
 
 
 class InterceptorInstaller:
@@ -65,7 +69,9 @@ class InterceptorInstaller:
             except OSError as error:
                 self._bench.sendall(str(error.strerror).encode())
                 sys.exit(1)
-            socket.send_fds(self._bench, [b"entered"], [listener])
+            # Without the flag, this call would wait for the listener that it sends.
+            rights = socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack("i", listener)
+            self._bench.sendmsg([b"entered"], [rights], socket.MSG_NOSIGNAL)
             os.close(listener)
 
 
@@ -92,6 +98,8 @@ class SyscallInterceptor:
         self.install_error: str | None = None
         self.redirects: Counter[int] = Counter()
         """The number of redirected connections per proxy port."""
+        self.destinations: set[Endpoint] = set()
+        """The destinations of the calls that were not redirected. Another thread may remove them."""
         self._dial = dict(dial)
         self._synced = synced
         self._recorder: SyncRecorder | None = None
@@ -161,8 +169,8 @@ class SyscallInterceptor:
             seccomp.respond(listener, call, errno.ENOSPC)
         elif not seccomp.is_always_intercepted(call):
             seccomp.respond(listener, call)
-        elif call.name == "connect":
-            seccomp.respond(listener, call, self._redirect(listener, call))
+        elif call.name in ADDRESSED_CALLS:
+            seccomp.respond(listener, call, self._handle_addresses(listener, call))
         elif call.name in FSYNC_CALLS:
             self._handle_fsync(listener, call)
         else:
@@ -174,33 +182,39 @@ class SyscallInterceptor:
             self._recorder.record(call)
         seccomp.respond(listener, call)
 
-    def _redirect(self, listener: int, call: Call) -> int:
-        """If the `connect` targets a peer, redirect it to the link's proxy. Return the errno to fail it with, or 0."""
-        _, pointer, length, *_ = call.arguments
+    def _handle_addresses(self, listener: int, call: Call) -> int:
+        """Redirect or note the destinations of a call. Return the errno to fail it with, or 0."""
         try:
             memory = os.open(f"/proc/{call.thread}/mem", os.O_RDWR)
         except PermissionError:
-            # The destination is unreadable. Fail the call, since it might bypass a cut link.
-            return errno.EACCES
+            # The destination is unreadable. Fail a connection, since it might bypass a cut link.
+            return errno.EACCES if call.name == "connect" else 0
         except (FileNotFoundError, ProcessLookupError):
             # The caller has exited or is exiting.
             return 0
         try:
             # The caller may have exited before the open, and its thread ID been reused.
             if seccomp.is_pending(listener, call):
-                sockaddr = os.pread(memory, min(length, MAX_SOCKADDR_BYTES), pointer)
-                redirected = redirect_sockaddr(sockaddr, self._dial)
-                if redirected != sockaddr:
-                    os.pwrite(memory, redirected, pointer)
-                    port = int.from_bytes(redirected[2:4])
-                    self.redirects[port] += 1
-                    self.before_connect(port)
-        except OSError:
-            # Bad pointer: let the kernel report EFAULT.
+                for pointer, length in _address_buffers(call, memory):
+                    self._route(call, memory, pointer, os.pread(memory, min(length, MAX_SOCKADDR_BYTES), pointer))
+        except (OSError, OverflowError):
+            # Bad pointer or descriptor: let the kernel report it.
             return 0
         finally:
             os.close(memory)
         return 0
+
+    def _route(self, call: Call, memory: int, pointer: int, sockaddr: bytes) -> None:
+        """Redirect a TCP connection to a peer to the link's proxy. Note any other destination."""
+        protocol = protocol_of(call.thread, call.arguments[0])
+        is_tcp_connect = (call.name, protocol) == ("connect", "TCP")
+        if is_tcp_connect and (redirected := redirect_sockaddr(sockaddr, self._dial)) != sockaddr:
+            os.pwrite(memory, redirected, pointer)
+            port = int.from_bytes(redirected[2:4])
+            self.redirects[port] += 1
+            self.before_connect(port)
+        elif destination := parse_sockaddr(protocol, sockaddr, call.thread):
+            self.destinations.add(destination)
 
     # Fsync
 
@@ -243,6 +257,15 @@ class SyscallInterceptor:
             if until_s <= now_s:
                 del self._delayed[thread]
                 self._allow(listener, call)
+
+
+def _address_buffers(call: Call, memory: int) -> list[tuple[int, int]]:
+    """Return the pointer and length of each address in one of the `ADDRESSED_CALLS`."""
+    _, pointer, count, _, destination, length = call.arguments
+    if call.name in ("connect", "sendto"):
+        return [(pointer, count) if call.name == "connect" else (destination, length)]
+    size = MESSAGE_HEADER.size * (min(count, MAX_MESSAGES) if call.name == "sendmmsg" else 1)
+    return [it for it in MESSAGE_HEADER.iter_unpack(os.pread(memory, size, pointer).ljust(size, b"\0")) if all(it)]
 
 
 def redirect_sockaddr(sockaddr: bytes, dial: Mapping[Address, Address]) -> bytes:

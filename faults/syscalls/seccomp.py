@@ -11,12 +11,16 @@ import errno
 import fcntl
 import os
 import platform
+import socket
 import struct
 from collections.abc import Mapping
 from typing import NamedTuple
 
 CALLS: Mapping[str, tuple[int, int | None]] = {
     "connect": (42, 203),
+    "sendto": (44, 206),
+    "sendmsg": (46, 211),
+    "sendmmsg": (307, 269),
     "fsync": (74, 82),
     "fdatasync": (75, 83),
     "msync": (26, 227),
@@ -74,6 +78,7 @@ FLAG_CONDITIONS: Mapping[str, tuple[int, int]] = {
     "sync_file_range": (3, SYNC_FILE_RANGE_WAITS),
     "pwritev2": (5, RWF_DSYNC | RWF_SYNC),
     "msync": (2, MS_SYNC),
+    "sendto": (5, 0xFFFFFFFF),  # The length of the address, which is 0 on a connection.
 }
 """Calls that are intercepted only if a flag is set, as (argument index, flag mask)."""
 COMMAND_CONDITIONS: Mapping[str, tuple[int, ...]] = {"fcntl": (fcntl.F_SETFL,), "ioctl": (FICLONE, FICLONERANGE)}
@@ -123,6 +128,10 @@ def build_filter(*, allocations: bool = False) -> bytes:
             argument, flags = FLAG_CONDITIONS[name]
             flag_test = [(LOAD, 0, 0, ARGUMENTS_OFFSET + 8 * argument), (JUMP_IF_ANY, 0, 1, flags)]
             decision = [*flag_test, *decision, (RETURN, 0, 0, ALLOW)]
+        if name == "sendmsg":
+            # A filter cannot read the address. This flag marks the writes to streams, which must stay fast.
+            stream_test = [(LOAD, 0, 0, ARGUMENTS_OFFSET + 16), (JUMP_IF_ANY, 1, 0, socket.MSG_NOSIGNAL)]
+            decision = [*stream_test, *decision, (RETURN, 0, 0, ALLOW)]
         if name in COMMAND_CONDITIONS:
             tests = [
                 step for command in COMMAND_CONDITIONS[name] for step in [(JUMP_IF_EQUAL, 0, 1, command), *decision]

@@ -121,7 +121,7 @@ def test_bypass_of_a_cut_is_reported_and_makes_the_verdict_unknown(bypassing: Li
         assert commands.heal("cy", "bo")["bypassed"] == ["cy->bo"]
     bo = bypassing.backend.node_plan("bo").peer
     bypasses = [record for record in select(bypassing.timeline, Bypassed) if record.link == Link("cy", "bo")]
-    assert [record.detail.partition(" to ")[2] for record in bypasses] == [str(bo)]
+    assert [record.detail.partition(";")[0] for record in bypasses] == [f"TCP {bo}"]
     finding = check_coverage(bypassing)
     assert finding.verdict is Verdict.UNKNOWN
     assert bypasses[0].detail in finding.reason

@@ -185,7 +185,7 @@ def test_memory_limit_applies_to_all_processes(node: ManagedProcess, workdir: Pa
 
 def test_connections_of_all_processes_are_scanned_for_bypasses(node: ManagedProcess, peer: socket.socket) -> None:
     route = Route(Link("a", "b"), Address("127.0.0.1", 1), Address(*peer.getsockname()))
-    assert Bypasses([route]).scan({"a": node.pids()})
+    assert Bypasses([route]).scan({"a": node.pids()}, {})
 
 
 @pytest.mark.usefixtures("interceptor")

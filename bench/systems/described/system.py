@@ -82,6 +82,7 @@ class DescribedSystem(System):
     def __init__(self, description: Description, source: Path, variants: Sequence[str] = ()) -> None:
         self.client_port = description.first_port_for("clients")
         self.peer_ports = list(dict.fromkeys((description.first_port_for("peers"), *description.ports)))
+        self.gossip_ports = [name for name, use in description.ports.items() if "gossip" in use]
         self.patience, self.disk, self.log_patterns = description.patience, description.disk, description.log
         self.nodes, self.speaks_http = description.nodes, description.put is not None
         self.joins_before_start = description.join_arguments is not None

@@ -20,10 +20,11 @@ from bench.core.faults import Cut
 from bench.core.faults.base import Hits
 from bench.core.timeline import Bypassed, Record
 from bench.core.verdict import Check, Verdict
-from bench.live.bypasses import Bypass, Bypasses, bypasses
+from bench.live.bypasses import Bypasses
 from bench.runs.runner import run_scenario
 from bench.scenarios import SCENARIOS
 from faults.links import CLIENT, Address, Link, Route, client_links, peer_links
+from faults.network.sockets import Endpoint
 from tests.unit.bench.records import active
 
 NODES = ("ada", "bo", "cy")
@@ -36,7 +37,6 @@ ROUTES = tuple(
     )
     for link, port in LISTEN.items()
 )
-LOCAL = Address("127.0.0.1", 40404)
 
 
 @pytest.mark.parametrize(
@@ -60,32 +60,43 @@ LOCAL = Address("127.0.0.1", 40404)
     ],
 )
 def test_any_other_route_to_a_peer_is_a_bypass(host: str, port: int, target: str | None) -> None:
-    remote = Address(host, port)
-    expected = [] if target is None else [Bypass(Link("ada", target), LOCAL, remote)]
-    assert bypasses("ada", [(LOCAL, remote)], ROUTES) == expected
+    found = Bypasses(ROUTES).scan({}, {"ada": {Endpoint("TCP", host, port)}})
+    assert [bypass.link for bypass in found] == ([] if target is None else [Link("ada", target)])
 
 
 def test_bypass_is_reported_once_and_remembered_after_it_closes() -> None:
+    pids = {"ada": [os.getpid()]}
     with socket.create_server(("127.0.0.1", 0)) as bo:
         remote = Address(*bo.getsockname())
         tracker = Bypasses([Route(Link("ada", "bo"), Address("127.0.0.1", 1), remote)])
-        assert tracker.scan({"ada": [os.getpid()]}) == []
-        with closing(socket.create_connection(remote)) as connection:
-            local = Address(*connection.getsockname())
-            assert tracker.scan({"ada": [os.getpid()]}) == [Bypass(Link("ada", "bo"), local, remote)]
-            assert tracker.scan({"ada": [os.getpid()]}) == []
+        assert tracker.scan(pids, {}) == []
+        with closing(socket.create_connection(remote)):
+            assert [bypass.link for bypass in tracker.scan(pids, {})] == [Link("ada", "bo")]
+            assert tracker.scan(pids, {}) == []
     assert tracker.links == {Link("ada", "bo")}
 
 
+@pytest.mark.parametrize(("gossip", "bypassed"), [((), {Link("ada", "bo")}), (["serf"], set())])
+def test_only_datagrams_from_another_node_bypass_a_link(gossip: list[str], bypassed: set[Link]) -> None:
+    pids = {"bo": [os.getpid()]}
+    with socket.socket(type=socket.SOCK_DGRAM) as bo:
+        bo.bind(("127.0.0.1", 0))
+        address = Address(*bo.getsockname())
+        tracker = Bypasses([Route(Link("ada", "bo"), Address("127.0.0.1", 1), address, "serf")], gossip)
+        assert tracker.scan(pids, {"bo": {Endpoint("UDP", *address)}}) == []
+        (bypass,) = tracker.scan(pids, {"ada": {Endpoint("UDP", *address)}})
+    assert (bypass.is_gossip, set(tracker.links)) == (bool(gossip), bypassed)
+
+
 def test_exited_process_has_no_connections() -> None:
-    assert Bypasses(ROUTES).scan({"ada": [2**22 + 1]}) == []
+    assert Bypasses(ROUTES).scan({"ada": [2**22 + 1]}, {}) == []
 
 
 # Reporting
 
 
 CUT, HEAL = active(Cut(links=(Link("ada", "bo"),)), 1, 4, Hits(9, "message"))
-BYPASSED = Bypassed(2, Link("cy", "bo"), "127.0.0.1:40404 to 127.0.0.1:7302")
+BYPASSED = Bypassed(2, Link("cy", "bo"), "TCP 127.0.0.1:7302")
 
 
 @pytest.mark.parametrize("check", [faults_hit, some_fault_hit])
@@ -95,15 +106,15 @@ BYPASSED = Bypassed(2, Link("cy", "bo"), "127.0.0.1:40404 to 127.0.0.1:7302")
 def test_bypass_makes_fault_coverage_unknown_and_is_named(timeline: tuple[Record, ...], check: Check) -> None:
     finding = check(Evidence((), {}, timeline))
     assert finding.verdict is Verdict.UNKNOWN
-    assert "cy->bo was bypassed (127.0.0.1:40404 to 127.0.0.1:7302)" in finding.reason
+    assert "cy->bo was bypassed through TCP 127.0.0.1:7302" in finding.reason
     assert check(Evidence((), {}, (CUT, HEAL))).verdict is Verdict.VALID
     assert check(Evidence((), {}, (BYPASSED,))).verdict is Verdict.VALID, "nothing was to be cut"
 
 
 def test_finding_prefers_the_bypass_of_a_faulty_link() -> None:
-    other = Bypassed(3, Link("ada", "bo"), "127.0.0.1:40406 to 127.0.0.1:7302")
+    other = Bypassed(3, Link("ada", "bo"), "UDP 127.0.0.1:7302")
     finding = faults_hit(Evidence((), {}, (CUT, BYPASSED, other, HEAL)))
-    assert "ada->bo was bypassed (127.0.0.1:40406 to 127.0.0.1:7302)" in finding.reason
+    assert "ada->bo was bypassed through UDP 127.0.0.1:7302" in finding.reason
 
 
 @pytest.mark.parametrize(
