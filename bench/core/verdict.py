@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
@@ -112,9 +113,16 @@ class Finding:
         return Fingerprint(self.check, self.rule)
 
 
+def by_precedence(findings: Iterable[Finding]) -> list[Finding]:
+    """Sort the findings by time. Missed deadlines go last, in their order: a safety violation often causes them."""
+    return sorted(
+        findings, key=lambda it: (1, 0) if it.since_s is not None else (0, math.inf if it.at_s is None else it.at_s)
+    )
+
+
 def first_violation(findings: Iterable[Finding], fingerprint: Fingerprint | None = None) -> Finding | None:
-    """Return the first INVALID finding, considering only those with `fingerprint` if it is given."""
-    violations = (finding for finding in findings if finding.verdict is Verdict.INVALID)
+    """Return the earliest safety violation, or else a missed deadline. `fingerprint` selects one kind of violation."""
+    violations = (finding for finding in by_precedence(findings) if finding.verdict is Verdict.INVALID)
     return next((finding for finding in violations if fingerprint in (None, finding.fingerprint)), None)
 
 

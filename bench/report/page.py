@@ -8,7 +8,6 @@ from __future__ import annotations
 import base64
 import hashlib
 import inspect
-import math
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
@@ -20,7 +19,7 @@ from markupsafe import Markup
 from bench.checkers import traces
 from bench.checkers.trace_rules import BY_NAME
 from bench.core import periods
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import Finding, Verdict, by_precedence
 from bench.corpus import BUGS
 from bench.report import terminal
 from bench.report.drawing import svg
@@ -66,8 +65,7 @@ class EmbeddedCase(NamedTuple):
 def page(view: RunView) -> str:
     manifest = view.run.manifest
     decisive = manifest.verdict if manifest.verdict in (Verdict.INVALID, Verdict.UNKNOWN) else None
-    by_time = sorted(view.findings, key=lambda finding: finding.at_s if finding.at_s is not None else math.inf)
-    findings = [_finding_view(finding, view) for finding in by_time]
+    findings = [_finding_view(finding, view) for finding in by_precedence(view.findings)]
     attached = _embed_case(view)
     return _template().render(
         manifest=manifest,

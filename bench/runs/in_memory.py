@@ -8,7 +8,7 @@ from bench.checkers import traces_follow_raft
 from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case
 from bench.core.errors import ViolationError
-from bench.core.verdict import Finding, Verdict, Visibility
+from bench.core.verdict import Finding, Visibility, first_violation
 from bench.runs import checking
 from bench.simulated.backend import SimulatedCluster
 from faults.processes.signals import preserving_interrupt
@@ -25,7 +25,8 @@ def play(cluster: SimulatedCluster, case: Case, visibility: Visibility) -> Findi
     except ViolationError as error:
         # As in `bench.runs.runner`, prefer the original violation to one raised during cleanup.
         cluster.backend.violation = cluster.backend.violation or error
-        return checking.finding_of(cluster.backend.violation, cluster.now_s)
+        raised = checking.finding_of(cluster.backend.violation, cluster.now_s)
+        return first_violation(filter(None, (raised, _check_evidence(cluster, case, visibility))))
     return _check_evidence(cluster, case, visibility)
 
 
@@ -37,4 +38,4 @@ def _check_evidence(cluster: SimulatedCluster, case: Case, visibility: Visibilit
     if visibility is Visibility.WHITE_BOX:
         checks.remove(traces_follow_raft)  # Its rules were checked during the run.
     findings = (replace(check(evidence), detected_by=checking.CHECK_VISIBILITY[check]) for check in checks)
-    return next((finding for finding in findings if finding.verdict is Verdict.INVALID), None)
+    return first_violation(findings)

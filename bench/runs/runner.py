@@ -66,7 +66,9 @@ class Run:
 
     @property
     def decisive(self) -> Finding:
-        """The finding that best explains the verdict. A bench failure takes priority, as the likely root cause."""
+        """The finding that best explains the verdict: the first violation, or a bench failure as the likely cause."""
+        if violation := first_violation(self.findings):
+            return violation
         candidates = [finding for finding in self.findings if finding.verdict is self.verdict]
         return next((finding for finding in candidates if finding.check == no_bench_failure.__name__), candidates[0])
 

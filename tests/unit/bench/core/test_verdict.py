@@ -1,0 +1,41 @@
+"""The choice of the violation that heads a run."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from bench import corpus
+from bench.core.case import Case
+from bench.core.verdict import Finding, Verdict, Visibility, first_violation
+from bench.report.run_view import view_of
+from bench.runs.runner import run_case
+from bench.search.trial import run_trial
+
+TIMEOUT = Finding("timeout", Verdict.INVALID, "", 20.0, since_s=0.0)
+EARLY, LATE = Finding("early", Verdict.INVALID, "", 1.0), Finding("late", Verdict.INVALID, "", 30.0)
+UNTIMED, EXCUSED = Finding("untimed", Verdict.INVALID, ""), Finding("excused", Verdict.UNKNOWN, "", 0.5)
+
+
+@pytest.mark.parametrize(
+    ("findings", "first"),
+    [
+        ([TIMEOUT, UNTIMED, LATE, EXCUSED, EARLY], EARLY),
+        ([TIMEOUT, LATE], LATE),
+        ([TIMEOUT, UNTIMED], UNTIMED),
+        ([EXCUSED, TIMEOUT], TIMEOUT),
+    ],
+)
+def test_the_earliest_safety_violation_comes_first(findings: list[Finding], first: Finding) -> None:
+    assert first_violation(findings) == first
+
+
+def test_headline_explanation_and_shrinking_take_the_divergence_and_not_its_timeout(tmp_path: Path) -> None:
+    case = Case.from_json((Path(corpus.__file__).parent / "cases" / "no_prev_check.json").read_bytes())
+    run = run_case(case, runs=tmp_path, world="simulated", visibility=Visibility.TRACES)
+    assert "nodes_converge" in {finding.check for finding in run.findings if finding.verdict is Verdict.INVALID}
+    explanation = view_of(run.stored).explanation
+    assert explanation is not None
+    assert run.decisive.check == explanation.finding.check == "traces_follow_raft"
+    assert run_trial(case, Visibility.TRACES).fingerprint == run.fingerprint
