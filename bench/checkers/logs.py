@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import re
+from collections import defaultdict
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import NamedTuple
 
 import msgspec
@@ -44,7 +46,7 @@ COLOUR = re.compile(r"(\x1b|\\u001[bB]|\\x1b)\[[\d;]*[mK]")
 ESCAPES = {r"\"": '"', r"\n": "\n", r"\t": "\t"}
 VOLATILE = re.compile(r"0x[\da-f]+|\d+(?:[-:.,/T]\d+)+|\d{3,}")
 """The parts of a line that differ each time it is logged: addresses, times and process IDs."""
-MAX_SHOWN_CHARS = 300
+MAX_SHOWN_CHARS, MAX_SHOWN_LINES = 300, 10
 EXPECTED_WITHOUT = (Assumption.WORKING_RESOURCES, Assumption.STABLE_STORAGE, Assumption.MEMBERSHIP)
 """While one of these does not hold, a correct node may panic or report corruption."""
 
@@ -116,8 +118,9 @@ def _search(patterns: Iterable[str], *texts: str) -> re.Match[str] | None:
 
 
 def errors_in_logs(evidence: Evidence) -> list[Finding]:
-    """Report each node's first unexpected error of each verdict."""
+    """Check every logged error. A finding has a node's first unexpected one of a verdict, and lists the later ones."""
     findings: dict[tuple[str, Verdict], Finding] = {}
+    lines = defaultdict[tuple[str, Verdict], dict[str, str]](dict)
     for error in evidence.records(LoggedError):
         reason = f"{error.node} logged: {error.line}"
         if error.ignore:
@@ -127,4 +130,6 @@ def errors_in_logs(evidence: Evidence) -> list[Finding]:
         finding = Finding(CHECK, verdict, reason, error.at_s, nodes=(error.node,))
         if error.is_memory_bug or not find_lapse(finding, evidence, EXPECTED_WITHOUT):
             findings.setdefault((error.node, verdict), excused(finding, evidence, [Assumption.WORKING_BENCH]))
-    return list(findings.values())
+            message = VOLATILE.sub("#", error.line)
+            lines[error.node, verdict].setdefault(message, f"then at {error.at_s:.4f}: {error.line}")
+    return [replace(first, details=tuple(lines[key].values())[1:MAX_SHOWN_LINES]) for key, first in findings.items()]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import math
 import re
 from pathlib import Path
 
@@ -16,7 +15,8 @@ from faults.unpatched import time
 
 LAST_LINES = 5
 REPEAT_S = 0.1
-"""Errors of one kind that are this close together get the same verdict, so a flood of them is thinned out."""
+MAX_MESSAGES = 10
+"""The limit of distinct errors of one node and kind within `REPEAT_S`. Further ones would get the same verdict."""
 
 
 class ErrorScanner:
@@ -29,17 +29,21 @@ class ErrorScanner:
     def __init__(self, patterns: LogPatterns, backend: Backend, *, suggests: bool) -> None:
         self._patterns, self._backend, self._suggests = patterns, backend, suggests
         self._routine: set[tuple[str, str]] = set()
-        self._recorded_s: dict[tuple[str, bool, bool], float] = {}
+        self._recent: dict[tuple[str, bool, bool], dict[str, float]] = {}
+        """For each node and kind of error, the times of the messages that were just recorded."""
 
     def scan(self, node: str, line: str) -> None:
-        """Record the line if it reports an error, unless the node has logged one of its kind within `REPEAT_S`."""
+        """Record the line if it reports an error, unless it is a repetition or part of a flood."""
         found = self._patterns.search(line)
         if found is None or (found.verdict is Verdict.UNKNOWN and self._is_routine(node, found.message)):
             return
         now_s, is_violation = self._backend.now_s, found.verdict is Verdict.INVALID
         is_memory_bug = re.search(MEMORY_BUGS, found.excerpt) is not None
-        if now_s - self._recorded_s.get((node, is_violation, is_memory_bug), -math.inf) >= REPEAT_S:
-            self._recorded_s[node, is_violation, is_memory_bug] = now_s
+        kind = node, is_violation, is_memory_bug
+        recent = {message: at_s for message, at_s in self._recent.get(kind, {}).items() if now_s - at_s < REPEAT_S}
+        self._recent[kind] = recent
+        if found.message not in recent and len(recent) < MAX_MESSAGES:
+            recent[found.message] = now_s
             ignore = found.ignore if self._suggests else ""
             self._backend.record(LoggedError(now_s, node, found.excerpt, is_violation, is_memory_bug, ignore))
 

@@ -91,6 +91,13 @@ def test_only_an_earlier_disk_fault_of_the_same_node_excuses_a_panic(node: str, 
     assert len(errors_in_logs(Evidence((), {}, in_order(*fault, panic)))) == findings
 
 
+def test_an_excused_error_hides_no_later_one() -> None:
+    lines = {2: "panic: EIO", 20: "panic: a", 21: "panic: a", 22: "panic: b"}
+    errors = (LoggedError(at_s, "n1", line, is_violation=True) for at_s, line in lines.items())
+    (finding,) = errors_in_logs(Evidence((), {}, in_order(*active(FailedFsync("n1"), 1, 3), *errors)))
+    assert (finding.reason, finding.details) == ("n1 logged: panic: a", ("then at 22.0000: panic: b",))
+
+
 def test_asking_for_an_operator_does_not_excuse_the_exit_of_another_node() -> None:
     evidence = Evidence((), {}, (NeedsOperator(1, "n1", "restart me"),))
     exits = [Finding("no_node_crashes", Verdict.INVALID, "it exited", 2.0, nodes=(node,)) for node in ("n1", "n2")]

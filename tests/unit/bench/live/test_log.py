@@ -8,7 +8,7 @@ import time
 from bench.checkers.logs import LogPatterns
 from bench.core.case import plan
 from bench.core.timeline import LoggedError, select
-from bench.live.log import ErrorScanner, last_lines
+from bench.live.log import MAX_MESSAGES, ErrorScanner, last_lines
 from bench.simulated.backend import SimulatedCluster
 from bench.systems.log_format import RunFormatter
 
@@ -54,5 +54,6 @@ def test_panic_before_the_first_fault_counts() -> None:
 
 
 def test_later_errors_are_recorded_too_but_a_flood_is_thinned_out() -> None:
-    lines = ["panic: a", "panic: b", "WARNING: DATA RACE", "later", "panic: c"]
-    assert noted([], lines) == ["panic: a", "WARNING: DATA RACE", "panic: c"]
+    flood = [f"panic: {letter}" for letter in "abcdefghijklmnop"]
+    lines = ["panic: a", *flood, "WARNING: DATA RACE", "later", "panic: a"]
+    assert noted([], lines) == [*flood[:MAX_MESSAGES], "WARNING: DATA RACE", "panic: a"]
