@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import itertools
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
@@ -12,9 +13,10 @@ import msgspec
 from bench.core.backend import RETRY_RATE, Backend
 from bench.core.errors import ViolationError
 from bench.core.operations import Access, Join, Operation, Request
-from bench.core.phrases import describe_request
-from bench.core.status import divergence, have_converged, lagging, leader_among
+from bench.core.phrases import describe_request, listed
+from bench.core.status import divergence, have_converged, lagging, leader_among, members_of
 from bench.core.timeline import Converged, FaultBegan, FaultEnded, select
+from bench.core.verdict import Verdict
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload
 from bench.workloads import default_workload
 
@@ -59,6 +61,7 @@ class Recovery:
         self._backend = cluster.backend
         self._timeout_s = timeout_s * cluster.plan.settings.patience
         self._deadline_s = cluster.now_s + self._timeout_s
+        self._reads_replicas = self._workload.replica_reads is not None and self._backend.supports("applied_index")
 
     def run(self, startup_s: float = 0.0) -> None:
         """Run the whole recovery. `startup_s` is extra time for nodes that are still starting."""
@@ -73,7 +76,10 @@ class Recovery:
         while writes_read_back != (acknowledged := self._count_acknowledged_writes()):
             writes_read_back = acknowledged
             self._converge()
+            since_s = backend.now_s
             self.read_back()
+            if not self._reads_replicas and self._await_members(since_s):
+                self.read_back()
         for probe in self._workload.probes if all(map(backend.supports, self._workload.needs)) else ():
             if probe.sequence:  # The probe of an earlier recovery was another write, not an attempt of this one.
                 earlier = (op.request.sequence for op in backend.history if op.request.client_id == probe.client_id)
@@ -115,6 +121,7 @@ class Recovery:
         with ExitStack() as joins:
             corrected_s: dict[str, float] = {}
             while self._misaddressed_members() or not has_converged(backend):
+                self._check_exits()
                 if self._has_expired():
                     statuses = backend.statuses()
                     details = tuple(f"{node}: {status or 'no response'}" for node, status in statuses.items())
@@ -126,6 +133,12 @@ class Recovery:
                         corrected_s[node] = backend.now_s
                         joins.enter_context(backend.requesting("leader", Join(node), self._deadline_s))
                 self.poll_and_wait()
+        self._check_exits()
+
+    def _check_exits(self) -> None:
+        """Raise ViolationError for a node without a process, such as one that was killed from outside the bench."""
+        if not all(self._backend.has_process(node) or self._backend.may_be_down(node) for node in self._backend.nodes):
+            self._backend.check_all_running()
 
     def _misaddressed_members(self) -> list[str]:
         backend = self._backend
@@ -140,7 +153,7 @@ class Recovery:
     def read_back(self) -> None:
         """Send the workload's final reads to a converged cluster, or its replica reads to every member."""
         backend, workload = self._backend, self._workload
-        if workload.replica_reads is None or not backend.supports("applied_index"):
+        if workload.replica_reads is None or not self._reads_replicas:
             unserved = self.read_everywhere(workload.final_reads(backend.history))
             self._extend_deadline()
             self._wait_until_served(unserved, rate=FULL_SPEED)
@@ -170,6 +183,42 @@ class Recovery:
             cluster.wait_until(lambda: readers.idle, "the final reads complete", math.inf)
         return list(unserved)
 
+    def _await_members(self, since_s: float) -> bool:
+        """Wait until every voter has served or redirected a read since `since_s`. Return whether that took retries.
+
+        In many systems followers refuse by design. So this applies only while two nodes respond, of which one must be
+        a follower, or if two took turns before the first fault.
+        """
+        backend = self._backend
+        reads = [*self._workload.final_reads(backend.history), *self._workload.probes]
+        read = next((request for request in reads if request.access is Access.FRESH_READ), None)
+        if read is None or not backend.supports(read.function):
+            return False
+        roles = members_of(backend.statuses().values()) or dict.fromkeys(backend.plan.members, "voter")
+        voters = {node for node, role in roles.items() if role == "voter" and not backend.may_be_down(node)}
+        responding = set(_responders(backend.history, since_s))
+        refusing, has_retried = voters - responding, False
+        self._extend_deadline()
+        while refusing and (len(responding) > 1 or _followers_served(backend)):
+            if self._has_expired():
+                raise self._refusal(sorted(refusing), read)
+            self.poll_and_wait()
+            since_s, has_retried = backend.now_s, True
+            self.read_everywhere([read])
+            responding = set(_responders(backend.history, since_s))
+            refusing -= responding
+        return has_retried
+
+    def _refusal(self, nodes: Sequence[str], read: Request) -> ViolationError:
+        """Return the violation for members that serve no reads. One that never served may be a witness without data."""
+        history = list(self._backend.history)
+        why = next((op.reason for op in reversed(history) if op.node == nodes[0] and op.request == read), "")
+        reason = f"{listed(nodes)} neither served nor redirected {describe_request(read)} after the recovery ({why})"
+        if any(op.ok and op.node in nodes for op in history):
+            return self._violation("service_recovers", reason, nodes=tuple(nodes))
+        reason += ", and served nothing before; if that is by design, report it in `learners` of [status]"
+        return self._violation("service_recovers", reason, nodes=tuple(nodes), verdict=Verdict.UNKNOWN)
+
     def _wait_until_served(self, requests: Sequence[Request], target: str = "leader", rate: Rate = RETRY_RATE) -> None:
         """Retry the requests until all succeed. If nodes do not report a leader, any node may serve them.
 
@@ -189,6 +238,20 @@ class Recovery:
                 served = done
                 self._extend_deadline()
         workers.stop()
+
+
+def _responders(history: Iterable[Operation], since_s: float, until_s: float = math.inf) -> Iterator[str]:
+    """Yield the node of each fresh read in this interval that was served or redirected."""
+    reads = (op for op in history if op.request.access is Access.FRESH_READ and since_s <= op.invoked_s < until_s)
+    return (read.node for read in reads if read.ok or read.response.redirect_to)
+
+
+def _followers_served(backend: Backend) -> bool:
+    """Return whether nodes took turns at reads before any fault, more often than changes of the leader explain."""
+    faults_s = (began.at_s for began in select(backend.timeline, FaultBegan))
+    admin_s = (op.invoked_s for op in backend.history if op.request.access is Access.ADMIN)
+    nodes = _responders(backend.history, 0.0, min([*faults_s, *admin_s], default=math.inf))
+    return len(list(itertools.groupby(nodes))) > 2 * len(backend.nodes)
 
 
 def _retry_until_ok(requests: Iterator[Request], attempts: list[Operation]) -> OpGenerator:

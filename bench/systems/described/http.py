@@ -58,8 +58,9 @@ def parse_response(description: Description, request: Request, status: int, cont
     if isinstance(template, CasRequest) and status in template.mismatch:
         return Response(Outcome.FAILED, MISMATCH)
     if status not in (template.ok_statuses or SUCCESSFUL):
-        rejected = status in template.failed_statuses or status in REDIRECTIONS
-        return Response(Outcome.FAILED if rejected else Outcome.UNKNOWN, f"status {status}")
+        if status in REDIRECTIONS:
+            return Response(Outcome.FAILED, f"status {status}", redirect_to="another node")
+        return Response(Outcome.FAILED if status in template.failed_statuses else Outcome.UNKNOWN, f"status {status}")
     if problem := error_in(content, template.error):
         return Response(Outcome.UNKNOWN, f"status {status}, {problem}")
     try:

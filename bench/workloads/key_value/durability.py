@@ -19,7 +19,7 @@ from bench.checkers.assumptions import assumes
 from bench.checkers.calls import violation
 from bench.core.evidence import Evidence
 from bench.core.faults import Assumption
-from bench.core.phrases import counted, short
+from bench.core.phrases import counted, listed, short
 from bench.core.verdict import Finding, Verdict
 from bench.workloads.key_value.histories import Effect, KeyHistory, Read, Replicas, key_histories
 
@@ -35,19 +35,21 @@ def acknowledged_writes_survive(evidence: Evidence) -> Finding:
     written = [history for history in key_histories(evidence).values() if history.acknowledged]
     if not written:
         return Finding(CHECK, Verdict.UNKNOWN, "no write was acknowledged, so nothing was checked")
-    replicas, unread = Replicas(evidence), 0
+    replicas, unread, nodes = Replicas(evidence), 0, set[str]()
     for history in sorted(written, key=lambda history: history.writes[0][0].completed_s):
         fresh_s = [op.invoked_s if fresh else replicas.converged_since(op) for op, _, fresh in history.reads]
         for missed, read in _losses(history, fresh_s):
             return violation(CHECK, _describe_loss(history.key, missed, read), missed.write, read.operation)
         last_s = max(effect.write.completed_s for effect in history.acknowledged)
-        unread += not any(since_s >= last_s for since_s in fresh_s)
+        readers = {read.operation.node for read, at_s in zip(history.reads, fresh_s, strict=True) if at_s >= last_s}
+        unread, nodes = unread + (not readers), nodes | readers
     if unread:
         reason = f"{unread} of {counted(len(written), 'written key')} not read back after the last acknowledged write, "
         return Finding(CHECK, Verdict.UNKNOWN, f"{reason}so end the scenario with cluster.recover()")
     count = sum(len(history.acknowledged) for history in written)
     each = "each" if count == len(written) else f"of {counted(len(written), 'key')}, the last of each"
-    return Finding(CHECK, Verdict.VALID, f"{counted(count, 'acknowledged write')}, {each} read back")
+    reason = f"{counted(count, 'acknowledged write')}, {each} read back from {listed(sorted(nodes))}"
+    return Finding(CHECK, Verdict.VALID, reason)
 
 
 def _losses(history: KeyHistory, fresh_s: Sequence[float]) -> Iterator[tuple[Effect, Read]]:

@@ -232,7 +232,7 @@ def test_request_follows_template(tmp_path: Path) -> None:
         (Put("k", "v"), 200, b'{"index": 7}', Response(Outcome.OK, modify_index=7)),
         (Put("k", "v"), 500, b"", Response(Outcome.UNKNOWN, "status 500")),
         (Put("k", "v"), 503, b"", Response(Outcome.FAILED, "status 503")),
-        (Put("k", "v"), 307, b"", Response(Outcome.FAILED, "status 307")),
+        (Put("k", "v"), 307, b"", Response(Outcome.FAILED, "status 307", redirect_to="another node")),
         (Get("k"), 200, b'{"found": [{"value": "v", "index": "7"}]}', Response(Outcome.OK, result="v", modify_index=7)),
         (Get("k"), 200, b'{"found": []}', Response(Outcome.OK)),
         (Get("k"), 404, b"", Response(Outcome.OK)),
