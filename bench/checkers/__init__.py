@@ -9,8 +9,9 @@ VALID covers only what was examined. INVALID cites the records that contradict e
 * `linearizability`: calls have a legal order under a model. Uses `models` and `order_search`.
 * `calls`, `edn`: a run's operations as such calls; the notation of Jepsen's histories.
 * `liveness`, `majorities`: a healthy majority elects a leader and serves clients.
-* `availability`: the longest write outage. A measurement that never fails.
+* `availability`: the longest write outage, and whether enough operations succeeded to prove anything.
 * `logs`: no node logged a panic, a failed assertion or corruption.
+* `exits`: no node crashed, and graceful stops succeeded.
 * `fault_coverage`: the faults hit.
 * `assumptions`, `clocks`, `damage`, `starvation`: what the other checks assume, and the one place that
   excuses their findings.

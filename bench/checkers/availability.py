@@ -5,6 +5,7 @@ from __future__ import annotations
 import bisect
 import itertools
 import math
+from collections import Counter
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -19,6 +20,8 @@ MAX_RETRY_DELAY_S = 1.0
 """The longest pause after a failed write that still counts as part of an outage. Workload clients pause less."""
 MAX_OTHER_GAPS = 3
 MAX_FAULTS_SHOWN = 2
+ENOUGH_OPERATIONS, ENOUGH_SHARE = 20, 0.05
+"""Either suffices. A share alone would depend on how fast requests fail during an outage."""
 
 
 class Gap(NamedTuple):
@@ -45,6 +48,20 @@ def availability(evidence: Evidence) -> Finding:
     served = any(operation.request.access is Access.WRITE and operation.is_final for operation in evidence.history)
     prefix = "" if served else "no write was ever acknowledged; "
     return Finding(CHECK, Verdict.VALID, f"{prefix}longest {_describe(gaps[0], evidence)}", details=details)
+
+
+def too_few_successes(evidence: Evidence) -> list[Finding]:
+    """Report UNKNOWN if hardly any write or hardly any operation succeeded, because the checks then pass vacuously."""
+    sent = [operation for operation in evidence.history if operation.request.access is not Access.ADMIN]
+    writes = [operation for operation in sent if operation.request.access is Access.WRITE]
+    for noun, operations in ("write", writes), ("operation", sent):
+        errors = Counter(operation.reason or "no response" for operation in operations if not operation.is_final)
+        served = len(operations) - errors.total()
+        if served < ENOUGH_OPERATIONS <= len(operations) and served < ENOUGH_SHARE * len(operations):
+            reason = f"only {served} of {counted(len(operations), noun)} succeeded, so little was checked (most common "
+            reason += f"error: {errors.most_common(1)[0][0]}); check the client, or allow more time without faults"
+            return [Finding("enough_operations_succeed", Verdict.UNKNOWN, reason)]
+    return []
 
 
 def gaps_of(evidence: Evidence) -> list[Gap]:

@@ -9,7 +9,8 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -36,7 +37,7 @@ from bench.control.api import Control
 from bench.control.client import send_command
 from bench.control.serving import SIGNALS, Shutdown, serving
 from bench.core.case import Plan, Settings, plan
-from bench.core.errors import WaitTimeoutError
+from bench.core.errors import ViolationError, WaitTimeoutError
 from bench.core.operations import Outcome
 from bench.core.timeline import Bypassed, select
 from bench.live.backend import LiveCluster
@@ -177,10 +178,13 @@ def _run(cluster_plan: Plan, profile: str, runs: Path, options: UpOptions) -> No
 
 def _serve(cluster: LiveCluster, options: UpOptions, shutdown: Shutdown, out: Console, fetch_s: float) -> str:
     """Show the cluster until shutdown, and return the reason. The startup duration shown excludes `fetch_s`."""
-    leader = cluster.wait_until(lambda: _first_write(cluster), "a first write") or ""
-    seconds = time.time() - psutil.Process().create_time() - fetch_s
-    with out.status("checking replication"):
-        problems = list(_setup_problems(cluster, leader))
+    try:
+        leader = cluster.wait_until(lambda: _first_write(cluster), "a first write") or ""
+        seconds = time.time() - psutil.Process().create_time() - fetch_s
+        with out.status("checking replication"):
+            problems = list(_setup_problems(cluster, leader))
+    except ViolationError as crash:
+        raise UserError("; ".join([crash.finding.reason, "\n  ".join(crash.finding.details)])) from None
     for problem in problems:
         click.echo(f"bench: warning: {problem}", err=True)
     if options.detached:
@@ -192,8 +196,9 @@ def _serve(cluster: LiveCluster, options: UpOptions, shutdown: Shutdown, out: Co
         try:
             _print_instructions(cluster, options.name, leader, seconds, out)
             # Without a terminal, print the table once and do not poll the nodes.
-            watch(out, _statuses_until(shutdown, control) if out.is_terminal else [control.commands.status()])
-            return shutdown.wait()
+            announce = partial(_announce_exits, cluster, out)
+            watch(out, _statuses_until(shutdown, control, announce) if out.is_terminal else [control.commands.status()])
+            return shutdown.wait(announce)
         except (BrokenPipeError, SystemExit):  # rich ends the program when its reader is gone.
             return OUTPUT_CLOSED
         except OSError as error:
@@ -253,8 +258,14 @@ def _print_instructions(cluster: LiveCluster, name: str, leader: str, seconds: f
     out.print(f"logs and data: {cluster.backend.recording.folder}", soft_wrap=True)
 
 
-def _statuses_until(shutdown: Shutdown, control: Control) -> Iterator[dict[str, Any]]:
+def _announce_exits(cluster: LiveCluster, out: Console) -> None:
+    for announcement in cluster.backend.exits.announcements():
+        print_lines(out, announcement)
+
+
+def _statuses_until(shutdown: Shutdown, control: Control, meanwhile: Callable[[], None]) -> Iterator[dict[str, Any]]:
     while shutdown.empty():
+        meanwhile()
         yield control.commands.status()
         time.sleep(REFRESH_S)
 

@@ -6,7 +6,7 @@ import contextlib
 import os
 import queue
 import signal
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from bench.control import registry
 from bench.control.api import Control
@@ -29,9 +29,10 @@ class Shutdown(queue.SimpleQueue[str]):
         self.signal_number = number
         self.put(f"ended by {SIGNALS[signal.Signals(number)]}")
 
-    def wait(self) -> str:
-        """Block until shutdown is requested, and return the reason."""
+    def wait(self, meanwhile: Callable[[], None] = lambda: None) -> str:
+        """Block until shutdown is requested, and return the reason. Calls `meanwhile` ten times a second."""
         while True:
+            meanwhile()
             # A signal that arrives just before the main thread blocks on a lock does not wake it.
             with contextlib.suppress(queue.Empty):
                 return self.get(timeout=0.1)
@@ -41,6 +42,7 @@ class Shutdown(queue.SimpleQueue[str]):
 def serving(name: str, cluster: LiveCluster, shutdown: Shutdown) -> Iterator[Control]:
     """Serve the control API and list the cluster in the registry during the block. Call this in `registry.reserved`."""
     control = Control(cluster, lambda by: shutdown.put(f"taken down by: {by}"))
+    cluster.backend.exits.interrupts_waits = False
     control.start()
     try:
         folder = str(cluster.backend.recording.folder)

@@ -190,6 +190,10 @@ class Backend(abc.ABC):
             if not self.is_running(node) and not self.may_be_down(node):
                 raise ViolationError("no_node_crashes", f"{node} exited unexpectedly", nodes=(node,))
 
+    def unreported_crash(self) -> ViolationError | None:
+        """Return the violation for a crash that no wait has raised yet, even one that is just happening."""
+        return None
+
     def check_final_state(self) -> None:
         """Run the checks that need a converged cluster. Raises ViolationError."""
         self.check_all_running()

@@ -128,11 +128,20 @@ class Killed(Stopped, frozen=True):
 
 
 class ShutDown(Stopped, frozen=True):
+    """The end of a graceful stop that began at `since_s`."""
+
     forced: bool = False
+    since_s: float = 0.0
+    failure_status: int | None = None
+    """The exit status, unless it is normal for a stop or a fault explains it."""
+    printed: str = ""
+    """The end of its output, if the stop failed."""
 
     @property
     def phrase(self) -> str:
-        return "was shut down by SIGKILL, because it did not exit in time" if self.forced else "was shut down"
+        if self.forced:
+            return "was shut down by SIGKILL, because it did not exit in time"
+        return f"was shut down with exit status {self.failure_status}" if self.failure_status else "was shut down"
 
 
 class Exited(Stopped, frozen=True):
@@ -141,6 +150,8 @@ class Exited(Stopped, frozen=True):
     exit_code: int | None
     printed: str = ""
     """The end of its output."""
+    is_crash: bool = False
+    """Whether the exit ends the run: the cluster had been ready, and neither a fault nor a removal explains it."""
 
     @property
     def phrase(self) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import random
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
@@ -14,7 +14,7 @@ from typing import TypeVar
 from bench.cluster import Cluster
 from bench.core.backend import Backend, Workers
 from bench.core.case import Plan
-from bench.core.errors import WaitTimeoutError
+from bench.core.errors import ViolationError, WaitTimeoutError
 from bench.core.faults.base import Hits
 from bench.core.operations import Access, Operation, Request
 from bench.core.status import NodeStatus, to_record
@@ -38,6 +38,7 @@ from bench.live.bypasses import Bypasses
 from bench.live.capabilities import why_unsupported_here
 from bench.live.connections import Connections
 from bench.live.disks import power_loss_hits
+from bench.live.exits import Exits
 from bench.live.files import RunFiles
 from bench.live.layout import API_BASE, lay_out
 from bench.live.log import ErrorScanner, log_warning, merged_log_handler
@@ -60,7 +61,7 @@ from faults.errors import UserError
 from faults.links import Address, Link
 from faults.network.proxies import ToxiproxyNetwork
 from faults.network.toxiproxy import ToxiproxyServer
-from faults.nodes import DOWN, HEALTHY, Damage, NodeState
+from faults.nodes import DOWN, Damage, NodeState
 from faults.processes.managed import allow_open_files, pause_all, pause_all_but_helpers
 from faults.unpatched import direct_loopback, time
 
@@ -68,6 +69,8 @@ T = TypeVar("T")
 
 MAX_OPEN_FILES = 1 << 16
 """High because each client has a connection to each node."""
+EXIT_S = 0.1
+"""A node's connections break up to this long before its exit shows."""
 DECLARE_FULL_DISK = 'use up --full-disk, or needs=["full_disk"] in a scenario or test'
 
 
@@ -85,13 +88,13 @@ class LiveBackend(Backend):
         self.prometheus: Prometheus | None = None
         self._is_formed = system.why_unsupported("bootstrap_faults") is None
         """Whether faults may begin. A system that supports faults during its bootstrap needs no forming."""
-        self._has_been_ready = False
+        self.has_been_ready = False
         self._disks_can_fill = False
         self._errors = ErrorScanner(system.log_patterns, self, suggests=plan.system != BUILT_IN)
         self._need_operator: set[str] = set()
         self._toxiproxy_binary = server
         self._connections = Connections(self._connect)
-        self.membership = Membership(self)
+        self.membership, self.exits = Membership(self), Exits(self)
         self._last_scan: Future[frozenset[Link]] | None = None
         self._digests = StateDigests(lambda node, index: self.system.digest(self.node_plan(node), index))
         self._starvation = StarvationMeter(self._pids)
@@ -318,23 +321,16 @@ class LiveBackend(Backend):
 
     def pass_time(self, until_s: float) -> None:
         time.sleep(max(0.0, until_s - self.now_s))
-        self._restart_late_exits()
-        self._reap(
-            name
-            for name, state in self.node_faults.states.items()
-            if state == HEALTHY and name not in self._need_operator
-        )
+        self.exits.restart_late()
+        self.exits.raise_crash(self.exits.without_cause())
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
-        def poll() -> T | None:
-            self._restart_late_exits()
-            return condition()
-
         def describe_nodes() -> str:
             nodes = self.processes.items()
             return "".join(f"\n  {name}: {self.status(name) or node.describe_unresponsive()}" for name, node in nodes)
 
-        return wait_until(poll, what, timeout_s * self.plan.settings.patience, seen=describe_nodes)
+        timeout_s *= self.plan.settings.patience
+        return wait_until(lambda: self.exits.poll(condition), what, timeout_s, seen=describe_nodes)
 
     # Starting and stopping
 
@@ -359,11 +355,11 @@ class LiveBackend(Backend):
 
     def _on_ready(self) -> None:
         """Protect the files of the first start, which many systems never sync: the kernel would long have done so."""
-        for node in () if self._has_been_ready else self.processes.values():
+        for node in () if self.has_been_ready else self.processes.values():
             node.disk.synced.assume_synced()
             if incarnation := node.incarnation:
                 incarnation.printed()  # Reads the lines of the start, which a fault could otherwise overtake.
-        self._has_been_ready = True
+        self.has_been_ready = True
 
     def _form_cluster(self) -> None:
         if not self._is_formed:
@@ -382,21 +378,14 @@ class LiveBackend(Backend):
 
     def check_all_running(self) -> None:
         """Reap crashed nodes first, so that the violation has their exit status and last output."""
-        self._restart_late_exits()
-        self._reap(self.nodes)
+        self.exits.restart_late()
+        self.exits.reap(self.nodes)
         super().check_all_running()
 
-    def _reap(self, nodes: Iterable[str]) -> None:
-        with self.node_faults.lock:
-            for node in nodes:
-                if self.processes[node].has_exited:
-                    self.processes[node].kill_or_reap()
-
-    def _restart_late_exits(self) -> None:
-        """Restart nodes that exited because of a disk or memory fault that has just ended."""
-        for name, node in self.processes.items():
-            if node.has_exited_late:
-                self.start(name)
+    def unreported_crash(self) -> ViolationError | None:
+        time.sleep(EXIT_S)
+        self.exits.reap(self.exits.without_cause())
+        return next(iter(self.exits.unraised), None)
 
     def _kill_all(self) -> None:
         with self.node_faults.lock:

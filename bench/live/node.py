@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import psutil
 
 from bench.checkers.assumptions import AFTERMATH_S
+from bench.checkers.exits import crash
 from bench.core.errors import DidNotStartError, ViolationError
 from bench.core.timeline import Exited, Killed, PortTaken, ShutDown, Started
 from bench.live import rlimits
@@ -32,6 +33,8 @@ if TYPE_CHECKING:
 MESSAGE_COUNT_ATTEMPTS = 5
 DAEMON_HINT = ": it exited with status 0, as a daemon does; run it in the foreground"
 CRASH_STATUSES = (-signal.SIGSEGV, -signal.SIGABRT, -signal.SIGBUS)
+STOP_STATUSES = (0, -signal.SIGTERM, 128 + signal.SIGTERM)
+"""A JVM, like a shell, exits with 128 plus the signal."""
 
 
 class LiveNode:
@@ -49,6 +52,8 @@ class LiveNode:
         self.killed_during_fsync = False
         """If so, the node stays down until that fault ends."""
         self._backend = backend
+        self._did_not_start = False
+        """Whether a DidNotStartError has already reported the exit."""
         self._exited_s: float | None = None
         self._may_exit_until_s = -math.inf
         """The time until which a disk or memory fault that has ended can still make the node exit."""
@@ -100,6 +105,7 @@ class LiveNode:
         if (incarnation := self.incarnation) and not incarnation.process.alive:
             if incarnation.process.exit_code != 0 and not self.may_be_down:
                 self._check_ports()  # A node can take seconds to listen, and another program may have been faster.
+            self._did_not_start = True
             why = DAEMON_HINT if incarnation.process.exit_code == 0 else ""
             raise DidNotStartError(f"{self.name} did not start{why}; last output: {last_lines(incarnation.printed())}")
         return self.state == "running" and self._backend.system.is_ready(self.plan)
@@ -125,6 +131,7 @@ class LiveNode:
         backend = self._backend
         self.kill_or_reap()
         self.may_be_down, self._exited_s, self._may_exit_until_s = False, None, -math.inf
+        self._did_not_start = False
         self._check_ports()
         backend.record(Started(backend.now_s, self.name))
         self.incarnation = backend.system.start(
@@ -146,13 +153,16 @@ class LiveNode:
         backend, incarnation = self._backend, self.incarnation
         assert incarnation is not None
         self._before_exit()
-        grace_s = STOP_DEADLINE_S * backend.plan.settings.patience
+        since_s, grace_s = backend.now_s, STOP_DEADLINE_S * backend.plan.settings.patience
         forced = incarnation.process.stop(grace_s, lambda: backend.system.stop(self.plan))
         if (code := incarnation.process.exit_code) in CRASH_STATUSES:
             self.kill_or_reap(may_exit=self.faults.may_stop_node)
-        else:
-            self._after_exit(incarnation)
-            backend.record(ShutDown(backend.now_s, self.name, forced or code == -signal.SIGKILL))
+            return
+        may_fail = self.faults.may_stop_node or self.has_exited_late or backend.may_be_down(self.name)
+        self._after_exit(incarnation)
+        status = None if forced or may_fail or code in (*STOP_STATUSES, *backend.system.stop_statuses) else code
+        printed = last_lines(incarnation.printed()) if forced or status else ""
+        backend.record(ShutDown(backend.now_s, self.name, forced, since_s, status, printed))
 
     def kill_or_reap(self, *, may_exit: bool = False) -> None:
         """Kill the node, or record that it has exited. An exit that nothing explains violates `no_node_crashes`."""
@@ -167,14 +177,16 @@ class LiveNode:
         if code == -signal.SIGKILL and not has_exited:
             backend.record(Killed(backend.now_s, self.name))
             return
-        at_s, printed = self._exited_s or backend.now_s, last_lines(incarnation.printed())
-        backend.record(Exited(at_s, self.name, code, printed))
-        if not (may_exit or backend.may_be_down(self.name) or self.disk.incomplete or code == -signal.SIGKILL):
-            message = f"{self.name} exited unexpectedly with status {code}"
-            log_warning(backend.log, f"{message}; last output: {printed}")
-            details = tuple(map(str.strip, f"last output: {printed}".splitlines()))
-            violation = ViolationError("no_node_crashes", message, at_s=at_s, nodes=(self.name,), details=details)
+        may_exit = may_exit or backend.may_be_down(self.name) or self.disk.incomplete
+        is_violation = not may_exit and code != -signal.SIGKILL
+        is_crash = is_violation and backend.has_been_ready and not self._did_not_start
+        exited = Exited(self._exited_s or backend.now_s, self.name, code, last_lines(incarnation.printed()), is_crash)
+        backend.record(exited)
+        if is_violation:
+            violation = ViolationError(**vars(crash(exited)))
+            log_warning(backend.log, f"{violation.finding.reason}; last output: {exited.printed}")
             backend.violation = backend.violation or violation
+            backend.exits.unraised += [violation] * is_crash
 
     @property
     def has_exited_late(self) -> bool:

@@ -23,6 +23,8 @@ from bench.checkers import (
     statuses_are_consistent,
 )
 from bench.checkers.assumptions import NO_INTERFERENCE, PROGRESS, excused
+from bench.checkers.availability import too_few_successes
+from bench.checkers.exits import NO_CRASHES, crash, failed_stops
 from bench.checkers.fault_coverage import with_power_loss
 from bench.checkers.logs import errors_in_logs
 from bench.cluster.recovery import RECOVERY_CHECKS
@@ -30,6 +32,7 @@ from bench.core.case import Case
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence
 from bench.core.faults import Assumption
+from bench.core.timeline import Exited
 from bench.core.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Check, Finding, Verdict, Visibility, combined
 from bench.core.workload import Workload
@@ -97,20 +100,26 @@ def find(name: str, own: Iterable[Check] = ()) -> Check | None:
 def finding_of(error: ViolationError, now_s: float) -> Finding:
     """Return the finding for a violation detected during the run."""
     finding = error.finding
-    detected_by = (
-        Visibility.BLACK_BOX if finding.check in ("no_node_crashes", *RECOVERY_CHECKS) else Visibility.WHITE_BOX
-    )
+    detected_by = Visibility.BLACK_BOX if finding.check in (NO_CRASHES, *RECOVERY_CHECKS) else Visibility.WHITE_BOX
     return replace(finding, at_s=now_s if finding.at_s is None else finding.at_s, detected_by=detected_by)
 
 
 def excused_online(finding: Finding, evidence: Evidence) -> Finding:
     """Apply the assumptions of a finding that arose during the run: a crash, a missed deadline or an invariant."""
     assumed = [] if finding.check == OUTCOME else [Assumption.STABLE_STORAGE]
-    if finding.check == "no_node_crashes":
+    if finding.check == NO_CRASHES:
         assumed += [Assumption.WORKING_BENCH, Assumption.NO_OPERATOR]
     elif finding.check in (OUTCOME, *RECOVERY_CHECKS):
         assumed += NO_INTERFERENCE if finding.since_s is None else (*PROGRESS, Assumption.CPU_FOR_ALL)
     return with_power_loss(excused(finding, evidence, assumed), evidence)
+
+
+def observations(evidence: Evidence, outcome: Finding = DID_NOT_END) -> tuple[Finding, ...]:
+    """Return what any run can show besides its `outcome`: crashes, failed stops, logged errors, too little service."""
+    exits = (it for it in evidence.records(Exited) if it.is_crash and it.at_s <= evidence.end_s)
+    crashes = (replace(crash(exited), detected_by=Visibility.BLACK_BOX) for exited in exits)
+    others = (excused_online(it, evidence) for it in crashes if (it.check, it.nodes) != (outcome.check, outcome.nodes))
+    return (*others, *failed_stops(evidence), *errors_in_logs(evidence), *too_few_successes(evidence))
 
 
 def run_check(check: Check, evidence: Evidence) -> Finding:
@@ -159,7 +168,7 @@ def recheck(run: StoredRun, own: Iterable[Check] = ()) -> Recheck:
     names = run.manifest.checks if was_run else ()
     evidence = run.evidence()
     if stored is None or not stored.all:  # Nothing has checked the run yet.
-        online = (*online, *errors_in_logs(evidence))
+        online = (*online, *observations(evidence))
     unused = list(own)
     return Recheck(
         Findings(online=online, offline=tuple(_run_by_name(name, unused, evidence) for name in names)), stored

@@ -17,12 +17,11 @@ from pathlib import Path
 from typing import Any
 
 from bench.checkers import no_bench_failure
-from bench.checkers.logs import errors_in_logs
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.core import listing
 from bench.core.case import Case
-from bench.core.errors import UnsupportedError, ViolationError, WaitTimeoutError
+from bench.core.errors import DidNotStartError, UnsupportedError, ViolationError, WaitTimeoutError
 from bench.core.operations import Outcome
 from bench.core.timeline import ScenarioFailed, select
 from bench.core.timeouts import TimeLimitError, time_limit
@@ -203,11 +202,8 @@ def conclude(
 
     checks = () if outcome.verdict is Verdict.SKIPPED else scenario.checks
     checked = tuple(checking.run_check(check, evidence) for check in checks)
-    findings = Findings(
-        online=(*skipped, checking.excused_online(outcome, evidence), *errors_in_logs(evidence)), offline=checked
-    )
-
-    return _store(recording, findings, digest)
+    online = (*skipped, checking.excused_online(outcome, evidence), *checking.observations(evidence, outcome))
+    return _store(recording, Findings(online=online, offline=checked), digest)
 
 
 def new_cluster(recording: Recording) -> Cluster:
@@ -262,6 +258,9 @@ def play(scenario: Scenario, cluster: Cluster) -> Finding:
         at_s = cluster.now_s
         if cluster.injector.keep_on_failure.last is error:
             at_s = max(failure.at_s for failure in select(cluster.timeline, ScenarioFailed))
+        if not isinstance(error, DidNotStartError) and (crash := cluster.backend.unreported_crash()):
+            cause = _violation(cluster, crash)
+            return replace(cause, details=(*cause.details, f"then: {headline(error)}", *error_details(error)))
         since_s = error.since_s if isinstance(error, WaitTimeoutError) else None
         return Finding(OUTCOME, Verdict.INVALID, headline(error), at_s, error_details(error), since_s=since_s)
     except UnsupportedError as error:

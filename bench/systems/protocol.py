@@ -107,6 +107,8 @@ class System(abc.ABC):
     nodes = 1
     """The smallest cluster that scenarios and `explore` start, unless --nodes is given."""
     log_patterns = LogPatterns()
+    stop_statuses: Sequence[int] = ()
+    """The normal exit statuses of a graceful stop, besides 0 and death by SIGTERM."""
     speaks_http = False
     """Whether clients use HTTP, so that their address is shown as a URL."""
     both_ways = True

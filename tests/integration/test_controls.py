@@ -47,6 +47,11 @@ def kill_during_fsync(cluster: Cluster) -> None:
         write(cluster, "b")
 
 
+def graceful_stop(cluster: Cluster) -> None:
+    write(cluster, "a")
+    cluster.shut_down("n1")
+
+
 def failed_fsync_then_power_loss(cluster: Cluster) -> None:
     write(cluster, "a")
     with cluster.inject(FailedFsync("n1")):
@@ -104,6 +109,7 @@ CONTROLS = {
     "undone rename": Control(power_loss, "no_folder_sync", "of log [posix model]", "Renamed", 'disk = "posix"'),
     "failed fsync": Control(failed_fsync_then_power_loss, "fsync_retried", "get of b"),
     "kill during fsync": Control(kill_during_fsync, "torn_tail", "n1 exited unexpectedly", "InHalves"),
+    "graceful stop": Control(graceful_stop, "stop_hangs", "n1 did not exit at SIGTERM"),
     "full disk": Control(write_to_full_disk, "ignores_full_disk", "get of b"),
     "slow disk": Control(partial(write_during, SlowDisk("n1", 3000)), "impatient_sync", "get of b"),
     "out of memory": Control(partial(write_during, NoMemory("n1")), "ignores_no_memory", "get of b"),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import ipaddress
 import os
 import signal
@@ -17,7 +18,7 @@ import pytest
 
 from bench.checkers import leadership_transfer_is_prompt, no_bench_failure
 from bench.core.case import Plan, plan
-from bench.core.errors import DidNotStartError, NoSuchNodeError, UnsupportedError, WaitTimeoutError
+from bench.core.errors import DidNotStartError, NoSuchNodeError, UnsupportedError, ViolationError, WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.faults import ClockDrift, Crash, FailedFsync, FullDisk, Pause
 from bench.core.operations import Operation, Outcome
@@ -237,7 +238,8 @@ def test_crash_is_a_violation_even_after_a_restart(cluster: LiveCluster) -> None
     os.kill(pid, signal.SIGABRT)
     cluster.wait_until(lambda: cluster.backend.processes[node].state == "down", f"{node} is dead")
     assert cluster.backend.violation is None, "the crash has not been detected yet"
-    cluster.restart(node)
+    with contextlib.suppress(ViolationError):  # The wait for the new process raises it.
+        cluster.restart(node)
     assert str(cluster.backend.violation) == f"no_node_crashes: {node} exited unexpectedly with status -6"
 
 

@@ -157,6 +157,7 @@ class Description(_Table, frozen=True, kw_only=True):
     """The format of one node in {peers} and {members}, as in ``{node}=http://{peer}``. Default: its peer address."""
     separator: str = ","
     patience: Patience | None = None
+    stop_statuses: tuple[int, ...] = ()
     disk: DiskModel = "ext4"
     compacts_after: Count | str = ""
     """A number of writes, or an option such as "{entries}"."""

@@ -84,6 +84,7 @@ class DescribedSystem(System):
         self.peer_ports = list(dict.fromkeys((description.first_port_for("peers"), *description.ports)))
         self.gossip_ports = [name for name, use in description.ports.items() if "gossip" in use]
         self.patience, self.disk, self.log_patterns = description.patience, description.disk, description.log
+        self.stop_statuses = description.stop_statuses
         self.nodes, self.speaks_http = description.nodes, description.put is not None
         self.joins_before_start = description.join_arguments is not None
         self._description, self._source = description, source

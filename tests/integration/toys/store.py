@@ -12,6 +12,7 @@ import itertools
 import json
 import mmap
 import os
+import signal
 import threading
 import urllib.request
 import zlib
@@ -28,6 +29,7 @@ BUGS = {
     "ignores_no_memory": "acknowledges a write for which it had no buffer",
     "no_checksum": "does not verify the checksums of its records",
     "skips_bad_records": "skips the records that it cannot read",
+    "stop_hangs": "does not exit at SIGTERM",
     "no_catch_up": "takes its own log for complete",
 }
 FILE_BYTES = 4 << 20
@@ -179,6 +181,10 @@ class Handler(BaseHTTPRequestHandler):
     server: Store
 
     def do_GET(self) -> None:
+        """Serve a key, unless the file `refuse` next to the data folder has an HTTP status to respond with."""
+        if (refuse := self.server.log.data.with_name("refuse")).exists():
+            self.respond(int(refuse.read_text()), "")
+            return
         value = json.dumps(self.server.values) if self.path == "/" else self.server.values.get(self.path)
         self.respond(404 if value is None else 200, value or "")
 
@@ -211,5 +217,10 @@ if __name__ == "__main__":
     parser.add_argument("--layout", choices=LAYOUTS, default="Appended")
     parser.add_argument("--bug", choices=BUGS)
     parser.add_argument("--peers", nargs="*", default=[])
+    parser.add_argument("--stop-status", type=int, help="the exit status at SIGTERM")
     options = parser.parse_args()
+    if options.bug == "stop_hangs":
+        signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    elif options.stop_status is not None:
+        signal.signal(signal.SIGTERM, lambda *_: os._exit(options.stop_status))
     Store(options.port, LAYOUTS[options.layout](options.data, options.bug), options.peers).serve_forever()

@@ -7,11 +7,12 @@ import math
 import pytest
 
 from bench.checkers import availability
+from bench.checkers.availability import too_few_successes
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.faults import (
     Cut,
 )
-from bench.core.operations import Operation, Outcome, Response, Try
+from bench.core.operations import Access, Invoke, Operation, Outcome, Response, Try
 from bench.core.timeline import (
     Killed,
     Record,
@@ -112,3 +113,15 @@ def test_run_without_writes_is_valid() -> None:
 def test_total_outage_is_reported_first() -> None:
     finding = check(write(1.0, 2.0, LOST), write(2.1, 3.0, LOST))
     assert finding.reason.startswith("no write was ever acknowledged; longest 2.00 s without an acknowledgement")
+
+
+@pytest.mark.parametrize(
+    ("served", "failed", "reads", "findings"),
+    [(1, 99, 0, 1), (1, 99, 100, 1), (0, 5, 0, 0), (5, 20, 0, 0), (20, 5000, 0, 0)],
+)
+def test_a_run_needs_enough_successes(served: int, failed: int, reads: int, findings: int) -> None:
+    put, ok, lost = Invoke("put"), Response(Outcome.OK), Response(Outcome.UNKNOWN, "status 500")
+    calls = [(put, ok)] * served + [(put, lost)] * failed + [(Invoke("get", access=Access.FRESH_READ), ok)] * reads
+    history = tuple(Operation(0, "n1", request, response, 0.0, 1.0) for request, response in calls)
+    found = too_few_successes(Evidence(history, {}, ()))
+    assert [(it.verdict, "1 of 100 writes" in it.reason) for it in found] == [(Verdict.UNKNOWN, True)] * findings

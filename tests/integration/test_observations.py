@@ -1,0 +1,94 @@
+"""Failed stops, crashes and members that refuse to serve all reach the verdict."""
+
+from __future__ import annotations
+
+import math
+import os
+import signal
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from bench.cluster import Cluster
+from bench.cluster.recovery import Recovery
+from bench.core.verdict import Verdict
+from bench.live.backend import LiveCluster
+from bench.live.waiting import wait_until
+from bench.report.terminal import explain
+from tests.integration.test_controls import graceful_stop, run_store, write
+
+pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
+
+
+@pytest.mark.parametrize(
+    ("status", "keys", "verdict"), [(143, "", "VALID"), (1, "", "UNKNOWN"), (1, "stop_statuses = [1]", "VALID")]
+)
+def test_a_stop_must_end_with_a_normal_status(status: int, keys: str, verdict: str, tmp_path: Path) -> None:
+    run = run_store(tmp_path, graceful_stop, f"{{data}} --stop-status {status}", keys)
+    assert run.verdict == verdict, explain(run.stored)
+    assert ("stop_statuses = [1]" in run.decisive.reason) == (verdict == "UNKNOWN")
+
+
+def crash(cluster: Cluster) -> None:
+    assert isinstance(cluster, LiveCluster)
+    os.kill(cluster.backend.processes["n1"].pid or 0, signal.SIGUSR1)
+
+
+def endless_wait(cluster: Cluster) -> None:
+    crash(cluster)
+    cluster.wait_until(lambda: False, "never", math.inf)
+
+
+def failed_assertion(cluster: Cluster) -> None:
+    crash(cluster)
+    wait_until(lambda: not cluster.is_running("n1"), "n1 has exited")
+    assert cluster.client("n1").put("a", "value").ok
+
+
+@pytest.mark.parametrize("play", [endless_wait, failed_assertion])
+def test_a_crash_heads_the_run_with_the_last_output(play: Callable[[Cluster], None], tmp_path: Path) -> None:
+    run = run_store(tmp_path, play, "{data}")
+    assert run.decisive.reason == f"n1 exited unexpectedly with status -{signal.SIGUSR1}", explain(run.stored)
+    assert run.decisive.details[0].startswith("last output: ")
+    assert sum(finding.check == "no_node_crashes" for finding in run.findings) == 1
+
+
+def test_an_exit_is_announced_once_and_a_kill_is_not(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        assert isinstance(cluster, LiveCluster)
+        exits = cluster.backend.exits
+        cluster.kill("n2")
+        crash(cluster)
+        (announcement,) = wait_until(lambda: list(exits.announcements()), "an announcement")
+        seen.extend([announcement, *exits.announcements()])
+
+    seen: list[str] = []
+    run_store(tmp_path, play, "{data}", nodes=2)
+    assert seen == [f"n1 exited with status -{signal.SIGUSR1}; last output: nothing"]
+
+
+@pytest.mark.parametrize(
+    ("statuses", "earlier_reads", "verdict", "words"),
+    [
+        pytest.param({"n3": 503}, 1, Verdict.INVALID, "n3 neither served", id="one member is stuck"),
+        pytest.param({"n2": 503, "n3": 503}, 3, Verdict.INVALID, "n2 and n3 neither", id="both followers are stuck"),
+        pytest.param({"n2": 307, "n3": 503}, 0, Verdict.UNKNOWN, "n3 neither served", id="it may be a witness"),
+        pytest.param({"n2": 503, "n3": 503}, 0, Verdict.VALID, "", id="followers refuse by design"),
+    ],
+)
+def test_every_member_must_serve_or_redirect(
+    statuses: dict[str, int], earlier_reads: int, verdict: Verdict, words: str, tmp_path: Path
+) -> None:
+    def play(cluster: Cluster) -> None:
+        assert isinstance(cluster, LiveCluster)
+        write(cluster, "a")
+        for node in cluster.nodes * earlier_reads:
+            cluster.client(node).get("a", consistent=True)
+        for node, status in statuses.items():
+            (cluster.backend.node_plan(node).folder / "refuse").write_text(str(status))
+        if verdict is not Verdict.VALID:
+            Recovery(cluster, timeout_s=1).run()
+
+    run = run_store(tmp_path, play, "{data}", nodes=3)
+    assert (run.verdict, words in run.decisive.reason) == (verdict, True), explain(run.stored)
