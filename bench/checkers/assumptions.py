@@ -40,7 +40,8 @@ NO_INTERFERENCE = (
     Assumption.CPU_FOR_MAJORITY,
 )
 """The assumptions of every assertion in a scenario."""
-PROGRESS = (*NO_INTERFERENCE, Assumption.NO_OPERATOR, Assumption.STEADY_WALL_CLOCK)
+STALLING = (Assumption.NO_OPERATOR, Assumption.STEADY_WALL_CLOCK)
+PROGRESS = (*NO_INTERFERENCE, *STALLING)
 """The assumptions of every deadline."""
 
 
@@ -91,7 +92,12 @@ def excused(finding: Finding, evidence: Evidence, assumptions: Collection[Assump
 def find_lapse(finding: Finding, evidence: Evidence, assumptions: Collection[Assumption]) -> Lapse | None:
     """Return the first lapse of one of the assumptions that explains the finding."""
     candidates = itertools.chain(lapses(evidence), _starvation(finding, evidence))
-    return next((it for it in candidates if it.assumption in assumptions and it.explains(finding)), None)
+    anywhere = replace(finding, nodes=())
+    overlapping = [it for it in candidates if it.assumption in assumptions and it.explains(anywhere)]
+    # Two stalled nodes may leave no majority, whichever nodes a deadline was for.
+    if finding.since_s is not None and len({it.node for it in overlapping if it.assumption in STALLING}) > 1:
+        finding = anywhere
+    return next((it for it in overlapping if it.explains(finding)), None)
 
 
 def lapses(evidence: Evidence) -> Iterator[Lapse]:

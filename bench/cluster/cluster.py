@@ -352,8 +352,19 @@ class Cluster:
 
     # Waiting
 
-    def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
-        """Return the first truthy value of `condition`. After `timeout_s`, raise a WaitTimeoutError with `what`."""
+    def wait_until(
+        self,
+        condition: Callable[[], T | None],
+        what: str,
+        timeout_s: float = 20.0,
+        *,
+        nodes: Sequence[str] | None = None,
+    ) -> T:
+        """Return the first truthy value of `condition`. After `timeout_s`, raise a WaitTimeoutError with `what`.
+
+        `nodes` are those that the condition needs besides the leader and a majority; by default, all. Trouble on one
+        other node, such as a clock jump, then does not excuse a timeout.
+        """
         self.injector.keep_on_failure.run_deferred()
         began_s = self.now_s
         try:
@@ -361,6 +372,8 @@ class Cluster:
         except WaitTimeoutError as error:
             if error.since_s is None and not isinstance(error, DidNotStartError):
                 error.since_s = began_s
+                if nodes is not None and not any(self.backend.blockers()) and (leader := self.leader()):
+                    error.nodes = tuple(dict.fromkeys((*nodes, leader.name)))
             raise
 
     def wait_for_leader(

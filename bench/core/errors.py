@@ -13,6 +13,8 @@ class WaitTimeoutError(UserError):
 
     since_s: float | None = None
     """The time at which the wait began."""
+    nodes: tuple[str, ...] = ()
+    """The nodes that the wait depended on; empty if it may have been any."""
 
 
 class DidNotStartError(WaitTimeoutError):

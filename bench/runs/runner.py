@@ -261,8 +261,12 @@ def play(scenario: Scenario, cluster: Cluster) -> Finding:
         if not isinstance(error, DidNotStartError) and (crash := cluster.backend.unreported_crash()):
             cause = _violation(cluster, crash)
             return replace(cause, details=(*cause.details, f"then: {headline(error)}", *error_details(error)))
-        since_s = error.since_s if isinstance(error, WaitTimeoutError) else None
-        return Finding(OUTCOME, Verdict.INVALID, headline(error), at_s, error_details(error), since_s=since_s)
+        failure = Finding(OUTCOME, Verdict.INVALID, headline(error), at_s, error_details(error))
+        return (
+            replace(failure, since_s=error.since_s, nodes=error.nodes)
+            if isinstance(error, WaitTimeoutError)
+            else failure
+        )
     except UnsupportedError as error:
         return Finding(OUTCOME, Verdict.SKIPPED, str(error))
     except TimeLimitError as error:

@@ -53,7 +53,7 @@ def rolling_restart(cluster: Cluster) -> None:
             write_more(cluster, load)
             cluster.restart(node)
             cluster.wait_for_leader()
-            cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
+            cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up", nodes=[node])
 
 
 def all_nodes(cluster: Cluster) -> list[str]:
@@ -167,7 +167,7 @@ def older_disk(cluster: Cluster) -> None:
         write_more(cluster, load)
         cluster.kill(victim)
         cluster.restart(victim, older=True)
-        cluster.wait_until(partial(cluster.caught_up, victim), f"{victim} has caught up")
+        cluster.wait_until(partial(cluster.caught_up, victim), f"{victim} has caught up", nodes=[victim])
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["lost_files", "snapshot"])
@@ -229,7 +229,7 @@ def slow_disk(cluster: Cluster, victim_of: Callable[[Cluster], str]) -> None:
         victim = cluster.slow_disk(victim_of(cluster), latency_ms=150)
         write_more(cluster, load)
         cluster.slow_disk(victim, latency_ms=0)
-        cluster.wait_until(partial(cluster.caught_up, victim), f"{victim} has caught up")
+        cluster.wait_until(partial(cluster.caught_up, victim), f"{victim} has caught up", nodes=[victim])
 
 
 @scenario(nodes=3, checks=[*SAFETY, *CLIENTS], needs=["slow_disk"])

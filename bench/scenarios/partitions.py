@@ -154,7 +154,7 @@ def lagging_follower(
     with verified_writes(cluster) as load:
         with degrade(cluster, links):
             write_more(cluster, load, 5 * DEFAULT_WRITES)
-        cluster.wait_until(partial(cluster.caught_up, follower), f"{follower} has caught up")
+        cluster.wait_until(partial(cluster.caught_up, follower), f"{follower} has caught up", nodes=[follower])
 
 
 TAIL_CLIENTS = 8

@@ -96,7 +96,7 @@ def snapshot_is_installed(cluster: Cluster, behind: Callable[[Cluster], Abstract
                 take_snapshot(cluster, other)
     with cluster.run_clients(nodes=others) as load:
         cluster.wait_until(lambda: snapshot_index(cluster, node) > 0, f"{node} receives a snapshot")
-        cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
+        cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up", nodes=[node])
         write_more(cluster, load)
     cluster.recover()
 

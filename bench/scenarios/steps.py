@@ -110,12 +110,12 @@ def wait_until_deposed(cluster: Cluster, leader: str) -> None:
 
 def write_more(cluster: Cluster, load: Workers, count: int = DEFAULT_WRITES) -> None:
     goal = load.acknowledged() + count
-    cluster.wait_until(lambda: load.acknowledged() >= goal, f"{count} more writes")
+    cluster.wait_until(lambda: load.acknowledged() >= goal, f"{count} more writes", nodes=())
 
 
 def restart_and_catch_up(cluster: Cluster, node: str) -> None:
     cluster.restart(node)
-    cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
+    cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up", nodes=[node])
 
 
 def inject_until_exit(cluster: Cluster, fault: FullDisk | FailedFsync | NoMemory) -> str:
