@@ -29,6 +29,9 @@ class Bypasses:
     def __init__(self, routes: Collection[Route], gossip: Collection[str] = ()) -> None:
         self._routes, self._gossip = routes, gossip
         self._assigned = {route.upstream.port: route.port_name for route in routes}
+        self._known_ports = {address.port for route in routes for address in (route.listen, route.upstream)}
+        self._intercepted: set[str] = set()
+        """The nodes whose connections show in their destinations. Those of a 32-bit program do not."""
         self._seen: set[tuple[Link, str, bool]] = set()
         self._lock = threading.Lock()
 
@@ -40,13 +43,17 @@ class Bypasses:
     def scan(self, pids: Mapping[str, Collection[int]], destinations: Mapping[str, set[Endpoint]]) -> list[Bypass]:
         """Return the bypasses that no earlier scan found, one per link and protocol.
 
-        Checks the nodes' open TCP connections and their `destinations` since the last scan, and empties those.
+        Checks and empties the nodes' `destinations`. For a node that never had any, checks its open TCP connections.
         """
         owners = {pid: node for node in pids for pid in pids[node]}
         with self._lock:
             sent = {(node, each.pop()) for node, each in destinations.items() for _ in range(len(each))}
+            self._intercepted |= {node for node, to in sent if to.protocol == "TCP" and to.port in self._known_ports}
+            # The kernel's TCP table takes long to read, and most scans do not need it.
+            protocols = {to.protocol for _, to in sent if to.protocol != "TCP" or to.port not in self._known_ports}
+            protocols |= {"TCP"} if set(owners.values()) - self._intercepted else set()
             receivers: dict[Endpoint, set[str]] = defaultdict(set)
-            for pid, local, remote in open_sockets(owners, {"TCP", *(it.protocol for _, it in sent)}):
+            for pid, local, remote in open_sockets(owners, protocols) if protocols else ():
                 if remote:
                     sent.add((owners[pid], remote))
                 else:

@@ -75,7 +75,7 @@ class LiveNode:
 
     @property
     def destinations(self) -> set[Endpoint]:
-        """The destinations that the latest process has used without a redirection to a link."""
+        """The destinations that the latest process has used since the last scan for bypasses."""
         interceptor = incarnation.process.interceptor if (incarnation := self.incarnation) else None
         return interceptor.destinations if interceptor else set()
 

@@ -5,7 +5,7 @@ Selected system calls block (`faults.syscalls.seccomp`) until a bench thread, on
 * `connect` to a peer is redirected to the link's proxy. The interceptor overwrites the address in the caller's memory
   and lets the kernel continue, so non-blocking sockets and restarted calls behave normally. (Connecting on the
   program's behalf would make a restarted call fail with EISCONN.)
-* The destinations of all other connections and of datagrams are noted, because these may bypass the links.
+* The destinations of all connections and datagrams are noted, because these may bypass the links.
 * `fsync`, `fdatasync` and `msync` with MS_SYNC can be delayed or failed.
 * These and all other calls that make data durable are reported to `faults.disk.power_loss`.
 * On request, calls that need disk space fail with ENOSPC (`full_disk`).
@@ -99,7 +99,7 @@ class SyscallInterceptor:
         self.redirects: Counter[int] = Counter()
         """The number of redirected connections per proxy port."""
         self.destinations: set[Endpoint] = set()
-        """The destinations of the calls that were not redirected. Another thread may remove them."""
+        """The destinations of connections and datagrams, after redirection. Another thread may remove them."""
         self._dial = dict(dial)
         self._synced = synced
         self._recorder: SyncRecorder | None = None
@@ -205,15 +205,15 @@ class SyscallInterceptor:
         return 0
 
     def _route(self, call: Call, memory: int, pointer: int, sockaddr: bytes) -> None:
-        """Redirect a TCP connection to a peer to the link's proxy. Note any other destination."""
+        """Redirect a TCP connection to a peer to the link's proxy, and note the destination."""
         protocol = protocol_of(call.thread, call.arguments[0])
         is_tcp_connect = (call.name, protocol) == ("connect", "TCP")
         if is_tcp_connect and (redirected := redirect_sockaddr(sockaddr, self._dial)) != sockaddr:
-            os.pwrite(memory, redirected, pointer)
+            os.pwrite(memory, sockaddr := redirected, pointer)
             port = int.from_bytes(redirected[2:4])
             self.redirects[port] += 1
             self.before_connect(port)
-        elif destination := parse_sockaddr(protocol, sockaddr, call.thread):
+        if destination := parse_sockaddr(protocol, sockaddr, call.thread):
             self.destinations.add(destination)
 
     # Fsync
