@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from bench.core.evidence import Evidence
 from bench.core.faults import Fault, LinkFault, MessageFaults, Target
-from bench.core.faults.base import Hits, combined_hits
+from bench.core.faults.base import NODE, Hits, combined_hits
 from bench.core.operations import Operation, Outcome
 from bench.core.periods import Period, fault_periods
 from bench.core.phrases import counted, links, listed
@@ -42,7 +42,8 @@ def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Findi
         another_hit = any(isinstance(other, LinkFault if isinstance(fault, LinkFault) else Fault) for other in have_hit)
         if hits.missed and not (allows_chance and hits.by_chance and another_hit):
             return Finding(check, Verdict.UNKNOWN, hits.missed)
-        amounts[hits.unit] += hits.amount
+        if hits.unit != NODE:
+            amounts[hits.unit] += hits.amount
     affected = f" affected {listed([counted(amount, unit) for unit, amount in amounts.items()])}" if amounts else ""
     reason = f"{counted(len(each), 'fault')}{affected}" if each else "no fault was injected"
     if _link_periods(evidence, LinkFault) and any(bypass.is_gossip for bypass in evidence.records(Bypassed)):
@@ -80,7 +81,7 @@ def _link_periods(evidence: Evidence, kind: type[LinkFault]) -> list[Period]:
 
 
 def _hits(evidence: Evidence) -> Iterator[tuple[Fault, Hits | None]]:
-    """Yield each fault with its hits. A fault that cannot miss, such as a kill, has None."""
+    """Yield each fault with its hits. A fault that does not count them has None."""
     ends: dict[int, list[FaultEnded]] = defaultdict(list)
     for ended in evidence.records(FaultEnded):
         ends[ended.number].append(ended)

@@ -206,7 +206,10 @@ class Cluster:
         if wipe + older + bool(without) > 1:
             raise ValueError("wipe, older and without are mutually exclusive; choose one")
         node = self.resolve(node)
-        self.begin(DiskLoss(node, older, without) if wipe or older or without else Crash(node))
+        if wipe or older or without:
+            self.begin(DiskLoss(node, older, without))
+        elif self.backend.has_process(node):
+            self.begin(Crash(node))
         self._restart([node])
         return node
 
@@ -260,6 +263,8 @@ class Cluster:
 
     def _restart(self, nodes: Sequence[str]) -> None:
         self.injector.heal(nodes, lambda fault: isinstance(fault, NodeFault) and not fault.OUTLASTS_RESTART)
+        for node in nodes:  # It may have exited without a fault.
+            self.backend.start(node)
         self._await_restarted(nodes)
 
     def _await_restarted(self, nodes: Sequence[str]) -> None:

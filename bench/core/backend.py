@@ -23,7 +23,7 @@ from bench.core.history import History, HistoryRecord
 from bench.core.operations import Operation, Request
 from bench.core.phrases import Blockers, no_node_has_role
 from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among, members_of
-from bench.core.timeline import Record, Status
+from bench.core.timeline import Killed, Record, Started, Status, select
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate, until_done
 from faults.active import ActiveFaults
 from faults.links import CLIENT, Address, Link, LinkState
@@ -332,6 +332,22 @@ class Backend(abc.ABC):
     def disk_hits(self, node: str) -> Mapping[str, int] | None:
         """Return how many of the node's calls were `slow`, `failed` or met a `full` disk, or None if unknown."""
         return None
+
+    def count_starts(self, node: str | None = None, since: int = 0) -> int:
+        """Count the starts of one or all nodes, from a position in the timeline on."""
+        return sum(node in (None, start.node) for start in select(self.timeline[since:], Started))
+
+    def was_killed_during_fsync(self, node: str, since: int) -> bool:
+        """Return whether the timeline has such a kill from the position `since` on."""
+        return any(kill.node == node and kill.during_fsync for kill in select(self.timeline[since:], Killed))
+
+    def data_state(self, node: str) -> object:
+        """Return a value that changes with the data of a node that is down, or None if there is no such value."""
+        return None
+
+    def why_clock_is_true(self, node: str) -> str:
+        """Return why the jump of the node's wall clock does not reach its processes, or "" if it does."""
+        return ""
 
     def cut_power(self, nodes: Collection[str]) -> None:
         """Freeze nodes that are about to be killed and to `discard_unsynced`."""

@@ -17,6 +17,7 @@ import msgspec
 from bench.core import phrases, timeline
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.faults import Cut, LinkFault, Stop
+from bench.core.faults.base import NODE
 from bench.core.timeline import FaultBegan, FaultEnded, NodeRecord, Record, select
 from faults.links import CLIENT, Link
 
@@ -167,7 +168,7 @@ def _of_fault(record: FaultBegan | FaultEnded, began: FaultBegan) -> Iterator[Ev
     """Yield the start or end of a fault, unless the stops and starts of its nodes show it."""
     fault, hits = began.fault, record.hits if isinstance(record, FaultEnded) else None
     text = f"was {'' if record is began else 'no longer '}{fault.state}"
-    text += f"; that had affected {phrases.counted(hits.amount, hits.unit)}" if hits else ""
+    text += f"; that had affected {phrases.counted(hits.amount, hits.unit)}" if hits and hits.unit != NODE else ""
     if isinstance(fault, LinkFault):
         links = phrases.links(link for link in record.targets if isinstance(link, Link))
         yield Event(record.at_s, ("links",), f"{links} {'were' if record.targets[1:] else 'was'}{text[3:]}")

@@ -429,6 +429,12 @@ class LiveBackend(Backend):
     def disk_hits(self, node: str) -> Mapping[str, int]:
         return self.processes[node].disk.hits.copy()
 
+    def data_state(self, node: str) -> object:
+        return self.processes[node].disk.state()
+
+    def why_clock_is_true(self, node: str) -> str:
+        return self.processes[node].why_clock_is_true()
+
     def cut_power(self, nodes: Collection[str]) -> None:
         for node in filter(self.is_running, nodes):
             self.processes[node].disk.synced.expect_power_loss()

@@ -65,6 +65,11 @@ class Disk:
                     total += Path(folder, name).stat().st_size
         return total
 
+    def state(self) -> object:
+        """Return the size and the time of the last write of each file. A backup keeps both."""
+        files = {path: path.stat() for path in self._data.rglob("*") if path.is_file()}
+        return {path: (stat.st_size, stat.st_mtime_ns) for path, stat in files.items()}
+
     def wipe(self) -> None:
         managed.wipe(self._data, self._root)
         self.incomplete = False

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import math
 import signal
 from collections.abc import Mapping
@@ -25,12 +24,14 @@ from faults.links import Address
 from faults.network.sockets import Endpoint
 from faults.nodes import HEALTHY, NodeState
 from faults.processes import wall_clock
-from faults.processes.managed import STOP_DEADLINE_S
+from faults.processes.managed import STOP_DEADLINE_S, is_alive
+from faults.unpatched import time
 
 if TYPE_CHECKING:
     from bench.live.backend import LiveBackend
 
 MESSAGE_COUNT_ATTEMPTS = 5
+CLOCK_ATTEMPTS, CLOCK_RETRY_S = 5, 0.02
 DAEMON_HINT = ": it exited with status 0, as a daemon does; run it in the foreground"
 CRASH_STATUSES = (-signal.SIGSEGV, -signal.SIGABRT, -signal.SIGBUS)
 STOP_STATUSES = (0, -signal.SIGTERM, 128 + signal.SIGTERM)
@@ -245,11 +246,29 @@ class LiveNode:
         interceptor = self.incarnation.process.interceptor if self.incarnation else None
         return self.pid is not None and interceptor is not None and interceptor.space is None
 
-    def _set_clock(self) -> None:
+    def _set_clock(self) -> dict[int, str]:
+        """Move the clocks of the node's processes, and return the reason for each that keeps the true time."""
+        failures = {}
         for pid in self.pids():
-            # The process may just have exited or called exec. `watch` tries again.
-            with contextlib.suppress(OSError, psutil.Error):
-                wall_clock.set_offset(psutil.Process(pid), self.faults.clock_offset_s)
+            try:
+                if not wall_clock.set_offset(psutil.Process(pid), self.faults.clock_offset_s):
+                    failures[pid] = "it could not be stopped outside the clock's code"
+            except (OSError, psutil.Error) as error:  # It may just have exited or called exec. `watch` tries again.
+                failures[pid] = str(error)
+        return failures
+
+    def why_clock_is_true(self) -> str:
+        """Return why a process of the node escapes the jump of its clock, or "" if none does."""
+        with self._backend.node_faults.lock:
+            failures = self._set_clock() if self.faults.clock_offset_s else {}
+            for _ in range(CLOCK_ATTEMPTS):
+                if failures:
+                    time.sleep(CLOCK_RETRY_S)
+                    failures = {pid: why for pid, why in self._set_clock().items() if pid in failures}
+        for pid in filter(is_alive, failures):
+            advice = "run a 64-bit program that is dumpable and not setuid"
+            return f"the clock jump did not reach a process of {self.name}: {failures[pid]}; {advice}"
+        return ""
 
     def kill_during_fsync(self) -> None:
         """Kill the node's processes from the interceptor's thread, unless another fault has just done so."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 
 from bench.checkers import SAFETY
@@ -177,11 +178,8 @@ def lost_log(cluster: Cluster) -> None:
         write_more(cluster, load)
         victim = follower(cluster)
         cluster.client(victim).snapshot()
-        try:
+        with suppress(DidNotStartError):
             cluster.restart(victim, without="log")
-        except DidNotStartError:
-            cluster.kill(victim)
-        else:
             raise AssertionError(f"{victim} has started without its log")
         write_more(cluster, load)
     cluster.restart(victim, wipe=True)

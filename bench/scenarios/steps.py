@@ -128,7 +128,8 @@ def inject_until_exit(cluster: Cluster, fault: FullDisk | FailedFsync | NoMemory
         cluster.wait_until(lambda: not cluster.is_running(node), f"{node} stops because it is {fault.state}")
     except WaitTimeoutError:
         cluster.annotate(f"{node} kept running although it was {fault.state}, and was killed")
-    return cluster.kill(node)
+        cluster.kill(node)
+    return node
 
 
 def write_then_restart(cluster: Cluster, load: Workers, node: str) -> None:

@@ -254,6 +254,10 @@ def _state(pid: int) -> str:
         return psutil.STATUS_DEAD
 
 
+def is_alive(pid: int) -> bool:
+    return _state(pid) not in DEAD
+
+
 def _is_halted(pid: int) -> bool:
     state = _state(pid)
     # After vfork, a parent sleeps uninterruptibly for as long as its child is stopped.

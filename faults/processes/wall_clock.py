@@ -28,8 +28,8 @@ REPLACEMENTS = {
     # Each is entered with the offset in r8.
     "__vdso_clock_gettime": bytes.fromhex(
         "b8e4000000 0f05"  # syscall 228
-        "85c0 750c"  # return if it failed
-        "85ff 7405 83ff05 7503"  # or unless the clock is CLOCK_REALTIME or CLOCK_REALTIME_COARSE
+        "85c0 7512 83ff0b 770d"  # return if it failed, or if the clock's number is above 11
+        "b921090000 0fa3f9 7303"  # or unless it is REALTIME (0), REALTIME_COARSE (5), REALTIME_ALARM (8) or TAI (11)
         "4c0106 c3"  # add [rsi], r8; ret
     ),
     "__vdso_gettimeofday": bytes.fromhex(

@@ -96,7 +96,7 @@ def test_message_counts_survive_kill_and_pause_of_the_sender(cluster: LiveCluste
     with cluster.network.cutting([Link(CLIENT, target)]):
         cluster.resume(writer)
     heals = cluster.backend.recording.evidence().records(FaultEnded)
-    restarted, paused, of_clients = (record.hits.amount for record in heals if record.hits is not None)
+    restarted, paused, of_clients = (it.hits.amount for it in heals if it.hits and it.hits.unit == "message")
     assert min(restarted, paused) > 0
     assert of_clients == 0, "clients' operations are in the history, not here"
 

@@ -28,7 +28,7 @@ class Handler(BaseHTTPRequestHandler):
         print(urllib.parse.unquote(self.path[1:]), flush=True)
         libc, now = ctypes.CDLL(None), (ctypes.c_long * 2)()
         libc.gettimeofday(now, None)
-        wall = [time.time(), time.clock_gettime(5), libc.time(None), now[0]]
+        wall = [time.time(), time.clock_gettime(5), time.clock_gettime(time.CLOCK_TAI), libc.time(None), now[0]]
         self.send_response_only(200)
         self.end_headers()
         self.wfile.write(json.dumps({"wall": wall, "monotonic": time.monotonic(), "version": sys.argv[2]}).encode())
@@ -67,6 +67,35 @@ def test_clock_offsets_add_up_survive_restarts_and_end(system: str, tmp_path: Pa
                 cluster.restart("n1")
                 assert hours_off(cluster, "n1") == {-22}
         assert hours_off(cluster, "n1") == {0}
+
+
+WITHOUT_VDSO = """
+import ctypes, os
+reader, writer = os.pipe()
+if os.fork() == 0:
+    libc = ctypes.CDLL(None)
+    addresses = next(line for line in open("/proc/self/maps") if "[vdso]" in line).split()[0]
+    start, end = (int(address, 16) for address in addresses.split("-"))
+    os.write(writer, b"%d" % libc.munmap(ctypes.c_void_p(start), end - start))
+    libc.pause()
+open("unmapped", "wb").write(os.read(reader, 9))
+"""
+
+
+def test_a_clock_jump_that_misses_a_process_is_unknown(system: str, tmp_path: Path) -> None:
+    if reason := wall_clock.why_unavailable():
+        pytest.skip(reason)
+    (tmp_path / "server.py").write_text(WITHOUT_VDSO + SERVER)
+
+    def play(cluster: Cluster) -> None:
+        cluster.begin(ClockJump("n1", 60))
+
+    scenario = Scenario(name="jump", family="jump", description="", play=play, nodes=1)
+    run = run_scenario(scenario, runs=tmp_path / "runs", world="live", system=system)
+    if (tmp_path / "unmapped").read_text() != "0":
+        pytest.skip("this kernel seals the vDSO")
+    (finding,) = (finding for finding in run.findings if finding.check == "faults_hit")
+    assert (finding.verdict, "did not reach a process of n1" in finding.reason) == ("UNKNOWN", True)
 
 
 @pytest.mark.parametrize(("listed", "initial"), [("12", ["1", "2"]), ("132", ["1", "1"])])

@@ -43,6 +43,10 @@ class Assumption(StrEnum):
     CLIENT_TIMEOUTS = "that clients time out neither too early nor too late"
 
 
+NODE = "node"
+"""The unit of faults that have no amount but the number of their nodes."""
+
+
 class Hits(NamedTuple):
     """The amount that a fault affected, such as 12 messages."""
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Annotated, ClassVar
 
 import msgspec
 
-from bench.core.faults.base import Assumption, Fault, Handle, Hits, Milliseconds, Name, combined_hits
-from bench.core.operations import Join
+from bench.core.faults.base import NODE, Assumption, Fault, Handle, Hits, Milliseconds, Name, combined_hits
+from bench.core.operations import Join, Outcome
 from bench.core.phrases import counted, listed
 from faults.errors import UserError
 from faults.nodes import DOWN, Damage, NodeState
@@ -18,6 +18,11 @@ if TYPE_CHECKING:
     from bench.core.backend import Backend
 
 CountHits = Callable[[], Hits]
+
+
+def _on_node(missed: str = "") -> Hits:
+    """Return the hits of a fault that either reaches its node or misses it."""
+    return Hits(1, NODE, missed, by_chance=True)
 
 
 class NodeFault(Fault, frozen=True):
@@ -32,9 +37,14 @@ class NodeFault(Fault, frozen=True):
         """The fault's share in the node's state. The effects of overlapping faults add up."""
         raise NotImplementedError
 
-    def inject(self, backend: Backend, node: str) -> AbstractContextManager[CountHits | None]:
+    @contextmanager
+    def inject(self, backend: Backend, node: str) -> Iterator[CountHits | None]:
         """Disturb one node until the block ends. The block's value, if any, counts the fault's hits."""
-        return backend.node_faults.applied([node], self.effect)
+        # A fault that precedes all starts delays or accompanies the node's first one.
+        is_hit, since = backend.has_process(node) or not backend.count_starts(), len(backend.timeline)
+        missed = f"{node} was down when it was to be {self.state}; start it before this fault"
+        with backend.node_faults.applied([node], self.effect):
+            yield lambda: _on_node("" if is_hit or backend.count_starts(node, since) else missed)
 
     def find_targets(self, nodes: Sequence[str], resolve: Callable[[str], str]) -> Sequence[str]:
         return list(dict.fromkeys(map(resolve, self.named())))
@@ -79,8 +89,11 @@ class Crash(Stop, frozen=True):
     def state(self) -> str:
         return "killed during its next fsync" if self.during_fsync else "killed"
 
-    def inject(self, backend: Backend, node: str) -> AbstractContextManager[CountHits | None]:
-        return backend.killed_during_fsync(node) if self.during_fsync else super().inject(backend, node)
+    @contextmanager
+    def inject(self, backend: Backend, node: str) -> Iterator[CountHits | None]:
+        since, missed = len(backend.timeline), f"{node} was not killed: it {DiskFault.ADVICE}"
+        with backend.killed_during_fsync(node) if self.during_fsync else super().inject(backend, node) as count_hits:
+            yield count_hits or (lambda: _on_node("" if backend.was_killed_during_fsync(node, since) else missed))
 
 
 class Shutdown(Stop, frozen=True):
@@ -100,12 +113,15 @@ class Shutdown(Stop, frozen=True):
     def state(self) -> str:
         return "upgraded and shut down" if self.upgrade else "shut down"
 
-    def inject(self, backend: Backend, node: str) -> AbstractContextManager[CountHits | None]:
+    @contextmanager
+    def inject(self, backend: Backend, node: str) -> Iterator[CountHits]:
         if self.upgrade:
             backend.set_version(node)
-        if backend.is_running(node):
+        if was_running := backend.is_running(node):
             backend.stop_gracefully(node)
-        return super().inject(backend, node)
+        missed = f"{node} was down or paused when it was to be shut down; start or resume it before this fault"
+        with super().inject(backend, node):
+            yield lambda: _on_node("" if was_running else missed)
 
 
 class PowerLoss(Stop, frozen=True):
@@ -158,11 +174,14 @@ class DiskLoss(Stop, frozen=True):
         return f"left with {'an older copy of its' if self.older else 'an empty'} disk"
 
     @contextmanager
-    def inject(self, backend: Backend, node: str) -> Iterator[None]:
+    def inject(self, backend: Backend, node: str) -> Iterator[CountHits]:
         lose_data = backend.prepare_disk_loss(node, older=self.older, without=self.without)
+        missed = f"{node} lost nothing when it was {self.state}; keep its files in {{data}}, and write first"
         with super().inject(backend, node):
+            before = backend.data_state(node)
             lose_data()
-            yield
+            hits = _on_node(missed if before is not None and before == backend.data_state(node) else "")
+            yield lambda: hits
 
 
 class DamagedFile(Stop, frozen=True):
@@ -351,6 +370,12 @@ class ClockJump(NodeFault, frozen=True):
     def effect(self) -> NodeState:
         return NodeState(clock_offset_s=self.offset_s)
 
+    @contextmanager
+    def inject(self, backend: Backend, node: str) -> Iterator[CountHits]:
+        with super().inject(backend, node) as on_node:
+            assert on_node is not None
+            yield lambda: Hits(1, NODE, why) if (why := backend.why_clock_is_true(node)) else on_node()
+
 
 class Move(NodeFault, frozen=True):
     """A restart at a new address, followed by join requests for that address.
@@ -369,9 +394,9 @@ class Move(NodeFault, frozen=True):
         return "moved to another address"
 
     @contextmanager
-    def inject(self, backend: Backend, node: str) -> Iterator[None]:
+    def inject(self, backend: Backend, node: str) -> Iterator[CountHits]:
         with backend.moved(node), backend.requesting("leader", Join(node), backend.now_s + self.for_s):
-            yield
+            yield _on_node
 
 
 class JoinAtWrongAddress(NodeFault, frozen=True):
@@ -387,9 +412,15 @@ class JoinAtWrongAddress(NodeFault, frozen=True):
         return "joined at a wrong address"
 
     @contextmanager
-    def inject(self, backend: Backend, node: str) -> Iterator[None]:
+    def inject(self, backend: Backend, node: str) -> Iterator[CountHits]:
+        def count_hits() -> Hits:
+            arrived = any(
+                it.request == Join(node, address) and it.outcome is not Outcome.FAILED for it in backend.history
+            )
+            return _on_node("" if arrived else f"no leader accepted the join of {node}; let the fault last longer")
+
         with (
             backend.wrong_address(node) as address,
             backend.requesting("leader", Join(node, address), backend.now_s + self.for_s),
         ):
-            yield
+            yield count_hits

@@ -1,0 +1,37 @@
+"""Faults that miss their node."""
+
+from __future__ import annotations
+
+import pytest
+
+from bench.checkers import faults_hit, some_fault_hit
+from bench.core.case import plan
+from bench.core.evidence import Evidence
+from bench.core.faults import AnyFault, ClockDrift, Crash, Pause, Shutdown
+from bench.core.verdict import Verdict
+from bench.simulated.backend import SimulatedCluster
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [Crash("n2"), Crash("n2", during_fsync=True), Shutdown("n2"), Pause("n2"), ClockDrift("n2", 1.01)],
+    ids=repr,
+)
+@pytest.mark.parametrize("is_down", [True, False])
+def test_a_fault_misses_a_node_that_is_down(fault: AnyFault, is_down: bool) -> None:
+    with SimulatedCluster(plan(3, seed=1)) as cluster:
+        cluster.kill("n2" if is_down else "n3")
+        with cluster.inject(fault), cluster.run_clients():
+            cluster.backend.pass_time(cluster.now_s + 3)
+        cluster.injector.end_scenario()
+    evidence = Evidence((), {}, tuple(cluster.timeline))
+    assert faults_hit(evidence).verdict is (Verdict.UNKNOWN if is_down else Verdict.VALID)
+    assert faults_hit(evidence).reason.startswith("n2 was") == is_down
+    assert some_fault_hit(evidence).verdict is Verdict.VALID
+
+
+def test_restarting_a_node_that_is_down_is_no_miss() -> None:
+    with SimulatedCluster(plan(3, seed=1)) as cluster:
+        cluster.restart(cluster.kill("n2"))
+        assert cluster.is_running("n2")
+    assert faults_hit(Evidence((), {}, tuple(cluster.timeline))).verdict is Verdict.VALID
