@@ -14,7 +14,7 @@ from bench.core.faults.base import NODE, Hits, combined_hits
 from bench.core.operations import Operation, Outcome
 from bench.core.periods import Period, fault_periods
 from bench.core.phrases import counted, links, listed
-from bench.core.timeline import Bypassed, FaultBegan, FaultEnded, UnsyncedDataLost
+from bench.core.timeline import Bypassed, FaultBegan, FaultEnded, Started, UnsyncedDataLost, VersionRan, VersionSet
 from bench.core.verdict import Finding, Verdict
 from faults.links import CLIENT, Link
 
@@ -34,6 +34,8 @@ def some_fault_hit(evidence: Evidence) -> Finding:
 def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Finding:
     if bypass := bypass_reason(evidence):
         return Finding(check, Verdict.UNKNOWN, bypass)
+    if missed := _missed_upgrade(evidence, allows_chance=allows_chance):
+        return Finding(check, Verdict.UNKNOWN, missed)
     each = list(_hits(evidence))
     have_hit = [fault for fault, hits in each if hits is None or not hits.missed]
     amounts = Counter[str]()
@@ -50,6 +52,24 @@ def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Findi
         reason += "; gossip over UDP bypassed the links, and the description says that it carries no replicated data"
     losses = tuple(dict.fromkeys(f"{loss.node} {loss.phrase}" for loss in evidence.records(UnsyncedDataLost)))
     return Finding(check, Verdict.VALID, "; ".join((reason, *losses[:MAX_LOSSES_SHOWN])), details=losses)
+
+
+def _missed_upgrade(evidence: Evidence, *, allows_chance: bool) -> str:
+    """Describe a change of version that changed nothing or never took effect, or return ""."""
+    running: dict[str, str] = {}
+    wanted: dict[str, str] = {}
+    for record in evidence.timeline:
+        if isinstance(record, VersionSet):
+            wanted[record.node] = record.system
+        elif isinstance(record, Started):
+            running.setdefault(record.node, wanted.get(record.node, ""))
+        elif isinstance(record, VersionRan):
+            if not record.changes:
+                advice = "name the program in `command` as {release}/PROGRAM, or use {release} or an option in `env`"
+                return f"{record.node} {record.phrase}; {advice} or [files], and check that the versions differ"
+            running[record.node] = record.system
+    late = [node for node in running if wanted.get(node, running[node]) != running[node] and not allows_chance]
+    return f"{late[0]} never changed to {wanted[late[0]]}; set another version, then restart it" if late else ""
 
 
 def with_power_loss(finding: Finding, evidence: Evidence) -> Finding:

@@ -104,6 +104,19 @@ class VersionSet(NodeRecord, frozen=True):
         return f"was set to run {self.system}"
 
 
+class VersionRan(NodeRecord, frozen=True):
+    """The first time that a node was ready after a change of its version."""
+
+    system: str
+    changes: tuple[str, ...]
+    """Some of the arguments, variables and files that differ from those of the previous version."""
+
+    @property
+    def phrase(self) -> str:
+        changes = f"a change in {phrases.listed(self.changes)}" if self.changes else ""
+        return f"ran {self.system} with {changes or 'the same program, environment and files as before'}"
+
+
 # Processes
 
 
@@ -293,6 +306,7 @@ AnyRecord = (
     | UnsyncedDataLost
     | FileDamaged
     | VersionSet
+    | VersionRan
     | Started
     | Killed
     | ShutDown

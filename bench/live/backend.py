@@ -50,14 +50,14 @@ from bench.live.ports import Ports
 from bench.live.startup import await_healthy_nodes, form_cluster
 from bench.live.starvation import StarvationMeter
 from bench.live.state_digests import StateDigests
+from bench.live.versions import fetch_version, first_versions
 from bench.live.waiting import wait_until
 from bench.live.watchdog import Watchdog
 from bench.live.workers import LiveWorkers, stop_all
 from bench.monitoring.prometheus import Prometheus
-from bench.systems import BUILT_IN, find_system, is_same_system, versions_of
+from bench.systems import BUILT_IN
 from bench.systems.protocol import Connection, NodePlan, System
 from faults.disk import sparse_files
-from faults.errors import UserError
 from faults.links import Address, Link
 from faults.network.proxies import ToxiproxyNetwork
 from faults.network.toxiproxy import ToxiproxyServer
@@ -115,7 +115,8 @@ class LiveBackend(Backend):
             plans, routes = lay_out(self.nodes, self.system, ports, self.recording)
             plans = {node: replace(plan, disk_can_fill=self._disks_can_fill) for node, plan in plans.items()}
             self.processes = {node: LiveNode(plan, self) for node, plan in plans.items()}
-            self._set_first_versions()
+            for node, version in first_versions(self.plan):
+                self.set_version(node, version)
             self.message_counts = MessageCounts(lambda node: self.processes[node].messages_sent(), routes)
             self._bypasses = Bypasses(routes, self.system.gossip_ports)
             proxies = ToxiproxyServer(
@@ -136,12 +137,6 @@ class LiveBackend(Backend):
             )
             self._monitoring = exits.enter_context(contextlib.ExitStack())
             yield
-
-    def _set_first_versions(self) -> None:
-        """Assign a list with one version per node in order. With any other list, all nodes begin with the first."""
-        versions = versions_of(self.plan.system)
-        for position, node in enumerate(self.nodes if versions[1:] else ()):
-            self.set_version(node, versions[position if len(versions) == len(self.nodes) else 0])
 
     # Observation
 
@@ -255,6 +250,8 @@ class LiveBackend(Backend):
         """End the run, although the cluster keeps running."""
         self._wait_for_scan()
         self.scan_bypasses()
+        for node in self.processes.values():
+            node.observe_version()
         self.recording.stop_recording()
         log_warning(self.log, "the scenario has ended; its cluster keeps running")
 
@@ -451,10 +448,7 @@ class LiveBackend(Backend):
     def set_version(self, node: str, system: str | None = None) -> None:
         if system is None:
             self.require("upgrades")
-        version = find_system(system or versions_of(self.plan.system)[-1])
-        if is_same_system(version.name, BUILT_IN) or not is_same_system(version.name, self.plan.system):
-            raise UserError(f"cannot switch to {version.name}: it is not another version of {self.plan.system}")
-        version.fetch(lambda _: None)
+        version = fetch_version(self.plan.system, system)
         self.processes[node].plan = replace(self.node_plan(node), version=version)
         self.record(VersionSet(self.now_s, node, version.name))
 

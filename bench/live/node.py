@@ -13,11 +13,12 @@ import psutil
 from bench.checkers.assumptions import AFTERMATH_S
 from bench.checkers.exits import crash
 from bench.core.errors import DidNotStartError, ViolationError
-from bench.core.timeline import Exited, Killed, PortTaken, ShutDown, Started
+from bench.core.timeline import Exited, Killed, PortTaken, ShutDown, Started, VersionRan
 from bench.live import rlimits
 from bench.live.disks import Disk, apply_disk_faults
 from bench.live.log import last_lines, log_warning
 from bench.live.ports import listening_program
+from bench.live.versions import Footprint
 from bench.systems.protocol import NodePlan, RunningNode
 from faults.disk.power_loss import SyncTracker
 from faults.links import Address
@@ -55,6 +56,9 @@ class LiveNode:
         self._backend = backend
         self._did_not_start = False
         """Whether a DidNotStartError has already reported the exit."""
+        self._footprint: Footprint | None = None
+        self._old_footprint: Footprint | None = None
+        """That of the previous version, until the node is ready with the present one."""
         self._exited_s: float | None = None
         self._may_exit_until_s = -math.inf
         """The time until which a disk or memory fault that has ended can still make the node exit."""
@@ -109,7 +113,22 @@ class LiveNode:
             self._did_not_start = True
             why = DAEMON_HINT if incarnation.process.exit_code == 0 else ""
             raise DidNotStartError(f"{self.name} did not start{why}; last output: {last_lines(incarnation.printed())}")
-        return self.state == "running" and self._backend.system.is_ready(self.plan)
+        is_ready = self.state == "running" and self._backend.system.is_ready(self.plan)
+        if is_ready and self._old_footprint:
+            self.observe_version()
+        return is_ready
+
+    def observe_version(self) -> None:
+        """Note the files that the node uses. Once it is ready after an upgrade, record what has changed."""
+        backend = self._backend
+        with backend.node_faults.lock:
+            if (new := self._footprint) is None or self.pid is None:
+                return
+            old = self._old_footprint if self._old_footprint and backend.system.is_ready(self.plan) else None
+            new.observe(self.pids())
+            if old:
+                self._old_footprint = None
+                backend.record(VersionRan(backend.now_s, self.name, new.version, new.changes_since(old)))
 
     def describe_unresponsive(self) -> str:
         """Say why the node may not respond. A running node also dumps its stacks into its folder."""
@@ -142,6 +161,9 @@ class LiveNode:
             interceptor.hits = self.disk.hits
             interceptor.before_connect = backend.network.open_if_listening
             apply_disk_faults(interceptor, HEALTHY, self.faults)
+        launch, last = backend.system.launch(self.plan), self._footprint
+        if launch and (last is None or last.version != launch.version):
+            self._footprint, self._old_footprint = Footprint(launch, self.plan.folder), self._old_footprint or last
 
     def _check_ports(self) -> None:
         """Record any program that took one of the node's ports while the node was down."""
@@ -196,6 +218,7 @@ class LiveNode:
 
     def _before_exit(self) -> None:
         """Count the node's traffic and scan for bypasses, while its connections are open."""
+        self.observe_version()
         self._backend.message_counts.end_incarnation(self.name)
         self._backend.scan_bypasses()
 

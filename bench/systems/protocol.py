@@ -11,7 +11,7 @@ import logging
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from bench.checkers.logs import LogPatterns
 from bench.core.case import Plan
@@ -59,6 +59,17 @@ class NodePlan:
     def disk_space(self, log_files: Sequence[str] = ()) -> DiskSpace | None:
         """Return the `space` for the node's interceptor. `log_files` are wildcards within the node's folder."""
         return DiskSpace(self.data, [self.folder / pattern for pattern in log_files]) if self.disk_can_fill else None
+
+
+class Launch(NamedTuple):
+    """Everything about the start of a node that can depend on its version."""
+
+    version: str
+    release: Path
+    """The folder of the version's programs."""
+    programs: Sequence[Path]
+    texts: Mapping[str, str]
+    """The arguments, variables and files, each under a name for people."""
 
 
 class RunningNode(Protocol):
@@ -144,6 +155,10 @@ class System(abc.ABC):
         `bootstrap` matters only if the node has no data. If true, the node forms a new cluster with the other initial
         members. If false, the node has lost its data or has yet to join.
         """
+
+    def launch(self, node: NodePlan) -> Launch | None:
+        """Describe the start of a node that has just started, or return None if the system has no versions."""
+        return None
 
     def is_ready(self, node: NodePlan) -> bool:
         """Return whether the node has started, with or without a quorum."""

@@ -75,6 +75,16 @@ def find_program(program: str, folder: Path, fields: Fields) -> str:
     return str(Path(executable).absolute())
 
 
+def follow_version(file: Path, old: str, new: str) -> None:
+    """Change the lines of a file that depend on the version, and keep the program's own edits if possible."""
+    if old == new or not file.exists():
+        return
+    lines, olds, news = file.read_text().split("\n"), old.split("\n"), new.split("\n")
+    changes = {before: after for before, after in zip(olds, news, strict=False) if before != after}
+    can_edit = len(olds) == len(news) and changes.keys() <= set(lines) - set(news)
+    file.write_text("\n".join(changes.get(line, line) for line in lines) if can_edit else new)
+
+
 class DescribedNode(ProgramProcess):
     """One incarnation of a node, whose programs run in `folder`. Raises UserError."""
 

@@ -22,15 +22,23 @@ from bench.core.errors import UnsupportedError
 from bench.core.operations import AdminRequest, Outcome, Request, Response, TakeSnapshot, Transfer
 from bench.core.status import NodeStatus, leader_among, members_of
 from bench.core.workload import Workload
+from bench.systems import versions_of
 from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
 from bench.systems.described.http import TemplateConnection, build_request, templates_of
-from bench.systems.described.node import DescribedNode, Fields, node_fields, template_fields
+from bench.systems.described.node import (
+    DescribedNode,
+    Fields,
+    find_program,
+    follow_version,
+    node_fields,
+    template_fields,
+)
 from bench.systems.described.releases import Release
 from bench.systems.described.schema import ACTIONS, Action, Description, decode_inline, locate, read
 from bench.systems.described.status import NUMBERS, StatusReader
-from bench.systems.described.templates import fill, settings_fields
+from bench.systems.described.templates import fill, fill_command, settings_fields
 from bench.systems.http_request import as_bytes
-from bench.systems.protocol import Connection, NodePlan, System
+from bench.systems.protocol import Connection, Launch, NodePlan, System
 from bench.workloads import FUNCTIONS, default_workload
 from bench.workloads.key_value.requests import Get, Put
 from faults.errors import UserError, require_known
@@ -92,6 +100,8 @@ class DescribedSystem(System):
         self.release = Release(description, self._folder, variants)
         self._nodes: dict[str, DescribedNode] = {}
         self._peers: dict[str, NodePlan] = {}
+        self._releases: dict[str, Release] = {}
+        """The version of each node's latest start."""
 
     @cached_property
     def _client(self) -> ClientFile | None:
@@ -201,11 +211,24 @@ class DescribedSystem(System):
             first, members = f"{first} {self._description.join_arguments}", self._members_with(node)
         description = replace(self._description, command=[first, *others])
         fields = self._fields(node, members, bootstrap=bootstrap)
+        previous, self._releases[node.name] = self._releases.get(node.name, version.release), version.release
         try:
+            for name, text in description.files.items():
+                follow_version(node.folder / name, fill(text, {**fields, **previous.fields}), fill(text, fields))
             self._nodes[node.name] = DescribedNode(description, self._folder, self._client, node, fields, stream)
         except UserError as error:
             raise UserError(self._at("command", str(error))) from None
         return self._nodes[node.name]
+
+    def launch(self, node: NodePlan) -> Launch:
+        version, fields, description = self._version_of(node), self._fields(node), self._description
+        commands = [fill_command(command, fields) for command in version.release.commands]
+        templates = {f"${name}": text for name, text in description.env.items() if name != "PATH"} | description.files
+        texts = {name: fill(text, fields) for name, text in templates.items()}
+        texts["arguments"] = " ".join(word for command in commands for word in command[1:])
+        programs = [Path(find_program(command[0], self._folder, fields)) for command in commands]
+        name = versions_of(version.name)[0]
+        return Launch(name, self._folder / fields["release"], programs, texts)
 
     def _members_with(self, node: NodePlan) -> tuple[str, ...]:
         """Return the current members for a node that has just joined. A node that has data does not need them."""

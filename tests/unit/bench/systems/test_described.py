@@ -18,6 +18,7 @@ from bench.runs.runner import prepare
 from bench.scenarios import SCENARIOS
 from bench.systems import SHIPPED, find_system
 from bench.systems.described.http import TemplateConnection, build_request, parse_response
+from bench.systems.described.node import follow_version
 from bench.systems.described.releases import Release
 from bench.systems.described.schema import ACTIONS, Description, read
 from bench.systems.described.templates import fill, fill_command, fill_table
@@ -339,3 +340,13 @@ def test_header_accepts_unicode_value(tmp_path: Path) -> None:
             assert connection.call(Put("k", "ключ")).outcome is Outcome.OK
         thread.join()
     assert "X-Value: ключ\r\n".encode() in arrived[0]
+
+
+@pytest.mark.parametrize(
+    ("edited", "expected"),
+    [("format 1\nrole follower", "format 2\nrole follower"), ("FORMAT 1", "format 2\nrole none")],
+)
+def test_a_file_follows_the_version_and_keeps_edits_if_it_can(edited: str, expected: str, tmp_path: Path) -> None:
+    (file := tmp_path / "conf").write_text(edited)
+    follow_version(file, "format 1\nrole none", "format 2\nrole none")
+    assert file.read_text() == expected

@@ -1,0 +1,104 @@
+"""An upgrade counts only if the node then runs another program, environment or file."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+import pytest
+
+from bench.cluster import Cluster
+from bench.core.verdict import Finding, Verdict
+from bench.runs.runner import run_scenario
+from bench.scenarios import Scenario
+
+pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
+
+SERVER = """
+import socket, sys
+server = socket.create_server(("127.0.0.1", int(sys.argv[1])))
+while True:
+    server.accept()[0].close()
+"""
+PYTHON = f"exec '{sys.executable}' -S"
+RUN_OLD, RUN_BESIDE = f'{PYTHON} old/server.py "$@"', f'{PYTHON} "$(dirname "$0")/server.py" "$@"'
+SAME = "the same program, environment and files as before"
+
+
+def upgrade(folder: Path, description: str, versions: tuple[str, str], *, restarts: bool = True) -> Finding:
+    """Upgrade a node, and return the finding on whether the faults hit."""
+
+    def play(cluster: Cluster) -> None:
+        cluster.set_version("n1")
+        if restarts:
+            cluster.restart("n1")
+
+    (system := folder / "db.toml").write_text(description)
+    scenario = Scenario(name="upgrade", family="upgrade", description="", play=play, nodes=1)
+    names = ",".join(f"{system}@{version}" for version in versions)
+    run = run_scenario(scenario, runs=folder / "runs", world="live", system=names)
+    return next(finding for finding in run.findings if finding.check == "faults_hit")
+
+
+@pytest.fixture
+def releases(tmp_path: Path) -> tuple[str, str]:
+    for name in "old", "new":
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "server.py").write_text(f"{SERVER}# {name}")
+    return str(tmp_path / "old"), str(tmp_path / "new")
+
+
+@pytest.mark.parametrize(
+    ("command", "scripts", "verdict"),
+    [
+        pytest.param("./db", {"db": RUN_OLD, "new/db": RUN_BESIDE}, Verdict.UNKNOWN, id="fixed path"),
+        pytest.param("db", {"old/db": RUN_OLD, "new/db": RUN_OLD}, Verdict.UNKNOWN, id="wrapper of the old"),
+        pytest.param("db", {"old/db": RUN_BESIDE, "new/db": RUN_BESIDE}, Verdict.VALID, id="wrapper of the new"),
+        pytest.param(
+            "./run",
+            {"run": 'exec db "$@"', "old/db": RUN_BESIDE, "new/db": RUN_BESIDE},
+            Verdict.VALID,
+            id="wrapper that uses PATH",
+        ),
+    ],
+)
+def test_the_program_behind_a_script_counts(
+    command: str, scripts: dict[str, str], verdict: Verdict, releases: tuple[str, str], tmp_path: Path
+) -> None:
+    for name, script in scripts.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o700)
+    finding = upgrade(tmp_path, f'command = "{command} {{client.port}}"', releases)
+    assert finding.verdict is verdict, finding.reason
+    assert (SAME in finding.reason) == (verdict is Verdict.UNKNOWN)
+
+
+@pytest.mark.parametrize("is_link", [True, False])
+def test_a_link_or_copy_is_no_new_version(is_link: bool, releases: tuple[str, str], tmp_path: Path) -> None:
+    old, new = (Path(release, "server.py") for release in releases)
+    new.unlink()
+    if is_link:
+        new.symlink_to(old)
+    else:
+        new.write_text(old.read_text())
+    finding = upgrade(tmp_path, 'command = "{python} -S {release}/server.py {client.port}"', releases)
+    assert finding.verdict is Verdict.UNKNOWN
+    assert SAME in finding.reason
+
+
+OPTION = 'command = "{python} -S old/server.py {client.port}"\noptions = { v = "1" }\n'
+
+
+@pytest.mark.usefixtures("releases")
+def test_files_follow_the_version(tmp_path: Path) -> None:
+    finding = upgrade(tmp_path, OPTION + 'files = { conf = "format {v}" }', ("v=1", "v=2"))
+    assert finding.verdict is Verdict.VALID, finding.reason
+    assert [file.read_text() for file in (tmp_path / "runs").rglob("conf")] == ["format 2"]
+
+
+@pytest.mark.usefixtures("releases")
+@pytest.mark.parametrize(("restarts", "words"), [(True, SAME), (False, "n1 never changed to")])
+def test_an_option_that_reaches_no_node_is_no_upgrade(restarts: bool, words: str, tmp_path: Path) -> None:
+    finding = upgrade(tmp_path, OPTION, ("v=1", "v=2"), restarts=restarts)
+    assert finding.verdict is Verdict.UNKNOWN
+    assert words in finding.reason
