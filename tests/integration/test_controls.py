@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -10,11 +11,28 @@ from typing import NamedTuple
 import pytest
 
 from bench.cluster import Cluster
-from bench.core.faults import AnyFault, Crash, Damage, DamagedFile, FailedFsync, FullDisk, NoMemory, PowerLoss, SlowDisk
+from bench.core.errors import WaitTimeoutError
+from bench.core.faults import (
+    AnyFault,
+    ClockJump,
+    Crash,
+    Damage,
+    DamagedFile,
+    DiskLoss,
+    FailedFsync,
+    FullDisk,
+    NoMemory,
+    Pause,
+    PowerLoss,
+    Shutdown,
+    SlowDisk,
+)
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_scenario
 from bench.scenarios import Scenario
+from bench.scenarios.steps import background_requests
+from bench.workloads.key_value.requests import Put
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
@@ -84,8 +102,35 @@ def damage(kind: Damage, cluster: Cluster) -> None:
 def lost_disk(cluster: Cluster) -> None:
     """The checks assume stable storage, so this needs an assertion of its own."""
     write(cluster, "a")
-    cluster.restart("n2", wipe=True)
+    cluster.begin(DiskLoss("n2"))
+    cluster.heal("n2")
     assert cluster.client("n2").get("a").value == "value", "n2 serves reads without its data"
+
+
+def restart_after(fault: AnyFault, cluster: Cluster) -> None:
+    write(cluster, "a")
+    cluster.begin(fault)
+
+
+def pause(cluster: Cluster) -> None:
+    """The correct store does not respond until n2 is resumed."""
+    cluster.begin(Pause("n2"))
+    with background_requests(cluster, {"n1": Put("a", "value")}) as done:
+        with contextlib.suppress(WaitTimeoutError):
+            cluster.wait_until(lambda: done, "a response", 0.8)
+        cluster.resume("n2")
+    cluster.client("n2").get("a", consistent=True)
+
+
+def clock_jump(cluster: Cluster) -> None:
+    write(cluster, "a")
+    with cluster.inject(ClockJump("n1", -3600)):
+        cluster.client("n1").put("a", "newer")
+
+
+def upgrade(cluster: Cluster) -> None:
+    write(cluster, "a")
+    cluster.set_version(cluster.shut_down("n1"), f"{cluster.plan.system}@version=2")
 
 
 class Control(NamedTuple):
@@ -100,7 +145,13 @@ class Control(NamedTuple):
 
 
 LOST = "unsynced bytes of log [ext4 model]"
+VERSIONS = 'options = { version = "1" }\nenv = { VERSION = "{version}" }'
 CONTROLS = {
+    "kill": Control(partial(restart_after, Crash("n1")), "late_write", "get of a"),
+    "lossy stop": Control(partial(restart_after, Shutdown("n1")), "hasty_exit", "get of a"),
+    "pause": Control(pause, "silent_is_dead", "get of a", nodes=2),
+    "clock jump": Control(clock_jump, "last_write_wins", "get of a"),
+    "upgrade": Control(upgrade, "new_format", "get of a", keys=VERSIONS),
     "power loss, appended": Control(power_loss, "no_sync", LOST),
     "power loss, preallocated": Control(power_loss, "no_sync", LOST, "Preallocated"),
     "power loss, in place": Control(power_loss, "no_sync", LOST, "InPlace"),
@@ -163,3 +214,13 @@ def test_a_power_loss_says_what_it_reached(arguments: str, verdict: Verdict, wor
     (finding,) = (finding for finding in run.findings if finding.check == "faults_hit")
     assert (run.verdict, finding.verdict) == (verdict, verdict), explain(run.stored)
     assert words in finding.reason
+
+
+@pytest.mark.parametrize(
+    ("fault", "words"),
+    [(Crash("n1", during_fsync=True), "n1 was not killed: it made no fsync"), (DiskLoss("n1"), "n1 lost nothing")],
+)
+def test_a_fault_that_changed_nothing_is_unknown(fault: AnyFault, words: str, tmp_path: Path) -> None:
+    run = run_store(tmp_path, partial(restart_after, fault), "{folder}")
+    assert run.verdict is Verdict.UNKNOWN, explain(run.stored)
+    assert words in run.decisive.reason

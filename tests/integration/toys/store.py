@@ -14,6 +14,7 @@ import mmap
 import os
 import signal
 import threading
+import time
 import urllib.request
 import zlib
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -30,6 +31,11 @@ BUGS = {
     "no_checksum": "does not verify the checksums of its records",
     "skips_bad_records": "skips the records that it cannot read",
     "stop_hangs": "does not exit at SIGTERM",
+    "late_write": "acknowledges a write while the record is still in its own buffer",
+    "hasty_exit": "exits on SIGTERM between emptying its log and writing the compacted one",
+    "silent_is_dead": "leaves out a peer that is slow to respond, which does not catch up as a restarted one would",
+    "last_write_wins": "ignores a write whose wall-clock time is before that of the previous one",
+    "new_format": "starts with an empty log after an upgrade, because the name of the file has changed",
     "no_catch_up": "takes its own log for complete",
 }
 FILE_BYTES = 4 << 20
@@ -44,6 +50,8 @@ class Appended:
 
     def __init__(self, data: Path, bug: str | None) -> None:
         self.data, self.bug, self.path = data, bug, data / "log"
+        if bug == "new_format":
+            self.path = data / f"log{os.environ['VERSION']}"
         self.file = os.open(self.path, os.O_RDWR | os.O_CREAT)
         content = self.path.read_bytes().rstrip(b"\0")
         self.content = content if bug == "torn_tail" else content[: content.rfind(b"\n") + 1]
@@ -56,8 +64,15 @@ class Appended:
         """Prepare the space for further records."""
 
     def save(self, record: bytes) -> None:
-        self.write(record)
+        if self.bug != "late_write":
+            self.write(record)
         self.content += record
+
+    def close(self) -> None:
+        if self.bug == "late_write":
+            self.path.write_bytes(self.content)
+        elif self.bug == "hasty_exit":
+            self.path.write_bytes(b"")
 
     def write(self, record: bytes) -> None:
         if os.pwrite(self.file, record, len(self.content)) < len(record):
@@ -133,6 +148,7 @@ class Store(ThreadingHTTPServer):
     def __init__(self, port: int, log: Appended, peers: list[str]) -> None:
         self.log, self.peers, self.lock = log, peers, threading.Lock()
         self.values: dict[str, str] = {}
+        self.written_s = 0.0
         for record in log.content.splitlines():
             with contextlib.suppress(*[ValueError] * (log.bug == "skips_bad_records")):
                 self.load(record)
@@ -154,6 +170,9 @@ class Store(ThreadingHTTPServer):
 
     def put(self, key: str, value: str) -> None:
         with self.lock:
+            if self.log.bug == "last_write_wins" and time.time() < self.written_s:
+                return
+            self.written_s = time.time()
             try:
                 bytes(BUFFER_BYTES)
                 record = json.dumps([key, value, zlib.crc32((key + value).encode())])
@@ -167,11 +186,11 @@ class Store(ThreadingHTTPServer):
             self.values[key] = value
 
 
-def send(peer: str, method: str, path: str, body: bytes | None = None) -> bytes:
+def send(peer: str, method: str, path: str, body: bytes | None = None, timeout_s: float | None = None) -> bytes:
     """Return the peer's response, which is empty if the peer is down."""
     request = urllib.request.Request(f"http://{peer}{path}", body, method=method)
     try:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=timeout_s) as response:
             return bytes(response.read())
     except OSError:
         return b""
@@ -193,7 +212,8 @@ class Handler(BaseHTTPRequestHandler):
         if len(body := self.rfile.read(length)) == length:
             self.server.put(self.path, body.decode())
             for peer in self.server.peers if self.command == "PUT" else ():
-                send(peer, "POST", self.path, body)
+                if self.server.log.bug != "silent_is_dead" or send(peer, "GET", "/", timeout_s=0.2):
+                    send(peer, "POST", self.path, body)
             self.respond(200, "")
 
     def do_POST(self) -> None:
@@ -219,8 +239,11 @@ if __name__ == "__main__":
     parser.add_argument("--peers", nargs="*", default=[])
     parser.add_argument("--stop-status", type=int, help="the exit status at SIGTERM")
     options = parser.parse_args()
-    if options.bug == "stop_hangs":
-        signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    elif options.stop_status is not None:
-        signal.signal(signal.SIGTERM, lambda *_: os._exit(options.stop_status))
-    Store(options.port, LAYOUTS[options.layout](options.data, options.bug), options.peers).serve_forever()
+    log = LAYOUTS[options.layout](options.data, options.bug)
+
+    def shut_down(*_: object) -> None:
+        log.close()
+        os._exit(options.stop_status or 0)
+
+    signal.signal(signal.SIGTERM, signal.SIG_IGN if options.bug == "stop_hangs" else shut_down)
+    Store(options.port, log, options.peers).serve_forever()

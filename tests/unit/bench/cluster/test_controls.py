@@ -1,0 +1,82 @@
+"""Positive controls for the faults that only the simulator has."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import get_args
+
+import pytest
+
+from bench.cluster import Cluster
+from bench.core.faults import (
+    AnyFault,
+    ClockDrift,
+    JoinAtWrongAddress,
+    Move,
+    NodeFault,
+)
+from bench.core.verdict import Verdict
+from bench.report.terminal import explain
+from bench.runs.runner import Run, run_scenario
+from bench.scenarios import Scenario
+from bench.scenarios.steps import followers, put, remove_member, write
+from bench.workloads.key_value import CLIENTS
+from node.raft import Raft
+from tests.integration import test_controls as live_controls
+
+
+def test_every_fault_of_nodes_has_a_control() -> None:
+    """A module imports only the classes that it uses."""
+    used = {*vars(live_controls), *globals()}
+    assert {fault.__name__ for fault in get_args(AnyFault) if issubclass(fault, NodeFault)} <= used
+
+
+def simulate(folder: Path, play: Callable[[Cluster], None], flaw: str | None = None) -> Run:
+    scenario = Scenario(name="control", family="control", description="", play=play, nodes=3, checks=CLIENTS)
+    return run_scenario(scenario, runs=folder, world="simulated", flaw=flaw, seed=1)
+
+
+def read_from_frozen_leader(cluster: Cluster) -> None:
+    """Without the frozen clock, the old leader would step down before it could serve the read."""
+    others = followers(cluster, old := put(cluster, "x", "old"))
+    with cluster.inject(ClockDrift(old, 0)), cluster.network.partitioned([old], others):
+        put(cluster, "x", "new", among=others)
+        assert not cluster.client(old).get("x", consistent=True).ok, "a stale read"
+    cluster.recover()
+
+
+def move_a_follower(cluster: Cluster) -> None:
+    node = followers(cluster, cluster.wait_for_leader())[0]
+    with cluster.inject(Move(node, for_s=30)):
+        write(cluster, "a")
+        cluster.wait_until(lambda: cluster.caught_up(node), f"{node} has caught up at its new address")
+    cluster.recover()
+
+
+def join_at_wrong_address(cluster: Cluster) -> None:
+    """A single voter loses its majority if an unreachable node becomes the second."""
+    for node in followers(cluster, cluster.wait_for_leader()):
+        remove_member(cluster, node)
+    cluster.backend.pass_time(cluster.now_s + 1)  # Until the removed nodes' last responses have arrived.
+    with cluster.inject(JoinAtWrongAddress(node, for_s=30)):
+        cluster.backend.pass_time(cluster.now_s + 2)
+        write(cluster, "a")
+    cluster.recover()
+
+
+@pytest.mark.parametrize(
+    ("play", "flaw"), [(read_from_frozen_leader, "local_read"), (join_at_wrong_address, "join_as_voter")]
+)
+def test_the_fault_finds_its_seeded_bug(play: Callable[[Cluster], None], flaw: str, tmp_path: Path) -> None:
+    flawed, correct = simulate(tmp_path, play, flaw), simulate(tmp_path, play)
+    assert flawed.verdict is Verdict.INVALID, explain(flawed.stored)
+    assert correct.verdict is Verdict.VALID, explain(correct.stored)
+
+
+def test_a_move_finds_a_leader_that_keeps_the_old_address(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert simulate(tmp_path, move_a_follower).verdict is Verdict.VALID
+    monkeypatch.setattr(Raft, "join", lambda raft, server_id, *_: raft.configuration.get(server_id) is not None)
+    run = simulate(tmp_path, move_a_follower)
+    assert run.verdict is Verdict.INVALID
+    assert "the change was never committed" in run.decisive.reason
