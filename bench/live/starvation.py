@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable, Collection, Iterator, Mapping
-from pathlib import Path
 from typing import NamedTuple
+
+from faults.processes import proc
 
 INTERVAL_S = 1.0
 MIN_WAITING = 0.5
@@ -29,13 +29,11 @@ Threads = Mapping[str, ThreadTimes]
 def read_threads(pids: Collection[int]) -> Threads:
     """Return the times of all threads of these processes, by thread ID. Empty if the kernel keeps no statistics."""
     threads = {}
-    for pid in pids:
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            for thread in Path(f"/proc/{pid}/task").iterdir():
-                with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-                    ran_ns, waited_ns, _ = map(int, (thread / "schedstat").read_bytes().split())
-                    state = (thread / "stat").read_bytes().rpartition(b")")[2].split()[0]
-                    threads[thread.name] = ThreadTimes(ran_ns / 1e9, waited_ns / 1e9, state == b"R")
+    for thread in (thread for pid in pids for thread in proc.threads(pid)):
+        if statistics := proc.read(f"{thread}/schedstat"):
+            ran_ns, waited_ns, _ = map(int, statistics.split())
+            is_runnable = proc.state(thread) == proc.RUNNABLE
+            threads[thread.rpartition("/")[2]] = ThreadTimes(ran_ns / 1e9, waited_ns / 1e9, is_runnable)
     return threads
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from faults.unpatched import time
 
-POLL_S = 0.03
+POLL_S = 0.05
 STARVED_S = 1.0
 """A wake-up this late means that the bench was starved of CPU or suspended."""
 CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)

@@ -112,24 +112,24 @@ class SentBytesCounter:
 
     def count(self) -> Mapping[Address, int]:
         """Return the bytes sent per listener. Misses bytes sent between the last call and a connection's close."""
-        for connection, port, sent in _connections():
-            if port in self._listeners:
-                self._connections[connection] = (self._listeners[port], sent)
+        for connection, port, sent in _connections(self._listeners):
+            self._connections[connection] = (self._listeners[port], sent)
         total: Counter[Address] = Counter()
         for listener, sent in self._connections.values():
             total[listener] += sent
         return total
 
 
-def _connections() -> Iterator[tuple[bytes, int, int]]:
-    """Yield (cookie, destination port, bytes sent) for each open connection on this machine."""
+def _connections(ports: Collection[int]) -> Iterator[tuple[bytes, int, int]]:
+    """Yield (cookie, destination port, bytes sent) for each open connection to one of these ports."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, SOCK_DIAG) as kernel:
         for family in (socket.AF_INET, socket.AF_INET6):
             request = struct.pack("=BBBxI48x", family, socket.IPPROTO_TCP, WITH_TCP_INFO, OPEN_STATES)
             kernel.send(HEADER.pack(HEADER.size + len(request), BY_FAMILY, DUMP, 0, 0) + request)
             for message in _messages(kernel):
                 (port,) = struct.unpack_from("!H", message, 6)
-                yield message[44:52], port, _bytes_sent(message)
+                if port in ports:
+                    yield message[44:52], port, _bytes_sent(message)
 
 
 def _messages(kernel: socket.socket) -> Iterator[bytes]:

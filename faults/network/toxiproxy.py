@@ -22,7 +22,7 @@ from faults.errors import UserError
 from faults.install.download import describe_sources, find_server
 from faults.links import Address, Route
 from faults.network.batched_http import NO_RESPONSE, Requests
-from faults.network.listening import DiscardServer
+from faults.network.listening import DiscardServer, is_listening
 from faults.processes.managed import ManagedProcess, launch_program
 from faults.processes.private_api import replace
 from faults.unpatched import time
@@ -172,10 +172,7 @@ class ToxiproxyServer:
 
     def is_suspended(self) -> bool:
         """Return whether a signal such as SIGSTOP has suspended the process."""
-        try:
-            return self.pid is not None and psutil.Process(self.pid).status() == psutil.STATUS_STOPPED
-        except psutil.Error:
-            return False
+        return self._process is not None and self._process.paused
 
     def _wait_until_listening(self, process: ManagedProcess) -> None:
         """Wait until this process listens on the API port.
@@ -184,7 +181,7 @@ class ToxiproxyServer:
         """
         deadline = time.monotonic() + self._start_deadline_s
         while process.alive and time.monotonic() < deadline:
-            if self._listens(process):
+            if is_listening(self._api) and self._listens(process):  # The second test is slow.
                 return
             time.sleep(0.002)
         process.kill()

@@ -22,13 +22,13 @@ from typing import NoReturn
 
 import psutil
 
-from faults.processes import lifeline
+from faults.processes import lifeline, proc
 from faults.processes.shared_memory import SharedMemory
-from faults.unpatched import time
 
 PR_SET_CHILD_SUBREAPER = 36
-POLL_S = 0.1
-KILL_POLL_S = 0.001
+FIRST_POLL_S, MAX_POLL_S = 0.1, 1.0
+"""The pauses between looks at shared memory. They grow, because programs create most of it when they start."""
+KILL_POLL_S = 0.05
 PID_BYTES = 4
 """The size of the keeper's first message, the program's pid."""
 EXITED = b"x"
@@ -42,14 +42,11 @@ LISTS_CHILDREN = Path("/proc/thread-self/children").exists()
 
 def children(pid: int) -> list[int]:
     """Return the children of all threads of a process, or nothing if it has exited."""
-    found: list[int] = []
+    if LISTS_CHILDREN:
+        return [int(child) for thread in proc.threads(pid) for child in proc.read(f"{thread}/children").split()]
     with contextlib.suppress(FileNotFoundError, ProcessLookupError, psutil.NoSuchProcess):
-        if not LISTS_CHILDREN:
-            return [child.pid for child in psutil.Process(pid).children()]
-        for thread in Path(f"/proc/{pid}/task").iterdir():
-            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-                found += map(int, (thread / "children").read_bytes().split())
-    return found
+        return [child.pid for child in psutil.Process(pid).children()]
+    return []
 
 
 def descendants(pid: int) -> list[int]:
@@ -95,9 +92,10 @@ class _Keeper:
             self._wait()
             self._memory.claim(_own_descendants, again=True)
         finally:
+            signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGCHLD})
             while self._reap():
                 send_signal(_own_descendants(), signal.SIGKILL)
-                time.sleep(KILL_POLL_S)
+                signal.sigtimedwait({signal.SIGCHLD}, KILL_POLL_S)
         self._memory.remove()
         assert self._exit_code is not None
         return self._exit_code
@@ -108,11 +106,12 @@ class _Keeper:
         signal.set_wakeup_fd(wakeup, warn_on_full_buffer=False)
         signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGCHLD})
-        is_draining = False
+        is_draining, pause_s = False, FIRST_POLL_S
         while self._reap():
             must_end = self._exit_code is not None and not is_draining
             # The bench sends DRAIN before SIGTERM, so the socket is read once more after the program's exit.
-            ready, _, _ = select.select([self._bench.fileno(), child_exited], [], [], 0 if must_end else POLL_S)
+            ready, _, _ = select.select([self._bench.fileno(), child_exited], [], [], 0 if must_end else pause_s)
+            pause_s = min(1.1 * pause_s, MAX_POLL_S)
             if self._bench.fileno() in ready:
                 is_draining = self._receive() == DRAIN
                 must_end = not is_draining

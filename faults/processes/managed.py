@@ -13,6 +13,7 @@ import contextlib
 import multiprocessing
 import os
 import resource
+import select
 import shutil
 import signal
 import socket
@@ -31,7 +32,7 @@ from typing import Any
 
 import psutil
 
-from faults.processes import keeper
+from faults.processes import keeper, proc
 from faults.processes.private_api import replace
 from faults.processes.signals import TERMINATION_SIGNALS, postponed
 from faults.syscalls.interceptor import InterceptorInstaller, SyscallInterceptor
@@ -51,8 +52,6 @@ DEFAULT_OPEN_FILES = 1024
 """The usual soft limit on open files. Not higher, because some programs scan all possible descriptors at startup."""
 EXIT_CANNOT_EXECUTE = 126
 """The shell's exit status for a command that cannot be executed."""
-DEAD = (psutil.STATUS_ZOMBIE, psutil.STATUS_DEAD)
-HALTED = (psutil.STATUS_STOPPED, psutil.STATUS_TRACING_STOP, *DEAD)
 
 
 def allow_open_files(number: int) -> None:
@@ -128,6 +127,10 @@ class ManagedProcess:
         self._pid_lock = threading.Lock()
         self._pid: int | None = None
         self._is_paused = False
+        self._exit_code: int | None = None
+        self._exit = select.poll()
+        """Ready once the keeper has exited. Asking `multiprocessing` each time costs ten times as much."""
+        self._exit.register(process.sentinel, select.POLLIN)
         # At exit, multiprocessing waits for the keeper, which waits for EOF.
         self._close_control = Finalize(None, _hang_up, (control,), exitpriority=0)
 
@@ -148,14 +151,15 @@ class ManagedProcess:
     def exit_code(self) -> int | None:
         # The status can be read from its pipe only once, and `multiprocessing` polls every child during a start.
         with SPAWN_LOCK:
-            code = self._keeper.exitcode
-        return None if code is None else int(code)
+            if self._exit_code is None and self._exit.poll(0):
+                self._exit_code = self._keeper.exitcode
+        return self._exit_code
 
     @property
     def paused(self) -> bool:
         """Whether the program is stopped, by `pause` or by a signal from elsewhere."""
-        state = _state(self.pid) if self.alive else psutil.STATUS_DEAD
-        return state == psutil.STATUS_STOPPED or (self._is_paused and state == psutil.STATUS_DISK_SLEEP)
+        state = proc.state(self.pid) if self.alive else None
+        return state == proc.STOPPED or (self._is_paused and state == proc.DISK_SLEEP)
 
     def pids(self) -> list[int]:
         """Return the program and all its descendants, parents first."""
@@ -178,7 +182,7 @@ class ManagedProcess:
         deadline = time.monotonic() + STOP_DEADLINE_S
         halted: list[int] = []
         # Until a process has stopped it can fork, so the list has to be the same twice.
-        while (pids := self.pids()) != halted or _state(self.pid) in DEAD:
+        while (pids := self.pids()) != halted or proc.state(self.pid) in proc.DEAD:
             if not self.alive or time.monotonic() > deadline:
                 raise ProcessLookupError(f"{self._keeper.name} is not running, so it cannot be paused")
             keeper.send_signal(pids, signal.SIGSTOP)
@@ -247,21 +251,14 @@ def _hang_up(control: socket.socket) -> None:
         control.shutdown(socket.SHUT_RDWR)
 
 
-def _state(pid: int) -> str:
-    try:
-        return psutil.Process(pid).status()
-    except psutil.NoSuchProcess:
-        return psutil.STATUS_DEAD
-
-
 def is_alive(pid: int) -> bool:
-    return _state(pid) not in DEAD
+    return proc.state(pid) not in proc.DEAD
 
 
 def _is_halted(pid: int) -> bool:
-    state = _state(pid)
+    state = proc.state(pid)
     # After vfork, a parent sleeps uninterruptibly for as long as its child is stopped.
-    return state in HALTED or (state == psutil.STATUS_DISK_SLEEP and bool(keeper.children(pid)))
+    return state in proc.HALTED or (state == proc.DISK_SLEEP and bool(keeper.children(pid)))
 
 
 def wipe(folder: Path, root: Path) -> None:
