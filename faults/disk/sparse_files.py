@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import os
 import sys
 from collections.abc import Callable
 from pathlib import Path
-from typing import BinaryIO
+
+from faults.disk.tracked_file import CHUNK_BYTES, ZEROS, data_spans
 
 KEEP_SIZE, PUNCH_HOLE = 1, 2
 """Flags of fallocate(2)."""
-ZEROS = bytes(1024 * 1024)
 
 
 def punch_holes(folder: Path) -> None:
@@ -23,12 +24,12 @@ def punch_holes(folder: Path) -> None:
     for path in folder.rglob("*"):
         if path.is_file() and not path.is_symlink() and path.stat().st_size > len(ZEROS):
             with contextlib.suppress(OSError), path.open("r+b", buffering=0) as file:
-                _punch_file(file, fallocate)
+                _punch_file(file.fileno(), fallocate)
 
 
-def _punch_file(file: BinaryIO, fallocate: Callable[..., int]) -> None:
-    offset = 0
-    while chunk := file.read(len(ZEROS)):
-        if chunk == ZEROS[: len(chunk)]:
-            fallocate(file.fileno(), PUNCH_HOLE | KEEP_SIZE, offset, len(chunk))
-        offset += len(chunk)
+def _punch_file(file: int, fallocate: Callable[..., int]) -> None:
+    size = os.fstat(file).st_size
+    spans = data_spans(file, size)  # Preallocated space that was never written is not among them, and is not read.
+    for offset in range(0, size, CHUNK_BYTES):
+        if ZEROS.startswith(os.pread(file, spans.get(offset, 0), offset)):
+            fallocate(file, PUNCH_HOLE | KEEP_SIZE, offset, CHUNK_BYTES)

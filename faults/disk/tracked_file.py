@@ -61,7 +61,7 @@ class TrackedFile:
 
     def copy(self, max_bytes: int) -> None:
         """Copy the content, up to the synced size, unless it exceeds `max_bytes`."""
-        spans = _data_spans(self.descriptor, self._size)
+        spans = data_spans(self.descriptor, self._size)
         self.is_behind, self.is_too_large, self._chunks = False, sum(spans.values()) > max_bytes, {}
         for offset, length in () if self.is_too_large else spans.items():
             if not ZEROS.startswith(chunk := os.pread(self.descriptor, length, offset)):
@@ -102,7 +102,7 @@ class TrackedFile:
     def _changed_sectors(self) -> dict[int, int]:
         """Return the offset of each sector that differs from the copy, with its number of overwritten bytes."""
         size, changed = os.fstat(self.descriptor).st_size, {}
-        for base in sorted({*self._chunks, *_data_spans(self.descriptor, size)}):
+        for base in sorted({*self._chunks, *data_spans(self.descriptor, size)}):
             new, old = os.pread(self.descriptor, CHUNK_BYTES, base), self._synced(base, CHUNK_BYTES)
             padded = new.ljust(CHUNK_BYTES, b"\0")
             for start in range(0, CHUNK_BYTES, SECTOR_BYTES) if padded != old else ():
@@ -128,7 +128,7 @@ def _count_differences(first: bytes, second: bytes) -> int:
     return len(first) - (int.from_bytes(first) ^ int.from_bytes(second)).to_bytes(len(first)).count(0)
 
 
-def _data_spans(file: int, size: int) -> dict[int, int]:
+def data_spans(file: int, size: int) -> dict[int, int]:
     """Return the offset of each chunk that holds data, with the length after which it has only holes."""
     if size <= SMALL_BYTES:
         return {0: size}

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from faults.disk.sparse_files import ZEROS, punch_holes
+from faults.disk.sparse_files import punch_holes
+from faults.disk.tracked_file import ZEROS
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux frees parts of a file")
