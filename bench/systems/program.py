@@ -10,6 +10,7 @@ import fcntl
 import io
 import logging
 import os
+import select
 import shlex
 import threading
 from collections.abc import Mapping, Sequence
@@ -24,6 +25,8 @@ from faults.syscalls.interceptor import SyscallInterceptor
 from faults.unpatched import time
 
 POLL_S = 0.05
+IDLE_S = 1.0
+"""The longest wait for output. Log files cannot be waited for, so they are polled."""
 TAIL_BYTES = 64 * 1024
 MAX_LINE_CHARS = 2000
 """Longer lines are truncated in the cluster log, but not in the node's own file."""
@@ -62,7 +65,8 @@ class ProgramProcess:
         self._sent = SentBytesCounter(self._listeners)
         self._log(f"runs as: {shlex.join(argv)}")
         interceptor = SyscallInterceptor(node.dial, node.synced, node.disk_space(log_files))
-        self._pipe, pipe_path = _open_pipe()
+        self._pipe, self._writer, pipe_path = _open_pipe()
+        self._idle_s = 0.0 if log_files else IDLE_S
         self.process: ManagedProcess = launch_program(
             argv, env=env or {}, output=pipe_path, name=node.name, interceptor=interceptor, folder=folder
         )
@@ -86,11 +90,14 @@ class ProgramProcess:
 
     def drain_log(self) -> None:
         self._exited.set()
+        self._writer.close()  # Wakes the reader.
         self._reader.join()
 
     def _forward_output(self) -> None:
-        pause_s = POLL_S
+        pause_s, output = 0.0, select.poll()
+        output.register(self._pipe, select.POLLIN)
         while not self._exited.wait(pause_s):
+            output.poll(1000 * self._idle_s)
             pause_s = 0 if self._forward_available() >= BUSY_BYTES else POLL_S
         self._forward_available()
         with self._pipe_lock:
@@ -136,10 +143,9 @@ class ProgramProcess:
         self._stream.handle(record)
 
 
-def _open_pipe() -> tuple[io.FileIO, Path]:
-    """Return a pipe's non-blocking read end, and a path at which another process can open it for writing."""
+def _open_pipe() -> tuple[io.FileIO, io.FileIO, Path]:
+    """Return a pipe's non-blocking read end, its write end, and a path at which another process can write to it."""
     reader, writer = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
-    os.close(writer)
     with contextlib.suppress(PermissionError):  # The user's pipes have a total limit; the default size works too.
         fcntl.fcntl(reader, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
-    return io.FileIO(reader), Path(f"/proc/{os.getpid()}/fd/{reader}")
+    return io.FileIO(reader), io.FileIO(writer, "w"), Path(f"/proc/{os.getpid()}/fd/{reader}")
