@@ -6,6 +6,8 @@ A command's module is imported only when the command runs. That keeps `--help` a
 
 from __future__ import annotations
 
+import atexit
+import gc
 import importlib
 import sys
 from collections.abc import Sequence
@@ -69,6 +71,7 @@ GROUPS = {
 """For each command, its module in `bench.commands` and its line in the help."""
 COMMANDS = {name: module for group in GROUPS.values() for name, (module, _) in group.items()}
 HELP = ["-h", "--help"]
+GC_THRESHOLD = 20_000
 
 
 class _LazyGroup(click.Group):
@@ -115,6 +118,9 @@ def _starts_nodes(arguments: Sequence[str]) -> bool:
 
 
 def main() -> None:
+    # Imports create many objects and no garbage. Collecting during them and at exit took a sixth of a short command.
+    gc.set_threshold(GC_THRESHOLD)
+    atexit.register(gc.freeze)
     if _starts_nodes(sys.argv[1:]):
         from bench.systems.forkserver import preload
 

@@ -7,7 +7,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Iterator
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from rich.status import Status
 
@@ -17,8 +17,6 @@ from bench.commands.errors import SIGNAL_EXIT_BASE
 from bench.commands.options import state_folder
 from bench.commands.output import cluster_table, console, print_last, print_lines, write_report
 from bench.control import registry
-from bench.control.api import Control
-from bench.control.serving import SIGNALS, Shutdown, serving
 from bench.core.verdict import Finding
 from bench.live.backend import LiveCluster
 from bench.report import terminal
@@ -26,6 +24,9 @@ from bench.runs import store
 from bench.runs.runner import Run, run_scenario
 from bench.scenarios import Scenario
 from faults.processes.signals import handled
+
+if TYPE_CHECKING:
+    from bench.control.api import Control
 
 SUGGESTED_COMMANDS = ("status", "logs", "down")
 
@@ -57,6 +58,8 @@ def keeping_runner(progress: Status) -> Callable[..., Run]:
 
 def keep_cluster(cluster: Cluster, finding: Finding) -> list[int]:
     """Serve the cluster until the user stops it. Return the signals that should also end the program."""
+    from bench.control.serving import SIGNALS, Shutdown, serving  # Slow to import.
+
     assert isinstance(cluster, LiveCluster)
     cluster.injector.keep_on_failure.keep_faults()
     cluster.backend.stop_recording()

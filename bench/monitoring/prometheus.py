@@ -8,9 +8,7 @@ import shutil
 import threading
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import NamedTuple
-
-import requests
+from typing import TYPE_CHECKING, NamedTuple
 
 from bench.monitoring import files
 from faults.errors import UserError
@@ -18,6 +16,9 @@ from faults.links import Address
 from faults.processes import managed
 from faults.processes.managed import ManagedProcess, launch_program
 from faults.unpatched import new_session, time
+
+if TYPE_CHECKING:
+    import requests
 
 BINARY_VARIABLE = "PROMETHEUS"
 INSTALL_HINT = (
@@ -173,5 +174,5 @@ class Prometheus:
                 response = session.get(self.url + path, timeout=timeout_s)
                 response.raise_for_status()
                 return response
-            except requests.RequestException as error:
+            except OSError as error:
                 raise UserError(f"Prometheus at {self.url} does not respond ({type(error).__name__})") from error

@@ -6,12 +6,15 @@ The values cannot be recomputed after the failure, because the cluster's state h
 from __future__ import annotations
 
 import ast
+import re
 import sys
 from collections.abc import Sequence
 from importlib.abc import MetaPathFinder
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from types import CodeType, ModuleType
+from typing import Any
 
+from _pytest import __version__ as pytest_version
 from _pytest.assertion.rewrite import rewrite_asserts
 
 
@@ -45,7 +48,17 @@ class _Finder(MetaPathFinder):
 
 
 class _Loader(SourceFileLoader):
-    def get_code(self, fullname: str) -> CodeType:
-        """Compile from source, because cached bytecode has plain assertions."""
-        path = self.get_filename(fullname)
-        return compile_with_asserts(self.get_data(path), path)
+    """Caches bytecode under a name of its own, because the usual file has plain assertions."""
+
+    def source_to_code(self, data: Any, path: Any, **_: object) -> CodeType:  # type: ignore[override]
+        return compile_with_asserts(data, path)
+
+    def get_data(self, path: str) -> bytes:
+        return super().get_data(_with_own_cache(path))
+
+    def set_data(self, path: str, data: Any, **options: Any) -> None:
+        super().set_data(_with_own_cache(path), data, **options)
+
+
+def _with_own_cache(path: str) -> str:
+    return re.sub(r"\.pyc$", f"-asserts-{pytest_version}.pyc", path)

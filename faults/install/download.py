@@ -17,8 +17,6 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-import requests
-
 from faults.errors import UserError
 from faults.install.go_build import (
     Progress,
@@ -183,7 +181,7 @@ def _download(locations: Locations, report: ReportProgress) -> None:
         if checksum is None:
             raise UnavailableError(f"the release has no {asset}")
         content = _get(f"{locations.release}/{asset}", partial(report, f"downloading {asset}"))
-    except requests.RequestException as error:
+    except OSError as error:
         raise UnavailableError(f"{locations.release} cannot be reached ({type(error).__name__})") from error
     if hashlib.sha256(content).hexdigest() != checksum:
         raise UnavailableError(f"{asset} does not have the checksum listed in the release; discarding it")
