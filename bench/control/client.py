@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import json
 import sys
+from contextlib import closing
 from typing import Any
+from urllib.parse import urlsplit
 
 from bench import PROGRAM
 from bench.control import registry
 from bench.control.registry import RegistryEntry
 from faults.errors import UserError
+from faults.links import Address
+from faults.network.http_client import HttpClient
 
 TIMEOUT_S = 30
 
@@ -26,15 +31,13 @@ def find(cluster: str) -> RegistryEntry:
 def send_command(cluster: str, command: str, **arguments: object) -> dict[str, Any]:
     """Send a command to a running cluster and return its result. Prints warnings to stderr. Raises UserError."""
     entry = find(cluster)
-    import requests  # Slow to import, and not needed to report that no cluster runs.
-
-    with requests.Session() as session:
-        session.trust_env = False
+    headers = {"Authorization": f"Bearer {entry.token}", "Content-Type": "application/json"}
+    url = urlsplit(f"{entry.url}/{command}")
+    with closing(HttpClient(Address.parse(url.netloc), TIMEOUT_S)) as client:
         try:
-            headers = {"Authorization": f"Bearer {entry.token}"}
-            response = session.post(f"{entry.url}/{command}", json=arguments, headers=headers, timeout=TIMEOUT_S)
-            body = response.json()
-        except requests.RequestException as error:
+            response = client.request("POST", url.path, json.dumps(arguments).encode(), headers)
+            body = json.loads(response.content)
+        except (OSError, ValueError) as error:
             raise UserError(f"the bench of {cluster} (pid {entry.pid}) does not respond: {error}") from error
     if response.status_code != 200:
         raise UserError(str(body.get("error")))

@@ -7,8 +7,6 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-import requests
-
 from bench.core.case import Plan, Settings
 from bench.core.operations import Request, Response
 from bench.core.status import NodeStatus
@@ -21,6 +19,7 @@ from bench.systems.sessions import HttpConnection, ThreadLocalSession
 from bench.workloads.key_value.requests import Put
 from faults.errors import UserError
 from faults.links import Address
+from faults.network.http_client import HttpResponse
 from faults.processes import syscall_probe
 from faults.syscalls.interceptor import SyscallInterceptor
 
@@ -109,9 +108,9 @@ class KonsulSystem(System):
 
     def _read_status(self, node: NodePlan) -> StatusBody | None:
         try:
-            response = self._session.requests.get(f"http://{node.listen}/cluster/status", timeout=STATUS_TIMEOUT_S)
+            response = self._session.client(node.listen, STATUS_TIMEOUT_S).request("GET", "/cluster/status")
             return STATUS.decode(response.content)
-        except (requests.RequestException, *UNREADABLE):
+        except (OSError, *UNREADABLE):
             return None
 
     def messages_sent(self, node: NodePlan) -> Mapping[Address, int] | None:
@@ -153,8 +152,8 @@ class KonsulConnection(HttpConnection):
     def _build(self, request: Request) -> HttpRequest:
         return build_request(request, self._addresses)
 
-    def _parse(self, request: Request, response: requests.Response) -> Response:
-        redirect = redirect_target(response.headers.get("Location", ""), self._nodes_by_address)
+    def _parse(self, request: Request, response: HttpResponse) -> Response:
+        redirect = redirect_target(response.headers.get("location", ""), self._nodes_by_address)
         return parse_response(request, response.status_code, response.content, redirect)
 
 

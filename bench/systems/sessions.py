@@ -4,52 +4,53 @@ from __future__ import annotations
 
 import abc
 import threading
-
-import requests
+from functools import cache, cached_property
+from typing import TYPE_CHECKING
 
 from bench.core.operations import Outcome, Request, Response
 from bench.systems.http_request import HttpRequest
 from faults.links import Address
+from faults.network.http_client import HttpClient, HttpResponse
 from faults.unpatched import new_session
+
+if TYPE_CHECKING:
+    from requests import Session
 
 
 class ThreadLocalSession(threading.local):
-    """A session per thread, because `requests` sessions are not thread-safe."""
+    """HTTP clients for each thread, because they are not thread-safe."""
 
     def __init__(self) -> None:
-        self.requests = new_session()
+        self.client = cache(HttpClient)
+        """Returns the client for an address and a timeout."""
+
+    @cached_property
+    def requests(self) -> Session:
+        """A slower client that takes any URL and follows redirects."""
+        return new_session()
 
 
 class HttpConnection(abc.ABC):
     """A `bench.systems.protocol.Connection` over HTTP. It follows no redirect."""
 
     def __init__(self, address: Address, timeout_s: float) -> None:
-        self._address, self._timeout_s = address, timeout_s
-        self._session = new_session()
+        self._client = HttpClient(address, timeout_s)
 
     def call(self, request: Request) -> Response:
         http = self._build(request)
         headers, body = http.encode()
         try:
-            response = self._session.request(
-                http.method,
-                f"http://{self._address}{http.path}",
-                # Encode here: a header may carry a key's value, and str headers are limited to Latin-1.
-                headers={name: value.encode() for name, value in headers.items()},
-                data=body,
-                timeout=self._timeout_s,
-                allow_redirects=False,
-            )
-        except requests.RequestException as error:
+            response = self._client.request(http.method, http.path, body, headers)
+        except OSError as error:
             # Behind a proxy, a dead node looks like one that received the request and never responded.
-            return Response(Outcome.UNKNOWN, type(error).__name__)
+            return Response(Outcome.UNKNOWN, "ReadTimeout" if isinstance(error, TimeoutError) else "ConnectionError")
         return self._parse(request, response)
 
     def close(self) -> None:
-        self._session.close()
+        self._client.close()
 
     @abc.abstractmethod
     def _build(self, request: Request) -> HttpRequest: ...
 
     @abc.abstractmethod
-    def _parse(self, request: Request, response: requests.Response) -> Response: ...
+    def _parse(self, request: Request, response: HttpResponse) -> Response: ...

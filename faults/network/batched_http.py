@@ -11,13 +11,13 @@ import json
 import socket
 from collections.abc import Iterator, Sequence
 from http.client import HTTPException
-from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from httptools import HttpParserError, HttpResponseParser
+from httptools import HttpParserError
 from toxiproxy.api import validate_response
 
 from faults.links import Address
+from faults.network.http_client import HttpResponse, ResponseReader
 
 CONNECT_TIMEOUT_S = 2.5
 RESPONSE_TIMEOUT_S = 11.0
@@ -25,19 +25,6 @@ RESPONSE_TIMEOUT_S = 11.0
 
 NO_RESPONSE = (OSError, HTTPException, HttpParserError)
 """Exceptions for a missing or malformed response."""
-
-
-class HttpResponse(NamedTuple):
-    """The subset of `requests.Response` that toxiproxy-python uses."""
-
-    status_code: int
-    content: bytes
-
-    def json(self) -> Any:
-        try:
-            return json.loads(self.content)
-        except ValueError as error:
-            raise HTTPException(f"the response is not JSON: {error}") from error
 
 
 PLACEHOLDER = HttpResponse(200, b"{}")
@@ -86,36 +73,12 @@ class Requests:
         return response
 
 
-class _Reader:
-    """A parser for pipelined responses."""
-
-    def __init__(self) -> None:
-        self.responses: list[HttpResponse] = []
-        self._parser = HttpResponseParser(self)
-        self._content = b""
-
-    def feed(self, data: bytes) -> None:
-        self._parser.feed_data(data)
-
-    def on_body(self, part: bytes) -> None:
-        self._content += part
-
-    def on_message_complete(self) -> None:
-        self.responses.append(HttpResponse(self._parser.get_status_code(), self._content))
-        self._content = b""
-
-
 def _exchange(server: Address, requests: Sequence[bytes]) -> Sequence[HttpResponse]:
-    reader = _Reader()
     with socket.create_connection(server, CONNECT_TIMEOUT_S) as connection:
         connection.settimeout(RESPONSE_TIMEOUT_S)
         connection.sendall(b"".join(requests))
-        while len(reader.responses) < len(requests):
-            data = connection.recv(65536)
-            if not data:
-                raise ConnectionError("the server closed the connection without responding")
-            reader.feed(data)
-    for response in reader.responses:
+        responses = ResponseReader().read(connection, len(requests))
+    for response in responses:
         if response.status_code >= 500 or response.status_code == 403:
             raise HTTPException(f"{response.status_code} {response.content.decode(errors='replace').strip()}")
-    return reader.responses
+    return responses

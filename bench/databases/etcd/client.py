@@ -5,10 +5,12 @@ import json
 import re
 from base64 import b64decode, b64encode
 from collections import Counter
-from http.client import HTTPConnection, HTTPException
+from http.client import HTTPException
 from typing import Any
 
 from bench.core.operations import Outcome, Response
+from faults.links import Address
+from faults.network.http_client import HttpClient
 
 Fields = dict[str, str]
 Items = list[tuple[str, str | None, int | None]]
@@ -27,21 +29,20 @@ class RejectedError(Exception):
 DEFINITELY_FAILED = (RejectedError,)
 
 
-def connect(host: str, port: int, timeout_s: float) -> HTTPConnection:
-    return HTTPConnection(host, port, timeout_s)
+def connect(host: str, port: int, timeout_s: float) -> HttpClient:
+    return HttpClient(Address(host, port), timeout_s)
 
 
-def send(http: HTTPConnection, path: str, body: object = None, method: str = "POST") -> Any:
-    http.request(method, path, json.dumps(body or {}))
-    response = http.getresponse()
-    result = json.load(response)
-    if response.status != 200:
+def send(http: HttpClient, path: str, body: object = None, method: str = "POST") -> Any:
+    response = http.request(method, path, json.dumps(body or {}).encode())
+    result = response.json()
+    if response.status_code != 200:
         raise (RejectedError if result.get("code") in NO_EFFECT else HTTPException)(result.get("message"))
     return result
 
 
 def send_to(address: str, path: str, body: object = None, method: str = "GET", timeout_s: float = 1) -> Any:
-    with contextlib.closing(HTTPConnection(address, timeout=timeout_s)) as http:
+    with contextlib.closing(HttpClient(Address.parse(address), timeout_s)) as http:
         return send(http, path, body, method)
 
 
@@ -55,18 +56,18 @@ def value_and_revision(found: dict[str, Any]) -> tuple[str | None, int | None]:
     return None, None
 
 
-def get(http: HTTPConnection, key: str, linearizable: bool) -> tuple[str | None, int | None]:
+def get(http: HttpClient, key: str, linearizable: bool) -> tuple[str | None, int | None]:
     return value_and_revision(send(http, "/v3/kv/range", {"key": encode(key), "serializable": not linearizable}))
 
 
-def get_all(http: HTTPConnection, keys: list[str]) -> dict[str, str]:
+def get_all(http: HttpClient, keys: list[str]) -> dict[str, str]:
     reads = [{"request_range": {"key": encode(key), "serializable": True}} for key in keys]
     results = send(http, "/v3/kv/txn", {"success": reads}).get("responses", ())
     values = (value_and_revision(result["response_range"])[0] for result in results)
     return {key: value for key, value in zip(keys, values, strict=True) if value is not None}
 
 
-def set_all(http: HTTPConnection, items: Items, if_absent: str = "nothing to delete") -> int | Response:
+def set_all(http: HttpClient, items: Items, if_absent: str = "nothing to delete") -> int | Response:
     """Write all items if their revisions match, and otherwise read the keys. A value of None deletes its key."""
     compare, writes, reads = [], [], []
     for key, value, expected in items:
@@ -86,19 +87,19 @@ def set_all(http: HTTPConnection, items: Items, if_absent: str = "nothing to del
     return int(body["header"]["revision"])
 
 
-def delete_all(http: HTTPConnection, items: Items) -> int | Response:
+def delete_all(http: HttpClient, items: Items) -> int | Response:
     return set_all(http, items)
 
 
-def cas(http: HTTPConnection, key: str, value: str, expected: int) -> int | Response:
+def cas(http: HttpClient, key: str, value: str, expected: int) -> int | Response:
     return set_all(http, [(key, value, expected)])
 
 
-def delete(http: HTTPConnection, key: str, expected: int | None) -> int | Response:
+def delete(http: HttpClient, key: str, expected: int | None) -> int | Response:
     return set_all(http, [(key, None, expected)], if_absent="key not found")
 
 
-def status(http: HTTPConnection, fields: Fields) -> dict[str, object]:
+def status(http: HttpClient, fields: Fields) -> dict[str, object]:
     reported, members = send(http, "/v3/maintenance/status"), send_to(fields["peer"], "/members")
     leader, term = leader_and_term(reported)
     role = "Follower"
@@ -121,7 +122,7 @@ def leader_and_term(reported: dict[str, Any]) -> tuple[int, int]:
     return int(reported.get("leader", 0)), int(reported["header"].get("raft_term", 0))
 
 
-def is_confirmed(http: HTTPConnection, fields: Fields, leader: int, term: int) -> bool:
+def is_confirmed(http: HttpClient, fields: Fields, leader: int, term: int) -> bool:
     """Return whether the node leads in this term. A new leader reports the old term until it has applied an entry."""
     if confirmed_terms.get(fields["folder"]) != term:
         with contextlib.suppress(OSError, HTTPException, RejectedError):
@@ -131,18 +132,18 @@ def is_confirmed(http: HTTPConnection, fields: Fields, leader: int, term: int) -
     return confirmed_terms.get(fields["folder"]) == term
 
 
-def digest(http: HTTPConnection, revision: int, fields: Fields) -> str | None:
+def digest(http: HttpClient, revision: int, fields: Fields) -> str | None:
     """Return the hash of the keys' history, or None after a compaction: members compact at different times."""
     result = send_to(fields["peer"], "/members/hashkv", {"revision": revision})
     return None if result.get("compact_revision", 0) > 0 else f"{result.get('hash', 0):08x}"
 
 
-def sent_bytes(http: HTTPConnection, fields: Fields) -> dict[str, int]:
+def sent_bytes(http: HttpClient, fields: Fields) -> dict[str, int]:
     """Return the bytes sent to each peer, mostly on streams that the peer opened. A failed send counts as one byte."""
-    http.request("GET", "/metrics")
+    metrics = http.request("GET", "/metrics").content.decode()
     urls = {member["id"]: member["peerURLs"][0] for member in send_to(fields["peer"], "/members")}
     sent: Counter[str] = Counter()
-    for member, number in SENT_METRIC.findall(http.getresponse().read().decode()):
+    for member, number in SENT_METRIC.findall(metrics):
         sent[urls.get(int(member, 16), "")] += int(float(number))
     return sent
 
@@ -152,15 +153,15 @@ def member_id(fields: Fields, target: Fields) -> int | None:
     return next((member["id"] for member in members if member["peerURLs"] == [f"http://{target['peer']}"]), None)
 
 
-def join(http: HTTPConnection, target: Fields, fields: Fields) -> None:
+def join(http: HttpClient, target: Fields, fields: Fields) -> None:
     if member_id(fields, target) is None:
         send(http, "/v3/cluster/member/add", {"peerURLs": [f"http://{target['peer']}"]})
 
 
-def leave(http: HTTPConnection, target: Fields, fields: Fields) -> None:
+def leave(http: HttpClient, target: Fields, fields: Fields) -> None:
     if (member := member_id(fields, target)) is not None:
         send(http, "/v3/cluster/member/remove", {"ID": str(member)})
 
 
-def transfer(http: HTTPConnection, target: Fields, fields: Fields) -> None:
+def transfer(http: HttpClient, target: Fields, fields: Fields) -> None:
     send(http, "/v3/maintenance/transfer-leadership", {"targetID": str(member_id(fields, target) or 0)})

@@ -55,6 +55,7 @@ class ClientFile:
             for name, function in inspect.getmembers(module, inspect.isfunction)
             if function.__module__ == module.__name__
         }
+        self.take_fields = {name for name, it in self.functions.items() if "fields" in inspect.signature(it).parameters}
         self.definitely_failed = getattr(module, "DEFINITELY_FAILED", ())
         kinds = self.definitely_failed if isinstance(self.definitely_failed, tuple) else [self.definitely_failed]
         if not all(map(inspect.isclass, kinds)):
@@ -112,7 +113,7 @@ class FunctionConnection:
 
     def _start(self, name: str, *arguments: object) -> Future[Any]:
         function = self._client.functions[name]
-        extra = {"fields": self._fields} if "fields" in inspect.signature(function).parameters else {}
+        extra = {"fields": self._fields} if name in self._client.take_fields else {}
         return _in_thread(lambda: _awaited(function(*arguments, **extra)))
 
     def _result(self, function: str, call: Future[Any], outcome: Outcome) -> Any:

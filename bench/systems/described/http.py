@@ -6,12 +6,14 @@ An ambiguous response has the outcome UNKNOWN.
 from __future__ import annotations
 
 from base64 import b64decode, b64encode
+from collections.abc import Collection
+from functools import cache
 from typing import Any
 from urllib.parse import quote
 
 import jmespath
 import msgspec
-import requests
+from jmespath.parser import ParsedResult
 
 from bench.core.errors import UnsupportedError
 from bench.core.operations import Outcome, Request, Response
@@ -21,6 +23,7 @@ from bench.systems.http_request import HttpRequest
 from bench.systems.sessions import HttpConnection
 from bench.workloads.key_value.requests import MISMATCH
 from faults.links import Address
+from faults.network.http_client import HttpResponse
 
 SUCCESSFUL, REDIRECTIONS = range(200, 300), range(300, 400)
 
@@ -99,7 +102,18 @@ def extract(content: bytes, json_path: str) -> Any:
 
     An empty path selects the whole body as text. Raises ValueError or a decoding error.
     """
-    return jmespath.search(to_jmespath(json_path), msgspec.json.decode(content)) if json_path else content.decode()
+    return extract_all(content, [json_path])[0]
+
+
+def extract_all(content: bytes, json_paths: Collection[str]) -> list[Any]:
+    """Do what `extract` does for several paths, decoding the content once."""
+    document = msgspec.json.decode(content) if any(json_paths) else None
+    return [_compiled(path).search(document) if path else content.decode() for path in json_paths]
+
+
+@cache
+def _compiled(json_path: str) -> ParsedResult:
+    return jmespath.compile(to_jmespath(json_path))
 
 
 class TemplateConnection(HttpConnection):
@@ -115,5 +129,5 @@ class TemplateConnection(HttpConnection):
     def _build(self, request: Request) -> HttpRequest:
         return build_request(self._description, request)
 
-    def _parse(self, request: Request, response: requests.Response) -> Response:
+    def _parse(self, request: Request, response: HttpResponse) -> Response:
         return parse_response(self._description, request, response.status_code, response.content)

@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Any
 
 import psutil
-import requests
 
 from bench.core.operations import Outcome
 from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
@@ -171,7 +170,7 @@ class DescribedNode(ProgramProcess):
         url = path if "://" in path else f"http://{self._plan.listen}{path}"
         try:
             response = self._session.requests.request(action.method, url, json=body, timeout=timeout_s)
-        except requests.RequestException as error:
+        except OSError as error:
             raise CallError(f"{url}: {type(error).__name__}") from error
         # Many systems report "no leader" with an error status.
         if response.status_code not in SUCCESSFUL and type(action) is not LeaderAction:

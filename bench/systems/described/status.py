@@ -10,7 +10,7 @@ import msgspec
 
 from bench.core.status import UNKNOWN_ROLE, NodeStatus
 from bench.systems.described.functions import CallError
-from bench.systems.described.http import extract
+from bench.systems.described.http import extract_all
 from bench.systems.described.node import DescribedNode
 from bench.systems.described.schema import Action
 from bench.systems.protocol import NodePlan
@@ -73,7 +73,7 @@ class StatusReader:
                 reported[name] = result
                 continue
             content = result if isinstance(result, bytes) else msgspec.json.encode(result, enc_hook=str)
-            reported |= {field: extract(content, path) for field, path in action.paths.items()}
+            reported |= zip(action.paths, extract_all(content, action.paths.values()), strict=True)
         return reported
 
     def _leader_in(self, reported: object, node: str) -> str | None:

@@ -26,6 +26,7 @@ from bench.core.case import plan
 from bench.core.faults import Cut, Delay, Pause
 from bench.simulated.backend import SimulatedCluster
 from faults.links import Link, Mode
+from faults.network.http_client import HttpClient, HttpResponse
 from faults.processes.managed import allow_open_files
 
 TOKEN = {"Authorization": "Bearer secret"}
@@ -229,8 +230,7 @@ def test_response_includes_only_new_warnings() -> None:
 def test_warnings_are_printed_to_stderr(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     entry = registry.RegistryEntry("http://127.0.0.1:1", "token", 1, "folder")
     monkeypatch.setattr(registry, "look_up", lambda _: entry)
-    response = MagicMock(status_code=200)
-    response.json.return_value = {"node": "n1", "warnings": ["it had to be started again"]}
-    monkeypatch.setattr("requests.Session.post", lambda *_, **__: response)
+    response = HttpResponse(200, b'{"node": "n1", "warnings": ["it had to be started again"]}')
+    monkeypatch.setattr(HttpClient, "request", lambda *_, **__: response)
     assert send_command("default", "kill", node="n1") == {"node": "n1"}
     assert capsys.readouterr().err == "bench: it had to be started again\n"

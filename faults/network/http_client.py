@@ -1,0 +1,120 @@
+"""A small HTTP/1.1 client for frequent requests to local servers. `requests` takes ten times the CPU time."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import select
+import socket
+from collections.abc import Mapping
+from http.client import HTTPException
+from typing import Any, NamedTuple
+from urllib.parse import quote
+
+from httptools import HttpParserError, HttpResponseParser
+
+from faults.links import Address
+
+RECV_BYTES = 1 << 16
+URL_SYNTAX = "!$%&'()*+,/:;=?@[]"
+
+
+class HttpResponse(NamedTuple):
+    """The subset of `requests.Response` that toxiproxy-python and the adapters use."""
+
+    status_code: int
+    content: bytes
+    headers: Mapping[str, str] = {}
+    """Keyed by lower-case name."""
+
+    def json(self) -> Any:
+        try:
+            return json.loads(self.content)
+        except ValueError as error:
+            raise HTTPException(f"the response is not JSON: {error}") from error
+
+
+class HttpClient:
+    """A connection that opens on demand and stays open. It never retries or follows a redirect. Not thread-safe."""
+
+    def __init__(self, address: Address, timeout_s: float) -> None:
+        self._address, self._timeout_s = address, timeout_s
+        self._socket: socket.socket | None = None
+
+    def request(self, method: str, path: str, body: bytes = b"", headers: Mapping[str, str] = {}) -> HttpResponse:
+        """Send a request and return its response. Raises OSError, such as TimeoutError."""
+        fields = {"Host": str(self._address), "Accept": "*/*"}
+        fields |= {"Content-Length": str(len(body))} if body or method not in ("GET", "HEAD") else {}
+        fields |= {name.title(): value for name, value in headers.items()}
+        lines = [f"{method} {quote(path, URL_SYNTAX)} HTTP/1.1", *map(": ".join, fields.items())]
+        if any("\r" in line or "\n" in line for line in lines):
+            raise OSError("a header has a line break")
+        reader, connection = ResponseReader(is_head=method == "HEAD"), self._connect()
+        try:
+            with contextlib.suppress(ConnectionError):  # A server may respond and close before it has read the body.
+                connection.sendall("\r\n".join((*lines, "", "")).encode() + body)
+            return reader.read(connection, 1)[0]
+        except HttpParserError as error:
+            raise ConnectionError(f"the response is not HTTP: {error}") from None
+        finally:
+            if not reader.keeps_alive:
+                self.close()
+
+    def _connect(self) -> socket.socket:
+        if self._socket is not None:
+            idle = select.poll()
+            idle.register(self._socket, select.POLLIN)
+            if idle.poll(0):  # The server has closed the connection.
+                self.close()
+        if (connection := self._socket) is None:
+            connection = self._socket = socket.create_connection(self._address, self._timeout_s)
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        return connection
+
+    def close(self) -> None:
+        connection, self._socket = self._socket, None
+        if connection is not None:
+            connection.close()
+
+    __del__ = close
+
+
+class ResponseReader:
+    """A parser for the responses on one connection, which may be pipelined."""
+
+    def __init__(self, *, is_head: bool = False) -> None:
+        self.keeps_alive = False
+        """Whether a response is complete and allows another request."""
+        self._is_head, self._ends_at_close = is_head, False
+        self._parser = HttpResponseParser(self)
+        self._responses: list[HttpResponse] = []
+        self._headers: dict[str, str] = {}
+        self._parts: list[bytes] = []
+
+    def read(self, connection: socket.socket, count: int) -> list[HttpResponse]:
+        """Wait for `count` responses. Raises OSError and HttpParserError."""
+        while len(self._responses) < count:
+            if data := connection.recv(RECV_BYTES):
+                self._parser.feed_data(data)
+            elif self._ends_at_close:
+                self.on_message_complete()
+            else:
+                raise ConnectionError("the server closed the connection without responding")
+        return self._responses
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        self._headers[name.decode("latin-1").lower()] = value.decode("latin-1")
+
+    def on_headers_complete(self) -> None:
+        self._ends_at_close = self._headers.keys().isdisjoint(("content-length", "transfer-encoding"))
+        if self._is_head:
+            self.on_message_complete()
+
+    def on_body(self, part: bytes) -> None:
+        self._parts.append(part)
+
+    def on_message_complete(self) -> None:
+        if (status := self._parser.get_status_code()) >= 200:
+            self._responses.append(HttpResponse(status, b"".join(self._parts), self._headers))
+            self.keeps_alive = self._parser.should_keep_alive()
+        self._headers, self._parts, self._ends_at_close = {}, [], False
