@@ -24,6 +24,9 @@ WITH_TCP_INFO = 1 << 1
 """Request flag for each connection's `tcp_info`."""
 OPEN_STATES = 1 << 1 | 1 << 2 | 1 << 8
 """ESTABLISHED, SYN_SENT and CLOSE_WAIT. A dead program has no connections in these states."""
+TIME_WAIT = 1 << 6
+SOCKET = struct.Struct("=B3x2s2s16s16s28xI")
+"""A socket's family, local and remote port, local and remote host, and inode."""
 TCP_INFO, ATTRIBUTES_OFFSET = 2, 72
 BYTES_SENT_OFFSET = 200
 """The offset of `tcpi_bytes_sent` (Linux 4.19 or newer)."""
@@ -92,6 +95,14 @@ def open_sockets(pids: Iterable[int], protocols: Collection[str]) -> Iterator[tu
                 with contextlib.suppress(OSError):
                     owners[str(file.readlink())] = pid
     for protocol in {"TCP", "UDP", "UNIX"}.intersection(protocols) if owners else ():
+        # /proc/net/tcp also lists all closed connections, which takes 0.1 s on a busy machine.
+        if protocol == "TCP" and (messages := list(_tcp_sockets(~TIME_WAIT & 0xFFF))):
+            for family, *ends, inode in map(SOCKET.unpack_from, messages):
+                if owner := owners.get(f"socket:[{inode}]"):
+                    size = 4 if family == socket.AF_INET else 16
+                    local, remote = (_ip_endpoint("TCP", ends[2 + i][:size], int.from_bytes(ends[i])) for i in (0, 1))
+                    yield owner, local, remote if remote.port else None
+            continue
         for table in filter(Path.exists, (Path(f"/proc/net/{protocol.lower()}{version}") for version in ("", "6"))):
             for line in os.fsdecode(table.read_bytes()).split("\n"):
                 if protocol == "UNIX":
@@ -112,24 +123,22 @@ class SentBytesCounter:
 
     def count(self) -> Mapping[Address, int]:
         """Return the bytes sent per listener. Misses bytes sent between the last call and a connection's close."""
-        for connection, port, sent in _connections(self._listeners):
-            self._connections[connection] = (self._listeners[port], sent)
+        for message in _tcp_sockets(OPEN_STATES, WITH_TCP_INFO):
+            if listener := self._listeners.get(int.from_bytes(message[6:8])):
+                self._connections[message[44:52]] = (listener, _bytes_sent(message))
         total: Counter[Address] = Counter()
         for listener, sent in self._connections.values():
             total[listener] += sent
         return total
 
 
-def _connections(ports: Collection[int]) -> Iterator[tuple[bytes, int, int]]:
-    """Yield (cookie, destination port, bytes sent) for each open connection to one of these ports."""
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, SOCK_DIAG) as kernel:
+def _tcp_sockets(states: int, extensions: int = 0) -> Iterator[bytes]:
+    """Yield the kernel's message about each TCP socket in one of these states, or nothing if it lacks sock_diag."""
+    with contextlib.suppress(OSError), socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, SOCK_DIAG) as kernel:
         for family in (socket.AF_INET, socket.AF_INET6):
-            request = struct.pack("=BBBxI48x", family, socket.IPPROTO_TCP, WITH_TCP_INFO, OPEN_STATES)
+            request = struct.pack("=BBBxI48x", family, socket.IPPROTO_TCP, extensions, states)
             kernel.send(HEADER.pack(HEADER.size + len(request), BY_FAMILY, DUMP, 0, 0) + request)
-            for message in _messages(kernel):
-                (port,) = struct.unpack_from("!H", message, 6)
-                if port in ports:
-                    yield message[44:52], port, _bytes_sent(message)
+            yield from _messages(kernel)
 
 
 def _messages(kernel: socket.socket) -> Iterator[bytes]:

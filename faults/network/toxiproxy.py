@@ -13,7 +13,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
-import psutil
 import toxiproxy.api
 from toxiproxy import Toxiproxy
 from toxiproxy.api import APIConsumer
@@ -23,6 +22,7 @@ from faults.install.download import describe_sources, find_server
 from faults.links import Address, Route
 from faults.network.batched_http import NO_RESPONSE, Requests
 from faults.network.listening import DiscardServer, is_listening
+from faults.network.sockets import open_sockets
 from faults.processes.managed import ManagedProcess, launch_program
 from faults.processes.private_api import replace
 from faults.unpatched import time
@@ -190,11 +190,7 @@ class ToxiproxyServer:
         raise ToxiproxyError(f"{self._binary} did not start on {self._api}: {reason}; see {self._log}")
 
     def _listens(self, process: ManagedProcess) -> bool:
-        try:
-            connections = psutil.Process(process.pid).net_connections("tcp")
-        except psutil.Error:
-            return False
-        return any(c.status == psutil.CONN_LISTEN and c.laddr == tuple(self._api) for c in connections)
+        return any(local[1:] == self._api and not remote for _, local, remote in open_sockets([process.pid], ["TCP"]))
 
     @contextlib.contextmanager
     def _select_server(self) -> Iterator[None]:
