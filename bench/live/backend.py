@@ -23,6 +23,7 @@ from bench.core.timeline import (
     Bypassed,
     FaultEnded,
     FileDamaged,
+    LoggedError,
     NeedsOperator,
     Record,
     Remark,
@@ -46,6 +47,7 @@ from bench.live.membership import Membership
 from bench.live.message_counts import MessageCounts
 from bench.live.monitoring import monitoring
 from bench.live.node import LiveNode
+from bench.live.poll_pace import PollPace
 from bench.live.ports import Ports
 from bench.live.startup import await_healthy_nodes, form_cluster
 from bench.live.starvation import StarvationMeter
@@ -97,6 +99,7 @@ class LiveBackend(Backend):
         self.membership, self.exits = Membership(self), Exits(self)
         self._last_scan: Future[frozenset[Link]] | None = None
         self._digests = StateDigests(lambda node, index: self.system.digest(self.node_plan(node), index))
+        self._pace = PollPace()
         self._starvation = StarvationMeter(self._pids)
 
     @contextlib.contextmanager
@@ -204,7 +207,9 @@ class LiveBackend(Backend):
             self.network.sync_with_nodes()
 
     def poll_statuses(self) -> None:
-        """Record the nodes' statuses and, if the system reports them, their state digests."""
+        """Record the nodes' statuses and, if the system reports them, their state digests, unless too recent."""
+        if not self._pace.take_turn(self.now_s, self._last_reported.values()):
+            return
         super().poll_statuses()
         # A restarted node's first status is recorded even if it is unchanged: it starts the liveness deadline.
         self._last_reported = {node: status for node, status in self._last_reported.items() if self.is_running(node)}
@@ -235,6 +240,8 @@ class LiveBackend(Backend):
 
     def record(self, record: Record) -> None:
         super().record(record)
+        if not isinstance(record, Status | StateDigest | Starved | LoggedError):
+            self._pace.note_change(self.now_s)
         heals_link = isinstance(record, FaultEnded) and any(isinstance(target, Link) for target in record.targets)
         if heals_link and any(map(self.has_process, self.nodes)):
             # Scan in the background: the scenario may be measuring recovery time.
