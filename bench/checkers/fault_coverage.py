@@ -14,11 +14,23 @@ from bench.core.faults.base import NODE, Hits, combined_hits
 from bench.core.operations import Operation, Outcome
 from bench.core.periods import Period, fault_periods
 from bench.core.phrases import counted, links, listed
-from bench.core.timeline import Bypassed, FaultBegan, FaultEnded, Started, UnsyncedDataLost, VersionRan, VersionSet
+from bench.core.timeline import (
+    Bypassed,
+    FaultArmed,
+    FaultBegan,
+    FaultEnded,
+    PointsSearched,
+    Started,
+    Triggered,
+    UnsyncedDataLost,
+    VersionRan,
+    VersionSet,
+)
 from bench.core.verdict import Finding, Verdict
 from faults.links import CLIENT, Link
 
 MAX_LOSSES_SHOWN = 3
+NO_POINTS = "no node created, synced, renamed or removed a file in {data}; make the command keep all data there"
 
 
 def faults_hit(evidence: Evidence) -> Finding:
@@ -36,6 +48,8 @@ def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Findi
         return Finding(check, Verdict.UNKNOWN, bypass)
     if missed := _missed_upgrade(evidence, allows_chance=allows_chance):
         return Finding(check, Verdict.UNKNOWN, missed)
+    if any(not searched.seen for searched in evidence.records(PointsSearched)):
+        return Finding(check, Verdict.UNKNOWN, NO_POINTS)
     each = list(_hits(evidence))
     have_hit = [fault for fault, hits in each if hits is None or not hits.missed]
     amounts = Counter[str]()
@@ -84,6 +98,17 @@ def with_power_loss(finding: Finding, evidence: Evidence) -> Finding:
     return replace(finding, reason=f"{finding.reason}; in the power loss at {last.at_s:.4f} {last.node} {last.phrase}")
 
 
+def with_trigger(finding: Finding, evidence: Evidence) -> Finding:
+    """Add to a violation the file call or log line at which the latest fault before it began."""
+    earlier = [it for it in evidence.records(Triggered) if finding.at_s is None or it.at_s <= finding.at_s]
+    if finding.verdict is not Verdict.INVALID or not earlier:
+        return finding
+    last = earlier[-1]
+    return replace(
+        finding, reason=f"{finding.reason}; a fault began at {last.at_s:.4f}, when {last.node} {last.phrase}"
+    )
+
+
 def bypass_reason(evidence: Evidence) -> str | None:
     """Describe traffic that bypassed its link in a run with link faults, or return None.
 
@@ -116,6 +141,9 @@ def _hits(evidence: Evidence) -> Iterator[tuple[Fault, Hits | None]]:
             attempts = sum(bisect_left(each, it.until_s) - bisect_left(each, it.since_s) for each, it in times_s)
             hits = _with_attempts(hits, attempts, links(it for it in began.targets if isinstance(it, Link)))
         yield began.fault, hits
+    for armed in evidence.records(FaultArmed):
+        if ends[armed.number] and (hits := ends[armed.number][-1].hits) and hits.missed:
+            yield armed.fault, hits
 
 
 def _with_attempts(hits: Hits | None, attempts: int, faulty: str) -> Hits:

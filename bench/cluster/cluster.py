@@ -39,6 +39,7 @@ from bench.core.faults import (
     Shutdown,
     SlowDisk,
     Target,
+    Trigger,
 )
 from bench.core.operations import Operation, Request
 from bench.core.phrases import describe_blockers
@@ -53,6 +54,7 @@ T = TypeVar("T")
 MINORITY_UP_S = 10.0
 """The wait for a restarted node that cannot reach a majority. Some systems open their client port only with one."""
 MAX_REDIRECTS = 5
+TRIGGER_WAIT_S = 20.0
 
 
 class Cluster:
@@ -163,8 +165,20 @@ class Cluster:
     # Faults
 
     def inject(self, fault: AnyFault) -> AbstractContextManager[tuple[Target, ...]]:
-        """Inject `fault` until the block ends, as in ``with cluster.inject(Pause("leader")) as (node,):``."""
-        return self.injector.during(fault)
+        """Inject `fault` until the block ends, as in ``with cluster.inject(Pause("leader")) as (node,):``.
+
+        A fault with a `Trigger` begins at that event, and the end of the block waits up to 20 s for it.
+        """
+        return self.injector.during(fault, wait_s=TRIGGER_WAIT_S)
+
+    def crash_at(
+        self, call: str, path: str = "*", *, node: str = "any", after: bool = True
+    ) -> AbstractContextManager[object]:
+        """Kill `node` at its next `call` on a file that matches `path`, and start it when the block ends.
+
+        The call runs first if `after` is set. If it never comes, the run is UNKNOWN. See `Trigger`.
+        """
+        return self.inject(Crash(node, on=Trigger(call, path, after)))
 
     def begin(self, fault: AnyFault) -> tuple[Target, ...]:
         """Inject `fault` until `heal` or `restart` ends it, and return its nodes or links.
@@ -262,7 +276,7 @@ class Cluster:
         return node
 
     def _restart(self, nodes: Sequence[str]) -> None:
-        self.injector.heal(nodes, lambda fault: isinstance(fault, NodeFault) and not fault.OUTLASTS_RESTART)
+        self.injector.heal(nodes, lambda it: isinstance(it, NodeFault) and not (it.OUTLASTS_RESTART or it.on))
         for node in nodes:  # It may have exited without a fault.
             self.backend.start(node)
         self._await_restarted(nodes)
@@ -282,11 +296,21 @@ class Cluster:
         what = f"{', '.join(started)} responds after it was started"
         try:
             timeout_s = MINORITY_UP_S if may_be_silent else UP_DEADLINE_S
-            self.wait_until(lambda: all(map(self.backend.responds, started)), what, timeout_s)
+            self.wait_until(lambda: all(map(self._responds_if_it_may, started)), what, timeout_s)
         except WaitTimeoutError as error:
             if isinstance(error, DidNotStartError) or not may_be_silent:
                 raise
             self.annotate(f"no majority is reachable, so the run continues before {what}")
+
+    def _responds_if_it_may(self, node: str) -> bool:
+        """A trigger may begin another fault while the node starts."""
+        faults = self.backend.node_faults
+        try:
+            return not faults.states[node].may_start or self.backend.responds(node)
+        except DidNotStartError:
+            if faults.states[node].may_start:
+                raise
+            return True
 
     def _reaches_majority(self, node: str) -> bool:
         cut, members = self.backend.blockers().cut, self.plan.members

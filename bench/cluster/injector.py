@@ -5,26 +5,31 @@ from __future__ import annotations
 import contextlib
 import itertools
 import threading
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import cast
 
 import msgspec
 
-from bench.core.backend import Backend
-from bench.core.faults import AnyFault, Fault, Stop, Target
-from bench.core.faults.base import ROLES, Handle, Hits
-from bench.core.timeline import FaultBegan, FaultEnded, ScenarioEnded, ScenarioFailed
+from bench.core.backend import Backend, Watch
+from bench.core.errors import WaitTimeoutError
+from bench.core.faults import AnyFault, Fault, Stop, Target, Trigger
+from bench.core.faults.base import ANY, ROLES, Handle, Hits
+from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded, ScenarioEnded, ScenarioFailed
+from faults.disk.file_calls import FileCall
 from faults.errors import UserError
 from faults.keep_on_failure import KeepOnFailure
 from faults.links import CLIENT, Link
+
+MAX_CALLS_SHOWN = 12
 
 Resolve = Callable[[str], str]
 
 
 @dataclass(eq=False)
 class Injection:
-    """An active fault."""
+    """An active fault, or one that waits for its trigger on the nodes `targets`."""
 
     number: int
     fault: Fault
@@ -49,7 +54,8 @@ class Injector:
     def active(self, target: Target | None = None) -> list[Injection]:
         """Return the faults that are active on a node or link, or anywhere, oldest first."""
         with self._lock:
-            return [injection for injection in self._injections if target is None or target in injection.targets]
+            begun = (injection for injection in self._injections if not injection.fault.on)
+            return [injection for injection in begun if target is None or target in injection.targets]
 
     def hits(self, targets: Collection[Target]) -> int:
         """Count the hits so far of the active faults on these nodes or links."""
@@ -57,17 +63,25 @@ class Injector:
         return sum(hits.amount for hits in each if hits)
 
     @contextlib.contextmanager
-    def during(self, fault: AnyFault, resolve: Resolve | None = None) -> Iterator[tuple[Target, ...]]:
-        """Inject a fault until the block ends, and yield its targets. `resolve` turns roles into nodes."""
+    def during(
+        self, fault: AnyFault, resolve: Resolve | None = None, wait_s: float = 0.0
+    ) -> Iterator[tuple[Target, ...]]:
+        """Inject a fault until the block ends, and yield its targets. `resolve` turns roles into nodes.
+
+        The end of the block waits up to `wait_s` for the fault's trigger.
+        """
         injection = self._begin(fault, resolve or self._backend.resolve)
         with self.keep_on_failure.guard_block(lambda: self._end(injection, None)):
             yield injection.targets
+            if fault.on and wait_s:
+                with contextlib.suppress(WaitTimeoutError):  # The fault has then missed.
+                    self._backend.wait_until(partial(_has_hit, injection), f"{fault.phrase} {fault.on}", wait_s)
 
     def begin(self, fault: AnyFault) -> tuple[Target, ...]:
         """Inject a fault until `heal`, and return its targets. There it replaces earlier such faults of its class."""
         injection = self._begin(fault, self._backend.resolve)
         for earlier in self.active():
-            if earlier.by_command and type(earlier.fault) is type(fault):
+            if earlier.by_command and not fault.on and type(earlier.fault) is type(fault):
                 self._end(earlier, injection.targets)
         injection.by_command = True
         return injection.targets
@@ -77,14 +91,14 @@ class Injector:
         self.keep_on_failure.run_deferred()
         self._validate(targets)
         # Stopped nodes start last, so that they meet none of the other faults.
-        for injection in sorted(self.active(), key=lambda injection: isinstance(injection.fault, Stop)):
+        for injection in sorted(self._injections, key=lambda injection: isinstance(injection.fault, Stop)):
             if selects(injection.fault):
                 self._end(injection, targets)
 
     def end_scenario(self) -> None:
         """Record the end of the scenario, and the hits of the faults that are still active."""
         backend = self._backend
-        for injection in self.active():
+        for injection in list(self._injections):
             if hits := injection.handle.hits(injection.targets):
                 backend.record(FaultEnded(backend.now_s, injection.number, (), hits))
         backend.record(ScenarioEnded(backend.now_s))
@@ -99,7 +113,9 @@ class Injector:
 
         self.keep_on_failure.run_deferred()
         _check_ranges(fault)
-        backend.require(*fault.needs)
+        backend.require(*fault.all_needs)
+        if fault.on:
+            return self._arm(fault, fault.on, resolve)
         number, targets = next(self._numbers), tuple(fault.find_targets(backend.nodes, resolve_and_remember))
         self._validate(targets)
         backend.record(FaultBegan(backend.now_s, number, cast("AnyFault", fault), targets, roles))
@@ -108,9 +124,44 @@ class Injector:
         except BaseException:
             backend.record(FaultEnded(backend.now_s, number, targets, Hits(0, "target")))
             raise
+        return self._add(injection)
+
+    def _add(self, injection: Injection) -> Injection:
         with self._lock:
-            self._injections.append(injection)
+            self._injections = [*self._injections, injection]
         return injection
+
+    def _arm(self, fault: Fault, trigger: Trigger, resolve: Resolve) -> Injection:
+        """Begin the fault at its trigger's first event. Roles mean the nodes that have them now."""
+        backend, begun, others = self._backend, list[Injection](), dict[str, None]()
+        nodes = {name: resolve(name) for name in (*fault.named(), trigger.node or ANY) if name != ANY}
+        named = [trigger.node] if trigger.node else list(fault.named())
+        watched = set(backend.nodes if ANY in named or not named else map(nodes.__getitem__, named))
+
+        def accepts(node: str, event: FileCall | str) -> bool:
+            if isinstance(event, FileCall) and len(others) < MAX_CALLS_SHOWN:
+                others[event.pattern] = None
+            return node in watched and trigger.matches(event)
+
+        def fire(node: str) -> None:
+            begun.append(self._begin(msgspec.structs.replace(fault, on=None), lambda name: nodes.get(name, node)))
+
+        def hits(_: Sequence[str]) -> Hits:
+            hint = f"; the nodes' calls were: {', '.join(others)}" if others else ""
+            missed = f"{fault.phrase} {trigger}, but that event never came; write more, or change the trigger{hint}"
+            return Hits(len(begun), "trigger", "" if begun else missed, by_chance=True)
+
+        def end(ending: Sequence[str]) -> None:
+            watched.difference_update(ending)
+            if not watched:
+                waiting.close()
+                for injection in begun:
+                    self._end(injection, None)
+
+        number, targets, waiting = next(self._numbers), tuple(sorted(watched)), contextlib.ExitStack()
+        backend.record(FaultArmed(backend.now_s, number, cast("AnyFault", fault)))
+        waiting.enter_context(backend.watching(Watch(trigger, accepts, fire), fault.needs))
+        return self._add(Injection(number, fault, targets, Handle(end, hits)))
 
     def _end(self, injection: Injection, targets: Collection[Target] | None) -> None:
         self.keep_on_failure.run_deferred()
@@ -131,6 +182,11 @@ class Injector:
             if isinstance(link, Link) and link not in self._backend.link_faults.states:
                 ends = f"links lead from {CLIENT} or a node to another of {', '.join(self._backend.nodes)}"
                 raise ValueError(f"there is no link {link}; {ends}")
+
+
+def _has_hit(injection: Injection) -> bool:
+    hits = injection.handle.hits(injection.targets)
+    return bool(hits and hits.amount) or not injection.targets
 
 
 def _check_ranges(fault: Fault) -> None:

@@ -17,13 +17,14 @@ import msgspec
 
 from bench.cluster.cluster import Cluster
 from bench.cluster.compaction import Texts, fill_log
+from bench.cluster.crash_points import PointSearch
 from bench.cluster.recovery import Recovery
 from bench.core.case import Case
 from bench.core.faults import Crash
 from bench.core.faults.base import ROLES
 from bench.core.operations import Join, Leave, Request, Transfer
 from bench.core.phrases import describe_target
-from bench.core.schedule import Admin, AnyAction, Clients, FillLog, Read, Step, Write
+from bench.core.schedule import Admin, AnyAction, Clients, CrashPoints, FillLog, Read, Step, Write
 from bench.core.workload import OpGenerator, Rate
 from bench.workloads import WORKLOADS, make_generator
 
@@ -125,6 +126,8 @@ class Nemesis:
                 Recovery(self._cluster).read_everywhere(reads)
             case FillLog(margin=margin):
                 fill_log(self._cluster, margin, self._random("fill"), self._writer)
+            case CrashPoints():
+                PointSearch(self._cluster, action, self._workload, self._writer, self._timeout_s).play()
             case fault:
                 self._halt_simultaneous_crashes(fault)
                 return self._cluster.injector.during(fault, self._resolve)
@@ -133,7 +136,9 @@ class Nemesis:
     def _halt_simultaneous_crashes(self, action: AnyAction) -> None:
         """At the first of several crashes at one time, freeze all their nodes."""
         crashes = [other for other in self._case.schedule.faults if isinstance(other, Crash) and not other.during_fsync]
-        together = [other for other in crashes if other.at_s == action.at_s and other.node not in ROLES]
+        together = [
+            other for other in crashes if other.at_s == action.at_s and other.node not in ROLES and not other.on
+        ]
         if together[1:] and action is together[0]:
             self._backend.halt([other.node for other in together], spare_helpers=True)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from typing import Any
+from typing import Any, TypeVar
 
 import click
 import msgspec
@@ -28,21 +28,49 @@ from bench.core.faults import (
     PowerLoss,
     Shutdown,
     SlowDisk,
+    Trigger,
 )
 from bench.core.phrases import counted, listed
 from bench.systems import absolute_name
 from faults import cuts
+from faults.disk.file_calls import KINDS
 from faults.errors import UserError
 from faults.links import Link, Mode
+
+Command = TypeVar("Command", bound=Callable[..., None])
 
 HEALABLE = {"cut": Cut, "delay": Delay, "limit": Bandwidth}
 
 
+def _set_trigger(context: click.Context, option: click.Parameter, value: str | None) -> None:
+    if value is None:
+        return
+    if "trigger" in context.meta:
+        raise click.UsageError("--before, --after and --on-log are mutually exclusive; choose one")
+    call, _, path = value.partition(" ")
+    is_call = option.name != "on_log"
+    context.meta["trigger"] = Trigger(call, path or "*", option.name == "after") if is_call else Trigger(log=value)
+
+
+def trigger_options(command: Command) -> Command:
+    """Add the options by which `_inject` begins its fault at an event."""
+    for name, metavar, text in (
+        ("--on-log", "TEXT", "Begin when the node logs this."),
+        ("--after", "'CALL PATH'", "Begin right after such a call. With these three options, a node can be `any`."),
+        ("--before", "'CALL PATH'", f"Begin right before a call, as in 'rename snap/*'. Calls: {', '.join(KINDS)}."),
+    ):
+        command = click.option(name, metavar=metavar, help=text, expose_value=False, callback=_set_trigger)(command)
+    return command
+
+
 def _inject(cluster: str, fault: AnyFault) -> dict[str, Any]:
     """Send a fault to the running cluster, and print where it has taken effect."""
+    fault = msgspec.structs.replace(fault, on=click.get_current_context().meta.get("trigger"))
     response = send_command(cluster, "inject", fault=msgspec.to_builtins(fault))
     targets = response["targets"]
-    if isinstance(fault, LinkFault):
+    if fault.on:
+        click.echo(f"from now on, once: {fault.phrase} {fault.on}")
+    elif isinstance(fault, LinkFault):
         click.echo(f"{fault.state}: {', '.join(targets)}")
     else:
         click.echo(f"{listed(targets)} {'are' if targets[1:] else 'is'} {fault.state}")
@@ -56,6 +84,7 @@ def _heal_node(cluster: str, node: str, kind: type[Fault]) -> str:
 @click.command("kill", epilog=f"Example: {PROGRAM} kill leader --during-fsync")
 @click.argument("node")
 @click.option("--during-fsync", is_flag=True, help="Kill the node during its next fsync.")
+@trigger_options
 @name_option
 def kill_command(node: str, during_fsync: bool, name: str) -> None:
     """Kill NODE (a name, leader or follower) with SIGKILL."""
@@ -64,6 +93,7 @@ def kill_command(node: str, during_fsync: bool, name: str) -> None:
 
 @click.command("stop", epilog=f"Example: {PROGRAM} stop leader")
 @click.argument("node")
+@trigger_options
 @name_option
 def stop_command(node: str, name: str) -> None:
     """Shut NODE down gracefully.
@@ -75,6 +105,7 @@ def stop_command(node: str, name: str) -> None:
 
 @click.command("power-off", epilog=f"Example: {PROGRAM} power-off n1 n2 n3")
 @click.argument("nodes", nargs=-1, required=True)
+@trigger_options
 @name_option
 def power_off_command(nodes: tuple[str, ...], name: str) -> None:
     """Simulate a simultaneous power loss on NODES.
@@ -88,6 +119,7 @@ def power_off_command(nodes: tuple[str, ...], name: str) -> None:
 
 @click.command("pause", epilog=f"Example: {PROGRAM} pause leader")
 @click.argument("node")
+@trigger_options
 @name_option
 def pause_command(node: str, name: str) -> None:
     """Freeze NODE with SIGSTOP."""
@@ -131,6 +163,7 @@ def restart_command(node: str, wipe: bool, older: bool, without: str, system: st
 @click.argument("node")
 @click.argument("action", type=click.Choice(["slow", "fail", "full", "copy"]))
 @click.argument("latency", type=Milliseconds(), required=False)
+@trigger_options
 @name_option
 def disk_command(node: str, action: str, latency: int | None, name: str) -> None:
     """Make the disk of NODE slow, failing or full, or copy it.
@@ -169,6 +202,7 @@ def damage_command(node: str, damage: str, file: str, name: str) -> None:
 @click.command("clock", context_settings={"ignore_unknown_options": True}, epilog=f"Example: {PROGRAM} clock n2 +1h")
 @click.argument("node")
 @click.argument("offset", type=Milliseconds(signed=True))
+@trigger_options
 @name_option
 def clock_command(node: str, offset: int, name: str) -> None:
     """Move the wall clock of NODE by OFFSET, such as +1h or -30s.
@@ -187,6 +221,7 @@ def clock_command(node: str, offset: int, name: str) -> None:
 @click.command("isolate", epilog=f"Example: {PROGRAM} isolate leader --mode hold")
 @click.argument("node")
 @mode_option
+@trigger_options
 @name_option
 def isolate_command(node: str, mode: str, name: str) -> None:
     """Cut NODE off from all other nodes; clients still reach it."""
@@ -196,6 +231,7 @@ def isolate_command(node: str, mode: str, name: str) -> None:
 @click.command("split", epilog=f"Example: {PROGRAM} split n1,n2 n3")
 @click.argument("groups", nargs=-1, required=True)
 @mode_option
+@trigger_options
 @name_option
 def split_command(groups: tuple[str, ...], mode: str, name: str) -> None:
     """Cut GROUPS of nodes (n1,n2 n3) off from one another."""
@@ -213,6 +249,7 @@ def split_command(groups: tuple[str, ...], mode: str, name: str) -> None:
 @click.argument("b")
 @click.option("--one-way", is_flag=True, help="Cut only the link from A to B.")
 @mode_option
+@trigger_options
 @name_option
 def cut_command(a: str, b: str, one_way: bool, mode: str, name: str) -> None:
     """Cut the links between A and B.
@@ -233,6 +270,7 @@ def cut_command(a: str, b: str, one_way: bool, mode: str, name: str) -> None:
 @click.argument("b")
 @click.argument("latency", type=Milliseconds())
 @click.option("--jitter", type=Milliseconds(), default=0, help="Random variation; at most the latency.")
+@trigger_options
 @name_option
 def delay_command(a: str, b: str, latency: int, jitter: int, name: str) -> None:
     """Add latency to the links between A and B.
@@ -248,6 +286,7 @@ def delay_command(a: str, b: str, latency: int, jitter: int, name: str) -> None:
 @click.argument("a")
 @click.argument("b")
 @click.argument("rate", type=click.IntRange(1, 1_048_576), metavar="KIB_PER_SECOND")
+@trigger_options
 @name_option
 def limit_command(a: str, b: str, rate: int, name: str) -> None:
     """Limit the bandwidth between A and B.

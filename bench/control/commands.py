@@ -139,7 +139,7 @@ class Commands:
     def inject(self, fault: AnyFault) -> dict[str, Any]:
         """Begin a fault, and return its nodes or links. After a power loss, `losses` has each node's lost data."""
         cluster, first_record = self._cluster, len(self._cluster.timeline)
-        if isinstance(fault, NodeFault) and not (fault.OUTLASTS_RESTART or isinstance(fault, DamagedFile)):
+        if isinstance(fault, NodeFault) and not (fault.on or fault.OUTLASTS_RESTART or isinstance(fault, DamagedFile)):
             for node in map(cluster.resolve, fault.named()):
                 if not self._backend.has_process(node):
                     raise ValueError(f"{node} is down; start it with: restart {node}")

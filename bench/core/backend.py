@@ -11,6 +11,7 @@ import contextlib
 import itertools
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
+from dataclasses import dataclass
 from functools import partial
 from typing import Protocol, TypeVar
 
@@ -18,7 +19,7 @@ import msgspec
 
 from bench.core.case import Plan
 from bench.core.errors import NoSuchNodeError, UnsupportedError, ViolationError
-from bench.core.faults.base import ROLES, Hits
+from bench.core.faults.base import ROLES, Hits, Trigger
 from bench.core.history import History, HistoryRecord
 from bench.core.operations import Operation, Request
 from bench.core.phrases import Blockers, no_node_has_role
@@ -26,6 +27,7 @@ from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among, members_of
 from bench.core.timeline import Killed, Record, Started, Status, select
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate, until_done
 from faults.active import ActiveFaults
+from faults.disk.file_calls import FileCall
 from faults.links import CLIENT, Address, Link, LinkState
 from faults.nodes import HEALTHY, Damage, NodeState
 
@@ -63,6 +65,15 @@ class Monitor(Protocol):
     def fires(self, name: str) -> bool:
         """Return whether the named alert is firing for any node."""
         ...
+
+
+@dataclass(frozen=True, eq=False)
+class Watch:
+    """A wait for an event of the kind of `trigger`. `accepts` must be fast, and `fire` gets the event's node."""
+
+    trigger: Trigger
+    accepts: Callable[[str, FileCall | str], bool]
+    fire: Callable[[str], None]
 
 
 class Recorder(Protocol):
@@ -382,6 +393,13 @@ class Backend(abc.ABC):
     def _wipe(self, node: str) -> None: ...
 
     # Optional methods
+
+    def watching(self, watch: Watch, needs: Collection[str]) -> AbstractContextManager[None]:
+        """Fire the watch at the first event that it accepts, in another thread. `needs` are those of its fault.
+
+        The end of the block waits for that thread, and re-raises its error.
+        """
+        raise UnsupportedError(self.why_unsupported(watch.trigger.needs[0]))
 
     def moved(self, node: str) -> AbstractContextManager[None]:
         """Restart the node at a new address. The old one is unreachable until the block ends."""

@@ -11,6 +11,9 @@ CAPABILITIES = {
     "lost_files": "a node restarts without some of its files",
     "crash_during_fsync": "a node is killed during an fsync, leaving a partial write",
     "power_loss": "a node loses power and its unsynced writes",
+    "file_calls": "a fault begins at a call that changes a node's files",
+    "after_file_calls": "a fault begins right after such a call",
+    "log_lines": "a fault begins at a line in a node's log",
     "memory_limit": "a node runs out of memory",
     "clock_drift": "a node's clock runs fast or slow",
     "clock_jump": "a node's wall clock jumps",
@@ -39,7 +42,10 @@ CAPABILITIES = {
 }
 """`Cluster.why_unsupported` tests for one."""
 
-NEEDS_INTERCEPTOR = ("slow_disk", "full_disk", "failed_fsync", "crash_during_fsync", "power_loss")
+NEEDS_INTERCEPTOR = (
+    *("slow_disk", "full_disk", "failed_fsync", "crash_during_fsync", "power_loss"),
+    *("file_calls", "after_file_calls"),
+)
 """Capabilities for which a live node needs the syscall interceptor (`faults.syscalls.interceptor`)."""
 
 NOT_SIMULATED = {
@@ -47,6 +53,9 @@ NOT_SIMULATED = {
     "lost_files": "a simulated disk has no files",
     "snapshot_files": "a simulated disk has no files",
     "damaged_files": "a simulated disk has no files",
+    "file_calls": "a simulated disk has no files",
+    "after_file_calls": "a simulated disk has no files",
+    "log_lines": "simulated nodes write no log",
     "clock_jump": "simulated nodes have no wall clock",
     "upgrades": "the simulator has one version of the node",
     "prometheus": "Prometheus needs wall-clock time",

@@ -184,7 +184,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     @property
     def needs(self) -> tuple[str, ...]:
         """The cluster capabilities that the faults require, without duplicates."""
-        return tuple(dict.fromkeys(need for fault in self.schedule.faults for need in fault.needs))
+        return tuple(dict.fromkeys(need for fault in self.schedule.faults for need in fault.all_needs))
 
     def on(self, system: str | None) -> Case:
         return self if system is None else msgspec.structs.replace(self, system=system)
@@ -200,7 +200,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     def without(self, needs: frozenset[str]) -> Case:
         """Return a copy without the faults that require any of these capabilities."""
-        kept = tuple(fault for fault in self.schedule.faults if not needs.intersection(fault.needs))
+        kept = tuple(fault for fault in self.schedule.faults if not needs.intersection(fault.all_needs))
         return msgspec.structs.replace(self, schedule=msgspec.structs.replace(self.schedule, faults=kept))
 
     def to_json(self) -> bytes:

@@ -112,6 +112,7 @@ CLAUSES: Mapping[str, str] = {
 KINDS: Mapping[type[Record], Kind] = {
     timeline.Stopped: Kind.DOWN,
     timeline.VersionSet: Kind.FAULT,
+    timeline.Triggered: Kind.FAULT,
     timeline.UnsyncedDataLost: Kind.FAULT,
     timeline.Logged: Kind.SUMMARY,
 }

@@ -127,4 +127,4 @@ def some_of(names: Sequence[str]) -> str:
 
 
 def describe_target(name: str) -> str:
-    return {"leader": "the leader", "follower": "a follower"}.get(name, name)
+    return {"leader": "the leader", "follower": "a follower", "any": "any node"}.get(name, name)

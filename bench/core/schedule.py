@@ -10,12 +10,12 @@ Either can name a role instead of a node. The nemesis resolves it when the actio
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from typing import Annotated, ClassVar
+from typing import Annotated, ClassVar, Literal
 
 import msgspec
 
-from bench.core.faults import AnyFault
-from bench.core.faults.base import ROLES, Action, Name, Seconds
+from bench.core.faults import AnyFault, Fault
+from bench.core.faults.base import ANY, ROLES, Action, Name, Seconds
 from bench.core.operations import AdminRequest, Join, Leave, Transfer
 from bench.core.phrases import counted, describe_request, describe_target
 from faults.errors import UserError
@@ -64,6 +64,30 @@ class FillLog(Step, frozen=True, kw_only=True):
         return f"the log is filled until {counted(self.margin, 'write')} before a compaction"
 
 
+class CrashPoints(Step, frozen=True, kw_only=True):
+    """Rounds with a fault at each kind of file call, for about `limit_s` (`bench.cluster.crash_points`)."""
+
+    kind: Literal["kill", "power", "full"]
+    """A kill after the call, a power loss before it, or a full disk from then on."""
+    points: Annotated[tuple[str, ...], msgspec.Meta(min_length=1)] = ("*",)
+    """Wildcards for the points to try, such as ``serving: rename *``."""
+    share: Annotated[float, msgspec.Meta(gt=0, le=1)] = 1.0
+    """The share of those points that the seed selects. A system can have more points than one case has time for."""
+    tries: Annotated[int, msgspec.Meta(ge=1, le=100)] = 1
+    """The number of faults at each point."""
+    limit_s: Annotated[float, msgspec.Meta(gt=0, le=100)] = 40.0
+
+    @property
+    def needs(self) -> tuple[str, ...]:
+        return ("file_calls", {"kill": "after_file_calls", "power": "power_loss", "full": "full_disk"}[self.kind])
+
+    @property
+    def phrase(self) -> str:
+        fault = {"kill": "is killed after", "power": "loses power before", "full": "runs out of disk space at"}
+        which = "each" if self.share == 1 else f"{self.share:.0%}"
+        return f"a node {fault[self.kind]} {which} of the calls {', '.join(f'`{point}`' for point in self.points)}"
+
+
 class Admin(Action, frozen=True, kw_only=True):
     """An admin request to `node`, retried until it succeeds or `for_s` has passed. Raises UserError for an address."""
 
@@ -91,7 +115,7 @@ class Admin(Action, frozen=True, kw_only=True):
         return f"{describe_target(self.node)} gets the request: {describe_request(self.request)}"
 
 
-AnyAction = AnyFault | Clients | Write | Read | FillLog | Admin
+AnyAction = AnyFault | Clients | Write | Read | FillLog | CrashPoints | Admin
 
 
 class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -116,7 +140,10 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
             self._check(f"fault {number} ({type(fault).__name__})", fault)
 
     def _check(self, where: str, fault: AnyAction) -> None:
-        unknown = sorted(set(fault.named()) - set(self.nodes) - set(ROLES))
+        named = set(fault.named())
+        if isinstance(fault, Fault) and fault.on:
+            named = (named | {fault.on.node or ANY}) - {ANY}
+        unknown = sorted(named - set(self.nodes) - set(ROLES))
         if unknown:
             raise UserError(f"{where} names {', '.join(unknown)}; there are {', '.join((*self.nodes, *ROLES))}")
         # Allow a microsecond for floating-point error.

@@ -11,7 +11,7 @@ from typing import TypeVar
 import msgspec
 
 from bench.core import phrases
-from bench.core.faults import AnyFault, Target
+from bench.core.faults import AnyFault, Target, Trigger
 from bench.core.faults.base import Hits
 from faults.disk.data_loss import DataLoss, DiskModel
 from faults.links import Link
@@ -45,6 +45,43 @@ class FaultBegan(Record, frozen=True):
     targets: tuple[Target, ...]
     roles: dict[str, str] = {}
     """The node that "leader" or "follower" meant at that moment."""
+
+
+class FaultArmed(Record, frozen=True):
+    """The start of a fault's wait for its trigger. It ends with a `FaultEnded`, which has a hit if the event came."""
+
+    number: int
+    fault: AnyFault
+
+    @property
+    def phrase(self) -> str:
+        return f"arranged that {self.fault.phrase} {self.fault.on}"
+
+
+class Triggered(NodeRecord, frozen=True):
+    """The file call or log line at which a fault begins."""
+
+    trigger: Trigger
+    what: str
+
+    @property
+    def phrase(self) -> str:
+        if self.trigger.log:
+            return f"logged {self.what!r}"
+        return f"{'had just made' if self.trigger.after else 'was about to make'} the call `{self.what}`"
+
+
+class PointsSearched(Record, frozen=True):
+    """The result of a `CrashPoints` step."""
+
+    kind: str
+    seen: tuple[str, ...]
+    tried: dict[str, float]
+    """The time of the first fault at each point, in order."""
+
+    @property
+    def phrase(self) -> str:
+        return f"tried {len(self.tried)} of {phrases.counted(len(self.seen), 'crash point')}"
 
 
 class FaultEnded(Record, frozen=True):
@@ -302,6 +339,9 @@ class ScenarioEnded(Record, frozen=True):
 
 AnyRecord = (
     FaultBegan
+    | FaultArmed
+    | Triggered
+    | PointsSearched
     | FaultEnded
     | UnsyncedDataLost
     | FileDamaged

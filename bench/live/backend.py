@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from bench.cluster import Cluster
-from bench.core.backend import Backend, Workers
+from bench.core.backend import Backend, Watch, Workers
 from bench.core.case import Plan
 from bench.core.errors import ViolationError, WaitTimeoutError
 from bench.core.faults.base import Hits
@@ -52,6 +52,7 @@ from bench.live.ports import Ports
 from bench.live.startup import await_healthy_nodes, form_cluster
 from bench.live.starvation import StarvationMeter
 from bench.live.state_digests import StateDigests
+from bench.live.triggers import Triggers
 from bench.live.versions import fetch_version, first_versions
 from bench.live.waiting import wait_until
 from bench.live.watchdog import Watchdog
@@ -96,7 +97,7 @@ class LiveBackend(Backend):
         self._need_operator: set[str] = set()
         self._toxiproxy_binary = server
         self._connections = Connections(self._connect)
-        self.membership, self.exits = Membership(self), Exits(self)
+        self.membership, self.exits, self._triggers = Membership(self), Exits(self), Triggers(self)
         self._last_scan: Future[frozenset[Link]] | None = None
         self._digests = StateDigests(lambda node, index: self.system.digest(self.node_plan(node), index))
         self._pace = PollPace()
@@ -289,6 +290,7 @@ class LiveBackend(Backend):
         node, line = getattr(record, "node", ""), getattr(record, "printed", record.getMessage())
         if node in self.nodes:
             self._errors.scan(node, line)
+            self._triggers.on_event(node, line)
         if self._is_formed and node not in self._need_operator and self.system.log_patterns.asks_for_operator(line):
             self._need_operator.add(node)
             self.record(NeedsOperator(self.now_s, node, line[:300]))
@@ -414,6 +416,9 @@ class LiveBackend(Backend):
 
     def killed_during_fsync(self, node: str) -> contextlib.AbstractContextManager[None]:
         return self.node_faults.applied([node], NodeState(fsync_callbacks=(self.processes[node].kill_during_fsync,)))
+
+    def watching(self, watch: Watch, needs: Collection[str]) -> contextlib.AbstractContextManager[None]:
+        return self._triggers.armed(watch, needs)
 
     def halt(self, nodes: Collection[str], *, spare_helpers: bool = False) -> None:
         for node in nodes:

@@ -9,6 +9,7 @@ from bench.systems import find_system, versions_of
 from bench.workloads import FUNCTIONS
 from faults.errors import UserError
 from faults.processes import syscall_probe, wall_clock
+from faults.syscalls import seccomp
 
 UNSUPPORTED = {
     "clock_drift": "all processes of a machine have one monotonic clock",
@@ -48,6 +49,8 @@ def unsupported_here(system: str) -> frozenset[str]:
 def why_no_interceptor(need: str) -> str | None:
     """Return why the syscall interceptor is unavailable, or None if it works or `need` does not use it."""
     why = syscall_probe.why_unavailable() if need in NEEDS_INTERCEPTOR else None
+    if why is None and need == "after_file_calls" and not seccomp.can_stop_after_call():
+        return "a fault after a file call needs Linux 5.19 or newer; faults before a call still work"
     return None if why is None else f"disk faults need the syscall interceptor: {why}"
 
 

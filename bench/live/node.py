@@ -26,6 +26,7 @@ from faults.network.sockets import Endpoint
 from faults.nodes import HEALTHY, NodeState
 from faults.processes import wall_clock
 from faults.processes.managed import STOP_DEADLINE_S, is_alive
+from faults.syscalls.breakpoints import FileWatcher
 from faults.unpatched import time
 
 if TYPE_CHECKING:
@@ -45,7 +46,8 @@ class LiveNode:
     def __init__(self, plan: NodePlan, backend: LiveBackend) -> None:
         self.name = plan.name
         synced = SyncTracker(plan.data, backend.plan.settings.disk or backend.system.disk)
-        self.plan = replace(plan, synced=synced)
+        self.watcher = FileWatcher(plan.data)
+        self.plan = replace(plan, synced=synced, watcher=self.watcher)
         self.disk = Disk(synced, backend.recording.folder)
         self.incarnation: RunningNode | None = None
         """The latest process, until it is reaped."""

@@ -327,7 +327,7 @@ def unmet_needs(cluster: Cluster, needs: Iterable[str]) -> dict[str, str]:
 
 
 def _skipped_faults(case: Case, need: str, reason: str) -> Finding:
-    faults = [f"left out: {fault}" for fault in case.schedule.faults if need in fault.needs]
+    faults = [f"left out: {fault}" for fault in case.schedule.faults if need in fault.all_needs]
     return Finding(f"without {need}", Verdict.SKIPPED, reason, details=tuple(faults))
 
 

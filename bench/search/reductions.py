@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import itertools
 import math
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cache
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
 from bench.core.case import Case, Settings
-from bench.core.schedule import Admin, AnyAction, Clients
+from bench.core.schedule import Admin, AnyAction, Clients, CrashPoints
 from bench.workloads import WORKLOADS
 from faults.errors import UserError
 
@@ -29,6 +29,7 @@ SETTING_GROUPS = (
     ("commit_timeout_s", "client_timeout_s"),
     ("clock_spread", "start_s"),
 )
+TRIES_OF_ONE_POINT = 4
 SIMPLEST_FIRST = tuple(WORKLOADS)
 ROLE_AMBIGUITY = {"leader": 0, "follower": 2}
 """The cost of a role; a node name costs 1. "leader" means the same in every run, but "follower" is chosen at random."""
@@ -56,7 +57,7 @@ def size(case: Case) -> Size:
         _count_non_defaults(case.settings) + sum(map(_count_non_defaults, faults)) + SIMPLEST_FIRST.index(case.workload)
     )
     return Size(
-        faults=len(faults),
+        faults=sum(len(fault.points) if isinstance(fault, CrashPoints) else 1 for fault in faults),
         nodes=len(schedule.nodes),
         clients=sum(fault.number for fault in faults if isinstance(fault, Clients)),
         non_defaults=non_defaults + (case.rate_per_s is not None) + (not case.retries),
@@ -102,6 +103,21 @@ def _fewer_faults(case: Case) -> Iterator[Case]:
         chunk = (chunk + 1) // 2
         for first in range(0, len(faults), chunk):
             yield from _with_faults(case, (*faults[:first], *faults[first + chunk :]))
+
+
+def with_points(case: Case, points: Sequence[str]) -> Case:
+    """Return the case with these crash points in place of its wildcards."""
+    steps = (step for step in case.schedule.faults if isinstance(step, CrashPoints) and points)
+    return next((it for step in steps for it in _replace_fault(case, step, points=tuple(points), share=1.0)), case)
+
+
+def _fewer_points(case: Case) -> Iterator[Case]:
+    """Keep one crash point, the latest first, and try it several times. Then keep the later half."""
+    for step in case.schedule.faults:
+        if isinstance(step, CrashPoints):
+            for point in reversed(step.points):
+                yield from _replace_fault(case, step, points=(point,), tries=TRIES_OF_ONE_POINT)
+            yield from _replace_fault(case, step, points=step.points[len(step.points) // 2 :])
 
 
 def _fewer_nodes(case: Case) -> Iterator[Case]:
@@ -242,7 +258,7 @@ PASSES: Mapping[Reduce, bool] = {
 }
 """The passes in order, each with whether to try other seeds too. That is slow, so only the last pass does it."""
 LIVE_PASSES: Mapping[Reduce, bool] = dict.fromkeys(
-    (_fewer_faults, _earlier_end, _fewer_clients, _fewer_nodes, remove_one), False
+    (_fewer_points, _fewer_faults, _earlier_end, _fewer_clients, _fewer_nodes, remove_one), False
 )
 """The passes for live runs, which are too slow for all of `PASSES`."""
 

@@ -21,7 +21,6 @@ from faults.errors import UserError
 from faults.links import Address
 from faults.network.http_client import HttpResponse
 from faults.processes import syscall_probe
-from faults.syscalls.interceptor import SyscallInterceptor
 
 MODULE = "node"
 STATUS_TIMEOUT_S = 1.0
@@ -64,7 +63,7 @@ class KonsulSystem(System):
         if self._redirected:
             del env["KONSUL_RAFT_DIAL"]
         dial = node.dial if self._redirected else {}
-        interceptor = None if reason is not None else SyscallInterceptor(dial, node.synced, node.disk_space())
+        interceptor = None if reason is not None else node.interceptor(dial)
         return NodeProcess(
             MODULE, node.name, env=env, folder=node.folder, stream=stream, zero_s=node.zero_s, interceptor=interceptor
         )

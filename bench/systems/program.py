@@ -21,7 +21,6 @@ from bench.systems.protocol import NodePlan
 from faults.links import Address
 from faults.network.sockets import SentBytesCounter
 from faults.processes.managed import ManagedProcess, launch_program
-from faults.syscalls.interceptor import SyscallInterceptor
 from faults.unpatched import time
 
 POLL_S = 0.05
@@ -64,7 +63,7 @@ class ProgramProcess:
         self._listeners = tuple(node.dial.values())
         self._sent = SentBytesCounter(self._listeners)
         self._log(f"runs as: {shlex.join(argv)}")
-        interceptor = SyscallInterceptor(node.dial, node.synced, node.disk_space(log_files))
+        interceptor = node.interceptor(node.dial, log_files)
         self._pipe, self._writer, pipe_path = _open_pipe()
         self._idle_s = 0.0 if log_files else IDLE_S
         self.process: ManagedProcess = launch_program(

@@ -23,7 +23,9 @@ from faults.install.go_build import Progress
 from faults.links import Address
 from faults.processes import managed
 from faults.processes.managed import ManagedProcess
+from faults.syscalls.breakpoints import FileWatcher
 from faults.syscalls.full_disk import DiskSpace
+from faults.syscalls.interceptor import SyscallInterceptor
 
 
 @dataclass(frozen=True)
@@ -49,6 +51,7 @@ class NodePlan:
     """In a cluster of mixed versions, the adapter whose program the node runs."""
     synced: SyncTracker | None = None
     """The tracker of `data`, for the node's syscall interceptor."""
+    watcher: FileWatcher | None = None
     disk_can_fill: bool = False
     """Whether to intercept the node's writes. Only a full disk needs that, and it slows the node down."""
 
@@ -56,9 +59,10 @@ class NodePlan:
     def data(self) -> Path:
         return self.folder / "data"
 
-    def disk_space(self, log_files: Sequence[str] = ()) -> DiskSpace | None:
-        """Return the `space` for the node's interceptor. `log_files` are wildcards within the node's folder."""
-        return DiskSpace(self.data, [self.folder / pattern for pattern in log_files]) if self.disk_can_fill else None
+    def interceptor(self, dial: Mapping[Address, Address], log_files: Sequence[str] = ()) -> SyscallInterceptor:
+        """Return the interceptor for an incarnation. `log_files` are wildcards within the node's folder."""
+        space = DiskSpace(self.data, [self.folder / pattern for pattern in log_files]) if self.disk_can_fill else None
+        return SyscallInterceptor(dial, self.synced, space, self.watcher)
 
 
 class Launch(NamedTuple):

@@ -35,6 +35,7 @@ import psutil
 from faults.processes import keeper, proc
 from faults.processes.private_api import replace
 from faults.processes.signals import TERMINATION_SIGNALS, postponed
+from faults.syscalls import seccomp
 from faults.syscalls.interceptor import InterceptorInstaller, SyscallInterceptor
 from faults.unpatched import environment, existing_folder, time
 
@@ -256,9 +257,14 @@ def is_alive(pid: int) -> bool:
 
 
 def _is_halted(pid: int) -> bool:
-    state = proc.state(pid)
-    # After vfork, a parent sleeps uninterruptibly for as long as its child is stopped.
-    return state in proc.HALTED or (state == proc.DISK_SLEEP and bool(keeper.children(pid)))
+    """Return whether a process that has got SIGSTOP runs no more of its code."""
+    if (state := proc.state(pid)) != proc.DISK_SLEEP:
+        return state in proc.HALTED
+    # The main thread waits for a slow fsync, or for its stopped child after vfork. It may hold the signal meanwhile.
+    with contextlib.suppress(psutil.NoSuchProcess):
+        for thread in psutil.Process(pid).threads() if sys.platform == "linux" else ():
+            seccomp.stop_thread(thread.id)
+    return True
 
 
 def wipe(folder: Path, root: Path) -> None:

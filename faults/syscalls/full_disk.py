@@ -21,7 +21,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 
 from faults.syscalls.seccomp import Call
-from faults.syscalls.syscall_files import AT_FDCWD, PATH_MAX, read_memory
+from faults.syscalls.syscall_files import AT_FDCWD, descriptor_path, named_path, read_memory
 
 CREATING: Mapping[str, int] = {"mkdir": 0, "symlink": 1, "link": 1, "creat": 0, "open": 0}
 CREATING_AT: Mapping[str, int] = {"mkdirat": 1, "symlinkat": 2, "linkat": 3, "openat": 1, "openat2": 1}
@@ -62,7 +62,7 @@ class DiskSpace:
 
     def _needs_space(self, call: Call) -> bool:
         if call.name in WRITING:
-            file = _descriptor(call, call.arguments[WRITING[call.name]])
+            file = descriptor_path(call, call.arguments[WRITING[call.name]])
             return self._holds(file.readlink()) and stat.S_ISREG(file.stat().st_mode) and _allocates(call, file)
         if call.name == "truncate":
             return self._holds(path := _path(call, 0)) and call.arguments[1] > path.stat().st_size
@@ -112,7 +112,7 @@ def _written_range(call: Call) -> tuple[int, int]:
 
 def _readable_bytes(call: Call, descriptor: int, offset_pointer: int, length: int) -> int:
     """Return how many of `length` bytes the source of a copy has. Programs often ask for far more."""
-    source = _descriptor(call, descriptor)
+    source = descriptor_path(call, descriptor)
     if not stat.S_ISREG((status := source.stat()).st_mode):
         return length
     offset = _read_number(call, offset_pointer) if offset_pointer else _position_and_flags(source)[0]
@@ -139,10 +139,6 @@ def _is_allocated(file: Path, offset: int, length: int) -> bool:
     return True
 
 
-def _descriptor(call: Call, number: int) -> Path:
-    return Path(f"/proc/{call.thread}/fd/{number & 0xFFFFFFFF}")
-
-
 def _position_and_flags(descriptor: Path) -> tuple[int, int]:
     _, position, _, flags, *_ = (descriptor.parent.with_name("fdinfo") / descriptor.name).read_text().split()
     return int(position), int(flags, 8)
@@ -150,10 +146,8 @@ def _position_and_flags(descriptor: Path) -> tuple[int, int]:
 
 def _path(call: Call, position: int) -> Path:
     """Return the real path of the name that is the call's argument at `position`."""
-    name = os.fsdecode(read_memory(call, call.arguments[position], PATH_MAX).partition(b"\0")[0])
-    folder = call.arguments[position - 1] & 0xFFFFFFFF if call.name in CREATING_AT else AT_FDCWD
-    start = Path(f"/proc/{call.thread}/cwd") if folder == AT_FDCWD else _descriptor(call, folder)
-    return Path(os.path.realpath(start / name))
+    folder = call.arguments[position - 1] if call.name in CREATING_AT else AT_FDCWD
+    return Path(os.path.realpath(named_path(call, folder, call.arguments[position])))
 
 
 def _read_number(call: Call, pointer: int) -> int:

@@ -8,6 +8,7 @@ Selected system calls block (`faults.syscalls.seccomp`) until a bench thread, on
 * The destinations of all connections and datagrams are noted, because these may bypass the links.
 * `fsync`, `fdatasync` and `msync` with MS_SYNC can be delayed or failed.
 * These and all other calls that make data durable are reported to `faults.disk.power_loss`.
+* A process can be stopped at a call that changes its files (`breakpoints`).
 * On request, calls that need disk space fail with ENOSPC (`full_disk`).
 
 This needs no root, container, LD_PRELOAD or ptrace, and covers the program's threads and children.
@@ -41,6 +42,7 @@ from faults.disk.power_loss import SyncTracker
 from faults.links import Address
 from faults.network.sockets import HOST_SLICE, Endpoint, parse_sockaddr, protocol_of
 from faults.syscalls import seccomp
+from faults.syscalls.breakpoints import Breakpoint, FileWatcher
 from faults.syscalls.full_disk import DiskSpace
 from faults.syscalls.seccomp import Call
 from faults.syscalls.syscall_files import SyncRecorder
@@ -78,13 +80,17 @@ class InterceptorInstaller:
 class SyscallInterceptor:
     """The syscall interceptor of one incarnation.
 
-    `dial` maps each peer's address to the address of its link's proxy. `synced` tracks the node's data folder.
-    `faults.processes.managed` installs and closes the interceptor. Disk faults may be changed at any time. The disk
-    can become full only with a `space`, which slows down every write.
+    `dial` maps each peer's address to the address of its link's proxy. `synced` and `watcher` follow the node's data
+    folder. `faults.processes.managed` installs and closes the interceptor. Disk faults may be changed at any time.
+    The disk can become full only with a `space`, which slows down every write.
     """
 
     def __init__(
-        self, dial: Mapping[Address, Address], synced: SyncTracker | None = None, space: DiskSpace | None = None
+        self,
+        dial: Mapping[Address, Address],
+        synced: SyncTracker | None = None,
+        space: DiskSpace | None = None,
+        watcher: FileWatcher | None = None,
     ) -> None:
         self.space = space
         self.hits: Counter[str] = Counter()
@@ -109,6 +115,9 @@ class SyscallInterceptor:
         self._kill_lock = threading.Lock()
         self._delayed: dict[int, tuple[float, Call]] = {}
         """The deadline and call of each thread's delayed fsync."""
+        self._watcher = watcher
+        self._held: dict[int, tuple[Breakpoint, Call]] = {}
+        """The call of each thread that is about to stop."""
 
     @contextlib.contextmanager
     def installer(self) -> Iterator[InterceptorInstaller]:
@@ -154,14 +163,22 @@ class SyscallInterceptor:
         poller.register(listener, select.POLLIN)
         poller.register(self._bench_socket, select.POLLIN)
         while True:
-            due_s = min((due_s for due_s, _ in self._delayed.values()), default=None)
+            held_s = (point.due_s for point, _ in self._held.values())
+            due_s = min((*held_s, *(due_s for due_s, _ in self._delayed.values())), default=None)
             ready = dict(poller.poll(None if due_s is None else max(0.0, due_s - time.monotonic()) * 1000))
             if self._bench_socket.fileno() in ready or ready.get(listener, select.POLLIN) != select.POLLIN:
                 return
             call = seccomp.receive(listener) if ready else None
-            if call is not None:
+            if call is not None and not self._holds(call):
                 self._handle(listener, call)
             self._release_due(listener)
+
+    def _holds(self, call: Call) -> bool:
+        """Return whether the call has met a breakpoint. A call that a signal has restarted keeps its breakpoint."""
+        point, _ = self._held.get(call.thread) or (self._watcher and self._watcher.breakpoint_at(call), call)
+        if point:
+            self._held[call.thread] = (point, call)
+        return bool(point)
 
     def _handle(self, listener: int, call: Call) -> None:
         if self.space is not None and self.space.refuses(call):
@@ -253,6 +270,11 @@ class SyscallInterceptor:
 
     def _release_due(self, listener: int) -> None:
         now_s = time.monotonic()
+        for thread, (point, call) in list(self._held.items()):
+            if point.due_s <= now_s:
+                del self._held[thread]
+                if seccomp.is_pending(listener, call) and point.stop(listener, call):
+                    self._handle(listener, call)
         for thread, (until_s, call) in list(self._delayed.items()):
             if until_s <= now_s:
                 del self._delayed[thread]

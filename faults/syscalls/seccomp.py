@@ -11,6 +11,7 @@ import errno
 import fcntl
 import os
 import platform
+import signal
 import socket
 import struct
 from collections.abc import Mapping
@@ -39,6 +40,15 @@ CALLS: Mapping[str, tuple[int, int | None]] = {
     "io_submit": (209, 2),
     "fcntl": (72, 25),
     "ioctl": (16, 29),
+    "creat": (85, None),
+    "mkdir": (83, None),
+    "mkdirat": (258, 34),
+    "unlink": (87, None),
+    "unlinkat": (263, 35),
+    "rmdir": (84, None),
+    "truncate": (76, 45),
+    "ftruncate": (77, 46),
+    "fallocate": (285, 47),
 }
 """The intercepted calls, with their numbers on x86_64 and aarch64."""
 ALLOCATING_CALLS: Mapping[str, tuple[int, int | None]] = {
@@ -50,14 +60,8 @@ ALLOCATING_CALLS: Mapping[str, tuple[int, int | None]] = {
     "sendfile": (40, 71),
     "splice": (275, 76),
     "copy_file_range": (326, 285),
-    "fallocate": (285, 47),
-    "truncate": (76, 45),
-    "ftruncate": (77, 46),
-    "creat": (85, None),
     "open": (2, None),
     "openat": (257, 56),
-    "mkdir": (83, None),
-    "mkdirat": (258, 34),
     "symlink": (88, None),
     "symlinkat": (266, 36),
 }
@@ -73,8 +77,8 @@ O_DSYNC, MS_SYNC, RWF_DSYNC, RWF_SYNC = 0o10000, 4, 2, 4
 O_DIRECT = getattr(os, "O_DIRECT", 0)
 SYNC_FILE_RANGE_WAITS, FICLONE, FICLONERANGE = 1 | 4, 0x40049409, 0x4020940D
 FLAG_CONDITIONS: Mapping[str, tuple[int, int]] = {
-    "open": (1, O_DSYNC | O_DIRECT),
-    "openat": (2, O_DSYNC | O_DIRECT),
+    "open": (1, O_DSYNC | O_DIRECT | os.O_CREAT | os.O_TRUNC),
+    "openat": (2, O_DSYNC | O_DIRECT | os.O_CREAT | os.O_TRUNC),
     "sync_file_range": (3, SYNC_FILE_RANGE_WAITS),
     "pwritev2": (5, RWF_DSYNC | RWF_SYNC),
     "msync": (2, MS_SYNC),
@@ -89,6 +93,11 @@ IO_URING_SETUP = 425
 PR_SET_NO_NEW_PRIVS = 38
 SECCOMP_SET_MODE_FILTER = 1
 NEW_LISTENER = 1 << 3
+WAIT_KILLABLE = 1 << 5
+"""With this flag (Linux 5.19), only SIGKILL interrupts a call that the bench has received."""
+RESTART = 513
+"""ERESTARTNOINTR. A call that fails with it while a signal is pending is repeated after that signal."""
+TKILL = {"x86_64": 200, "aarch64": 130}
 LOAD, JUMP_IF_EQUAL, JUMP_IF_ANY, RETURN = 0x20, 0x15, 0x45, 0x06
 """BPF opcodes."""
 NUMBER_OFFSET, ARCH_OFFSET, ARGUMENTS_OFFSET = 0, 4, 16
@@ -159,10 +168,24 @@ def install(*, allocations: bool = False) -> int:
     code = build_filter(allocations=allocations)
     program = _Program(len(code) // INSTRUCTION.size, code)
     _, seccomp, _ = ARCHITECTURES[platform.machine()]
-    listener = int(libc.syscall(seccomp, SECCOMP_SET_MODE_FILTER, NEW_LISTENER, ctypes.byref(program)))
+    flags = NEW_LISTENER | WAIT_KILLABLE * can_stop_after_call()
+    listener = int(libc.syscall(seccomp, SECCOMP_SET_MODE_FILTER, flags, ctypes.byref(program)))
     if listener < 0:
         raise OSError(ctypes.get_errno(), f"seccomp failed: {os.strerror(ctypes.get_errno())}")
     return listener
+
+
+def can_stop_after_call() -> bool:
+    """Return whether the kernel has `WAIT_KILLABLE`. Without it, a signal makes the caller give up its call."""
+    _, seccomp, _ = ARCHITECTURES[platform.machine()]
+    ctypes.CDLL(None, use_errno=True).syscall(seccomp, SECCOMP_SET_MODE_FILTER, NEW_LISTENER | WAIT_KILLABLE, None)
+    return ctypes.get_errno() == errno.EFAULT  # The kernel checks the flags before it reads the filter.
+
+
+def stop_thread(thread: int) -> None:
+    """Send SIGSTOP to one thread, if it exists. Its whole process stops when that thread leaves the kernel."""
+    if number := TKILL.get(platform.machine()):
+        ctypes.CDLL(None).syscall(number, thread, signal.SIGSTOP)
 
 
 def enable_sync_wakeups(listener: int) -> None:

@@ -50,12 +50,12 @@ class SyncRecorder:
         self._resolve_opens()  # Before a rename, or this thread's next open.
         with self._following():
             if call.name in ("fsync", "fdatasync", "msync"):
-                for path in _synced_files(call):
+                for path in synced_files(call):
                     self._sync(path, call)
             elif call.name in ("sync", "syncfs"):
                 self._tracker.record_sync_all()
             elif call.name in BYPASSES and (call.name != "fcntl" or call.arguments[2] & os.O_DIRECT):
-                path = _descriptor(call, call.arguments[0])
+                path = descriptor_path(call, call.arguments[0])
                 self._tracker.record_bypass(path, BYPASSES[call.name], is_durable=call.name == "pwritev2")
             elif call.name == "io_submit":
                 self._record_aio(call)
@@ -68,7 +68,7 @@ class SyncRecorder:
         """Record a sync that is about to fail. Return False if it must succeed, and the next one fail instead."""
         self._resolve_opens()
         with self._following():
-            return all([self._tracker.record_failed_sync(path) for path in _synced_files(call)])  # noqa: C419
+            return all([self._tracker.record_failed_sync(path) for path in synced_files(call)])  # noqa: C419
         return True
 
     def _sync(self, path: Path, call: Call) -> None:
@@ -83,15 +83,15 @@ class SyncRecorder:
         for (pointer,) in struct.iter_unpack("=Q", read_memory(call, pointers, 8 * min(count, 1 << 16))):
             flags, operation, descriptor = IOCB.unpack(read_memory(call, pointer, IOCB.size))
             if operation in IOCB_SYNCS:
-                self._sync(_descriptor(call, descriptor), call)
+                self._sync(descriptor_path(call, descriptor), call)
             elif flags & (RWF_DSYNC | RWF_SYNC):
-                self._tracker.record_bypass(_descriptor(call, descriptor), "RWF_DSYNC", is_durable=True)
+                self._tracker.record_bypass(descriptor_path(call, descriptor), "RWF_DSYNC", is_durable=True)
 
     def _record_new_name(self, call: Call) -> None:
         first, second, third, fourth, *_ = call.arguments
         if call.name in ("rename", "link"):
             first, second, third, fourth = AT_FDCWD, first, AT_FDCWD, second
-        source, target = _path(call, first, second), _path(call, third, fourth)
+        source, target = named_path(call, first, second), named_path(call, third, fourth)
         self._tracker.record_new_name(source, target, is_rename=call.name.startswith("rename"))
 
     def _record_open(self, call: Call) -> None:
@@ -104,7 +104,7 @@ class SyncRecorder:
             raise OSError("an O_TMPFILE file has no name")
         if call.thread in self._opening:  # The previous file was deleted or never created.
             os.close(self._opening.pop(call.thread).folder)
-        path = _path(call, folder, pointer)
+        path = named_path(call, folder, pointer)
         self._opening[call.thread] = _Opening(os.open(path.parent, os.O_PATH), path.name, bool(flags & O_DSYNC))
         self._resolve_opens()
 
@@ -127,11 +127,13 @@ class SyncRecorder:
             self._tracker.record_unknown_sync(str(error))
 
 
-def _descriptor(call: Call, descriptor: int) -> Path:
+def descriptor_path(call: Call, descriptor: int) -> Path:
+    """Return a path that leads to the caller's open file."""
     return Path(f"/proc/{call.thread}/fd/{descriptor & 0xFFFFFFFF}")
 
 
-def _path(call: Call, folder: int, pointer: int) -> Path:
+def named_path(call: Call, folder: int, pointer: int) -> Path:
+    """Return a path for the name at `pointer`, relative to the caller's descriptor `folder`. Raises OSError."""
     name = os.fsdecode(read_memory(call, pointer, PATH_MAX).partition(b"\0")[0])
     if name.startswith("/proc/self/"):
         return Path(name.replace("self", str(call.thread), 1))
@@ -140,9 +142,10 @@ def _path(call: Call, folder: int, pointer: int) -> Path:
     return Path(f"/proc/{call.thread}/{start}/{name}")
 
 
-def _synced_files(call: Call) -> list[Path]:
+def synced_files(call: Call) -> list[Path]:
+    """Return paths to the files of an fsync, fdatasync or msync. Raises OSError."""
     if call.name != "msync":
-        return [_descriptor(call, call.arguments[0])]
+        return [descriptor_path(call, call.arguments[0])]
     begin, length, *_ = call.arguments
     paths = []
     for line in os.fsdecode(Path(f"/proc/{call.thread}/maps").read_bytes()).splitlines():

@@ -3,12 +3,12 @@
 A fault is data: schedules, the timeline and the control API store and send it as JSON. Its class also says which
 capability it needs, how it begins and ends, how it is put into words, and which assumption of the checks it removes.
 
-* `base`: `Fault`, and the `Assumption` that a fault can remove.
+* `base`: `Fault`, the `Trigger` at which one can begin, and the `Assumption` that a fault can remove.
 * `nodes`: faults of processes, disks, clocks and addresses.
 * `links`: faults of the network.
 """
 
-from bench.core.faults.base import Assumption, Fault, Target
+from bench.core.faults.base import Assumption, Fault, Target, Trigger
 from bench.core.faults.links import Bandwidth, Cut, Delay, LinkFault, MessageFaults
 from bench.core.faults.nodes import (
     ClockDrift,
@@ -78,4 +78,5 @@ __all__ = [
     "SlowDisk",
     "Stop",
     "Target",
+    "Trigger",
 ]

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import StrEnum
+from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Annotated, Any, ClassVar, NamedTuple
 
 import msgspec
 
 from bench.core.phrases import describe_target, listed
+from faults.disk.file_calls import KINDS, FileCall
+from faults.errors import UserError
 from faults.links import Link
 
 if TYPE_CHECKING:
@@ -16,6 +19,9 @@ if TYPE_CHECKING:
 
 ROLES = {"leader": "Leader", "follower": "Follower"}
 """The roles that can stand for a node, each with its `NodeStatus.role`."""
+
+ANY = "any"
+"""In a fault with a `Trigger`, the node at which the event happens."""
 
 Name = Annotated[str, msgspec.Meta(pattern="^[A-Za-z0-9][A-Za-z0-9_-]{0,31}\\Z")]
 """A node name, restricted because it is also used as a folder name."""
@@ -73,6 +79,47 @@ class Handle(NamedTuple):
     """Returns the hits so far, or None if the fault does not count them."""
 
 
+class Trigger(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True, repr_omit_defaults=True):
+    """An event at which a fault begins: a file call, or a line in a log. Raises UserError unless it is one of these.
+
+    The process is stopped at the call until the fault has begun. A line takes up to 50 ms to reach the bench.
+    """
+
+    call: str = ""
+    """One of `faults.disk.file_calls.KINDS`, or ``*`` for any."""
+    path: str = "*"
+    """A wildcard for the name of one of the call's files, or for its path within the data folder."""
+    after: bool = False
+    """Whether the call runs first. The process never sees its result."""
+    log: str = ""
+    """A part of the line, which may have wildcards."""
+    node: Name | None = None
+    """The node to watch. By default these are the nodes that the fault names, or else all."""
+
+    def __post_init__(self) -> None:
+        if bool(self.call) == bool(self.log) or (self.log and (self.after or self.path != "*")):
+            raise UserError("a trigger is either a file call with its path, or a log line; give one of them")
+        if self.call not in ("", "*", *KINDS):
+            raise UserError(f"there is no file call {self.call!r}; there are {', '.join(KINDS)}, or * for any")
+
+    def __str__(self) -> str:
+        if self.log:
+            return f"when {describe_target(self.node) if self.node else 'it'} logs {self.log!r}"
+        of_node = f" of {describe_target(self.node)}" if self.node else ""
+        return f"{'after' if self.after else 'before'} the call `{self.call} {self.path}`{of_node}"
+
+    @property
+    def needs(self) -> tuple[str, ...]:
+        return ("log_lines",) if self.log else ("file_calls", "after_file_calls") if self.after else ("file_calls",)
+
+    def matches(self, event: FileCall | str) -> bool:
+        """Return whether a call or a log line is this trigger's event."""
+        if isinstance(event, str):
+            return bool(self.log) and (self.log in event or fnmatchcase(event, f"*{self.log}*"))
+        names = (*event.paths, *(path.rpartition("/")[2] for path in event.paths))
+        return self.call in ("*", event.kind) and any(fnmatchcase(name, self.path) for name in names)
+
+
 class Action(
     msgspec.Struct,
     frozen=True,
@@ -107,6 +154,11 @@ class Action(
     def __str__(self) -> str:
         return f"at {self.at_s:g} s {self.phrase}{f' for {self.for_s:g} s' if self.for_s else ''}"
 
+    @property
+    def all_needs(self) -> tuple[str, ...]:
+        """The capabilities of the action and of its trigger."""
+        return self.needs
+
     def named(self) -> Iterator[str]:
         """Yield the node names and unresolved roles in the action."""
         for field in self.NAMES:
@@ -114,11 +166,22 @@ class Action(
             yield from value if isinstance(value, tuple) else [value]
 
 
-class Fault(Action, frozen=True):
+class Fault(Action, frozen=True, kw_only=True):
     """A disturbance of nodes or links. Faults can overlap, and each ends independently of the others."""
+
+    on: Trigger | None = None
+    """The event for which the fault waits from `at_s` on. It still ends at `at_s + for_s`."""
 
     REMOVES: ClassVar[Assumption | None] = None
     """The assumption that does not hold for the fault's targets while it is active."""
+
+    def __str__(self) -> str:
+        until = f"from {self.at_s:g} to {self.at_s + self.for_s:g} s"
+        return f"{until} {self.phrase} {self.on}" if self.on else super().__str__()
+
+    @property
+    def all_needs(self) -> tuple[str, ...]:
+        return (*self.needs, *(self.on.needs if self.on else ()))
 
     @property
     def state(self) -> str:

@@ -24,6 +24,7 @@ BUGS = {
     "no_sync": "acknowledges writes without syncing them",
     "torn_tail": "takes the incomplete last record of its log for a whole one",
     "no_folder_sync": "renames a file and does not sync the folder",
+    "removes_first": "removes a file before it renames the new one into its place",
     "fsync_retried": "repeats a failed fsync, and trusts the second",
     "ignores_full_disk": "acknowledges a write that found no space",
     "impatient_sync": "acknowledges a write when its fsync takes too long",
@@ -134,6 +135,8 @@ class Renamed(Appended):
             file.write(self.content + record)
             file.flush()
             os.fsync(file.fileno())
+        if self.bug == "removes_first":
+            self.path.unlink()
         (self.data / "new").rename(self.path)
         if self.bug != "no_folder_sync":
             self.sync_folder()
@@ -154,6 +157,7 @@ class Store(ThreadingHTTPServer):
                 self.load(record)
         for peer in peers if log.bug != "no_catch_up" else ():
             self.catch_up(peer)
+        print("loaded", len(self.values), "keys", flush=True)
         super().__init__(("127.0.0.1", port), Handler)
 
     def load(self, record: bytes) -> None:

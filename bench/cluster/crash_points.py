@@ -1,0 +1,203 @@
+"""The search for crash points: a fault at each kind of call by which a node changes its files.
+
+Random kills almost never fall between two steps of a compaction. This search works in rounds:
+
+1. Only a bare majority runs, so each running node has every acknowledged write.
+2. The first node to reach a point that has not been tried gets the fault. Then all nodes are killed.
+3. That node starts again with those that were down. It alone has the newest writes, so one crash can show a loss.
+4. Clients read the newest writes and some older ones, and then write until the next new point.
+
+The nodes that were down are behind, so elections, log truncation and snapshot transfers happen by themselves.
+
+A point is a call in one of three phases, such as ``serving: rename snap/*.tmp snap/*.snap``. A node is `starting` until
+the cluster serves again, or `behind` if it was down in the last round: a received snapshot often has the same names as
+the node's own.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import random
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Sequence
+from fnmatch import fnmatchcase
+
+from bench.cluster.cluster import Cluster
+from bench.cluster.compaction import Texts
+from bench.core.backend import Watch, Workers
+from bench.core.faults import AnyFault, Crash, FullDisk, PowerLoss, Trigger
+from bench.core.operations import Access, Request
+from bench.core.schedule import CrashPoints
+from bench.core.timeline import PointsSearched
+from bench.core.workload import OpGenerator, Rate, Workload
+from faults.disk.file_calls import FileCall
+from faults.nodes import DOWN
+
+QUIET_ROUNDS = 3
+"""The search ends after this many successive rounds without a new point."""
+COMPACTIONS_PER_ROUND, GUESSED_INTERVAL = 2.5, 200
+CLIENTS, MANY_CLIENTS, LONG_INTERVAL = 6, 48, 1000
+"""A system that compacts less often than every `LONG_INTERVAL` writes gets many clients."""
+OVERTIME = 3
+"""The factor on the time limit while the clients have not written enough for one round."""
+NEWEST_READS, OLDER_READS = 30, 18
+REUSED_NAMES, NEW_NAME_SHARE = 128, 0.05
+"""Most writes reuse a few names, which keeps the final reads short."""
+PADDING = "." * 100
+FULL_DISK_S = 0.5
+POLL_S = 0.02
+RATE = Rate(0.002)
+
+
+class PointSearch:
+    """One `CrashPoints` step. `writer` creates a client, and the cluster must make progress every `timeout_s`."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        step: CrashPoints,
+        workload: Workload,
+        writer: Callable[[Texts], OpGenerator],
+        timeout_s: float,
+    ) -> None:
+        self._cluster, self._backend, self._step = cluster, cluster.backend, step
+        self._workload, self._writer = workload, writer
+        self._timeout_s = timeout_s * cluster.plan.settings.patience
+        self._rng = random.Random(f"{cluster.plan.seed}/crash points")
+        self._interval = self._backend.compacts_after() or GUESSED_INTERVAL
+        self._began_s = cluster.now_s
+        self._numbers, self._written = itertools.count(), 0
+        self._seen: set[str] = set()
+        self._tries = Counter[str]()
+        self._tried_s: dict[str, float] = {}
+        self._down: set[str] = set()
+        self._phases: dict[str, str] = {}
+        """The phase of each node that is watched."""
+        self._point = self._victim = ""
+
+    def play(self) -> None:
+        """Play rounds until none finds a new point, or the time is up. Raises ViolationError if a node crashes."""
+        members = list(self._cluster.plan.members)
+        up, behind, quiet = members[: len(members) // 2 + 1], list[str](), 0
+        try:
+            while quiet < QUIET_ROUNDS and self._should_continue():
+                served = self._round(up, behind)
+                quiet = 0 if self._victim else quiet + 1
+                if served:  # Otherwise the same nodes start again, because another would hide what the victim has lost.
+                    behind = [node for node in members if node not in up]
+                    up = [self._victim or up[-1], *behind] if behind else up
+                elif not self._victim:
+                    self._cluster.annotate(f"{', '.join(up)} did not serve; starting all nodes")
+                    if len(up) == len(members):
+                        return  # The recovery decides whether that is a violation.
+                    up = members
+            self._set_down(set(members) - set(up))
+            self._victim = ""
+            self._read_back(up)
+        finally:
+            seen = tuple(sorted(self._seen))
+            self._backend.record(PointsSearched(self._cluster.now_s, self._step.kind, seen, self._tried_s))
+            self._set_down(())
+
+    def _should_continue(self) -> bool:
+        factor = OVERTIME if self._written < COMPACTIONS_PER_ROUND * self._interval else 1
+        return self._cluster.now_s < self._began_s + factor * self._step.limit_s
+
+    def _round(self, up: Sequence[str], behind: Collection[str]) -> bool:
+        """Start the nodes, read, write, and kill them. Return whether they served before a fault."""
+        backend, self._victim = self._backend, ""
+        self._phases = {node: "behind" if node in behind else "starting" for node in up}
+        after = self._step.kind != "power" and backend.supports("after_file_calls")
+        with contextlib.ExitStack() as faults:
+
+            def fire(node: str) -> None:
+                self._tries[self._point] += 1
+                self._tried_s.setdefault(self._point, backend.now_s)
+                faults.enter_context(self._cluster.injector.during(self._fault(node)))
+                self._victim = node
+
+            with backend.watching(Watch(Trigger("*", after=after), self._is_new, fire), self._step.needs):
+                self._set_down(set(self._cluster.plan.members) - set(up))
+                served = self._read_back(up) and self._write(up)
+            backend.halt(up)
+            self._set_down(self._cluster.plan.members)
+        return served
+
+    def _fault(self, node: str) -> AnyFault:
+        faults: dict[str, AnyFault] = {"kill": Crash(node), "power": PowerLoss((node,)), "full": FullDisk(node)}
+        return faults[self._step.kind]
+
+    def _is_new(self, node: str, call: FileCall | str) -> bool:
+        step = self._step
+        # A kill leaves the same files before and after a sync.
+        if node not in self._phases or isinstance(call, str) or (step.kind == "kill" and call.kind == "sync"):
+            return False
+        self._seen.add(point := f"{self._phases[node]}: {call.pattern}")
+        if self._tries[point] >= step.tries or not any(it == point or fnmatchcase(point, it) for it in step.points):
+            return False
+        self._point = point
+        return step.share == 1 or random.Random(f"{self._cluster.plan.seed}/{point}").random() < step.share
+
+    def _set_down(self, nodes: Collection[str]) -> None:
+        """Kill these nodes, and start the others that this search has killed."""
+        previous, self._down = self._down, set(nodes)
+        self._backend.node_faults.add(sorted(self._down - previous), DOWN)
+        self._backend.node_faults.remove(sorted(previous - self._down), DOWN)
+
+    # Clients
+
+    def _read_back(self, up: Sequence[str]) -> bool:
+        """Read the newest writes and some older ones. Return whether all reads were served before a fault."""
+        writes = [op for op in self._backend.history if op.ok and op.request.access is Access.WRITE]
+        older = self._rng.sample(writes, min(OLDER_READS, len(writes)))
+        remaining = iter(self._workload.final_reads([*writes[-NEWEST_READS:], *older]))
+        with self._clients([_until_served(remaining) for _ in range(CLIENTS)], up) as readers:
+            return self._wait(lambda: readers.idle)
+
+    def _write(self, up: Sequence[str]) -> bool:
+        """Write until a fault, or for some compactions. Return False if the nodes stop serving without a fault."""
+        number = MANY_CLIENTS if self._interval > LONG_INTERVAL else CLIENTS
+        goal, progresses = COMPACTIONS_PER_ROUND * self._interval, True
+        with self._clients([self._writer(self._texts()) for _ in range(number)], up) as load:
+            while progresses and (count := load.acknowledged()) < goal and self._should_continue():
+                if count >= number:  # Now the victim has something to lose.
+                    self._phases = dict.fromkeys(up, "serving")
+                progresses = self._wait(lambda: load.acknowledged() > count)
+            if self._victim and self._step.kind == "full":
+                self._backend.pass_time(self._cluster.now_s + FULL_DISK_S)
+            self._written += load.acknowledged()
+        return progresses or bool(self._victim)
+
+    def _texts(self) -> Texts:
+        while True:
+            is_new = self._rng.random() < NEW_NAME_SHARE
+            name = f"once-{next(self._numbers)}" if is_new else f"point-{self._rng.randrange(REUSED_NAMES)}"
+            yield name, lambda: f"{next(self._numbers)}{PADDING}"
+
+    @contextlib.contextmanager
+    def _clients(self, generators: Sequence[OpGenerator], up: Sequence[str]) -> Iterator[Workers]:
+        """Run clients until the block ends, and do not wait for the responses of nodes that are about to be killed."""
+        workers = self._backend.workers(generators, up, RATE)
+        workers.start(at_once=True)
+        try:
+            yield workers
+        finally:
+            workers.stop()
+
+    def _wait(self, condition: Callable[[], bool]) -> bool:
+        """Wait for the condition, and return False at a fault or at the deadline. Raises ViolationError."""
+        backend, deadline_s = self._backend, self._cluster.now_s + self._timeout_s
+        while not self._victim and backend.now_s < deadline_s:
+            if condition():
+                return True
+            backend.pass_time(backend.now_s + POLL_S)
+            if backend.violation is not None:
+                raise backend.violation
+        return False
+
+
+def _until_served(reads: Iterator[Request]) -> OpGenerator:
+    for read in reads:
+        while not (yield read).ok:
+            pass

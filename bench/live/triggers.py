@@ -1,0 +1,85 @@
+"""The events at which faults can begin: the nodes' file calls, and the lines in their logs."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from collections.abc import Collection, Iterator
+from functools import partial
+from typing import TYPE_CHECKING
+
+from bench.core.backend import Watch
+from bench.core.timeline import Triggered
+from faults.disk.file_calls import FileCall
+from faults.syscalls.breakpoints import Breakpoint
+
+if TYPE_CHECKING:
+    from bench.live.backend import LiveBackend
+
+
+class Triggers:
+    """The armed watches of a cluster. Each fires at most once, in a thread of its own. Thread-safe."""
+
+    def __init__(self, backend: LiveBackend) -> None:
+        self._backend = backend
+        self._armed: list[Watch] = []
+        self._firing: dict[Watch, threading.Thread] = {}
+        self._errors: dict[Watch, BaseException] = {}
+        self._lock = threading.Lock()
+
+    @contextlib.contextmanager
+    def armed(self, watch: Watch, needs: Collection[str]) -> Iterator[None]:
+        """Do what `Backend.watching` says."""
+        for name, node in self._backend.processes.items():  # A process that is stopped at a call cannot be prepared.
+            if "full_disk" in needs:
+                self._backend.prepare_full_disk(name)
+            if "power_loss" in needs:
+                node.disk.synced.expect_power_loss()
+        with self._lock:
+            self._armed.append(watch)
+            self._connect()
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._armed.remove(watch)
+                self._connect()
+            if firing := self._firing.pop(watch, None):
+                firing.join()
+        if error := self._errors.pop(watch, None):
+            raise error
+
+    def _connect(self) -> None:
+        """Look up the paths of file calls only while a watch needs them."""
+        is_needed = any(watch.trigger.call for watch in self._armed)
+        for name, node in self._backend.processes.items():
+            node.watcher.on_call = partial(self.on_event, name) if is_needed else None
+
+    def on_event(self, node: str, event: FileCall | str) -> Breakpoint | None:
+        """Fire the first watch that waits for this call or log line, and return the breakpoint for a call."""
+        with self._lock:
+            waiting = (watch for watch in self._armed if watch not in self._firing)
+            if (watch := next((watch for watch in waiting if watch.accepts(node, event)), None)) is None:
+                return None
+            point = None if isinstance(event, str) else Breakpoint(after=watch.trigger.after)
+            self._firing[watch] = threading.Thread(
+                target=self._fire, args=(watch, node, str(event), point), name="trigger", daemon=True
+            )
+            self._firing[watch].start()
+            return point
+
+    def _fire(self, watch: Watch, node: str, event: str, point: Breakpoint | None) -> None:
+        backend = self._backend
+        if point and not point.wait():
+            self._firing.pop(watch, None)  # Another fault was faster, so the watch waits for the next event.
+            return
+        try:
+            backend.record(Triggered(backend.now_s, node, watch.trigger, event[:300]))
+            watch.fire(node)
+        except BaseException as error:  # noqa: BLE001
+            self._errors[watch] = error
+        finally:
+            with backend.node_faults.lock:
+                incarnation = backend.processes[node].incarnation
+                if point and incarnation and not backend.node_faults.states[node].paused:
+                    incarnation.process.resume()

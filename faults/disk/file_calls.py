@@ -1,0 +1,29 @@
+"""The calls by which a program changes or syncs its files, apart from writes. A crash between two of them is rare."""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+KINDS = ("create", "sync", "rename", "link", "remove", "truncate", "allocate", "mkdir")
+VARYING = re.compile(
+    r"[\dA-Fa-f]{8}(-[\dA-Fa-f]{4}){3}-[\dA-Fa-f]{12}"  # a UUID
+    r"|(?<![A-Za-z\d])(?=[A-Fa-f]*\d)[\dA-Fa-f]+(?![A-Za-z\d])"  # a hexadecimal number
+    r"|(?<![A-Za-z\d])(?=[A-Za-z\d]*[A-Z]\d|[A-Za-z\d]*[a-z\d][A-Z])[A-Za-z\d]{6,}"  # a random name
+    r"|\d+"
+)
+
+
+class FileCall(NamedTuple):
+    """A call of one of the `KINDS`. Its paths are relative to the data folder; only rename and link have two."""
+
+    kind: str
+    paths: tuple[str, ...]
+
+    def __str__(self) -> str:
+        return " ".join((self.kind, *self.paths))
+
+    @property
+    def pattern(self) -> str:
+        """The call without the parts that vary between runs, as in ``rename snap/*.tmp snap/*.snap``."""
+        return VARYING.sub("*", str(self))

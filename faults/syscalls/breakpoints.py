@@ -1,0 +1,119 @@
+"""Breakpoints at the file calls of an unmodified program: its process stops just before or just after a call.
+
+The call first waits for `HOLD_S`, as if its thread had lost its core. The program's other threads can then acknowledge
+more writes, which a faulty recovery loses. The process stays stopped until it gets SIGCONT or SIGKILL.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+from faults.disk.file_calls import FileCall
+from faults.syscalls import seccomp
+from faults.syscalls.seccomp import Call
+from faults.syscalls.syscall_files import AT_FDCWD, descriptor_path, named_path, read_memory, synced_files
+from faults.unpatched import time
+
+HOLD_S = 0.25
+STOP_DEADLINE_S = 10.0
+"""The longest time that the call itself may take."""
+POLL_S = 0.002
+BY_NAME: Mapping[str, str] = {
+    **dict.fromkeys(("open", "openat", "openat2", "creat"), "create"),
+    **dict.fromkeys(("rename", "renameat", "renameat2"), "rename"),
+    **dict.fromkeys(("link", "linkat"), "link"),
+    **dict.fromkeys(("unlink", "unlinkat", "rmdir"), "remove"),
+    **dict.fromkeys(("mkdir", "mkdirat"), "mkdir"),
+    "truncate": "truncate",
+}
+"""The kind of each system call that takes paths."""
+BY_DESCRIPTOR: Mapping[str, str] = {
+    **dict.fromkeys(("fsync", "fdatasync", "msync"), "sync"),
+    "ftruncate": "truncate",
+    "fallocate": "allocate",
+}
+
+
+class Breakpoint:
+    """The stop of a process at one call. `after` needs `seccomp.can_stop_after_call`."""
+
+    def __init__(self, *, after: bool) -> None:
+        self.after = after
+        self.due_s = time.monotonic() + HOLD_S
+        self._thread = 0
+        self._is_decided = threading.Event()
+        self._lock = threading.Lock()
+
+    def stop(self, listener: int, call: Call) -> bool:
+        """Make the caller stop, unless nothing waits for that any more. Return whether the call should run now."""
+        with self._lock:
+            if self._is_decided.is_set():
+                return True
+            self._thread = call.thread
+            seccomp.stop_thread(call.thread)
+            self._is_decided.set()
+        if not self.after:
+            seccomp.respond(listener, call, seccomp.RESTART)
+        return self.after
+
+    def wait(self) -> bool:
+        """Wait until the process has stopped. Return False if it has died, or has given up the call."""
+        self._is_decided.wait(4 * HOLD_S)
+        with self._lock:
+            self._is_decided.set()
+        deadline_s = time.monotonic() + STOP_DEADLINE_S
+        while (state := _state(self._thread)) not in "TZX" and time.monotonic() < deadline_s:
+            time.sleep(POLL_S)
+        return state not in "ZX"
+
+
+class FileWatcher:
+    """The observer of the file calls within `data`, through all incarnations of a node."""
+
+    def __init__(self, data: Path) -> None:
+        self.on_call: Callable[[FileCall], Breakpoint | None] | None = None
+        """Runs in the interceptor's thread before each call, and returns a breakpoint to stop at it."""
+        self._data = data.resolve()
+
+    def breakpoint_at(self, call: Call) -> Breakpoint | None:
+        if (on_call := self.on_call) is None:
+            return None
+        try:
+            kind, paths = _kind_and_paths(call)
+        except (OSError, OverflowError):  # The caller is gone, or the kernel will reject the arguments.
+            return None
+        if not any(path.is_relative_to(self._data) for path in paths):
+            return None
+        return on_call(FileCall(kind, tuple(os.path.relpath(path, self._data) for path in paths)))
+
+
+def _kind_and_paths(call: Call) -> tuple[str, list[Path]]:
+    """Return the kind of the call and the real paths of its files, or no paths if it changes nothing."""
+    if call.name in BY_DESCRIPTOR:
+        files = synced_files(call) if call.name == "msync" else [descriptor_path(call, call.arguments[0])]
+        return BY_DESCRIPTOR[call.name], [file.resolve() for file in files[:1]]
+    if (kind := BY_NAME.get(call.name)) is None:
+        return "", []
+    has_folders = call.name.endswith(("at", "at2")) and call.name != "creat"
+    first, second, third, fourth, *_ = call.arguments
+    names = [(first, second), (third, fourth)] if has_folders else [(AT_FDCWD, first), (AT_FDCWD, second)]
+    paths = [
+        Path(os.path.realpath(named_path(call, *name))) for name in names[: 2 if kind in ("rename", "link") else 1]
+    ]
+    exists = paths[0].exists()
+    if kind != "create":
+        return kind, paths if exists != (kind == "mkdir") else []
+    flags = os.O_CREAT | os.O_TRUNC if call.name == "creat" else third if has_folders else second
+    flags = int.from_bytes(read_memory(call, flags, 8), "little") if call.name == "openat2" else flags
+    return "truncate" if exists else kind, paths if flags & (os.O_TRUNC if exists else os.O_CREAT) else []
+
+
+def _state(thread: int) -> str:
+    """Return the letter for the thread's state, as `ps` shows it."""
+    try:
+        return Path(f"/proc/{thread}/stat").read_bytes().rpartition(b") ")[2][:1].decode()
+    except OSError:
+        return "X"
