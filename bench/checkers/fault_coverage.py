@@ -8,10 +8,11 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 
+from bench.core.coverage import Coverage
 from bench.core.evidence import Evidence
 from bench.core.faults import Fault, LinkFault, MessageFaults, Target
 from bench.core.faults.base import NODE, Hits, combined_hits
-from bench.core.operations import Operation, Outcome
+from bench.core.operations import Access, Operation, Outcome
 from bench.core.periods import Period, fault_periods
 from bench.core.phrases import counted, links, listed
 from bench.core.timeline import (
@@ -84,6 +85,23 @@ def _missed_upgrade(evidence: Evidence, *, allows_chance: bool) -> str:
             running[record.node] = record.system
     late = [node for node in running if wanted.get(node, running[node]) != running[node] and not allows_chance]
     return f"{late[0]} never changed to {wanted[late[0]]}; set another version, then restart it" if late else ""
+
+
+def coverage_of(evidence: Evidence) -> Coverage:
+    """Count the run's faults, crash points and operations. An operator's request counts as a fault."""
+    faults = [(fault.kind, hits.missed if hits else "") for fault, hits in _hits(evidence)]
+    faults += [("upgrades", "") for ran in evidence.records(VersionRan) if ran.changes]
+    requests = {(op.client, op.request): op for op in evidence.history if op.request.access is Access.ADMIN}
+    faults += [(op.request.function, "" if op.ok else f"it was refused: {op.reason}") for op in requests.values()]
+    searches = list(evidence.records(PointsSearched))
+    return Coverage(
+        played=Counter(kind for kind, _ in faults),
+        hit=Counter(kind for kind, missed in faults if not missed),
+        misses={kind: missed for kind, missed in faults if missed},
+        points_seen=frozenset((search.kind, point) for search in searches for point in search.seen),
+        points_tried=frozenset((search.kind, point) for search in searches for point in search.tried),
+        acknowledged=sum(op.ok for op in evidence.history),
+    )
 
 
 def with_power_loss(finding: Finding, evidence: Evidence) -> Finding:

@@ -40,7 +40,7 @@ def bugs_command(name: str | None) -> None:
 def _reproduce(name: str) -> bool:
     out, bug = console(), BUGS[name]
     case = case_file.load(bug.case_file)
-    print_lines(out, f"{name}, seen in {bug.source}\n  Raft, {bug.rule}\n{terminal.faults(case.schedule)}")
+    print_lines(out, f"{name}, seen in {bug.source}\n  Raft, {bug.rule}\n{terminal.faults(case)}")
     if (detected := detect(case)) is None:
         print_lines(out, "VALID   the case no longer shows the bug")
         return False

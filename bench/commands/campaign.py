@@ -49,6 +49,7 @@ def print_campaign(out: Console, campaign: Campaign, *, merged: bool = False) ->
     lines = [f"{verdict:7} campaign {campaign.id}: {done}, {counted(len(result.failures), 'violation')}"]
     missing = {"not run": campaign.not_run, "UNKNOWN, to run again": result.unknown}
     lines += [f"  {label}: {format_ranges(seeds)}" for label, seeds in missing.items() if seeds]
+    lines += [f"  {why}"] if (why := result.why_too_little(campaign.search)) else []
     if merged and campaign.unreported:
         lines.append(f"  no shard reported {format_ranges(campaign.unreported)}; add its folder, or run it again")
     for failure in result.failures:

@@ -8,18 +8,29 @@ import sys
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack, closing
+from dataclasses import replace
 from functools import partial
 
 import click
+import msgspec
 from rich.console import Console
 
 from bench import PROGRAM
 from bench.commands.campaign import campaign_as_json, print_campaign, replay_command
 from bench.commands.ci_output import as_json
-from bench.commands.options import Milliseconds, case_options, disk_option, flaw_option, json_option, patience_option
+from bench.commands.options import (
+    Milliseconds,
+    case_options,
+    disk_option,
+    flaw_option,
+    json_option,
+    patience_option,
+    world_for,
+)
 from bench.commands.output import console, print_lines
 from bench.commands.replay import follow, prepare_world, print_trial
 from bench.commands.shrink import shrink_and_print
+from bench.commands.summary import summary_text, write_summary_page
 from bench.core.phrases import counted
 from bench.core.seeds import count, format_ranges, ranges_of, select_seeds, shard_of
 from bench.core.verdict import Fingerprint, Verdict, Visibility
@@ -27,6 +38,8 @@ from bench.report import terminal
 from bench.runs.store import CASE, SMALLEST
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
+from bench.search.plan import scenarios_for
+from bench.search.summary import summarise
 from bench.systems import BUILT_IN
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
@@ -53,9 +66,10 @@ PIPED_PROGRESS_EVERY_S = 30.0
 @click.option("--dask", metavar="local|ADDRESS", help="Run the seeds as a campaign on a Dask cluster.")
 @click.option("--shrink-for", "shrink_ms", type=Milliseconds(), help="Time for shrinking; by default 1m, or 5m live.")
 @click.option("--no-shrink", is_flag=True, help="Report a failing case as it was found.")
+@click.option("--keep-all", is_flag=True, help="Live only: also keep the runs that pass.")
 @json_option
 def explore_command(
-    world: str,
+    world: str | None,
     nodes: int | None,
     seeds: str,
     system: str | None,
@@ -72,12 +86,14 @@ def explore_command(
     dask: str | None,
     shrink_ms: int | None,
     no_shrink: bool,
+    keep_all: bool,
     wants_json: bool,
 ) -> None:
-    """Run random fault schedules until one fails.
+    """Inject faults until a case fails, and say what was tested.
 
-    Each seed gives one schedule of crashes, pauses, cuts, slow links, slow disks and membership changes under client
-    load. The first failing case is shrunk, explained, and written to its run's folder.
+    Each seed gives one case: a random schedule of faults under client load or, for a third-party system, also a
+    built-in scenario, a search of crash points or a fault sequence. The first failing case is shrunk, explained, and
+    written to its run's folder.
 
     --keep-going, --shard or --dask starts a campaign, which continues past violations and keeps the smallest case of
     each. The same command resumes it after an interruption.
@@ -86,21 +102,26 @@ def explore_command(
     own_seeds = chosen if shard is None else shard_of(chosen, shard)
     system, visibility = system or BUILT_IN, visibility or Visibility.WHITE_BOX
     length_s = None if length is None else float(length)  # 1 and 1.0 would give different campaign IDs.
+    world = world_for(world, system)
     space = SearchSpace.of(world, system, visibility, nodes, flaw, length_s, clients, patience)._replace(disk=disk)
+    space = space._replace(first_seed=min(chosen)) if space.has_plan else space
     keep_going = keep_going or shard is not None or dask is not None
-    prepared = prepare_world(world, system, "explore", visibility, jobs)
+    prepared = replace(prepare_world(world, system, "explore", visibility, jobs), keep_all=keep_all)
     search = Search(space, prepared, ranges_of(chosen), shard=ranges_of(own_seeds), keep_going=keep_going)
     _progress(_describe_cases(space, own_seeds))
+    began_s, ended_s = time.monotonic(), None
     try:
         _explore(out, search, dask, math.inf if limit_ms is None else limit_ms / 1000)
+        ended_s = time.monotonic()
         if (shrink_ms := 0 if no_shrink else shrink_ms) != 0 or not keep_going:
             _shrink_each(out, search, shrink_ms)
     finally:
+        summary = _print_summary(out, search, (ended_s or time.monotonic()) - began_s) if world == "live" else {}
         if search.campaign:
             print_campaign(out, search.campaign)
         if wants_json:
-            click.echo(json.dumps(_as_json(search)))
-    if search.verdict is Verdict.UNKNOWN and not search.total.unknown:
+            click.echo(json.dumps(_as_json(search) | summary))
+    if search.verdict is Verdict.UNKNOWN and not (search.total.unknown or search.total.seeds):
         raise UserError("none of the seeds was run before --for was over; allow more time, and check the workers")
     sys.exit(search.verdict.exit_status)
 
@@ -109,8 +130,19 @@ def _progress(text: str) -> None:
     print_lines(console(stderr=True), text)
 
 
+def _print_summary(out: Console, search: Search, seconds: float) -> dict[str, object]:
+    """Print the summary of a live search and write its page. Return both for the JSON output."""
+    summary = summarise(search, seconds)
+    page = write_summary_page(summary, search.world.runs / search.world.name)
+    print_lines(out, f"{summary_text(summary)}\nthis summary as a page\n  {page}")
+    return {"summary": msgspec.to_builtins(summary), "page": str(page)}
+
+
 def _describe_cases(space: SearchSpace, seeds: Sequence[int]) -> str:
     """Describe the length and load of the cases, from a sample of the seeds."""
+    if space.has_plan:
+        scenarios = counted(len(scenarios_for(space.without, space.most_nodes)), "scenario")
+        return f"playing {scenarios}, crash points, fault sequences and random schedules by turns"
     schedules = [space.case_of(seed).schedule for seed in seeds[:SAMPLE_SEEDS]]
     lengths = " or ".join(f"{length_s:g}" for length_s in sorted({schedule.length_s for schedule in schedules}))
     clients = counted(max(schedule.peak_clients for schedule in schedules), "client")
@@ -143,11 +175,13 @@ def _explore(out: Console, search: Search, dask: str | None, limit_s: float) -> 
 
 def _print_total(out: Console, search: Search) -> None:
     total = search.total
-    if total.seeds or total.unknown:
+    if (total.seeds or total.unknown) and (total.failures or search.world.IS_DETERMINISTIC):
         first = min((failure.seeds[0][0] for failure in total.failures), default=None)
         verdict = f"{total.verdict:7}" if first is None else f"INVALID at seed {first},"
         unknown = f"; no verdict for seeds {format_ranges(total.unknown)}" if total.unknown else ""
-        print_lines(out, f"{verdict} {counted(count(total.seeds), 'schedule')} of {search.space.nodes} nodes{unknown}")
+        cases = f"{counted(count(total.seeds), 'schedule')} of {search.space.nodes} nodes"
+        cases = f"after {counted(count(total.seeds), 'case')}" if search.space.has_plan else cases
+        print_lines(out, f"{verdict} {cases}{unknown}")
     if total.cpu_s:
         print_lines(out, f"        {total.virtual_s:.0f} s of virtual time, {total.speed} times real time on each core")
 

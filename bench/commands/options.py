@@ -41,12 +41,12 @@ mode_option = click.option(
 )
 
 
-def world_option(default: str) -> Callable[[F], F]:
+def world_option(default: str | None) -> Callable[[F], F]:
     return click.option(
         "--world",
         type=click.Choice(["live", "simulated"]),
         default=default,
-        show_default=True,
+        show_default=default or "simulated for the bundled node, live for other systems",
         help="Live is real processes behind Toxiproxy. Simulated is the same node code in virtual time, which is "
         "fast, and deterministic for a given seed.",
     )
@@ -98,16 +98,21 @@ def case_options(command: F) -> F:
     """Add the options of all commands that run cases: `world`, `system`, `visibility` and `jobs`."""
     black_box = "Check only what clients and status requests can see, as for a third-party system."
     live_faults = "Use only the checks of a live run, and explore only faults that real processes can have."
-    jobs = "Parallel runs; by default one per core, or per two cores if live."
+    jobs = "Parallel runs; by default one per core, or as many live clusters as the cores can carry."
     for option in (
         click.option("--jobs", type=click.IntRange(1, 256), help=jobs),
         click.option("--black-box", "visibility", type=Visibility, flag_value=Visibility.BLACK_BOX, help=black_box),
         click.option("--live-faults", "visibility", type=Visibility, flag_value=Visibility.TRACES, help=live_faults),
         system_option,
-        world_option("simulated"),
+        world_option(None),
     ):
         command = option(command)
     return command
+
+
+def world_for(world: str | None, system: str) -> str:
+    """Return the user's world, or else the only or the faster one for this system."""
+    return world or ("simulated" if system == BUILT_IN else "live")
 
 
 def require_simulatable(world: str, system: str | None) -> None:

@@ -21,6 +21,7 @@ from bench.commands.options import (
     require_simulatable,
     runs_folder,
     runs_path,
+    world_for,
 )
 from bench.commands.output import console, print_lines, write_report
 from bench.commands.prerequisites import fetch_programs
@@ -49,7 +50,7 @@ from faults.errors import UserError
 @json_option
 def replay_command(
     source: str,
-    world: str,
+    world: str | None,
     system: str | None,
     patience: float | None,
     disk: DiskModel | None,
@@ -116,9 +117,9 @@ def _replay_bug(name: str, system: str | None, patience: float | None, tries: in
     return worst(run.verdict for _, run in done)
 
 
-def prepare_world(world: str, system: str, name: str, visibility: Visibility, jobs: int | None) -> World:
+def prepare_world(world: str | None, system: str, name: str, visibility: Visibility, jobs: int | None) -> World:
     """Return the world for cases of `system`, after fetching the programs that it needs. Raises UserError."""
-    require_simulatable(world, system)
+    require_simulatable(world := world_for(world, system), system)
     runs = runs_folder().absolute()
     if world == "live":
         fetch_programs(system)
@@ -138,8 +139,9 @@ def print_trial(out: Console, trial: Trial) -> None:
     if (run := trial.run) is None:
         return
     if run.digest is None:
-        why = "" if run.verdict is Verdict.VALID else f"  {trial.fingerprint or trial.finding.reason}"
-        print_lines(out, f"{run.verdict:8}{run.seconds:5.1f} s  {run.folder.name}{why}")
+        why = "" if run.verdict is Verdict.VALID else f": {trial.fingerprint or trial.finding.reason}"
+        played = trial.case.scenario or trial.case.kind
+        print_lines(out, f"{run.verdict:8}{run.seconds:5.1f} s  {run.folder.name}  {played}{why}")
     if run.folder.exists():
         write_report(run.folder)
 
@@ -160,7 +162,7 @@ def print_run(out: Console, result: Run, case: Case | None) -> None:
             replace(first, details=()) if is_explained else first,
             *(f for f in notable if f.verdict is Verdict.SKIPPED),
         ]
-    print_lines(out, "\n".join([*terminal.findings(notable), *([terminal.faults(case.schedule)] if case else [])]))
+    print_lines(out, "\n".join([*terminal.findings(notable), *([terminal.faults(case)] if case else [])]))
     if report.explanation is not None:
         print_lines(out, terminal.explanation(report.explanation))
     print_lines(out, f"evidence and report.html\n  {run.folder}")

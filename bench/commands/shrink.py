@@ -14,14 +14,17 @@ from bench.commands.output import console, print_lines
 from bench.commands.replay import follow, prepare_world, print_run
 from bench.core.case import Case
 from bench.core.phrases import counted
-from bench.core.verdict import Visibility
+from bench.core.verdict import Visibility, first_violation
 from bench.report import terminal
 from bench.runs import case_file, store
 from bench.search.reductions import size
 from bench.search.shrink import ShrinkProgress
 from bench.search.trial import Trial
-from bench.search.worlds import World, rounds_of
+from bench.search.worlds import Live, World, rounds_of
 from faults.errors import UserError
+
+REPLAY_SHARE = 0.5
+"""The time for counting how often the smallest live case fails, as a share of the time for shrinking."""
 
 
 @click.command("shrink", epilog=f"Example: {PROGRAM} shrink last --for 5m")
@@ -29,7 +32,12 @@ from faults.errors import UserError
 @case_options
 @click.option("--for", "limit_ms", type=Milliseconds(), help="The time limit; by default 1m simulated, 5m live.")
 def shrink_command(
-    source: str, world: str, system: str | None, visibility: Visibility | None, limit_ms: int | None, jobs: int | None
+    source: str,
+    world: str | None,
+    system: str | None,
+    visibility: Visibility | None,
+    limit_ms: int | None,
+    jobs: int | None,
 ) -> None:
     """Reduce a failing case to the faults that cause the failure.
 
@@ -68,14 +76,30 @@ def shrink_and_print(out: Console, world: World, failed: Trial, limit_ms: int | 
                     break
         end = "nothing more can be removed" if best.minimal else "`shrink` may reduce it further"
         print_lines(out, f"shrunk to {_describe_size(best.case)} in {counted(best.tries, 'try', 'tries')}; {end}")
+        if isinstance(world, Live):
+            _print_replay_rate(out, world, best.trial, REPLAY_SHARE * limit_s)
     print_run(out, best.trial.run or world.record(best.case), best.case)
-    rounds = [] if world.IS_DETERMINISTIC else ["--rounds", str(rounds_of(best.case))]
+    rounds = [] if world.IS_DETERMINISTIC or rounds_of(best.case) == 1 else ["--rounds", str(rounds_of(best.case))]
     command = terminal.replay_command_for(file, stored.manifest, *rounds)
     print_lines(out, f"to reproduce the smallest case, whose file you can edit or keep as a test\n  {command}")
     return best.trial
 
 
+def _print_replay_rate(out: Console, world: Live, smallest: Trial, limit_s: float) -> None:
+    deadline_s, recurred = time.monotonic() + limit_s, list[bool]()
+    with suppress(KeyboardInterrupt), closing(world.replays(smallest.case)) as trials, out.status("replaying it"):
+        for trial in trials:
+            recurred.append(bool(trial.run and first_violation(trial.run.findings, smallest.fingerprint)))
+            if time.monotonic() > deadline_s:
+                break
+    print_lines(out, f"the smallest case failed again in {sum(recurred)} of {counted(len(recurred), 'replay')}")
+
+
 def _describe_size(case: Case) -> str:
     faults, nodes, clients, *_ = size(case)
+    if case.scenario:
+        return f"the scenario {case.scenario}"
+    if case.has_crash_points:
+        return f"{counted(faults, 'crash point')} on {counted(nodes, 'node')}"
     cluster = f"{counted(nodes, 'node')} and {counted(clients, 'client')}"
     return f"{counted(faults, 'fault')} in {case.schedule.length_s:g} s on {cluster}"

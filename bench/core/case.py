@@ -14,7 +14,7 @@ from bench.core.encodings import decode
 from bench.core.faults import Damage
 from bench.core.faults.base import Name
 from bench.core.operations import AdminRequest
-from bench.core.schedule import AnyAction, Schedule
+from bench.core.schedule import AnyAction, CrashPoints, Schedule, Step
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 from faults.links import Mode
@@ -164,6 +164,8 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     """Whether clients retry each request until its outcome is known. Retried writes are idempotent."""
     system: str = "konsul"
     flaw: str | None = None
+    scenario: str | None = None
+    """A built-in scenario to play in place of the faults, on as many nodes. It brings its own settings and clients."""
     version: int = VERSION
 
     def __post_init__(self) -> None:
@@ -180,6 +182,17 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
             system=self.system,
             flaw=self.flaw,
         )
+
+    @property
+    def kind(self) -> str:
+        """The way in which the case was made, for display."""
+        if self.scenario or self.has_crash_points:
+            return "scenario" if self.scenario else "crash-point run"
+        return "sequence" if any(isinstance(action, Step) for action in self.schedule.faults) else "random schedule"
+
+    @property
+    def has_crash_points(self) -> bool:
+        return any(isinstance(action, CrashPoints) for action in self.schedule.faults)
 
     @property
     def needs(self) -> tuple[str, ...]:
@@ -207,6 +220,8 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         """Return JSON with one fault per line, and only the settings that differ from their defaults."""
         encode, fields = msgspec.json.encode, msgspec.structs.asdict(self)
         head = {name: value for name, value in fields.items() if name not in ("settings", "schedule")}
+        if self.scenario is None:
+            del head["scenario"]
         parts = encode(head)[:-1], encode(self.settings), self.schedule.to_json().rstrip()
         return b'%s,\n"settings": %s,\n"schedule": %s}\n' % parts
 

@@ -67,7 +67,7 @@ def page(view: RunView) -> str:
     decisive = manifest.verdict if manifest.verdict in (Verdict.INVALID, Verdict.UNKNOWN) else None
     findings = [_finding_view(finding, view) for finding in by_precedence(view.findings)]
     attached = _embed_case(view)
-    return _template().render(
+    return template("run.html").render(
         manifest=manifest,
         outcome=terminal.outcome(view.run),
         sentence=VERDICT_SUMMARIES[manifest.verdict],
@@ -78,7 +78,7 @@ def page(view: RunView) -> str:
         bug=BUGS.get(manifest.plan.flaw or ""),
         picture=Markup(svg(view.chart)),
         explanation=view.explanation.events if view.explanation is not None else (),
-        faults=terminal.faults(view.case.schedule).splitlines() if view.case is not None else [],
+        faults=terminal.faults(view.case).splitlines() if view.case is not None else [],
         attached=attached,
         commands=dict(_next_commands(view, attached)),
         log=view.run.log_tail(LOG_TAIL),
@@ -132,8 +132,8 @@ def styles() -> str:
 
 
 @cache
-def _template() -> jinja2.Template:
-    """Return the page's template, with the CSS, the script, and its digest for the content security policy."""
+def template(name: str) -> jinja2.Template:
+    """Return a page's template, with the CSS, the script, and its digest for the content security policy."""
     script = "\n".join((STATIC / file).read_text(encoding="utf-8") for file in ("chart.js", "page.js"))
     digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
     environment = jinja2.Environment(
@@ -141,4 +141,4 @@ def _template() -> jinja2.Template:
     )
     style = styles() + (STATIC / "page.css").read_text(encoding="utf-8")
     environment.globals.update(script=Markup(script), digest=digest, style=Markup(style))
-    return environment.from_string(Path(__file__).with_name("run.html").read_text(encoding="utf-8"))
+    return environment.from_string(Path(__file__).with_name(name).read_text(encoding="utf-8"))

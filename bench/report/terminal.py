@@ -10,10 +10,10 @@ from rich.filesize import decimal
 
 from bench import PROGRAM
 from bench.core import listing
+from bench.core.case import Case
 from bench.core.evidence import Evidence
 from bench.core.periods import active_faults
 from bench.core.phrases import counted, listed
-from bench.core.schedule import Schedule
 from bench.core.verdict import Finding, Verdict, Visibility
 from bench.report.causes import Explanation
 from bench.runs.manifest import Manifest, RunKind
@@ -69,8 +69,10 @@ def header(manifest: Manifest) -> list[str]:
     ]
 
 
-def faults(schedule: Schedule) -> str:
-    nodes = listed(schedule.nodes)
+def faults(case: Case) -> str:
+    schedule, nodes = case.schedule, listed(case.schedule.nodes)
+    if case.scenario:
+        return f"the scenario {case.scenario} on {nodes}"
     if not schedule.faults:
         return f"no fault is needed: it fails as soon as the cluster of {nodes} starts"
     title = f"{counted(len(schedule.faults), 'fault')} in {schedule.length_s:g} s of {nodes}"
@@ -140,7 +142,7 @@ def replay_command_for(file: Path, manifest: Manifest, *options: str) -> str:
 
 def world_options(world: str, system: str) -> list[str]:
     """Return the options of `replay` and `shrink` that select this world and system."""
-    return [*(["--world", "live"] if world == "live" else []), *([] if system == BUILT_IN else ["--system", system])]
+    return ["--system", system] if system != BUILT_IN else ["--world", "live"] if world == "live" else []
 
 
 def replay_command(file: Path, visibility: Visibility, *options: str) -> str:

@@ -8,6 +8,7 @@ from bench.core.case import Case
 from bench.core.verdict import Visibility
 from bench.corpus import BUGS
 from bench.runs import store
+from bench.scenarios import SCENARIOS
 from bench.systems import find_system, is_path, is_shipped
 from bench.workloads import WORKLOADS
 from faults.errors import UserError, require_known
@@ -35,6 +36,8 @@ def read(file: Path) -> Case:
         if case.system.isalnum() and not is_path(case.system):
             find_system(case.system)  # A plain word loads no file of the user's.
         require_known("workload", case.workload, WORKLOADS)
+        if case.scenario is not None:
+            require_known("scenario", case.scenario, SCENARIOS)
         if case.flaw is not None:
             require_known("flaw", case.flaw, BUGS)
     except UserError as error:

@@ -12,15 +12,19 @@ import math
 import traceback
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from bench.checkers import no_bench_failure
+from bench.checkers.fault_coverage import coverage_of
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.core import listing
 from bench.core.case import Case
+from bench.core.coverage import Coverage
 from bench.core.errors import DidNotStartError, UnsupportedError, ViolationError, WaitTimeoutError
 from bench.core.operations import Outcome
 from bench.core.timeline import ScenarioFailed, select
@@ -31,6 +35,7 @@ from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import Findings, Recording, StoredRun
+from bench.scenarios import SCENARIOS
 from bench.scenarios.registry import LIMIT_S, Scenario
 from bench.simulated.backend import SimulatedCluster, observer_for
 from bench.systems import BUILT_IN, find_system
@@ -58,6 +63,7 @@ class Run:
     seconds: float
     digest: str | None
     """A digest of all events, for simulated runs."""
+    coverage: Coverage = field(default_factory=Coverage, compare=False)
 
     @property
     def verdict(self) -> Verdict:
@@ -144,6 +150,8 @@ def run_case(
 
     Faults that the cluster cannot inject are left out, and SKIPPED findings list them.
     """
+    if case.scenario is not None:
+        return _run_scenario_case(case, SCENARIOS[case.scenario], runs, world, name)
     adapter = find_system(case.system)
     if adapter.why_unsupported("traces") is not None:
         visibility = Visibility.BLACK_BOX
@@ -165,6 +173,17 @@ def run_case(
         case = case.without(frozenset(unmet))
         recording.store_case(case)
         return _run(_as_scenario(case, name, visibility), cluster, recording, skipped)
+
+
+def _run_scenario_case(case: Case, scenario: Scenario, runs: Path, world: str, name: str) -> Run:
+    if world != "live":
+        raise UserError(f"the case is a scenario on real processes; add --world live, or use: run {scenario.name}")
+    nodes, settings = max(len(case.plan.members), scenario.minimum), case.settings
+    options: dict[str, Any] = {"seed": case.seed, "system": case.system, "flaw": case.flaw, "disk": settings.disk}
+    scenario, manifest, skipped = prepare(scenario, world=world, nodes=nodes, patience=settings.patience, **options)
+    with Recording(runs, msgspec.structs.replace(manifest, kind=RunKind.CASE, name=name)) as recording:
+        recording.store_case(case)
+        return _run(scenario, new_cluster(recording), recording, skipped)
 
 
 def _run(
@@ -203,7 +222,7 @@ def conclude(
     checks = () if outcome.verdict is Verdict.SKIPPED else scenario.checks
     checked = tuple(checking.run_check(check, evidence) for check in checks)
     online = (*skipped, checking.excused_online(outcome, evidence), *checking.observations(evidence, outcome))
-    return _store(recording, Findings(online=online, offline=checked), digest)
+    return replace(_store(recording, Findings(online=online, offline=checked), digest), coverage=coverage_of(evidence))
 
 
 def new_cluster(recording: Recording) -> Cluster:
@@ -261,12 +280,10 @@ def play(scenario: Scenario, cluster: Cluster) -> Finding:
         if not isinstance(error, DidNotStartError) and (crash := cluster.backend.unreported_crash()):
             cause = _violation(cluster, crash)
             return replace(cause, details=(*cause.details, f"then: {headline(error)}", *error_details(error)))
-        failure = Finding(OUTCOME, Verdict.INVALID, headline(error), at_s, error_details(error))
-        return (
-            replace(failure, since_s=error.since_s, nodes=error.nodes)
-            if isinstance(error, WaitTimeoutError)
-            else failure
-        )
+        failure = Finding(OUTCOME, Verdict.INVALID, headline(error), at_s, error_details(error), rule=scenario.family)
+        if isinstance(error, WaitTimeoutError):
+            return replace(failure, since_s=error.since_s, nodes=error.nodes)
+        return failure
     except UnsupportedError as error:
         return Finding(OUTCOME, Verdict.SKIPPED, str(error))
     except TimeLimitError as error:

@@ -57,6 +57,25 @@ def rolling_restart(cluster: Cluster) -> None:
             cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up", nodes=[node])
 
 
+@scenario(nodes=5, checks=[*SAFETY, *CLIENTS])
+def staggered_return(cluster: Cluster) -> None:
+    """Two nodes that missed a write get it when they return one by one, with a change of leader in between.
+
+    Each node returns first once, so that some leader has itself had to catch up.
+    """
+    for first, second in itertools.pairwise((*cluster.nodes, cluster.nodes[0])):
+        write(cluster, f"before-{first}")
+        cluster.kill(first)
+        cluster.kill(second)
+        write(cluster, f"missed-{first}")
+        cluster.restart(first)
+        cluster.wait_until_converged()
+        old = cluster.kill(write(cluster, f"after-{first}"))
+        cluster.wait_for_leader(other_than=old)
+        cluster.restart(second)
+        cluster.recover()
+
+
 def all_nodes(cluster: Cluster) -> list[str]:
     return list(cluster.nodes)
 

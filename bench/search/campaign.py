@@ -21,15 +21,19 @@ from filelock import FileLock
 from msgspec.structs import replace
 
 from bench.core.case import Case
-from bench.core.seeds import Ranges, difference, union
+from bench.core.phrases import listed
+from bench.core.seeds import Ranges, count, difference, union
 from bench.core.verdict import Finding, Verdict, worst
 from bench.runs import store
 from bench.search.cases import SearchSpace
 from bench.search.reductions import size
 from bench.search.trial import Trial
+from bench.systems import BUILT_IN
 from faults.errors import UserError
 
 FILE = "campaign.json"
+BASIC_FAULTS, MIN_CASES = ("crash", "pause", "cut", "power_loss"), 10
+"""The faults that must have hit, and the cases that must have a verdict, before a third-party system is VALID."""
 
 
 class Failure(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -56,6 +60,8 @@ class Exploration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
     """The seeds that ran without a verdict. A campaign tries them again when it resumes."""
     virtual_s: float = 0.0
     cpu_s: float = 0.0
+    hit: tuple[str, ...] = ()
+    """The kinds of faults that have hit in the live cases that are done."""
 
     @classmethod
     def of(cls, trials: Iterable[Trial]) -> Exploration:
@@ -64,12 +70,24 @@ class Exploration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
             seed = ((trial.case.seed, trial.case.seed),)
             failures = (Failure(seed, trial.case, trial.finding),) if trial.violation else ()
             is_done = trial.finding.verdict in (Verdict.VALID, Verdict.INVALID)
-            total |= cls(seed, failures, (), trial.virtual_s, trial.cpu_s) if is_done else cls(unknown=seed)
+            hit = tuple(trial.run.coverage.hit if trial.run else ())
+            total |= cls(seed, failures, (), trial.virtual_s, trial.cpu_s, hit) if is_done else cls(unknown=seed)
         return total
 
     @property
     def verdict(self) -> Verdict:
         return Verdict.INVALID if self.failures else Verdict.VALID if self.seeds else Verdict.UNKNOWN
+
+    def why_too_little(self, space: SearchSpace) -> str:
+        """Return why a third-party system has been tested too little to be VALID, or "" if that is not so."""
+        if space.system == BUILT_IN or self.failures:
+            return ""
+        if missing := [kind.replace("_", " ") for kind in BASIC_FAULTS if kind not in (*space.without, *self.hit)]:
+            return f"too little was tested: no {listed(missing, 'or')} has hit; search for longer"
+        if count(self.seeds) < MIN_CASES:
+            return f"too little was tested: VALID takes {MIN_CASES} cases; search for longer"
+        is_doubtful = 3 * count(self.unknown) > count(self.seeds)
+        return "too little was tested: more than a quarter of the cases have no verdict" if is_doubtful else ""
 
     @property
     def speed(self) -> int:
@@ -88,6 +106,7 @@ class Exploration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
             difference(union(self.unknown, other.unknown), seeds),
             self.virtual_s + other.virtual_s,
             self.cpu_s + other.cpu_s,
+            tuple(sorted({*self.hit, *other.hit})),
         )
 
 
@@ -126,7 +145,8 @@ class Campaign(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def verdict(self, *, merged: bool = False) -> Verdict:
         """Return the verdict. Only a merge answers for all shards."""
-        return worst([self.result.verdict, Verdict.UNKNOWN if merged and self.unreported else Verdict.VALID])
+        has_gaps = (merged and self.unreported) or self.result.why_too_little(self.search)
+        return worst([self.result.verdict, Verdict.UNKNOWN if has_gaps else Verdict.VALID])
 
     def folder(self, runs: Path) -> Path:
         return runs.absolute() / "campaigns" / self.id
@@ -148,7 +168,7 @@ class Campaign(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             # Other shards may have had the description elsewhere.
             failures = tuple(replace(failure, case=failure.case.on(self.search.system)) for failure in total.failures)
             # Times are not stored, because overlapping results would count them twice.
-            result = Exploration(total.seeds, failures, total.unknown)
+            result = Exploration(total.seeds, failures, total.unknown, hit=total.hit)
             requested, reported = union(stored.requested, self.requested), union(stored.reported, self.reported)
             merged = replace(self, requested=requested, result=result, reported=reported)
             for failure in failures:

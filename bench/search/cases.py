@@ -9,12 +9,14 @@ from typing import Any, NamedTuple
 import msgspec
 
 from bench.core.case import PROFILES, Case, Settings
-from bench.core.random_schedules import DEFAULT_LENGTH_S, generate
-from bench.core.schedule import AnyAction, Schedule
+from bench.core.random_schedules import generate
+from bench.core.schedule import AnyAction, CrashPoints, Schedule
 from bench.core.verdict import Visibility
 from bench.live.capabilities import unsupported_here, unsupported_live
+from bench.scenarios import Scenario
 from bench.search.kill_loops import CLIENTS, kill_loop_case
-from bench.search.sequences import SEQUENCES, disk_faults, extra_faults
+from bench.search.plan import plan_for
+from bench.search.sequences import disk_faults, extra_faults
 from bench.systems import BUILT_IN, find_system
 from bench.workloads import default_workload, workloads
 from faults.disk.data_loss import DiskModel
@@ -26,8 +28,10 @@ WORKLOADS = (("mixed", 6), ("register", 3), ("batches", 2), ("append", 2), ("cou
 """Workloads and their weights."""
 RATES_PER_S = (None, None, 2.0, 10.0)
 """Choices for `Case.rate_per_s`."""
-KILL_LOOP_EVERY = 4
-"""For third-party systems, every Nth case is a series of rapid kills (`bench.search.kill_loops`)."""
+LARGE_CLUSTER = 5
+CRASH_POINTS = Settings(
+    snapshot_threshold=100, snapshot_interval_s=0.3, trailing_logs=20, client_timeout_s=2.0
+).with_profile("low-latency")
 RETRY_PROBABILITY = 0.75
 MIN_CLIENT_TIMEOUT_S = 2.0
 """For third-party systems, whose clients may need several round trips and an fsync to connect."""
@@ -50,6 +54,10 @@ class SearchSpace(NamedTuple):
     """The factor for deadlines. Without `length_s` it also stretches schedules, so faults outlast a slow failover."""
     world: str = "simulated"
     disk: DiskModel | None = None
+    most_nodes: int = LARGE_CLUSTER
+    """The size of the larger clusters in a third-party system's plan."""
+    first_seed: int = 0
+    """The seed at which that plan begins."""
 
     @classmethod
     def of(
@@ -73,8 +81,15 @@ class SearchSpace(NamedTuple):
             adapter = find_system(system)
             for reason in filter(None, map(adapter.why_unsupported, default_workload(adapter.why_unsupported).needs)):
                 raise UserError(f"there is nothing to check: {reason}")
+            most_nodes = nodes or max(LARGE_CLUSTER, adapter.nodes)
             nodes, clients, patience = nodes or max(3, adapter.nodes), clients or CLIENTS, patience or adapter.patience
-        return cls(nodes or 5, flaw, length_s, visibility, without, system, clients, patience or 1.0, world)
+        space = cls(nodes or 5, flaw, length_s, visibility, without, system, clients, patience or 1.0, world)
+        return space if system == BUILT_IN else space._replace(most_nodes=most_nodes)
+
+    @property
+    def has_plan(self) -> bool:
+        """Whether the cases follow `bench.search.plan`. Otherwise all are random schedules."""
+        return self.system != BUILT_IN and self.length_s is None
 
     def case_of(self, seed: int) -> Case:
         case = self._draw(seed)
@@ -84,27 +99,41 @@ class SearchSpace(NamedTuple):
         return msgspec.structs.replace(case, schedule=schedule).with_patience(self.patience).with_disk(self.disk)
 
     def _draw(self, seed: int) -> Case:
-        case = case_of(seed, self.nodes, self.flaw, self.length_s)
-        if self.world == "live" or self.system != BUILT_IN:
-            faults = (*case.schedule.faults, *disk_faults(random.Random(f"{seed}/disks"), case.schedule))
-            schedule = msgspec.structs.replace(case.schedule, faults=_in_order(faults))
-            case = msgspec.structs.replace(case, schedule=schedule)
         if self.system == BUILT_IN:
-            return case.without(self.without)
-        rng, nodes = random.Random(f"{seed}/third-party"), case.schedule.nodes
-        if seed % KILL_LOOP_EVERY == 0 and "bulk" in workloads(self.without):
-            case = kill_loop_case(seed, self.nodes, self.length_s, workload="bulk")
-        elif seed % 2 and self.length_s is None:
-            faults = _in_order(SEQUENCES[seed // 2 % len(SEQUENCES)](rng, nodes))
-            length_s = max(DEFAULT_LENGTH_S, *(fault.at_s + fault.for_s for fault in faults))
-            schedule = Schedule(nodes=nodes, members=nodes, length_s=length_s, faults=faults)
-            # Pending writes outlast the partition, and each key is written once, so that every loss shows.
-            settings = msgspec.structs.replace(case.settings, client_timeout_s=8.0)
-            case = Case(schedule=schedule, settings=settings, seed=seed, workload="keys", rate_per_s=10.0)
-        else:
-            faults = _in_order((*case.schedule.faults, *extra_faults(rng, case.schedule.length_s)))
-            case = msgspec.structs.replace(case, schedule=msgspec.structs.replace(case.schedule, faults=faults))
+            return self._random(seed, self.nodes).without(self.without)
+        plan = plan_for(self.without, self.most_nodes) if self.has_plan else ("random",)
+        match entry := plan[(seed - self.first_seed) % len(plan)]:
+            case Scenario():
+                schedule = _schedule(min(max(self.nodes, entry.nodes), self.most_nodes), ())
+                return Case(schedule=schedule, seed=seed, system=self.system, scenario=entry.name)
+            case CrashPoints():
+                case = Case(schedule=_schedule(self.nodes, [entry]), settings=CRASH_POINTS, seed=seed, workload="keys")
+            case "kill loop":
+                case = kill_loop_case(seed, self.nodes, self.length_s, workload="bulk")
+            case str():
+                case = self._random(seed, self.most_nodes if entry == "large random" else self.nodes)
+            case _:
+                faults = entry(random.Random(f"{seed}/third-party"), _schedule(self.nodes, ()).nodes)
+                # Pending writes outlast the partition, and each key is written once, so that every loss shows.
+                settings = msgspec.structs.replace(settings_of(seed), client_timeout_s=8.0)
+                schedule = _schedule(self.nodes, faults)
+                case = Case(schedule=schedule, settings=settings, seed=seed, workload="keys", rate_per_s=10.0)
         return _adapt_to_third_party(case.without(self.without), self.without).on(self.system)
+
+    def _random(self, seed: int, nodes: int) -> Case:
+        case, more = case_of(seed, nodes, self.flaw, self.length_s), list[AnyAction]()
+        if self.world == "live" or self.system != BUILT_IN:
+            more += disk_faults(random.Random(f"{seed}/disks"), case.schedule)
+        if self.system != BUILT_IN:
+            more += extra_faults(random.Random(f"{seed}/third-party"), case.schedule.length_s)
+        faults = _in_order((*case.schedule.faults, *more)) if more else case.schedule.faults
+        return msgspec.structs.replace(case, schedule=msgspec.structs.replace(case.schedule, faults=faults))
+
+
+def _schedule(nodes: int, faults: Iterable[AnyAction]) -> Schedule:
+    names, faults = tuple(f"n{number}" for number in range(1, nodes + 1)), _in_order(faults)
+    length_s = max((fault.at_s + fault.for_s for fault in faults), default=0.0)
+    return Schedule(nodes=names, members=names, length_s=length_s, faults=faults)
 
 
 def _in_order(faults: Iterable[AnyAction]) -> tuple[AnyAction, ...]:

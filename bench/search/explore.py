@@ -4,20 +4,23 @@ from __future__ import annotations
 
 import math
 import time
+from collections import Counter
 from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import AbstractContextManager
 
 import msgspec
 
+from bench.core.coverage import Coverage
 from bench.core.seeds import Ranges, count, difference, ranges_of, union
 from bench.core.verdict import Verdict
 from bench.runs import case_file
 from bench.runs.manifest import code_digest
+from bench.runs.runner import Run
 from bench.search.campaign import Campaign, Exploration, Failure
 from bench.search.cases import SearchSpace
 from bench.search.dask_cluster import dask_workers, why_incompatible
-from bench.search.pool import Workers
+from bench.search.pool import POLL_S, Workers
 from bench.search.reductions import size
 from bench.search.remote import RemoteRunner, receive
 from bench.search.trial import RunCase, Trial
@@ -26,7 +29,6 @@ from bench.systems.bundle import Bundle
 from faults.errors import UserError
 
 CHUNK_CPU_S = 2.0
-POLL_S = 1.0
 SAVE_EVERY_S = 5.0
 MAX_UNKNOWN_AT_START = 10
 
@@ -46,6 +48,9 @@ class Search:
         """The result of this search, without a campaign's earlier ones."""
         self.stored: list[Trial] = []
         """The failed trials that have a stored run."""
+        self._shrunk: list[Trial] = []
+        self.coverage, self.kinds = Coverage(), Counter[str]()
+        """The coverage and the `Case.kind` of this search's stored runs that have a verdict."""
         self.campaign = (
             Campaign(code_digest(), self._bundle.digest, space, seeds).save(world.runs) if keep_going else None
         )
@@ -59,7 +64,8 @@ class Search:
     @property
     def verdict(self) -> Verdict:
         """The verdict. Seeds that other shards have done cannot make this one VALID."""
-        return self.result.verdict if self._has_run or self.result.failures else Verdict.UNKNOWN
+        is_enough = self._has_run and not self.result.why_too_little(self.space)
+        return self.result.verdict if is_enough or self.result.failures else Verdict.UNKNOWN
 
     @property
     def _has_run(self) -> bool:
@@ -85,7 +91,7 @@ class Search:
             for trials in self._results(workers, run_case, time.monotonic() + limit_s):
                 kinds = len(self.total.failures)
                 self.total |= Exploration.of(trials)
-                self.stored += [trial for trial in trials if trial.violation and trial.run]
+                self._count(trials)
                 if len(self.total.failures) > kinds or time.monotonic() > saved_s + SAVE_EVERY_S:
                     self._save(self.total)
                     saved_s = time.monotonic()
@@ -100,6 +106,13 @@ class Search:
             self._save(self.total)
             if self.campaign and self._has_run:
                 self.campaign = msgspec.structs.replace(self.campaign, reported=self._shard).save(self.world.runs)
+
+    def _count(self, trials: Iterable[Trial]) -> None:
+        for trial in trials:
+            if trial.run and trial.finding.verdict in (Verdict.VALID, Verdict.INVALID):
+                self.coverage += trial.run.coverage
+                self.kinds[trial.case.kind] += 1
+                self.stored += [trial] if trial.violation else []
 
     def _results(self, workers: Workers, run_case: RunCase, deadline_s: float) -> Iterator[list[Trial]]:
         """Keep the workers busy with chunks of seeds. A chunk that the executor cancels is submitted again."""
@@ -142,7 +155,13 @@ class Search:
         found = (trial for trial in self.stored if trial.fingerprint == fingerprint)
         return min(found, key=lambda trial: size(trial.case), default=None)
 
+    def smallest_runs(self) -> list[Run]:
+        """Return the stored run of the smallest case of each violation."""
+        by_size = sorted(self.stored, key=lambda trial: size(trial.case), reverse=True)
+        return list({trial.fingerprint: trial.run for trial in (*by_size, *self._shrunk) if trial.run}.values())
+
     def add_shrunk(self, smallest: Trial) -> None:
+        self._shrunk.append(smallest)
         self._save(Exploration(failures=(Failure((), smallest.case, smallest.finding, is_shrunk=True),)))
 
     def _save(self, result: Exploration) -> None:

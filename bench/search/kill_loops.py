@@ -14,7 +14,7 @@ from bench.core.case import Case
 from bench.core.faults import Crash, SlowDisk
 from bench.core.schedule import AnyAction, Clients, Schedule
 
-LENGTH_S = 60.0
+LENGTH_S = 30.0
 CLIENTS = 24
 RATE_PER_S = 1000.0
 """Per client; effectively unlimited."""

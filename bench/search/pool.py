@@ -14,6 +14,8 @@ from faults.errors import UserError
 
 T = TypeVar("T")
 
+POLL_S = 1.0
+
 
 class Workers(NamedTuple):
     executor: Executor
@@ -27,7 +29,7 @@ class Workers(NamedTuple):
         submitted = (self.executor.submit(run, case) for case in cases)
         running: list[Future[T]] = []
         while running := [*running, *itertools.islice(submitted, max(0, self.capacity() - len(running)))]:
-            for future in wait(running[:1] if in_order else running, return_when=FIRST_COMPLETED).done:
+            for future in wait(running[:1] if in_order else running, POLL_S, FIRST_COMPLETED).done:
                 running.remove(future)
                 yield future.result()
 
@@ -43,12 +45,12 @@ THIS_PROCESS = Workers(_InProcess(), lambda: 1)
 
 
 @contextmanager
-def processes(jobs: int, initializer: Callable[[], None], tasks_per_worker: int = 1) -> Iterator[Workers]:
+def processes(jobs: int, initializer: Callable[[], None], capacity: Callable[[], int]) -> Iterator[Workers]:
     """Start a process pool. Leaving the block terminates its workers. Raises UserError if one dies earlier."""
     earlier_children = set(multiprocessing.active_children())
     with ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), initializer) as pool:
         try:
-            yield Workers(pool, lambda: jobs * tasks_per_worker)
+            yield Workers(pool, capacity)
         except BrokenExecutor as error:
             raise UserError("a worker process died; if memory ran out, try again with fewer --jobs") from error
         finally:

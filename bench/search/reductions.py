@@ -257,10 +257,13 @@ PASSES: Mapping[Reduce, bool] = {
     remove_one: True,
 }
 """The passes in order, each with whether to try other seeds too. That is slow, so only the last pass does it."""
-LIVE_PASSES: Mapping[Reduce, bool] = dict.fromkeys(
-    (_fewer_points, _fewer_faults, _earlier_end, _fewer_clients, _fewer_nodes, remove_one), False
-)
-"""The passes for live runs, which are too slow for all of `PASSES`."""
+
+
+def live_passes(case: Case) -> Mapping[Reduce, bool]:
+    """Return the passes for live runs, which are too slow for all of `PASSES`. A scenario cannot be reduced."""
+    if case.scenario or case.has_crash_points:
+        return {_fewer_points: False}
+    return dict.fromkeys((_fewer_faults, _earlier_end, _fewer_clients, _fewer_nodes, remove_one), False)
 
 
 # Helpers

@@ -1,7 +1,8 @@
 """Fault sequences for third-party systems.
 
-The simulator tries thousands of random schedules, but real processes allow only about two a minute. These sequences
-lead straight to states that random faults rarely reach. Times are seconds; `Write`, `Read` and `FillLog` take none.
+The simulator tries thousands of random schedules, but real processes allow only a dozen a minute. These sequences lead
+to states that random faults rarely reach, and that no scenario covers. Times are seconds; steps such as `Write` take
+none.
 """
 
 from __future__ import annotations
@@ -25,33 +26,11 @@ from bench.core.faults import (
 )
 from bench.core.faults.base import ROLES
 from bench.core.operations import Leave
-from bench.core.schedule import Admin, AnyAction, Clients, FillLog, Read, Schedule, Write
+from bench.core.schedule import Admin, AnyAction, Clients, FillLog, Schedule, Write
 
 Faults = Iterator[AnyAction]
+FaultSequence = Callable[[random.Random, Sequence[str]], Faults]
 OFFSETS_S = (2, 30, 3600, 400 * 86_400)
-
-
-def repeated_reads(rng: random.Random, nodes: Sequence[str]) -> Faults:
-    """Read before and after a leader is replaced. The old leader's commit index is the same both times."""
-    for at_s in (0, 2, 4, 6):
-        yield Write(at_s=at_s)
-        yield Read(at_s=at_s + 0.25)
-        if rng.random() < 0.5:
-            yield Cut(at_s=at_s + 0.5, for_s=0.5, sources=("leader",))
-        else:
-            yield Pause(at_s=at_s + 0.5, for_s=0.249, node="leader")
-        yield Write(at_s=at_s + 0.748)
-        yield Read(at_s=at_s + 0.75)
-
-
-def old_leader_returns(rng: random.Random, nodes: Sequence[str]) -> Faults:
-    """Cut off a leader with pending writes. Reconnect it once its successor commits a write and crashes (§5.4.1)."""
-    yield Write(at_s=0)
-    yield Cut(at_s=0.5, for_s=1.1, sources=("leader",))
-    yield Clients(at_s=0.5, for_s=0.3, number=rng.choice((12, 24)))
-    yield Write(at_s=1)
-    yield Crash(at_s=1.5, for_s=1.5, node="leader")
-    yield Write(at_s=2)
 
 
 def compaction_during_partition(rng: random.Random, nodes: Sequence[str]) -> Faults:
@@ -83,20 +62,6 @@ def restarts_during_compaction(rng: random.Random, nodes: Sequence[str]) -> Faul
         yield Write(at_s=at_s + 1.5)
 
 
-def maintenance(rng: random.Random, nodes: Sequence[str]) -> Faults:
-    """Upgrade or restart every node in turn under load, and then remove one during a partition."""
-    yield Clients(at_s=0, for_s=1.5 * len(nodes) + 4, number=4)
-    for turn, node in enumerate(rng.sample(nodes, len(nodes))):
-        yield Write(at_s=1.5 * turn)
-        # A system with one version drops the upgrade and keeps the restart.
-        yield from (Shutdown(at_s=1.5 * turn + 0.5, for_s=0.5, node=node, upgrade=upgrade) for upgrade in (True, False))
-    at_s, removed = 1.5 * len(nodes), rng.choice(nodes)
-    yield Write(at_s=at_s)
-    yield Cut(at_s=at_s + 0.5, for_s=3, sources=(removed,))
-    yield Write(at_s=at_s + 1)
-    yield Admin(at_s=at_s + 1, for_s=3, node="leader", request=Leave(removed))
-
-
 def power_loss_during_pause(rng: random.Random, nodes: Sequence[str]) -> Faults:
     """Pause a node, cut the power of all others, and let it form a majority with the first that return."""
     paused, late, *early = rng.sample(nodes, len(nodes))
@@ -119,12 +84,9 @@ def snapshot_on_slow_links(rng: random.Random, nodes: Sequence[str]) -> Faults:
     yield Crash(at_s=round(rng.uniform(3, 6), 3), for_s=1, node=rng.choice((lagging, "leader")))
 
 
-SEQUENCES: Sequence[Callable[[random.Random, Sequence[str]], Faults]] = (
+SEQUENCES: Sequence[FaultSequence] = (
     compaction_during_partition,
-    repeated_reads,
-    old_leader_returns,
     restarts_during_compaction,
-    maintenance,
     power_loss_during_pause,
     snapshot_on_slow_links,
 )

@@ -3,24 +3,27 @@
 from __future__ import annotations
 
 import gc
+import math
 import os
 import signal
 import threading
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Generator, Iterator
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import AbstractContextManager, closing, nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import ClassVar
 
 from bench.core.case import Case
+from bench.core.timeline import PointsSearched
 from bench.core.verdict import Verdict, Visibility, first_violation
 from bench.runs import store
 from bench.runs.runner import Run, run_case
+from bench.search.load import ClusterCount, most_clusters
 from bench.search.pool import THIS_PROCESS, Workers, processes
-from bench.search.reductions import LIVE_PASSES
+from bench.search.reductions import live_passes, with_points
 from bench.search.shrink import ShrinkProgress, shrink
 from bench.search.trial import Trial, fails_with_most_seeds, run_trial
 from bench.systems.forkserver import preload
@@ -52,6 +55,8 @@ class World(ABC):
     name: str = "explore"
     visibility: Visibility = Visibility.WHITE_BOX
     jobs: int | None = None
+    keep_all: bool = False
+    """Whether to keep the runs of live cases that pass."""
 
     @property
     def worker_count(self) -> int:
@@ -94,7 +99,11 @@ class Simulated(World):
 
     def workers(self, tasks_per_worker: int = 1) -> AbstractContextManager[Workers]:
         jobs = self.worker_count
-        return nullcontext(THIS_PROCESS) if jobs == 1 else processes(jobs, die_with_parent, tasks_per_worker)
+        return (
+            nullcontext(THIS_PROCESS)
+            if jobs == 1
+            else processes(jobs, die_with_parent, lambda: jobs * tasks_per_worker)
+        )
 
     def reproduce(self, case: Case) -> Iterator[Trial]:
         yield Trial.of(case, self.record(case))
@@ -123,33 +132,41 @@ class Live(World):
             if _terminated.is_set():
                 raise KeyboardInterrupt
             run = self.record(case)
-        if run.verdict is Verdict.VALID:
+        if run.verdict in (Verdict.VALID, Verdict.SKIPPED) and not self.keep_all:
             store.remove(run.folder)
         return Trial.of(case, run)
 
     def workers(self, tasks_per_worker: int = 1) -> AbstractContextManager[Workers]:
         # Each cluster needs a process of its own, because a time limit can only interrupt a main thread.
-        return processes(self.worker_count, _start_live_worker, tasks_per_worker)
+        jobs = self.jobs or most_clusters()
+        return processes(jobs, _start_live_worker, (lambda: jobs) if self.jobs else ClusterCount(jobs))
 
     def reproduce(self, case: Case) -> Iterator[Trial]:
-        with self.workers() as workers:
-            for trial in self._attempts(workers, case, REPRODUCTION_TRIES):
+        with closing(self.replays(case)) as trials:
+            for trial in trials:
                 yield trial
                 if trial.violation:
                     return
 
     def shrink(self, failed: Trial) -> Generator[ShrinkProgress, None, None]:
-        def attempt(case: Case) -> Trial | None:
-            for trial in self._attempts(workers, case, ATTEMPTS_PER_CASE):
+        def attempt_each(cases: Iterable[Case]) -> Iterator[Trial | None]:
+            cases = list(cases)
+            repeated = (case.repeated(rounds_of(case)) for case in cases for _ in range(ATTEMPTS_PER_CASE))
+            for number, trial in enumerate(workers.map(self.run, repeated, in_order=True)):
                 if trial.run and (finding := first_violation(trial.run.findings, failed.fingerprint)):
-                    return replace(trial, finding=finding)
-            return None
+                    yield replace(trial, case=cases[number // ATTEMPTS_PER_CASE], finding=finding)
+                    return
+                if (number + 1) % ATTEMPTS_PER_CASE == 0:
+                    yield None
 
         with self.workers() as workers:
-            yield from shrink(failed, partial(map, attempt), seeds=(), passes=LIVE_PASSES)
+            yield from shrink(_with_suspects(failed), attempt_each, seeds=(), passes=live_passes(failed.case))
 
-    def _attempts(self, workers: Workers, case: Case, count: int) -> Iterator[Trial]:
-        return (replace(trial, case=case) for trial in workers.map(self.run, [case.repeated(rounds_of(case))] * count))
+    def replays(self, case: Case) -> Generator[Trial, None, None]:
+        """Yield `REPRODUCTION_TRIES` runs of the case, each as it ends."""
+        with self.workers() as workers:
+            for trial in workers.map(self.run, [case.repeated(rounds_of(case))] * REPRODUCTION_TRIES):
+                yield replace(trial, case=case)
 
 
 WORLDS: dict[str, type[World]] = {Simulated.NAME: Simulated, Live.NAME: Live}
@@ -157,7 +174,17 @@ WORLDS: dict[str, type[World]] = {Simulated.NAME: Simulated, Live.NAME: Live}
 
 def rounds_of(case: Case) -> int:
     """Return how many times a live attempt repeats the schedule."""
+    if case.scenario or case.has_crash_points:
+        return 1
     return max(1, int(ATTEMPT_LENGTH_S / max(1.0, case.schedule.length_s)))
+
+
+def _with_suspects(failed: Trial) -> Trial:
+    """Name in the trial's case the crash points that it had tried before its violation."""
+    searches = failed.run.stored.evidence().records(PointsSearched) if failed.run else ()
+    until_s = math.inf if failed.finding.at_s is None else failed.finding.at_s
+    points = [point for search in searches for point, at_s in search.tried.items() if at_s <= until_s]
+    return replace(failed, case=with_points(failed.case, points))
 
 
 _terminated = threading.Event()

@@ -261,9 +261,8 @@ def _is_halted(pid: int) -> bool:
     if (state := proc.state(pid)) != proc.DISK_SLEEP:
         return state in proc.HALTED
     # The main thread waits for a slow fsync, or for its stopped child after vfork. It may hold the signal meanwhile.
-    with contextlib.suppress(psutil.NoSuchProcess):
-        for thread in psutil.Process(pid).threads() if sys.platform == "linux" else ():
-            seccomp.stop_thread(thread.id)
+    for thread in proc.threads(pid):
+        seccomp.stop_thread(int(thread.rpartition("/")[2]))
     return True
 
 

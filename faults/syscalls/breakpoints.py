@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from faults.disk.file_calls import FileCall
+from faults.processes import proc
 from faults.syscalls import seccomp
 from faults.syscalls.seccomp import Call
 from faults.syscalls.syscall_files import AT_FDCWD, descriptor_path, named_path, read_memory, synced_files
@@ -65,9 +66,9 @@ class Breakpoint:
         with self._lock:
             self._is_decided.set()
         deadline_s = time.monotonic() + STOP_DEADLINE_S
-        while (state := _state(self._thread)) not in "TZX" and time.monotonic() < deadline_s:
+        while (state := proc.state(self._thread)) not in proc.HALTED and time.monotonic() < deadline_s:
             time.sleep(POLL_S)
-        return state not in "ZX"
+        return state not in proc.DEAD
 
 
 class FileWatcher:
@@ -109,11 +110,3 @@ def _kind_and_paths(call: Call) -> tuple[str, list[Path]]:
     flags = os.O_CREAT | os.O_TRUNC if call.name == "creat" else third if has_folders else second
     flags = int.from_bytes(read_memory(call, flags, 8), "little") if call.name == "openat2" else flags
     return "truncate" if exists else kind, paths if flags & (os.O_TRUNC if exists else os.O_CREAT) else []
-
-
-def _state(thread: int) -> str:
-    """Return the letter for the thread's state, as `ps` shows it."""
-    try:
-        return Path(f"/proc/{thread}/stat").read_bytes().rpartition(b") ")[2][:1].decode()
-    except OSError:
-        return "X"

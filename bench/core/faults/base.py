@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import StrEnum
 from fnmatch import fnmatchcase
@@ -182,6 +183,11 @@ class Fault(Action, frozen=True, kw_only=True):
     @property
     def all_needs(self) -> tuple[str, ...]:
         return (*self.needs, *(self.on.needs if self.on else ()))
+
+    @property
+    def kind(self) -> str:
+        """The name under which a search counts the fault: its capability, or else its class, as in ``cut``."""
+        return self.needs[0] if self.needs else re.sub("(?<!^)(?=[A-Z])", "_", type(self).__name__).lower()
 
     @property
     def state(self) -> str:

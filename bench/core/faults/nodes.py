@@ -110,6 +110,10 @@ class Shutdown(Stop, frozen=True):
         return ("upgrades",) if self.upgrade else ()
 
     @property
+    def kind(self) -> str:
+        return "shutdown"  # An upgrade counts once the new version has run.
+
+    @property
     def state(self) -> str:
         return "upgraded and shut down" if self.upgrade else "shut down"
 

@@ -56,8 +56,9 @@ def value_and_revision(found: dict[str, Any]) -> tuple[str | None, int | None]:
     return None, None
 
 
-def get(http: HttpClient, key: str, linearizable: bool) -> tuple[str | None, int | None]:
-    return value_and_revision(send(http, "/v3/kv/range", {"key": encode(key), "serializable": not linearizable}))
+def get(http: HttpClient, key: str, linearizable: bool, fields: Fields) -> tuple[str | None, int | None]:
+    serializable = not linearizable or fields["reads"] == "serializable"
+    return value_and_revision(send(http, "/v3/kv/range", {"key": encode(key), "serializable": serializable}))
 
 
 def get_all(http: HttpClient, keys: list[str]) -> dict[str, str]:

@@ -5,11 +5,12 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 Client = tuple[Producer, Consumer, dict[bytes, bytes]]
 
 
-def connect(host: str, port: int, timeout_s: float) -> Client:
+def connect(host: str, port: int, timeout_s: float, fields: dict[str, str]) -> Client:
     common = {"bootstrap.servers": f"{host}:{port}", "log_level": 0}
     consumer = Consumer({**common, "group.id": "unused", "enable.auto.commit": False, "auto.offset.reset": "error"})
     consumer.assign([TopicPartition("kv", 0, OFFSET_BEGINNING)])
-    return Producer({**common, "acks": "all", "retries": 0, "message.timeout.ms": int(timeout_s * 1000)}), consumer, {}
+    writes = {"acks": fields["acks"], "retries": 0, "message.timeout.ms": int(timeout_s * 1000)}
+    return Producer({**common, **writes}), consumer, {}
 
 
 def put(client: Client, key: str, value: str) -> object:

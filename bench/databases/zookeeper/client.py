@@ -15,9 +15,9 @@ def put(zk: KazooClient, key: str, value: str) -> None:
         zk.set(key, value.encode())
 
 
-def get(zk: KazooClient, key: str, linearizable: bool) -> bytes | None:
-    if linearizable:
-        zk.set("/", b"")  # `sync` is not enough: a deposed leader serves it without a quorum (ZOOKEEPER-1675).
+def get(zk: KazooClient, key: str, linearizable: bool, fields: dict[str, str]) -> bytes | None:
+    if linearizable:  # `sync` is not enough: a deposed leader serves it without a quorum (ZOOKEEPER-1675).
+        _ = zk.sync("/") if fields["reads"] == "sync" else zk.set("/", b"")
     try:
         return bytes(zk.get(key)[0])
     except NoNodeError:

@@ -98,7 +98,7 @@ def test_the_users_system_replaces_that_of_the_case() -> None:
 
 def test_a_folder_does_not_shadow_a_shipped_system() -> None:
     Path("mydb").rename("nats")
-    assert "cannot simulate nats:" in bench("replay", write_case("nats")).output
+    assert "cannot simulate nats:" in bench("replay", write_case("nats"), "--world", "simulated").output
     assert "cannot simulate nats:" in bench("replay", write_case("nats"), "--system", "nats").output
 
 
@@ -117,7 +117,7 @@ def test_a_run_is_shown_and_checked_from_its_folder_alone(system: str) -> None:
     for arguments in (["runs"], ["show", run], ["show", run, "--svg", "run.svg"], ["check", run, "--to", "jepsen"]):
         assert bench(*arguments).exit_code == 0, arguments
     assert "same as the stored findings" in bench("check", run).output
-    assert f"--world live --system {system}" in bench("show", run).output
+    assert f"--system {system}" in bench("show", run).output
     assert len(re.findall(f"(replay|shrink) .* --system {system}", (run / store.REPORT).read_text())) == 2
 
 

@@ -83,7 +83,7 @@ def test_shrink_stores_smallest_case_and_marks_the_run(tmp_path: Path, runs: Pat
     [
         ("shrink CASE", "nothing to shrink: the case is VALID"),
         ("replay CASE --tries 2", "--tries is for --world live"),
-        ("replay CASE --system etcd", "add --world live"),
+        ("replay CASE --system etcd --world simulated", "add --world live"),
         ("replay gone.json", "gone.json: No such file"),
         ("replay last", "there is no run 'last'"),
     ],

@@ -10,7 +10,7 @@ from bench.core.case import Case
 from bench.core.faults import Crash, Cut, DiskLoss, NoMemory
 from bench.core.operations import Join
 from bench.core.random_schedules import LONG_S, generate
-from bench.core.schedule import Admin, AnyAction, Schedule
+from bench.core.schedule import Admin, AnyAction, Read, Schedule
 from bench.search.cases import SearchSpace
 from faults.errors import UserError
 from faults.links import Link
@@ -52,8 +52,8 @@ def test_generated_faults_are_sorted_and_cover_every_kind() -> None:
         assert [fault.at_s for fault in faults] == sorted(fault.at_s for fault in faults)
     third_party = SearchSpace(3, system="etcd")
     kinds |= {type(fault) for seed in range(100) for fault in third_party.case_of(seed).schedule.faults}
-    only_in_scenarios = {DiskLoss, NoMemory}
-    assert kinds == set(get_args(AnyAction)) - only_in_scenarios
+    only_by_hand = {DiskLoss, NoMemory, Read}
+    assert kinds == set(get_args(AnyAction)) - only_by_hand
 
 
 def test_late_bootstrap_fault_fits_a_short_schedule() -> None:

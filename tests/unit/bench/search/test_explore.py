@@ -10,7 +10,6 @@ from pathlib import Path
 from types import FunctionType
 from typing import Any
 
-import msgspec
 import pytest
 from click import testing
 
@@ -509,10 +508,7 @@ def test_clients_are_limited_and_patience_stretches_the_schedule() -> None:
     assert adapted.case_of(1).settings.patience == 3
 
 
-@pytest.mark.parametrize(
-    ("number", "flaw"),
-    [*((number, None) for number in range(len(SEQUENCES))), (2, "vote_by_length")],
-)
-def test_a_sequence_passes_on_the_correct_node_and_finds_its_kind_of_bug(number: int, flaw: str | None) -> None:
-    case = SearchSpace(3, system="etcd", without=frozenset({"upgrades"})).case_of(2 * number + 1).on("konsul")
-    assert (run_trial(msgspec.structs.replace(case, flaw=flaw)).violation is None) == (flaw is None)
+@pytest.mark.parametrize("number", range(len(SEQUENCES)))
+def test_a_sequence_passes_on_the_correct_node(number: int) -> None:
+    cases = map(SearchSpace(3, system="etcd").case_of, range(100))
+    assert run_trial([case for case in cases if case.kind == "sequence"][number].on("konsul")).violation is None

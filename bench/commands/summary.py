@@ -1,0 +1,46 @@
+"""The summary of a live search, as text and as an HTML page."""
+
+from __future__ import annotations
+
+import os
+import urllib.parse
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from pathlib import Path
+
+import msgspec
+
+from bench.core.phrases import counted
+from bench.report.page import template
+from bench.runs.store import write_atomically
+from bench.search.summary import Summary
+
+
+def summary_text(summary: Summary) -> str:
+    headline, *totals = _totals(summary)
+    lines = [f"{summary.verdict:8}{headline}", *(f"{'':8}{line}" for line in totals)]
+    if summary.faults:
+        lines.append(f"{'fault':20}{'played':>7}{'hit':>6}  found")
+        lines += (f"{row.fault:20}{row.played:7}{row.hit:6}  {', '.join(row.found)}".rstrip() for row in summary.faults)
+    return "\n".join([*lines, "not tested", *(f"  {gap}: {remedy}" for gap, remedy in summary.not_tested.items())])
+
+
+def write_summary_page(summary: Summary, folder: Path) -> Path:
+    """Write the page into the folder of the search's runs, and return its path. Raises OSError."""
+    file = folder / f"summary-{datetime.now(UTC):%Y%m%dT%H%M%SZ}-{os.getpid()}.html"
+    violations = [(it, urllib.parse.quote(os.path.relpath(it.report, folder))) for it in summary.violations]
+    fields = msgspec.structs.asdict(summary) | {"totals": list(_totals(summary)), "violations": violations}
+    folder.mkdir(parents=True, exist_ok=True)
+    write_atomically(file, template("search.html").render(fields).encode())
+    return file
+
+
+def _totals(summary: Summary) -> Iterator[str]:
+    kinds = ", ".join(counted(number, kind) for kind, number in summary.cases.items())
+    undecided = f", and {summary.undecided} without a verdict" if summary.undecided else ""
+    cases = counted(sum(summary.cases.values()), "case")
+    yield f"{cases} in {summary.seconds:.0f} s{kinds and f' ({kinds})'}{undecided}"
+    if summary.why_unknown:
+        yield summary.why_unknown
+    points = f"{summary.points_tried} of {counted(summary.points_seen, 'crash point')} tried"
+    yield f"{counted(summary.acknowledged, 'operation')} acknowledged; {points}"

@@ -1,0 +1,55 @@
+"""The number of live clusters that this machine can run at once without starving their nodes."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import psutil
+
+MAX_PER_CORE = 4
+WINDOW_S = 2.0
+IDLE, BUSY = 0.7, 0.9
+"""The shares of the cores' time below which a cluster is added, and above which one is dropped."""
+SPARE_BYTES = 3 << 30
+"""The free memory that another cluster needs: five JVMs take most of this."""
+QUOTA = Path("/sys/fs/cgroup/cpu.max")
+
+
+def usable_cores() -> float:
+    """Return the cores that this process may use. A container's quota can make that a fraction."""
+    cores = float(len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1)
+    with contextlib.suppress(OSError, ValueError):  # Without a limit, the quota is "max".
+        quota, period = QUOTA.read_text().split()
+        cores = min(cores, int(quota) / int(period))
+    return cores
+
+
+def most_clusters() -> int:
+    return max(1, round(MAX_PER_CORE * usable_cores()))
+
+
+def busy_share() -> float:
+    """Return the share of the usable cores that all programs have used since the last call, or 1 if memory is short."""
+    busy = psutil.cpu_percent() / 100 * (os.cpu_count() or 1) / usable_cores()
+    return busy if psutil.virtual_memory().available > SPARE_BYTES else 1.0
+
+
+class ClusterCount:
+    """A `Workers.capacity` that follows the load: at most one more or one fewer cluster every `WINDOW_S`."""
+
+    def __init__(
+        self, most: int, measure: Callable[[], float] = busy_share, clock: Callable[[], float] = time.monotonic
+    ) -> None:
+        self._most, self._measure, self._clock = most, measure, clock
+        self._count, self._measured_s = max(1, most // MAX_PER_CORE), clock()
+        measure()
+
+    def __call__(self) -> int:
+        if self._clock() >= self._measured_s + WINDOW_S:
+            busy, self._measured_s = self._measure(), self._clock()
+            self._count = min(max(1, self._count + (busy < IDLE) - (busy > BUSY)), self._most)
+        return self._count

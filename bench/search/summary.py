@@ -1,0 +1,118 @@
+"""The summary of a live search: what it tested, what it found, and what it did not test."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+import msgspec
+
+from bench.core.coverage import Coverage
+from bench.core.seeds import count
+from bench.core.verdict import Verdict
+from bench.live.capabilities import why_unsupported_here
+from bench.search.cases import SearchSpace
+from bench.search.explore import Search
+from bench.search.plan import scenarios_for
+from bench.systems import find_system
+
+KINDS = (
+    *("crash", "crash_during_fsync", "shutdown", "pause", "cut", "delay", "bandwidth", "power_loss", "failed_fsync"),
+    *("full_disk", "slow_disk", "damaged_files", "clock_jump", "upgrades", "join", "leave", "transfer"),
+)
+"""The kinds of faults (`Fault.kind`) and operators' requests that a search plays on a system that supports them."""
+FEATURES = {
+    "leader": "faults aimed at the leader, and most scenarios",
+    "cas": "compare-and-set",
+    "file_calls": "crash points",
+    "after_file_calls": "kills right after a file call",
+}
+"""Further capabilities, each with what is not tested without it."""
+NOT_REACHED = "the search did not get to it; allow more time with --for"
+
+
+class FaultRow(msgspec.Struct, frozen=True):
+    fault: str
+    played: int
+    hit: int
+    found: tuple[str, ...]
+    """The violations in whose smallest case this kind of fault had begun."""
+
+
+class Violation(msgspec.Struct, frozen=True):
+    name: str
+    reason: str
+    report: str
+    """The path of its report."""
+
+
+class Summary(msgspec.Struct, frozen=True):
+    system: str
+    verdict: Verdict
+    why_unknown: str
+    seconds: float
+    cases: Mapping[str, int]
+    """The number of cases with a verdict, by `Case.kind`."""
+    undecided: int
+    acknowledged: int
+    """The operations that succeeded."""
+    points_tried: int
+    points_seen: int
+    """Each crash point counts once for each of the three faults."""
+    faults: tuple[FaultRow, ...]
+    violations: tuple[Violation, ...]
+    not_tested: Mapping[str, str]
+    """Each gap, with the way to close it."""
+
+
+def summarise(search: Search, seconds: float) -> Summary:
+    """Return the summary of the cases that this search has played, without a campaign's earlier ones."""
+    coverage, failed = search.coverage, search.smallest_runs()
+    rows = [
+        FaultRow(
+            kind.replace("_", " "),
+            played,
+            coverage.hit[kind],
+            tuple(str(run.fingerprint) for run in failed if run.coverage.played[kind]),
+        )
+        for kind, played in coverage.played.most_common()
+    ]
+    return Summary(
+        system=search.space.system,
+        verdict=search.verdict,
+        why_unknown=search.result.why_too_little(search.space),
+        seconds=round(seconds, 1),
+        cases=dict(search.kinds.most_common()),
+        undecided=count(search.total.unknown),
+        acknowledged=coverage.acknowledged,
+        points_tried=len(coverage.points_tried),
+        points_seen=len(coverage.points_seen),
+        faults=tuple(rows),
+        violations=tuple(
+            Violation(str(run.fingerprint), run.decisive.reason, str(run.stored.report)) for run in failed
+        ),
+        not_tested=_grouped(_gaps(search.space, coverage, search.kinds["scenario"])),
+    )
+
+
+def _gaps(space: SearchSpace, coverage: Coverage, scenarios: int) -> Iterator[tuple[str, str]]:
+    system = find_system(space.system)
+    for need in (*(kind for kind in KINDS if not coverage.hit[kind]), *FEATURES):
+        why = why_unsupported_here(need, space.system) or system.why_unsupported(need)
+        if why or need in KINDS:
+            yield FEATURES.get(need, need.replace("_", " ")), why or coverage.misses.get(need, NOT_REACHED)
+    if space.has_plan and (left := len(scenarios_for(space.without, space.most_nodes)) - scenarios) > 0:
+        yield f"{left} more scenarios", NOT_REACHED
+    if "file_calls" not in space.without and (left := len(coverage.points_seen - coverage.points_tried)):
+        yield f"{left} more crash points", NOT_REACHED
+    if system.compacts_after(space.case_of(space.first_seed).plan) is None:
+        yield "compactions, perhaps", "make the system compact early, and add compacts_after = 100 to the description"
+    if coverage.hit["power_loss"] and (space.disk or system.disk) != "posix":
+        yield "missing syncs of folders", 'use --disk posix, or add disk = "posix" to the description'
+
+
+def _grouped(gaps: Iterable[tuple[str, str]]) -> dict[str, str]:
+    """Join the gaps that have the same remedy."""
+    by_remedy: dict[str, list[str]] = {}
+    for gap, remedy in gaps:
+        by_remedy.setdefault(remedy, []).append(gap)
+    return {", ".join(gaps): remedy for remedy, gaps in by_remedy.items()}
