@@ -196,12 +196,13 @@ def test_kill_during_fsync_ends_all_processes(workdir: Path, toxiproxy: Path, ho
         unopened(plan(1, system=command_system_name("sh start.sh", "saved")), workdir, toxiproxy) as cluster,
         cluster,
     ):
-        folder, log = cluster.backend.node_plan("n1").folder, workdir / "log"
+        incarnation, log = cluster.backend.processes["n1"].incarnation, workdir / "log"
+        assert incarnation is not None
         pid = database(workdir).pid
         cluster.begin(Crash("n1", during_fsync=True))
         wait_until(lambda: cluster.backend.processes["n1"].state == "down", "n1 is down")
         assert has_exited(pid)
-        completed = (folder / "stdout.log").read_text().count("saved")
+        completed = incarnation.printed().count("saved")
         assert completed == log.stat().st_size - 1, "the last fsync was reported as done"
 
 
