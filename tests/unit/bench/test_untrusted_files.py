@@ -99,7 +99,10 @@ def test_the_users_system_replaces_that_of_the_case() -> None:
 def test_a_folder_does_not_shadow_a_shipped_system() -> None:
     Path("mydb").rename("nats")
     assert "cannot simulate nats:" in bench("replay", write_case("nats"), "--world", "simulated").output
-    assert "cannot simulate nats:" in bench("replay", write_case("nats"), "--system", "nats").output
+    assert (
+        "cannot simulate nats:"
+        in bench("replay", write_case("nats"), "--system", "nats", "--world", "simulated").output
+    )
 
 
 def test_the_installed_command_imports_nothing_from_the_working_folder() -> None:
