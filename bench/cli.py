@@ -125,5 +125,6 @@ def main() -> None:
         from bench.systems.forkserver import preload
 
         with reporting_errors():
-            preload()  # The forkserver imports the node on another core while this process imports the bench.
+            # The forkserver imports the node on another core while this process imports the bench.
+            preload(node={"--system", "--command"}.isdisjoint(sys.argv) or "konsul" in " ".join(sys.argv[1:]))
     cli(prog_name=PROGRAM)

@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 import psutil
@@ -33,9 +33,7 @@ from bench.commands.options import (
 from bench.commands.output import cluster_table, console, print_last, print_lines, watch, write_report
 from bench.commands.prerequisites import fetch_programs
 from bench.control import registry
-from bench.control.api import Control
 from bench.control.client import send_command
-from bench.control.serving import SIGNALS, Shutdown, serving
 from bench.core.case import Plan, Settings, plan
 from bench.core.errors import ViolationError, WaitTimeoutError
 from bench.core.operations import Outcome
@@ -52,6 +50,10 @@ from bench.workloads import default_workload
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 from faults.processes.managed import redirect_output
+
+if TYPE_CHECKING:
+    from bench.control.api import Control
+    from bench.control.serving import Shutdown
 
 OUTPUT_CLOSED = "ended because its output was closed"
 FIRST_WRITE_KEY = "bench-first"
@@ -134,6 +136,8 @@ def up_command(
 
 
 def _run(cluster_plan: Plan, profile: str, runs: Path, options: UpOptions) -> None:
+    from bench.control.serving import SIGNALS, Shutdown  # Slow to import, and --detach does not need it.
+
     shutdown = Shutdown()
     out = console()
     started_s = time.monotonic()
@@ -178,6 +182,8 @@ def _run(cluster_plan: Plan, profile: str, runs: Path, options: UpOptions) -> No
 
 def _serve(cluster: LiveCluster, options: UpOptions, shutdown: Shutdown, out: Console, fetch_s: float) -> str:
     """Show the cluster until shutdown, and return the reason. The startup duration shown excludes `fetch_s`."""
+    from bench.control.serving import serving
+
     try:
         leader = cluster.wait_until(lambda: _first_write(cluster), "a first write") or ""
         seconds = time.time() - psutil.Process().create_time() - fetch_s

@@ -8,6 +8,6 @@ PRELOADED = ["bench.systems.module", "node.__main__"]
 """Given as strings, so that only the forkserver imports them."""
 
 
-def preload() -> None:
-    """Start the forkserver. Calling this early hides its startup time of about 0.3 s."""
-    managed.preload(PRELOADED)
+def preload(*, node: bool = True) -> None:
+    """Start the forkserver. Calling this early hides its startup time of about 0.3 s, most of it for `node`."""
+    managed.preload(PRELOADED if node else [])

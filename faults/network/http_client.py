@@ -7,7 +7,6 @@ import json
 import select
 import socket
 from collections.abc import Mapping
-from http.client import HTTPException
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
@@ -31,7 +30,7 @@ class HttpResponse(NamedTuple):
         try:
             return json.loads(self.content)
         except ValueError as error:
-            raise HTTPException(f"the response is not JSON: {error}") from error
+            raise ConnectionError(f"the response is not JSON: {error}") from error
 
 
 class HttpClient:

@@ -54,7 +54,7 @@ def test_help_has_an_example(command: str) -> None:
 @pytest.mark.parametrize("argv", ["run -h", "run kill_leader --help", "measure -h", "up -h", "list"])
 def test_help_and_list_start_no_forkserver(argv: str, monkeypatch: pytest.MonkeyPatch) -> None:
     preloaded: list[str] = []
-    monkeypatch.setattr("bench.systems.forkserver.preload", lambda: preloaded.append(argv))
+    monkeypatch.setattr("bench.systems.forkserver.preload", lambda **_: preloaded.append(argv))
     monkeypatch.setattr("sys.argv", ["bench", *argv.split()])
     with pytest.raises(SystemExit):
         commands.main()
