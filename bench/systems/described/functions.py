@@ -114,7 +114,7 @@ class FunctionConnection:
     def _start(self, name: str, *arguments: object) -> Future[Any]:
         function = self._client.functions[name]
         extra = {"fields": self._fields} if name in self._client.take_fields else {}
-        return _in_thread(lambda: _awaited(function(*arguments, **extra)))
+        return in_thread(lambda: _awaited(function(*arguments, **extra)))
 
     def _result(self, function: str, call: Future[Any], outcome: Outcome) -> Any:
         """Wait for the result. If there is none, raise a CallError with this outcome."""
@@ -134,7 +134,7 @@ class FunctionConnection:
         """Close in the background, as soon as `connect` has returned. A broken connection often fails to close."""
         connected, self._connected = self._connected, None
         if connected is not None:
-            _in_thread(lambda: self._close(connected.result()))
+            in_thread(lambda: self._close(connected.result()))
 
     def _close(self, connection: object) -> None:
         if "close" in self._client.functions:
@@ -145,7 +145,7 @@ class FunctionConnection:
                 _awaited(getattr(connection, method)())
 
 
-def _in_thread(function: Callable[[], object]) -> Future[Any]:
+def in_thread(function: Callable[[], object]) -> Future[Any]:
     """Run the function in a daemon thread. An executor's thread would block the exit of the bench if it hung."""
     future: Future[Any] = Future()
 
@@ -167,5 +167,5 @@ def _awaited(result: object) -> object:
 @cache
 def _event_loop() -> asyncio.AbstractEventLoop:
     loop = asyncio.new_event_loop()
-    _in_thread(loop.run_forever)
+    in_thread(loop.run_forever)
     return loop

@@ -20,6 +20,7 @@ import psutil
 from bench.core.operations import Outcome
 from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
 from bench.systems.described.http import REDIRECTIONS, SUCCESSFUL, error_in
+from bench.systems.described.queries import Queries
 from bench.systems.described.schema import Action, Description, LeaderAction
 from bench.systems.described.templates import fill, fill_command, fill_table
 from bench.systems.program import ProgramProcess
@@ -98,6 +99,7 @@ class DescribedNode(ProgramProcess):
     ) -> None:
         self._folder, self._client, self._plan, self._fields = folder, client, plan, fields
         self._session = ThreadLocalSession()
+        self._queries = Queries(QUERY_TIMEOUT_S)
         self._idle: queue.SimpleQueue[FunctionConnection] = queue.SimpleQueue()
         self._started_sign, self._has_started = fill(_started_sign(description), fields), False
         self.last_query = ""
@@ -133,6 +135,8 @@ class DescribedNode(ProgramProcess):
         if action.client:
             return self.invoke(action.client, [target] if target else [], timeout_s)
         fields = {**self._fields, **{f"{name}:target": value for name, value in (target or {}).items()}}
+        if timeout_s is None and not action.command:
+            return self._queries.run(action.path, lambda: self._request(action, fields, QUERY_TIMEOUT_S))
         return (self._run if action.command else self._request)(action, fields, timeout_s or QUERY_TIMEOUT_S)
 
     def _connect(self, timeout_s: float) -> FunctionConnection:
@@ -145,6 +149,9 @@ class DescribedNode(ProgramProcess):
         if timeout_s is not None:
             with contextlib.closing(self._connect(timeout_s)) as connection:
                 return connection.invoke(function, *arguments)
+        return self._queries.run(function, lambda: self._query(function, arguments))
+
+    def _query(self, function: str, arguments: Sequence[object]) -> Any:
         try:
             connection = self._idle.get_nowait()
         except queue.Empty:

@@ -1,0 +1,46 @@
+"""Frequent queries to a node that may hang.
+
+Waiting for every timeout would stretch a schedule to several times its length.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable
+from concurrent.futures import Future, wait
+from typing import Any
+
+from bench.systems.described.functions import CallError, in_thread
+from faults.unpatched import time
+
+SHORT_WAIT_S = 0.05
+
+
+class Queries:
+    """The queries to one node. After a timeout, a query runs in the background until the node responds."""
+
+    def __init__(self, timeout_s: float) -> None:
+        self._timeout_s = timeout_s
+        self._overdue: dict[Hashable, CallError] = {}
+        self._background: dict[Hashable, Future[Any]] = {}
+
+    def run(self, key: Hashable, query: Callable[[], Any]) -> Any:
+        """Return the query's result. Raises CallError, without the wait if the last one with this key timed out."""
+        if (error := self._overdue.get(key)) is None:
+            return self._timed(key, query)
+        if key not in self._background or self._background[key].done():
+            call = self._background[key] = in_thread(lambda: self._timed(key, query))
+            if wait([call], SHORT_WAIT_S).done:
+                return call.result()
+        raise CallError(str(error), error.response.outcome)
+
+    def _timed(self, key: Hashable, query: Callable[[], Any]) -> Any:
+        has_timed_out, deadline_s = False, time.monotonic() + self._timeout_s
+        try:
+            return query()
+        except CallError as error:
+            if has_timed_out := time.monotonic() >= deadline_s:
+                self._overdue[key] = CallError(str(error), error.response.outcome)
+            raise
+        finally:
+            if not has_timed_out:
+                self._overdue.pop(key, None)
