@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 import math
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -17,7 +17,7 @@ from bench.core.phrases import describe_request, listed
 from bench.core.status import divergence, have_converged, lagging, leader_among, members_of
 from bench.core.timeline import Converged, FaultBegan, FaultEnded, select
 from bench.core.verdict import Verdict
-from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload
+from bench.core.workload import FULL_SPEED, FinalSteps, OpGenerator, Rate, Workload
 from bench.workloads import default_workload
 
 if TYPE_CHECKING:
@@ -62,6 +62,7 @@ class Recovery:
         self._timeout_s = timeout_s * cluster.plan.settings.patience
         self._deadline_s = cluster.now_s + self._timeout_s
         self._reads_replicas = self._workload.replica_reads is not None and self._backend.supports("applied_index")
+        self._own_writes = 0
 
     def run(self, startup_s: float = 0.0) -> None:
         """Run the whole recovery. `startup_s` is extra time for nodes that are still starting."""
@@ -148,11 +149,15 @@ class Recovery:
     # Final reads
 
     def _count_acknowledged_writes(self) -> int:
-        return sum(op.ok and op.request.access is Access.WRITE for op in self._backend.history)
+        return sum(op.ok and op.request.access is Access.WRITE for op in self._backend.history) - self._own_writes
 
     def read_back(self) -> None:
         """Send the workload's final reads to a converged cluster, or its replica reads to every member."""
         backend, workload = self._backend, self._workload
+        if workload.drain is not None:
+            nodes = self._serving_nodes()
+            self._drain(workload.drain(list(backend.history), nodes), nodes)
+            return
         if workload.replica_reads is None or not self._reads_replicas:
             unserved = self.read_everywhere(workload.final_reads(backend.history))
             self._extend_deadline()
@@ -166,6 +171,33 @@ class Recovery:
                 elif backend.is_running(node):  # It may refuse, but what it serves must be right.
                     self._cluster.client(node).call(read)
 
+    def _serving_nodes(self) -> list[str]:
+        cluster = self._cluster
+        return [node for node in cluster.nodes if cluster.is_running(node) and not self._backend.is_removed(node)]
+
+    def _drain(self, steps: FinalSteps, nodes: Sequence[str]) -> None:
+        """Send the requests one by one, until they end or the deadline passes. Each new response extends it.
+
+        It is a violation if the deadline passes and no node has served a request.
+        """
+        clients, responses = {node: self._cluster.client(node) for node in nodes}, set[tuple[str, bytes]]()
+        self._extend_deadline()
+        with suppress(StopIteration):
+            node, request = next(steps)
+            while True:
+                op = clients[node].call(request)
+                self._own_writes += op.ok and request.access is Access.WRITE
+                if op.ok and (response := (node, msgspec.json.encode([request, op.value]))) not in responses:
+                    responses.add(response)
+                    self._extend_deadline()
+                elif not self._has_expired():
+                    self.poll_and_wait()
+                elif responses:
+                    return
+                else:
+                    raise self._violation("service_recovers", f"{describe_request(request)}: {op.reason}")
+                node, request = steps.send(op)
+
     def read_everywhere(self, reads: Sequence[Request]) -> list[Request]:
         """Send the reads to every running node, until it refuses one. Return those that no node has served."""
         cluster, unserved = self._cluster, dict.fromkeys(reads)
@@ -176,7 +208,7 @@ class Recovery:
                     return
                 unserved.pop(read, None)
 
-        nodes = [node for node in cluster.nodes if cluster.is_running(node) and not self._backend.is_removed(node)]
+        nodes = self._serving_nodes()
         generators = [read_until_refused(reads[first::MAX_READERS]) for first in range(MAX_READERS) for _ in nodes]
         with cluster.run_clients(generators, nodes=nodes, rate=Rate(0)) as readers:
             # Every read has the client's timeout, so this ends.

@@ -22,6 +22,8 @@ from bench.core.verdict import Check
 OpGenerator = Generator[Request, Operation, None]
 Reads = Callable[[Iterable[Operation]], Sequence[Request]]
 """A function from the history so far to the reads that show what has become of its writes."""
+FinalSteps = Generator[tuple[str, Request], Operation, None]
+"""A generator that yields a node and a request for it, and is sent the completed operation, whatever its outcome."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -40,6 +42,10 @@ class Workload:
     """Further checks, which cannot decide without the final reads."""
     replica_reads: Reads | None = None
     """Stale reads that replace the final reads if nodes report their progress. Every converged member gets them."""
+    drain: Callable[[Sequence[Operation], Sequence[str]], FinalSteps] | None = None
+    """Replaces the final reads of a recovery where each depends on the last response, as in emptying a queue. It is
+    given the history and the running nodes. If it repeats itself until the deadline, it is ended and the checks decide.
+    `final_reads` still serve while faults are active."""
     write: Callable[[str, str], Request] | None = None
     """Returns a write of a text under a name that no client uses, for the steps of a schedule and for filling the log.
     Without it, these run the generator."""

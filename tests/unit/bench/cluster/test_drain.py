@@ -1,0 +1,59 @@
+"""The recovery of a workload whose final requests depend on the responses."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+
+import pytest
+
+from bench.cluster.recovery import Recovery
+from bench.core.case import plan
+from bench.core.errors import ViolationError
+from bench.core.operations import Operation
+from bench.core.workload import FinalSteps
+from bench.simulated.backend import SimulatedCluster
+from bench.workloads import WORKLOADS
+from bench.workloads.key_value.requests import Delete, Get, Put
+
+TIMEOUT_S = 1.0
+
+
+def recover(steps: Callable[[Sequence[str], str], FinalSteps]) -> list[Operation]:
+    """Return the history of a recovery whose drain is given the nodes and the leader."""
+    with SimulatedCluster(plan(3, seed=1)) as cluster:
+        leader = cluster.wait_for_leader()
+        workload = replace(WORKLOADS["keys"], drain=lambda _, nodes: steps(nodes, leader), probes=())
+        Recovery(cluster, TIMEOUT_S, workload).run()
+        return list(cluster.backend.history)
+
+
+def test_writes_of_a_drain_do_not_repeat_the_recovery() -> None:
+    def steps(nodes: Sequence[str], leader: str) -> FinalSteps:
+        assert (yield leader, Put("x", "1")).ok
+        for node in nodes:
+            while (yield node, Get("x")).value != "1":
+                pass
+
+    history = recover(steps)
+    assert [op.node for op in history if op.value == "1"] == ["n1", "n2", "n3"]
+
+
+def test_new_responses_extend_the_deadline_and_repeated_ones_do_not() -> None:
+    def steps(nodes: Sequence[str], leader: str) -> FinalSteps:
+        for number in itertools.count():
+            yield leader, Get(f"key-{min(number // 5, 20)}")
+
+    history = recover(steps)
+    assert history[-1].request == Get("key-20")
+    assert history[-1].completed_s - history[0].invoked_s > 3 * TIMEOUT_S
+
+
+def test_drain_that_is_never_served_is_a_violation() -> None:
+    def steps(nodes: Sequence[str], leader: str) -> FinalSteps:
+        while True:
+            yield leader, Delete("missing")
+
+    with pytest.raises(ViolationError, match=r"service_recovers: .*missing"):
+        recover(steps)
