@@ -65,7 +65,7 @@ def test_an_exit_is_announced_once_and_a_kill_is_not(tmp_path: Path) -> None:
 
     seen: list[str] = []
     run_store(tmp_path, play, "{data}", nodes=2)
-    assert seen == [f"n1 exited with status -{signal.SIGUSR1}; last output: nothing"]
+    assert seen == [f"n1 exited with status -{signal.SIGUSR1}; last output: loaded 0 keys"]
 
 
 @pytest.mark.parametrize(
