@@ -23,6 +23,7 @@ second search.
 from __future__ import annotations
 
 import heapq
+import traceback
 from bisect import insort
 from collections import deque
 from collections.abc import Generator, Hashable, Iterator, Sequence
@@ -134,10 +135,11 @@ class Part:
             hash(new)
         # A model that calls sys.exit() has failed too.
         except (Exception, SystemExit) as error:
-            call = self.calls[number]
+            call, frames = self.calls[number], traceback.extract_tb(error.__traceback__)[1:]
             cause = f"{type(error).__name__}: {error}" if str(error) else type(error).__name__
+            where = f" (in {frames[0].filename.rpartition('/')[2]}:{frames[0].lineno})" if frames else ""
             raise ModelFailedError(
-                f"the model {self.model.name} failed at {call.function} of client {call.client}: {cause}"
+                f"the model {self.model.name} failed at {call.function} of client {call.client}: {cause}{where}"
             ) from error
         return new
 

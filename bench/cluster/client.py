@@ -2,11 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
 from typing import Any
 
-from bench.core.operations import Access, Invoke, Join, Leave, Operation, Request, TakeSnapshot, Transfer
+from msgspec.structs import replace
+
+from bench.core.backend import Backend
+from bench.core.history import as_declared
+from bench.core.operations import (
+    Access,
+    Invoke,
+    Join,
+    Leave,
+    Operation,
+    Outcome,
+    Request,
+    Response,
+    TakeSnapshot,
+    Transfer,
+)
+from bench.workloads import request_types
 from bench.workloads.key_value.client import KeyValueClient
+from faults.errors import UserError
 
 
 class Client(KeyValueClient):
@@ -37,3 +56,38 @@ class Client(KeyValueClient):
     def snapshot(self) -> Operation:
         """Make the client's node take a snapshot."""
         return self.call(TakeSnapshot())
+
+
+@dataclass
+class Recorded:
+    """An operation of the user's own client, while its block runs."""
+
+    result: Any = None
+    """What the operation returned, as JSON."""
+    failure: str | None = None
+
+    def fail(self, reason: str) -> None:
+        """Record that the operation had no effect, and will have none."""
+        self.failure = reason
+
+
+@contextmanager
+def recording(backend: Backend, client: int, node: str, request: Invoke) -> Iterator[Recorded]:
+    """Do what `Cluster.record` says. Raises UserError for a result that the workload's function may not return."""
+    readings = (as_declared(replace(request, access=access), request_types()) for access in (request.access, *Access))
+    declared, recorded = next((it for it in readings if not isinstance(it, Invoke)), request), Recorded()
+    number = backend.history.invoked(client, node, declared, backend.now_s)
+    response = Response(Outcome.UNKNOWN, "the result is invalid")
+    try:
+        try:
+            yield recorded
+        except BaseException as error:
+            response = Response(Outcome.UNKNOWN, f"{type(error).__name__}: {error}"[:160].rstrip(": "))
+            raise
+        try:
+            response = declared.response_to(recorded.result, ()) if recorded.failure is None else response
+        except ValueError as error:
+            raise UserError(f"cannot record {recorded.result!r:.40} for {request.function}; set {error}") from None
+    finally:
+        response = response if recorded.failure is None else Response(Outcome.FAILED, recorded.failure)
+        backend.history.completed(number, response, backend.now_s)

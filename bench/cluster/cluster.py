@@ -15,13 +15,14 @@ from __future__ import annotations
 import contextlib
 import itertools
 import random
+import threading
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from datetime import timedelta
 from functools import partial
 from typing import Any, Self, TypeVar
 
-from bench.cluster.client import Client
+from bench.cluster.client import Client, Recorded, recording
 from bench.cluster.injector import Injector
 from bench.cluster.network import Network
 from bench.cluster.recovery import Recovery, has_converged
@@ -41,12 +42,12 @@ from bench.core.faults import (
     Target,
     Trigger,
 )
-from bench.core.operations import Operation, Request
+from bench.core.operations import Access, Invoke, Operation, Request
 from bench.core.phrases import describe_blockers
 from bench.core.status import NodeStatus, leader_among
 from bench.core.timeline import Remark
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
-from bench.workloads import default_workload, make_generator, needs_of
+from bench.workloads import default_workload, find_workload, make_generator, needs_of
 from faults.links import CLIENT, UP, Address, Link
 
 T = TypeVar("T")
@@ -75,6 +76,7 @@ class Cluster:
         self.injector = Injector(backend)
         self.network = Network(backend, self.injector)
         self._exits = contextlib.ExitStack()
+        self._recorders: dict[int, int] = {}
         self._series = itertools.count()
 
     def __repr__(self) -> str:
@@ -134,10 +136,6 @@ class Cluster:
     def leads(self, node: str) -> bool:
         """Return whether `node` currently reports itself leader."""
         return self.role(node) == "Leader"
-
-    def term(self, node: str) -> int | None:
-        """Return the term of `node`, or None if it does not respond or reports no term."""
-        return status.term or None if (status := self.status(node)) else None
 
     def caught_up(self, node: str) -> bool:
         """Return whether `node` has applied the log up to the leader's commit index."""
@@ -334,8 +332,20 @@ class Cluster:
 
         return Client(send)
 
+    def record(
+        self, function: str, *arguments: Any, node: str, access: Access = Access.WRITE
+    ) -> AbstractContextManager[Recorded]:
+        """Record the block as one operation of your own client on `node`: `function` with JSON `arguments`.
+
+        Set the `result` of the block's value, or call its `fail`. An exception leaves the outcome unknown. `access`
+        states whether the operation writes or reads. Each thread counts as one client.
+        """
+        if (client := self._recorders.get(thread := threading.get_ident())) is None:
+            client = self._recorders[thread] = next(self.backend.client_numbers)
+        return recording(self.backend, client, self.resolve(node), Invoke(function, arguments, access))
+
     def client_address(self, node: str) -> Address:
-        """Return the host and port of the client link of `node`, for your own client. Its requests are not recorded."""
+        """Return the host and port of the client link of `node`, for your own client. See also `record`."""
         return self.backend.client_address(self.resolve(node))
 
     def start_clients(
@@ -356,13 +366,14 @@ class Cluster:
         writes. Raises UserError for an unknown name.
         """
         if workload is None:
-            workload, retries = default_workload(self.backend.why_unsupported).name, False
-        if isinstance(name := workload, str):
+            workload, retries = default_workload(self.backend).name, False
+        if isinstance(workload, str):
+            found = find_workload(workload, self.backend)
             retries = retries and self.backend.supports("deduplication")
-            self.backend.require(*needs_of(name, retries=retries))
+            self.backend.require(*needs_of(found, retries=retries))
             numbers = itertools.islice(self._series, clients)
             rngs = {number: random.Random(f"{self.plan.seed}/workload/{number}") for number in numbers}
-            workload = [make_generator(name, number, rng, retries=retries) for number, rng in rngs.items()]
+            workload = [make_generator(found, number, rng, retries=retries) for number, rng in rngs.items()]
         assert not isinstance(workload, str)
         workers = self.backend.workers(workload, list(nodes or self.nodes), rate)
         workers.start()

@@ -26,7 +26,7 @@ from bench.core.operations import Join, Leave, Request, Transfer
 from bench.core.phrases import describe_target
 from bench.core.schedule import Admin, AnyAction, Clients, CrashPoints, FillLog, Read, Step, Write
 from bench.core.workload import OpGenerator, Rate
-from bench.workloads import WORKLOADS, make_generator
+from bench.workloads import find_workload, make_generator
 
 PAUSE_S = 0.25
 """Default pause between a response and the next request: about ten operations a second from three clients."""
@@ -45,7 +45,7 @@ class Nemesis:
         self._cluster = cluster
         self._backend = cluster.backend
         self._case = case
-        self._workload = WORKLOADS[case.workload]
+        self._workload = find_workload(case.workload, cluster.backend)
         self._rng = self._random("player")  # Another name would make stored cases choose other followers.
         self._queue: list[tuple[float, int, Callable[[], None]]] = []
         """Heap of pending actions, ordered by schedule time."""
@@ -178,7 +178,7 @@ class Nemesis:
 
     def _new_client(self, *, retries: bool) -> OpGenerator:
         number = next(self._client_numbers)
-        return make_generator(self._case.workload, number, self._random(f"client/{number}"), retries=retries)
+        return make_generator(self._workload, number, self._random(f"client/{number}"), retries=retries)
 
     def _writer(self, texts: Texts) -> OpGenerator:
         """Return a client that writes the texts. If the workload has no such write, return one of its usual clients."""

@@ -57,7 +57,7 @@ class Recovery:
 
     def __init__(self, cluster: Cluster, timeout_s: float = 20.0, workload: Workload | None = None) -> None:
         self._cluster = cluster
-        self._workload = workload or default_workload(cluster.backend.why_unsupported)
+        self._workload = workload or default_workload(cluster.backend)
         self._backend = cluster.backend
         self._timeout_s = timeout_s * cluster.plan.settings.patience
         self._deadline_s = cluster.now_s + self._timeout_s

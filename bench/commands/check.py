@@ -15,7 +15,7 @@ from bench import PROGRAM
 from bench.checkers.calls import describe_call
 from bench.checkers.linearizability import Budget, LinearizabilityResult, check_linearizable
 from bench.checkers.models import Call, Model
-from bench.commands.options import runs_path
+from bench.commands.options import runs_path, system_option
 from bench.commands.output import VERDICT_COLOURS, console, print_lines
 from bench.core.encodings import decode
 from bench.core.timeouts import TimeLimitError, time_limit
@@ -26,7 +26,9 @@ from bench.runs.checking import recheck
 from bench.runs.manifest import code_digest
 from bench.runs.store import RunState, StoredRun
 from bench.scenarios.files import load
+from bench.systems import find_system
 from bench.user_code.loading import execute_file
+from bench.workloads import default_workload
 from bench.workloads.key_value import history_formats
 from bench.workloads.key_value.linearizability import MODELS, calls_of
 from faults.errors import UserError
@@ -38,10 +40,13 @@ MAX_CONFIGURATIONS = 2_000_000
 @click.command("check", epilog=f"Example: {PROGRAM} check history.edn --model register")
 @click.argument("run", metavar="RUN|FILE")
 @click.option("--scenarios", type=click.Path(path_type=Path), metavar="FILE", help="The file with your own checks.")
+@system_option
 @click.option("--model", help=f"The model for a FILE: {', '.join(MODELS)} or FILE.py::NAME. The default is kv.")
 @click.option("--seconds", type=click.IntRange(1), default=60, show_default=True, help="Time limit for a FILE.")
 @click.option("--to", type=click.Choice(list(history_formats.WRITERS)), help="Only print the history in this format.")
-def check_command(run: str, scenarios: Path | None, model: str | None, seconds: float, to: str | None) -> None:
+def check_command(
+    run: str, scenarios: Path | None, system: str | None, model: str | None, seconds: float, to: str | None
+) -> None:
     """Check a stored run, or a history for linearizability.
 
     RUN is an ID from `runs`, a run's folder, or `last`. FILE is Jepsen's EDN or log, Porcupine's key-value text, or the
@@ -57,13 +62,14 @@ def check_command(run: str, scenarios: Path | None, model: str | None, seconds: 
     elif model is not None:
         raise UserError(f"--model is for a file with a history, and {run} is not a file")
     else:
-        sys.exit(_check_run(store.find(runs_path(), run), scenarios).exit_status)
+        sys.exit(_check_run(store.find(runs_path(), run), scenarios, system).exit_status)
 
 
-def _check_run(run: StoredRun, scenarios: Path | None) -> Verdict:
+def _check_run(run: StoredRun, scenarios: Path | None, system: str | None) -> Verdict:
     if run.state is RunState.RUNNING:
         raise UserError(f"{run.id} is {terminal.outcome(run)}; check it when it has ended")
     own_checks = _checks_of(scenarios, run.manifest.name) if scenarios else ()
+    own_checks += default_workload(find_system(system)).all_checks if system else ()
     out = console()
     with out.status("checking"):
         result = recheck(run, own_checks)

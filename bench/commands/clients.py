@@ -10,6 +10,7 @@ from bench.control.client import send_command
 from bench.core.phrases import counted, short
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.requests import Freshness, Put, check_key
+from bench.workloads.own import OWN
 
 CONSISTENCIES = {"default": Freshness.STALE, "leader": Freshness.LEASE, "consistent": Freshness.LINEARIZABLE}
 """The read modes, by their names in the node's HTTP API."""
@@ -72,7 +73,7 @@ def delete_command(key: str, node: str | None, name: str) -> None:
 
 
 @click.command("workload", epilog=f"Example: {PROGRAM} workload register --clients 5")
-@click.argument("workload", type=click.Choice([*WORKLOADS, "stop"]), metavar="WORKLOAD|stop")
+@click.argument("workload", type=click.Choice([*WORKLOADS, OWN, "stop"]), metavar="WORKLOAD|stop")
 @click.option("--clients", type=click.IntRange(1, 64), default=3, show_default=True, help="The number of clients.")
 @click.option("--rate", type=float, default=10, show_default=True, help="Requests per second of each client.")
 @name_option

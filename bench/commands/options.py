@@ -15,7 +15,7 @@ from bench.control import registry
 from bench.core.case import PROFILES
 from bench.core.verdict import Visibility
 from bench.corpus import BUGS
-from bench.systems import BUILT_IN, CANNOT_SIMULATE, NAMES, find_system
+from bench.systems import BUILT_IN, CANNOT_SIMULATE, NAMES, find_system, with_workload
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError, require_known, require_utf8
 from faults.links import Mode
@@ -68,12 +68,29 @@ def profile_option(default: str) -> Callable[[F], F]:
     )
 
 
-system_option = click.option(
-    "--system",
-    callback=lambda _context, _option, name: name and find_system(name).name,
-    help=f"The system under test: {', '.join(NAMES)}, or your own (mydb.toml, mydb/). "
-    "A version or an option follows after @: etcd@3.5.2, nats@sync=always.",
-)
+def system_option(command: F) -> F:
+    """Add --system, and --workload, which becomes a part of the system's name."""
+
+    def full_name(context: click.Context, _: click.Parameter, name: str | None) -> str | None:
+        name = with_workload(name, context.meta.get("workload"))
+        return name and find_system(name).name
+
+    command = click.option(
+        "--workload",
+        metavar="NAME",
+        is_eager=True,
+        expose_value=False,
+        callback=lambda context, _, name: context.meta.update(workload=name),
+        help="One of the system's workloads, such as log, queue or transactions.",
+    )(command)
+    return click.option(
+        "--system",
+        callback=full_name,
+        help=f"The system under test: {', '.join(NAMES)}, or your own (mydb.toml, mydb/). "
+        "A version or an option follows after @: etcd@3.5.2, nats@sync=always.",
+    )(command)
+
+
 flaw_option = click.option(
     "--flaw",
     callback=lambda _context, _option, name: None if name is None else require_known("flaw", name, BUGS),

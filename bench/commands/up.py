@@ -158,10 +158,9 @@ def _run(cluster_plan: Plan, profile: str, runs: Path, options: UpOptions) -> No
             plan=cluster_plan,
             profile=profile,
             leases=system.why_unsupported("lease") is None,
+            guarantees=dict(system.guarantees),
             # Only a later `check` command runs these, so that shutdown stays fast.
-            checks=tuple(
-                map(name_of, (*trace_checks, *default_workload(system.why_unsupported).checks, no_bench_failure))
-            ),
+            checks=tuple(map(name_of, (*trace_checks, *default_workload(system).checks, no_bench_failure))),
         ),
     )
     with new_recording as recording:

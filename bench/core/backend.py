@@ -25,7 +25,7 @@ from bench.core.operations import Operation, Request
 from bench.core.phrases import Blockers, no_node_has_role
 from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among, members_of
 from bench.core.timeline import Killed, Record, Started, Status, select
-from bench.core.workload import FULL_SPEED, OpGenerator, Rate, until_done
+from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload, until_done
 from faults.active import ActiveFaults
 from faults.disk.file_calls import FileCall
 from faults.links import CLIENT, Address, Link, LinkState
@@ -90,6 +90,8 @@ class Backend(abc.ABC):
     link_faults: ActiveFaults[Link, LinkState]
     traffic_unit = "message"
     """The unit of `traffic`."""
+    chosen_workload: Workload | None = None
+    """The workload that the user has picked or written, if any."""
     violation: ViolationError | None = None
     """The first violation raised, kept in case the scenario catches it."""
 

@@ -31,6 +31,8 @@ CAPABILITIES = {
     "snapshot": "a node takes a snapshot on request",
     "deduplication": "a retried write takes effect once",
     "prometheus": "Prometheus monitors the nodes",
+    "workload": "clients have something to send",
+    "single_writes": "a scenario sends one write of the workload",
     "leader": "a node reports the leader",
     "terms": "a node reports its term",
     "applied_index": "a node reports its applied index",

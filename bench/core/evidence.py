@@ -30,6 +30,8 @@ class Evidence:
     settings: Settings = field(default_factory=Settings)
     leases: bool = True
     """Whether a leader steps down before another can be elected."""
+    guarantees: Mapping[str, str] = field(default_factory=dict)
+    """What the system claims, such as ``{"isolation": "serializable"}``."""
 
     def records(self, kind: type[R]) -> Iterator[R]:
         """Yield the timeline's records of one class of `bench.core.timeline`."""

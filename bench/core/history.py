@@ -95,7 +95,7 @@ class History:
         if isinstance(record, Invoked):
             if pending is not None:
                 raise ValueError(f"request {number} is invoked twice")
-            request = _as_declared(record.request, types)
+            request = as_declared(record.request, types)
             self._pending[number] = Operation(record.client, record.node, request, NO_RESPONSE, at_s, math.inf)
         elif pending is None:
             raise ValueError(f"request {number} completes but is not pending")
@@ -119,7 +119,8 @@ def parse_lines(lines: Iterable[bytes], types: Sequence[type[Request]] = ()) -> 
     return tuple(history)
 
 
-def _as_declared(stored: Invoke, types: Sequence[type[Request]]) -> Request:
+def as_declared(stored: Invoke, types: Sequence[type[Request]]) -> Request:
+    """Return the request as the first of these classes that declares its function, arguments and access."""
     for kind in types:
         if vars(kind).get("function") == stored.function:
             with contextlib.suppress(ValueError, msgspec.ValidationError):  # Workloads may share a function's name.

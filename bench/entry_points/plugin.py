@@ -27,9 +27,10 @@ if TYPE_CHECKING:
 RUNS = pytest.StashKey[list["ClusterRun"]]()
 """The runs of a test, or the shared run of a module."""
 IS_RUNNING = pytest.StashKey[bool]()
-MARKER = "cluster(nodes=3, system=, checks=, needs=, spare=, settings=, profile=, flaw=): configure the test's cluster"
+MARKER = "cluster(nodes=3, system=, workload=, checks=, needs=, spare=, settings=, profile=, flaw=): the test's cluster"
 HELP = {
     "system": "the system under test, such as etcd or mydb.toml (default: the bundled node)",
+    "workload": "one of the system's workloads, such as log",
     "world": "live (the default), or simulated for the bundled node in virtual time",
     "seeds": "run each test once per seed, such as 0-99 or 0,5,7-9",
     "patience": "multiply every deadline for the cluster by this",

@@ -84,7 +84,7 @@ class LiveBackend(Backend):
         super().__init__(plan, recording)
         self.recording = recording
         self.system = system
-        self.traffic_unit = system.traffic_unit
+        self.traffic_unit, self.chosen_workload = system.traffic_unit, system.chosen_workload
         self.processes: dict[str, LiveNode] = {}
         self.warnings: list[str] = []
         """Problems of the bench itself to show to the user, such as a Toxiproxy restart."""
@@ -149,8 +149,7 @@ class LiveBackend(Backend):
         return time.monotonic() - self.recording.zero_s
 
     def why_unsupported(self, need: str) -> str | None:
-        reason = why_unsupported_here(need, self.plan.system)
-        return reason or self.system.why_unsupported(need)
+        return why_unsupported_here(need, self.plan.system) or self.system.why_unsupported(need)
 
     def expect(self, needs: Collection[str]) -> None:
         self._disks_can_fill = "full_disk" in needs

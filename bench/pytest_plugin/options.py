@@ -14,11 +14,12 @@ from bench.core.seeds import parse_seeds
 from bench.systems import BUILT_IN, absolute_name
 from faults.errors import UserError, require_known
 
-NAMES = ("system", "world", "seeds", "patience", "runs", "keep")
+NAMES = ("system", "workload", "world", "seeds", "patience", "runs", "keep")
 
 
 class Options(NamedTuple):
     system: str
+    workload: str | None
     world: str | None
     seeds: Sequence[int]
     patience: float | None
@@ -38,7 +39,7 @@ def read(config: pytest.Config) -> Options:
         return config.invocation_params.dir if config.getoption(f"cluster_{name}") else config.rootpath
 
     values = (config.getoption(f"cluster_{name}") or config.getini(f"cluster_{name}") for name in NAMES)
-    system, world, seeds, patience, runs, keep = values
+    system, workload, world, seeds, patience, runs, keep = values
     try:
         if keep and (world == "simulated" or config.getoption("numprocesses", None)):
             raise UserError("--cluster-keep needs real processes and a terminal; use --cluster-world live and -n0")
@@ -48,6 +49,7 @@ def read(config: pytest.Config) -> Options:
             system = absolute_name(system or BUILT_IN)
         return Options(
             system=system,
+            workload=workload or None,
             world=require_known("world", world, ("live", "simulated")) if world else None,
             seeds=parse_seeds(seeds) if seeds else (),
             patience=float(patience) if patience else None,

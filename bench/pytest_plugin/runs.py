@@ -29,7 +29,7 @@ from bench.runs.runner import Run
 from bench.scenarios import Scenario
 from bench.scenarios.registry import validate
 from bench.simulated.backend import SimulatedCluster
-from bench.systems import BUILT_IN, find_system, forkserver, is_shipped
+from bench.systems import BUILT_IN, find_system, forkserver, is_shipped, with_workload
 from bench.workloads import default_workload
 from faults.errors import UserError, require_known
 from faults.processes.syscall_probe import why_unavailable
@@ -56,6 +56,7 @@ class ClusterRun:
         *,
         system: str | Path,
         seed: int,
+        workload: str | None = None,
         nodes: int = 3,
         spare: int = 0,
         checks: Sequence[Check] | None = None,
@@ -86,10 +87,11 @@ class ClusterRun:
         validate(scenario)
         world = self._options.world or "live"
         system = _fetch(owner.config, system, world)
-        workload = default_workload(find_system(system).why_unsupported)
+        system = with_workload(system, workload or self._options.workload) or system
+        clients = default_workload(find_system(system))
         if checks is None:
-            scenario = replace(scenario, checks=(*SAFETY, *workload.all_checks))
-        self._recovers = self._is_shared or bool({*scenario.checks} & {*(workload.final_checks or workload.checks)})
+            scenario = replace(scenario, checks=(*SAFETY, *clients.all_checks))
+        self._recovers = self._is_shared or bool({*scenario.checks} & {*(clients.final_checks or clients.checks)})
         self._scenario, manifest, self._skipped = runner.prepare(
             scenario,
             world=world,

@@ -11,6 +11,7 @@ from bench.runs import store
 from bench.scenarios import SCENARIOS
 from bench.systems import find_system, is_path, is_shipped
 from bench.workloads import WORKLOADS
+from bench.workloads.own import OWN
 from faults.errors import UserError, require_known
 
 
@@ -35,7 +36,7 @@ def read(file: Path) -> Case:
         case = Case.from_json(file.read_bytes())
         if case.system.isalnum() and not is_path(case.system):
             find_system(case.system)  # A plain word loads no file of the user's.
-        require_known("workload", case.workload, WORKLOADS)
+        require_known("workload", case.workload, [*WORKLOADS, OWN])
         if case.scenario is not None:
             require_known("scenario", case.scenario, SCENARIOS)
         if case.flaw is not None:

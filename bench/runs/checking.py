@@ -37,8 +37,9 @@ from bench.core.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Check, Finding, Verdict, Visibility, combined
 from bench.core.workload import Workload
 from bench.runs.store import Findings, StoredRun
-from bench.user_code.tracebacks import user_traceback
+from bench.user_code.tracebacks import line_of, user_traceback
 from bench.workloads import WORKLOADS
+from bench.workloads.key_value import CLIENTS, CONSISTENCY
 
 WORKLOAD_CHECKS = {check.__name__: check for workload in WORKLOADS.values() for check in workload.all_checks}
 BUILT_IN_CHECKS: dict[str, Check] = WORKLOAD_CHECKS | {
@@ -63,25 +64,32 @@ CRASHED = "crashed"
 DID_NOT_END = Finding(OUTCOME, Verdict.UNKNOWN, "the run did not end")
 
 
-def checks_for_case(case: Case, visibility: Visibility) -> tuple[Check, ...]:
+def checks_for_case(case: Case, visibility: Visibility, workload: Workload | None = None) -> tuple[Check, ...]:
     """Return the checks for a case. Black-box checks use traces only for the nodes' start and stop times."""
     traced = () if visibility is Visibility.BLACK_BOX else SAFETY
     common = (statuses_are_consistent, healthy_majority_is_available, some_fault_hit, no_bench_failure)
-    return (*traced, *WORKLOADS[case.workload].all_checks, *common, availability)
+    return (*traced, *(workload or WORKLOADS[case.workload]).all_checks, *common, availability)
 
 
 def checks_for_scenario(own: Iterable[Check], visibility: Visibility, workload: Workload) -> tuple[Check, ...]:
     """Return the scenario's own checks plus the common ones.
 
     Every fault must hit, unless `own` has the weaker `some_fault_hit`. In black-box mode,
-    a workload's checks replace those that read traces: `workload`'s, unless `own` has a check of another one.
+    a workload's checks replace those that read traces: `workload`'s, unless `own` has a check of another one, or only
+    checks of the user's.
     """
     own = tuple(own)
-    if visibility is Visibility.BLACK_BOX:
+    if visibility is Visibility.BLACK_BOX and not (own and all(name_of(it).startswith(USER_PREFIX) for it in own)):
         workload = next((other for other in WORKLOADS.values() if {*own} & {*other.all_checks}), workload)
         own = tuple(dict.fromkeys((*(check for check in own if check not in TRACE_CHECKS), *workload.checks)))
     coverage = () if some_fault_hit in own else (faults_hit,)
     return (*own, healthy_majority_is_available, *coverage, no_bench_failure, availability)
+
+
+def for_workload(checks: Iterable[Check], workload: Workload) -> tuple[Check, ...]:
+    """Return the checks of a scenario that works with any workload, with that one's in place of those for keys."""
+    swaps = dict.fromkeys(CLIENTS, workload.all_checks) | dict.fromkeys(CONSISTENCY, workload.checks)
+    return tuple(dict.fromkeys(new for check in checks for new in swaps.get(check, [check])))
 
 
 def name_of(check: Check) -> str:
@@ -134,7 +142,8 @@ def run_check(check: Check, evidence: Evidence) -> Finding:
         raise
     except BaseException as error:  # noqa: BLE001
         *traceback, last = user_traceback(error).splitlines()
-        return Finding(name, Verdict.UNKNOWN, f"the check failed: {last}", details=tuple(traceback), rule=CRASHED)
+        reason = f"the check failed: {line_of(error)} {last}".replace(":  ", ": ")
+        return Finding(name, Verdict.UNKNOWN, reason, details=tuple(traceback), rule=CRASHED)
     if not isinstance(finding, Finding):
         return Finding(name, Verdict.UNKNOWN, f"the check returned {finding!r}, which is not a Finding", rule=CRASHED)
     if name_of(check).startswith(USER_PREFIX):
@@ -186,6 +195,10 @@ def _run_by_name(name: str, unused: list[Check], evidence: Evidence) -> Finding:
         unused.remove(check)
     if check is None:
         bare_name = name.removeprefix(USER_PREFIX)
-        hint = "pass its file with --scenarios" if bare_name != name else "this version of the bench lacks it"
+        hint = (
+            "pass its file with --scenarios, or its description with --system"
+            if bare_name != name
+            else "this version of the bench lacks it"
+        )
         return Finding(bare_name, Verdict.UNKNOWN, f"there is no such check; {hint}")
     return run_check(check, evidence)

@@ -30,6 +30,7 @@ from bench.core.operations import Outcome
 from bench.core.timeline import ScenarioFailed, select
 from bench.core.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Finding, Fingerprint, Verdict, Visibility, cite, combined, first_violation
+from bench.core.workload import Workload
 from bench.live.backend import LiveCluster
 from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
@@ -40,7 +41,8 @@ from bench.scenarios.registry import LIMIT_S, Scenario
 from bench.simulated.backend import SimulatedCluster, observer_for
 from bench.systems import BUILT_IN, find_system
 from bench.user_code.tracebacks import error_details, headline, line_of, user_traceback
-from bench.workloads import default_workload, needs_of
+from bench.workloads import default_workload, find_workload, needs_of
+from bench.workloads.key_value import CONSISTENCY
 from faults.disk.data_loss import DiskModel
 from faults.errors import DISK_FULL_ERRNOS, UserError
 from faults.install.download import find_server
@@ -119,7 +121,10 @@ def prepare(
     scenario = replace(scenario, settings=scenario.settings.with_patience(patience or adapter.patience).with_disk(disk))
     why_no_traces = adapter.why_unsupported("traces")
     visibility = Visibility.BLACK_BOX if why_no_traces else Visibility.WHITE_BOX
-    checks = checking.checks_for_scenario(scenario.checks, visibility, default_workload(adapter.why_unsupported))
+    workload = default_workload(adapter)
+    if "workload" in scenario.needs and workload.checks != CONSISTENCY:  # The scenario does not depend on keys.
+        scenario = replace(scenario, checks=checking.for_workload(scenario.checks, workload))
+    checks = checking.checks_for_scenario(scenario.checks, visibility, workload)
     manifest = Manifest(
         kind=RunKind.SCENARIO,
         name=scenario.name,
@@ -134,6 +139,7 @@ def prepare(
         checks=tuple(map(checking.name_of, checks)),
         visibility=visibility,
         leases=adapter.why_unsupported("lease") is None,
+        guarantees=dict(adapter.guarantees),
     )
     dropped = (check for check in scenario.checks if check not in checks)
     skipped = [Finding(checking.name_of(check), Verdict.SKIPPED, str(why_no_traces)) for check in dropped]
@@ -152,7 +158,7 @@ def run_case(
     """
     if case.scenario is not None:
         return _run_scenario_case(case, SCENARIOS[case.scenario], runs, world, name)
-    adapter = find_system(case.system)
+    workload = find_workload(case.workload, adapter := find_system(case.system))
     if adapter.why_unsupported("traces") is not None:
         visibility = Visibility.BLACK_BOX
     elif world == "live" and visibility is Visibility.WHITE_BOX:
@@ -162,9 +168,10 @@ def run_case(
         name=name,
         world=world,
         plan=case.plan,
-        checks=tuple(map(checking.name_of, checking.checks_for_case(case, visibility))),
+        checks=tuple(map(checking.name_of, checking.checks_for_case(case, visibility, workload))),
         visibility=visibility,
         leases=adapter.why_unsupported("lease") is None,
+        guarantees=dict(adapter.guarantees),
     )
     with Recording(runs, manifest) as recording:
         cluster = new_cluster(recording)
@@ -172,7 +179,7 @@ def run_case(
         skipped = [_skipped_faults(case, need, reason) for need, reason in unmet.items()]
         case = case.without(frozenset(unmet))
         recording.store_case(case)
-        return _run(_as_scenario(case, name, visibility), cluster, recording, skipped)
+        return _run(_as_scenario(case, workload, name, visibility), cluster, recording, skipped)
 
 
 def _run_scenario_case(case: Case, scenario: Scenario, runs: Path, world: str, name: str) -> Run:
@@ -315,7 +322,7 @@ def _store(recording: Recording, findings: Findings, digest: str | None = None) 
     return Run(recording.manifest.name, recording.folder, findings.all, recording.manifest.seconds or 0.0, digest)
 
 
-def _as_scenario(case: Case, name: str, visibility: Visibility) -> Scenario:
+def _as_scenario(case: Case, workload: Workload, name: str, visibility: Visibility) -> Scenario:
     def play_case(cluster: Cluster) -> None:
         # The nemesis raises ViolationError when nodes misbehave. Its timeouts and assertions must not be INVALID.
         try:
@@ -331,8 +338,8 @@ def _as_scenario(case: Case, name: str, visibility: Visibility) -> Scenario:
         description="after all faults heal, the nodes converge and serve clients",
         play=play_case,
         nodes=len(case.plan.members),
-        checks=checking.checks_for_case(case, visibility),
-        needs=(*needs_of(case.workload, retries=case.retries), *case.needs),
+        checks=checking.checks_for_case(case, visibility, workload),
+        needs=(*needs_of(workload, retries=case.retries), *case.needs),
         starts_nodes=False,
         # Real processes can fall behind the schedule.
         limit_s=LIMIT_S * max(1, case.settings.patience) + 3 * case.schedule.length_s,

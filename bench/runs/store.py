@@ -275,7 +275,8 @@ class StoredRun:
         }
         operations = self._parse_lines(HISTORY, parse_history)
         leases = plan.system == BUILT_IN if self.manifest.leases is None else self.manifest.leases
-        return Evidence(operations, traces, self._parse_lines(TIMELINE, _timeline), plan.settings, leases)
+        timeline = self._parse_lines(TIMELINE, _timeline)
+        return Evidence(operations, traces, timeline, plan.settings, leases, self.manifest.guarantees)
 
     def log_tail(self, lines: int) -> list[str]:
         # A link in a run from elsewhere would copy any file into the report.

@@ -23,6 +23,7 @@ from bench.checkers import (
     statuses_are_consistent,
     traces_follow_raft,
 )
+from bench.checkers.models import ILLEGAL
 from bench.cluster import Client, Cluster
 from bench.core import faults
 from bench.core.backend import Workers
@@ -55,12 +56,13 @@ from bench.scenarios.steps import (
     write_then_restart,
 )
 from bench.user_code.asserts import rewrite_asserts_in
-from bench.workloads.key_value import CLIENTS, CONSISTENCY
+from bench.workloads.key_value import CLIENTS, CONSISTENCY, PLAIN
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.generators import distinct_writes
 from bench.workloads.key_value.linearizability import linearizable
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
 from bench.workloads.key_value.sessions import stale_reads_were_written
+from bench.workloads.own import linearizable_as
 from faults import cuts
 from faults.links import CLIENT, Link, Mode, peer_links
 
@@ -90,22 +92,39 @@ WITHOUT_LEADER = (
 """The built-in scenarios and families that also run on a system that reports no leader."""
 
 
-def _with_usual_needs(member: Scenario) -> Scenario:
+ABOUT_KEYS = (
+    *("consistency", "batches", "alerts", "random_faults", "frozen_clock", "clock_jumps", "redirected_clients"),
+    *("removed_node", "memory_pressure", "hung_disk", "ten_thousand_keys"),
+)
+"""The modules and families that bring their own requests. All others run with the system's workload."""
+WITHOUT_SINGLE_WRITES = (
+    *("kill_leader", "rolling_restart", "power_loss", "flapping_network", "graceful_rolling_restart", "slow_disks"),
+    *("rolling_upgrade", "full_disk", "failed_fsync", "slow_disk", "damaged_file", "leave_during_partition"),
+)
+"""The families whose clients only run the workload's generator."""
+
+
+def _with_usual_needs(member: Scenario, module: str) -> Scenario:
     """Add what nearly every built-in scenario needs, so that it is SKIPPED before its cluster starts."""
     leader = () if member.name in WITHOUT_LEADER or member.family in WITHOUT_LEADER else ("leader",)
-    keys = () if member.family == "faults_at_random" else ("put", "get")
-    return replace(member, needs=tuple(dict.fromkeys((*member.needs, *keys, *leader))))
+    clients = ["workload"] if member.family in WITHOUT_SINGLE_WRITES else ["workload", "single_writes"]
+    if module in ABOUT_KEYS or member.family in ABOUT_KEYS:
+        clients = [] if module == "random_faults" else list(PLAIN)
+    return replace(member, needs=tuple(dict.fromkeys((*member.needs, *clients, *leader))))
 
 
 rewrite_asserts_in(__name__)
 SCENARIOS = by_name(
-    _with_usual_needs(member) for name in MODULES for member in gather(import_module(f"{__name__}.{name}")).values()
+    _with_usual_needs(member, name)
+    for name in MODULES
+    for member in gather(import_module(f"{__name__}.{name}")).values()
 )
 
 __all__ = [
     "CLIENT",
     "CLIENTS",
     "CONSISTENCY",
+    "ILLEGAL",
     "SAFETY",
     "SCENARIOS",
     "Access",
@@ -149,6 +168,7 @@ __all__ = [
     "inject_until_exit",
     "leadership_transfer_is_prompt",
     "linearizable",
+    "linearizable_as",
     "members",
     "no_disruptive_elections",
     "one_leader_at_a_time",

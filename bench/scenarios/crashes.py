@@ -18,6 +18,7 @@ from bench.scenarios.steps import (
     followers,
     inject_until_exit,
     restart_and_catch_up,
+    single_write,
     verified_writes,
     write,
     write_more,
@@ -95,7 +96,11 @@ def simultaneous_restart(cluster: Cluster, victims_of: Callable[[Cluster], list[
             cluster.kill(node)
         if cluster.why_unsupported("lease") is None:
             cluster.wait_until(lambda: cluster.leader() is None, "no node leads without a majority")
-        attempts = [cluster.client(node).put(f"alone-{node}", "lost") for node in cluster.nodes if node not in victims]
+        attempts = [
+            cluster.client(node).call(single_write(cluster, f"alone-{node}", "lost"))
+            for node in cluster.nodes
+            if node not in victims
+        ]
         assert not [put for put in attempts if put.outcome is Outcome.OK], "a minority acknowledged a write"
         cluster.restart_killed()
         write_more(cluster, load)
@@ -122,7 +127,7 @@ def cascading_failures(cluster: Cluster) -> None:
         write_more(cluster, load)
         last = cluster.kill(cluster.wait_for_leader())
         rest = [node for node in cluster.nodes if node not in (*killed, last)]
-        attempts = [cluster.client(node).put(f"alone-{node}", "lost") for node in rest]
+        attempts = [cluster.client(node).call(single_write(cluster, f"alone-{node}", "lost")) for node in rest]
         assert not [put for put in attempts if put.outcome is Outcome.OK], "a minority acknowledged a write"
         cluster.restart(last)
         write_more(cluster, load)

@@ -16,13 +16,13 @@ from bench.scenarios.steps import (
     background_requests,
     followers,
     restart_and_catch_up,
+    single_write,
     verified_writes,
     wait_until_deposed,
     write,
     write_more,
 )
 from bench.workloads.key_value import CLIENTS
-from bench.workloads.key_value.requests import Put
 from faults import cuts
 from faults.links import Link, Mode, peer_links
 
@@ -71,14 +71,15 @@ def split_brain(
     old = write(cluster, "before")
     leader_side, other_side = shape(old, [node for node in cluster.nodes if node != old])
     with cluster.network.cutting(direction(leader_side, other_side), mode=mode):
-        with background_requests(cluster, {old: Put("early", "lost")}) as early_writes:
+        with background_requests(cluster, {old: single_write(cluster, "early", "lost")}) as early_writes:
             others_have_majority = len(other_side) * 2 > len(cluster.nodes)
             if others_have_majority or cluster.why_unsupported("lease") is None:
                 wait_until_deposed(cluster, old)
             if others_have_majority:
                 write(cluster, "meanwhile", among=list(other_side))
             minority = _without_majority(cluster, leader_side, other_side)
-            with background_requests(cluster, {node: Put(f"late-{node}", "lost") for node in minority}) as late_writes:
+            late = {node: single_write(cluster, f"late-{node}", "lost") for node in minority}
+            with background_requests(cluster, late) as late_writes:
                 # A leader that has just stepped down sends nothing, so the cut may see no traffic until an election.
                 cluster.wait_until_faults_hit()
         acknowledged = [put for put in (*early_writes, *late_writes) if put.outcome is Outcome.OK]

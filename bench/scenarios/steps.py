@@ -17,7 +17,7 @@ from bench.core.faults import FailedFsync, FullDisk, NoMemory
 from bench.core.operations import Operation, Outcome, Request
 from bench.core.schedule import AnyAction, Schedule
 from bench.core.workload import OpGenerator
-from bench.workloads import needs_of
+from bench.workloads import default_workload, needs_of
 
 DEFAULT_WRITES = 30
 """Default for `write_more`: enough that several writes are in flight when a fault starts."""
@@ -37,9 +37,17 @@ def write(cluster: Cluster, key: str, among: Sequence[str] | None = None) -> str
     An attempt can fail on a busy machine, where a correct leader may lose its lease. Each attempt uses a new key with
     the prefix `key`, because a failed write may still take effect.
     """
-    keys = (f"{key}-{number}" for number in itertools.count())
+    writes = (single_write(cluster, f"{key}-{number}", "kept") for number in itertools.count())
     what = f"a leader acknowledges the write of {key}"
-    return _retry_on_leader(cluster, lambda client: client.put(next(keys), "kept"), what, among).node
+    return _retry_on_leader(cluster, lambda client: client.call(next(writes)), what, among).node
+
+
+def single_write(cluster: Cluster, name: str, text: str) -> Request:
+    """Return a write of the system's workload, such as a put. Use each name once. Raises UnsupportedError."""
+    cluster.backend.require("single_writes")
+    write = default_workload(cluster.backend).write
+    assert write is not None
+    return write(name, text)
 
 
 def put(cluster: Cluster, key: str, value: str, among: Sequence[str] | None = None) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
 import msgspec
@@ -18,7 +18,7 @@ from bench.search.kill_loops import CLIENTS, kill_loop_case
 from bench.search.plan import plan_for
 from bench.search.sequences import disk_faults, extra_faults
 from bench.systems import BUILT_IN, find_system
-from bench.workloads import default_workload, workloads
+from bench.workloads import default_workload, supported_workloads
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 
@@ -56,6 +56,8 @@ class SearchSpace(NamedTuple):
     disk: DiskModel | None = None
     most_nodes: int = LARGE_CLUSTER
     """The size of the larger clusters in a third-party system's plan."""
+    workloads: tuple[str, ...] = ()
+    """A third-party system's workloads that have the checks of its default one."""
     first_seed: int = 0
     """The seed at which that plan begins."""
 
@@ -79,12 +81,15 @@ class SearchSpace(NamedTuple):
             raise UserError(f"cannot seed a bug into {system}: --flaw works only with the bundled node")
         if system != BUILT_IN:
             adapter = find_system(system)
-            for reason in filter(None, map(adapter.why_unsupported, default_workload(adapter.why_unsupported).needs)):
+            if reason := adapter.why_unsupported("workload"):
                 raise UserError(f"there is nothing to check: {reason}")
             most_nodes = nodes or max(LARGE_CLUSTER, adapter.nodes)
             nodes, clients, patience = nodes or max(3, adapter.nodes), clients or CLIENTS, patience or adapter.patience
         space = cls(nodes or 5, flaw, length_s, visibility, without, system, clients, patience or 1.0, world)
-        return space if system == BUILT_IN else space._replace(most_nodes=most_nodes)
+        if system == BUILT_IN:
+            return space
+        alike = (it.name for it in supported_workloads(adapter) if it.checks == default_workload(adapter).checks)
+        return space._replace(most_nodes=most_nodes, workloads=tuple(alike))
 
     @property
     def has_plan(self) -> bool:
@@ -118,7 +123,7 @@ class SearchSpace(NamedTuple):
                 settings = msgspec.structs.replace(settings_of(seed), client_timeout_s=8.0)
                 schedule = _schedule(self.nodes, faults)
                 case = Case(schedule=schedule, settings=settings, seed=seed, workload="keys", rate_per_s=10.0)
-        return _adapt_to_third_party(case.without(self.without), self.without).on(self.system)
+        return _adapt_to_third_party(case.without(self.without), self.without, self.workloads).on(self.system)
 
     def _random(self, seed: int, nodes: int) -> Case:
         case, more = case_of(seed, nodes, self.flaw, self.length_s), list[AnyAction]()
@@ -140,9 +145,9 @@ def _in_order(faults: Iterable[AnyAction]) -> tuple[AnyAction, ...]:
     return tuple(sorted(faults, key=lambda fault: fault.at_s))
 
 
-def _adapt_to_third_party(case: Case, without: frozenset[str]) -> Case:
+def _adapt_to_third_party(case: Case, without: frozenset[str], supported: Sequence[str]) -> Case:
     """Adapt a case to a system that lacks joins, write deduplication or some client operations."""
-    schedule, supported = case.schedule, workloads(without)
+    schedule = case.schedule
     if "join" in without:
         schedule = msgspec.structs.replace(schedule, members=schedule.nodes)
     workload = case.workload

@@ -53,9 +53,8 @@ def size(case: Case) -> Size:
     schedule = case.schedule
     faults = schedule.faults
     times = [schedule.length_s, *(fault.for_s for fault in faults)]
-    non_defaults = (
-        _count_non_defaults(case.settings) + sum(map(_count_non_defaults, faults)) + SIMPLEST_FIRST.index(case.workload)
-    )
+    complexity = SIMPLEST_FIRST.index(case.workload) if case.workload in WORKLOADS else 0
+    non_defaults = _count_non_defaults(case.settings) + sum(map(_count_non_defaults, faults)) + complexity
     return Size(
         faults=sum(len(fault.points) if isinstance(fault, CrashPoints) else 1 for fault in faults),
         nodes=len(schedule.nodes),

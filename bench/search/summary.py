@@ -14,6 +14,7 @@ from bench.search.cases import SearchSpace
 from bench.search.explore import Search
 from bench.search.plan import scenarios_for
 from bench.systems import find_system
+from bench.workloads import supported_workloads
 
 KINDS = (
     *("crash", "crash_during_fsync", "shutdown", "pause", "cut", "delay", "bandwidth", "power_loss", "failed_fsync"),
@@ -98,8 +99,10 @@ def _gaps(space: SearchSpace, coverage: Coverage, scenarios: int) -> Iterator[tu
     system = find_system(space.system)
     for need in (*(kind for kind in KINDS if not coverage.hit[kind]), *FEATURES):
         why = why_unsupported_here(need, space.system) or system.why_unsupported(need)
-        if why or need in KINDS:
+        if (why or need in KINDS) and (need != "cas" or "put" not in space.without):
             yield FEATURES.get(need, need.replace("_", " ")), why or coverage.misses.get(need, NOT_REACHED)
+    others = {it.checks: it.name for it in reversed(supported_workloads(system)) if it.name not in space.workloads}
+    yield from ((f"the workload {name}", "search again with --workload NAME") for name in others.values())
     if space.has_plan and (left := len(scenarios_for(space.without, space.most_nodes)) - scenarios) > 0:
         yield f"{left} more scenarios", NOT_REACHED
     if "file_calls" not in space.without and (left := len(coverage.points_seen - coverage.points_tried)):

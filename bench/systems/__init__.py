@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 BUILT_IN = "konsul"
 COMMAND = "command"
 """The name of a system that was described on the command line."""
+PICKS_WORKLOAD = "workload="
 CANNOT_SIMULATE = "cannot simulate {}: only the bundled node can be simulated; add --world live"
 
 SHIPPED = {file.parent.name: file.parent for file in sorted(Path(__file__).parents[1].glob("databases/*/system.toml"))}
@@ -37,9 +38,11 @@ RELEASE = r"[0-9]+(\.[0-9]+){1,3}(-?(alpha|beta|rc|RC)\.?[0-9]+)?"
 
 
 def is_shipped(name: str) -> bool:
-    """Return whether the name has only a shipped system and its releases: no path, command or option."""
+    """Return whether the name has only a shipped system, its releases and a workload: no path, command or option."""
     kinds = "|".join(NAMES)
-    return all(re.fullmatch(f"({kinds})(@{RELEASE})?", version) for version in versions_of(name))
+    return all(
+        re.fullmatch(f"({kinds})(@{RELEASE})?(@{PICKS_WORKLOAD}[a-z]+)?", version) for version in versions_of(name)
+    )
 
 
 def is_path(name: str) -> bool:
@@ -62,6 +65,15 @@ def find_system(name: str) -> System:
         raise UserError(f"there is no system {kind!r}; use {', '.join(NAMES)}, a *.toml file, or a folder")
     system.name = absolute_name(name)
     return system
+
+
+def with_workload(name: str | None, workload: str | None) -> str | None:
+    """Return the name of the system with a workload picked. Raises UserError for the bundled node."""
+    if workload is None:
+        return name
+    if name is None or _parse(name)[0] in (BUILT_IN, COMMAND):
+        raise UserError("cannot pick a workload: only a description can have several; name one with --system")
+    return ",".join(f"{version}@{PICKS_WORKLOAD}{workload}" for version in versions_of(name))
 
 
 def description_path(name: str) -> Path | None:

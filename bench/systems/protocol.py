@@ -17,6 +17,7 @@ from bench.checkers.logs import LogPatterns
 from bench.core.case import Plan
 from bench.core.operations import Request, Response
 from bench.core.status import NodeStatus
+from bench.core.workload import Workload
 from faults.disk.data_loss import DiskModel
 from faults.disk.power_loss import SyncTracker
 from faults.install.go_build import Progress
@@ -121,6 +122,8 @@ class System(abc.ABC):
     """The default for --disk."""
     nodes = 1
     """The smallest cluster that scenarios and `explore` start, unless --nodes is given."""
+    guarantees: Mapping[str, str] = {}
+    """What the system claims, for the checks of some workloads, such as ``{"isolation": "serializable"}``."""
     log_patterns = LogPatterns()
     stop_statuses: Sequence[int] = ()
     """The normal exit statuses of a graceful stop, besides 0 and death by SIGTERM."""
@@ -136,6 +139,11 @@ class System(abc.ABC):
     @abc.abstractmethod
     def why_unsupported(self, need: str) -> str | None:
         """Return why live nodes lack `need` (see `bench.core.capabilities`), or None if they support it."""
+
+    @property
+    def chosen_workload(self) -> Workload | None:
+        """The workload that the user has picked or written, if any. Raises UserError."""
+        return None
 
     # Processes
 

@@ -3,45 +3,71 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Collection, Iterable
-from typing import get_args
+from collections.abc import Iterable
+from typing import Protocol, get_args
 
 from bench.core import history
-from bench.core.operations import AdminRequest, Operation
+from bench.core.capabilities import CAPABILITIES
+from bench.core.operations import AdminRequest, Operation, Request
 from bench.core.workload import OpGenerator, Workload, retrying
 from bench.workloads.key_value import KEY_VALUE
 from faults.errors import require_known
 
 WORKLOADS: dict[str, Workload] = {workload.name: workload for workload in (*KEY_VALUE,)}
 """The workloads by name, simplest first."""
-FUNCTIONS = tuple(dict.fromkeys(need for workload in WORKLOADS.values() for need in workload.needs))
+FUNCTIONS = tuple(
+    dict.fromkeys(need for workload in WORKLOADS.values() for need in workload.needs if need not in CAPABILITIES)
+)
 """The client functions of all workloads. Each is a capability of the same name."""
 
 
 def parse_history(lines: Iterable[bytes]) -> tuple[Operation, ...]:
     """Return the operations of a stored history, with the request classes of all workloads. Raises UserError."""
+    return history.parse_lines(lines, request_types())
+
+
+def request_types() -> tuple[type[Request], ...]:
     types = dict.fromkeys(kind for workload in WORKLOADS.values() for kind in workload.request_types)
-    return history.parse_lines(lines, (*types, *get_args(AdminRequest)))
+    return (*types, *get_args(AdminRequest))
 
 
-def default_workload(why_unsupported: Callable[[str], str | None]) -> Workload:
-    """Return the first workload that a system supports, or else the first of all."""
-    supported = (workload for workload in WORKLOADS.values() if not any(map(why_unsupported, workload.needs)))
-    return next(supported, KEY_VALUE[0])
+class Provider(Protocol):
+    """A system or a backend."""
+
+    @property
+    def chosen_workload(self) -> Workload | None:
+        """The workload that the user has picked or written, if any."""
+
+    def why_unsupported(self, need: str) -> str | None: ...
 
 
-def needs_of(workload: str, *, retries: bool = True) -> tuple[str, ...]:
+def supported_workloads(system: Provider) -> list[Workload]:
+    """Return the system's chosen workload, or else all that it supports."""
+    supported = (workload for workload in WORKLOADS.values() if not any(map(system.why_unsupported, workload.needs)))
+    return [system.chosen_workload] if system.chosen_workload else list(supported)
+
+
+def default_workload(system: Provider) -> Workload:
+    """Return the first of `supported_workloads`, or else the first of all."""
+    return next(iter(supported_workloads(system)), KEY_VALUE[0])
+
+
+def find_workload(name: str, system: Provider) -> Workload:
+    """Return a built-in workload, or the system's own. Raises UserError for an unknown name."""
+    known = WORKLOADS | {workload.name: workload for workload in filter(None, [system.chosen_workload])}
+    return known[require_known("workload", name, known)]
+
+
+def needs_of(workload: str | Workload, *, retries: bool = True) -> tuple[str, ...]:
     """Return the capabilities that a workload requires. Raises UserError for an unknown name."""
-    require_known("workload", workload, WORKLOADS)
-    return (*WORKLOADS[workload].needs, *(("deduplication",) if retries else ()))
+    return (*_named(workload).needs, *(("deduplication",) if retries else ()))
 
 
-def workloads(without: Collection[str]) -> list[str]:
-    """Return the workloads that require none of the capabilities in `without`."""
-    return [name for name, workload in WORKLOADS.items() if not {*without}.intersection(workload.needs)]
-
-
-def make_generator(workload: str, client: int, rng: random.Random, *, retries: bool = True) -> OpGenerator:
+def make_generator(workload: str | Workload, client: int, rng: random.Random, *, retries: bool = True) -> OpGenerator:
     """Return one client's operation generator."""
-    generator = WORKLOADS[workload].generator(client, rng)
+    generator = _named(workload).generator(client, rng)
     return retrying(generator, f"client-{client}") if retries else generator
+
+
+def _named(workload: str | Workload) -> Workload:
+    return WORKLOADS[require_known("workload", workload, WORKLOADS)] if isinstance(workload, str) else workload

@@ -19,6 +19,7 @@ from typing import Any
 
 from bench.core.errors import UnsupportedError
 from bench.core.operations import Outcome, Request, Response
+from bench.workloads.own import own_workload
 from faults.errors import UserCodeError, UserError
 from faults.links import Address
 
@@ -55,6 +56,9 @@ class ClientFile:
             for name, function in inspect.getmembers(module, inspect.isfunction)
             if function.__module__ == module.__name__
         }
+        self.workload = own_workload(
+            vars(module), self.locate("generator") if "generator" in self.functions else file.name
+        )
         self.take_fields = {name for name, it in self.functions.items() if "fields" in inspect.signature(it).parameters}
         self.definitely_failed = getattr(module, "DEFINITELY_FAILED", ())
         kinds = self.definitely_failed if isinstance(self.definitely_failed, tuple) else [self.definitely_failed]

@@ -35,6 +35,12 @@ MAX_FILE_BYTES = 1024 * 1024
 FIELDS = ("node", "n", "size", "data", "folder", "release", "python", "bootstrap")
 """A node's template fields, besides its addresses and the options. docs/your-database.md explains them."""
 LISTS = ("nodes", "peers", "members", "peers...", "members...")
+GUARANTEES = {
+    "isolation": ("read-committed", "snapshot-isolation", "serializable", "strict-serializable"),
+    "delivery": ("at-least-once", "exactly-once"),
+    "consistency": ("linearizable", "eventual"),
+}
+"""The keys by which a description states what its system guarantees, with their values."""
 ACTIONS = ("init", "ready", "leader", "members", "status", "join", "leave", "transfer", "snapshot", "stop")
 Word = Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z]\w*\Z")]
 JsonPath = str
@@ -159,6 +165,10 @@ class Description(_Table, frozen=True, kw_only=True):
     patience: Patience | None = None
     stop_statuses: tuple[int, ...] = ()
     disk: DiskModel = "ext4"
+    isolation: str = ""
+    delivery: str = ""
+    consistency: str = ""
+    """Each is one of its `GUARANTEES`, or an option such as "{level}"."""
     compacts_after: Count | str = ""
     """A number of writes, or an option such as "{entries}"."""
     data_files: dict[Word, str] = {}
@@ -231,6 +241,7 @@ class Description(_Table, frozen=True, kw_only=True):
             "log.files": own,
             "install": ["version", "release", "python"],
             "probe": ["release", "python", *self.options],
+            **{key: [*self.options] for key in GUARANTEES},
             "get": ["key"],
             "put": ["key", "value"],
             "cas": ["key", "value", "expected"],

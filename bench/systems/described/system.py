@@ -22,7 +22,7 @@ from bench.core.errors import UnsupportedError
 from bench.core.operations import AdminRequest, Outcome, Request, Response, TakeSnapshot, Transfer
 from bench.core.status import NodeStatus, leader_among, members_of
 from bench.core.workload import Workload
-from bench.systems import versions_of
+from bench.systems import PICKS_WORKLOAD, versions_of
 from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
 from bench.systems.described.http import TemplateConnection, build_request, templates_of
 from bench.systems.described.node import (
@@ -34,12 +34,12 @@ from bench.systems.described.node import (
     template_fields,
 )
 from bench.systems.described.releases import Release
-from bench.systems.described.schema import ACTIONS, Action, Description, decode_inline, locate, read
+from bench.systems.described.schema import ACTIONS, GUARANTEES, Action, Description, decode_inline, locate, read
 from bench.systems.described.status import NUMBERS, StatusReader
 from bench.systems.described.templates import fill, fill_command, settings_fields
 from bench.systems.http_request import as_bytes
 from bench.systems.protocol import Connection, Launch, NodePlan, System
-from bench.workloads import FUNCTIONS, default_workload
+from bench.workloads import FUNCTIONS, WORKLOADS, default_workload, supported_workloads
 from bench.workloads.key_value.requests import Get, Put
 from faults.errors import UserError, require_known
 from faults.install.go_build import Progress, UnavailableError
@@ -97,11 +97,35 @@ class DescribedSystem(System):
         self.joins_before_start = description.join_arguments is not None
         self._description, self._source = description, source
         self._folder = source.parent if source.is_file() else source
-        self.release = Release(description, self._folder, variants)
+        picked = [variant for variant in variants if variant.startswith(PICKS_WORKLOAD)]
+        self._picked = picked[-1].removeprefix(PICKS_WORKLOAD) if picked else None
+        self.release = Release(description, self._folder, [variant for variant in variants if variant not in picked])
+        self.guarantees = dict(self._read_guarantees())
         self._nodes: dict[str, DescribedNode] = {}
         self._peers: dict[str, NodePlan] = {}
         self._releases: dict[str, Release] = {}
         """The version of each node's latest start."""
+
+    def _read_guarantees(self) -> Iterator[tuple[str, str]]:
+        for key, values in GUARANTEES.items():
+            if value := fill(getattr(self._description, key), self.release.fields).replace(" ", "-"):
+                if value not in values:
+                    raise UserError(self._at(key, f"there is no {key} {value!r}; there are {', '.join(values)}"))
+                yield key, value
+
+    @cached_property
+    def chosen_workload(self) -> Workload | None:
+        own = self._client.workload if self._client else None
+        if self._picked is None:
+            return own
+        served = (workload for workload in WORKLOADS.values() if not any(map(self._why_not_covered, workload.needs)))
+        known = {workload.name: workload for workload in (*filter(None, [own]), *served)}
+        if self._picked not in known:
+            kind = self.name.partition("@")[0]
+            raise UserError(
+                f"{kind} has no workload {self._picked!r}; its functions allow {', '.join(known) or 'none'}"
+            )
+        return known[self._picked]
 
     @cached_property
     def _client(self) -> ClientFile | None:
@@ -116,8 +140,9 @@ class DescribedSystem(System):
             action.client or name for name, action in description.actions.items() if not action.path + action.command
         )
         served = {*client.functions, *templates_of(description)}
-        needs = default_workload(lambda need: None if need in served else need).needs
-        for name in ("connect", *(need for need in needs if need not in served), *named):
+        functions = [[need for need in workload.needs if need in FUNCTIONS] for workload in WORKLOADS.values()]
+        closest = max(functions, key=lambda needs: len(served.intersection(needs)) / len(needs))
+        for name in ("connect", *(need for need in closest if need not in served and not client.workload), *named):
             if name not in client.functions:
                 raise UserError(
                     self._at("client", f"{description.client} has no function {name}; define it in that file")
@@ -150,6 +175,16 @@ class DescribedSystem(System):
         return f"{locate(self._source, f'at {key}: {problem}')}: {problem}" if self._source.is_file() else problem
 
     def why_unsupported(self, need: str) -> str | None:
+        if need == "workload":
+            return None if supported_workloads(self) else self._why_not_covered("put") or self._why_not_covered("get")
+        if need == "single_writes":
+            is_own = (workload := default_workload(self)).write is None
+            return f"the workload {workload.name} has no single writes" if is_own else self.why_unsupported("workload")
+        if self._picked and need in FUNCTIONS and (chosen := self.chosen_workload) and need not in chosen.needs:
+            return f"the workload {chosen.name} does not use {need}"
+        return self._why_not_covered(need)
+
+    def _why_not_covered(self, need: str) -> str | None:
         description = self._description
         if need in description.unsupported:
             return f"the description lists {need} as unsupported"
@@ -173,7 +208,7 @@ class DescribedSystem(System):
         """Install the version, if one is named, and check that programs and libraries exist. Raises UserError."""
         if (reason := why_unavailable()) is not None:
             raise UserError(f"cannot intercept the command's system calls: {reason}")
-        _ = self._client
+        _ = self.chosen_workload
         self.release.install(progress)
         for key, find in (("command", self.release.programs), ("probe", self.release.probe)):
             try:
@@ -256,7 +291,7 @@ class DescribedSystem(System):
             for node in nodes if name in self._actions else ():
                 yield from iter(partial(self._why_fails, name, node, timeout_s), "")
         # Without these probes, a mistake in the description would look like an outage or a loss of data.
-        if not any(map(self.why_unsupported, (workload := default_workload(self.why_unsupported)).needs)):
+        for workload in supported_workloads(self)[:1]:
             yield from iter(partial(self._why_no_service, workload), "")
         if "leader" in self._covered:
             yield from iter(self._why_no_leader, "")

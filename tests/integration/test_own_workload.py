@@ -1,0 +1,120 @@
+"""Workloads that a user writes in the client file, and operations that a test records itself."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from bench.cluster import Cluster
+from bench.core.operations import Outcome
+from bench.core.verdict import Verdict, Visibility
+from bench.runs.runner import Run, run_scenario
+from bench.scenarios import ILLEGAL, Scenario, linearizable_as, write_more
+from bench.search.cases import SearchSpace
+from bench.systems import find_system
+from faults.errors import UserError
+
+DESCRIPTION = 'command = "{python} -S -m http.server --bind 127.0.0.1 {client.port}"\nclient = "client.py"'
+TICKETS = """
+import collections, itertools
+from bench.scenarios import ILLEGAL
+counters = collections.defaultdict(itertools.count)
+def connect(host, port, timeout_s): return counters[%s]
+def take(db): return next(db)
+def generator(client, rng):
+    while True:
+        yield "take"
+"""
+MODEL = """
+class Model:
+    def init(self): return 0
+    def step(self, state, call): return state + 1 if not call.known or call.response == state else ILLEGAL
+"""
+CHECK = """
+def check(history):
+    tickets = [op.value for op in history if op.ok]
+    return None if len(set(tickets)) == len(tickets) else "a ticket was sold twice"
+"""
+RAISES = "class Model:\n    def init(self): return 0\n    def step(self, state, call): return 1 / state\n"
+
+
+def describe(folder: Path, client: str) -> str:
+    (folder / "system.toml").write_text(DESCRIPTION)
+    (folder / "client.py").write_text(client)
+    return str(folder)
+
+
+def play(folder: Path, client: str) -> Run:
+    def take_on_each_node(cluster: Cluster) -> None:
+        for node in cluster.nodes:
+            with cluster.run_clients(clients=1, nodes=[node]) as load:
+                write_more(cluster, load, 2)
+
+    scenario = Scenario(name="tickets", family="tickets", description="", play=take_on_each_node, nodes=2)
+    return run_scenario(scenario, runs=folder / "runs", world="live", system=describe(folder, client))
+
+
+@pytest.mark.usefixtures("toxiproxy")
+@pytest.mark.parametrize(
+    ("client", "verdict", "words"),
+    [
+        (TICKETS % "'all nodes'" + MODEL + CHECK, Verdict.VALID, ""),
+        (TICKETS % "port" + MODEL, Verdict.INVALID, "take"),
+        (TICKETS % "port" + CHECK, Verdict.INVALID, "a ticket was sold twice"),
+        (TICKETS % "port" + RAISES, Verdict.UNKNOWN, "client.py:12"),
+    ],
+    ids=["correct", "model", "check", "model raises"],
+)
+def test_the_users_model_or_check_decides(client: str, verdict: Verdict, words: str, tmp_path: Path) -> None:
+    run = play(tmp_path, client)
+    assert (run.verdict, words in run.decisive.reason) == (verdict, True), run.decisive
+
+
+def test_a_generator_without_a_check_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(UserError, match=r"client\.py:7: a generator needs a check"):
+        find_system(describe(tmp_path, TICKETS % "port")).fetch(print)
+
+
+def test_a_search_plays_the_users_workload_and_no_scenario_about_keys(tmp_path: Path) -> None:
+    system = describe(tmp_path, TICKETS % "port" + MODEL)
+    space = SearchSpace.of("live", system, Visibility.BLACK_BOX, None, None, None, None, None)
+    cases = [space.case_of(seed) for seed in range(30)]
+    assert {case.workload for case in cases if not case.scenario} == {"own"}
+    assert {case.scenario for case in cases} >= {"power_loss", "flapping_network"}
+    assert "atomic_batch_reads" not in {case.scenario for case in cases}
+
+
+def test_an_unknown_workload_is_refused_with_the_systems_own() -> None:
+    with pytest.raises(UserError, match=r"pysyncobj has no workload 'counter'.*keys, plain"):
+        find_system("pysyncobj@workload=counter").fetch(print)
+
+
+class Lock:
+    def init(self) -> None:
+        return None
+
+    def step(self, holder: object, call: Any) -> object:
+        return call.value if holder is None else ILLEGAL
+
+
+@pytest.mark.parametrize(
+    ("second", "verdict"), [("ok", Verdict.INVALID), ("fails", Verdict.VALID), ("raises", Verdict.VALID)]
+)
+def test_recorded_operations_reach_the_check(second: str, verdict: Verdict, tmp_path: Path) -> None:
+    def acquire_twice(cluster: Cluster) -> None:
+        with cluster.record("acquire", "alice", node="n1"):
+            cluster.backend.pass_time(cluster.now_s + 0.01)
+        try:
+            with cluster.record("acquire", "bob", node="n1") as operation:
+                if second == "fails":
+                    operation.fail("taken")
+                elif second == "raises":
+                    raise TimeoutError
+        except TimeoutError:
+            assert [*cluster.history][-1].outcome is Outcome.UNKNOWN
+
+    checks = (linearizable_as(Lock),)
+    scenario = Scenario(name="lock", family="lock", description="", play=acquire_twice, nodes=1, checks=checks)
+    assert run_scenario(scenario, runs=tmp_path, world="simulated").verdict is verdict
