@@ -11,9 +11,10 @@ from bench.core.capabilities import CAPABILITIES
 from bench.core.operations import AdminRequest, Operation, Request
 from bench.core.workload import OpGenerator, Workload, retrying
 from bench.workloads.key_value import KEY_VALUE
+from bench.workloads.log import LOG
 from faults.errors import require_known
 
-WORKLOADS: dict[str, Workload] = {workload.name: workload for workload in (*KEY_VALUE,)}
+WORKLOADS: dict[str, Workload] = {workload.name: workload for workload in (*KEY_VALUE, LOG)}
 """The workloads by name, simplest first."""
 FUNCTIONS = tuple(
     dict.fromkeys(need for workload in WORKLOADS.values() for need in workload.needs if need not in CAPABILITIES)

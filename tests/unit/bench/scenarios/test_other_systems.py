@@ -82,6 +82,7 @@ def test_correct_system_with_different_behaviour_passes(kind: type[SimulatedBack
 
 
 LEADERLESS = {scenario.family: name for name, scenario in SCENARIOS.items() if "leader" not in scenario.needs}
+LEADERLESS["faults_at_random"] = "faults_at_random[mixed]"  # The simulated node serves only keys.
 
 
 @pytest.mark.parametrize("name", LEADERLESS.values())

@@ -34,8 +34,7 @@ from bench.simulated.backend import SimulatedCluster
 from bench.simulated.invariants import Invariants
 from bench.simulated.process import Process
 from bench.simulated.world import VirtualWorld
-from bench.workloads import WORKLOADS
-from bench.workloads.key_value import CLIENTS
+from bench.workloads.key_value import CLIENTS, KEY_VALUE
 from bench.workloads.key_value.requests import Cas, Delete, Put, SetAll, WriteRequest
 from faults.links import Link, Mode
 from node.machine.kv import Command, Decision, KeyValueStore, Result, Session
@@ -480,7 +479,7 @@ THIRD_PARTY_WORKLOADS = {"plain", "bulk"}
 
 def test_search_covers_all_workloads_rates_and_retry_modes() -> None:
     cases = [case_of(seed, 5) for seed in range(200)]
-    assert {case.workload for case in cases} == set(WORKLOADS) - THIRD_PARTY_WORKLOADS
+    assert {case.workload for case in cases} == {it.name for it in KEY_VALUE} - THIRD_PARTY_WORKLOADS
     assert {case.rate_per_s for case in cases} >= {None, 10.0}
     assert {case.retries for case in cases} == {True, False}
 

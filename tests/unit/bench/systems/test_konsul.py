@@ -23,6 +23,7 @@ from bench.systems.konsul import KonsulSystem, environment
 from bench.systems.konsul_http import build_request, parse_response
 from bench.systems.protocol import NodePlan
 from bench.workloads import WORKLOADS
+from bench.workloads.key_value import KEY_VALUE
 from bench.workloads.key_value.requests import (
     Cas,
     Delete,
@@ -218,7 +219,7 @@ BODIES: dict[str, msgspec.json.Decoder[Any]] = {
 }
 
 
-@pytest.mark.parametrize("name", WORKLOADS)
+@pytest.mark.parametrize("name", [it.name for it in KEY_VALUE])
 def test_node_accepts_all_workload_requests(name: str) -> None:
     """Clients retry until they get a definite outcome, so a malformed request would loop forever."""
     workload = WORKLOADS[name].generator(1, random.Random(1))

@@ -1,0 +1,48 @@
+"""The log workload: clients append unique entries to one log, and follow it from its start.
+
+* `requests`: what clients send.
+* `final_pass`: the reading of the whole log on every node, and the check that it has each acknowledged entry.
+* `positions`: the checks that all responses describe the same log.
+
+No read has to be fresh. A reader that has not reached an entry proves nothing; one that has passed it does.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterable
+from random import Random
+
+from bench.core.operations import Operation
+from bench.core.workload import OpGenerator, Workload
+from bench.workloads.log.final_pass import acknowledged_entries_survive, drain
+from bench.workloads.log.positions import entries_keep_their_positions, entries_were_appended
+from bench.workloads.log.requests import Append, Read, next_start, position_of
+
+READ_SHARE = 0.3
+
+
+def _generator(client: int, rng: Random) -> OpGenerator:
+    start = 0
+    for count in itertools.count():
+        if count and rng.random() < READ_SHARE:
+            start = next_start((yield Read(start)))
+        else:
+            yield Append(f"{client}.{count}")
+
+
+def _read_newest(history: Iterable[Operation]) -> list[Read]:
+    return [Read(max((position_of(op) or 0 for op in history), default=0))]
+
+
+LOG = Workload(
+    name="log",
+    generator=_generator,
+    needs=("append", "read"),
+    final_reads=_read_newest,
+    drain=drain,
+    write=lambda name, text: Append(f"{name}={text}"),
+    checks=(entries_were_appended, entries_keep_their_positions),
+    final_checks=(acknowledged_entries_survive,),
+    request_types=(Append, Read),
+)
