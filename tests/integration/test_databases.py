@@ -44,6 +44,14 @@ def test_a_shipped_system_serves_clients(system: str, tmp_path: Path) -> None:
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
+def test_a_watch_of_etcd_is_read_as_a_log(tmp_path: Path) -> None:
+    require("etcd")
+    run = run_scenario(SCENARIOS["kill_leader"], runs=tmp_path, world="live", system="etcd@workload=log")
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+    (survival,) = (finding for finding in run.findings if finding.check == "acknowledged_entries_survive")
+    assert survival.reason.endswith("each read back from n1, n2 and n3")
+
+
 @pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", sorted(THIRD_PARTY_BUGS.keys() - {"etcd_13766"}))  # That one needs several tries.

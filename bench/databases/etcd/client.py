@@ -3,10 +3,14 @@
 import contextlib
 import json
 import re
+import select
+import socket
 from base64 import b64decode, b64encode
 from collections import Counter
+from collections.abc import Iterator
 from http.client import HTTPException
 from typing import Any
+from weakref import WeakKeyDictionary
 
 from bench.core.operations import Outcome, Response
 from faults.links import Address
@@ -20,6 +24,8 @@ NO_EFFECT = (3, 5, 6, 7, 9, 11, 12, 16)
 SENT_METRIC = re.compile(r'^etcd_network_peer_sent_(?:bytes|failures)_total\{To="(\w+)"\} (\S+)$', re.MULTILINE)
 confirmed_terms: dict[str, int] = {}
 """The last term in which a node was confirmed as leader, by its folder."""
+watches = WeakKeyDictionary[HttpClient, dict[int, Iterator[Any]]]()
+"""Each client's open watch, by the revision that it has reached."""
 
 
 class RejectedError(Exception):
@@ -98,6 +104,26 @@ def cas(http: HttpClient, key: str, value: str, expected: int) -> int | Response
 
 def delete(http: HttpClient, key: str, expected: int | None) -> int | Response:
     return set_all(http, [(key, None, expected)], if_absent="key not found")
+
+
+def append(http: HttpClient, value: str) -> int | Response:
+    return set_all(http, [("log", value, None)])
+
+
+def read(http: HttpClient, start: int, fields: Fields) -> list[tuple[int, bytes]]:
+    stream = watches.get(http, {}).get(start) or watch(Address.parse(fields["public"]), max(start, 1))
+    entries = [(int(event["kv"]["mod_revision"]), b64decode(event["kv"]["value"])) for event in next(stream)]
+    watches[http] = {entries[-1][0] + 1 if entries else start: stream}
+    return entries
+
+
+def watch(address: Address, revision: int) -> Iterator[Any]:
+    body, rest = json.dumps({"create_request": {"key": encode("log"), "start_revision": revision}}), b""
+    with socket.create_connection(address, 1) as stream:
+        stream.sendall(f"POST /v3/watch HTTP/1.0\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
+        while (data := stream.recv(1 << 22) if select.select([stream], [], [], 0.05)[0] else None) != b"":
+            *lines, rest = (rest + (data or b"")).split(b"\n")
+            yield [it for line in lines if line[:1] == b"{" for it in json.loads(line)["result"].get("events", ())]
 
 
 def status(http: HttpClient, fields: Fields) -> dict[str, object]:
