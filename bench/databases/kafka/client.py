@@ -1,31 +1,38 @@
-"""One partition holds all writes. A read appends a barrier, and replays the partition up to it."""
+"""One partition is the log, and its offsets are the positions."""
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
-Client = tuple[Producer, Consumer, dict[bytes, bytes]]
+Client = tuple[Producer, Consumer]
+TOPIC = "log"
+PAST_THE_END = (KafkaError._PARTITION_EOF, KafkaError._AUTO_OFFSET_RESET)  # noqa: SLF001
 
 
 def connect(host: str, port: int, timeout_s: float, fields: dict[str, str]) -> Client:
     common = {"bootstrap.servers": f"{host}:{port}", "log_level": 0}
-    consumer = Consumer({**common, "group.id": "unused", "enable.auto.commit": False, "auto.offset.reset": "error"})
-    consumer.assign([TopicPartition("kv", 0, OFFSET_BEGINNING)])
-    writes = {"acks": fields["acks"], "retries": 0, "message.timeout.ms": int(timeout_s * 1000)}
-    return Producer({**common, **writes}), consumer, {}
+    writes = {"acks": fields["acks"], "retries": 0, "linger.ms": 0, "message.timeout.ms": int(timeout_s * 1000)}
+    reads = {"group.id": "unused", "enable.auto.commit": False, "auto.offset.reset": "error", "fetch.wait.max.ms": 20}
+    return Producer(common | writes), Consumer(common | reads | {"enable.partition.eof": True})
 
 
-def put(client: Client, key: str, value: str) -> object:
+def init(client: Client) -> None:
+    topic = client[0].list_topics(TOPIC, 2).topics[TOPIC]  # A producer's request creates the topic.
+    assert topic.partitions, topic.error
+
+
+def append(client: Client, value: str) -> object:
     reports = []
-    client[0].produce("kv", value, key, partition=0, on_delivery=lambda _, message: reports.append(message))
+    client[0].produce(TOPIC, value, partition=0, on_delivery=lambda _, message: reports.append(message))
     client[0].flush()
     assert not reports[0].error(), reports[0].error()
     return reports[0].offset()
 
 
-def get(client: Client, key: str, linearizable: bool) -> bytes | None:
-    _, consumer, values = client
-    barrier = put(client, "barrier", "")
+def read(client: Client, start: int) -> list[tuple[int, bytes]]:
+    consumer, entries = client[1], []
+    consumer.assign([TopicPartition(TOPIC, 0, start)])
     while (message := consumer.poll(5)) is not None and not message.error():
-        if message.offset() == barrier:
-            return values.get(key.encode())
-        values[message.key()] = message.value()
-    raise TimeoutError("the barrier did not arrive")
+        entries.append((message.offset(), message.value()))
+    consumer.unassign()
+    if not entries and (message is None or message.error().code() not in PAST_THE_END):
+        raise KafkaException(message.error() if message is not None else "no response")
+    return entries

@@ -1,11 +1,10 @@
-"""Each key is a subject, and one stream keeps its last message, as in NATS's own key-value store."""
+"""One replicated stream is the log, and its sequence numbers are the positions."""
 
 import json
 
 from nats import NATS
-from nats.js.errors import NotFoundError
 
-NO_MESSAGE = 10037
+END_OF_BATCH, NO_MESSAGE = "204", "404"
 
 
 async def connect(host: str, port: int, timeout_s: float) -> NATS:
@@ -16,32 +15,33 @@ async def connect(host: str, port: int, timeout_s: float) -> NATS:
 
 async def init(nats: NATS, fields: dict[str, str]) -> None:
     replicas = len(fields["nodes"].split(","))
-    await nats.jetstream(timeout=1).add_stream(
-        name="KV", subjects=["kv.>"], max_msgs_per_subject=1, num_replicas=replicas
-    )
+    await nats.jetstream(timeout=1).add_stream(name="LOG", subjects=["log"], num_replicas=replicas, allow_direct=True)
 
 
-async def put(nats: NATS, key: str, value: str) -> None:
-    await nats.jetstream().publish(f"kv.{key}", value.encode())
+async def append(nats: NATS, value: str) -> object:
+    return (await nats.jetstream().publish("log", value.encode())).seq
 
 
-async def get(nats: NATS, key: str, linearizable: bool) -> object:
-    if linearizable:
-        await put(nats, "barrier", "")  # A deposed leader still serves reads, but cannot commit this write.
-    try:
-        return (await nats.jetstream().get_last_msg("KV", f"kv.{key}")).data
-    except NotFoundError as error:
-        if error.err_code != NO_MESSAGE:
-            raise
-        return None
+async def read(nats: NATS, start: int) -> list[tuple[int, bytes]]:
+    """Get a batch directly, from any replica."""
+    inbox, entries = await nats.subscribe(nats.new_inbox()), list[tuple[int, bytes]]()
+    request = {"seq": max(start, 1), "next_by_subj": "log", "batch": 500}
+    await nats.publish("$JS.API.DIRECT.GET.LOG", json.dumps(request).encode(), inbox.subject)
+    while "Status" not in (headers := (message := await inbox.next_msg(2)).headers):
+        # Replies travel at most once, so each names the one before it.
+        assert int(headers["Nats-Last-Sequence"]) == (entries[-1][0] if entries else 0), "a reply was dropped"
+        entries.append((int(headers["Nats-Sequence"]), message.data))
+    await inbox.unsubscribe()
+    assert headers["Status"] in (END_OF_BATCH, NO_MESSAGE), headers
+    return entries
 
 
 async def leader(nats: NATS) -> object:
-    return (await nats.jetstream().stream_info("KV")).cluster.leader
+    return (await nats.jetstream().stream_info("LOG")).cluster.leader
 
 
 async def members(nats: NATS) -> object:
-    return (await nats.jetstream().stream_info("KV")).cluster
+    return (await nats.jetstream().stream_info("LOG")).cluster
 
 
 async def leave(nats: NATS, target: dict[str, str], fields: dict[str, str]) -> None:
