@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import io
 import itertools
 import os
@@ -28,35 +29,49 @@ from bench.runs.store import RunState, StoredRun
 from bench.scenarios.files import load
 from bench.systems import find_system
 from bench.user_code.loading import execute_file
-from bench.workloads import default_workload
+from bench.workloads import default_workload, transactions
 from bench.workloads.key_value import history_formats
 from bench.workloads.key_value.linearizability import MODELS, calls_of
-from faults.errors import UserError
+from faults.errors import UserError, require_known
 
 MAX_CONFIGURATIONS = 2_000_000
 """The number of search states that the linearizability check may cache: about half a GiB."""
+LIST_APPEND = "list-append"
+MODEL_NAMES = ", ".join([*MODELS, LIST_APPEND])
 
 
 @click.command("check", epilog=f"Example: {PROGRAM} check history.edn --model register")
 @click.argument("run", metavar="RUN|FILE")
 @click.option("--scenarios", type=click.Path(path_type=Path), metavar="FILE", help="The file with your own checks.")
 @system_option
-@click.option("--model", help=f"The model for a FILE: {', '.join(MODELS)} or FILE.py::NAME. The default is kv.")
+@click.option("--model", help=f"The model for a FILE: {MODEL_NAMES} or FILE.py::NAME. The default is kv.")
+@click.option("--isolation", metavar="LEVEL", help=f"The level for {LIST_APPEND}: {', '.join(transactions.LEVELS)}.")
 @click.option("--seconds", type=click.IntRange(1), default=60, show_default=True, help="Time limit for a FILE.")
 @click.option("--to", type=click.Choice(list(history_formats.WRITERS)), help="Only print the history in this format.")
 def check_command(
-    run: str, scenarios: Path | None, system: str | None, model: str | None, seconds: float, to: str | None
+    run: str,
+    scenarios: Path | None,
+    system: str | None,
+    model: str | None,
+    isolation: str | None,
+    seconds: float,
+    to: str | None,
 ) -> None:
-    """Check a stored run, or a history for linearizability.
+    """Check a stored run, or a history for linearizability or isolation.
 
     RUN is an ID from `runs`, a run's folder, or `last`. FILE is Jepsen's EDN or log, Porcupine's key-value text, or the
-    history.jsonl of a run.
+    history.jsonl of a run. For list-append, it is Jepsen's EDN or JSON, or a history.jsonl.
     """
     is_file = os.path.exists(run) and not Path(run).is_dir()  # noqa: PTH110  Path.exists raises for a long name.
+    if (model == LIST_APPEND) != (isolation is not None):
+        levels = ", ".join(transactions.LEVELS)
+        raise UserError(f"--model {LIST_APPEND} and --isolation need each other; pass both, with one of {levels}")
     if to is not None:
         calls = _read_history(run) if is_file else calls_of(store.find(runs_path(), run).evidence().history)
         for line in history_formats.WRITERS[to](calls):
             click.echo(line)
+    elif is_file and isolation is not None:
+        sys.exit(_check_transactions(run, isolation).exit_status)
     elif is_file:
         sys.exit(_check_history(run, _find_model(model or "kv"), seconds).exit_status)
     elif model is not None:
@@ -109,6 +124,22 @@ def _check_history(file: str, model: Model, seconds: float) -> Verdict:
     return result.verdict
 
 
+def _check_transactions(file: str, isolation: str) -> Verdict:
+    require_known("isolation level", isolation, transactions.LEVELS)
+    gc.disable()  # A history is millions of objects without reference cycles.
+    try:
+        result = transactions.check_history(decode(Path(file).read_bytes()), isolation)
+    except UserError as error:
+        raise UserError(f"{file}: {error}") from error
+    finally:
+        gc.enable()
+    out = console()
+    for line in (line for anomaly in result.anomalies for line in anomaly.lines()):
+        print_lines(out, f"  {line}")
+    print_lines(out, f" {result.reason}", beside=f"[{VERDICT_COLOURS[result.verdict]}]{result.verdict}[/]")
+    return result.verdict
+
+
 def _linearize(calls: list[Call], model: Model, seconds: float) -> LinearizabilityResult:
     """Check linearizability. A user's model that hangs or exits makes the result UNKNOWN."""
     budget = Budget(steps=sys.maxsize, in_memory=MAX_CONFIGURATIONS, seconds=seconds, clock=time.monotonic)
@@ -137,5 +168,5 @@ def _find_model(argument: str) -> Model:
     model = getattr(execute_file(Path(file).absolute()), name, None) if file else MODELS.get(name)
     if not isinstance(model, Model):
         what = f"{file} has no Model called {name}" if file else f"there is no model {name}"
-        raise UserError(f"{what}; there are {', '.join(MODELS)}, and FILE.py::NAME for your own")
+        raise UserError(f"{what}; there are {MODEL_NAMES}, and FILE.py::NAME for your own")
     return model

@@ -64,6 +64,15 @@ class Cited(NamedTuple):
     note: str = ""
 
 
+class Edge(NamedTuple):
+    """The reason why one transaction must precede another."""
+
+    source: str
+    target: str
+    kind: str
+    sentence: str
+
+
 def cite(operations: Iterable[Operation]) -> tuple[Cited, ...]:
     return tuple(Cited(operation.client, operation.invoked_s) for operation in operations)
 
@@ -97,6 +106,8 @@ class Finding:
     """For a liveness violation, the time from which progress was due."""
     operations: tuple[Cited, ...] = field(default=(), compare=False)
     """The operations that show the violation; the HTML page gives each a lane."""
+    cycle: tuple[Edge, ...] = field(default=(), compare=False)
+    """The dependencies that contradict each other; the HTML page draws them."""
 
     def citing(self, *operations: Operation) -> Finding:
         """Return a copy that cites these operations. Pass the wrong response last: `objects` comes from it."""

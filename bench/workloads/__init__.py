@@ -12,9 +12,10 @@ from bench.core.operations import AdminRequest, Operation, Request
 from bench.core.workload import OpGenerator, Workload, retrying
 from bench.workloads.key_value import KEY_VALUE
 from bench.workloads.log import LOG
+from bench.workloads.transactions import TRANSACTIONS
 from faults.errors import require_known
 
-WORKLOADS: dict[str, Workload] = {workload.name: workload for workload in (*KEY_VALUE, LOG)}
+WORKLOADS: dict[str, Workload] = {workload.name: workload for workload in (*KEY_VALUE, LOG, TRANSACTIONS)}
 """The workloads by name, simplest first."""
 FUNCTIONS = tuple(
     dict.fromkeys(need for workload in WORKLOADS.values() for need in workload.needs if need not in CAPABILITIES)
