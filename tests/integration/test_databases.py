@@ -52,6 +52,15 @@ def test_a_watch_of_etcd_is_read_as_a_log(tmp_path: Path) -> None:
     assert survival.reason.endswith("each read back from n1, n2 and n3")
 
 
+@pytest.mark.parametrize("system", long_except(["etcd"], ["etcd", "mongodb", "patroni@synchronous=true"]))
+@pytest.mark.timeout(900)
+def test_a_shipped_system_serves_transactions(system: str, tmp_path: Path) -> None:
+    require(system)
+    run = run_scenario(SCENARIOS["kill_leader"], runs=tmp_path, world="live", system=f"{system}@workload=transactions")
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+    assert "transactions_are_isolated" in run.stored.manifest.checks
+
+
 @pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", sorted(THIRD_PARTY_BUGS.keys() - {"etcd_13766"}))  # That one needs several tries.

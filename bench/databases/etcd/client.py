@@ -126,6 +126,25 @@ def watch(address: Address, revision: int) -> Iterator[Any]:
             yield [it for line in lines if line[:1] == b"{" for it in json.loads(line)["result"].get("events", ())]
 
 
+def transact(http: HttpClient, steps: list[tuple[str, str, int]]) -> object:
+    """Read all keys at one revision, and write the longer lists unless one of the keys has changed since."""
+    keys = list({key for _, key, _ in steps})
+    found = send(http, "/v3/kv/txn", {"success": [{"request_range": {"key": encode(key)}} for key in keys]})
+    old = {key: value_and_revision(it["response_range"]) for key, it in zip(keys, found["responses"], strict=True)}
+    written, lists = dict[str, str](), []
+    for function, key, element in steps:
+        text = written.get(key, old[key][0] or "")
+        if function == "append":
+            written[key] = f"{text} {element}"
+        else:
+            lists.append(text.split())
+    compare = [{"key": encode(key), "target": "MOD", "mod_revision": old[key][1] or 0} for key in keys]
+    puts = [{"request_put": {"key": encode(key), "value": encode(text)}} for key, text in written.items()]
+    if puts and not send(http, "/v3/kv/txn", {"compare": compare, "success": puts}).get("succeeded"):
+        raise RejectedError("conflict")
+    return lists
+
+
 def status(http: HttpClient, fields: Fields) -> dict[str, object]:
     reported, members = send(http, "/v3/maintenance/status"), send_to(fields["peer"], "/members")
     leader, term = leader_and_term(reported)

@@ -1,5 +1,7 @@
 from pymysql import Connection
 
+APPEND = "INSERT INTO kv VALUES (%s, %s) ON DUPLICATE KEY UPDATE v = CONCAT(v, ' ', VALUES(v))"
+
 
 def connect(host: str, port: int, timeout_s: float) -> Connection:
     return Connection(host=host, port=port, user="root", database="test", autocommit=True, ssl_disabled=True)
@@ -17,6 +19,20 @@ def get(db: Connection, key: str, linearizable: bool) -> object:
     cursor = db.cursor()
     cursor.execute("SET wsrep_sync_wait = %s", [int(linearizable)])
     return cursor.fetchone()[0] if cursor.execute("SELECT v FROM kv WHERE k = %s", [key]) else None
+
+
+def transact(db: Connection, steps: list[tuple[str, str, int]], fields: dict[str, str]) -> object:
+    cursor, lists = db.cursor(), []
+    cursor.execute("SET wsrep_sync_wait = 1, tx_isolation = %s", [fields["level"]])
+    db.begin()
+    for function, key, element in steps:
+        if function == "append":
+            cursor.execute(APPEND, (key, element))
+        else:
+            found = cursor.execute("SELECT v FROM kv WHERE k = %s", [key])
+            lists.append(cursor.fetchone()[0].split() if found else [])
+    db.commit()
+    return lists
 
 
 def ready(db: Connection) -> object:

@@ -17,6 +17,17 @@ def get(mongo: MongoClient, key: str, linearizable: bool) -> object:
     return document and document["value"]
 
 
+def transact(mongo: MongoClient, steps: list[tuple[str, str, int]]) -> object:
+    lists, kv = [], mongo.bench.kv
+    with mongo.start_session() as session, session.start_transaction(ReadConcern("snapshot")):
+        for function, key, element in steps:
+            if function == "append":
+                kv.update_one({"_id": key}, {"$push": {"list": element}}, upsert=True, session=session)
+            else:
+                lists.append((kv.find_one({"_id": key}, session=session) or {}).get("list"))
+    return lists
+
+
 def init(mongo: MongoClient, fields: dict[str, str]) -> None:
     members = [{"_id": number, "host": host} for number, host in enumerate(fields["members"].split(","))]
     timeouts = {"electionTimeoutMillis": 1000, "heartbeatIntervalMillis": 300, "heartbeatTimeoutSecs": 1}

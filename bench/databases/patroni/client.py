@@ -1,7 +1,8 @@
 import requests
 from psycopg import Connection, errors
 
-DEFINITELY_FAILED = (errors.ReadOnlySqlTransaction,)
+DEFINITELY_FAILED = (errors.ReadOnlySqlTransaction, errors.SerializationFailure, errors.DeadlockDetected)
+APPEND = "INSERT INTO kv VALUES (%s, %s) ON CONFLICT (k) DO UPDATE SET v = kv.v || ' ' || excluded.v"
 
 
 def connect(host: str, port: int, timeout_s: float) -> Connection:
@@ -16,6 +17,20 @@ def get(db: Connection, key: str, linearizable: bool) -> object:
     # Only a write waits for the synchronous standby, which proves that this node is still the primary.
     rewrite = "INSERT INTO kv VALUES (%s) ON CONFLICT (k) DO UPDATE SET v = kv.v RETURNING v"
     return db.execute(rewrite if linearizable else "SELECT max(v) FROM kv WHERE k = %s", (key,)).fetchone()[0]
+
+
+def transact(db: Connection, steps: list[tuple[str, str, int]], fields: dict[str, str]) -> object:
+    lists = []
+    with db.transaction():
+        db.execute(f"SET TRANSACTION ISOLATION LEVEL {fields['level'].replace('-', ' ')}; SET deadlock_timeout = 20")
+        db.execute("DELETE FROM kv WHERE false; SELECT pg_logical_emit_message(true, '', '')")  # A write, as in `get`.
+        for function, key, element in steps:
+            if function == "append":
+                db.execute(APPEND, (key, str(element)))
+            else:
+                row = db.execute("SELECT v FROM kv WHERE k = %s", (key,)).fetchone()
+                lists.append(row and row[0].split())
+    return lists
 
 
 def ready(db: Connection, fields: dict[str, str]) -> bool:
