@@ -57,6 +57,10 @@ class Injector:
             begun = (injection for injection in self._injections if not injection.fault.on)
             return [injection for injection in begun if target is None or target in injection.targets]
 
+    def waiting(self) -> list[Fault]:
+        """Return the faults whose trigger has not fired yet."""
+        return [injection.fault for injection in self._injections if injection.fault.on and not _has_hit(injection)]
+
     def hits(self, targets: Collection[Target]) -> int:
         """Count the hits so far of the active faults on these nodes or links."""
         each = (it.handle.hits([target for target in it.targets if target in targets]) for it in self.active())

@@ -156,7 +156,10 @@ def restart_command(node: str, wipe: bool, older: bool, without: str, system: st
 
         fetch_programs(system := absolute_name(system))
     response = send_command(name, "restart", system=system, node=node, wipe=wipe, older=older, without=without)
-    click.echo(f"{response['node']} {'is restarted' if response['is_running'] else 'did not start; see its log'}")
+    for event in response["triggered"]:
+        click.echo(f"a fault began when {event}")
+    why_down = "is down again" if response["triggered"] else "did not start; see its log"
+    click.echo(f"{response['node']} {'is restarted' if response['is_running'] else why_down}")
 
 
 @click.command("disk", epilog=f"Example: {PROGRAM} disk leader slow 100ms")
@@ -194,9 +197,11 @@ def damage_command(node: str, damage: str, file: str, name: str) -> None:
 
     Only a minority of the nodes can be damaged. `restart` starts the node again, which it may refuse.
     """
-    if not (damaged := _inject(name, DamagedFile(node, Damage(damage), file))["damaged"]):
-        raise UserError(f"nothing was damaged: no file {file} in the data folder has any data; name another")
-    click.echo(damaged)
+    response = send_command(name, "inject", fault=msgspec.to_builtins(DamagedFile(node, Damage(damage), file)))
+    (node,) = response["targets"]
+    if not response["damaged"]:
+        raise UserError(f"{node} was killed, but not damaged: no file {file} in its data folder has data; name another")
+    click.echo(f"{response['damaged']}, and is down")
 
 
 @click.command("clock", context_settings={"ignore_unknown_options": True}, epilog=f"Example: {PROGRAM} clock n2 +1h")
@@ -307,13 +312,15 @@ NOTHING_TO_HEAL = "nothing to heal there; to heal a node, use restart, resume or
 def heal_command(a: str | None, b: str | None, only: str | None, name: str) -> None:
     """Heal all link faults, or those between A and B.
 
-    Both directions are healed. A or B may be `client`, as for `cut`.
+    Both directions are healed. A or B may be `client`, as for `cut`. Without them, this also cancels the faults that
+    wait for an event.
     """
     if a is not None and b is None:
         raise UserError(f"cannot heal {a}: a link has two ends; name both, or neither to heal all links")
     response = send_command(name, "heal", a=a, b=b, only=only and HEALABLE[only].__name__)
     healed = [f"{link}{' (bypassed)' * (link in response['bypassed'])}" for link in response["links"]]
-    click.echo(f"healed: {', '.join(healed)}" if healed else NOTHING_TO_HEAL)
+    lines = [f"healed: {', '.join(healed)}"] * bool(healed) + [f"cancelled: {it}" for it in response["cancelled"]]
+    click.echo("\n".join(lines) or NOTHING_TO_HEAL)
     if response["affected"]:
         click.echo(f"affected by the faults: {counted(response['affected'], response['counted'])} between nodes")
     for link, state in response["still_faulty"].items():

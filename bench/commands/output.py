@@ -115,6 +115,7 @@ def cluster_table(status: Mapping[str, Any], *, with_events: bool = False) -> Re
     prometheus = [f"Prometheus: {status['prometheus']}"] if status.get("prometheus") else []
     events = [_event_line(*item) for item in status["events"][-EVENTS_SHOWN:]] if with_events else []
     faults = [f"{row['node']} is {fault}" for row in status["nodes"] for fault in row.get("faults", ())]
+    faults += [f"waiting: {fault}" for fault in status.get("waiting", ())]
     versions = [f"{row['node']} runs {row['version']}" for row in status["nodes"] if row.get("version")]
     return Group(table, *map(Text, versions), *faults, _Links(status), *prometheus, *alerts, *events)
 

@@ -93,7 +93,8 @@ def replay_command(
             click.echo(json.dumps({**result, "tries": verdicts}, indent=2))
     if not wants_json and shown and shown.folder.exists():
         print_run(out, shown, case)
-    sys.exit(worst(verdicts).exit_status)
+    # A case that was skipped says nothing about its bug, which `git bisect` must not take for a pass.
+    sys.exit((Verdict.UNKNOWN if worst(verdicts) is Verdict.SKIPPED else worst(verdicts)).exit_status)
 
 
 def _replay_bug(name: str, system: str | None, patience: float | None, tries: int, wants_json: bool) -> Verdict:

@@ -65,7 +65,8 @@ def shrink_and_print(out: Console, world: World, failed: Trial, limit_ms: int | 
             out, f"{next(terminal.finding(failed.finding))}\nthe case as found\n  {terminal.repeat_command(stored)}"
         )
         deadline_s, goal = time.monotonic() + limit_s, f"{_describe_size(failed.case)} for up to {limit_s:g} s"
-        print_lines(out, f"shrinking {goal}; Ctrl-C keeps the smallest case so far")
+        shrinking = f"shrinking {goal}; Ctrl-C keeps the smallest case so far"
+        print_lines(out, "a scenario is as small as it can be; replaying it" if failed.case.scenario else shrinking)
         with suppress(KeyboardInterrupt), closing(world.shrink(failed)) as steps, out.status("shrinking") as progress:
             for step in steps:
                 if step.case is not best.case:
@@ -75,7 +76,8 @@ def shrink_and_print(out: Console, world: World, failed: Trial, limit_ms: int | 
                 if time.monotonic() > deadline_s:
                     break
         end = "nothing more can be removed" if best.minimal else "`shrink` may reduce it further"
-        print_lines(out, f"shrunk to {_describe_size(best.case)} in {counted(best.tries, 'try', 'tries')}; {end}")
+        if not best.case.scenario:
+            print_lines(out, f"shrunk to {_describe_size(best.case)} in {counted(best.tries, 'try', 'tries')}; {end}")
         if isinstance(world, Live):
             _print_replay_rate(out, world, best.trial, REPLAY_SHARE * limit_s)
     print_run(out, best.trial.run or world.record(best.case), best.case)
@@ -97,8 +99,6 @@ def _print_replay_rate(out: Console, world: Live, smallest: Trial, limit_s: floa
 
 def _describe_size(case: Case) -> str:
     faults, nodes, clients, *_ = size(case)
-    if case.scenario:
-        return f"the scenario {case.scenario}"
     if case.has_crash_points:
         return f"{counted(faults, 'crash point')} on {counted(nodes, 'node')}"
     cluster = f"{counted(nodes, 'node')} and {counted(clients, 'client')}"

@@ -43,4 +43,4 @@ def _totals(summary: Summary) -> Iterator[str]:
     if summary.why_unknown:
         yield summary.why_unknown
     points = f"{summary.points_tried} of {counted(summary.points_seen, 'crash point')} tried"
-    yield f"{counted(summary.acknowledged, 'operation')} acknowledged; {points}"
+    yield f"{counted(summary.acknowledged, 'operation')} acknowledged{f'; {points}' * bool(summary.points_seen)}"

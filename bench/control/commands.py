@@ -14,7 +14,7 @@ from bench.core.faults import AnyFault, DamagedFile, FailedFsync, Fault, NodeFau
 from bench.core.operations import AdminRequest, Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
 from bench.core.phrases import describe_blockers
 from bench.core.status import NodeStatus, leader_among, members_of
-from bench.core.timeline import FileDamaged, UnsyncedDataLost, select
+from bench.core.timeline import FileDamaged, Triggered, UnsyncedDataLost, select
 from bench.live.backend import LiveCluster
 from bench.report.link_matrix import groups_of, link_label
 from bench.workloads.key_value.requests import Delete, Freshness, Get, Put, not_served
@@ -109,6 +109,7 @@ class Commands:
             "leader": leader.name if leader else None,
             "reports_leader": cluster.why_unsupported("leader") is None,
             "links": {str(link): text for link, text in descriptions.items() if text != str(UP)},
+            "waiting": [f"{fault.phrase} {fault.on}" for fault in cluster.injector.waiting()],
             "link_labels": {link: text for link, text in labels.items() if text},
             "groups": groups_of(cluster.nodes, [link for link in state if state[link].cut]),
             "prometheus": prometheus and str(prometheus),
@@ -166,8 +167,10 @@ class Commands:
             self._cluster.set_version(node, system)
             if self._cluster.is_running(node):
                 self._cluster.shut_down(node)
+        first_record = len(self._cluster.timeline)
         node = self._cluster.restart(node, wipe=wipe, older=older, without=without)
-        return {"node": node, "is_running": self._backend.has_process(node)}
+        events = [f"{it.node} {it.phrase}" for it in select(self._cluster.timeline[first_record:], Triggered)]
+        return {"node": node, "is_running": self._backend.has_process(node), "triggered": events}
 
     def copy_disk(self, node: str) -> dict[str, Any]:
         self._cluster.copy_disk(node := self._cluster.resolve(node))
@@ -229,6 +232,8 @@ class Commands:
         before = cluster.network.state()
         links = cuts.between(*ends) if ends[1:] else before.keys()
         affected = cluster.injector.hits(links)
+        waiting = [] if ends else [fault for fault in cluster.injector.waiting() if isinstance(fault, kind)]
+        cluster.injector.heal(cluster.nodes, waiting.__contains__)
         cluster.network.heal(links, kind)
         after = cluster.network.state()
         healed = sorted(link for link in after if after[link] != before[link])
@@ -237,6 +242,7 @@ class Commands:
             "still_faulty": {str(link): str(after[link]) for link in healed if after[link] != UP},
             "bypassed": sorted(map(str, backend.scan_bypasses().intersection(healed))),
             "affected": affected,
+            "cancelled": [f"{fault.phrase} {fault.on}" for fault in waiting],
             "counted": backend.traffic_unit,
         }
 

@@ -19,7 +19,7 @@ import msgspec
 
 from bench.core.case import Plan
 from bench.core.errors import NoSuchNodeError, UnsupportedError, ViolationError
-from bench.core.faults.base import ROLES, Hits, Trigger
+from bench.core.faults.base import ANY, ROLES, Hits, Trigger
 from bench.core.history import History, HistoryRecord
 from bench.core.operations import Operation, Request
 from bench.core.phrases import Blockers, no_node_has_role
@@ -248,7 +248,10 @@ class Backend(abc.ABC):
         if name in self.nodes:
             return name
         if name not in ROLES:
-            raise NoSuchNodeError(f"there is no node {name}; there are {', '.join(self.nodes)}, leader and follower")
+            hint = ", and with a trigger also any" * (name == ANY)
+            raise NoSuchNodeError(
+                f"there is no node {name}; there are {', '.join(self.nodes)}, leader and follower{hint}"
+            )
         if (reason := self.why_unsupported("leader")) is not None:
             raise NoSuchNodeError(f"{reason}; or name one of {', '.join(self.nodes)}")
         for status in [self.leader()] if name == "leader" else map(self.status, self.nodes):

@@ -18,7 +18,7 @@ from typing import Any
 
 import msgspec
 
-from bench.checkers import no_bench_failure
+from bench.checkers import no_bench_failure, some_fault_hit
 from bench.checkers.fault_coverage import coverage_of
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
@@ -26,7 +26,9 @@ from bench.core import listing
 from bench.core.case import Case
 from bench.core.coverage import Coverage
 from bench.core.errors import DidNotStartError, UnsupportedError, ViolationError, WaitTimeoutError
+from bench.core.faults import Fault
 from bench.core.operations import Outcome
+from bench.core.schedule import Admin, CrashPoints
 from bench.core.timeline import ScenarioFailed, select
 from bench.core.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Finding, Fingerprint, Verdict, Visibility, cite, combined, first_violation
@@ -154,7 +156,8 @@ def run_case(
 ) -> Run:
     """Run the case on a new cluster in the "live" or the "simulated" world, and store the run under `runs`.
 
-    Faults that the cluster cannot inject are left out, and SKIPPED findings list them.
+    Faults that the cluster cannot inject are left out, and SKIPPED findings list them. If that leaves none, the run is
+    UNKNOWN. Clients retry only if the system deduplicates writes.
     """
     if case.scenario is not None:
         return _run_scenario_case(case, SCENARIOS[case.scenario], runs, world, name)
@@ -177,7 +180,11 @@ def run_case(
         cluster = new_cluster(recording)
         unmet = unmet_needs(cluster, case.needs)
         skipped = [_skipped_faults(case, need, reason) for need, reason in unmet.items()]
-        case = case.without(frozenset(unmet))
+        retries = case.retries and cluster.backend.supports("deduplication")
+        case = msgspec.structs.replace(case.without(frozenset(unmet)), retries=retries)
+        if unmet and not any(isinstance(action, Fault | CrashPoints | Admin) for action in case.schedule.faults):
+            advice = "add --world live" if world != "live" else "see the SKIPPED findings"
+            skipped.append(Finding(some_fault_hit.__name__, Verdict.UNKNOWN, f"every fault was left out; {advice}"))
         recording.store_case(case)
         return _run(_as_scenario(case, workload, name, visibility), cluster, recording, skipped)
 

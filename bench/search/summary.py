@@ -28,7 +28,6 @@ FEATURES = {
     "after_file_calls": "kills right after a file call",
 }
 """Further capabilities, each with what is not tested without it."""
-NOT_REACHED = "the search did not get to it; allow more time with --for"
 
 
 class FaultRow(msgspec.Struct, frozen=True):
@@ -77,6 +76,7 @@ def summarise(search: Search, seconds: float) -> Summary:
         )
         for kind, played in coverage.played.most_common()
     ]
+    more = "continue past violations with --keep-going" if failed and not search.campaign else "raise --for"
     return Summary(
         system=search.space.system,
         verdict=search.verdict,
@@ -91,22 +91,24 @@ def summarise(search: Search, seconds: float) -> Summary:
         violations=tuple(
             Violation(str(run.fingerprint), run.decisive.reason, str(run.stored.report)) for run in failed
         ),
-        not_tested=_grouped(_gaps(search.space, coverage, search.kinds["scenario"])),
+        not_tested=_grouped(
+            _gaps(search.space, coverage, search.kinds["scenario"], f"the search did not get there; {more}")
+        ),
     )
 
 
-def _gaps(space: SearchSpace, coverage: Coverage, scenarios: int) -> Iterator[tuple[str, str]]:
+def _gaps(space: SearchSpace, coverage: Coverage, scenarios: int, not_reached: str) -> Iterator[tuple[str, str]]:
     system = find_system(space.system)
     for need in (*(kind for kind in KINDS if not coverage.hit[kind]), *FEATURES):
         why = why_unsupported_here(need, space.system) or system.why_unsupported(need)
         if (why or need in KINDS) and (need != "cas" or "put" not in space.without):
-            yield FEATURES.get(need, need.replace("_", " ")), why or coverage.misses.get(need, NOT_REACHED)
+            yield FEATURES.get(need, need.replace("_", " ")), why or coverage.misses.get(need, not_reached)
     others = {it.checks: it.name for it in reversed(supported_workloads(system)) if it.name not in space.workloads}
     yield from ((f"the workload {name}", "search again with --workload NAME") for name in others.values())
     if space.has_plan and (left := len(scenarios_for(space.without, space.most_nodes)) - scenarios) > 0:
-        yield f"{left} more scenarios", NOT_REACHED
+        yield f"{left} more scenarios", not_reached
     if "file_calls" not in space.without and (left := len(coverage.points_seen - coverage.points_tried)):
-        yield f"{left} more crash points", NOT_REACHED
+        yield f"{left} more crash points", not_reached
     if system.compacts_after(space.case_of(space.first_seed).plan) is None:
         yield "compactions, perhaps", "make the system compact early, and add compacts_after = 100 to the description"
     if coverage.hit["power_loss"] and (space.disk or system.disk) != "posix":

@@ -100,6 +100,10 @@ class Trigger(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defa
     def __post_init__(self) -> None:
         if bool(self.call) == bool(self.log) or (self.log and (self.after or self.path != "*")):
             raise UserError("a trigger is either a file call with its path, or a log line; give one of them")
+        if self.path.startswith("/"):
+            raise UserError(
+                f"the path {self.path!r} is absolute; give a file's name, or its path within the data folder"
+            )
         if self.call not in ("", "*", *KINDS):
             raise UserError(f"there is no file call {self.call!r}; there are {', '.join(KINDS)}, or * for any")
 
